@@ -219,7 +219,8 @@
         ApprovalAwaited: obj({ gate: gate, node: opt(str), detail: str }), UpdatePaused: obj(plain), UpdateResumed: obj(plain),
         UpdateParked: obj({
             code: str, found: str, remedy: str, unresponsive: def(list(str)),
-            gate: def(one("freeze", "checks", "hooksMissing", "writeGap", "whileOut", "capacity", "beforeNode", "afterNode", "restart"))
+            gate: def(one("freeze", "checks", "hooksMissing", "writeGap", "whileOut", "capacity", "beforeNode", "afterNode", "restart",
+                "groupSuspension", "groupLifted", "groupResume"))
         }),
         UpdateCompleted: end({}), UpdateFailed: end({ code: str, remedy: str }),
         UpdateCancelled: end({ by: opt(str), why: opt(str) }), UpdateSuperseded: end({ supersededBy: uuid })
@@ -228,6 +229,12 @@
     var ADDED = {
         HookStarted: obj({ node: str, hook: hook, command: str, run: uuid, attempt: u32, timeoutSeconds: num }),
         HookEnded: obj({ node: str, hook: hook, command: str, run: uuid, outcome: outcome, exitCode: opt(i32), reason: opt(str), output: def(list(str)) }),
+        GroupObserved: obj({ group: str, nodes: list(str), suspended: list(str) }),
+        GroupSuspendRequested: obj({ group: str, processes: list(str) }), GroupResumeRequested: obj({ group: str, processes: list(str) }),
+        GroupSuspended: obj({ group: str, outcome: outcome, processes: list(str), reason: opt(str) }),
+        GroupResumed: obj({ group: str, outcome: outcome, processes: list(str), reason: opt(str) }),
+        GroupSuspensionLifted: obj({ group: str, processes: list(str) }),
+        GroupLeftSuspended: obj({ group: str, node: str, processes: list(str), reason: str }),
         HookSkipped: obj({ node: str, hook: hook, reason: str }),
         HealthChanged: obj({ node: str, command: str, healthy: bool, reason: opt(str) }),
         RestartAwaited: obj({ node: str, process: uuid }), RestartSeen: obj({ node: str, process: uuid }),
@@ -335,6 +342,7 @@
     function warn(s, code, n) { if (s.warnings.length < WARNINGS_MOST) { s.warnings.push(take(s, { code: code, node: n })); } }
 
     function added(s, type, body) {
+        if (type === "GroupLeftSuspended") { warn(s, "groupNotResumed", body.node); }
         if (type === "HookSkipped") { warn(s, "hookSkipped", body.node); }
         if (type === "RestartNotSeen") { warn(s, "restartNotSeen", body.node); }
         if (s.inHand && (type === "RestartSeen" || type === "RestartNotSeen")) { s.inHand.restartPending = false; }

@@ -12,9 +12,11 @@ use std::time::Duration;
 
 use toml::{Table, Value};
 
+use crate::domain::auto_scaling::GroupAccess;
 use crate::domain::ids::{Address, ClusterName, InstanceId, NodeName, WorkerName};
 
 pub(crate) mod address;
+mod auto_scaling;
 pub mod capacity;
 pub mod commands;
 mod compat;
@@ -334,6 +336,7 @@ fn store(reader: &mut ConfigReader, mut section: Section) -> Option<Store> {
 fn clusters(
     reader: &mut ConfigReader,
     section: Option<Section>,
+    group_access: &mut BTreeMap<ClusterName, GroupAccess>,
 ) -> (BTreeMap<ClusterName, Cluster>, BTreeMap<ClusterName, commands::Hooks>, capacity::Places) {
     let (mut clusters, mut hooks, mut places) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
     for (name, mut section) in section.map(|s| s.tables(reader)).unwrap_or_default() {
@@ -347,6 +350,7 @@ fn clusters(
         }
         hooks.insert(ClusterName(name.clone()), hooks::read(reader, &mut section));
         places.insert(ClusterName(name.clone()), capacity::places(reader, &mut section));
+        group_access.insert(ClusterName(name.clone()), auto_scaling::group_access(reader, &mut section));
         let cluster = cluster(reader, section);
         clusters.insert(ClusterName(name), cluster);
     }

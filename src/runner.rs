@@ -14,6 +14,7 @@ use async_trait::async_trait;
 use self::aws::AwsEnvironment;
 use crate::config::Settings;
 use crate::config::commands::{ConfiguredCommand, Hooks, RestartPolicy};
+use crate::domain::auto_scaling::GroupAccess;
 use crate::domain::capacity::RESERVED_PLACES;
 use crate::domain::ids::ClusterName;
 use crate::ports::EventLog;
@@ -31,6 +32,8 @@ pub struct Configured {
     pub hooks: BTreeMap<ClusterName, Hooks>,
     /// Each cluster's limit on capacity reservations of one instance type.
     pub places: BTreeMap<ClusterName, u32>,
+    /// What each cluster allows for members of Auto Scaling groups.
+    pub group_access: BTreeMap<ClusterName, GroupAccess>,
     /// An EventStoreDB client for each cluster.
     pub clients: BTreeMap<ClusterName, Arc<dyn EventLog>>,
     /// The AWS region, profile and role that each cluster's commands get.
@@ -44,11 +47,11 @@ fn refused(found: String, wanted: String, remedy: &str) -> Reason {
 impl Configured {
     /// The commands, hooks and limits of these settings, without clients.
     pub fn of(settings: &Settings) -> Self {
-        let Settings { commands, hooks, places, .. } = settings.clone();
+        let Settings { commands, hooks, places, group_access, .. } = settings.clone();
         let worker_variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
         let clusters = settings.config.clusters.iter();
         let aws = clusters.map(|(name, cluster)| (name.clone(), AwsEnvironment::new(&cluster.aws, worker_variable)));
-        Self { commands, hooks, places, clients: BTreeMap::new(), aws: aws.collect() }
+        Self { commands, hooks, places, group_access, clients: BTreeMap::new(), aws: aws.collect() }
     }
 
     fn find(&self, cluster: &ClusterName, run: &Run) -> Result<&ConfiguredCommand, Reason> {
@@ -100,6 +103,10 @@ impl Commands for Configured {
 
     fn reserved_places(&self, cluster: &ClusterName) -> u32 {
         self.places.get(cluster).copied().unwrap_or(RESERVED_PLACES)
+    }
+
+    fn group_access(&self, cluster: &ClusterName) -> GroupAccess {
+        self.group_access.get(cluster).copied().unwrap_or_default()
     }
 
     fn client(&self, cluster: &ClusterName) -> Option<Arc<dyn EventLog>> {

@@ -7,11 +7,13 @@ use crate::aggregate::{HookNames, ResolvedSpec, Spec};
 use crate::app::request::Submission;
 use crate::app::tracked::Tracked;
 use crate::config::Settings;
+use crate::domain::auto_scaling::GroupAccess;
 use crate::domain::ids::ClusterName;
 use crate::ports::{Clock, EventLog};
 use crate::runner::Configured;
 use crate::update::event::Reason;
 use crate::update::plan::waiver_refusal;
+use crate::update::plan::{GROUP_CHECK, VOLUME_CHECK};
 use crate::worker::{Commands, configured_hooks, resolve_spec, rollback_dropped};
 
 /// The worker's commands and hooks, as far as this process knows them.
@@ -44,7 +46,20 @@ impl KnownCommands {
 
     /// Resolves the spec's command, if the cluster's commands are known.
     pub fn resolve(&self, spec: &Spec, cluster: &ClusterName) -> ResolvedSpec {
-        if self.clusters.contains(cluster) { resolve_spec(spec, cluster, &*self.commands) } else { spec.clone().into() }
+        if self.clusters.contains(cluster) {
+            return resolve_spec(spec, cluster, &*self.commands);
+        }
+        ResolvedSpec::from(spec.clone()).with_group_access(self.commands.group_access(cluster))
+    }
+
+    /// Replaces waivers of `autoScalingGroup` with waivers of `autoScalingVolume`, if the cluster allows members of
+    /// groups. For such a cluster both mean the same to a current worker. An older worker, however, would accept the
+    /// first and stop members without suspending their group.
+    pub fn narrow_waivers(&self, submission: &mut Submission) {
+        if self.commands.group_access(&submission.request.cluster) != GroupAccess::Refuse {
+            let broad = submission.waivers.iter_mut().filter(|waiver| waiver.check.as_deref() == Some(GROUP_CHECK));
+            broad.for_each(|waiver| waiver.check = Some(VOLUME_CHECK.into()));
+        }
     }
 
     pub fn hooks(&self, cluster: &ClusterName) -> HookNames {
@@ -71,4 +86,22 @@ pub(crate) async fn validate(
         reasons.extend(rollback_dropped(old, tracked.state(), request));
     }
     reasons
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::app::request::parse_waiver;
+
+    #[test]
+    fn a_request_that_relies_on_a_suspension_has_no_waiver_that_an_older_worker_accepts() {
+        for (access, recorded) in [(GroupAccess::Refuse, GROUP_CHECK), (GroupAccess::Suspend, VOLUME_CHECK)] {
+            let settings = Settings { group_access: [("prod".into(), access)].into(), ..Settings::default() };
+            let request = serde_json::from_value(serde_json::json!({ "cluster": "prod" })).unwrap();
+            let waivers = vec![parse_waiver("autoScalingGroup@esdb-1").unwrap().event(None, None, None)];
+            let mut submission = Submission { request, waivers };
+            KnownCommands::of_client(&settings).narrow_waivers(&mut submission);
+            assert_eq!(submission.waivers[0].check.as_deref(), Some(recorded));
+        }
+    }
 }

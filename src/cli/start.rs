@@ -94,8 +94,10 @@ pub(super) async fn execute(
     clock: &dyn Clock,
 ) -> Result<Exit, Failure> {
     let config = &settings.config;
-    let (submission, spec) = operation.request(&args.request, config)?;
-    refuse_if_invalid(&submission, &spec, &KnownCommands::of_client(settings), log, clock).await?;
+    let (mut submission, spec) = operation.request(&args.request, config)?;
+    let commands = KnownCommands::of_client(settings);
+    commands.narrow_waivers(&mut submission);
+    refuse_if_invalid(&submission, &spec, &commands, log, clock).await?;
     let cluster = submission.request.cluster.clone();
     if !config.clusters.is_empty() && !config.clusters.contains_key(&cluster) {
         let known: Vec<&str> = config.clusters.keys().map(ClusterName::as_str).collect();

@@ -13,6 +13,7 @@ use super::{
     Config, ConfigError, ConfigReader, DEFAULT_FILE, Overrides, Problem, apply_overrides, check_unique_instances,
     clusters, store, text,
 };
+use crate::domain::auto_scaling::GroupAccess;
 use crate::domain::ids::ClusterName;
 
 /// The whole configuration. New sections and keys belong here: [`Config`] is public and cannot grow.
@@ -28,6 +29,8 @@ pub(crate) struct Settings {
     pub hooks: BTreeMap<ClusterName, Hooks>,
     /// `max_reserved_places` of each cluster.
     pub places: Places,
+    /// `auto_scaling_groups` of each cluster.
+    pub group_access: BTreeMap<ClusterName, GroupAccess>,
     /// `standing_worker`: whether a worker is expected to run as a service.
     pub standing_worker: bool,
 }
@@ -40,6 +43,7 @@ impl Default for Settings {
             commands: BTreeMap::new(),
             hooks: BTreeMap::new(),
             places: Places::new(),
+            group_access: BTreeMap::new(),
             standing_worker: true,
         }
     }
@@ -90,7 +94,8 @@ impl Settings {
         let mut root = reader.section(String::new(), table);
         let store = root.table(&mut reader, "store").and_then(|section| store(&mut reader, section));
         let section = root.table(&mut reader, "clusters");
-        let (clusters, hooks, places) = clusters(&mut reader, section);
+        let mut group_access = BTreeMap::new();
+        let (clusters, hooks, places) = clusters(&mut reader, section, &mut group_access);
         let names = clusters.keys().cloned().collect();
         let notify = notify::read(&mut reader, &mut root, &names);
         let commands = commands::read(&mut reader, &mut root, &names);
@@ -103,6 +108,6 @@ impl Settings {
             return Err(ConfigError { problems: reader.problems });
         }
         let config = Config { file: Some(file.to_owned()), store, clusters };
-        Ok(Self { config, notify, commands, hooks, places, standing_worker })
+        Ok(Self { config, notify, commands, hooks, places, group_access, standing_worker })
     }
 }

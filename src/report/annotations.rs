@@ -307,11 +307,15 @@ pub fn notes(progress: &Overview, full_history: &History, waits: &[Wait]) -> Vec
     notes
 }
 
-/// A note for a skipped hook, a failing health check, an unsuccessful task, or a restart that was not observed.
+/// A note for a skipped hook, a failing health check, an unsuccessful task, a restart that was not observed, or a
+/// change to an Auto Scaling group.
 fn note_of_added(recorded: &Recorded, history: &History) -> Option<Note> {
     let is_trouble = match history.extension(recorded.revision)? {
         Extension::HookSkipped(_) | Extension::RestartNotSeen(_) => true,
         Extension::TaskEnded(result) if matches!(result.outcome, Outcome::Failed | Outcome::Unknown) => true,
+        Extension::GroupSuspensionLifted(_) | Extension::GroupLeftSuspended(_) => true,
+        Extension::GroupSuspended(e) => e.outcome != Outcome::Succeeded,
+        Extension::GroupResumed(e) => e.outcome != Outcome::Succeeded,
         Extension::HealthChanged(e) if !e.healthy => false,
         _ => return None,
     };

@@ -87,7 +87,8 @@ pub(super) async fn start(
     body: Result<Json<StartBody>, JsonRejection>,
 ) -> Result<Response, ApiProblem> {
     let by = caller.require(Permission::Start)?;
-    let (submission, spec) = parse_body(body)?.into_submission(by, &server.config)?;
+    let (mut submission, spec) = parse_body(body)?.into_submission(by, &server.config)?;
+    server.commands.narrow_waivers(&mut submission);
     caller.authorize_operation(&spec)?;
     if !submission.waivers.is_empty() {
         caller.require(Permission::Waive)?;

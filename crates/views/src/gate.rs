@@ -15,6 +15,9 @@ pub fn gate_name(gate: GateName) -> &'static str {
         GateName::BeforeNode => "before_node",
         GateName::AfterNode => "after_node",
         GateName::Restart => "restart",
+        GateName::GroupSuspension => "group suspension",
+        GateName::GroupLifted => "lifted suspension",
+        GateName::GroupResume => "group resume",
         _ => "unnamed",
     }
 }
@@ -46,6 +49,13 @@ impl Override {
                 "the wait for the restart",
                 format!("the update continues, and {node} may restart while another node is down"),
             ),
+            GateName::GroupLifted => (
+                "the stop after a lifted suspension",
+                "the update continues while the Auto Scaling group is suspended".to_owned(),
+            ),
+            GateName::GroupResume => {
+                ("the resume", "the update ends, and the Auto Scaling group stays suspended".to_owned())
+            }
             _ => return None,
         };
         Some(Self { skips, effect: format!("Skips {skips} once: {effect}.") })

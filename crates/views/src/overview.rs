@@ -81,6 +81,9 @@ pub struct Overview {
     /// Problems that did not stop the update.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<Warning>,
+    /// The Auto Scaling groups that the running update has suspended.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub suspended_groups: Vec<String>,
     /// What to change in infrastructure code or a launch template, if one of them also defines the instance types.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub drift: Option<Drift>,
@@ -168,6 +171,7 @@ impl Overview {
             task: operation.and_then(Operation::task_name).map(str::to_owned),
             task_failure: None,
             warnings: Vec::new(),
+            suspended_groups: Vec::new(),
             drift: None,
             writes: None,
             writes_warning: None,
@@ -195,6 +199,7 @@ impl Overview {
         overview.server_versions = ServerVersions::of(state.plan.as_ref(), |node| update.changed_version(node));
         overview.drift = Drift::of(update);
         overview.task_failure = TaskFailure::of(update);
+        overview.suspended_groups = update.suspended_groups().map(str::to_owned).collect();
         overview.warnings = update.warnings().to_vec();
         overview.unmeasured_seconds =
             update.probe_result().map(|result| result.unmeasured_seconds).filter(|seconds| *seconds > 0.0);
@@ -307,6 +312,8 @@ impl fmt::Display for Overview {
         let options = if options.is_empty() { String::new() } else { format!("\noptions: {}", options.join(", ")) };
         let versions = self.server_versions.line().map(|line| format!("\n{line}")).unwrap_or_default();
         self.write(f, &(self.headline() + &options + &versions))?;
+        let suspended = |group| format!("Auto Scaling group {group} is suspended until the update ends");
+        self.suspended_groups.iter().try_for_each(|group| writeln!(f, "{}", plain(&suspended(group))))?;
         let warnings = self.warnings.iter().map(|warning| format!("WARNING: {}: {}", warning.code, warning.message));
         let mut lines = self.not_undone_in_words().into_iter().chain(warnings).chain(self.writes_in_words());
         lines.try_for_each(|line| writeln!(f, "{}", plain(&line)))?;

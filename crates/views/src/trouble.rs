@@ -16,6 +16,7 @@ use super::progress::Progress;
 use super::why::{NO_WORKER, RESTART_WORKER_REMEDY, Why, held_by_a_person};
 use super::{events, names, plain, seconds_between, short_seconds};
 use crate::aggregate::History;
+use crate::aggregate::codes::{GROUP_NOT_RESUMED, GROUP_NOT_SUSPENDED, GROUP_SUSPENSION_LIFTED};
 use crate::aggregate::codes::{HOOK_FAILED, HOOKS_MISSING, NODE_SILENT, RESTART_NOT_SEEN};
 use crate::domain::ids::{Address, NodeName, UpdateId};
 use crate::lease::Elders;
@@ -409,6 +410,9 @@ fn title(
         (NO_WORKER | WORKER_KEEPS_ENDING, _, true) => "the update is stalled: its worker is down".to_owned(),
         ("approvalAwaited", _, true) => "the update is waiting for approval".to_owned(),
         (RESTART_NOT_SEEN, _, true) => format!("{node} has not restarted"),
+        (GROUP_NOT_SUSPENDED, _, true) => "the Auto Scaling group is not suspended".to_owned(),
+        (GROUP_NOT_RESUMED, _, true) => "the Auto Scaling group cannot be resumed".to_owned(),
+        (GROUP_SUSPENSION_LIFTED, _, true) => "the Auto Scaling group was resumed during the update".to_owned(),
         (TLS_FAILED, _, true) => format!("TLS error with {node}"),
         (HOOKS_MISSING, _, true) => "a required hook is not configured on the worker".to_owned(),
         (HOOK_FAILED, _, true) => match history.update().parked_gate() {

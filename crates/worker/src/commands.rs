@@ -7,6 +7,7 @@ use async_trait::async_trait;
 use uuid::Uuid;
 
 use crate::aggregate::{CommandTerms, DeclaredRestart, OnRestartTimeout, RestartKind};
+use crate::domain::auto_scaling::GroupAccess;
 use crate::domain::capacity::RESERVED_PLACES;
 use crate::domain::ids::{Address, ClusterName, InstanceId, NodeName, UpdateId};
 use crate::ports::EventLog;
@@ -166,6 +167,11 @@ pub trait Commands: Send + Sync {
     /// capacity reservations.
     fn reserved_places(&self, _cluster: &ClusterName) -> u32 {
         RESERVED_PLACES
+    }
+
+    /// Whether the cluster's members of Auto Scaling groups are updated in place.
+    fn group_access(&self, _cluster: &ClusterName) -> GroupAccess {
+        GroupAccess::Refuse
     }
 
     /// The client through which the write probe writes to the cluster, as an application would. `None` means that the

@@ -7,6 +7,7 @@
 use esdb_rollout_core::{aggregate, codec, domain, lease, ports, update};
 use esdb_rollout_views as views;
 
+mod auto_scaling;
 mod backoff;
 mod commands;
 mod discovery;

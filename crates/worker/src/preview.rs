@@ -71,9 +71,11 @@ pub async fn preview_for(
         check_admission(cluster, log, &**clock, spec, request),
         observations.load_known_restarts(&request.cluster, log)
     );
+    let mut spec = spec.clone();
     let (state, since) = (State::default(), clock.now());
     loop {
-        observations.survey_unplanned(cluster, neighbours, clock, Some((request, spec.operation(), log))).await;
+        observations.survey_unplanned(cluster, neighbours, clock, Some((request, spec.operation(), log)), &spec).await;
+        spec.set_group_survey(&observations.groups);
         observations.set_cadence(&state);
         while let Some(result) = observations.waiting() {
             observations.absorb(result, &state, &*cluster.fleet);

@@ -6,7 +6,7 @@ use crate::domain::ids::ClusterName;
 
 /// Adds to a spec what its command restarts, or the reason why the command is not allowed.
 pub fn resolve_spec(spec: &Spec, cluster: &ClusterName, commands: &dyn Commands) -> ResolvedSpec {
-    let resolved = ResolvedSpec::from(spec.clone());
+    let resolved = ResolvedSpec::from(spec.clone()).with_group_access(commands.group_access(cluster));
     let Operation::Run(run) = &spec.operation else { return resolved };
     resolved.with_command(commands.terms(cluster, run).map(|terms| match terms.recorded().restart {
         None => Disruption::None,

@@ -52,7 +52,8 @@ pub async fn run(args: &ApplyArgs, config: &Config, foreground: &Foreground) -> 
     if args.recover {
         return apply.recover(cluster_or_only(args.request.cluster.as_deref(), config)?).await;
     }
-    let (submission, spec) = args.operation.request(&args.request, config)?;
+    let (mut submission, spec) = args.operation.request(&args.request, config)?;
+    foreground.known_commands.narrow_waivers(&mut submission);
     let request = &submission.request;
     apply.handle(&request.cluster)?;
     match unfinished_update(log, clock, &request.cluster).await? {

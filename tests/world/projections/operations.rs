@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use esdb_rollout::domain::auto_scaling::GroupAccess;
 use esdb_rollout::domain::ids::ClusterName;
 use esdb_rollout::ports::{Expected, NewEvent};
 use esdb_rollout::sim::model::Record;
@@ -18,7 +19,13 @@ use serde_json::json;
 use tokio::time::sleep;
 use uuid::Uuid;
 
-pub const OPERATIONS: [&str; 3] = ["command-with-hooks", "scavenge-with-probe", "restart-with-capacity"];
+pub const OPERATIONS: [&str; 5] = [
+    "command-with-hooks",
+    "scavenge-with-probe",
+    "restart-with-capacity",
+    "restart-in-group",
+    "restart-in-lifted-group",
+];
 
 /// Fake commands. `patch` schedules a reboot of the first node only, `undrain` fails on it, and `alarm` fails once.
 struct Scripts {
@@ -41,6 +48,10 @@ impl Commands for Scripts {
             _ => "alarm",
         };
         self.has_hooks.then(|| Run::of(hook))
+    }
+
+    fn group_access(&self, _: &ClusterName) -> GroupAccess {
+        GroupAccess::Suspend
     }
 
     async fn run(&self, job: Job) -> RunResult {
@@ -71,16 +82,26 @@ pub async fn generate(name: &str) -> Vec<Record> {
     };
     (data["cluster"], data["nodes"]) = (json!("prod"), json!(["esdb-4", "esdb-1"]));
     let rig = Rig::new(quick_world(11));
+    if name.ends_with("group") {
+        rig.world.with(|w| _ = w.add_to_group("esdb", 0..4));
+    }
     let request = NewEvent { id: Uuid::from_u128(1), event_type: "UpdateRequested".into(), data, metadata: json!({}) };
     rig.log.append(&rig.update.stream(), Expected::NoStream, vec![request]).await.unwrap();
     let scripts = Scripts { world: rig.world.clone(), has_hooks: name == "command-with-hooks", polls: 0.into() };
     let (_stop, stopped) = tokio::sync::watch::channel(Stop::No);
     let worker = tokio::spawn(rig.worker(0).run_with(Arc::new(scripts), StartPoint::CheckpointOrBeginning, stopped));
     if name == "command-with-hooks" {
-        rig.until("UpdateParked", 1).await;
-        let answers = fold(&rig.history().await).parked_at.unwrap();
-        let retry = RetryRequested { answers, check: None, node: None, until: None, by: None, why: None };
-        rig.append(retry.into(), 2).await;
+        retry(&rig, 1).await;
+    }
+    if name == "restart-in-lifted-group" {
+        rig.until("NodeUpdated", 1).await;
+        rig.world.with(|w| {
+            w.resume_processes("esdb", &[]).unwrap();
+            w.set_member_health(0, false);
+        });
+        // The first retry acknowledges the lift, and the second leaves the group suspended.
+        retry(&rig, 1).await;
+        retry(&rig, 2).await;
     }
     if name == "scavenge-with-probe" {
         rig.until("TaskStarted", 1).await;
@@ -93,4 +114,12 @@ pub async fn generate(name: &str) -> Vec<Record> {
     worker.abort();
     let stream = rig.update.stream().to_string();
     rig.world.with(|w| w.committed()).into_iter().filter(|record| record.stream == stream).collect()
+}
+
+/// Waits until the update has parked `times` times, and retries it.
+async fn retry(rig: &Rig, times: usize) {
+    rig.until("UpdateParked", times).await;
+    let answers = fold(&rig.history().await).parked_at.unwrap();
+    let retry = RetryRequested { answers, check: None, node: None, until: None, by: None, why: None };
+    rig.append(retry.into(), 1 + times as u128).await;
 }

@@ -32,3 +32,9 @@ pub const NODE_SILENT: &str = crate::update::react::NODE_SILENT;
 pub const STORE_AWAY: &str = "storeAway";
 /// A task's outcome is unknown, and it is run again. The node lifecycle uses the same code.
 pub const INTERRUPTED: &str = crate::update::state::INTERRUPTED;
+/// The Auto Scaling group of the next node is not known to be suspended.
+pub const GROUP_NOT_SUSPENDED: &str = "groupNotSuspended";
+/// An Auto Scaling group was resumed outside the update.
+pub const GROUP_SUSPENSION_LIFTED: &str = "groupSuspensionLifted";
+/// Processes that the update suspended in an Auto Scaling group have not been resumed.
+pub const GROUP_NOT_RESUMED: &str = "groupNotResumed";

@@ -1,10 +1,13 @@
 //! The output of [`Update::decide`](super::Update::decide): the driver's next step, and the polls to keep running.
 
+use std::collections::BTreeSet;
 use std::fmt;
+use std::time::Duration;
 
 use uuid::Uuid;
 
 use super::NewEntry;
+use crate::domain::auto_scaling::ProcessNames;
 use crate::domain::capacity::{Reservation, WantedPlace};
 use crate::domain::ids::{Address, InstanceId, NodeName, Revision};
 use crate::domain::scavenge::Scavenge;
@@ -71,7 +74,7 @@ pub struct Execution {
     pub effect: SideEffect,
 }
 
-/// A side effect of a task, a hook or a capacity reservation.
+/// A side effect of a task, a hook, a capacity reservation or an Auto Scaling group.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum SideEffect {
@@ -90,6 +93,14 @@ pub enum SideEffect {
     RunHook(CommandJob),
     Reserve(WantedPlace),
     Release(Vec<Reservation>),
+    SuspendGroup {
+        group: String,
+        processes: ProcessNames,
+    },
+    ResumeGroup {
+        group: String,
+        processes: ProcessNames,
+    },
 }
 
 impl SideEffect {
@@ -102,6 +113,8 @@ impl SideEffect {
 impl fmt::Display for SideEffect {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Self::SuspendGroup { group, processes } => write!(f, "suspend {processes} of group {group}"),
+            Self::ResumeGroup { group, processes } => write!(f, "resume {processes} of group {group}"),
             Self::Reboot(instance) => write!(f, "reboot {instance}"),
             Self::RunTask(job) => write!(f, "run command `{}`", job.run.command),
             Self::StartScavenge { node, .. } => write!(f, "start a scavenge on {node}"),
@@ -139,6 +152,8 @@ pub enum Query {
         node: Address,
         id: Option<String>,
     },
+    /// The Auto Scaling group with this name.
+    Group(String),
 }
 
 /// The polls that the driver runs in the background.
@@ -153,6 +168,18 @@ pub struct Polls {
     pub probe: Option<ProbeRate>,
     /// Whether to set `Signals::next_node_ready_at` to now.
     pub next_node_is_ready: bool,
+    /// Poll Auto Scaling groups.
+    pub groups: Option<GroupPoll>,
+}
+
+/// The Auto Scaling groups to poll.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct GroupPoll {
+    pub groups: BTreeSet<String>,
+    pub every: Duration,
+    /// Whether to also find out if the members would pass the group's health checks.
+    pub with_health: bool,
 }
 
 /// How often the probe writes.

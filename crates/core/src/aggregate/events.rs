@@ -5,6 +5,7 @@
 use serde_json::Value;
 use uuid::Uuid;
 
+use super::group_events::*;
 use crate::domain::ids::{InstanceType, NodeName, ProcessId, Revision};
 use crate::domain::stored::stored;
 use crate::update::event::Event;
@@ -59,6 +60,12 @@ stored! {
         AfterNode,
         /// The restart that a command declares has not been seen.
         Restart,
+        /// The next node's Auto Scaling group is not suspended. Cannot be overridden.
+        GroupSuspension,
+        /// An Auto Scaling group was resumed outside the update.
+        GroupLifted,
+        /// An Auto Scaling group cannot be resumed safely.
+        GroupResume,
     }
 
     /// What a command restarts.
@@ -402,24 +409,30 @@ stored! {
 }
 
 macro_rules! extensions {
-    (fields { $($variant:ident($fields:ident): $stored:literal if $key:literal,)* } types { $($name:ident)* }) => {
+    (
+        fields { $($variant:ident($fields:ident): $stored:literal if $key:literal,)* }
+        types { $($name:ident)* }
+        groups { $($of_group:ident)* }
+    ) => {
         /// The part of an event that the released [`Event`] cannot hold: added fields, or a whole added event type.
         #[derive(Clone, Debug, PartialEq)]
         #[non_exhaustive]
         pub enum Extension {
             $($variant($fields),)*
             $($name($name),)*
+            $($of_group($of_group),)*
         }
 
         impl Extension {
             /// The added event types.
-            pub const TYPES: &'static [&'static str] = &[$(stringify!($name)),*];
+            pub const TYPES: &'static [&'static str] = &[$(stringify!($name),)* $(stringify!($of_group),)*];
 
             /// The stored event type.
             pub fn type_name(&self) -> &'static str {
                 match self {
                     $(Self::$variant(_) => $stored,)*
                     $(Self::$name(_) => stringify!($name),)*
+                    $(Self::$of_group(_) => stringify!($of_group),)*
                 }
             }
 
@@ -428,6 +441,15 @@ macro_rules! extensions {
                 match self {
                     $(Self::$variant(_))|* => None,
                     $(Self::$name(event) => Some(&event.node),)*
+                    $(Self::$of_group(_))|* => None,
+                }
+            }
+
+            /// The Auto Scaling group that an added event type is about.
+            pub fn group(&self) -> Option<&str> {
+                match self {
+                    $(Self::$of_group(event) => Some(&event.group),)*
+                    _ => None,
                 }
             }
 
@@ -436,6 +458,7 @@ macro_rules! extensions {
                 Ok(Some(match type_name {
                     $($stored if data.get($key).is_some() => Self::$variant(serde::Deserialize::deserialize(data)?),)*
                     $(stringify!($name) => Self::$name(serde::Deserialize::deserialize(data)?),)*
+                    $(stringify!($of_group) => Self::$of_group(serde::Deserialize::deserialize(data)?),)*
                     _ => return Ok(None),
                 }))
             }
@@ -445,6 +468,7 @@ macro_rules! extensions {
                 match self {
                     $(Self::$variant(fields) => serde_json::to_value(fields),)*
                     $(Self::$name(event) => serde_json::to_value(event),)*
+                    $(Self::$of_group(event) => serde_json::to_value(event),)*
                 }
             }
         }
@@ -452,6 +476,12 @@ macro_rules! extensions {
         $(impl From<$name> for NewEntry {
             fn from(event: $name) -> Self {
                 Self::Added(Extension::$name(event))
+            }
+        })*
+
+        $(impl From<$of_group> for NewEntry {
+            fn from(event: $of_group) -> Self {
+                Self::Added(Extension::$of_group(event))
             }
         })*
     };
@@ -475,6 +505,10 @@ extensions! {
         HookStarted HookEnded HookSkipped HealthChanged
         RestartAwaited RestartSeen RestartNotSeen
         ScavengeRequested ScavengeStarted ScavengeEnded TaskStopRequested CapacityReserved
+    }
+    groups {
+        GroupObserved GroupSuspendRequested GroupSuspended GroupSuspensionLifted GroupResumeRequested
+        GroupResumed GroupLeftSuspended
     }
 }
 

@@ -1,20 +1,25 @@
 //! The aggregate for every operation: one fold ([`Update::evolve`]) and one decision function ([`Update::decide`]).
 //!
 //! The released [`State`] and `react` implement the node lifecycle: order, pre-stop checks, stop, start and catch-up.
-//! Tasks, hooks, capacity and the probe have their own typed state. The module is pure: no I/O, clock or randomness.
-//! Its types are extensible, and `esdb_rollout` does not re-export them.
+//! Tasks, hooks, capacity, Auto Scaling groups and the probe have their own typed state. The module is pure: no I/O,
+//! clock or randomness. Its types are extensible, and `esdb_rollout` does not re-export them.
 
 pub mod codes;
 mod decide;
 mod decision;
 mod events;
 mod fold;
+mod group_audit;
+mod group_events;
+mod group_watch;
 mod history;
 mod queries;
 mod signals;
 
 pub use decision::*;
 pub use events::*;
+pub use group_events::*;
+pub use group_watch::GroupWatch;
 pub use history::History;
 pub use queries::{LastRun, ProbeResult, Warning};
 pub use signals::{
@@ -34,6 +39,7 @@ pub struct Update {
     task: fold::TaskState,
     hooks: fold::HookState,
     capacity: fold::CapacityState,
+    groups: fold::GroupsState,
     probe: fold::ProbeState,
     overrides: fold::Overrides,
     license: fold::LicenseState,
@@ -56,8 +62,9 @@ impl Update {
         }
         let event = if let Body::Event(event) = &recorded.body { Some(&**event) } else { None };
         let folded = fold::Folded { recorded, event, extension: extension.as_ref() };
-        // Capacity must be released and measurements recorded even if the history is illegal.
+        // Capacity must be released, groups resumed and measurements recorded even if the history is illegal.
         self.capacity.evolve(folded);
+        self.groups.evolve(folded, self.overrides.retried_gate(folded, &self.state));
         self.probe.evolve(folded);
         if counts {
             if let Some(Extension::Planned(planned)) = extension {

@@ -1,10 +1,11 @@
 //! Read-only queries on an update, for the views.
 
-use super::codes::{HOOK_SKIPPED, RESTART_NOT_SEEN, SCAVENGE_LEFT_RUNNING};
+use super::codes::{GROUP_NOT_RESUMED, HOOK_SKIPPED, RESTART_NOT_SEEN, SCAVENGE_LEFT_RUNNING};
 use super::fold::Folded;
 use super::{
     DeclaredRestart, Extension, GateName, Hook, HookNames, HookStarted, ManagedNode, Outcome, TaskResult, Update,
 };
+use crate::domain::auto_scaling::processes_command;
 use crate::domain::ids::NodeName;
 use crate::domain::time::lasting;
 use crate::domain::writes::ProbedWrites;
@@ -147,6 +148,12 @@ impl Update {
         self.spec.probe.map(|_| &self.probe.result)
     }
 
+    /// The Auto Scaling groups in which the update currently has processes suspended.
+    pub fn suspended_groups(&self) -> impl Iterator<Item = &str> {
+        let groups = self.groups.by_name.iter().filter(|(_, group)| !group.ours.is_empty() && self.state.end.is_none());
+        groups.map(|(name, _)| name.as_str())
+    }
+
     /// The update's warnings, oldest first.
     pub fn warnings(&self) -> &[Warning] {
         &self.warnings
@@ -161,6 +168,14 @@ impl Update {
                     e.node, e.task
                 );
                 (RESTART_NOT_SEEN, &e.node, message)
+            }
+            (_, Some(Extension::GroupLeftSuspended(e))) => {
+                let (group, resume) = (&e.group, processes_command("resume", &e.group, &e.processes));
+                let message = format!(
+                    "Auto Scaling group {group} was left suspended ({}); once every member is healthy, run: {resume}",
+                    e.reason
+                );
+                (GROUP_NOT_RESUMED, &e.node, message)
             }
             (_, Some(Extension::HookSkipped(e))) => {
                 let check = if e.hook == Hook::AfterNode { "; check that the node is back in use" } else { "" };

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::{CommandTerms, Hook, ProbeInterval, ResolvedSpec, Update};
+use super::{CommandTerms, GroupWatch, Hook, ProbeInterval, ResolvedSpec, Update};
 use crate::domain::capacity::Reservation;
 use crate::domain::ids::{InstanceType, NodeName, Revision};
 use crate::domain::scavenge::Scavenged;
@@ -56,6 +56,7 @@ pub struct Signals {
     pub health: HealthWatch,
     pub probe: ProbeWatch,
     pub reservations: ReservationWatch,
+    pub groups: GroupWatch,
     pub scavenge: Option<ScavengePoll>,
     /// When the next node last passed all gates that precede the capacity gate. If one of those gates blocks the node
     /// only briefly, its reservation and drain are kept.

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::ec2::{self, CallClass};
 use super::ids::{InstanceId, InstanceType};
+use super::inspection::{Ec2Answer, Unanswered};
 use super::instance::InstanceState;
 
 /// The processes that must be suspended while a node is down. Suspending only one is not enough. If `HealthCheck` runs,
@@ -18,6 +19,28 @@ pub const REQUIRED_PROCESSES: [&str; 2] = ["HealthCheck", "ReplaceUnhealthy"];
 /// `Terminate` covers scale-in and the maximum instance lifetime.
 pub const REPLACING_PROCESSES: [&str; 5] =
     ["AZRebalance", "HealthCheck", "InstanceRefresh", "ReplaceUnhealthy", "Terminate"];
+
+/// Whether a group with these suspended processes leaves a member alone while it is down.
+pub fn protects_members(suspended: &BTreeSet<String>) -> bool {
+    REQUIRED_PROCESSES.iter().all(|process| suspended.contains(*process))
+}
+
+/// The AWS CLI command that suspends or resumes processes. `verb` is `suspend` or `resume`.
+pub(crate) fn processes_command(
+    verb: &str,
+    group: &str,
+    processes: impl IntoIterator<Item = impl AsRef<str>>,
+) -> String {
+    let names: Vec<String> = processes.into_iter().map(|process| shell_word(process.as_ref())).collect();
+    let (group, names) = (shell_word(group), names.join(" "));
+    format!("aws autoscaling {verb}-processes --auto-scaling-group-name {group} --scaling-processes {names}")
+}
+
+/// Quotes text for a POSIX shell if necessary. A group's name may contain spaces and punctuation.
+fn shell_word(text: &str) -> String {
+    let is_plain = text.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c));
+    if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
+}
 
 /// What a cluster's configuration allows for members of Auto Scaling groups.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -70,6 +93,58 @@ pub struct Group {
     /// `MaxInstanceLifetime`, unless it is absent or zero.
     pub max_lifetime: Option<Duration>,
     pub launch: Option<LaunchSource>,
+}
+
+impl Group {
+    /// The members whose health the group checks. It ignores those that are in standby or are leaving.
+    pub fn checked_members(&self) -> impl Iterator<Item = &GroupMember> {
+        let is_ignored = |state: &str| ["Standby", "Terminat", "Detach"].iter().any(|prefix| state.starts_with(prefix));
+        self.members.iter().filter(move |member| !is_ignored(&member.lifecycle))
+    }
+
+    /// The load balancers whose health checks the group uses.
+    pub fn checking_load_balancers(&self) -> &[LoadBalancer] {
+        if self.health_checks.contains("ELB") { &self.load_balancers } else { &[] }
+    }
+
+    /// The reasons why members would be replaced if the group ran its health checks now. A result that is missing or
+    /// still undecided counts as a reason.
+    pub fn health_problems(&self, status: &StatusByInstance, targets: &[(&LoadBalancer, TargetStates)]) -> Vec<String> {
+        let unsupported = self.health_checks.iter().filter(|kind| !["EC2", "EBS", "ELB"].contains(&kind.as_str()));
+        let unsupported = unsupported.map(|kind| format!("the worker cannot evaluate {kind} health checks"));
+        let of_members = self.checked_members().filter_map(|member| {
+            let id = &member.instance;
+            if !member.is_healthy {
+                return Some(format!(
+                    "{id} is marked unhealthy (if it is healthy: aws autoscaling set-instance-health \
+                     --instance-id {id} --health-status Healthy)"
+                ));
+            }
+            let in_balancers = || targets.iter().find_map(|(balancer, states)| target_problem(id, balancer, states));
+            self.status_problem(id, status.get(id)).or_else(in_balancers)
+        });
+        unsupported.chain(of_members).collect()
+    }
+
+    fn status_problem(&self, id: &InstanceId, checks: Option<&StatusChecks>) -> Option<String> {
+        let Some(checks) = checks else { return Some(format!("EC2 reports no status for {id}")) };
+        if checks.state != InstanceState::Running {
+            return Some(format!("{id} is {}", checks.state));
+        }
+        let ebs = checks.ebs.as_ref().filter(|ebs| self.health_checks.contains("EBS") && *ebs != "not-applicable");
+        let results = [("system", Some(&checks.system)), ("instance", Some(&checks.instance)), ("EBS", ebs)];
+        results.into_iter().find_map(|(check, result)| {
+            Some(format!("the {check} status check of {id} is {}", result.filter(|result| *result != "ok")?))
+        })
+    }
+}
+
+fn target_problem(id: &InstanceId, balancer: &LoadBalancer, states: &TargetStates) -> Option<String> {
+    let mut own = states.iter().filter(|(target, _)| target == id).map(|(_, state)| state.as_str()).peekable();
+    if own.peek().is_none() {
+        return Some(format!("{id} is not registered with {balancer}"));
+    }
+    own.find(|state| !["healthy", "InService"].contains(state)).map(|state| format!("{id} is {state} in {balancer}"))
 }
 
 /// An instance in a group's list.
@@ -203,6 +278,40 @@ pub struct AttachedVolume {
     pub delete_on_termination: bool,
 }
 
+/// The responses on which the preflight checks of one group are based. `None` means that the query was not made.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct GroupInspection {
+    pub group: Option<Ec2Answer<Group>>,
+    pub refreshes: Option<Ec2Answer<Vec<InstanceRefresh>>>,
+    pub scheduled: Option<Ec2Answer<Vec<ScheduledAction>>>,
+    /// The types that the group launches, in order of preference.
+    pub launch_types: Option<Ec2Answer<Vec<InstanceType>>>,
+    /// The volumes of the cluster's instances in this group.
+    pub volumes: Option<Ec2Answer<Vec<AttachedVolume>>>,
+    /// The result of [`Group::health_problems`].
+    pub health: Option<Ec2Answer<Vec<String>>>,
+}
+
+impl GroupInspection {
+    /// Whether a query failed with a transient error, so that repeating the inspection could find more.
+    pub fn is_worth_another(&self) -> bool {
+        fn may_pass<T>(response: &Option<Ec2Answer<T>>) -> bool {
+            response.as_ref().is_some_and(|response| response.as_ref().is_err_and(Unanswered::may_pass))
+        }
+        let Self { group, refreshes, scheduled, launch_types, volumes, health } = self;
+        may_pass(group)
+            || may_pass(refreshes)
+            || may_pass(scheduled)
+            || may_pass(launch_types)
+            || may_pass(volumes)
+            || may_pass(health)
+    }
+}
+
+/// The inspections of a cluster's groups, by name.
+pub type GroupSurvey = BTreeMap<String, GroupInspection>;
+
 /// Classifies an error code of Auto Scaling or Elastic Load Balancing, whose codes differ from EC2's.
 pub fn classify(code: &str) -> CallClass {
     match code {
@@ -212,5 +321,45 @@ pub fn classify(code: &str) -> CallClass {
         "ResourceInUse" => CallClass::Wait,
         "ResourceContention" | "InternalFailure" => CallClass::Unknown,
         _ => ec2::classify(code),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_member_passes_only_if_every_check_that_the_group_uses_is_known_to_pass() {
+        type Change = fn(&mut Group, &mut StatusChecks, &mut TargetStates);
+        let rows: [(Change, &str); 11] = [
+            (|_, _, _| {}, ""),
+            (|_, status, _| status.state = InstanceState::Stopped, "i-1 is stopped"),
+            (|_, status, _| status.system = "initializing".into(), "the system status check of i-1 is initializing"),
+            (|_, status, _| status.instance = "impaired".into(), "the instance status check of i-1 is impaired"),
+            (|group, _, _| _ = group.health_checks.insert("EBS".into()), "the EBS status check of i-1 is impaired"),
+            (|group, _, _| _ = group.health_checks.insert("VPC_LATTICE".into()), "the worker cannot evaluate"),
+            (|group, _, _| group.members[0].is_healthy = false, "i-1 is marked unhealthy"),
+            (|group, _, _| group.members.push(GroupMember::new("i-2".into(), "InService", true)), "EC2 reports no"),
+            (|group, _, _| group.members.push(GroupMember::new("i-2".into(), "Standby", false)), ""),
+            (|_, _, targets| targets.clear(), "i-1 is not registered with load balancer db"),
+            (|_, _, targets| targets.push(("i-1".into(), "initial".into())), "i-1 is initial in load balancer db"),
+        ];
+        for (change, expected) in rows {
+            let mut group =
+                Group { members: vec![GroupMember::new("i-1".into(), "InService", true)], ..Group::default() };
+            let (instance, system, ebs) = ("ok".into(), "ok".into(), Some("impaired".into()));
+            let mut status = StatusChecks { state: InstanceState::Running, instance, system, ebs };
+            let mut targets = vec![("i-1".into(), "InService".into())];
+            change(&mut group, &mut status, &mut targets);
+            let balancer = LoadBalancer::Classic("db".into());
+            let found = group.health_problems(&[("i-1".into(), status)].into(), &[(&balancer, targets)]).concat();
+            assert!(found.starts_with(expected) && found.is_empty() == expected.is_empty(), "{expected}: {found}");
+        }
+    }
+
+    #[test]
+    fn a_group_name_stays_one_word_in_a_command() {
+        let command = processes_command("resume", "a's; b", ["Terminate"]);
+        assert!(command.ends_with(r"-name 'a'\''s; b' --scaling-processes Terminate"), "{command}");
     }
 }

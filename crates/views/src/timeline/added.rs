@@ -42,6 +42,22 @@ pub(super) fn essence(extension: &Extension) -> String {
             with_attempt(e.attempt, format!("stop scavenge {}: {reason}", e.scavenge_id))
         }
         Extension::CapacityReserved(e) => capacity(e),
+        Extension::GroupObserved(e) if e.suspended.is_empty() => group(&e.group, "nothing is suspended", &[]),
+        Extension::GroupObserved(e) => group(&e.group, "already suspended:", &e.suspended),
+        Extension::GroupSuspendRequested(e) => group(&e.group, "suspend", &e.processes),
+        Extension::GroupSuspended(e) => {
+            group(&e.group, &format!("suspension {}{}", outcome(e.outcome), because(&e.reason)), &[])
+        }
+        Extension::GroupSuspensionLifted(e) => {
+            format!("WARNING: {}", group(&e.group, "resumed outside this update:", &e.processes))
+        }
+        Extension::GroupResumeRequested(e) => group(&e.group, "all members are healthy; resume", &e.processes),
+        Extension::GroupResumed(e) => {
+            group(&e.group, &format!("resume {}{}", outcome(e.outcome), because(&e.reason)), &[])
+        }
+        Extension::GroupLeftSuspended(e) => {
+            format!("WARNING: {}: {}", group(&e.group, "left suspended:", &e.processes), e.reason)
+        }
         // The other variants are fields added to released types, which `extended` handles.
         _ => String::new(),
     }
@@ -84,6 +100,10 @@ pub(super) fn extended(event: &Event, extension: &Extension, released: String) -
 
 fn hook(hook: Hook, command: &str) -> String {
     format!("{} `{command}`", hook.key())
+}
+
+fn group(name: &str, what: &str, processes: &[String]) -> String {
+    format!("Auto Scaling group {name}: {what} {}", processes.join(", ")).trim_end().to_owned()
 }
 
 fn because(reason: &Option<String>) -> String {

@@ -81,6 +81,12 @@ impl Driver {
                 EffectReport::Call(perform::node(admin.stop_scavenge(node, id)).await)
             }
             SideEffect::Reserve(place) => EffectReport::Call(ec2(fleet.reserve(place)).await),
+            SideEffect::SuspendGroup { group, processes } => {
+                EffectReport::Call(ec2(fleet.suspend_processes(group, processes)).await)
+            }
+            SideEffect::ResumeGroup { group, processes } => {
+                EffectReport::Call(ec2(fleet.resume_processes(group, processes)).await)
+            }
             SideEffect::Release(reservations) => EffectReport::Call(self.release(reservations, deadline).await),
             _ => not_executed("this worker does not support the action"),
         };

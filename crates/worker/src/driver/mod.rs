@@ -2,6 +2,7 @@
 //! decision; the driver only performs the I/O.
 
 mod calls;
+mod groups;
 mod hooks_and_effects;
 mod intent;
 mod known_restarts;
@@ -64,6 +65,7 @@ pub(super) struct Driver {
     /// The tasks and hooks that this process is running, with the revisions of their intents.
     commands: Vec<(Revision, hooks_and_effects::RunningCommand)>,
     health: polls::HealthPoller,
+    groups: groups::GroupPollers,
     probes: probing::Probes,
     superseding: superseding::SupersedingRequest,
 }
@@ -108,6 +110,7 @@ impl Driver {
             wait_log: Default::default(),
             commands: Vec::new(),
             health: Default::default(),
+            groups: Default::default(),
             probes: Default::default(),
             superseding: Default::default(),
         }
@@ -201,7 +204,13 @@ impl Driver {
                 let survey_request = request.map(|request| (request, operation, &*self.worker.log));
                 let other_clusters = neighbours(&self.worker.clusters, &self.cluster);
                 self.observations
-                    .survey_unplanned(&self.handle, &other_clusters, &self.worker.clock, survey_request)
+                    .survey_unplanned(
+                        &self.handle,
+                        &other_clusters,
+                        &self.worker.clock,
+                        survey_request,
+                        &self.signals.setup.spec,
+                    )
                     .await;
             }
         } else if !self.observations.is_observing()
@@ -236,6 +245,8 @@ impl Driver {
             // A query can take seconds, and decisions that bring a node back need fresh observations.
             self.drain_observations();
             self.observations.collect_survey(self.now());
+            self.signals.setup.spec.set_group_survey(&self.observations.groups);
+            self.collect_groups();
             self.collect_writes();
             let directive = self.aggregate.decide(&self.inputs(), self.now());
             match directive.decision {

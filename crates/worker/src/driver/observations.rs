@@ -8,6 +8,9 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 
 use super::known_restarts::StartedProcesses;
+use crate::aggregate::ResolvedSpec;
+use crate::auto_scaling::survey_groups;
+use crate::domain::auto_scaling::{GroupInspection, GroupSurvey};
 use crate::domain::disk::Disk;
 use crate::domain::ids::{Address, InstanceId, NodeName, ProcessId};
 use crate::domain::instance::{Instance, InstanceState};
@@ -47,8 +50,10 @@ pub(crate) struct Observations {
     disks: BTreeMap<NodeName, Disk>,
     /// The latest survey, which planning uses, and its time.
     survey: Option<(Moment, Survey)>,
+    /// The Auto Scaling groups, as of that survey.
+    pub groups: GroupSurvey,
     unanswered_since: Option<Moment>,
-    running_survey: JoinSet<Survey>,
+    running_survey: JoinSet<(Survey, GroupSurvey)>,
 }
 
 impl Observations {
@@ -242,8 +247,8 @@ impl Observations {
     /// Stores the result of the background survey, if it has finished.
     pub fn collect_survey(&mut self, now: Moment) {
         while let Some(found) = self.running_survey.try_join_next() {
-            let found = found.unwrap_or_else(|died| std::panic::resume_unwind(died.into_panic()));
-            self.keep(found, now);
+            let (found, groups) = found.unwrap_or_else(|died| std::panic::resume_unwind(died.into_panic()));
+            self.keep(found, groups, now);
         }
     }
 
@@ -252,10 +257,11 @@ impl Observations {
         self.unanswered_since.map_or(Duration::ZERO, |since| now.since(since))
     }
 
-    fn keep(&mut self, found: Survey, now: Moment) {
+    fn keep(&mut self, found: Survey, groups: GroupSurvey, now: Moment) {
         let since = self.unanswered_since.unwrap_or(now);
-        self.unanswered_since = found.is_worth_another().then_some(since);
-        self.survey = Some((now, found));
+        let is_incomplete = found.is_worth_another() || groups.values().any(GroupInspection::is_worth_another);
+        self.unanswered_since = is_incomplete.then_some(since);
+        (self.survey, self.groups) = (Some((now, found)), groups);
     }
 
     /// Surveys EC2 again in the background, for a planned update. A survey starts if the last one predates `outdated`.
@@ -263,7 +269,7 @@ impl Observations {
     pub fn survey_again(
         &mut self,
         outdated: Moment,
-        left_to_do: UpdateRequested,
+        (left_to_do, spec): (UpdateRequested, &ResolvedSpec),
         plan: &UpdatePlanned,
         now: Moment,
         handle: &ClusterHandle,
@@ -284,8 +290,12 @@ impl Observations {
         };
         // Skip the survey until every instance is described. No node is touched before then either.
         if let Some(members) = plan.members.iter().map(member).collect() {
-            let handle = handle.clone();
-            self.running_survey.spawn(async move { survey_planned(&handle, &left_to_do, members).await });
+            let (handle, spec) = (handle.clone(), spec.clone());
+            self.running_survey.spawn(async move {
+                let found = survey_planned(&handle, &left_to_do, members).await;
+                let groups = survey_groups(&*handle.fleet, &spec, &found).await;
+                (found, groups)
+            });
         }
     }
 
@@ -296,9 +306,10 @@ impl Observations {
         neighbours: &Neighbours,
         clock: &Arc<dyn Clock>,
         request: Option<SurveyRequest<'_>>,
+        spec: &ResolvedSpec,
     ) {
         let is_fresh =
-            |(at, survey): &(Moment, Survey)| !survey.is_worth_another() || clock.now().since(*at) < SURVEY_INTERVAL;
+            |(at, _): &(Moment, Survey)| self.unanswered_since.is_none() || clock.now().since(*at) < SURVEY_INTERVAL;
         if self.survey.as_ref().is_some_and(is_fresh) {
             return;
         }
@@ -323,6 +334,7 @@ impl Observations {
             self.watch.set_survey_details(details);
         }
         let found = found.or_before(self.survey.take().map(|(_, before)| before));
-        self.keep(found, clock.now());
+        let groups = survey_groups(&*handle.fleet, spec, &found).await;
+        self.keep(found, groups, clock.now());
     }
 }

@@ -42,6 +42,7 @@ impl Driver {
                 };
                 self.signals.reservations.observe(started, self.now(), listed);
             }
+            Query::Group(name) => self.read_group(&name).await,
             Query::Scavenge { node, id } => self.poll_scavenge(&node, id.as_deref()).await,
             Query::License { node, address } => {
                 let is_valid = has_license(&*self.handle.admin, &address).await;
@@ -76,7 +77,7 @@ impl Driver {
         if let (Some(outdated), Some(plan)) = (polls.survey_older_than, &state.plan)
             && let Some(request) = left_to_do(state)
         {
-            self.observations.survey_again(outdated, request, plan, now, &self.handle);
+            self.observations.survey_again(outdated, (request, &self.signals.setup.spec), plan, now, &self.handle);
         }
         self.observations.set_cadence(state);
         if polls.next_node_is_ready {
@@ -84,6 +85,9 @@ impl Driver {
         }
         if let Some(job) = &polls.health {
             self.poll_health(job, now);
+        }
+        if let Some(groups) = &polls.groups {
+            self.poll_groups(groups);
         }
         self.run_probe(polls.probe);
     }

@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use esdb_rollout_core::domain::auto_scaling::Group;
 use esdb_rollout_core::domain::capacity::Reservation;
 use esdb_rollout_core::domain::cluster::{NodeState, ReplicaSubscription, View};
 use esdb_rollout_core::domain::ids::{Address, InstanceId, ProcessId, Revision, StreamName};
@@ -17,6 +18,7 @@ use serde_json::json;
 use tokio::time::sleep;
 use uuid::Uuid;
 
+use crate::groups::Groups;
 use crate::invariants::{AFTER_NODE, BEFORE_NODE, FREEZES};
 use crate::maintenance::{Hook, Hooks, Script};
 use crate::ports::FaultyPorts;
@@ -116,6 +118,12 @@ pub enum Bug {
     DoesNotWaitForTheCommand,
     /// Gives every attempt a new run id.
     ChangesTheRunId,
+    /// Neither suspends an Auto Scaling group nor verifies its suspension.
+    SkipsTheSuspension,
+    /// Neither resumes an Auto Scaling group nor verifies that it is resumed.
+    ForgetsTheResume,
+    /// Trusts a suspension without reading it back.
+    OverlooksALift,
 }
 
 /// A fault-free scenario whose request has the additional fields in `more`.
@@ -184,12 +192,26 @@ impl Bug {
         (Bug::CreatesNoScavengePoint, "erased"),
         (Bug::DoesNotWaitForTheCommand, "overlap"),
         (Bug::ChangesTheRunId, "run id"),
+        (Bug::SkipsTheSuspension, "suspended"),
+        (Bug::SkipsTheSuspension, "terminated"),
+        (Bug::ForgetsTheResume, "resumed"),
+        (Bug::OverlooksALift, "lifted"),
     ];
 
     /// The scenario that exposes this bug: the seed's random one, unless the bug needs a rare condition.
     pub fn scenario(self, seed: u64) -> Scenario {
         match self {
             Bug::ResignsWithoutPriority => Scenario::calm(seed),
+            Bug::SkipsTheSuspension | Bug::ForgetsTheResume => {
+                Scenario { groups: Some(Groups::ONE), ..Scenario::calm(seed) }
+            }
+            Bug::OverlooksALift => Scenario {
+                groups: Some(Groups::ONE),
+                cued: vec![(Cue::SecondNode, Duration::from_secs(1), Act::OperatorResumesGroups)],
+                heal_at: Duration::from_secs(120),
+                steered: true,
+                ..Scenario::calm(seed)
+            },
             Bug::ForgetsThePriority => {
                 let mut s = Scenario::calm(seed);
                 s.world.faults.push(Fault::ResignationsIgnored { times: u32::MAX });
@@ -726,5 +748,22 @@ impl Bug {
             _ => {}
         }
         ports.stop_without_bug(call).await
+    }
+
+    /// Makes a group appear as the worker's intents would leave it.
+    pub fn describe_group(self, ports: &FaultyPorts, group: &mut Group) {
+        if !matches!(self, Bug::SkipsTheSuspension | Bug::ForgetsTheResume | Bug::OverlooksALift) {
+            return;
+        }
+        ports.shared.checker(|c| {
+            for e in c.histories.values().flatten().filter(|e| e.text("group") == group.name) {
+                let processes = e.list("processes").filter_map(|process| process.as_str());
+                match e.kind.as_str() {
+                    "GroupSuspendRequested" => group.suspended.extend(processes.map(str::to_owned)),
+                    "GroupResumeRequested" => processes.for_each(|process| _ = group.suspended.remove(process)),
+                    _ => {}
+                }
+            }
+        });
     }
 }

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use esdb_rollout_core::domain::auto_scaling::GroupAccess;
 use esdb_rollout_core::domain::ids::ClusterName;
 use esdb_rollout_core::ports::EventLog;
 use esdb_rollout_core::update::action::Call;
@@ -46,6 +47,10 @@ impl Commands for FaultyPorts {
             _ => return None,
         };
         self.hook(name).map(|_| Run::of(name))
+    }
+
+    fn group_access(&self, _: &ClusterName) -> GroupAccess {
+        self.shared.group_access
     }
 
     fn client(&self, _: &ClusterName) -> Option<Arc<dyn EventLog>> {

@@ -3,6 +3,7 @@
 //! JSON of the events. It shares no code with the product's decisions or call audit.
 
 mod gates;
+mod groups;
 mod hooks;
 mod restarts;
 mod runs;
@@ -260,6 +261,9 @@ pub struct Checker {
     runs: Vec<runs::Run>,
     restarts: Vec<restarts::Restarts>,
     polls: Vec<hooks::Poll>,
+    groups: groups::GroupTruth,
+    /// Whether the request runs a command that declares no restart.
+    pub command_leaves_nodes_serving: bool,
     /// Nodes whose `after_node` is recorded as skipped since they were last drained.
     skipped: BTreeSet<usize>,
     /// When each freeze or thaw was committed, with the end of the freeze.
@@ -332,6 +336,8 @@ impl Checker {
             runs: Vec::new(),
             restarts: vec![Default::default(); count],
             polls: Vec::new(),
+            groups: groups::GroupTruth::new(world),
+            command_leaves_nodes_serving: false,
             skipped: BTreeSet::new(),
             freezes: Vec::new(),
             probe_writes: Vec::new(),
@@ -591,6 +597,7 @@ impl Checker {
                 self.free_at.insert(kind, cluster.now());
             }
         }
+        self.observe_groups(cluster);
         self.observe_nodes(cluster);
         self.observe_processes(cluster);
         self.observe_scavenges(cluster);
@@ -1056,6 +1063,9 @@ impl Checker {
         if matches!(call, Call::StopInstance { .. }) && !self.nodes[n].ours {
             self.check_drained(now, n);
         }
+        if matches!(call, Call::StopInstance { .. } | Call::RebootInstance { .. }) {
+            self.check_group_before_stop(w, n);
+        }
         self.check_service(w, n, me, call);
         if is_task {
             // The instance keeps running, so a stop from now on is an external change.
@@ -1428,6 +1438,7 @@ impl Checker {
             }
         }
         self.check_no_tags_left(w);
+        self.check_groups_restored(w);
         for reservation in w.reservations() {
             let what = format!("{} is left, for {}", reservation.id, reservation.instance_type);
             self.violation("reserved", now, what);

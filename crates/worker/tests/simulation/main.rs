@@ -6,6 +6,7 @@
 mod bugs;
 mod commands;
 mod exhaustive;
+mod groups;
 mod invariants;
 mod maintenance;
 mod operator;
@@ -232,6 +233,19 @@ fn the_restart_rule_applies_to_a_new_cluster_without_a_waiver() {
     let s = Scenario { ran_before: Duration::from_secs(30), ..Scenario::calm(5) };
     let played = play(&s, Some(Bug::OverlooksARestart));
     assert!(played.violations.iter().any(|violation| violation.rule == "restart"), "{}", played.trace);
+}
+
+#[test]
+fn a_group_that_is_resumed_from_outside_causes_an_alert_and_no_further_stop() {
+    let alerts = AtomicU64::new(0);
+    on_all_processors(1, 8, |seed| {
+        let mut s = Scenario { heal_at: Duration::from_secs(90), ..Scenario::calm(seed) };
+        groups::add(&mut s, &mut esdb_rollout_sim::world::Random::named(seed, "groups"), true);
+        let played = play(&s, None);
+        assert!(played.violations.is_empty(), "{}", played.trace);
+        alerts.fetch_add(u64::from(played.trace.contains("code=groupSuspensionLifted")), Ordering::Relaxed);
+    });
+    assert!(alerts.into_inner() >= 4, "too few seeds lift a suspension during the update");
 }
 
 /// A worker that has seen a lease expire does not restart its wait when the event store fails to respond.

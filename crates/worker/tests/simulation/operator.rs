@@ -223,7 +223,9 @@ pub fn unblocking_command(history: &[Entry]) -> Option<(&'static str, Value)> {
     }
     // Only an operator can open these gates.
     let parked = newest(&["UpdateParked", "RetryRequested", "NodeSelected", "RestartSeen", "RestartNotSeen"]);
-    if let Some(parked) = parked.filter(|e| ["writeGap", "restart"].contains(&e.text("gate"))) {
+    if let Some(parked) =
+        parked.filter(|e| ["writeGap", "restart", "groupLifted", "groupResume"].contains(&e.text("gate")))
+    {
         return Some(("RetryRequested", json!({ "answers": parked.revision, "by": APPROVER })));
     }
     // A rollback waits only at the `dataUnknown` gate.

@@ -23,7 +23,7 @@ use uuid::Uuid;
 
 use crate::bugs::Bug;
 use crate::invariants::{Checker, FREEZES, SEEDS, START, Violation, who};
-use crate::maintenance::Hooks;
+use crate::maintenance::{Declared, Hooks};
 use crate::operator::{self, Responder};
 use crate::ports::{FaultyPorts, Shared, SteppedClock, WorkerProcess};
 use crate::scenario::{Act, Command, Cue, OTHER_INSTALLATION_TAG, Scenario, Side};
@@ -123,7 +123,10 @@ impl Play {
         } else {
             cluster.clone()
         };
+        scenario.groups.iter().for_each(|groups| cluster.with(|w| groups.create(w)));
         let mut checker = cluster.with(|w| Checker::new(w));
+        checker.command_leaves_nodes_serving =
+            scenario.script.declared == Declared::Nothing && scenario.request.get("run").is_some();
         if scenario.world.faults.iter().any(|f| matches!(f, Fault::SomebodyChangesType { .. })) {
             (0..scenario.world.names.len()).for_each(|n| checker.operator_changed_type(n));
         }
@@ -142,6 +145,7 @@ impl Play {
             bug,
             planned: scenario.planned,
             script: scenario.script,
+            group_access: scenario.groups.as_ref().map(|groups| groups.access).unwrap_or_default(),
             counted: Default::default(),
         });
         let began = Instant::now();
@@ -270,6 +274,9 @@ impl Play {
         for (cue, delay, act) in std::mem::take(&mut self.scenario.cued) {
             let has_come = match cue {
                 Cue::Crash => self.crashed,
+                Cue::Suspension => {
+                    self.shared.checker(|c| c.histories.values().flatten().any(|e| e.kind == "GroupSuspended"))
+                }
                 Cue::SecondNode => self.shared.checker(|c| {
                     let history = c.histories.get(&self.update).into_iter().flatten();
                     let begun = history.filter(|e| matches!(e.kind.as_str(), "InstanceStopRequested" | "TaskStarted"));
@@ -454,6 +461,8 @@ impl Play {
             Act::Exit(n) => self.shared.cluster.with(|w| w.shutdown(n)),
             Act::KillLeader => self.shared.cluster.with(|w| w.leader().into_iter().for_each(|l| w.kill(l))),
             Act::FreezeLeader => self.shared.cluster.with(|w| w.leader().into_iter().for_each(|l| w.freeze(l))),
+            Act::OperatorResumesGroups => self.shared.observe(|c, w| c.lift_suspensions(w)),
+            Act::OperatorStops(n) if !self.shared.observe(|c, w| c.is_shielded(w, n)) => {}
             // EC2's response to an external call does not matter.
             Act::OperatorStops(n) => drop(self.shared.cluster.with(|w| w.stop_instances(&[w.instance_of(n).clone()]))),
             Act::OperatorStarts(n) => {

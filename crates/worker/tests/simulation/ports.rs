@@ -8,6 +8,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use esdb_rollout_core::domain::auto_scaling::{
+    AttachedVolume, Group, GroupAccess, InstanceRefresh, LaunchSource, LoadBalancer, ProcessNames, ScheduledAction,
+    StatusByInstance, TargetStates,
+};
 use esdb_rollout_core::domain::capacity::{Reservation, WantedPlace};
 use esdb_rollout_core::domain::cluster::{NodeState, ReplicaSubscription, View};
 use esdb_rollout_core::domain::disk::Disk;
@@ -53,6 +57,7 @@ pub struct Shared {
     pub bug: Option<Bug>,
     pub planned: Option<Planned>,
     pub script: Script,
+    pub group_access: GroupAccess,
     /// The numbers of appends and of calls so far, as [`Planned`] counts them.
     pub counted: [AtomicUsize; 2],
 }
@@ -214,7 +219,7 @@ impl FaultyPorts {
         f(&mut self.life.random.lock().unwrap())
     }
 
-    fn chance(&self, percent: impl Fn(&Wire) -> u32) -> bool {
+    pub fn chance(&self, percent: impl Fn(&Wire) -> u32) -> bool {
         let percent = percent(&self.shared.wire);
         percent > 0 && self.shared.faulty.load(Ordering::SeqCst) && self.draw(|r| r.percent(percent))
     }
@@ -575,8 +580,8 @@ impl FaultyPorts {
         self.may_die(where_).await;
     }
 
-    /// Creates or cancels a capacity reservation, with faults.
-    async fn capacity_call<F: Future<Output = Result<Done, FleetError>> + Send + 'static>(
+    /// Changes a capacity reservation or an Auto Scaling group, with faults.
+    pub async fn other_aws_call<F: Future<Output = Result<Done, FleetError>> + Send + 'static>(
         &self,
         what: String,
         check: impl FnOnce(&mut Checker, Duration),
@@ -1086,7 +1091,7 @@ impl Fleet for FaultyPorts {
             shared.observe(|_, _| ());
             answer
         };
-        self.capacity_call(what, |checker, now| checker.reserves(now, me, &tag), effect).await
+        self.other_aws_call(what, |checker, now| checker.reserves(now, me, &tag), effect).await
     }
 
     async fn reserved(&self, update: UpdateId) -> Result<Vec<Reservation>, FleetError> {
@@ -1119,12 +1124,52 @@ impl Fleet for FaultyPorts {
         }
         let (fleet, id) = (self.fleet.clone(), id.to_owned());
         let me = self.life.incarnation;
-        self.capacity_call(
+        self.other_aws_call(
             format!("cancel {id}"),
             |checker, now| checker.releases(now, me),
             || async move { fleet.cancel_reservation(&id).await },
         )
         .await
+    }
+
+    async fn describe_group(&self, group: &str) -> Result<Option<Group>, FleetError> {
+        let mut found = self.group_read(self.fleet.describe_group(group)).await?;
+        if let Some((bug, group)) = self.shared.bug.zip(found.as_mut()) {
+            bug.describe_group(self, group);
+        }
+        Ok(found)
+    }
+
+    async fn suspend_processes(&self, group: &str, processes: &ProcessNames) -> Result<Done, FleetError> {
+        self.group_call(true, group, processes).await
+    }
+
+    async fn resume_processes(&self, group: &str, processes: &ProcessNames) -> Result<Done, FleetError> {
+        self.group_call(false, group, processes).await
+    }
+
+    async fn target_states(&self, balancer: &LoadBalancer) -> Result<TargetStates, FleetError> {
+        self.group_read(self.fleet.target_states(balancer)).await
+    }
+
+    async fn instance_refreshes(&self, group: &str) -> Result<Vec<InstanceRefresh>, FleetError> {
+        self.group_read(self.fleet.instance_refreshes(group)).await
+    }
+
+    async fn scheduled_actions(&self, group: &str) -> Result<Vec<ScheduledAction>, FleetError> {
+        self.group_read(self.fleet.scheduled_actions(group)).await
+    }
+
+    async fn launch_type(&self, source: &LaunchSource) -> Result<Option<InstanceType>, FleetError> {
+        self.group_read(self.fleet.launch_type(source)).await
+    }
+
+    async fn status_checks(&self, ids: &[InstanceId]) -> Result<StatusByInstance, FleetError> {
+        self.group_read(self.fleet.status_checks(ids)).await
+    }
+
+    async fn attached_volumes(&self, ids: &[InstanceId]) -> Result<Vec<AttachedVolume>, FleetError> {
+        self.group_read(self.fleet.attached_volumes(ids)).await
     }
 }
 

@@ -8,6 +8,7 @@ use esdb_rollout_core::update::limits::FIRST_ANSWER_TIMEOUT;
 use esdb_rollout_sim::model::{Fault, WorldConfig};
 use esdb_rollout_sim::world::Random;
 
+use crate::groups::{self, Groups};
 use crate::maintenance::{self, Hooks, Script};
 use crate::operator::{self, Operator};
 use crate::rare;
@@ -30,6 +31,8 @@ pub enum Act {
     OperatorSetsPriority(usize, i32),
     /// Terminates the instance that the product has stopped, if there is one.
     OperatorTerminates,
+    /// Resumes all processes of every Auto Scaling group, as Terraform does.
+    OperatorResumesGroups,
     /// An installation with a different event store tags the instance, overwriting any existing tag.
     OperatorTags(usize),
     /// Removes the fencing tag, whichever update it belongs to.
@@ -73,6 +76,8 @@ pub enum Cue {
     Crash,
     /// The second node's stop or task is announced.
     SecondNode,
+    /// The suspension of an Auto Scaling group is recorded.
+    Suspension,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -250,6 +255,7 @@ pub struct Scenario {
     /// What the command does, if the request names it.
     pub script: Script,
     pub hooks: Hooks,
+    pub groups: Option<Groups>,
     /// Used only if the request is for a scavenge.
     pub scavenges: ScavengeHistory,
     /// Whether the status view is compared with the world after each event.
@@ -317,6 +323,7 @@ impl Scenario {
             planned: None,
             script: Script::UPGRADE,
             hooks: Hooks::default(),
+            groups: None,
             scavenges: ScavengeHistory::default(),
             checks_status: false,
             heal_at: Duration::ZERO,
@@ -337,6 +344,7 @@ impl Scenario {
         let mut r = Random::named(seed, "scenario");
         let mut s = Self::calm(seed);
         if r.percent(4) {
+            groups::draw(&mut s);
             return s;
         }
         s.world.replicas = usize::try_from(r.below(3)).unwrap_or(0);
@@ -376,6 +384,7 @@ impl Scenario {
         rare::draw_rarest(&mut s);
         hold_capacity(&mut s);
         maintenance::draw(&mut s);
+        groups::draw(&mut s);
         scavenges::draw(&mut s);
         scope_workers(&mut s);
         s

@@ -9,6 +9,7 @@
 
 mod bugs;
 mod commands;
+mod groups;
 mod invariants;
 mod maintenance;
 mod operator;
@@ -28,6 +29,7 @@ use std::time::Duration;
 use esdb_rollout_sim::world::Random;
 use serde_json::json;
 
+use groups::Groups;
 use maintenance::{Hooks, Script, add_option};
 use parallel::on_all_processors;
 use play::{Played, play};
@@ -73,6 +75,8 @@ struct Setup {
     hooks: bool,
     probe: bool,
     capacity: bool,
+    /// Whether the nodes are in an Auto Scaling group.
+    group: bool,
     /// Whether the worker is scoped to the update, as in `apply`.
     scoped: bool,
 }
@@ -109,9 +113,14 @@ fn setups() -> Vec<Setup> {
             hooks: bits & 1 != 0,
             probe: bits & 2 != 0,
             capacity: bits & 4 != 0,
+            group: false,
             scoped: false,
         };
         all.extend((0..combinations).map(setup));
+        // A group matters only to operations that take a node down. It is tried alone and with all other options.
+        if !matches!(operation, Scavenge | Inspect) {
+            all.extend([0, combinations - 1].map(|bits| Setup { group: true, ..setup(bits) }));
+        }
         // The scope does not affect how the options work, so one setup with all of them is enough.
         all.push(Setup { scoped: true, ..setup(combinations - 1) });
     }
@@ -121,8 +130,9 @@ fn setups() -> Vec<Setup> {
 impl Case {
     /// The name of the case, such as `Patch+hooks+probe/Cancel@Crash/Call-17-CrashDuring`.
     fn name(&self) -> String {
-        let Setup { operation, hooks, probe, capacity, scoped } = self.setup;
-        let options = [(hooks, "+hooks"), (probe, "+probe"), (capacity, "+capacity"), (scoped, "+scoped")];
+        let Setup { operation, hooks, probe, capacity, group, scoped } = self.setup;
+        let options =
+            [(hooks, "+hooks"), (probe, "+probe"), (capacity, "+capacity"), (group, "+group"), (scoped, "+scoped")];
         let options: String = options.iter().filter(|(is_on, _)| *is_on).map(|(_, name)| *name).collect();
         let steering = self.steering.map_or("alone".into(), |(command, cue)| format!("{command:?}@{cue:?}"));
         let crash = self.crash.map_or("none".into(), |p| format!("{:?}-{}-{:?}", p.site, p.at, p.wrong));
@@ -158,6 +168,7 @@ impl Case {
             add_option(&mut s, "WithProbe");
         }
         s.scoped_workers = usize::from(self.setup.scoped);
+        s.groups = self.setup.group.then_some(Groups::ONE);
         if self.setup.hooks {
             s.hooks = Hooks::ALL;
         }
@@ -184,7 +195,7 @@ impl Case {
             None | Some((Command::Pause, _)) => &["UpdateCompleted"],
             Some((_, Cue::SecondNode)) => &["UpdateCancelled"],
             // The command may come after the end, or before there is anything to roll back.
-            Some((_, Cue::Crash)) => &["UpdateCancelled", "UpdateCompleted"],
+            Some((_, Cue::Crash | Cue::Suspension)) => &["UpdateCancelled", "UpdateCompleted"],
         };
         // A start that was lost in a crash is retried, unless the update was cancelled or rolled back. In that case the
         // node gets its previous type, and the final event reports the lost start.

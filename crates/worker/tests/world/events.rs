@@ -430,6 +430,9 @@ fn enumerated_values_are_frozen() {
         ("beforeNode", GateName::BeforeNode),
         ("afterNode", GateName::AfterNode),
         ("restart", GateName::Restart),
+        ("groupSuspension", GateName::GroupSuspension),
+        ("groupLifted", GateName::GroupLifted),
+        ("groupResume", GateName::GroupResume),
     ]);
     check(&[("process", RestartKind::Process), ("machine", RestartKind::Machine)]);
     check(&[("continue", OnRestartTimeout::Continue), ("park", OnRestartTimeout::Park)]);

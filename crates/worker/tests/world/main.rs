@@ -1,6 +1,7 @@
 //! Complete updates, run by the real worker loop in the simulated world. The tests use virtual time, and start no
 //! servers or processes.
 
+mod auto_scaling;
 mod cancel_and_rollback;
 mod capacity;
 mod concurrent_appends;

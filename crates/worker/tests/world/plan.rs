@@ -524,6 +524,15 @@ fn assert_well_formed(found: &Assessment, what: &str) {
 
 /// Checks whose failure is tested in another file.
 const ELSEWHERE: &[(&str, &str)] = &[
+    ("autoScalingUnreadable", "crates/worker/tests/world/auto_scaling.rs"),
+    ("autoScalingNotSuspended", "crates/worker/tests/world/auto_scaling.rs"),
+    ("autoScalingVolume", "crates/worker/tests/world/auto_scaling.rs"),
+    ("autoScalingRefresh", "crates/worker/tests/world/auto_scaling.rs"),
+    ("autoScalingHealth", "crates/worker/tests/world/auto_scaling.rs"),
+    ("autoScalingSchedule", "crates/worker/tests/world/auto_scaling.rs"),
+    ("autoScalingLifetime", "crates/worker/tests/world/auto_scaling.rs"),
+    ("autoScalingLaunchType", "crates/worker/tests/world/auto_scaling.rs"),
+    ("autoScalingSuspension", "crates/worker/tests/world/auto_scaling.rs"),
     ("typeNotAllowed", "crates/worker/tests/world/node_discovery.rs"),
     ("clusterNotObservable", "crates/worker/tests/world/node_discovery.rs"),
     ("commandNotChecked", "crates/worker/tests/world/operation_plans.rs"),

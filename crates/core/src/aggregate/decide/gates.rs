@@ -18,12 +18,13 @@ use crate::update::state::{FROZEN, Step};
 type GateCheck = fn(&Deciding<'_>, &NodeName) -> Option<Decision>;
 
 /// Read-only gates come first, because a reservation costs money and a drain takes the node out of use.
-const GATES: [(GateName, GateCheck); 7] = [
+const GATES: [(GateName, GateCheck); 8] = [
     (GateName::Freeze, |d, _| d.freeze()),
     (GateName::Checks, |d, _| d.checks()),
     (GateName::HooksMissing, |d, node| d.command_is_configured(node).or_else(|| d.hooks_are_configured(node))),
     (GateName::WriteGap, |d, _| d.write_gap()),
     (GateName::WhileOut, |d, node| d.health(node)),
+    (GateName::GroupSuspension, |d, node| d.group_gate(node)),
     (GateName::Capacity, |d, node| d.capacity_before_selection(node)),
     (GateName::BeforeNode, |d, node| d.before_node(node)),
 ];

@@ -52,7 +52,13 @@ impl Update {
         let hook = self.hooks.open_attempt().map(|(announced, _)| *announced);
         let requests = self.capacity.requests.iter().filter(|r| r.result.is_none()).map(|r| r.announced);
         let release = self.capacity.release.map(|(announced, _)| announced);
-        task.chain(scavenge).chain(hook).chain(requests).chain(release).map(|announced| announced.revision)
+        let groups = self.groups.by_name.values().filter_map(|group| Some(group.open.as_ref()?.intent));
+        task.chain(groups)
+            .chain(scavenge)
+            .chain(hook)
+            .chain(requests)
+            .chain(release)
+            .map(|announced| announced.revision)
     }
 
     /// Whether this process has yet to record something that only it knows: a hook's outcome or a scavenge's id. A
@@ -70,6 +76,7 @@ impl Update {
     /// Returns every rule that the decision would violate.
     pub fn audit(&self, decision: &Decision, inputs: &Inputs<'_>, now: Moment) -> Result<(), Vec<Violation>> {
         let Inputs { observed, signals, .. } = inputs;
+        self.audit_groups(decision, signals)?;
         match decision {
             Decision::Call(action) => {
                 audit(action, &self.state, observed, now)?;

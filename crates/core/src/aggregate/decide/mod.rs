@@ -6,6 +6,7 @@
 mod capacity;
 mod command;
 mod gates;
+mod groups;
 mod health;
 mod hooks;
 mod intent;
@@ -25,6 +26,7 @@ use super::{Decision, Directive, Extension, GateName, Inputs, NewEntry, ParkedFi
 use crate::domain::cluster::MemberEntry;
 use crate::domain::ids::NodeName;
 use crate::domain::time::Moment;
+use crate::update::action::Call;
 use crate::update::event::{Event, UpdateParked};
 use crate::update::limits::TAKE_OVER_QUIET;
 use crate::update::observed::Observed;
@@ -35,7 +37,10 @@ impl Update {
     /// Decides the next step. The result depends only on the stream and on `inputs`, so crash recovery needs no
     /// special code.
     pub fn decide(&self, inputs: &Inputs<'_>, now: Moment) -> Directive {
-        let proposal = react_for(&self.state, &inputs.signals.setup.spec, &inputs.observed, now);
+        let unheld = groups::without_hold_tag(self, &inputs.observed);
+        let for_lifecycle =
+            Observed { instances: unheld.as_ref().unwrap_or(inputs.observed.instances), ..inputs.observed.clone() };
+        let proposal = react_for(&self.state, &inputs.signals.setup.spec, &for_lifecycle, now);
         let Inputs { observed, signals, .. } = inputs;
         let deciding =
             Deciding { update: self, state: &self.state, inputs, observed, signals, proposal: &proposal, now };
@@ -47,6 +52,7 @@ impl Update {
             survey_older_than: deciding.survey_poll(&gates),
             health: deciding.health_poll(&gates),
             probe: deciding.probe_rate(&gates),
+            groups: deciding.group_poll(&gates),
             next_node_is_ready: gates.reached(GateName::Capacity),
         };
         Directive { decision: deciding.with_unresponsive_current_node(deciding.decide(gates)), polls }
@@ -67,11 +73,19 @@ struct Deciding<'a> {
 
 impl Deciding<'_> {
     fn decide(&self, gates: gates::Gates<'_>) -> Decision {
+        if let Some(execution) = self.due_group_call() {
+            return Decision::Execute(execution);
+        }
         if let Next::Act(action) = self.proposal {
-            return Decision::Call(action.clone());
+            let takes_down = matches!(action.call, Call::StopInstance { .. } | Call::RebootInstance { .. });
+            return takes_down.then(|| self.read_back()).flatten().unwrap_or_else(|| Decision::Call(action.clone()));
         }
         if let Some(execution) = self.due_effect() {
-            return Decision::Execute(execution);
+            let takes_down = execution.effect.starts_the_task() && self.takes_nodes_down();
+            return takes_down.then(|| self.read_back()).flatten().unwrap_or(Decision::Execute(execution));
+        }
+        if let Some(step) = self.group_step() {
+            return step;
         }
         // Returning a node to service takes precedence over everything else.
         let is_out = self.state.in_hand.as_ref().is_some_and(|current| current.step.out_of_service());
@@ -107,7 +121,8 @@ impl Deciding<'_> {
                 None => {}
             }
         }
-        let blocker = blocker.filter(|_| needs_cleanups).or(gates.into_blocker());
+        // Groups are resumed last, because a node that is still drained may fail the health checks.
+        let blocker = blocker.filter(|_| needs_cleanups).or_else(|| self.resume_groups()).or(gates.into_blocker());
         blocker.or_else(|| self.task_step()).unwrap_or_else(|| self.lifecycle_step())
     }
 

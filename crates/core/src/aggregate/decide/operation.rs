@@ -73,6 +73,9 @@ impl Deciding<'_> {
         let Some(current) = &self.state.in_hand else {
             return Ok(self.unverified_scavenge_end(event).unwrap_or_else(|| event.clone()).into());
         };
+        if let Some(blocked) = self.group_blocks(current, event) {
+            return Err(Box::new(blocked));
+        }
         let task = self.update.spec.operation.task_name();
         let end = || self.hides_unfinished_task(event).then(|| unwanted_end(self.state, self.observed, self.now))?;
         Ok(match (end().unwrap_or_else(|| event.clone()), task) {

@@ -1,6 +1,7 @@
 //! The parts of an update's state outside the node lifecycle. Each depends only on the stream.
 
 mod capacity;
+mod groups;
 mod hooks;
 mod overrides;
 mod probe;
@@ -11,6 +12,7 @@ mod task;
 use std::time::Duration;
 
 pub(super) use capacity::*;
+pub(super) use groups::*;
 pub(super) use hooks::*;
 pub(super) use overrides::*;
 pub(super) use probe::*;

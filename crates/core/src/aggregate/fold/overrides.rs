@@ -21,11 +21,7 @@ impl Overrides {
         match (folded.event, folded.extension) {
             (_, Some(Extension::Parked(parked))) => self.parked_for = Some(parked.gate),
             (Some(Event::UpdateParked(parked)), _) => self.parked_for = gate_of_older_worker(parked),
-            (Some(Event::RetryRequested(retry)), _)
-                if state.granting.contains(&folded.recorded.revision) && state.parked_at == Some(retry.answers) =>
-            {
-                self.granted.extend(self.parked_for);
-            }
+            (Some(Event::RetryRequested(_)), _) => self.granted.extend(self.retried_gate(folded, state)),
             (Some(event), _) if ends_a_node_update(event) || matches!(event, Event::NodeSelected(_)) => {
                 self.granted.clear()
             }
@@ -36,6 +32,13 @@ impl Overrides {
             }
             _ => {}
         }
+    }
+
+    /// The gate at which the update was parked, if the event is a retry that took effect. `state` must include it.
+    pub fn retried_gate(&self, folded: Folded<'_>, state: &State) -> Option<GateName> {
+        let Some(Event::RetryRequested(retry)) = folded.event else { return None };
+        let took_effect = state.granting.contains(&folded.recorded.revision) && state.parked_at == Some(retry.answers);
+        self.parked_for.filter(|_| took_effect)
     }
 
     fn revoke_hooks(&mut self) {

@@ -60,6 +60,13 @@ pub(super) fn extended(mut generator: SchemaGenerator) -> Definitions {
         define::<ScavengeEnded>(g),
         define::<TaskStopRequested>(g),
         define::<CapacityReserved>(g),
+        define::<GroupObserved>(g),
+        define::<GroupSuspendRequested>(g),
+        define::<GroupSuspended>(g),
+        define::<GroupSuspensionLifted>(g),
+        define::<GroupResumeRequested>(g),
+        define::<GroupResumed>(g),
+        define::<GroupLeftSuspended>(g),
     ];
     let mut all = Value::Object(generator.take_definitions(true));
     for (event, added) in &fields {

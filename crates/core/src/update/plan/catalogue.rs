@@ -6,7 +6,8 @@ use super::check::Applies::{
 use super::check::Evaluation::{self, Changed, Cluster, External, Member, Node, Survey};
 use super::check::{Check, Theme};
 use super::{
-    account, automation, cluster, estimate, instance, instance_type, mapping, recovery, request, scavenge, server,
+    account, auto_scaling, automation, cluster, estimate, instance, instance_type, mapping, recovery, request,
+    scavenge, server,
 };
 use crate::domain::inspection::IamAction;
 use crate::update::event::Reason;
@@ -242,11 +243,52 @@ pub const CATALOGUE: &[Check] = &[
         "hibernation is disabled",
         "an instance without hibernation, which prevents a type change",
         REPLACE]),
-    check(Theme::Instance, "autoScalingGroup", Refuse, W | D | A, Node(instance::auto_scaling_group), [
-        "no Auto Scaling group",
+    check(Theme::Instance, auto_scaling::GROUP_CHECK, Refuse, W | D | A, Node(auto_scaling::membership), [
+        "no Auto Scaling group, or the configuration allows it",
         "an instance that is not replaced automatically when it stops",
-        "detach the instance from the group, or suspend the group's HealthCheck and ReplaceUnhealthy processes and \
-         waive this check"]).only(Restarts),
+        "set auto_scaling_groups = \"suspend\" for the cluster in the worker's configuration, so that the worker \
+         suspends the group during the update (see docs/auto-scaling.md)"]).only(Restarts),
+    check(Theme::Instance, "autoScalingUnreadable", Refuse, 0, Cluster(auto_scaling::unreadable), [
+        "Auto Scaling groups can be read",
+        "a description of each Auto Scaling group, to verify its suspension",
+        "allow autoscaling:DescribeAutoScalingGroups in the IAM policy of the worker's role, and make sure that the \
+         worker can reach Auto Scaling"]).only(Restarts),
+    check(Theme::Instance, "autoScalingNotSuspended", Refuse, 0, Cluster(auto_scaling::not_suspended), [
+        "Auto Scaling groups will not replace a node",
+        "HealthCheck and ReplaceUnhealthy suspended by the group's owner or by the worker",
+        "set auto_scaling_groups = \"suspend\" for the cluster, or suspend both processes yourself"]).only(Restarts),
+    check(Theme::Instance, auto_scaling::VOLUME_CHECK, Refuse, W, Node(auto_scaling::volume), [
+        "the database survives a termination",
+        "a database volume that is kept if the group terminates the instance, as it does if it is resumed while the \
+         node is stopped",
+        "set DeleteOnTermination to false for the volume (aws ec2 modify-instance-attribute --block-device-mappings), \
+         or accept the risk and waive this check"]).only(Restarts),
+    check(Theme::Instance, "autoScalingRefresh", Refuse, A, Cluster(auto_scaling::refresh), [
+        "no instance refresh",
+        "no instance refresh in progress, because it replaces members",
+        "wait for the refresh to finish, or cancel it (aws autoscaling cancel-instance-refresh)"]).only(Restarts),
+    check(Theme::Instance, "autoScalingHealth", Warn, W, Cluster(auto_scaling::health), [
+        "members pass the group's health checks",
+        "members that are known to pass the group's health checks, because the worker resumes the group only then",
+        "fix the member or the worker's read permissions; otherwise the group is left suspended"]).only(Restarts),
+    check(Theme::Instance, "autoScalingSchedule", Warn, W, Cluster(auto_scaling::schedule), [
+        "no scheduled scaling actions",
+        "no scheduled action that changes the group's size during the update",
+        "run the update between the actions"]).only(Restarts),
+    check(Theme::Instance, "autoScalingLifetime", Warn, W, Cluster(auto_scaling::lifetime), [
+        "no maximum instance lifetime",
+        "members that the group does not replace because of their age",
+        "make sure that no member reaches that age during the update, or clear the limit"]).only(Restarts),
+    check(Theme::Instance, "autoScalingLaunchType", Warn, W, Cluster(auto_scaling::launch_type), [
+        "new members get the target type",
+        "a group that launches replacements with the target type",
+        "set the target type in the launch template, without an instance refresh; the update does not edit \
+         it"]).only(Stops),
+    check(Theme::Instance, "autoScalingSuspension", Info, 0, Cluster(auto_scaling::suspension), [
+        "no Auto Scaling group is changed",
+        "the autoscaling:SuspendProcesses and autoscaling:ResumeProcesses permissions, which have no dry run",
+        "make sure that the worker's role has both, and that nothing resumes the group during the \
+         update"]).only(Restarts),
     check(Theme::Instance, "clusterManager", Refuse, W | D | A, Node(instance::cluster_manager), [
         "no cluster manager",
         "an instance that Kubernetes or another cluster manager does not replace or start automatically",

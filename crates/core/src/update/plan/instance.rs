@@ -85,10 +85,6 @@ pub(super) fn hibernation(_: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
     Finding::unless(found, "not configured")
 }
 
-pub(super) fn auto_scaling_group(_: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
-    Finding::unless(node.instance.auto_scaling_group.as_ref().map(|group| format!("{node} belongs to {group}")), "none")
-}
-
 /// Prefixes of the tag keys that cluster managers put on their instances.
 const MANAGER_TAGS: [(&str, &str); 9] = [
     ("kubernetes.io/cluster/", "Kubernetes"),

@@ -4,6 +4,7 @@
 
 mod account;
 mod assess;
+mod auto_scaling;
 mod automation;
 mod catalogue;
 mod check;
@@ -25,6 +26,7 @@ mod waiver;
 
 pub use assess::{Assessment, ForetoldStep, Planning, assess, check_again, plan};
 pub(crate) use assess::{check_again_for, plan_for};
+pub use auto_scaling::{GROUP_CHECK, VOLUME_CHECK};
 pub(crate) use automation::managed_nodes;
 pub use catalogue::{CATALOGUE, find, reason};
 pub use check::{Check, Theme, to_be_done};

@@ -1,5 +1,6 @@
 //! Remedies that depend on the finding, with a command to copy where one exists.
 
+use super::auto_scaling::suspend_commands;
 use super::automation::types_to_set;
 use super::check::{Check, CheckInput};
 use super::cluster::is_down_for_all;
@@ -15,6 +16,7 @@ pub(super) fn of(check: &Check, input: &CheckInput<'_>, node: Option<&NodeName>)
         "leaderNotAgreed" => without_quorum(input)
             .map(|_| "no leader can be elected while a majority of voters is down; restore them first".into()),
         "infrastructureAsCode" => types_to_set(input),
+        "autoScalingNotSuspended" => Some(format!("{}: {}", check.remedy, suspend_commands(input))),
         "votersDiffer" => too_many_voters(input),
         _ => node
             .zip(instance)

@@ -3,6 +3,7 @@
 use super::catalogue::reason;
 use super::digest;
 use super::request::check_request;
+use crate::domain::auto_scaling::{GroupAccess, GroupSurvey};
 use crate::update::event::{Reason, UpdateRequested};
 use crate::update::spec::{Operation, Spec};
 
@@ -26,11 +27,14 @@ pub struct ResolvedSpec {
     spec: Spec,
     /// The disruption that the command declares, or why it is not allowed. `None` if it was not looked up.
     command: Option<Result<Disruption, Reason>>,
+    group_access: GroupAccess,
+    /// The survey of the Auto Scaling groups. It is kept here because the released `Survey` cannot grow.
+    group_survey: GroupSurvey,
 }
 
 impl From<Spec> for ResolvedSpec {
     fn from(spec: Spec) -> Self {
-        Self { spec, command: None }
+        Self { spec, ..Self::default() }
     }
 }
 
@@ -39,6 +43,28 @@ impl ResolvedSpec {
     #[must_use]
     pub fn with_command(self, command: Result<Disruption, Reason>) -> Self {
         Self { command: Some(command), ..self }
+    }
+
+    /// Adds what the cluster's configuration allows for members of Auto Scaling groups.
+    #[must_use]
+    pub fn with_group_access(self, group_access: GroupAccess) -> Self {
+        Self { group_access, ..self }
+    }
+
+    /// What the cluster's configuration allows for members of Auto Scaling groups.
+    pub fn group_access(&self) -> GroupAccess {
+        self.group_access
+    }
+
+    /// Sets the input of the preflight checks of Auto Scaling groups.
+    pub fn set_group_survey(&mut self, survey: &GroupSurvey) {
+        if self.group_survey != *survey {
+            self.group_survey = survey.clone();
+        }
+    }
+
+    pub(super) fn group_survey(&self) -> &GroupSurvey {
+        &self.group_survey
     }
 
     /// The resize or restart that a request names by its released strategy.

@@ -1,5 +1,6 @@
 //! Waivers: an operator accepts the risk of a failed check, for one node or all, optionally until a given time.
 
+use super::auto_scaling::{GROUP_CHECK, VOLUME_CHECK};
 use super::catalogue;
 use crate::domain::ids::{NodeName, Revision};
 use crate::update::event::{CheckWaived, CommandRef, CommandRefused, Event, Reason};
@@ -32,7 +33,7 @@ impl Waiver {
 
     /// Whether the waiver applies to this finding and has not expired.
     pub(crate) fn covers(&self, check: &str, node: Option<&NodeName>, wall: jiff::Timestamp) -> bool {
-        self.check == check
+        (self.check == check || self.check == GROUP_CHECK && check == VOLUME_CHECK)
             && (self.node.is_none() || self.node.as_ref() == node)
             && self.until.is_none_or(|until| until > wall)
     }

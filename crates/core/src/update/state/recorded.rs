@@ -20,6 +20,13 @@ pub(crate) const ADDED_TYPES: &[&str] = &[
     "ScavengeEnded",
     "TaskStopRequested",
     "CapacityReserved",
+    "GroupObserved",
+    "GroupSuspendRequested",
+    "GroupSuspended",
+    "GroupSuspensionLifted",
+    "GroupResumeRequested",
+    "GroupResumed",
+    "GroupLeftSuspended",
 ];
 
 /// An event of the stream, as it was read.

@@ -1,0 +1,141 @@
+//! Updates members of Auto Scaling groups in place. A group terminates a member that is down, unless its
+//! [`REQUIRED_PROCESSES`](crate::domain::auto_scaling::REQUIRED_PROCESSES) are suspended. Such a group is called
+//! *protected* here.
+//!
+//! - `protect.rs` suspends a group before its first member is selected, and reads the suspension back before every
+//!   call that takes a member down. It also detects a suspension that was *lifted*: resumed outside the update.
+//! - `resume.rs` is the cleanup that resumes the group before the update ends.
+//! - This file has what both need: the polls, and the calls with their outcomes.
+
+mod protect;
+mod resume;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use super::Deciding;
+use super::gates::Gates;
+use super::intent::EffectStatus;
+use crate::aggregate::fold::{GroupCall, GroupState};
+use crate::aggregate::{
+    Decision, EffectReport, Execution, GateName, GroupPoll, GroupResumed, GroupSuspended, NewEntry, Outcome, SideEffect,
+};
+use crate::domain::auto_scaling::{Group, GroupAccess, ProcessNames};
+use crate::domain::ec2::in_its_words;
+use crate::domain::ids::NodeName;
+use crate::domain::time::Moment;
+use crate::update::action::CallOutcome;
+use crate::update::limits::{EC2_CALL_TIMEOUT, START_RETRY_MAX, TAKE_OVER_QUIET};
+
+pub(super) use protect::without_hold_tag;
+
+/// The polling interval. It bounds how long a lifted suspension goes unnoticed while a node is down.
+const POLL_EVERY: Duration = Duration::from_secs(2);
+/// The polling interval while the update is parked or paused with every node in service, which may last for days.
+const IDLE_POLL_EVERY: Duration = Duration::from_secs(10);
+/// A read is stale after this time, which allows for one lost poll at the idle rate.
+const READ_MAX_AGE: Duration = Duration::from_secs(20);
+/// The longest time that a group takes to report a change. It usually does so at once.
+const REPORTED_WITHIN: Duration = Duration::from_secs(10);
+/// The backoff after the first failed call. It doubles with each further failure.
+const FIRST_BACKOFF: Duration = Duration::from_secs(2);
+
+impl Deciding<'_> {
+    /// The group of a node's instance, if this update must protect the node from it. Once the stream names a group,
+    /// that applies to every worker, whatever its configuration.
+    fn group_of(&self, node: &NodeName) -> Option<&str> {
+        let is_allowed = self.signals.setup.spec.group_access() != GroupAccess::Refuse;
+        if !is_allowed && self.update.groups.by_name.is_empty() {
+            return None;
+        }
+        self.observed.instances.get(&self.state.member(node)?.instance)?.instance.auto_scaling_group.as_deref()
+    }
+
+    /// The oldest time at which a read of the group still counts: it must be recent, and follow the group's events.
+    fn read_horizon(&self, name: &str) -> Moment {
+        let changed_at = self.update.groups.by_name.get(name).map(|group| group.changed_at);
+        Moment(self.now.0.saturating_sub(READ_MAX_AGE)).max(changed_at.unwrap_or_default())
+    }
+
+    fn current_description(&self, name: &str) -> Option<&Group> {
+        self.signals.groups.described_since(name, self.read_horizon(name))
+    }
+
+    /// The groups to poll in the background.
+    pub(super) fn group_poll(&self, gates: &Gates<'_>) -> Option<GroupPoll> {
+        let current = self.state.in_hand.as_ref();
+        let next = gates.node.filter(|_| gates.reached(GateName::GroupSuspension));
+        let needed = current.map(|current| &current.node).or(next).and_then(|node| self.group_of(node));
+        let recorded = self.update.groups.by_name.keys().map(String::as_str);
+        let groups: BTreeSet<String> = recorded.chain(needed).map(str::to_owned).collect();
+        let is_out = current.is_some_and(|current| current.step.out_of_service());
+        let is_idle = !is_out && (self.state.parked.is_some() || self.state.stands_still());
+        let every = if is_idle { IDLE_POLL_EVERY } else { POLL_EVERY };
+        (!groups.is_empty()).then(|| GroupPoll { groups, every, with_health: self.ends_the_update() })
+    }
+
+    /// The call whose intent was just recorded.
+    pub(super) fn due_group_call(&self) -> Option<Execution> {
+        self.update.groups.by_name.iter().find_map(|(name, state)| {
+            let call = state.open.as_ref()?;
+            self.if_due(call.intent, state.nodes.first()?, || {
+                let (group, processes) = (name.clone(), ProcessNames::new(&call.processes)?);
+                Some(match call.suspends {
+                    true => SideEffect::SuspendGroup { group, processes },
+                    false => SideEffect::ResumeGroup { group, processes },
+                })
+            })
+        })
+    }
+
+    /// The step that a group needs now, whatever the node lifecycle is doing. `None` while the store is unavailable,
+    /// because a failing append takes seconds and would delay the start of a stopped node.
+    pub(super) fn group_step(&self) -> Option<Decision> {
+        if self.observed.store.away_since.is_some() {
+            return None;
+        }
+        let step = self.update.groups.by_name.iter().find_map(|(name, state)| match &state.open {
+            Some(call) => self.call_outcome(name, call).map(Decision::record),
+            None => self.lifted_suspension(name, state),
+        });
+        step.or_else(|| self.suspend_again())
+    }
+
+    /// The outcome of a call, once it was refused, the group reports its effect, or it can no longer take effect.
+    fn call_outcome(&self, name: &str, call: &GroupCall) -> Option<NewEntry> {
+        let event = |outcome, processes, reason: Option<&str>| {
+            let (group, reason) = (name.to_owned(), reason.map(str::to_owned));
+            Some(match call.suspends {
+                true => GroupSuspended { group, outcome, processes, reason }.into(),
+                false => GroupResumed { group, outcome, processes, reason }.into(),
+            })
+        };
+        let (settled, was_accepted) = match self.status(call.intent) {
+            EffectStatus::Unacknowledged | EffectStatus::Due(_) | EffectStatus::Running => return None,
+            EffectStatus::Expired => return event(Outcome::NotStarted, vec![], Some("the call was not made in time")),
+            EffectStatus::Finished(_, EffectReport::Call(CallOutcome::Refused { code, message, .. })) => {
+                return event(Outcome::Failed, vec![], Some(&in_its_words(code, message)));
+            }
+            EffectStatus::Finished(at, EffectReport::Call(CallOutcome::Accepted { .. })) => (at, true),
+            EffectStatus::Finished(at, _) => (at.after(EC2_CALL_TIMEOUT), false),
+            EffectStatus::OtherProcess => (call.intent.seen.after(TAKE_OVER_QUIET), false),
+        };
+        let group = self.signals.groups.described_since(name, call.intent.seen)?;
+        let took_effect = |process: &&String| group.suspended.contains(*process) == call.suspends;
+        let changed: Vec<String> = call.processes.iter().filter(took_effect).cloned().collect();
+        if changed == call.processes {
+            return event(Outcome::Succeeded, changed, None);
+        }
+        self.signals.groups.described_since(name, settled.after(REPORTED_WITHIN))?;
+        // An accepted suspension that appears later must not be mistaken for the owner's, or it would never be resumed.
+        let processes = if was_accepted && call.suspends { call.processes.clone() } else { changed };
+        event(Outcome::Unknown, processes, Some("the group does not report the change"))
+    }
+
+    /// Whether the backoff after a failed call has passed.
+    fn may_call(&self, group: &GroupState) -> bool {
+        let backoff =
+            |failures: u32| FIRST_BACKOFF.saturating_mul(2_u32.saturating_pow(failures - 1)).min(START_RETRY_MAX);
+        group.failures.as_ref().is_none_or(|(failures, _)| self.now.since(group.changed_at) >= backoff(*failures))
+    }
+}

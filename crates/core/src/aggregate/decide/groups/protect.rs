@@ -1,0 +1,220 @@
+//! Keeps a group from terminating the member that the update takes down.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::super::{Deciding, parked_at};
+use crate::aggregate::codes::{GROUP_NOT_SUSPENDED, GROUP_SUSPENSION_LIFTED};
+use crate::aggregate::fold::GroupState;
+use crate::aggregate::{
+    Decision, Disruption, GateName, GroupObserved, GroupSuspendRequested, GroupSuspensionLifted, NewEntry, Query,
+    Update,
+};
+use crate::domain::auto_scaling::{
+    Group, GroupAccess, REPLACING_PROCESSES, REQUIRED_PROCESSES, processes_command, protects_members,
+};
+use crate::domain::ids::{InstanceId, NodeName};
+use crate::domain::instance::HOLD_TAG;
+use crate::update::event::{Event, ForeignChangeSeen, UpdateParked};
+use crate::update::limits::PERSON_AFTER;
+use crate::update::observed::{InstanceSeen, Observed};
+use crate::update::react::answer;
+use crate::update::state::{InHand, STOP_NOT_DONE, Step, TURNED_BACK};
+
+/// The update parks after this many failed attempts to suspend a group. With their backoff they span a minute.
+const ATTEMPTS_BEFORE_PARKING: u32 = 6;
+/// A failed read before a call is repeated after this time, until the call's intent expires.
+const READ_RETRY_AFTER: Duration = Duration::from_secs(1);
+
+/// The instances as the node lifecycle must see them after a lifted suspension: without the hold tag, which would keep
+/// the current node stopped for minutes. `None` if that makes no difference.
+pub(in crate::aggregate::decide) fn without_hold_tag(
+    update: &Update,
+    observed: &Observed<'_>,
+) -> Option<BTreeMap<InstanceId, InstanceSeen>> {
+    let current = update.state.in_hand.as_ref().filter(|_| update.groups.lifted.is_some())?;
+    observed.instances.get(&current.instance).filter(|seen| seen.instance.is_held())?;
+    let mut instances = observed.instances.clone();
+    instances.get_mut(&current.instance)?.instance.details.tags.remove(HOLD_TAG);
+    Some(instances)
+}
+
+impl Deciding<'_> {
+    /// Whether the operation takes its nodes down. A scavenge, for example, does not.
+    pub(in crate::aggregate::decide) fn takes_nodes_down(&self) -> bool {
+        self.signals.setup.spec.disruption() >= Disruption::Process
+    }
+
+    fn may_suspend(&self) -> bool {
+        self.signals.setup.spec.group_access() == GroupAccess::Suspend
+    }
+
+    /// The gate before a node is selected.
+    pub(in crate::aggregate::decide) fn group_gate(&self, node: &NodeName) -> Option<Decision> {
+        self.lift_blocks().or_else(|| self.takes_nodes_down().then(|| self.protect(node))?)
+    }
+
+    /// The step that replaces `event`, if that is an intent to take the current node down and its group is not
+    /// protected.
+    pub(in crate::aggregate::decide) fn group_blocks(&self, current: &InHand, event: &Event) -> Option<Decision> {
+        // Once the instance has been started, a further stop or reboot is part of the node's recovery.
+        let is_first = current.started_type.is_none();
+        let blocked = match event {
+            // The instance is already stopped, and this intent only lists another type.
+            Event::InstanceStopRequested(_) if current.step == Step::StartFailed => None,
+            Event::InstanceStopRequested(_) if is_first => self.group_gate(&current.node),
+            Event::InstanceStopRequested(_) | Event::InstanceRebootRequested(_) => self.protect(&current.node),
+            _ => None,
+        }?;
+        if is_first && current.step == Step::Stopping {
+            // The previous stop intent had no effect. Record that, so that the node counts as in service meanwhile.
+            return Some(Decision::record_event(ForeignChangeSeen {
+                node: current.node.clone(),
+                attempt: current.attempt,
+                what: STOP_NOT_DONE.into(),
+                found: TURNED_BACK.into(),
+                expected: "a stopping instance".into(),
+                observed: vec![],
+            }));
+        }
+        // The lifecycle does not process operators' commands while it has an event to record for a node that is down.
+        let command = answer(self.state, &self.observed.update).filter(|_| matches!(blocked, Decision::Wait(_)));
+        Some(command.map_or(blocked, Decision::record_event))
+    }
+
+    /// Reads the suspension back between an intent and its call that takes the current node down. Returns `None` if the
+    /// call may be made.
+    pub(in crate::aggregate::decide) fn read_back(&self) -> Option<Decision> {
+        let current = self.state.in_hand.as_ref()?;
+        let (name, recorded) = (self.group_of(&current.node)?, current.intent.as_ref()?.seen);
+        if let Some(step) = self.group_step() {
+            return Some(step);
+        }
+        let is_allowed = self.update.groups.lifted.is_none() || current.started_type.is_some();
+        let attempted = self.signals.groups.get(name).and_then(|reads| reads.attempted.as_ref());
+        match self.signals.groups.described_since(name, recorded) {
+            Some(group) if is_allowed && protects_members(&group.suspended) => return None,
+            None if attempted.is_none_or(|(at, _)| *at < recorded || self.now.since(*at) >= READ_RETRY_AFTER) => {
+                return Some(Decision::Observe(Query::Group(name.to_owned())));
+            }
+            Some(_) | None => {}
+        }
+        let detail =
+            format!("{} stays up, because the suspension of Auto Scaling group {name} is unconfirmed", current.node);
+        Some(self.wait(None, GROUP_NOT_SUSPENDED, detail))
+    }
+
+    /// The next step towards protecting a node from its group. `None` if the node is protected or in no group.
+    fn protect(&self, node: &NodeName) -> Option<Decision> {
+        let name = self.group_of(node)?;
+        let state = self.update.groups.by_name.get(name);
+        let waits = |detail| Some(self.wait(Some(node), GROUP_NOT_SUSPENDED, detail));
+        let Some(group) = self.current_description(name) else {
+            return match self.signals.groups.error(name) {
+                Some(error) => Some(self.unreadable(node, name, error)),
+                None => waits(format!("reading Auto Scaling group {name}")),
+            };
+        };
+        let is_protected = protects_members(&group.suspended);
+        match state {
+            Some(state) if state.open.is_some() => waits(format!("waiting for Auto Scaling group {name} to change")),
+            Some(state) if state.is_protected => self.lifted_suspension(name, state),
+            Some(state) if !is_protected => Some(self.suspend(node, group, state)),
+            Some(_) | None => {
+                let members = self.state.plan.iter().flat_map(|plan| &plan.members).map(|member| &member.node);
+                let nodes = members.filter(|node| self.group_of(node) == Some(name)).cloned().collect();
+                let suspended = group.suspended.iter().cloned().collect();
+                Some(Decision::record(GroupObserved { group: name.to_owned(), nodes, suspended }))
+            }
+        }
+    }
+
+    fn unreadable(&self, node: &NodeName, name: &str, error: &str) -> Decision {
+        let found = format!("{node} is not taken down, because Auto Scaling group {name} cannot be read: {error}");
+        if !self.delayed_for(GROUP_NOT_SUSPENDED, PERSON_AFTER) {
+            return self.delay(Some(node), GROUP_NOT_SUSPENDED, found);
+        }
+        let remedy = "check that the worker can reach Auto Scaling and has autoscaling:DescribeAutoScalingGroups; the \
+                      update then continues automatically";
+        self.park(Some(GateName::GroupSuspension), GROUP_NOT_SUSPENDED, found, remedy.into())
+    }
+
+    /// Suspends a group that is not protected, or parks if this worker may not or cannot do so.
+    fn suspend(&self, node: &NodeName, group: &Group, state: &GroupState) -> Decision {
+        if let Some(request) = self.suspension_request(group).filter(|_| self.may_call(state)) {
+            return Decision::record(request);
+        }
+        let found = format!("{node} is not taken down, because Auto Scaling group {} would replace it", group.name);
+        let (found, fix) = match state.failures.as_ref().filter(|_| self.may_suspend()) {
+            None => (found, "set auto_scaling_groups = \"suspend\" for the cluster and restart the worker"),
+            Some((failures, reason)) => {
+                let found = format!("{found}; it could not be suspended: {reason}");
+                if *failures < ATTEMPTS_BEFORE_PARKING {
+                    return self.delay(Some(node), GROUP_NOT_SUSPENDED, found);
+                }
+                (found, "allow the worker's role autoscaling:SuspendProcesses and autoscaling:ResumeProcesses")
+            }
+        };
+        let command = processes_command("suspend", &group.name, REQUIRED_PROCESSES);
+        let remedy =
+            format!("the update continues automatically once the group is suspended; {fix}, or run: {command}");
+        self.park(Some(GateName::GroupSuspension), GROUP_NOT_SUSPENDED, found, remedy)
+    }
+
+    /// The intent to suspend the processes that are still active, if this worker may suspend them.
+    fn suspension_request(&self, group: &Group) -> Option<NewEntry> {
+        let active = REPLACING_PROCESSES.into_iter().filter(|process| !group.suspended.contains(*process));
+        let processes: Vec<String> = active.map(str::to_owned).collect();
+        let is_possible = self.may_suspend() && !processes.is_empty();
+        is_possible.then(|| GroupSuspendRequested { group: group.name.clone(), processes }.into())
+    }
+
+    /// Suspends the group of a node that is down, if the attempt that followed the lift has failed.
+    pub(super) fn suspend_again(&self) -> Option<Decision> {
+        let current = self.state.in_hand.as_ref().filter(|_| self.update.node_is_out_of_service())?;
+        let name = self.group_of(&current.node)?;
+        self.update.groups.by_name.get(name).filter(|state| state.open.is_none() && self.may_call(state))?;
+        let group = self.current_description(name).filter(|group| !protects_members(&group.suspended))?;
+        self.suspension_request(group).map(Decision::record)
+    }
+
+    /// Records a lifted suspension. The alert and the intent to suspend again are in the same append, because a member
+    /// that is down may be seconds from its termination.
+    pub(super) fn lifted_suspension(&self, name: &str, state: &GroupState) -> Option<Decision> {
+        let group = self.current_description(name).filter(|_| state.is_protected)?;
+        let is_expected = |process: &&str| REQUIRED_PROCESSES.contains(process) || state.ours.contains(*process);
+        let lifted = REPLACING_PROCESSES.into_iter().filter(is_expected).filter(|p| !group.suspended.contains(*p));
+        let processes: Vec<String> = lifted.map(str::to_owned).collect();
+        if processes.is_empty() {
+            return None;
+        }
+        let alert = parked_at(Some(GateName::GroupLifted), self.lift_alert(name, &processes));
+        let again = self.suspension_request(group).filter(|_| !self.ends_the_update());
+        let lifted = GroupSuspensionLifted { group: name.to_owned(), processes }.into();
+        Some(Decision::Record([lifted].into_iter().chain(again).chain([alert]).collect()))
+    }
+
+    /// Parks the update while no operator has acknowledged a lifted suspension.
+    pub(super) fn lift_blocks(&self) -> Option<Decision> {
+        let (name, processes) = self.update.groups.lifted.as_ref()?;
+        let UpdateParked { found, remedy, .. } = self.lift_alert(name, processes);
+        Some(self.park(Some(GateName::GroupLifted), GROUP_SUSPENSION_LIFTED, found, remedy))
+    }
+
+    fn lift_alert(&self, name: &str, processes: &[String]) -> UpdateParked {
+        let found = format!(
+            "Auto Scaling group {name} was resumed outside this update ({}), so no further node is taken down",
+            processes.join(", ")
+        );
+        let suspend = match self.may_suspend() {
+            true => String::new(),
+            false => format!("suspend it again at once: {}; ", processes_command("suspend", name, REQUIRED_PROCESSES)),
+        };
+        let remedy = format!(
+            "{suspend}check that no member is marked unhealthy or being replaced; stop whatever resumed the group, \
+             such as Terraform (CloudTrail shows the ResumeProcesses call); then continue: esdb-rollout retry {}",
+            self.observed.update
+        );
+        UpdateParked { code: GROUP_SUSPENSION_LIFTED.into(), found, remedy }
+    }
+}

@@ -1,0 +1,118 @@
+//! The cleanup that resumes the processes which the update suspended.
+//!
+//! A resumed group immediately replaces any member that fails its health checks, and a suspended group does not run
+//! them. The worker therefore queries EC2 and the load balancers itself, and resumes only if every member would pass.
+
+use std::time::Duration;
+
+use super::super::Deciding;
+use crate::aggregate::codes::GROUP_NOT_RESUMED;
+use crate::aggregate::fold::GroupState;
+use crate::aggregate::{Decision, GateName, GroupLeftSuspended, GroupResumeRequested};
+use crate::domain::auto_scaling::processes_command;
+use crate::update::event::Event;
+use crate::update::limits::PERSON_AFTER;
+
+/// The update parks if a group cannot be resumed for this long. EC2's status checks and a load balancer's default
+/// threshold each need about three minutes after a start.
+const PARKS_AFTER: Duration = Duration::from_secs(10 * 60);
+/// The maximum age of the health results on which a resume is based. They take several calls to collect.
+const HEALTH_MAX_AGE: Duration = Duration::from_secs(8);
+
+/// How far the resume of one group has come.
+enum Resumption {
+    /// None of the update's processes is suspended.
+    Done,
+    /// These processes can be resumed now.
+    Ready(Vec<String>),
+    /// A read or a call is in progress.
+    Pending,
+    /// The group must not or cannot be resumed now, for this reason.
+    Blocked(String),
+}
+
+impl Deciding<'_> {
+    /// The step that precedes the final event. `None` if the update does not end now, or no group needs anything.
+    pub(in crate::aggregate::decide) fn resume_groups(&self) -> Option<Decision> {
+        if self.update.groups.by_name.is_empty() || !self.ends_the_update() {
+            return None;
+        }
+        let completes = self.proposed().iter().any(|event| matches!(event, Event::UpdateCompleted(_)));
+        // A lifted suspension may have damaged a member, so an operator must look before the update reports success.
+        if let Some(parked) = self.lift_blocks().filter(|_| completes) {
+            return Some(parked);
+        }
+        let mut blocked = None;
+        for (name, state) in &self.update.groups.by_name {
+            match self.resumption(name, state) {
+                Resumption::Done => {}
+                Resumption::Ready(processes) => {
+                    return Some(Decision::record(GroupResumeRequested { group: name.clone(), processes }));
+                }
+                Resumption::Pending => return Some(self.await_resume(name)),
+                Resumption::Blocked(reason) => blocked = blocked.or(Some((name, state, reason))),
+            }
+        }
+        blocked.map(|(name, state, reason)| self.not_resumed(name, state, reason, completes))
+    }
+
+    fn resumption(&self, name: &str, state: &GroupState) -> Resumption {
+        if state.ours.is_empty() && state.open.is_none() {
+            return Resumption::Done;
+        }
+        let Some(group) = self.current_description(name) else {
+            let error = self.signals.groups.error(name);
+            return error
+                .map_or(Resumption::Pending, |error| Resumption::Blocked(format!("it cannot be read: {error}")));
+        };
+        if state.open.is_some() {
+            return Resumption::Pending;
+        }
+        let processes: Vec<String> = state.ours.intersection(&group.suspended).cloned().collect();
+        if processes.is_empty() {
+            return Resumption::Done;
+        }
+        let health = self.signals.groups.get(name).and_then(|reads| reads.health.as_ref());
+        match (health.filter(|(at, _)| *at >= self.read_horizon(name)), &state.failures) {
+            (Some((_, problems)), _) if !problems.is_empty() => Resumption::Blocked(problems.join("; ")),
+            (Some((at, _)), _) if self.now.since(*at) <= HEALTH_MAX_AGE && self.may_call(state) => {
+                Resumption::Ready(processes)
+            }
+            (_, Some((_, reason))) => Resumption::Blocked(format!("the last call failed: {reason}")),
+            (Some(_), None) => Resumption::Blocked("the health of its members is being read again".into()),
+            (None, None) => Resumption::Pending,
+        }
+    }
+
+    fn await_resume(&self, name: &str) -> Decision {
+        self.wait(None, GROUP_NOT_RESUMED, format!("resuming Auto Scaling group {name}"))
+    }
+
+    /// Waits for a group that cannot be resumed, then sends an alert, and finally leaves the group suspended.
+    fn not_resumed(&self, name: &str, state: &GroupState, reason: String, completes: bool) -> Decision {
+        let found = format!("Auto Scaling group {name} is still suspended: {reason}");
+        let waited = self.update.groups.resume_delayed_at.map_or(Duration::ZERO, |since| self.now.since(since));
+        let gate = Some(GateName::GroupResume);
+        let is_parked = self.is_parked(gate, GROUP_NOT_RESUMED);
+        // A cancelled or failed update must free its cluster, so it ends once the alert has had time to be sent.
+        let gives_up = !completes && is_parked && waited > PARKS_AFTER + PERSON_AFTER;
+        let processes = state.to_resume().into_iter().cloned().collect();
+        if gives_up || self.is_overridden(GateName::GroupResume) {
+            let node = state.nodes.first().cloned().unwrap_or_default();
+            return Decision::record(GroupLeftSuspended { group: name.to_owned(), node, processes, reason });
+        }
+        if waited < PARKS_AFTER && !is_parked {
+            return self.delay(None, GROUP_NOT_RESUMED, found);
+        }
+        let resume = processes_command("resume", name, &processes);
+        let remedy = match completes {
+            true => format!(
+                "fix the cause, and the worker resumes the group; to end the update and leave the group suspended: \
+                 esdb-rollout retry {}",
+                self.observed.update
+            ),
+            false => format!("the update ends without resuming the group; once every member is healthy, run: {resume}"),
+        };
+        self.park(gate, GROUP_NOT_RESUMED, found, remedy)
+    }
+}

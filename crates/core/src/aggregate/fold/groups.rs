@@ -1,0 +1,113 @@
+//! The Auto Scaling groups that an update depends on, and the processes that it must resume in each.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{Folded, IntentRecord};
+use crate::aggregate::codes::GROUP_NOT_RESUMED;
+use crate::aggregate::{Extension, GateName, Outcome};
+use crate::domain::auto_scaling::protects_members;
+use crate::domain::ids::NodeName;
+use crate::domain::time::Moment;
+use crate::update::event::Event;
+
+#[derive(Clone, Debug, Default)]
+pub(in crate::aggregate) struct GroupsState {
+    /// The groups that have a `GroupObserved` event, by name.
+    pub by_name: BTreeMap<String, GroupState>,
+    /// The group whose suspension was lifted, with the lifted processes, until an operator acknowledges that.
+    pub lifted: Option<(String, Vec<String>)>,
+    /// When this process first saw that the end of the update waits for a resume.
+    pub resume_delayed_at: Option<Moment>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(in crate::aggregate) struct GroupState {
+    pub nodes: Vec<NodeName>,
+    /// Whether the stream says that the required processes are suspended.
+    pub is_protected: bool,
+    /// The processes that this update suspended and has not resumed.
+    pub ours: BTreeSet<String>,
+    /// The call that has no outcome yet.
+    pub open: Option<GroupCall>,
+    /// When this process first saw the group's latest event. An earlier read of the group is outdated.
+    pub changed_at: Moment,
+    /// The number of consecutive calls that did not succeed, and the reason for the last one.
+    pub failures: Option<(u32, String)>,
+}
+
+/// An intent to suspend or resume processes.
+#[derive(Clone, Debug)]
+pub(in crate::aggregate) struct GroupCall {
+    pub intent: IntentRecord,
+    pub suspends: bool,
+    pub processes: Vec<String>,
+}
+
+impl GroupsState {
+    /// Folds one event. `retried` is the gate at which the update was parked, if the event is an effective retry.
+    pub fn evolve(&mut self, folded: Folded<'_>, retried: Option<GateName>) {
+        match (folded.event, retried) {
+            (_, Some(GateName::GroupLifted)) => self.lifted = None,
+            (_, Some(GateName::GroupSuspension)) => self.by_name.values_mut().for_each(|group| group.failures = None),
+            (Some(Event::StepDelayed(e)), _) if e.reason == GROUP_NOT_RESUMED => {
+                self.resume_delayed_at.get_or_insert(folded.recorded.seen);
+            }
+            (Some(Event::NodeSelected(_)), _) => self.resume_delayed_at = None,
+            _ => {}
+        }
+        let Some((name, extension)) = folded.extension.and_then(|e| Some((e.group()?, e))) else { return };
+        if let Extension::GroupObserved(_) = extension {
+            self.by_name.entry(name.to_owned()).or_default();
+        }
+        let Some(group) = self.by_name.get_mut(name) else { return };
+        group.evolve(extension, folded.intent_record());
+        if let Extension::GroupSuspensionLifted(e) = extension {
+            self.lifted = Some((e.group.clone(), e.processes.clone()));
+        }
+    }
+}
+
+impl GroupState {
+    fn evolve(&mut self, extension: &Extension, record: IntentRecord) {
+        self.changed_at = record.seen;
+        let call =
+            |suspends, processes: &[String]| GroupCall { intent: record, suspends, processes: processes.to_vec() };
+        match extension {
+            Extension::GroupObserved(e) => {
+                (self.nodes, self.failures) = (e.nodes.clone(), None);
+                self.is_protected = protects_members(&e.suspended.iter().cloned().collect());
+                self.ours.retain(|process| e.suspended.contains(process));
+            }
+            Extension::GroupSuspendRequested(e) => self.open = Some(call(true, &e.processes)),
+            Extension::GroupSuspended(e) => {
+                self.ours.extend(e.processes.iter().cloned());
+                self.is_protected = e.outcome == Outcome::Succeeded;
+                self.close(e.outcome, e.reason.as_deref());
+            }
+            Extension::GroupSuspensionLifted(e) => {
+                self.ours.retain(|process| !e.processes.contains(process));
+                self.is_protected = false;
+            }
+            Extension::GroupResumeRequested(e) => {
+                (self.open, self.is_protected) = (Some(call(false, &e.processes)), false);
+            }
+            Extension::GroupResumed(e) => {
+                self.ours.retain(|process| !e.processes.contains(process));
+                self.close(e.outcome, e.reason.as_deref());
+            }
+            Extension::GroupLeftSuspended(_) => (self.ours, self.open, self.is_protected) = Default::default(),
+            _ => {}
+        }
+    }
+
+    fn close(&mut self, outcome: Outcome, reason: Option<&str>) {
+        let count = self.failures.as_ref().map_or(1, |(count, _)| count.saturating_add(1));
+        self.failures = (outcome != Outcome::Succeeded).then(|| (count, reason.unwrap_or_default().to_owned()));
+        self.open = None;
+    }
+
+    /// The processes that this update has suspended, or may have.
+    pub fn to_resume(&self) -> BTreeSet<&String> {
+        self.ours.iter().chain(self.open.iter().flat_map(|call| &call.processes)).collect()
+    }
+}

@@ -1,0 +1,44 @@
+//! The final check of calls that concern an Auto Scaling group. Like `update::audit`, it shares no rule with `decide`.
+
+use super::{Decision, Disruption, SideEffect, Signals, Update};
+use crate::update::action::Call;
+use crate::update::audit::Violation;
+
+impl Update {
+    /// A member is taken down only if a read after the intent shows its group as suspended. Only the update's own
+    /// processes are resumed.
+    pub(super) fn audit_groups(&self, decision: &Decision, signals: &Signals) -> Result<(), Vec<Violation>> {
+        let found = match decision {
+            Decision::Call(action)
+                if matches!(action.call, Call::StopInstance { .. } | Call::RebootInstance { .. }) =>
+            {
+                self.unconfirmed_group(signals)
+            }
+            Decision::Execute(execution) => match &execution.effect {
+                SideEffect::ResumeGroup { group, processes } => {
+                    let ours = self.groups.by_name.get(group).map(|state| &state.ours);
+                    let foreign = processes.as_slice().iter().find(|p| ours.is_none_or(|ours| !ours.contains(*p)));
+                    foreign.map(|process| format!("this update did not suspend {process} of {group}"))
+                }
+                effect if effect.starts_the_task() && signals.setup.spec.disruption() != Disruption::None => {
+                    self.unconfirmed_group(signals)
+                }
+                _ => None,
+            },
+            _ => None,
+        };
+        found.map_or(Ok(()), |found| Err(vec![Violation { rule: "S6", found }]))
+    }
+
+    /// Describes a group of the current node whose suspension has not been read back since the open intent.
+    fn unconfirmed_group(&self, signals: &Signals) -> Option<String> {
+        let current = self.state.in_hand.as_ref()?;
+        let (name, _) = self.groups.by_name.iter().find(|(_, group)| group.nodes.contains(&current.node))?;
+        let group = current.intent.as_ref().and_then(|intent| signals.groups.described_since(name, intent.seen));
+        let is_safe = group.is_some_and(|group| {
+            let has_left = group.members.iter().all(|member| member.instance != current.instance);
+            has_left || group.suspended.contains("HealthCheck") && group.suspended.contains("ReplaceUnhealthy")
+        });
+        (!is_safe).then(|| format!("Auto Scaling group {name} is not confirmed as suspended"))
+    }
+}

@@ -1,0 +1,86 @@
+//! The events about Auto Scaling groups. Like those in `events.rs`, they are a storage contract.
+
+use super::Outcome;
+use crate::domain::ids::NodeName;
+use crate::domain::stored::stored;
+
+stored! {
+    /// The state of an Auto Scaling group before a member is taken down. Recorded again if the group's owner suspends
+    /// it later.
+    #[non_exhaustive]
+    struct GroupObserved {
+        /// The group's name.
+        group: String,
+        /// The nodes that are members of the group.
+        nodes: Vec<NodeName>,
+        /// The processes that are suspended.
+        suspended: Vec<String>,
+    }
+
+    /// Intent: suspend processes of an Auto Scaling group. They are resumed before the update ends.
+    #[non_exhaustive]
+    struct GroupSuspendRequested {
+        /// The group's name.
+        group: String,
+        /// The processes to suspend. Those that are already suspended are left out.
+        processes: Vec<String>,
+    }
+
+    /// The outcome of a `GroupSuspendRequested`.
+    #[non_exhaustive]
+    struct GroupSuspended {
+        /// The group's name.
+        group: String,
+        /// Whether the group reports all requested processes as suspended.
+        outcome: Outcome,
+        /// The processes that the call suspended, and that the update must therefore resume.
+        processes: Vec<String>,
+        /// Why the call did not succeed.
+        reason?: String,
+    }
+
+    /// Processes of an Auto Scaling group were resumed outside the update. No further node is taken down until an
+    /// operator allows it.
+    #[non_exhaustive]
+    struct GroupSuspensionLifted {
+        /// The group's name.
+        group: String,
+        /// The processes that are no longer suspended.
+        processes: Vec<String>,
+    }
+
+    /// Intent: resume the processes that the update suspended. Every member passes the group's health checks.
+    #[non_exhaustive]
+    struct GroupResumeRequested {
+        /// The group's name.
+        group: String,
+        /// The processes to resume.
+        processes: Vec<String>,
+    }
+
+    /// The outcome of a `GroupResumeRequested`.
+    #[non_exhaustive]
+    struct GroupResumed {
+        /// The group's name.
+        group: String,
+        /// Whether the group reports all requested processes as active.
+        outcome: Outcome,
+        /// The processes that were resumed.
+        processes: Vec<String>,
+        /// Why the call did not succeed.
+        reason?: String,
+    }
+
+    /// The update ends without resuming an Auto Scaling group. An operator must resume it.
+    #[non_exhaustive]
+    struct GroupLeftSuspended {
+        /// The group's name.
+        group: String,
+        /// The first node of the group, under which the warning is listed.
+        node: NodeName,
+        /// The processes that the update suspended, or may have suspended.
+        processes: Vec<String>,
+        /// Why the group was not resumed.
+        reason: String,
+    }
+}

@@ -1,0 +1,55 @@
+//! The latest reads of an update's Auto Scaling groups.
+
+use std::collections::BTreeMap;
+
+use crate::domain::auto_scaling::Group;
+use crate::domain::time::Moment;
+
+/// The latest reads of each group, by name.
+#[derive(Debug, Default)]
+pub struct GroupWatch(BTreeMap<String, GroupReads>);
+
+/// The reads of one group. Each moment is the time at which a request was sent.
+#[derive(Debug, Default)]
+pub(super) struct GroupReads {
+    /// The latest successful description.
+    pub described: Option<(Moment, Group)>,
+    /// The latest read, and its error.
+    pub attempted: Option<(Moment, Option<String>)>,
+    /// The reasons why members would fail the group's health checks. Empty if all would pass.
+    pub health: Option<(Moment, Vec<String>)>,
+}
+
+impl GroupWatch {
+    /// Records the result of a read that was sent at `sent`, unless a later read has already returned.
+    pub fn observe(&mut self, name: &str, sent: Moment, result: Result<Group, String>) {
+        let reads = self.0.entry(name.to_owned()).or_default();
+        if reads.attempted.as_ref().is_none_or(|(at, _)| *at <= sent) {
+            reads.attempted = Some((sent, result.as_ref().err().cloned()));
+        }
+        if let Ok(group) = result
+            && reads.described.as_ref().is_none_or(|(at, _)| *at <= sent)
+        {
+            reads.described = Some((sent, group));
+        }
+    }
+
+    /// Records the result of [`Group::health_problems`], for reads that started at `sent`.
+    pub fn observe_health(&mut self, name: &str, sent: Moment, problems: Vec<String>) {
+        self.0.entry(name.to_owned()).or_default().health = Some((sent, problems));
+    }
+
+    pub(super) fn get(&self, name: &str) -> Option<&GroupReads> {
+        self.0.get(name)
+    }
+
+    /// The group's description, if it was requested at `since` or later.
+    pub(super) fn described_since(&self, name: &str, since: Moment) -> Option<&Group> {
+        self.get(name)?.described.as_ref().filter(|(at, _)| *at >= since).map(|(_, group)| group)
+    }
+
+    /// The error of the latest read.
+    pub(super) fn error(&self, name: &str) -> Option<&str> {
+        self.get(name)?.attempted.as_ref()?.1.as_deref()
+    }
+}

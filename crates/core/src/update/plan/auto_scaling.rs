@@ -1,0 +1,237 @@
+//! Preflight checks of the Auto Scaling groups whose members are updated in place.
+
+use std::collections::BTreeSet;
+
+use super::check::{CheckInput, NodeInput, to_be_done};
+use super::finding::{CheckVerdict, Finding};
+use crate::domain::auto_scaling::{
+    AttachedVolume, Group, GroupAccess, GroupInspection, REPLACING_PROCESSES, REQUIRED_PROCESSES, processes_command,
+    protects_members,
+};
+use crate::domain::disk::Disk;
+use crate::domain::time::lasting;
+
+/// The check that refuses members of a group, unless the cluster's configuration allows them.
+pub const GROUP_CHECK: &str = "autoScalingGroup";
+
+/// The check that the database survives a termination. A waiver of [`GROUP_CHECK`] covers it too.
+pub const VOLUME_CHECK: &str = "autoScalingVolume";
+
+fn is_allowed(input: &CheckInput<'_>) -> bool {
+    input.spec.group_access() != GroupAccess::Refuse
+}
+
+/// The names of the groups that have a node to update.
+fn group_names<'a>(input: &CheckInput<'a>) -> BTreeSet<&'a str> {
+    let members = input.survey.members.iter().filter(|(name, m)| to_be_done(input.request, name, &m.instance));
+    members.filter_map(|(_, member)| member.instance.auto_scaling_group.as_deref()).collect()
+}
+
+/// Evaluates each group that could be read. Returns the worst finding.
+fn each_group(input: &CheckInput<'_>, judge: impl Fn(&Group, &GroupInspection) -> Finding) -> Finding {
+    let inspected = group_names(input).into_iter().filter_map(|name| input.spec.group_survey().get(name));
+    let findings = inspected.filter_map(|found| Some(judge(found.group.as_ref()?.as_ref().ok()?, found)));
+    findings.reduce(combine).unwrap_or(Finding::NOT_APPLICABLE)
+}
+
+/// Like [`each_group`], for a check that applies only if the configuration allows members of groups.
+fn each_allowed_group(input: &CheckInput<'_>, judge: impl Fn(&Group, &GroupInspection) -> Finding) -> Finding {
+    if is_allowed(input) { each_group(input, judge) } else { Finding::NOT_APPLICABLE }
+}
+
+/// The worse of two findings. If they are equally bad, their texts are joined.
+fn combine(one: Finding, other: Finding) -> Finding {
+    match (&one.verdict, &other.verdict) {
+        (CheckVerdict::Failed(a), CheckVerdict::Failed(b)) => Finding::failed(format!("{a}; {b}")),
+        (CheckVerdict::Warned(a), CheckVerdict::Warned(b)) => Finding::warned(format!("{a}; {b}")),
+        (CheckVerdict::Unknown(a), CheckVerdict::Unknown(b)) if a != b => Finding::unknown(format!("{a}; {b}")),
+        _ => Finding::worst([one, other]),
+    }
+}
+
+/// Turns an unknown result into a failure, for a requirement that must be proven.
+fn must_be_known(finding: Finding) -> Finding {
+    if let CheckVerdict::Unknown(why) = finding.verdict { Finding::failed(why) } else { finding }
+}
+
+pub(super) fn membership(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
+    match &node.instance.auto_scaling_group {
+        None => Finding::passed("none".into()),
+        Some(group) if is_allowed(input) => Finding::passed(format!("in {group}, which the configuration allows")),
+        Some(group) => Finding::failed(format!("{node} belongs to {group}")),
+    }
+}
+
+pub(super) fn unreadable(input: &CheckInput<'_>) -> Finding {
+    let read = |name: &str| {
+        let response = input.spec.group_survey().get(name).and_then(|found| found.group.as_ref());
+        must_be_known(input.with_response(response, &format!("{name} was"), |_| Finding::passed("read".into())))
+    };
+    Finding::worst(group_names(input).into_iter().filter(|_| is_allowed(input)).map(read))
+}
+
+pub(super) fn not_suspended(input: &CheckInput<'_>) -> Finding {
+    each_group(input, |group, _| {
+        let active: Vec<&str> = REQUIRED_PROCESSES.into_iter().filter(|p| !group.suspended.contains(*p)).collect();
+        let found =
+            format!("{} would replace a member that is down: {} not suspended", group.name, active.join(" and "));
+        match input.spec.group_access() {
+            _ if active.is_empty() => Finding::passed("already suspended".into()),
+            GroupAccess::Suspend => Finding::passed("the worker suspends it".into()),
+            GroupAccess::ReadOnly => Finding::failed(found),
+            // `autoScalingGroup` refuses this plan, and a waiver of that check must keep working.
+            GroupAccess::Refuse => Finding::warned(found),
+        }
+    })
+}
+
+/// The commands that suspend the groups which are not suspended yet.
+pub(super) fn suspend_commands(input: &CheckInput<'_>) -> String {
+    let groups = group_names(input).into_iter().filter_map(|name| input.spec.group_survey().get(name)?.group.as_ref());
+    let active = groups.flatten().filter(|group| !protects_members(&group.suspended));
+    active.map(|group| processes_command("suspend", &group.name, REQUIRED_PROCESSES)).collect::<Vec<_>>().join(" && ")
+}
+
+pub(super) fn suspension(input: &CheckInput<'_>) -> Finding {
+    if input.spec.group_access() != GroupAccess::Suspend {
+        return Finding::NOT_APPLICABLE;
+    }
+    each_group(input, |group, _| {
+        if protects_members(&group.suspended) {
+            return Finding::passed("already suspended".into());
+        }
+        let active: Vec<&str> = REPLACING_PROCESSES.into_iter().filter(|p| !group.suspended.contains(*p)).collect();
+        Finding::unknown(format!(
+            "the worker will suspend {} of {} until the update ends; that permission cannot be tested",
+            active.join(", "),
+            group.name
+        ))
+    })
+}
+
+/// The volumes that may hold the database. A node reports only a mount point and a size, so every volume that fits
+/// them counts.
+fn database_volumes<'a>(attached: Vec<&'a AttachedVolume>, disk: Option<&Disk>) -> Vec<&'a AttachedVolume> {
+    let Some(disk) = disk else { return attached };
+    let narrowed = |volumes: Vec<&'a AttachedVolume>, fits: &dyn Fn(&AttachedVolume) -> bool| {
+        let fitting: Vec<&AttachedVolume> = volumes.iter().copied().filter(|volume| fits(volume)).collect();
+        if fitting.is_empty() { volumes } else { fitting }
+    };
+    let is_on_root = disk.mount == "/" || disk.mount.eq_ignore_ascii_case(r"C:\");
+    // A file system is a few percent smaller than its volume. If no volume has that size, it may span several.
+    let has_its_size = |volume: &AttachedVolume| {
+        let bytes = volume.size_gib.saturating_mul(1 << 30);
+        (bytes / 10 * 9..=bytes).contains(&disk.total)
+    };
+    narrowed(narrowed(attached, &|volume| volume.is_root == is_on_root), &has_its_size)
+}
+
+pub(super) fn volume(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
+    let Some(group) = node.instance.auto_scaling_group.as_ref().filter(|_| is_allowed(input)) else {
+        return Finding::NOT_APPLICABLE;
+    };
+    let response = input.spec.group_survey().get(group).and_then(|found| found.volumes.as_ref());
+    must_be_known(input.with_response(response, &format!("the volumes of {} were", node.name), |volumes| {
+        let attached = volumes.iter().filter(|volume| volume.instance == node.instance.id).collect();
+        let disk = input.observed.watch.node(node.name).and_then(|track| track.disk());
+        let candidates = database_volumes(attached, disk);
+        let deleted: Vec<&str> = candidates.iter().filter(|v| v.delete_on_termination).map(|v| v.id.as_str()).collect();
+        let found = format!("a termination of {node} would delete {}", deleted.join(" and "));
+        match disk {
+            _ if candidates.is_empty() => Finding::failed(format!("{node} has no EBS volume")),
+            _ if deleted.is_empty() => Finding::passed("kept on termination".into()),
+            Some(disk) => Finding::failed(format!("{found}, with the database on {disk}")),
+            // The node may not have been polled for its disk yet.
+            None => input.after_grace_period(format!("{found}, and its database disk is unknown"), Finding::failed),
+        }
+    }))
+}
+
+pub(super) fn refresh(input: &CheckInput<'_>) -> Finding {
+    each_allowed_group(input, |group, found| {
+        input.with_response(found.refreshes.as_ref(), &format!("the refreshes of {} were", group.name), |refreshes| {
+            let active = refreshes.iter().find(|refresh| refresh.is_active());
+            let found = active.map(|r| format!("instance refresh {} of {} is {}", r.id, group.name, r.status));
+            Finding::unless(found, "none")
+        })
+    })
+}
+
+pub(super) fn schedule(input: &CheckInput<'_>) -> Finding {
+    each_allowed_group(input, |group, found| {
+        input.with_response(found.scheduled.as_ref(), &format!("the schedule of {} was", group.name), |actions| {
+            let each = actions.iter().map(|action| match action.next_run {
+                Some(at) => format!("{} (next at {at})", action.name),
+                None => action.name.clone(),
+            });
+            let found = format!("{} has scheduled actions: {}", group.name, each.collect::<Vec<_>>().join(", "));
+            Finding::unless((!actions.is_empty()).then_some(found), "none")
+        })
+    })
+}
+
+pub(super) fn lifetime(input: &CheckInput<'_>) -> Finding {
+    each_allowed_group(input, |group, _| {
+        let found = group.max_lifetime.map(|age| format!("{} replaces its members after {}", group.name, lasting(age)));
+        Finding::unless(found, "none")
+    })
+}
+
+pub(super) fn health(input: &CheckInput<'_>) -> Finding {
+    each_allowed_group(input, |group, found| match found.health.as_ref() {
+        // The worker resumes only a group that it has suspended.
+        None => Finding::NOT_APPLICABLE,
+        response => input.with_response(response, &format!("{} was", group.name), |problems| {
+            let found = (!problems.is_empty()).then(|| format!("in {}, {}", group.name, problems.join("; ")));
+            Finding::unless(found, "all members pass")
+        }),
+    })
+}
+
+pub(super) fn launch_type(input: &CheckInput<'_>) -> Finding {
+    each_allowed_group(input, |group, found| {
+        let in_group =
+            input.members.iter().filter(|m| group.members.iter().any(|member| member.instance == m.instance));
+        let targets: BTreeSet<_> = in_group.filter(|m| m.new_type != m.old_type).map(|m| &m.new_type).collect();
+        let Some(source) = group.launch.as_ref().filter(|_| !targets.is_empty()) else {
+            return Finding::NOT_APPLICABLE;
+        };
+        input.with_response(found.launch_types.as_ref(), &format!("the {source} was"), |types| {
+            let names: Vec<&str> = types.iter().map(|t| t.as_str()).collect();
+            let found = format!("the {source} of {} launches {}", group.name, names.join(" or "));
+            match types.first() {
+                None => Finding::unknown(format!("the {source} of {} names no instance type", group.name)),
+                Some(preferred) => Finding::failed_if(!targets.contains(preferred), found),
+            }
+        })
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_database_volume_is_identified_by_its_mount_point_and_size() {
+        let volume = |id: &str, size_gib| AttachedVolume {
+            id: id.into(),
+            size_gib,
+            is_root: id == "root",
+            ..Default::default()
+        };
+        let volumes = [volume("root", 30), volume("data", 500), volume("logs", 30)];
+        for (disk, expected) in [
+            (Some(("/", 29)), "root"),
+            (Some(("/var/lib/eventstore", 492)), "data"),
+            (Some(("/var/lib/eventstore", 29)), "logs"),
+            // The file system spans several volumes.
+            (Some(("/var/lib/eventstore", 525)), "data logs"),
+            (None, "root data logs"),
+        ] {
+            let disk = disk.and_then(|(mount, gib): (&str, u64)| Disk::new(mount, gib << 30, 0));
+            let found: Vec<&str> =
+                database_volumes(volumes.iter().collect(), disk.as_ref()).iter().map(|v| &*v.id).collect();
+            assert_eq!(found.join(" "), expected, "{disk:?}");
+        }
+    }
+}

@@ -1,0 +1,85 @@
+//! Reads Auto Scaling groups, for the preflight checks and during an update.
+
+use std::collections::BTreeSet;
+
+use crate::aggregate::{Disruption, ResolvedSpec};
+use crate::domain::auto_scaling::{Group, GroupAccess, GroupInspection, GroupSurvey, LaunchSource, protects_members};
+use crate::domain::ids::{InstanceId, InstanceType};
+use crate::domain::inspection::{Ec2Answer, Unanswered};
+use crate::ports::{CallClass, Fleet, FleetError};
+use crate::update::limits::EC2_CALL_TIMEOUT;
+use crate::update::observed::Survey;
+
+/// Runs a read-only call, with a timeout.
+async fn query<T>(call: impl Future<Output = Result<T, FleetError>>) -> Ec2Answer<T> {
+    let Ok(response) = tokio::time::timeout(EC2_CALL_TIMEOUT, call).await else {
+        let why = format!("AWS did not respond within {} s", EC2_CALL_TIMEOUT.as_secs());
+        return Err(Unanswered { class: CallClass::Unknown, why });
+    };
+    Ok(response?)
+}
+
+/// Describes a group. A group that does not exist is an error.
+pub(super) async fn describe(fleet: &dyn Fleet, name: &str) -> Ec2Answer<Group> {
+    let found = query(fleet.describe_group(name)).await?;
+    found.ok_or_else(|| Unanswered::silent(format!("there is no Auto Scaling group {name}")))
+}
+
+/// Queries EC2 and the load balancers, and returns the reasons why members would fail the group's health checks.
+pub(super) async fn health_problems(fleet: &dyn Fleet, group: &Group) -> Ec2Answer<Vec<String>> {
+    let ids: Vec<InstanceId> = group.checked_members().map(|member| member.instance.clone()).collect();
+    if ids.is_empty() {
+        return Ok(Vec::new());
+    }
+    let mut targets = Vec::new();
+    for balancer in group.checking_load_balancers() {
+        targets.push((balancer, query(fleet.target_states(balancer)).await?));
+    }
+    Ok(group.health_problems(&query(fleet.status_checks(&ids)).await?, &targets))
+}
+
+async fn launch_types(fleet: &dyn Fleet, source: &LaunchSource) -> Ec2Answer<Vec<InstanceType>> {
+    match source {
+        LaunchSource::Overrides(types) => Ok(types.clone()),
+        _ => Ok(query(fleet.launch_type(source)).await?.into_iter().collect()),
+    }
+}
+
+/// Collects the inputs of the preflight checks for the groups of the surveyed members.
+pub(super) async fn survey_groups(fleet: &dyn Fleet, spec: &ResolvedSpec, survey: &Survey) -> GroupSurvey {
+    let mut groups = GroupSurvey::new();
+    if spec.disruption() < Disruption::Process {
+        return groups;
+    }
+    let instances = || survey.members.values().map(|member| &member.instance);
+    let names: BTreeSet<&String> = instances().filter_map(|instance| instance.auto_scaling_group.as_ref()).collect();
+    for name in names {
+        let members = instances().filter(|instance| instance.auto_scaling_group.as_ref() == Some(name));
+        let ids: Vec<InstanceId> = members.map(|instance| instance.id.clone()).collect();
+        groups.insert(name.clone(), inspect(fleet, name, &ids, spec.group_access()).await);
+    }
+    groups
+}
+
+async fn inspect(fleet: &dyn Fleet, name: &str, ids: &[InstanceId], access: GroupAccess) -> GroupInspection {
+    let mut found = GroupInspection::default();
+    let described = describe(fleet, name).await;
+    if access == GroupAccess::Refuse {
+        // The role needs no Auto Scaling permission in this case, so a failure is not a finding.
+        found.group = described.ok().map(Ok);
+        return found;
+    }
+    found.volumes = Some(query(fleet.attached_volumes(ids)).await);
+    if let Ok(group) = &described {
+        found.refreshes = Some(query(fleet.instance_refreshes(name)).await);
+        found.scheduled = Some(query(fleet.scheduled_actions(name)).await);
+        if let Some(source) = &group.launch {
+            found.launch_types = Some(launch_types(fleet, source).await);
+        }
+        if access == GroupAccess::Suspend && !protects_members(&group.suspended) {
+            found.health = Some(health_problems(fleet, group).await);
+        }
+    }
+    found.group = Some(described);
+    found
+}

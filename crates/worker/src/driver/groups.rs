@@ -1,0 +1,87 @@
+//! Polls the update's Auto Scaling groups. The polls run in the background, so that a slow response from AWS never
+//! delays a node's return.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use super::Driver;
+use crate::aggregate::GroupPoll;
+use crate::auto_scaling::{describe, health_problems};
+use crate::domain::auto_scaling::Group;
+use crate::domain::time::Moment;
+
+/// The timeout of a read between an intent and its call. It leaves time for the call within the act window.
+const READ_BACK_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The background polls, by group.
+#[derive(Default)]
+pub(super) struct GroupPollers(BTreeMap<String, GroupPoller>);
+
+#[derive(Default)]
+struct GroupPoller {
+    /// At most one poll. The set aborts it when the driver ends.
+    running: JoinSet<PolledGroup>,
+    /// When the last poll started, and whether it included the health of the members.
+    last: Option<(Moment, bool)>,
+}
+
+struct PolledGroup {
+    sent: Moment,
+    group: Result<Group, String>,
+    health_problems: Option<Vec<String>>,
+}
+
+impl Driver {
+    /// Starts the polls that are due.
+    pub(super) fn poll_groups(&mut self, poll: &GroupPoll) {
+        let (sent, with_health) = (self.now(), poll.with_health);
+        for name in &poll.groups {
+            let poller = self.groups.0.entry(name.clone()).or_default();
+            let is_due =
+                poller.last.is_none_or(|(at, had_health)| sent.since(at) >= poll.every || with_health && !had_health);
+            if !is_due || !poller.running.is_empty() {
+                continue;
+            }
+            poller.last = Some((sent, with_health));
+            let (fleet, name) = (self.handle.fleet.clone(), name.clone());
+            poller.running.spawn(async move {
+                let group = describe(&*fleet, &name).await.map_err(|error| error.why);
+                let health_problems = match group.as_ref().ok().filter(|_| with_health) {
+                    Some(group) => Some(health_problems(&*fleet, group).await.unwrap_or_else(|error| {
+                        vec![format!("the health of its members cannot be read: {}", error.why)]
+                    })),
+                    None => None,
+                };
+                PolledGroup { sent, group, health_problems }
+            });
+        }
+    }
+
+    /// Reports the polls that have finished to the aggregate.
+    pub(super) fn collect_groups(&mut self) {
+        for (name, poller) in &mut self.groups.0 {
+            let Some(polled) = poller.running.try_join_next() else { continue };
+            let polled = polled.unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()));
+            if let Err(error) = &polled.group {
+                tracing::warn!(group = name, error, "cannot read the Auto Scaling group");
+            }
+            self.signals.groups.observe(name, polled.sent, polled.group);
+            if let Some(problems) = polled.health_problems {
+                self.signals.groups.observe_health(name, polled.sent, problems);
+            }
+        }
+    }
+
+    /// Reads a group now, because a call is waiting for the result.
+    pub(super) async fn read_group(&mut self, name: &str) {
+        let sent = self.now();
+        let group = match timeout(READ_BACK_TIMEOUT, describe(&*self.handle.fleet, name)).await {
+            Ok(described) => described.map_err(|error| error.why),
+            Err(_) => Err("the request timed out".into()),
+        };
+        self.signals.groups.observe(name, sent, group);
+    }
+}

@@ -1,0 +1,125 @@
+//! Auto Scaling groups in the simulation: the seeds that have them, and the faults of their calls.
+
+use std::time::Duration;
+
+use esdb_rollout_core::domain::auto_scaling::{GroupAccess, ProcessNames, classify};
+use esdb_rollout_core::ports::{Done, FleetError};
+use esdb_rollout_sim::model::Fault;
+use esdb_rollout_sim::world::{Random, World};
+
+use crate::bugs::Bug;
+use crate::ports::FaultyPorts;
+use crate::scenario::{Act, Cue, Scenario, Side};
+
+/// The groups of a scenario. Every node is in one of them.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Groups {
+    pub access: GroupAccess,
+    /// The number of groups, over which the nodes are spread.
+    pub count: usize,
+    pub load_balancer: bool,
+    /// The processes that the owner has suspended.
+    pub suspended: &'static [&'static str],
+}
+
+impl Groups {
+    /// One group that uses a load balancer's health checks. Its owner has suspended a process that workers suspend too.
+    pub const ONE: Groups =
+        Groups { access: GroupAccess::Suspend, count: 1, load_balancer: true, suspended: &["AZRebalance"] };
+
+    pub fn create(&self, w: &mut World) {
+        for n in 0..w.node_count() {
+            let group = w.add_to_group(&format!("esdb-{}", n % self.count), [n]);
+            group.load_balancer = self.load_balancer;
+            group.suspended = self.suspended.iter().map(|process| (*process).to_owned()).collect();
+        }
+    }
+}
+
+/// Puts the nodes of some seeds into groups, and resumes the groups from outside in some of those.
+/// `ESDB_ROLLOUT_GROUPS=1` adds groups that are never resumed from outside to every seed.
+/// `ESDB_ROLLOUT_GROUPS=lift` adds groups that are. Must be called after the other generators.
+pub fn draw(s: &mut Scenario) {
+    let mut r = Random::named(s.seed, "groups");
+    let (has_groups, is_lifted) = (r.percent(15), r.percent(30));
+    match std::env::var("ESDB_ROLLOUT_GROUPS").as_deref() {
+        Ok(value) => add(s, &mut r, value == "lift"),
+        Err(_) if has_groups => add(s, &mut r, is_lifted),
+        Err(_) => {}
+    }
+}
+
+pub fn add(s: &mut Scenario, r: &mut Random, is_lifted: bool) {
+    // A group that is not suspended rightly terminates a member that a fault takes down. To tell those terminations
+    // from the product's, external stops happen only during a node update (see `Play::act`), and a load balancer is
+    // used only if no fault keeps a process down.
+    s.world.faults.retain(|fault| !matches!(fault, Fault::SomebodyStops { .. }));
+    let keeps_down = |act: &Act| {
+        matches!(
+            act,
+            Act::Freeze(_) | Act::FreezeLeader | Act::Exit(_) | Act::Kill(_) | Act::KillLeader | Act::HangVolume(_)
+        )
+    };
+    let freezes_others = s.world.faults.iter().any(|fault| matches!(fault, Fault::OthersFreeze { .. }));
+    let is_steady = !freezes_others
+        && !s.acts.iter().any(|(_, act)| keeps_down(act))
+        && s.request["strategy"].as_str().is_none_or(|name| name.starts_with("Ec2Instance"));
+    let by_owner = !is_lifted && r.percent(20);
+    s.groups = Some(Groups {
+        access: if by_owner && r.percent(50) { GroupAccess::ReadOnly } else { GroupAccess::Suspend },
+        count: if r.percent(25) { 3 } else { 1 },
+        load_balancer: r.percent(60) && is_steady,
+        suspended: match by_owner {
+            true => &["HealthCheck", "ReplaceUnhealthy"],
+            false => {
+                r.pick(&[&[][..], &[], &["AZRebalance", "Launch"], &["HealthCheck"]]).expect("the list is not empty")
+            }
+        },
+    });
+    if is_lifted {
+        let cue =
+            r.pick(&[Cue::Suspension, Cue::Suspension, Cue::SecondNode, Cue::Crash]).expect("the list is not empty");
+        s.cued.push((cue, r.millis(0, 20_000), Act::OperatorResumesGroups));
+        s.steered = true;
+    }
+}
+
+fn failure<T>(code: &str) -> Result<T, FleetError> {
+    let (call, message, request_id) = ("a call".into(), "injected fault".into(), None);
+    Err(FleetError { call, class: classify(code), code: code.into(), message, request_id })
+}
+
+impl FaultyPorts {
+    /// Reads from AWS, with faults.
+    pub async fn group_read<T>(&self, read: impl Future<Output = Result<T, FleetError>>) -> Result<T, FleetError> {
+        if self.life.is_cut(Side::Ec2) {
+            tokio::time::sleep(Duration::from_secs(10)).await;
+            return failure("Timeout");
+        }
+        let response = if self.chance(|w| w.describe_fails) { failure("Throttling") } else { read.await };
+        self.deliver(response).await
+    }
+
+    /// Suspends or resumes processes, with faults.
+    pub async fn group_call(&self, suspends: bool, group: &str, processes: &ProcessNames) -> Result<Done, FleetError> {
+        if self.shared.bug == Some(if suspends { Bug::SkipsTheSuspension } else { Bug::ForgetsTheResume }) {
+            return Ok(Done { request_id: None });
+        }
+        let what = format!("{} {processes} of {group}", if suspends { "suspend" } else { "resume" });
+        let (fleet, name, names) = (self.fleet.clone(), group.to_owned(), processes.clone());
+        let effect = || async move {
+            if suspends {
+                fleet.suspend_processes(&name, &names).await
+            } else {
+                fleet.resume_processes(&name, &names).await
+            }
+        };
+        let me = self.life.incarnation;
+        self.other_aws_call(
+            what,
+            |checker, now| checker.changes_group(now, me, suspends, group, processes.as_slice()),
+            effect,
+        )
+        .await
+    }
+}

@@ -1,0 +1,141 @@
+//! Invariants of Auto Scaling groups: no member is terminated, and every group ends as it began. If a group is resumed
+//! from outside, a termination may be unavoidable, but the update must send an alert and take no further node down.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use esdb_rollout_core::domain::ids::Incarnation;
+use esdb_rollout_core::domain::instance::InstanceState;
+use esdb_rollout_sim::world::World;
+use serde_json::Value;
+use uuid::Uuid;
+
+use super::{ACT_WINDOW, Checker, Entry, operation};
+
+/// A node passes the load balancer's health check within this time after its process has started.
+const HEALTHY_AFTER: Duration = Duration::from_secs(60);
+
+#[derive(Debug, Default)]
+pub(super) struct GroupTruth {
+    /// The processes that each group's owner has suspended.
+    by_owner: BTreeMap<String, BTreeSet<String>>,
+    /// The number of terminations that have been judged.
+    terminated: usize,
+    /// When the groups were resumed from outside.
+    lifted_at: Option<Duration>,
+    /// The update that was active then, and the groups whose suspension it had recorded.
+    lifted_from: Option<(Uuid, BTreeSet<String>)>,
+    /// Whether that update had a node down. A later lift may be indistinguishable from the update's own resume.
+    must_alert: bool,
+    /// The nodes that the lift put at risk: the current one, and those that were down or had just returned.
+    exposed: BTreeSet<usize>,
+}
+
+fn is_protected(w: &World, group: &str) -> bool {
+    ["HealthCheck", "ReplaceUnhealthy"].iter().all(|process| w.groups()[group].suspended.contains(*process))
+}
+
+fn is_alert(e: &Entry) -> bool {
+    e.kind == "UpdateParked" && e.text("code") == "groupSuspensionLifted"
+}
+
+impl GroupTruth {
+    pub fn new(w: &World) -> Self {
+        let by_owner = w.groups().iter().map(|(name, group)| (name.clone(), group.suspended.clone())).collect();
+        Self { by_owner, ..Self::default() }
+    }
+}
+
+impl Checker {
+    /// Whether an external stop of this node is harmless: its group is suspended, and stays so until the end of a node
+    /// update that is in progress.
+    pub fn is_shielded(&self, w: &World, n: usize) -> bool {
+        let group = w.facts().instances[n].auto_scaling_group.as_ref();
+        group.is_none_or(|group| is_protected(w, group) && self.nodes.iter().any(|node| node.ours))
+    }
+
+    /// Resumes all processes of all groups from outside the update.
+    pub fn lift_suspensions(&mut self, w: &mut World) {
+        let last_event = |name: &str| self.history().iter().rfind(|e| e.text("group") == name);
+        let is_confirmed = |e: &Entry| e.kind == "GroupSuspended" && e.text("outcome") == "succeeded";
+        let known = w.groups().keys().filter(|name| last_event(name).is_some_and(is_confirmed));
+        let known: BTreeSet<String> = known.cloned().collect();
+        let is_down = |n: &usize| w.instance_state(*n) != InstanceState::Running;
+        let is_exposed = |n: &usize| is_down(n) || w.is_stuck(*n) || w.process_age(*n) < HEALTHY_AFTER;
+        self.groups.exposed = (0..self.nodes.len()).filter(is_exposed).chain(self.current_node()).collect();
+        self.groups.must_alert = !known.is_empty() && self.nodes.iter().any(|node| node.ours);
+        (self.groups.lifted_at, self.groups.lifted_from) = (Some(w.now()), self.active.map(|update| (update, known)));
+        for (name, by_owner) in &mut self.groups.by_owner {
+            by_owner.clear();
+            w.group_mut(name).expect("the group exists").suspended.clear();
+        }
+    }
+
+    pub(super) fn observe_groups(&mut self, w: &World) {
+        let judged = std::mem::replace(&mut self.groups.terminated, w.terminated_by_groups().len());
+        for &n in &w.terminated_by_groups()[judged..] {
+            self.note(w.now(), format!("its group terminates {}", self.names[n]));
+            if !self.groups.exposed.contains(&n) {
+                self.violation("terminated", w.now(), format!("{} was terminated by its group", self.names[n]));
+            }
+        }
+    }
+
+    /// Checks a call that suspends or resumes processes.
+    pub fn changes_group(&mut self, now: Duration, me: Incarnation, suspends: bool, group: &str, processes: &[String]) {
+        let kind = if suspends { "GroupSuspendRequested" } else { "GroupResumeRequested" };
+        let last = self.history().iter().rfind(|e| e.text("group") == group);
+        let intent = last.filter(|e| {
+            e.kind == kind && e.list("processes").map(Value::as_str).eq(processes.iter().map(|p| Some(&**p)))
+        });
+        self.needs_intent(now, me, &format!("a change of {group}"), intent.cloned(), true);
+    }
+
+    /// Checks a call that takes node `n` down.
+    pub(super) fn check_group_before_stop(&mut self, w: &World, n: usize) {
+        let Some(group) = &w.facts().instances[n].auto_scaling_group else { return };
+        // A lift between the last read and the call cannot be noticed.
+        let just_lifted =
+            self.groups.lifted_at.is_some_and(|at| w.now() <= at + ACT_WINDOW) && self.groups.exposed.contains(&n);
+        if just_lifted || operation(self.history()) == "Scavenge" || self.command_leaves_nodes_serving {
+            return;
+        }
+        if !is_protected(w, group) {
+            self.violation("suspended", w.now(), format!("{} is taken down while {group} is active", self.names[n]));
+        }
+        let history = self.history();
+        let answers_alert =
+            |e: &Entry| e.data["answers"].as_u64().and_then(|r| history.get(r as usize)).is_some_and(is_alert);
+        let is_acknowledged = history.iter().any(|e| e.kind == "RetryRequested" && answers_alert(e));
+        let has_run =
+            |e: &Entry| matches!(e.kind.as_str(), "InstanceStarted" | "TaskEnded") && e.text("code") != "notBegun";
+        let is_recovery = history.iter().rev().take_while(|e| e.kind != "NodeSelected").any(has_run);
+        let was_lifted =
+            |(update, groups): &(Uuid, BTreeSet<String>)| Some(*update) == self.active && groups.contains(group);
+        let must_wait = history.iter().any(is_alert) || self.groups.lifted_from.as_ref().is_some_and(was_lifted);
+        if must_wait && !is_acknowledged && !is_recovery {
+            self.violation("lifted", w.now(), format!("{} is taken down after a lifted suspension", self.names[n]));
+        }
+    }
+
+    /// Checks the groups after every update has ended.
+    pub(super) fn check_groups_restored(&mut self, w: &World) {
+        let lifted_from = self.groups.lifted_from.as_ref().filter(|_| self.groups.must_alert);
+        if lifted_from.is_some_and(|(update, _)| !self.histories[update].iter().any(is_alert)) {
+            self.violation("lifted", w.now(), "a suspension was lifted, and no alert was sent".into());
+        }
+        for (name, group) in w.groups() {
+            let reports = |history: &Vec<Entry>| {
+                history.iter().any(|e| e.kind == "GroupLeftSuspended" && e.text("group") == name)
+                    && history.iter().any(|e| e.kind == "UpdateParked" && e.text("code") == "groupNotResumed")
+            };
+            // Only a lift leaves a member marked as unhealthy, which no repair of the scenario clears.
+            let is_excused = self.groups.lifted_at.is_some() && self.histories.values().any(reports);
+            if group.suspended != self.groups.by_owner[name] && !is_excused {
+                let what =
+                    format!("{name} ends with {:?} suspended, not {:?}", group.suspended, self.groups.by_owner[name]);
+                self.violation("resumed", w.now(), what);
+            }
+        }
+    }
+}

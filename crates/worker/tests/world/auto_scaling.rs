@@ -1,0 +1,274 @@
+//! Members of Auto Scaling groups: the preflight checks, the suspension, a lifted suspension, and the resume. The
+//! simulated group terminates a member that is down while it is active.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use esdb_rollout_core::aggregate::{History, Spec};
+use esdb_rollout_core::domain::auto_scaling::{GroupAccess, InstanceRefresh, ScheduledAction};
+use esdb_rollout_core::domain::ids::{ClusterName, Revision};
+use esdb_rollout_core::domain::instance::{HOLD_TAG, InstanceState};
+use esdb_rollout_core::domain::time::Moment;
+use esdb_rollout_core::ports::{Expected, NewEvent};
+use esdb_rollout_core::update::event::{CancelRequested, CheckOutcome, Reason, RetryRequested};
+use esdb_rollout_core::update::plan::Waiver;
+use esdb_rollout_core::update::react::verdict_word;
+use esdb_rollout_core::update::task::Run;
+use esdb_rollout_rig::{Rig, lines, quick_world};
+use esdb_rollout_sim::world::{GroupSettings, World};
+use esdb_rollout_worker::{
+    Commands, Job, Neighbours, RunResult, StartPoint, Stop, Terms, preview_for, read_history, resolve_spec,
+    unknown_command,
+};
+use serde_json::json;
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+const GROUP: &str = "esdb-prod";
+const MINUTE: Duration = Duration::from_secs(60);
+const BY_OWNER: [&str; 2] = ["HealthCheck", "ReplaceUnhealthy"];
+
+/// A configuration with only `auto_scaling_groups`.
+struct Access(GroupAccess);
+
+#[async_trait]
+impl Commands for Access {
+    fn terms(&self, _: &ClusterName, run: &Run) -> Result<Terms, Reason> {
+        Err(unknown_command(run, &[]))
+    }
+
+    fn group_access(&self, _: &ClusterName) -> GroupAccess {
+        self.0
+    }
+
+    async fn run(&self, _: Job) -> RunResult {
+        unreachable!("no command is configured")
+    }
+}
+
+fn group(w: &mut World) -> &mut GroupSettings {
+    w.group_mut(GROUP).unwrap()
+}
+
+fn suspend(w: &mut World, processes: &[&str]) {
+    group(w).suspended = processes.iter().map(|process| (*process).to_owned()).collect();
+}
+
+fn deny(w: &mut World, action: &str) {
+    w.facts_mut().denied.insert(action.into());
+}
+
+fn request() -> serde_json::Value {
+    json!({ "cluster": "prod", "targetInstanceType": "m6i.xlarge" })
+}
+
+/// A cluster whose four nodes are in one group with a load balancer.
+fn cluster(prepare: impl FnOnce(&mut World)) -> Rig {
+    let rig = Rig::new(quick_world(700));
+    rig.world.with(|w| {
+        w.add_to_group(GROUP, 0..4).load_balancer = true;
+        prepare(w);
+    });
+    rig
+}
+
+/// A resize with its worker.
+struct Resize {
+    rig: Rig,
+    _stop: watch::Sender<Stop>,
+}
+
+impl Resize {
+    async fn start(access: GroupAccess, prepare: impl FnOnce(&mut World)) -> Self {
+        let rig = cluster(prepare);
+        let (id, event_type) = (uuid::Uuid::from_u128(1), "UpdateRequested".into());
+        let event = NewEvent { id, event_type, data: request(), metadata: json!({}) };
+        rig.log.append(&rig.update.stream(), Expected::NoStream, vec![event]).await.unwrap();
+        let (_stop, stopped) = watch::channel(Stop::No);
+        tokio::spawn(rig.worker(0).run_with(Arc::new(Access(access)), StartPoint::CheckpointOrBeginning, stopped));
+        Self { rig, _stop }
+    }
+
+    async fn history(&self) -> History {
+        loop {
+            match read_history(&*self.rig.log, self.rig.update, Moment::default()).await {
+                Ok(history) => return history,
+                Err(_) => sleep(Duration::from_millis(100)).await,
+            }
+        }
+    }
+
+    /// Waits, then checks the verdict or park code, the number of resized nodes, and the suspended processes. Also
+    /// checks that every instance runs.
+    async fn expect(&self, wait: Duration, status: &str, resized: usize, suspended: &[&str]) -> History {
+        sleep(wait).await;
+        let history = self.history().await;
+        let parked = history.state().parked.as_ref().map(|parked| parked.code.as_str());
+        let found = self.rig.world.with(|w| {
+            let count = |is: &dyn Fn(usize) -> bool| (0..4).filter(|n| is(*n)).count();
+            let running = count(&|n| w.instance_state(n) == InstanceState::Running);
+            (running, count(&|n| w.instance_type(n) == "m6i.xlarge"), w.groups()[GROUP].suspended.clone())
+        });
+        let expected = (4, resized, suspended.iter().map(|process| (*process).to_owned()).collect());
+        let story = lines(history.recorded());
+        assert_eq!((parked.unwrap_or(verdict_word(history.state())), found), (status, expected), "{story}");
+        history
+    }
+
+    async fn retry(&self) {
+        let answers = self.history().await.state().parked_at.unwrap();
+        let retry = RetryRequested { answers, check: None, node: None, until: None, by: None, why: None };
+        self.rig.append(retry.into(), 100 + u128::from(answers.0)).await;
+    }
+}
+
+const OURS: [&str; 5] = ["AZRebalance", "HealthCheck", "InstanceRefresh", "ReplaceUnhealthy", "Terminate"];
+
+#[tokio::test(start_paused = true)]
+async fn only_the_processes_that_the_update_suspended_are_resumed() {
+    let by_owner = ["HealthCheck", "ScheduledActions"];
+    let resize = Resize::start(GroupAccess::Suspend, |w| suspend(w, &by_owner)).await;
+    let history = resize.expect(10 * MINUTE, "completed", 4, &by_owner).await;
+    // An older worker treats an unknown event as an invalid history, and then stops no node.
+    let position = |name: &str| lines(history.recorded()).find(name).unwrap();
+    assert!(position("GroupObserved") < position("NodeSelected"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_group_that_its_owner_suspended_needs_only_read_permissions() {
+    for access in [GroupAccess::ReadOnly, GroupAccess::Suspend] {
+        let resize = Resize::start(access, |w| {
+            suspend(w, &BY_OWNER);
+            ["SuspendProcesses", "ResumeProcesses"].iter().for_each(|action| deny(w, action));
+        });
+        resize.await.expect(5 * MINUTE, "completed", 4, &BY_OWNER).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn without_the_permission_to_suspend_no_node_is_stopped_until_the_owner_suspends() {
+    let resize = Resize::start(GroupAccess::Suspend, |w| deny(w, "SuspendProcesses")).await;
+    resize.expect(3 * MINUTE, "groupNotSuspended", 0, &[]).await;
+    resize.retry().await;
+    resize.expect(3 * MINUTE, "groupNotSuspended", 0, &[]).await;
+    resize.rig.world.with(|w| suspend(w, &BY_OWNER));
+    resize.expect(5 * MINUTE, "completed", 4, &BY_OWNER).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lift_while_a_node_is_stopped_is_undone_and_stops_the_update() {
+    let hold = |w: &mut World| _ = w.facts_mut().instances[3].details.tags.insert(HOLD_TAG.into(), "1".into());
+    let resize = Resize::start(GroupAccess::Suspend, hold).await;
+    resize.rig.until("InstanceStopped", 1).await;
+    resize.rig.world.with(|w| {
+        suspend(w, &[]);
+        w.set_member_health(3, false);
+    });
+    resize.expect(3 * MINUTE, "groupSuspensionLifted", 1, &OURS).await;
+    resize.retry().await;
+    // Resuming now would terminate the member that was marked.
+    let history = resize.expect(15 * MINUTE, "groupNotResumed", 4, &OURS).await;
+    assert!(history.state().parked.as_ref().unwrap().found.contains("set-instance-health"));
+    resize.rig.world.with(|w| w.set_member_health(3, true));
+    resize.expect(MINUTE, "completed", 4, &[]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lift_just_before_the_stop_prevents_it() {
+    let resize = Resize::start(GroupAccess::ReadOnly, |w| suspend(w, &BY_OWNER)).await;
+    // The stop intent is committed, but its acknowledgement has not reached the worker yet.
+    let is_announced = |w: &mut World| w.committed_from(0).any(|record| record.event_type == "InstanceStopRequested");
+    resize.rig.world.until(|w| is_announced(w).then(|| suspend(w, &[]))).await;
+    let history = resize.expect(2 * MINUTE, "groupSuspensionLifted", 0, &[]).await;
+    assert!(!history.update().node_is_out_of_service());
+    resize.retry().await;
+    resize.expect(MINUTE, "groupNotSuspended", 0, &[]).await;
+    resize.rig.world.with(|w| suspend(w, &BY_OWNER));
+    resize.expect(5 * MINUTE, "completed", 4, &BY_OWNER).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_group_with_an_unhealthy_member_is_left_suspended_with_an_alert() {
+    type Fault = fn(&mut World);
+    let faults: [(Fault, &str, &str); 3] = [
+        (|w| w.impair_instance(3, true), "instance status check", "completed"),
+        (|w| w.freeze(3), "is unhealthy in target group esdb-prod", "cancelled"),
+        (|w| deny(w, "ResumeProcesses"), "AccessDenied", "completed"),
+    ];
+    for (fault, reason, verdict) in faults {
+        let resize = Resize::start(GroupAccess::Suspend, |_| {}).await;
+        resize.rig.until("CaughtUp", 4).await;
+        resize.rig.world.with(|w| {
+            fault(w);
+            // The load balancer needs a while to notice.
+            deny(w, "DescribeTargetHealth");
+        });
+        sleep(MINUTE).await;
+        resize.rig.world.with(|w| w.facts_mut().denied.remove("DescribeTargetHealth"));
+        resize.expect(10 * MINUTE, "groupNotResumed", 4, &OURS).await;
+        match verdict {
+            "cancelled" => _ = resize.rig.append(CancelRequested::default().into(), 2).await,
+            _ => resize.retry().await,
+        }
+        let history = resize.expect(3 * MINUTE, verdict, 4, &OURS).await;
+        let [warning] = history.update().warnings() else { panic!("{:?}", history.update().warnings()) };
+        assert!(warning.message.contains(reason) && warning.message.ends_with(&OURS.join(" ")), "{warning:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_instance_refresh_blocks_the_next_node() {
+    let resize = Resize::start(GroupAccess::Suspend, |_| {}).await;
+    resize.rig.until("InstanceStopped", 1).await;
+    resize.rig.world.with(|w| group(w).refreshes.push(InstanceRefresh::new("r-1", "Pending")));
+    resize.expect(3 * MINUTE, "autoScalingRefresh", 1, &OURS).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_plan_reports_each_problem_of_a_group() {
+    use GroupAccess::{ReadOnly, Refuse, Suspend};
+    type Change = fn(&mut World);
+    let deletes: Change = |w| w.delete_volume_on_termination(1, true);
+    // The access, the change, the waived check, the checks that refuse the plan, and the warnings.
+    let rows: [(GroupAccess, Change, &str, &str, &str); 15] = [
+        (Suspend, |_| {}, "", "", ""),
+        (Refuse, |_| {}, "", "autoScalingGroup", "autoScalingNotSuspended"),
+        (Refuse, |w| deny(w, "DescribeAutoScalingGroups"), "autoScalingGroup", "", ""),
+        (ReadOnly, |w| suspend(w, &["HealthCheck"]), "autoScalingGroup", "autoScalingNotSuspended", ""),
+        (Suspend, |w| deny(w, "DescribeAutoScalingGroups"), "autoScalingGroup", "autoScalingUnreadable", ""),
+        (Suspend, deletes, "", "autoScalingVolume", ""),
+        (Suspend, deletes, "autoScalingVolume", "", ""),
+        (Suspend, deletes, "autoScalingGroup", "", ""),
+        (Suspend, |w| deny(w, "DescribeVolumes"), "", "autoScalingVolume", ""),
+        (Suspend, |w| group(w).refreshes.push(InstanceRefresh::new("r", "InProgress")), "", "autoScalingRefresh", ""),
+        (Suspend, |w| group(w).refreshes.push(InstanceRefresh::new("r", "Successful")), "", "", ""),
+        (Suspend, |w| group(w).scheduled_actions.push(ScheduledAction::new("a", None)), "", "", "autoScalingSchedule"),
+        (Suspend, |w| group(w).max_lifetime = Some(1440 * MINUTE), "", "", "autoScalingLifetime"),
+        (Suspend, |w| group(w).launch_type = "m6i.large".into(), "", "", "autoScalingLaunchType"),
+        (Suspend, |w| deny(w, "DescribeTargetHealth"), "", "", "autoScalingHealth"),
+    ];
+    let names =
+        |codes: BTreeSet<&str>| Vec::from_iter(codes.into_iter().filter(|c| c.starts_with("autoScaling"))).join(" ");
+    for (row, (access, change, waived, refusing, warning)) in rows.into_iter().enumerate() {
+        let rig = cluster(|w| {
+            group(w).launch_type = "m6i.xlarge".into();
+            change(w);
+        });
+        let spec = resolve_spec(&Spec::default(), &"prod".into(), &Access(access));
+        let waiver =
+            Waiver { revision: Revision(1), check: waived.into(), node: None, until: None, by: None, why: None };
+        let (handle, request) =
+            (rig.worker(0).clusters[&"prod".into()].clone(), serde_json::from_value(request()).unwrap());
+        let found = preview_for(&handle, &Neighbours::new(), &*rig.log, &rig.clock, &spec, &request, &[waiver])
+            .await
+            .assessment;
+        let refused = names(found.reasons.iter().map(|reason| reason.code.as_str()).collect());
+        let warned = names(found.warnings().map(|check| check.code.as_str()).collect());
+        assert_eq!((&*refused, &*warned), (refusing, warning), "row {row}: {:#?}", found.checks);
+        let announces =
+            found.checks.iter().any(|c| c.code == "autoScalingSuspension" && c.outcome == Some(CheckOutcome::Unknown));
+        assert_eq!(announces, access == Suspend && refusing != "autoScalingUnreadable", "row {row}");
+    }
+}
