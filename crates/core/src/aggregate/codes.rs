@@ -8,7 +8,7 @@ pub const HOOK_FAILED: &str = "hookFailed";
 pub const HOOKS_MISSING: &str = "hooksMissing";
 /// The update continued although a hook has not succeeded.
 pub const HOOK_SKIPPED: &str = "hookSkipped";
-/// The restart that a command declares is outstanding.
+/// The update is waiting for the restart that a command declares with its `restarts` setting.
 pub const RESTART_AWAITED: &str = "restartAwaited";
 /// A declared restart was not seen within the configured wait.
 pub const RESTART_NOT_SEEN: &str = "restartNotSeen";
@@ -18,9 +18,9 @@ pub const INSTANCE_STOPPED: &str = "instanceStopped";
 pub const TASK_FAILED: &str = "taskFailed";
 /// A licensed node has caught up, but has not reported a valid license yet.
 pub(crate) const LICENSE_AWAITED: &str = "licenseAwaited";
-/// A scavenge that the update is not known to have started is running on the current node.
+/// A scavenge is running on the current node, and the update is not known to have started it.
 pub const SCAVENGE_RUNNING: &str = "scavengeRunning";
-/// The update was paused or ended while such a scavenge was running.
+/// The update was paused or ended while a scavenge was running, and is not known to have started that scavenge.
 pub const SCAVENGE_LEFT_RUNNING: &str = "scavengeLeftRunning";
 /// An earlier release scavenged some nodes, and may have left deleted data on them.
 pub const SCAVENGE_UNVERIFIED: &str = "scavengeUnverified";

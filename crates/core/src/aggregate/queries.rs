@@ -67,7 +67,7 @@ impl Update {
         self.overrides.parked_for.filter(|_| self.state.parked.is_some())
     }
 
-    /// The restart that the current node's command has declared, while it is outstanding.
+    /// The restart that the update is waiting for, as declared by the current node's command.
     pub fn awaited_restart(&self) -> Option<DeclaredRestart> {
         self.task.restart.as_ref().map(|pending| pending.declared).filter(|_| self.state.in_hand.is_some())
     }
@@ -80,9 +80,9 @@ impl Update {
             || in_hand.is_some_and(|current| !(current.has_a_task() && self.spec.operation.leaves_the_node_serving()))
     }
 
-    /// Whether a worker has something to finish or undo for a node that is in service: a task or hook that is running,
-    /// a lowered priority, the fencing tag, `after_node` or a capacity reservation. What was prepared for the next node
-    /// counts only while the update is paused, because it is otherwise still needed.
+    /// Whether a worker has something to finish or undo for a node that is in service: a running task or hook, a
+    /// lowered priority, the fencing tag, `after_node` or a capacity reservation. The drain and the reservation of the
+    /// next node count only while the update is paused, because a running update still needs them.
     pub fn has_pending_cleanup(&self) -> bool {
         if self.state.end.is_some() {
             return false;
@@ -114,7 +114,7 @@ impl Update {
         self.hooks.open_attempt().map(|(announced, started)| (started, announced.at))
     }
 
-    /// The node whose hook the update is parked for.
+    /// If the update is parked because of a hook, the node that the hook applies to.
     pub fn hook_node(&self) -> Option<&NodeName> {
         let is_hook = matches!(self.parked_gate(), Some(GateName::BeforeNode | GateName::AfterNode));
         self.hooks.cycle.as_ref().filter(|_| is_hook).map(|cycle| &cycle.node)

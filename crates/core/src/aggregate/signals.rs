@@ -190,7 +190,7 @@ impl HealthWatch {
 pub struct ProbeWatch {
     /// Measurements since the last `WritesProbed`.
     pub unrecorded: Option<WritesProbed>,
-    /// The interval in which this worker's own probe measured them.
+    /// The interval in which this worker's own probe took the measurements in `unrecorded`.
     pub interval: Option<ProbeInterval>,
     pub status: ProbeStatus,
 }
@@ -274,7 +274,8 @@ impl ScavengePoll {
         running: Result<Option<String>, String>,
         result: Option<Scavenged>,
     ) -> Self {
-        // Polling pauses while the node is unresponsive, and that time must not count.
+        // Polling pauses while the node is unresponsive. `since` is reset after such a gap, so that the gap does not
+        // count.
         let same = |previous: &&Self| {
             previous.running.as_ref().ok() == running.as_ref().ok()
                 && asked.since(previous.returned) <= SCAVENGE_POLL_GAP

@@ -61,8 +61,8 @@ impl Update {
             .map(|announced| announced.revision)
     }
 
-    /// Whether this process has yet to record something that only it knows: a hook's outcome or a scavenge's id. A
-    /// worker that took over now would have to wait for the hook's timeout, or could not stop the scavenge.
+    /// Whether this process has yet to record a hook's outcome or a scavenge's id, which only this process knows. A
+    /// worker that took over now would have to wait for the hook's timeout, or would be unable to stop the scavenge.
     pub fn awaits_own_record(&self, signals: &Signals, now: Moment) -> bool {
         let hook = self.hooks.open_attempt().map(|(announced, _)| announced);
         let scavenge = self.task.scavenge.run.as_ref().filter(|run| run.started.is_none()).map(|run| &run.announced);
@@ -119,8 +119,8 @@ impl Deciding<'_> {
         Some(Execution { intent: intent.revision, deadline, node: node.clone(), effect: effect()? })
     }
 
-    /// Returns the moment by which a command that another process started must have exited. While the command may
-    /// still be running, returns `Err` with the wall-clock time at which it will have exited.
+    /// Handles a command that was started by another process, and returns the moment by which it must have exited. If
+    /// it may still be running, returns `Err` with the wall-clock time by which it will have exited.
     pub(super) fn orphaned_command_exited(
         &self,
         intent: IntentRecord,

@@ -70,7 +70,7 @@ pub(super) fn extended(mut generator: SchemaGenerator) -> Definitions {
     ];
     let mut all = Value::Object(generator.take_definitions(true));
     for (event, added) in &fields {
-        // Older workers do not write them, so none is required.
+        // Older workers do not write the added fields, so none of them is required.
         let added = all[added].clone();
         for (name, schema) in super::fields(&added).expect("fields") {
             all[*event]["properties"][name] = schema.clone();
