@@ -7,6 +7,7 @@ use clap::{Args, ValueEnum};
 use crate::cli::failure::Failure;
 use crate::cli::{cluster_or_only, note, print, wire};
 use crate::config::{Cluster, Settings};
+use crate::domain::auto_scaling::GroupAccess;
 use crate::domain::ids::{ClusterName, InstanceId};
 use crate::domain::instance::{FENCE_TAG, Instance};
 use crate::ec2::Ec2Fleet;
@@ -78,7 +79,7 @@ fn key_arn(text: &str) -> Result<String, String> {
 }
 
 impl PolicyArgs {
-    fn features(&self, cluster: &Cluster) -> BTreeSet<Feature> {
+    fn features(&self, cluster: &Cluster, groups: GroupAccess) -> BTreeSet<Feature> {
         let allows = |operation| self.operations.contains(&operation);
         let features = [
             (Feature::Always, true),
@@ -88,6 +89,8 @@ impl PolicyArgs {
             (Feature::Fence, cluster.fence),
             (Feature::HoldCapacity, self.hold_capacity),
             (Feature::Ssm, self.ssm),
+            (Feature::ReadGroups, groups != GroupAccess::Refuse),
+            (Feature::SuspendGroups, groups == GroupAccess::Suspend),
         ];
         features.into_iter().filter_map(|(feature, is_used)| is_used.then_some(feature)).collect()
     }
@@ -121,7 +124,7 @@ pub(super) async fn run(args: &PolicyArgs, settings: &Settings) -> Result<Exit, 
         }
         let mut all = Vec::new();
         for (name, cluster) in clusters {
-            let features = args.features(cluster);
+            let features = args.features(cluster, settings.group_access.get(name).copied().unwrap_or_default());
             all.push(access(args, name, cluster, features).await.map_err(|e| e.during(format!("cluster {name}")))?);
         }
         for role in roles {

@@ -42,7 +42,7 @@ fn statements(configuration: &str, options: &str) -> Vec<Value> {
 
 fn with_every_feature() -> Vec<Value> {
     let options = format!("{WITHOUT_DISCOVERY} --hold-capacity --ssm --kms-key {KEY}");
-    statements(OFFLINE, &options)
+    statements(&format!("{OFFLINE}auto_scaling_groups = 'suspend'"), &options)
 }
 
 /// The allowed actions of a service, without its prefix.
@@ -161,7 +161,7 @@ async fn discovery_fills_in_the_account_instances_groups_keys_and_types() {
     let (ec2, seed) = (cluster.wire.ec2_endpoint().expect("EC2 is served"), &cluster.addresses[0]);
     let mut configuration = format!(
         "[clusters.prod]\nseeds = ['{seed}']\nvoters = 3\ntls = false\nfence = false\nallowed_types = ['r6i.*']\n\
-         aws = {{ region = 'eu-west-1', endpoint = 'http://{ec2}' }}\n"
+         auto_scaling_groups = 'suspend'\naws = {{ region = 'eu-west-1', endpoint = 'http://{ec2}' }}\n"
     );
     for (n, (id, address)) in ids.iter().zip(&cluster.addresses).enumerate() {
         configuration += &format!("nodes.esdb-{n} = {{ instance_id = '{id}', address = '{address}' }}\n");
@@ -172,6 +172,8 @@ async fn discovery_fills_in_the_account_instances_groups_keys_and_types() {
     assert_eq!(modify["Resource"], json!(arns));
     assert_eq!(modify["Condition"], json!({ "StringLike": { "ec2:Attribute/InstanceType": ["m6i.large", "r6i.*"] } }));
     assert_eq!(by_sid(&printed, "UseVolumeKeys")["Resource"], json!([KEY]));
+    let group = "arn:aws:autoscaling:eu-west-1:123456789012:autoScalingGroup:*:autoScalingGroupName/db${*}";
+    assert_eq!(by_sid(&printed, "SuspendProcesses")["Resource"], json!([group]));
     assert_eq!(by_sid(&printed, "TagCurrentInstance"), &Value::Null);
 
     let (code, _, stderr) = run(&configuration, "--tag Cluster=prod");
