@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::time::Duration;
 
+use esdb_rollout_core::domain::capacity::ReservationState;
 use esdb_rollout_core::domain::cluster::NodeState;
 use esdb_rollout_core::domain::ids::{Incarnation, ProcessId};
 use esdb_rollout_core::domain::instance::{FENCE_TAG, InstanceState};
@@ -271,7 +272,7 @@ pub struct Checker {
     /// When the cluster accepted each probe write, and how far its log has been searched for them.
     probe_writes: Vec<Duration>,
     probed_to: usize,
-    /// The tag of each capacity reservation that EC2 has created.
+    /// The tag of each capacity reservation that has become active.
     reserved: BTreeSet<String>,
     /// How long a worker may take to notice a node's state, and its replication lag.
     noticed_within: Duration,
@@ -590,7 +591,7 @@ impl Checker {
 
     /// Observes the cluster and the event store, and checks everything that has changed.
     pub fn observe(&mut self, cluster: &World, store: &World) {
-        for reservation in cluster.reservations() {
+        for reservation in cluster.reservations().into_iter().filter(|r| r.state == ReservationState::Active) {
             self.reserved.insert(reservation.tag);
             if reservation.is_free {
                 let kind = (reservation.instance_type.0, reservation.zone.unwrap_or_default());

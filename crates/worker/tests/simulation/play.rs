@@ -503,6 +503,7 @@ impl Play {
                 w.facts_mut().instances[n].details.tags.remove(FENCE_TAG);
             }),
             Act::SellsOut(t) => self.shared.cluster.with(|w| w.sell_out(t, true)),
+            Act::ProvisionsSlowly(time) => self.shared.cluster.with(|w| w.set_provisioning_time(time)),
             Act::HangVolume(n) => self.shared.cluster.with(|w| w.hang_volume(n)),
             Act::FreeVolume(n) => self.shared.cluster.with(|w| w.free_volume(n)),
             Act::StoreIsSlow(least) => *self.shared.appends_take.lock().unwrap() = Some(least),
@@ -617,6 +618,7 @@ impl Play {
                     }
                 }
             });
+            self.shared.cluster.with(|w| w.set_provisioning_time(Duration::ZERO));
             self.shared.faulty.store(false, Ordering::SeqCst);
             let uses_wall_clock = ["window", "notBefore"].iter().any(|key| self.scenario.request.get(key).is_some());
             if uses_wall_clock {

@@ -12,7 +12,7 @@ use esdb_rollout_core::domain::auto_scaling::{
     AttachedVolume, Group, GroupAccess, InstanceRefresh, LaunchSource, LoadBalancer, ProcessNames, ScheduledAction,
     StatusByInstance, TargetStates,
 };
-use esdb_rollout_core::domain::capacity::{Reservation, WantedPlace};
+use esdb_rollout_core::domain::capacity::{Reservation, ReservationInspection, WantedPlace};
 use esdb_rollout_core::domain::cluster::{NodeState, ReplicaSubscription, View};
 use esdb_rollout_core::domain::disk::Disk;
 use esdb_rollout_core::domain::ec2::classify;
@@ -1080,6 +1080,10 @@ impl Fleet for FaultyPorts {
             Some(bug) if bug.forgets(&call) => Ok(Done { request_id: None }),
             Some(_) | None => self.fleet_call(call).await,
         }
+    }
+
+    async fn inspect_reservations(&self, places: &[WantedPlace]) -> Result<Option<ReservationInspection>, FleetError> {
+        self.deliver(self.fleet.inspect_reservations(places).await).await
     }
 
     async fn reserve(&self, place: &WantedPlace) -> Result<Done, FleetError> {

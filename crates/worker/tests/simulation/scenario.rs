@@ -39,6 +39,8 @@ pub enum Act {
     OperatorUntags(usize),
     /// Other customers take all EC2 capacity of this type, including any that is freed, until the repair.
     SellsOut(&'static str),
+    /// New reservations are pending for this long, until the repair. Those for a sold-out type then fail.
+    ProvisionsSlowly(Duration),
     /// The node's volume hangs while its sockets stay open. If another voter is down, the event store has a leader but
     /// cannot commit.
     HangVolume(usize),
@@ -391,7 +393,7 @@ impl Scenario {
     }
 }
 
-/// In some seeds that stop instances, requests capacity reservation and makes EC2 run out of capacity.
+/// In some seeds that stop instances, requests capacity reservation and makes EC2 slow or short of capacity.
 /// `ESDB_ROLLOUT_HOLD_CAPACITY` enables it in all such seeds.
 fn hold_capacity(s: &mut Scenario) {
     let mut r = Random::named(s.seed, "capacity");
@@ -405,6 +407,10 @@ fn hold_capacity(s: &mut Scenario) {
         if r.percent(35) {
             s.acts.push((r.millis(0, s.heal_at.as_millis() as u64), Act::SellsOut(t)));
         }
+    }
+    if r.percent(50) {
+        let longest = if r.percent(20) { 300_000 } else { 30_000 };
+        s.acts.push((Duration::ZERO, Act::ProvisionsSlowly(r.millis(1, longest))));
     }
     s.acts.sort_by_key(|(at, _)| *at);
 }

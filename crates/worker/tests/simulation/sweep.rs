@@ -75,6 +75,8 @@ struct Setup {
     hooks: bool,
     probe: bool,
     capacity: bool,
+    /// Whether reservations are pending at first, and those for the target type then fail.
+    pending: bool,
     /// Whether the nodes are in an Auto Scaling group.
     group: bool,
     /// Whether the worker is scoped to the update, as in `apply`.
@@ -113,10 +115,12 @@ fn setups() -> Vec<Setup> {
             hooks: bits & 1 != 0,
             probe: bits & 2 != 0,
             capacity: bits & 4 != 0,
+            pending: false,
             group: false,
             scoped: false,
         };
         all.extend((0..combinations).map(setup));
+        all.extend(matches!(operation, Resize).then(|| Setup { pending: true, ..setup(4) }));
         // A group matters only to operations that take a node down. It is tried alone and with all other options.
         if !matches!(operation, Scavenge | Inspect) {
             all.extend([0, combinations - 1].map(|bits| Setup { group: true, ..setup(bits) }));
@@ -130,9 +134,15 @@ fn setups() -> Vec<Setup> {
 impl Case {
     /// The name of the case, such as `Patch+hooks+probe/Cancel@Crash/Call-17-CrashDuring`.
     fn name(&self) -> String {
-        let Setup { operation, hooks, probe, capacity, group, scoped } = self.setup;
-        let options =
-            [(hooks, "+hooks"), (probe, "+probe"), (capacity, "+capacity"), (group, "+group"), (scoped, "+scoped")];
+        let Setup { operation, hooks, probe, capacity, pending, group, scoped } = self.setup;
+        let options = [
+            (hooks, "+hooks"),
+            (probe, "+probe"),
+            (capacity, "+capacity"),
+            (pending, "+pending"),
+            (group, "+group"),
+            (scoped, "+scoped"),
+        ];
         let options: String = options.iter().filter(|(is_on, _)| *is_on).map(|(_, name)| *name).collect();
         let steering = self.steering.map_or("alone".into(), |(command, cue)| format!("{command:?}@{cue:?}"));
         let crash = self.crash.map_or("none".into(), |p| format!("{:?}-{}-{:?}", p.site, p.at, p.wrong));
@@ -163,6 +173,11 @@ impl Case {
         }
         if self.setup.capacity {
             add_option(&mut s, "WithCapacity");
+        }
+        if self.setup.pending {
+            s.request["fallbackTypes"] = json!(["m6i.2xlarge"]);
+            let acts = [Act::ProvisionsSlowly(Duration::from_secs(8)), Act::SellsOut("m6i.xlarge")];
+            s.acts.extend(acts.map(|act| (Duration::ZERO, act)));
         }
         if self.setup.probe {
             add_option(&mut s, "WithProbe");
