@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use async_trait::async_trait;
-use esdb_rollout_core::domain::capacity::{Reservation, WantedPlace};
+use esdb_rollout_core::domain::capacity::{Reservation, ReservationInspection, WantedPlace};
 use esdb_rollout_core::domain::cluster::{ReplicaSubscription, View};
 use esdb_rollout_core::domain::disk::Disk;
 use esdb_rollout_core::domain::ids::{Address, InstanceId, InstanceType, Revision, StreamName, UpdateId};
@@ -260,6 +260,9 @@ impl Fleet for Tapped<dyn Fleet> {
     }
     async fn untag(&self, id: &InstanceId, value: &str) -> Result<Done, FleetError> {
         self.intercept(Kind::Ec2Change, &id.0, self.inner.untag(id, value)).await
+    }
+    async fn inspect_reservations(&self, places: &[WantedPlace]) -> Result<Option<ReservationInspection>, FleetError> {
+        self.intercept(Kind::Ec2, "", self.inner.inspect_reservations(places)).await
     }
     async fn reserve(&self, place: &WantedPlace) -> Result<Done, FleetError> {
         self.intercept(Kind::Ec2Change, &place.instance.0, self.inner.reserve(place)).await

@@ -84,7 +84,7 @@ pub(super) async fn has_license(admin: &dyn ClusterAdmin, node: &Address) -> Res
 
 /// The types that an instance may be started with, including its current type for a rollback. Empty if the request
 /// does not change the instance.
-fn started_with(request: &UpdateRequested, node: &NodeName, instance: &Instance) -> Vec<InstanceType> {
+pub(super) fn started_with(request: &UpdateRequested, node: &NodeName, instance: &Instance) -> Vec<InstanceType> {
     if !to_be_done(request, node, instance) {
         return Vec::new();
     }

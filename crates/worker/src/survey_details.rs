@@ -1,24 +1,43 @@
 //! Collects the [`SurveyDetails`] of a cluster whose members the survey has found.
 
+use std::time::Duration;
+
+use jiff::Timestamp;
+
 use super::ClusterHandle;
+use super::inspect::started_with;
 use super::survey::fleet_failed;
-use crate::aggregate::Operation;
+use crate::aggregate::{Operation, Spec};
+use crate::domain::capacity::WantedPlace;
 use crate::domain::ids::InstanceId;
 use crate::domain::instance::InstanceState;
 use crate::domain::survey_details::SurveyDetails;
+use crate::update::event::UpdateRequested;
 use crate::update::observed::Survey;
+
+/// The lifetime of the reservations in a dry run. It matters only if an endpoint executes the dry run by mistake.
+const DRY_RUN_LIFETIME: Duration = Duration::from_secs(3600);
 
 /// Queries the nodes and EC2. Returns `None` if the survey is incomplete or rejects the request. An EC2 error is added
 /// to `survey`, so that the survey is repeated or the request is rejected.
 pub(super) async fn survey_details(
     cluster: &ClusterHandle,
-    operation: &Operation,
+    (request, spec): (&UpdateRequested, &Spec),
+    wall: Timestamp,
     survey: &mut Survey,
 ) -> Option<SurveyDetails> {
     if !survey.reasons.is_empty() || !survey.missing.is_empty() {
         return None;
     }
-    let mut details = SurveyDetails::default();
+    let (mut details, operation) = (SurveyDetails::default(), &spec.operation);
+    if spec.hold_capacity {
+        let inspected = cluster.fleet.inspect_reservations(&possible_reservations(request, survey, wall)).await;
+        details.reservations = inspected.map_err(|error| fleet_failed(error, survey)).ok()?;
+        if let Some(error) = details.reservations.as_ref().and_then(|inspection| inspection.transient_error()) {
+            survey.missing.push(error.why.clone());
+            return None;
+        }
+    }
     if operation.stops_the_instance() {
         let ids = survey.members.values().map(|member| member.instance.id.clone()).filter(InstanceId::is_known);
         match cluster.fleet.client_tokens(&ids.collect::<Vec<_>>()).await {
@@ -47,4 +66,14 @@ pub(super) async fn survey_details(
         }
     }
     Some(details)
+}
+
+/// The reservations that the update may request, for a dry run.
+fn possible_reservations(request: &UpdateRequested, survey: &Survey, wall: Timestamp) -> Vec<WantedPlace> {
+    let known = survey.members.iter().filter(|(_, member)| member.instance.id.is_known());
+    let each = known.flat_map(|(node, member)| {
+        let place = |t| WantedPlace::new(member.instance.id.clone(), t, wall + DRY_RUN_LIFETIME, "dry-run".into());
+        started_with(request, node, &member.instance).into_iter().map(place)
+    });
+    each.collect()
 }

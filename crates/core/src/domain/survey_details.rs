@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::capacity::ReservationInspection;
 use super::ids::{InstanceId, NodeName};
 use super::inspection::Asked;
 use super::scavenge::AutoScavenge;
@@ -12,6 +13,8 @@ use super::scavenge::AutoScavenge;
 pub struct SurveyDetails {
     /// The idempotency token with which each instance was launched. Instances without a token are omitted.
     pub client_tokens: BTreeMap<InstanceId, String>,
+    /// The inputs of the checks for reserved capacity. `None` if they were not queried.
+    pub reservations: Option<ReservationInspection>,
     /// Whether each node keeps its database only in memory (`MemDb`). Nodes that were not queried are omitted.
     pub in_memory: BTreeMap<NodeName, Asked<bool>>,
     /// The status of auto-scavenge, if it was queried. `Ok(None)` means that the feature is not enabled.

@@ -315,7 +315,7 @@ impl Observations {
         }
         let mut found = survey_for(handle, neighbours, request).await;
         let details = match request {
-            Some((_, operation, _)) => survey_details(handle, operation, &mut found).await,
+            Some((request, ..)) => survey_details(handle, (request, spec.spec()), clock.wall(), &mut found).await,
             None => None,
         };
         let nodes: BTreeMap<NodeName, Address> =

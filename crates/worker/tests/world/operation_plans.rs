@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use esdb_rollout_core::aggregate::{Operation, ResolvedSpec, Spec};
+use esdb_rollout_core::domain::capacity::ReservationSettings;
 use esdb_rollout_core::domain::ids::{ClusterName, UpdateId};
 use esdb_rollout_core::domain::instance::InstanceState;
 use esdb_rollout_core::domain::scavenge::Scavenge;
 use esdb_rollout_core::domain::time::Moment;
 use esdb_rollout_core::ports::{Expected, NewEvent};
-use esdb_rollout_core::update::event::{CancelRequested, Event, Reason, UpdateRequested};
+use esdb_rollout_core::update::event::{CancelRequested, CheckOutcome, Event, Reason, UpdateRequested};
 use esdb_rollout_core::update::plan::Assessment;
 use esdb_rollout_core::update::state::{End, State, fold};
 use esdb_rollout_core::update::task::Run;
@@ -265,11 +266,17 @@ async fn a_stored_task_with_the_digest_of_an_earlier_release_runs_unless_the_clu
 
 #[tokio::test(start_paused = true)]
 async fn the_worker_rejects_a_reservation_that_ec2_does_not_support() {
-    let faults: [fn(&mut World); 2] = [
-        |w| w.facts_mut().instances[0].details.placement_group = Some("near".into()),
-        |w| w.facts_mut().instances[0].details.tenancy = Some("host".into()),
+    type Fault = fn(&mut World);
+    let faults: [(Fault, &str); 7] = [
+        (|w| w.facts_mut().instances[0].details.placement_group = Some("near".into()), "capacityNotHeld"),
+        (|w| w.facts_mut().instances[0].details.tenancy = Some("host".into()), "capacityNotHeld"),
+        (|w| w.facts_mut().instances[0].details.capacity_reservation = Some("cr-1".into()), "capacityNotHeld"),
+        (|w| set_reservation_settings(w, "Windows BYOL", "open"), "capacityNotHeld"),
+        (|w| set_reservation_settings(w, "Linux/UNIX", "none"), "capacityNotHeld"),
+        (|w| _ = w.facts_mut().denied.insert("CreateCapacityReservation".into()), "reserveDenied"),
+        (|w| _ = w.facts_mut().denied.insert("DescribeCapacityReservations".into()), "reserveDenied"),
     ];
-    for fault in faults {
+    for (fault, code) in faults {
         let rig = Rig::new(quick_world(467));
         rig.world.with(fault);
         assert_eq!(plan(&rig, &Operation::Restart).await.reasons, []);
@@ -277,8 +284,38 @@ async fn the_worker_rejects_a_reservation_that_ec2_does_not_support() {
         spec.hold_capacity = true;
         let _stop = worker(&rig);
         let (_, state) = submit(&rig, 1, &spec, json!({})).await.ended(Duration::from_secs(60)).await;
-        assert_eq!(verdict(&state), "capacityNotHeld");
+        assert_eq!(verdict(&state), code);
     }
+}
+
+fn set_reservation_settings(w: &mut World, platform: &str, preference: &str) {
+    w.set_reservation_settings(0, ReservationSettings::new(Some(platform.into()), Some(preference.into())));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_plan_with_reserved_capacity_warns_of_the_quota_and_of_a_denied_cancellation() {
+    let rig = Rig::new(quick_world(469));
+    rig.world.with(|w| set_reservation_settings(w, "Ubuntu Pro Linux", "open"));
+    let warnings = async |operation, fields| {
+        let mut spec = Spec::new(operation);
+        spec.hold_capacity = true;
+        let found = assess(&rig, &spec.into(), fields).await;
+        assert_eq!(found.reasons, []);
+        let passed = |code| found.checks.iter().any(|c| c.code == code && c.outcome == Some(CheckOutcome::Passed));
+        assert!(passed("capacityNotHeld") && passed("reserveDenied"), "{:?}", found.checks);
+        found.warnings().map(|check| format!("{}: {}", check.code, check.found)).collect::<Vec<_>>()
+    };
+    let quota = |vcpus: u32| {
+        format!(
+            "vcpuQuota: the update needs up to {vcpus} more vCPUs, including unused reservations, and the EC2 API \
+             does not report quotas"
+        )
+    };
+    assert_eq!(warnings(Operation::Restart, json!({})).await, [quota(2)]);
+    // Three nodes have grown by two vCPUs each when the last one reserves two and four.
+    assert_eq!(warnings(Operation::Resize, json!({ "targetInstanceType": "m6i.xlarge" })).await, [quota(12)]);
+    rig.world.with(|w| w.facts_mut().denied.insert("CancelCapacityReservation".into()));
+    assert!(warnings(Operation::Restart, json!({})).await[0].starts_with("cancelReservationDenied"));
 }
 
 #[tokio::test(start_paused = true)]

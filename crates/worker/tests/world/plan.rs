@@ -540,6 +540,8 @@ const ELSEWHERE: &[(&str, &str)] = &[
     ("scavengeDiskSpace", "crates/worker/tests/world/operation_plans.rs"),
     ("autoScavenge", "crates/worker/tests/world/operation_plans.rs"),
     ("capacityNotHeld", "crates/worker/tests/world/operation_plans.rs"),
+    ("reserveDenied", "crates/worker/tests/world/operation_plans.rs"),
+    ("cancelReservationDenied", "crates/worker/tests/world/operation_plans.rs"),
     ("recoveryStopUnsafe", "crates/worker/tests/world/operation_plans.rs"),
     ("voterRestarted", "crates/worker/tests/world/voter_restart.rs"),
     ("gossipOff", "tests/secure/main.rs"),

@@ -7,7 +7,7 @@ use super::check::Evaluation::{self, Changed, Cluster, External, Member, Node, S
 use super::check::{Check, Theme};
 use super::{
     account, auto_scaling, automation, cluster, estimate, instance, instance_type, mapping, recovery, request,
-    scavenge, server,
+    reservations, scavenge, server,
 };
 use crate::domain::inspection::IamAction;
 use crate::update::event::Reason;
@@ -41,6 +41,7 @@ const MAP_EXPLICITLY: &str = "map the node explicitly: set instance_id and addre
      configuration";
 const REPLACE: &str = "replace the instance instead";
 const ANOTHER_TYPE: &str = "choose another instance type";
+const RESERVATION_POLICY: &str = "give the worker's role the policy that `esdb-rollout policy --hold-capacity` prints";
 const IAM: &str = "allow the action on these instances in the IAM policy of the worker's role";
 
 /// All preflight checks, grouped by [`Theme`].
@@ -316,10 +317,12 @@ pub const CATALOGUE: &[Check] = &[
         "no Dedicated Host",
         "an instance that is not bound to a Dedicated Host",
         "make sure that the host has capacity for the target type"]).only(Stops),
-    check(Theme::Instance, CAPACITY_NOT_HELD, Refuse, 0, Node(instance::capacity_not_held), [
+    check(Theme::Instance, CAPACITY_NOT_HELD, Refuse, 0, Node(reservations::capacity_not_held), [
         "capacity can be reserved",
-        "an instance that EC2 can reserve capacity for: not in a placement group or on a Dedicated Host",
-        "start the update without --hold-capacity"]).only(HeldCapacity),
+        "an instance that uses open reservations: with the preference `open` and a platform that EC2 reserves, and \
+         not in a placement group or on a Dedicated Host",
+        "start the update without --hold-capacity, or set the instance's reservation preference to open if that is \
+         the cause"]).only(HeldCapacity),
     check(Theme::Instance, recovery::STOP_UNSAFE, Info, 0, Node(recovery::stop_unsafe), [
         "recovery by stop and start is safe",
         "an instance that can be stopped and started as a last resort if its node does not rejoin",
@@ -437,6 +440,14 @@ pub const CATALOGUE: &[Check] = &[
         "the ec2:CreateTags and ec2:DeleteTags permissions, to tag the current node's instance",
         "allow both actions on these instances in the IAM policy of the worker's role, or set fence = false for the \
          cluster in the worker's configuration"]),
+    check(Theme::Account, "reserveDenied", Refuse, 0, Cluster(reservations::reserve_denied), [
+        "permission to reserve capacity",
+        "the permissions to create, tag and describe capacity reservations",
+        RESERVATION_POLICY]).only(HeldCapacity),
+    check(Theme::Account, "cancelReservationDenied", Warn, W, Cluster(reservations::cancel_denied), [
+        "permission to cancel reservations",
+        "the ec2:CancelCapacityReservation permission; a reservation that is not cancelled is billed for hours",
+        RESERVATION_POLICY]).only(HeldCapacity),
     check(Theme::Account, "vcpuQuota", Warn, W | D, Cluster(account::vcpu_quota), [
         "enough vCPU quota",
         "enough vCPU quota in the account for the target types",

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use jiff::SignedDuration;
 
 use super::check::{CheckInput, NodeInput};
-use super::finding::{CheckVerdict, Finding, not_reported};
+use super::finding::{Finding, not_reported};
 use crate::domain::inspection::{Attributes, Ec2Answer, ScheduledEvent};
 use crate::domain::instance::{FENCE_TAG, HOLD_TAG, InstanceState};
 use crate::update::spec::Operation;
@@ -171,12 +171,6 @@ pub(super) fn dedicated_host(_: &CheckInput<'_>, node: &NodeInput<'_>) -> Findin
         Some(other) => Finding::passed(other.to_owned()),
         None => not_reported(format!("the tenancy of {}", node.instance.id)),
     }
-}
-
-pub(super) fn capacity_not_held(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
-    let failed = [placement_group(input, node), dedicated_host(input, node)].into_iter();
-    let found = failed.filter(|finding| matches!(finding.verdict, CheckVerdict::Failed(_)));
-    Finding::worst(found.chain([Finding::passed("no placement group and no dedicated host".into())]))
 }
 
 pub(super) fn capacity_reservation(_: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {

@@ -19,6 +19,7 @@ mod order;
 mod recovery;
 mod remedy;
 mod request;
+mod reservations;
 pub(crate) mod resolved;
 mod scavenge;
 mod server;

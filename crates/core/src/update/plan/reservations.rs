@@ -1,0 +1,50 @@
+//! Preflight checks for `--hold-capacity`: whether each instance would use a reservation, and whether the worker may
+//! create and cancel one.
+
+use super::account::dry_run;
+use super::check::{CheckInput, NodeInput};
+use super::finding::{CheckVerdict, Finding, not_reported};
+use super::instance::{capacity_reservation, dedicated_host, placement_group};
+use crate::domain::capacity::ReservationInspection;
+use crate::domain::inspection::Right;
+
+/// Evaluates the inspection, unless the update changes no node.
+fn inspected(input: &CheckInput<'_>, judge: impl FnOnce(&ReservationInspection) -> Finding) -> Finding {
+    if !input.updates_a_node() {
+        return Finding::NOT_APPLICABLE;
+    }
+    match &input.observed.watch.survey_details().reservations {
+        Some(inspection) => judge(inspection),
+        None => Finding::unknown("EC2 was not queried about capacity reservations".into()),
+    }
+}
+
+pub(super) fn capacity_not_held(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
+    let obstacles = [placement_group, dedicated_host, capacity_reservation].map(|check| check(input, node));
+    let failed = obstacles.into_iter().find(|finding| matches!(finding.verdict, CheckVerdict::Failed(_)));
+    failed.unwrap_or_else(|| {
+        inspected(input, |inspection| match inspection.settings.get(&node.instance.id) {
+            None => not_reported(format!("the platform of {}", node.instance.id)),
+            Some(settings) => match settings.reservation_platform() {
+                Ok(platform) => Finding::passed(format!("uses open reservations for {platform}")),
+                Err(why) => Finding::failed(format!("{node} would not use a reservation: {why}")),
+            },
+        })
+    })
+}
+
+pub(super) fn reserve_denied(input: &CheckInput<'_>) -> Finding {
+    inspected(input, |inspection| {
+        let create = inspection.create.iter().map(|right| dry_run(input, "CreateCapacityReservation", right));
+        Finding::worst([dry_run(input, "DescribeCapacityReservations", &inspection.describe)].into_iter().chain(create))
+    })
+}
+
+/// No reservation exists yet, so the dry run names a placeholder. A denial is therefore only a warning: a policy that
+/// allows cancelling only tagged reservations denies the placeholder, but is sufficient.
+pub(super) fn cancel_denied(input: &CheckInput<'_>) -> Finding {
+    inspected(input, |inspection| match &inspection.cancel {
+        Right::Denied(why) => Finding::failed(format!("a dry run with a placeholder reservation was denied: {why}")),
+        right @ (Right::Allowed | Right::Unknown(_)) => dry_run(input, "CancelCapacityReservation", right),
+    })
+}
