@@ -279,11 +279,11 @@ fn another_node_leads(cluster: &Scene<'_>, node: &NodeName) -> Vec<Blocker> {
         Agreement::Yes { .. } => vec![],
         Agreement::No(doubts) | Agreement::Unknown(doubts) => {
             // If the only voter is down, no agreement is possible.
-            let is_nobody_left = (is_sole || cluster.is_down_voter_of_two(node))
+            let is_leader_impossible = (is_sole || cluster.is_down_voter_of_two(node))
                 && cluster.is_voter(node)
                 && cluster.is_down(node)
                 && cluster.accepts_downtime();
-            if !is_nobody_left && !explained_by(&cluster.blocking_voters(node), &doubts) {
+            if !is_leader_impossible && !explained_by(&cluster.blocking_voters(node), &doubts) {
                 vec![Blocker::NoAgreement(doubts)]
             } else if cluster.reports_itself_leader(node) {
                 vec![Blocker::Leads]

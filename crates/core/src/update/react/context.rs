@@ -108,8 +108,8 @@ impl NodeContext<'_> {
         if age <= UNSEEN_AFTER {
             return Next::Wait(original);
         }
-        let called = self.state.parked.is_some();
-        if age > PERSON_AFTER && !called {
+        let is_parked = self.state.parked.is_some();
+        if age > PERSON_AFTER && !is_parked {
             let (node, id) = (&self.current.node, &self.current.instance);
             let found =
                 format!("{node} is out of service, and EC2 has not described its instance for {}: {why}", lasting(age));
@@ -121,7 +121,7 @@ impl NodeContext<'_> {
         }
         let numbers = vec![number("seconds", age.as_secs_f64())];
         let recorded =
-            if called { original } else { self.waiting("describingInstances", why.to_owned(), numbers, true) };
+            if is_parked { original } else { self.waiting("describingInstances", why.to_owned(), numbers, true) };
         Next::Wait(Waiting { for_another: trouble.is_some(), ..recorded })
     }
 

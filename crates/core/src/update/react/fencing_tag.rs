@@ -279,10 +279,10 @@ impl NodeContext<'_> {
     /// Records the intent to remove the tag, with the value that EC2 shows. If EC2 shows none, as can happen just after
     /// a write, the last requested value is used.
     pub(super) fn request_untag(&self, mut before: Vec<Event>) -> Next {
-        let asked = self.current.fence.as_ref().map(|fence| fence.value.as_str()).unwrap_or_default();
+        let requested = self.current.fence.as_ref().map(|fence| fence.value.as_str()).unwrap_or_default();
         let value = match self.description().map(|seen| self.current_tag_owner(seen)) {
             Some(TagOwner::Ours(shown)) => shown,
-            Some(TagOwner::Nobody | TagOwner::OtherUpdate(_)) | None => asked,
+            Some(TagOwner::Nobody | TagOwner::OtherUpdate(_)) | None => requested,
         };
         before.push(self.tag_requested(self.current.next_attempt(Step::Untagging), value.to_owned(), true));
         Next::Record(before)

@@ -136,9 +136,9 @@ impl NodeContext<'_> {
     /// Keeps the instance stopped while it has the hold tag, so that an operator can change attributes that require a
     /// stopped instance. The tag is ignored while another voter is unresponsive, or if the change is no longer wanted.
     fn hold_tag_wait(&self, seen: &InstanceSeen) -> Option<Next> {
-        let asked = seen.instance.is_held() && self.current.step == Step::Stopped && !self.is_abandoned();
+        let is_held = seen.instance.is_held() && self.current.step == Step::Stopped && !self.is_abandoned();
         let left = HELD_MAX.checked_sub(self.now.since(self.current.step_seen)).filter(|left| !left.is_zero());
-        let left = left.filter(|_| asked && self.other_voters_respond())?;
+        let left = left.filter(|_| is_held && self.other_voters_respond())?;
         let detail = format!(
             "the instance has the tag {HOLD_TAG}, and stays stopped until you remove it, for at most {} min",
             HELD_MAX.as_secs() / 60
@@ -218,9 +218,9 @@ impl NodeContext<'_> {
     /// start only when the lease holder stops sending heartbeats.
     fn foreign_start(&self, seen: &InstanceSeen) -> Option<Event> {
         let has = &seen.instance.instance_type;
-        let asked_for = self.current.marks.contains_key(&Step::Starting);
+        let was_requested = self.current.marks.contains_key(&Step::Starting);
         let by_ticket = self.observed.ticket_called.is_some() || self.is_replacement();
-        (!asked_for && !by_ticket && self.current.return_types.first() != Some(has)).then(|| {
+        (!was_requested && !by_ticket && self.current.return_types.first() != Some(has)).then(|| {
             let unnamed = cloudtrail_hint("started the instance: look for StartInstances");
             let observed = self.ec2_evidence(seen).into_iter().chain([unnamed]).collect();
             self.unexpected_state(FOREIGN_START, format!("running as {has}"), "stopped, pending its change", observed)
@@ -234,9 +234,9 @@ impl NodeContext<'_> {
         let (store, ticket) = (self.observed.store, self.current.ticket?);
         let lasts = |since: Option<Moment>, wanted| since.is_some_and(|since| self.now.since(since) >= wanted);
         let is_leaderless = store.leader_reported == Some(false) && lasts(store.away_since, TICKET_AFTER);
-        let takes_nothing = lasts(self.observed.appends_fail_since, TICKET_AFTER_APPENDS_FAIL);
+        let appends_fail = lasts(self.observed.appends_fail_since, TICKET_AFTER_APPENDS_FAIL);
         let is_ours = !self.observed.ticket_spent && !self.has_other_updates_tag(seen);
-        if seen.instance.state != InstanceState::Stopped || !is_ours || !(is_leaderless || takes_nothing) {
+        if seen.instance.state != InstanceState::Stopped || !is_ours || !(is_leaderless || appends_fail) {
             return None;
         }
         // A description from before the last call does not show that call's outcome, and a single description may be
@@ -335,9 +335,9 @@ impl NodeContext<'_> {
     }
 
     pub(super) fn start_awaited(&self) -> Next {
-        let said = self.description().map_or("unknown".to_owned(), |seen| seen.instance.state.to_string());
+        let state = self.description().map_or("unknown".to_owned(), |seen| seen.instance.state.to_string());
         let numbers = vec![number("seconds", self.intent_age().as_secs_f64())];
-        self.wait("instanceStarting", format!("EC2 reports the instance as {said}"), numbers)
+        self.wait("instanceStarting", format!("EC2 reports the instance as {state}"), numbers)
     }
 
     /// Waits for a start with an unknown outcome. The start counts as lost once EC2 has reported `stopped` for long

@@ -96,12 +96,12 @@ impl State {
 
     pub(super) fn pause(&mut self, e: &UpdatePaused) -> Result<(), String> {
         // An external change pauses the update without a command.
-        let asked = self.acknowledge_first("PauseRequested").ok();
-        if asked.is_none() && (self.foreign.is_none() || self.paused.is_some()) {
+        let requested = self.acknowledge_first("PauseRequested").ok();
+        if requested.is_none() && (self.foreign.is_none() || self.paused.is_some()) {
             return Err("UpdatePaused without a reason to pause".into());
         }
         // A later rollback request overrides the pause.
-        if asked.is_none_or(|asked| Some(asked) > self.rollback_at) {
+        if requested.is_none_or(|requested| Some(requested) > self.rollback_at) {
             self.paused = Some(e.clone());
         }
         Ok(())
