@@ -105,7 +105,7 @@ pub async fn generate(name: &str) -> Vec<Record> {
     }
     if name == "scavenge-with-probe" {
         rig.until("TaskStarted", 1).await;
-        sleep(Duration::from_secs(10)).await;
+        sleep(Duration::from_secs(25)).await;
         rig.append(PauseRequested::default().into(), 2).await;
         rig.until("TaskEnded", 1).await;
         rig.append(ResumeRequested::default().into(), 3).await;

@@ -9,7 +9,7 @@ use esdb_rollout_core::aggregate::{Operation, ResolvedSpec, Spec};
 use esdb_rollout_core::domain::capacity::ReservationSettings;
 use esdb_rollout_core::domain::ids::{ClusterName, UpdateId};
 use esdb_rollout_core::domain::instance::InstanceState;
-use esdb_rollout_core::domain::scavenge::Scavenge;
+use esdb_rollout_core::domain::scavenge::{AutoScavenge, Scavenge};
 use esdb_rollout_core::domain::time::Moment;
 use esdb_rollout_core::ports::{Expected, NewEvent};
 use esdb_rollout_core::update::event::{CancelRequested, CheckOutcome, Event, Reason, UpdateRequested};
@@ -147,6 +147,38 @@ async fn each_operation_is_rejected_only_by_the_checks_that_apply_to_it() {
     assert!(unchecked.warnings().any(|check| check.code == "commandNotChecked"));
     assert_eq!(unchecked.plan.as_ref().unwrap().digest, digest(&rig, &command("nothing")).await);
     assert_eq!(codes(unchecked), "autoScalingGroup terminateOnShutdown");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_scavenge_needs_disk_space_and_the_admin_endpoint_and_reports_auto_scavenge() {
+    const GB: u64 = 1 << 30;
+    let mut threaded = Scavenge::default();
+    threaded.threads = Some(4);
+    type Case = (fn(&mut World), Operation, &'static str, &'static str);
+    let cases: [Case; 9] = [
+        (|_| {}, scavenge(), "", ""),
+        (|w| w.resize_volume(1, 4 * GB, 3 * GB), scavenge(), "scavengeDiskSpace", ""),
+        (|w| w.resize_volume(1, 4 * GB, 5 * GB / 2), scavenge(), "", ""),
+        (|w| w.resize_volume(1, 4 * GB, 5 * GB / 2), Operation::Scavenge(threaded), "scavengeDiskSpace", ""),
+        (|w| w.hide_disk(1), scavenge(), "", "scavengeDiskSpace"),
+        (|w| w.disable_scavenge_api(1), scavenge(), "scavengeApiDisabled", "scavengeRunning"),
+        (|w| w.disable_scavenge_api(1), Operation::Restart, "", "scavengeRunning"),
+        (
+            |w| w.set_auto_scavenge(&AutoScavenge::new("Waiting", Some("0 6 * * 6".into()))),
+            scavenge(),
+            "",
+            "autoScavenge",
+        ),
+        (|w| w.set_auto_scavenge(&AutoScavenge::new("Paused", None)), scavenge(), "", ""),
+    ];
+    for (number, (change, operation, refused, warned)) in cases.into_iter().enumerate() {
+        let rig = Rig::new(quick_world(463));
+        rig.world.with(change);
+        let found = plan(&rig, &operation).await;
+        let reasons: String = found.reasons.iter().map(|reason| reason.code.as_str()).collect();
+        let warnings: String = found.warnings().map(|check| check.code.as_str()).collect();
+        assert_eq!((reasons.as_str(), warnings.as_str()), (refused, warned), "case {number}");
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -44,7 +44,7 @@ impl Deciding<'_> {
         )
     }
 
-    /// The lifecycle's proposal, as this operation and its options carry it out.
+    /// The lifecycle's proposal, adapted to this operation and its options.
     pub(super) fn lifecycle_step(&self) -> Decision {
         let Next::Record(events) = self.proposal else { return self.proposal.clone().into() };
         // For a selection, the gates have already run the checks.
@@ -124,14 +124,15 @@ impl Deciding<'_> {
         self.update.last_run(&current.node)
     }
 
-    /// Whether this event would call a node updated or unchanged, although its task may have run in part.
+    /// Whether this event would report a node as updated or unchanged, although its task may have run in part.
     fn hides_unfinished_task(&self, event: &Event) -> bool {
         let claims = matches!(event, Event::NodeUpdated(_))
             || matches!(event, Event::NodeRolledBack(rolled_back) if rolled_back.code == ROLLED_BACK);
         claims && self.last_run().is_some_and(|run| matches!(run.outcome, Outcome::Unknown | Outcome::Suspended))
     }
 
-    /// Whether a cancelled or rolling-back update ends instead of recording an event that hides an unfinished task.
+    /// Whether a cancelled or rolling-back update must end now, because the proposed event would hide an unfinished
+    /// task.
     pub(super) fn ends_without_the_task(&self) -> bool {
         self.is_cancelled_or_rolling_back() && self.proposed().iter().any(|event| self.hides_unfinished_task(event))
     }
@@ -189,7 +190,7 @@ impl Deciding<'_> {
         }
     }
 
-    /// Why a task that reported success did not have its expected effect on the node, if it did not.
+    /// Checks that a task that reported success had its expected effect on the node. Returns the problem, if any.
     fn missed_effect(&self, current: &InHand) -> Option<String> {
         match &self.update.spec.operation {
             Operation::Reboot => current.ran_on().then(|| super::reboot::not_restarted(&current.node)),
