@@ -118,7 +118,7 @@ impl Deciding<'_> {
         NewEntry::Released(Box::new(started.into()), self.configured_terms().map(Extension::TaskStarted))
     }
 
-    /// The current node's last run that may have started.
+    /// The last run of the current node's task, ignoring runs that never started.
     fn last_run(&self) -> Option<&LastRun> {
         let current = self.state.in_hand.as_ref().filter(|_| self.update.task.may_have_run)?;
         self.update.last_run(&current.node)
