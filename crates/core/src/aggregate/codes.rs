@@ -20,7 +20,7 @@ pub const TASK_FAILED: &str = "taskFailed";
 pub(crate) const LICENSE_AWAITED: &str = "licenseAwaited";
 /// A scavenge is running on the current node, and the update is not known to have started it.
 pub const SCAVENGE_RUNNING: &str = "scavengeRunning";
-/// The update was paused or ended while a scavenge was running, and is not known to have started that scavenge.
+/// The update was paused or ended while a scavenge was running. The update is not known to have started that scavenge.
 pub const SCAVENGE_LEFT_RUNNING: &str = "scavengeLeftRunning";
 /// An earlier release scavenged some nodes, and may have left deleted data on them.
 pub const SCAVENGE_UNVERIFIED: &str = "scavengeUnverified";

@@ -30,7 +30,8 @@ impl Update {
         found.map_or(Ok(()), |found| Err(vec![Violation { rule: "S6", found }]))
     }
 
-    /// Describes a group of the current node whose suspension has not been read back since the open intent.
+    /// Describes the problem if the current node is in a group whose suspension has not been confirmed by a read made
+    /// since the open intent.
     fn unconfirmed_group(&self, signals: &Signals) -> Option<String> {
         let current = self.state.in_hand.as_ref()?;
         let (name, _) = self.groups.by_name.iter().find(|(_, group)| group.nodes.contains(&current.node))?;

@@ -14,9 +14,10 @@ use crate::update::event::Event;
 pub(in crate::aggregate) struct GroupsState {
     /// The groups that have a `GroupObserved` event, by name.
     pub by_name: BTreeMap<String, GroupState>,
-    /// The group whose suspension was lifted, with the lifted processes, until an operator acknowledges that.
+    /// The group whose suspension was lifted, and the processes that were resumed. Cleared when an operator
+    /// acknowledges the change.
     pub lifted: Option<(String, Vec<String>)>,
-    /// When this process first saw that the end of the update waits for a resume.
+    /// When this process first saw that the update cannot end until a group is resumed.
     pub resume_delayed_at: Option<Moment>,
 }
 

@@ -34,7 +34,8 @@ impl Overrides {
         }
     }
 
-    /// The gate at which the update was parked, if the event is a retry that took effect. `state` must include it.
+    /// The gate at which the update was parked, if the event is a retry that took effect. `state` must already include
+    /// the event.
     pub fn retried_gate(&self, folded: Folded<'_>, state: &State) -> Option<GateName> {
         let Some(Event::RetryRequested(retry)) = folded.event else { return None };
         let took_effect = state.granting.contains(&folded.recorded.revision) && state.parked_at == Some(retry.answers);

@@ -79,7 +79,8 @@ pub(super) fn not_suspended(input: &CheckInput<'_>) -> Finding {
             _ if active.is_empty() => Finding::passed("already suspended".into()),
             GroupAccess::Suspend => Finding::passed("the worker suspends it".into()),
             GroupAccess::ReadOnly => Finding::failed(found),
-            // `autoScalingGroup` refuses this plan, and a waiver of that check must keep working.
+            // Only a warning, because `autoScalingGroup` already refuses this plan. A waiver of that check must remain
+            // enough to run the update.
             GroupAccess::Refuse => Finding::warned(found),
         }
     })
@@ -118,7 +119,8 @@ fn database_volumes<'a>(attached: Vec<&'a AttachedVolume>, disk: Option<&Disk>) 
         if fitting.is_empty() { volumes } else { fitting }
     };
     let is_on_root = disk.mount == "/" || disk.mount.eq_ignore_ascii_case(r"C:\");
-    // A file system is a few percent smaller than its volume. If no volume has that size, it may span several.
+    // A file system is a few percent smaller than its volume. If no volume matches its size, the file system may span
+    // several volumes.
     let has_its_size = |volume: &AttachedVolume| {
         let bytes = volume.size_gib.saturating_mul(1 << 30);
         (bytes / 10 * 9..=bytes).contains(&disk.total)

@@ -41,8 +41,8 @@ const REPORTED_WITHIN: Duration = Duration::from_secs(10);
 const FIRST_BACKOFF: Duration = Duration::from_secs(2);
 
 impl Deciding<'_> {
-    /// The group of a node's instance, if this update must protect the node from it. Once the stream names a group,
-    /// that applies to every worker, whatever its configuration.
+    /// The group of a node's instance, if this update must protect the node from that group. Once the stream names a
+    /// group, every worker must protect the nodes, whatever its configuration.
     fn group_of(&self, node: &NodeName) -> Option<&str> {
         let is_allowed = self.signals.setup.spec.group_access() != GroupAccess::Refuse;
         if !is_allowed && self.update.groups.by_name.is_empty() {
@@ -51,7 +51,8 @@ impl Deciding<'_> {
         self.observed.instances.get(&self.state.member(node)?.instance)?.instance.auto_scaling_group.as_deref()
     }
 
-    /// The oldest time at which a read of the group still counts: it must be recent, and follow the group's events.
+    /// The earliest moment from which a read of the group counts. A read must be recent, and must not be older than the
+    /// group's latest event.
     fn read_horizon(&self, name: &str) -> Moment {
         let changed_at = self.update.groups.by_name.get(name).map(|group| group.changed_at);
         Moment(self.now.0.saturating_sub(READ_MAX_AGE)).max(changed_at.unwrap_or_default())
@@ -127,7 +128,8 @@ impl Deciding<'_> {
             return event(Outcome::Succeeded, changed, None);
         }
         self.signals.groups.described_since(name, settled.after(REPORTED_WITHIN))?;
-        // An accepted suspension that appears later must not be mistaken for the owner's, or it would never be resumed.
+        // If AWS accepted the suspension, record all its processes as ours. The group may report them later, and they
+        // would never be resumed if they were mistaken for a suspension by the group's owner.
         let processes = if was_accepted && call.suspends { call.processes.clone() } else { changed };
         event(Outcome::Unknown, processes, Some("the group does not report the change"))
     }

@@ -26,8 +26,9 @@ const ATTEMPTS_BEFORE_PARKING: u32 = 6;
 /// A failed read before a call is repeated after this time, until the call's intent expires.
 const READ_RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// The instances as the node lifecycle must see them after a lifted suspension: without the hold tag, which would keep
-/// the current node stopped for minutes. `None` if that makes no difference.
+/// Returns a copy of the instances without the current node's hold tag, for the node lifecycle to use after a lifted
+/// suspension. The tag would keep the node stopped for minutes. Returns `None` if there is no lifted suspension or no
+/// such tag.
 pub(in crate::aggregate::decide) fn without_hold_tag(
     update: &Update,
     observed: &Observed<'_>,
@@ -54,8 +55,8 @@ impl Deciding<'_> {
         self.lift_blocks().or_else(|| self.takes_nodes_down().then(|| self.protect(node))?)
     }
 
-    /// The step that replaces `event`, if that is an intent to take the current node down and its group is not
-    /// protected.
+    /// The step that replaces `event`, if the event is an intent to take the current node down and the node's group is
+    /// not protected.
     pub(in crate::aggregate::decide) fn group_blocks(&self, current: &InHand, event: &Event) -> Option<Decision> {
         // Once the instance has been started, a further stop or reboot is part of the node's recovery.
         let is_first = current.started_type.is_none();
@@ -82,8 +83,8 @@ impl Deciding<'_> {
         Some(command.map_or(blocked, Decision::record_event))
     }
 
-    /// Reads the suspension back between an intent and its call that takes the current node down. Returns `None` if the
-    /// call may be made.
+    /// Confirms that the group is still suspended before a call takes the current node down. The group must have been
+    /// read after the call's intent was recorded. Returns `None` if the call may be made.
     pub(in crate::aggregate::decide) fn read_back(&self) -> Option<Decision> {
         let current = self.state.in_hand.as_ref()?;
         let (name, recorded) = (self.group_of(&current.node)?, current.intent.as_ref()?.seen);
@@ -169,7 +170,8 @@ impl Deciding<'_> {
         is_possible.then(|| GroupSuspendRequested { group: group.name.clone(), processes }.into())
     }
 
-    /// Suspends the group of a node that is down, if the attempt that followed the lift has failed.
+    /// Suspends the group again while the current node is down. This is needed if the suspension was lifted and the
+    /// first attempt to restore it has failed.
     pub(super) fn suspend_again(&self) -> Option<Decision> {
         let current = self.state.in_hand.as_ref().filter(|_| self.update.node_is_out_of_service())?;
         let name = self.group_of(&current.node)?;

@@ -21,7 +21,7 @@ const HEALTH_MAX_AGE: Duration = Duration::from_secs(8);
 
 /// How far the resume of one group has come.
 enum Resumption {
-    /// None of the update's processes is suspended.
+    /// No process that the update suspended is still suspended.
     Done,
     /// These processes can be resumed now.
     Ready(Vec<String>),
