@@ -117,9 +117,19 @@ pub struct RehearsalExtras {
     /// Freeze the cluster during the first node update, and thaw it after the update has waited this long
     #[arg(long, value_name = "TIME", value_parser = duration)]
     freeze: Option<Duration>,
+    #[command(flatten)]
+    group: GroupArgs,
     /// The value of `--strategy`, where [`StrategyName`] cannot hold it.
     #[arg(skip)]
     named: Option<Operation>,
+}
+
+/// The Auto Scaling option that `rehearse` and `sim` share.
+#[derive(Args, Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct GroupArgs {
+    /// Put the nodes into an Auto Scaling group, which terminates a member that stops unless it is suspended
+    #[arg(long)]
+    pub auto_scaling_group: bool,
 }
 
 /// The options that `rehearse` shares with `start`.
@@ -213,6 +223,7 @@ Examples:
   esdb-rollout rehearse --run upgrade
   esdb-rollout rehearse --hooks
   esdb-rollout rehearse --freeze 10s
+  esdb-rollout rehearse --auto-scaling-group
   esdb-rollout rehearse --target-type m6i.xlarge,esdb-4=m6i.2xlarge
   esdb-rollout rehearse --fault start-capacity --fault throttled
   esdb-rollout rehearse --fault store-stalls --max-write-gap 5s
@@ -281,7 +292,8 @@ pub(super) async fn execute(args: &RehearseArgs, added: &RehearsalExtras) -> Res
         kill_worker: args.kill_worker,
         time_limit: args.timeout,
     };
-    let beside = Beside { hooks: added.hooks, freeze: added.freeze, ..Beside::default() };
+    let GroupArgs { auto_scaling_group } = added.group;
+    let beside = Beside { hooks: added.hooks, freeze: added.freeze, auto_scaling_group, ..Beside::default() };
     let mut display = RehearsalDisplay::new(args.output, beside.asides.clone());
     let mut shown = |progress: RehearsalProgress<'_>, history: &History| display.show(progress, history, &options);
     let report = crate::rehearsal::rehearse(&options, &spec, &beside, &mut shown).await;

@@ -9,7 +9,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 pub use crate::cli::compat::entry_points::{run_sim as run, run_sim_with as run_with};
 use crate::cli::failure::Failure;
-use crate::cli::rehearse::{current_fault_names, fault_names, faults, fresh_seed};
+use crate::cli::rehearse::{GroupArgs, current_fault_names, fault_names, faults, fresh_seed};
 use crate::cli::{note, print};
 use crate::domain::ids::{Address, InstanceType};
 use crate::domain::inspection::ScheduledEvent;
@@ -106,6 +106,8 @@ pub struct AwsArgs {
     /// Simulate a cluster that has just been started [default: the nodes have been up for a month]
     #[arg(long)]
     pub just_started: bool,
+    #[command(flatten)]
+    group: GroupArgs,
 }
 
 fn after_help() -> String {
@@ -143,6 +145,10 @@ pub(super) async fn execute(args: &SimArgs, added: AddedSimArgs, aws: AwsArgs) -
         print(&faults())?;
         return Ok(Exit::Completed);
     }
+    if aws.group.auto_scaling_group && args.ec2_endpoint.is_some() {
+        let remedy = "create the group in the emulator at --ec2-endpoint instead";
+        return Err(Failure::usage(format!("--auto-scaling-group needs the built-in EC2; {remedy}")));
+    }
     let listen =
         |kind| signal(kind).map_err(|e| Failure::other(anyhow::Error::new(e).context("cannot listen for signals")));
     let (mut interrupt, mut terminate) = (listen(SignalKind::interrupt())?, listen(SignalKind::terminate())?);
@@ -173,6 +179,9 @@ pub(super) async fn execute(args: &SimArgs, added: AddedSimArgs, aws: AwsArgs) -
     })?;
     if aws.just_started {
         stage.world.with(|world| world.has_run_for(Duration::ZERO));
+    }
+    if aws.group.auto_scaling_group {
+        stage.add_auto_scaling_group();
     }
     if let Some(number) = aws.retire {
         retire(&stage, number)?;

@@ -4,6 +4,7 @@
 //! SDK (if it is built in; see `fleet`) and all timing constants are the real ones. The cluster being updated is also
 //! the event store, and a write probe appends to it throughout.
 
+mod auto_scaling;
 mod commands;
 mod compat;
 mod credentials;
@@ -127,6 +128,8 @@ pub struct Beside {
     pub freeze: Option<Duration>,
     /// The queue that receives the side events of the hooks and the freeze.
     pub asides: Asides,
+    /// Whether the nodes are members of an Auto Scaling group, which the worker suspends and resumes.
+    pub auto_scaling_group: bool,
 }
 
 /// A progress notification from a running rehearsal.
@@ -215,6 +218,9 @@ pub(crate) async fn rehearse(
     progress: &mut (dyn FnMut(RehearsalProgress<'_>, &History) + Send),
 ) -> Result<Report, RehearsalError> {
     let stage = Stage::open(&options.wishes).await?;
+    if beside.auto_scaling_group {
+        stage.add_auto_scaling_group();
+    }
     let result = run_update(options, spec, beside, &stage, progress).await;
     stage.close().await;
     result
@@ -308,6 +314,7 @@ async fn run_update(
     let mut remarks = Vec::new();
     remarks.extend(worker.stop().await?);
     remarks.extend(commands.remark());
+    remarks.extend(stage.auto_scaling_remark());
     remarks.extend(freezing.map(RehearsedFreeze::remark));
     let stored = read_back(&log, &StreamName::from(PROBE_STREAM), &*clock).await?;
     let measured = Measurements {

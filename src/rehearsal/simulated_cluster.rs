@@ -356,9 +356,11 @@ impl Stage {
                 (true, format!("ca_file = {ca}\ncredentials_file = {login}\n"))
             }
         };
+        let has_group = self.world.with(|w| !w.groups().is_empty());
+        let group = if has_group { "auto_scaling_groups = \"suspend\"\n" } else { "" };
         format!(
             "[store]\nconnection = \"{}\"\n{files}\n[clusters.{CLUSTER}]\nseeds = [{}]\nvoters = {voters}\ntls = {tls}\n{files}\
-             aws = {{ region = \"{}\", endpoint = \"{}\" }}\n",
+             {group}aws = {{ region = \"{}\", endpoint = \"{}\" }}\n",
             self.connection(),
             quoted.join(", "),
             self.region,

@@ -96,11 +96,12 @@ async fn a_write_gap_parks_the_update_even_if_every_node_is_healthy() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn hooks_a_freeze_and_per_node_types_work_together() {
+async fn hooks_a_freeze_a_group_and_per_node_types_work_together() {
     let mut options = options(5, &[]);
     options.wishes.target_type = "m6i.xlarge,esdb-4=m6i.2xlarge".into();
     let mut beside = Beside::default();
     (beside.hooks, beside.freeze) = (true, Some(Duration::from_secs(1)));
+    beside.auto_scaling_group = true;
     let report = run_with(&options, &beside, &mut |_| ()).await.unwrap();
     assert_eq!(report.exit, Exit::Completed, "{}", report.text());
     let types: Vec<_> = report.nodes.iter().filter_map(|n| n.to_type.as_ref().map(|t| t.as_str())).collect();
@@ -116,7 +117,9 @@ async fn hooks_a_freeze_and_per_node_types_work_together() {
     expected.extend(report.nodes[1..].iter().flat_map(|node| around(node.name.as_str())));
     assert_eq!(happened, expected);
     assert_eq!(report.remarks[0], "the hooks ran 8 times, and every node is back in the proxy");
-    assert!(report.remarks[1].ends_with("the current node, esdb-4, finished, and no other node was selected"));
+    let group = "the Auto Scaling group terminated no instance; suspended processes at the end: none";
+    assert_eq!(report.remarks[1], group);
+    assert!(report.remarks[2].ends_with("the current node, esdb-4, finished, and no other node was selected"));
 }
 
 #[tokio::test]
