@@ -29,7 +29,7 @@ pub const SECRET_ACCESS_KEY: &str = "simulated";
 /// The initial instance type of every node.
 pub const START_TYPE: &str = "m6i.large";
 /// The default EventStoreDB version.
-pub const VERSION: &str = "23.10.5.0";
+pub const VERSION: &str = "26.0.3";
 /// The nodes' port, which is EventStoreDB's default.
 pub const NODE_PORT: u16 = 2113;
 
@@ -120,7 +120,7 @@ pub fn world_config(wishes: &Wishes, addresses: Vec<Address>) -> Result<WorldCon
     if !looks_like_a_version(&wishes.version) {
         return bad(
             "the server version",
-            "three or four numbers separated by dots, such as 23.10.5.0",
+            "three or four numbers separated by dots, such as 26.0.3",
             format!("`{}`", wishes.version),
         );
     }
@@ -447,7 +447,7 @@ mod tests {
             (Wishes { faults: vec!["gremlins".into()], ..wishes() }, "the fault: expected one of capacity, "),
             (
                 Wishes { version: "foo".into(), ..wishes() },
-                "the server version: expected three or four numbers separated by dots, such as 23.10.5.0, found `foo`",
+                "the server version: expected three or four numbers separated by dots, such as 26.0.3, found `foo`",
             ),
             (Wishes { version: "23.10".into(), ..wishes() }, "the server version: expected three or four numbers"),
             (Wishes { version: "23.10.+5".into(), ..wishes() }, "the server version: expected three or four numbers"),

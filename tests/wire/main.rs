@@ -14,5 +14,6 @@ mod rehearsal;
 mod scavenge;
 mod security;
 mod serve;
+mod server_versions;
 #[path = "../support/mod.rs"]
 mod support;

@@ -36,6 +36,7 @@ pub(super) fn router(node: Node) -> Router {
         .route("/gossip", get(gossip).fallback(route_get(GET)))
         .route("/info", get(info).fallback(route_get(GET)))
         .route("/info/options", get(options).fallback(route_get(GET)))
+        .route("/license", get(license).fallback(no_method))
         .route("/ping", get(ping).fallback(route_get(GET)))
         .route("/stats", get(statistics).fallback(route_get(GET)))
         .route("/stats/replication", get(replication).fallback(route_get("GET, GET, OPTIONS")))
@@ -300,7 +301,7 @@ async fn info(State(node): State<Node>) -> Response {
         features: Features { projections: true, user_management: false, atom_pub: node.atom_pub },
         authentication: Authentication {
             r#type: if node.security.is_some() { "internal" } else { "insecure" },
-            properties: newer.then_some([]),
+            properties: node.version.at_least(24, 10).then_some([]),
         },
     };
     json(&node.version, GET, None, &body)
@@ -399,9 +400,19 @@ async fn statistics(State(node): State<Node>) -> Response {
         let drive: serde_json::Value = serde_json::json!({
             "availableBytes": disk.available, "totalBytes": disk.total, "usage": usage, "usedBytes": used
         });
-        sys["drive"] = serde_json::Map::from_iter([(disk.mount, drive)]).into();
+        // The server nests its statistics by splitting their keys at hyphens, including those of the mount point.
+        sys["drive"] = disk.mount.rsplit('-').fold(drive, |nested, part| serde_json::json!({ part: nested }));
     }
     json(&node.version, GET, Some("max-age=1, public"), &Statistics { process, sys })
+}
+
+/// Returns a summary of the node's license, or 404 if it has no valid license.
+async fn license(State(node): State<Node>) -> Response {
+    if !node.world.with(|w| w.reports_license(node.n)) {
+        return not_found(&node.version);
+    }
+    let summary = serde_json::json!({ "licenseId": "simulated", "isExpired": "false", "isValid": "true" });
+    json(&node.version, GET, None, &summary)
 }
 
 /// One replica, as the leader's `/stats/replication` lists it.

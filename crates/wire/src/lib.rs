@@ -176,7 +176,7 @@ impl WireCluster {
 }
 
 /// Serves one node, across restarts of its process, until the cluster is shut down.
-async fn run_node(node: Node, at: SocketAddr, listener: TcpListener, mut stopped: watch::Receiver<bool>) {
+async fn run_node(mut node: Node, at: SocketAddr, listener: TcpListener, mut stopped: watch::Receiver<bool>) {
     let mut spare = Some(listener);
     let mut server: Option<(u64, NodeListener)> = None;
     loop {
@@ -192,6 +192,8 @@ async fn run_node(node: Node, at: SocketAddr, listener: TcpListener, mut stopped
             spare = None;
         } else {
             if server.is_none() {
+                // A restart activates a newly installed server version.
+                node.version = node.world.with(|w| Version::parse(w.server_version(node.n)));
                 let bound = spare.take().map_or_else(|| listener::bind(at), Ok);
                 match bound.and_then(|listener| Ok((listener, node.tls()?))) {
                     Ok((listener, tls)) => {

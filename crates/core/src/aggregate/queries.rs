@@ -10,7 +10,7 @@ use crate::domain::ids::NodeName;
 use crate::domain::time::lasting;
 use crate::domain::writes::ProbedWrites;
 use crate::update::event::{Event, NodeResult};
-use crate::update::state::{OUTCOME_UNKNOWN, Step};
+use crate::update::state::{OUTCOME_UNKNOWN, SERVER_LICENSE, Step};
 
 /// The most warnings that are kept: several for each node of the largest cluster.
 const WARNINGS_MAX: usize = 1000;
@@ -180,6 +180,10 @@ impl Update {
             (_, Some(Extension::HookSkipped(e))) => {
                 let check = if e.hook == Hook::AfterNode { "; check that the node is back in use" } else { "" };
                 (HOOK_SKIPPED, &e.node, format!("{} was skipped for {}: {}{check}", e.hook.key(), e.node, e.reason))
+            }
+            (Some(Event::CaughtUp(e)), Some(Extension::CaughtUp(checked))) => {
+                let Some(problem) = checked.problem() else { return };
+                (SERVER_LICENSE, &e.node, format!("{} rejoined, but {problem}; check the node's log", e.node))
             }
             (Some(Event::TaskEnded(e)), _) if e.code.as_deref() == Some(OUTCOME_UNKNOWN) => (
                 OUTCOME_UNKNOWN,

@@ -130,7 +130,14 @@ impl ClusterAdmin for SimPorts {
     async fn disk(&self, node: &Address) -> Result<Option<Disk>, NodeError> {
         let n = self.index(node, "GET /stats")?;
         self.responds(n, NODE_TIMEOUT).await.map_err(|why| node_error(node, &why))?;
-        Ok(self.world.with(|w| w.disk(n)))
+        // Like the HTTP adapter, ignore a report that is known to be wrong.
+        Ok(self.world.with(|w| w.disk(n).filter(|_| !w.always_reports_root_disk(n))))
+    }
+
+    async fn has_license(&self, node: &Address) -> Result<bool, NodeError> {
+        let n = self.index(node, "GET /license")?;
+        self.responds(n, NODE_TIMEOUT).await.map_err(|why| node_error(node, &why))?;
+        Ok(self.world.with(|w| w.reports_license(n)))
     }
 
     async fn usage(&self, node: &Address) -> Result<Option<Usage>, NodeError> {

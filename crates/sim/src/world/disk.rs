@@ -13,7 +13,7 @@ const ROOT: (u64, u64) = (8 * GB, 2 * GB);
 
 impl Default for Volume {
     fn default() -> Self {
-        Self { size: (500 * GB, 0), reported: true, in_memory: false, unmounted: None }
+        Self { size: (500 * GB, 0), reported: true, mount: None, in_memory: false, unmounted: None }
     }
 }
 
@@ -21,10 +21,28 @@ impl World {
     /// Returns the database disk as `/stats` reports it, or `None` if the node does not report it.
     pub fn disk(&self, n: NodeIx) -> Option<Disk> {
         let node = &self.nodes[n];
-        let (mount, (total, others)) =
-            if node.volume.unmounted.is_some() { ("/", ROOT) } else { ("/var/lib/eventstore", node.volume.size) };
-        let available = total.saturating_sub(others + node.log.end());
+        let default_mount = if self.version_at_least(25, 0) { "/var/lib/kurrentdb" } else { "/var/lib/eventstore" };
+        let (mount, total, used) = if node.volume.unmounted.is_some() {
+            ("/", ROOT.0, ROOT.1 + node.log.end())
+        } else if self.always_reports_root_disk(n) {
+            ("/", ROOT.0, ROOT.1)
+        } else {
+            let (total, others) = node.volume.size;
+            (node.volume.mount.as_deref().unwrap_or(default_mount), total, others + node.log.end())
+        };
+        let available = total.saturating_sub(used);
         Disk::new(mount, total, available).filter(|_| node.volume.reported)
+    }
+
+    /// Whether a node runs 24.10.0 or 24.10.1, which report the root disk wherever the database is.
+    pub(crate) fn always_reports_root_disk(&self, n: NodeIx) -> bool {
+        let release: Vec<&str> = self.server_version(n).split(['.', '-']).take(3).collect();
+        matches!(release[..], ["24", "10", "0" | "1"])
+    }
+
+    /// Sets the mount point of a node's volume.
+    pub fn set_mount_point(&mut self, n: NodeIx, mount: &str) {
+        self.nodes[n].volume.mount = Some(mount.to_owned());
     }
 
     /// Sets the size of a node's volume and the space that other files use, both in bytes.

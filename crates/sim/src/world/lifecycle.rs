@@ -345,7 +345,6 @@ impl World {
 
     /// Whether the server is of this version or a later one.
     pub(super) fn version_at_least(&self, major: u32, minor: u32) -> bool {
-        let mut parts = self.config.version.split(['.', '-']).map(|p| p.parse::<u32>().unwrap_or(0));
-        (parts.next().unwrap_or(0), parts.next().unwrap_or(0)) >= (major, minor)
+        super::license::is_at_least(&self.config.version, major, minor)
     }
 }

@@ -16,6 +16,7 @@ mod faults;
 mod filter;
 mod gossip;
 mod handle;
+mod license;
 mod lifecycle;
 mod log;
 mod node;
@@ -128,6 +129,7 @@ impl World {
                 process: None,
                 generation: 0,
                 frozen: false,
+                licensed_vcpus: None,
                 volume: Volume::default(),
                 volume_hangs: false,
                 unwritten: Vec::new(),

@@ -30,6 +30,8 @@ pub(super) struct Node {
     pub replication: Address,
     /// The server version that the next process will run.
     pub installed: String,
+    /// The most vCPUs that the license key allows, or `None` if the node has no key.
+    pub licensed_vcpus: Option<u32>,
     pub voter: bool,
     pub log: Log,
     /// The number of records that this node knows to be committed. It survives a restart.

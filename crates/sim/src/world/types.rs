@@ -139,6 +139,8 @@ pub(super) struct Volume {
     pub(super) size: (u64, u64),
     /// Whether the node reports its disk in `/stats`.
     pub(super) reported: bool,
+    /// The mount point, if it is not the server's default database directory.
+    pub(super) mount: Option<String>,
     /// Whether the node runs with `MemDb`, and so does not use the volume.
     pub(super) in_memory: bool,
     /// While the volume is unmounted: its log and the number of committed records.

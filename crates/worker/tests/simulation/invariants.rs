@@ -5,6 +5,7 @@
 mod gates;
 mod groups;
 mod hooks;
+mod license;
 mod restarts;
 mod runs;
 mod scavenges;
@@ -867,6 +868,7 @@ impl Checker {
         self.check_pending_restarts(&entry);
         self.check_hooks(update, &entry);
         self.check_gates(&entry);
+        self.check_license(w, update, &entry);
     }
 
     /// Checks an event against the true state of the world.

@@ -111,6 +111,9 @@ impl Play {
         let seed = scenario.seed;
         let cluster = SimWorld::new(World::new(scenario.world.clone()));
         cluster.with(|w| w.has_run_for(scenario.ran_before));
+        if let Some(limit) = scenario.licensed_vcpus {
+            cluster.with(|w| w.install_license(limit));
+        }
         let store = if scenario.store_elsewhere {
             let config = WorldConfig {
                 faults: vec![],

@@ -961,6 +961,14 @@ impl ClusterAdmin for FaultyPorts {
         self.deliver(answer).await.map(|disk| disk.filter(|_| is_heard))
     }
 
+    async fn has_license(&self, n: &Address) -> Result<bool, NodeError> {
+        if self.life.is_cut(Side::Nodes) {
+            sleep(Duration::from_secs(3)).await;
+            return Err(NodeError::TimedOut { node: n.clone(), after_ms: 3000 });
+        }
+        self.deliver(self.admin.has_license(n).await).await
+    }
+
     async fn set_priority(&self, n: &Address, p: i32) -> Result<(), NodeError> {
         let call = Call::SetPriority { address: n.clone(), priority: p };
         match self.shared.bug {

@@ -260,6 +260,8 @@ pub struct Scenario {
     pub groups: Option<Groups>,
     /// Used only if the request is for a scavenge.
     pub scavenges: ScavengeHistory,
+    /// The most vCPUs that the nodes' license allows, or `None` if they have no license.
+    pub licensed_vcpus: Option<u32>,
     /// Whether the status view is compared with the world after each event.
     pub checks_status: bool,
     /// When a majority of the voters is repaired. Everything else is repaired a minute later.
@@ -296,7 +298,7 @@ impl Scenario {
                 replicas,
                 addresses: (1..=count).map(|n| Address::new(format!("10.0.1.{n}"), 2113)).collect(),
                 names: (1..=count).map(|n| format!("esdb-{n}")).collect(),
-                version: if r.percent(50) { "23.10.5.0" } else { "24.10.0.0" }.into(),
+                version: if r.percent(50) { "23.10.5.0" } else { "24.10.14" }.into(),
                 instance_type: OLD.into(),
                 offered_types: [OLD, TARGET, "m6i.2xlarge"].map(|t| (t.to_owned(), "x86_64".to_owned())).to_vec(),
                 ec2_stop: Duration::from_secs(4),
@@ -327,6 +329,7 @@ impl Scenario {
             hooks: Hooks::default(),
             groups: None,
             scavenges: ScavengeHistory::default(),
+            licensed_vcpus: None,
             checks_status: false,
             heal_at: Duration::ZERO,
             respawn: Duration::from_secs(30),
@@ -388,6 +391,7 @@ impl Scenario {
         maintenance::draw(&mut s);
         groups::draw(&mut s);
         scavenges::draw(&mut s);
+        draw_server(&mut s);
         scope_workers(&mut s);
         s
     }
@@ -423,6 +427,16 @@ fn scope_workers(s: &mut Scenario) {
     let requests = acts.filter(|act| matches!(act, Act::Command(Command::Supersede | Command::Rival))).count();
     if (r.percent(20) || std::env::var_os("ESDB_ROLLOUT_SCOPED").is_some()) && requests == 0 {
         s.scoped_workers = 1 + r.below(s.workers as u64) as usize;
+    }
+}
+
+/// Moves half of the scenarios to KurrentDB 26.0. Half of those have a license, which may be too small for a resize.
+fn draw_server(s: &mut Scenario) {
+    let mut r = Random::named(s.seed, "server");
+    if r.percent(50) {
+        s.world.version = "26.0.3".into();
+        s.licensed_vcpus = r.pick(&[None, None, Some(64), Some(2)]).flatten();
+        s.steered |= s.licensed_vcpus == Some(2);
     }
 }
 

@@ -149,9 +149,10 @@ impl Case {
         format!("{operation:?}{options}/{steering}/{crash}")
     }
 
-    /// Three voters that are their own event store, and one worker, which is restarted within three seconds.
+    /// Three licensed voters that are their own event store, and one worker, which is restarted within three seconds.
     fn scenario(&self) -> Scenario {
         let mut s = Scenario::calm(7);
+        (s.world.version, s.licensed_vcpus) = ("26.0.3".into(), Some(64));
         s.world.replicas = 0;
         s.world.addresses.truncate(3);
         s.world.names.truncate(3);

@@ -22,6 +22,7 @@ mod operations;
 mod pace;
 mod plan;
 mod recovery_start;
+mod servers;
 mod store_restore;
 mod tasks;
 mod update;

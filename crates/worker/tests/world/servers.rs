@@ -1,0 +1,230 @@
+//! Behaviour that depends on the server: its version, its license, and the warnings about an upgrade.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use esdb_rollout_core::aggregate::{Extension, History, HookNames, LicenseStatus, Operation, ResolvedSpec, Spec};
+use esdb_rollout_core::domain::cluster::{ReplicaSubscription, View};
+use esdb_rollout_core::domain::ids::Address;
+use esdb_rollout_core::domain::time::Moment;
+use esdb_rollout_core::ports::{ClusterAdmin, NodeError};
+use esdb_rollout_core::update::event::*;
+use esdb_rollout_core::update::plan::Assessment;
+use esdb_rollout_core::update::state::End;
+use esdb_rollout_core::update::strategy::Strategy;
+use esdb_rollout_core::update::task::Run;
+use esdb_rollout_rig::{Rig, lines, quick_world, request};
+use esdb_rollout_sim::model::WorldConfig;
+use esdb_rollout_views::plan::OperationPlan;
+use esdb_rollout_views::timeline::Line;
+use esdb_rollout_views::trouble::{Account, Heard};
+use esdb_rollout_worker::{Neighbours, preview_for, read_history};
+use serde_json::json;
+
+const LIMIT: Duration = Duration::from_secs(3 * 3600);
+
+/// A cluster of m6i.large instances, which have two vCPUs.
+fn cluster(version: &str, licensed_vcpus: Option<u32>) -> Rig {
+    let types = ["m6i.large", "m6a.large", "r6i.large", "m6i.xlarge"];
+    let offered_types = types.map(|name| (name.to_owned(), "x86_64".to_owned())).to_vec();
+    let rig = Rig::new(WorldConfig { version: version.into(), offered_types, ..quick_world(26) });
+    if let Some(limit) = licensed_vcpus {
+        rig.world.with(|w| w.install_license(limit));
+    }
+    rig
+}
+
+fn restart() -> UpdateRequested {
+    UpdateRequested { strategy: Strategy::Ec2InstanceRestart, target_instance_type: None, ..request("m6i.large") }
+}
+
+async fn assess(rig: &Rig, operation: Operation, request: &UpdateRequested) -> Assessment {
+    let handle = rig.worker(0).clusters.values().next().unwrap().clone();
+    let spec = ResolvedSpec::from(Spec::new(operation));
+    preview_for(&handle, &Neighbours::new(), &*rig.log, &rig.clock, &spec, request, &[]).await.assessment
+}
+
+/// The findings of one check that did not pass.
+fn findings<'a>(assessment: &'a Assessment, code: &str) -> Vec<&'a str> {
+    let checks = assessment.checks.iter().filter(|c| c.code == code && c.outcome != Some(CheckOutcome::Passed));
+    checks.map(|check| check.found.as_str()).collect()
+}
+
+async fn history(rig: &Rig) -> History {
+    read_history(&*rig.log, rig.update, Moment::default()).await.unwrap()
+}
+
+async fn status(rig: &Rig) -> Account {
+    Account::in_history(rig.update, &history(rig).await, &Heard::default(), rig.clock.wall())
+}
+
+async fn recorded_licenses(rig: &Rig) -> Vec<LicenseStatus> {
+    let history = history(rig).await;
+    let license = |extension: &Extension| if let Extension::CaughtUp(c) = extension { Some(c.license) } else { None };
+    history.recorded().iter().filter_map(|recorded| license(history.extension(recorded.revision)?)).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn plan_warns_only_if_a_licensed_machine_changes_its_vcpus_or_memory() {
+    let change = |to: &str| format!("the license counts a change from 2 vCPUs and 8 GB to {to} as a new machine");
+    for (license, target, fallback, expected) in [
+        (Some(64), "m6i.xlarge", None, Some(change("4 vCPUs and 16 GB"))),
+        (Some(64), "r6i.large", None, Some(change("2 vCPUs and 16 GB"))),
+        (Some(64), "m6a.large", Some("r6i.large"), Some(change("2 vCPUs and 16 GB"))),
+        (Some(64), "m6a.large", None, None),
+        (None, "m6i.xlarge", None, None),
+    ] {
+        let request = UpdateRequested { fallback_types: fallback.map(|t| vec![t.into()]), ..request(target) };
+        let assessment = assess(&cluster("26.0.3", license), Operation::Resize, &request).await;
+        let expected: Vec<&str> = expected.iter().flat_map(|found| [found.as_str(); 4]).collect();
+        assert_eq!(findings(&assessment, "licensedMachineChanges"), expected, "{license:?} {target}");
+        assert!(assessment.reasons.is_empty(), "{:?}", assessment.reasons);
+    }
+    let digest = async |license| {
+        assess(&cluster("26.0.3", license), Operation::Resize, &request("m6i.xlarge")).await.plan.unwrap().digest
+    };
+    assert_eq!(digest(Some(64)).await, digest(None).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn plan_reports_rebuilt_secondary_indexes_and_the_kontrol_plane() {
+    for (version, argument, expected_version, rebuilds) in [
+        ("24.10.14", Some("26.0.3"), None, true),
+        ("24.10.14", None, Some("26.0"), true),
+        ("23.10.5.0", Some("24.10.14"), None, false),
+        ("26.0.1", Some("26.0.3"), None, false),
+        ("24.10.14", Some("latest"), None, false),
+        ("26.2.3", None, None, false),
+    ] {
+        let mut run = Run::of("upgrade");
+        run.arguments.extend(argument.map(|target| ("version".to_owned(), target.to_owned())));
+        run.expect_version = expected_version.map(str::to_owned);
+        let assessment = assess(&cluster(version, None), Operation::Run(run), &restart()).await;
+        assert_eq!(!findings(&assessment, "secondaryIndexes").is_empty(), rebuilds, "{version} to {argument:?}");
+        assert_eq!(!findings(&assessment, "kontrolPlane").is_empty(), version == "26.2.3", "{version}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn plan_and_status_show_the_server_versions_during_an_upgrade() {
+    let rig = cluster("24.10.14", None);
+    let (request, spec) = (restart(), Spec::new(Operation::Restart).into());
+    let assessment = assess(&rig, Operation::Restart, &request).await;
+    let plan = OperationPlan::new((&request, spec), &assessment, vec![], HookNames::default(), None, rig.clock.wall());
+    assert!(plan.text(false).contains("\nserver version: 24.10.14\n"), "{}", plan.text(false));
+    assert_eq!(json!(plan)["serverVersions"]["esdb-4"], "24.10.14");
+
+    rig.world.with(|w| (0..4).for_each(|n| w.install(n, "26.0.3")));
+    rig.append(request.into(), 1).await;
+    let _worker = rig.spawn(0);
+    rig.until("NodeUpdated", 1).await;
+    let mixed = status(&rig).await;
+    let line = "\nserver versions: 24.10.14 on esdb-1, esdb-2, esdb-3; 26.0.3 on esdb-4\n";
+    assert!(mixed.to_string().contains(line), "{mixed}");
+    let versions = json!({ "esdb-1": "24.10.14", "esdb-2": "24.10.14", "esdb-3": "24.10.14", "esdb-4": "26.0.3" });
+    assert_eq!(json!(mixed)["serverVersions"], versions);
+    rig.ended(LIMIT).await;
+    assert!(status(&rig).await.to_string().contains("\nserver version: 26.0.3\n"), "{}", status(&rig).await);
+}
+
+/// The simulated nodes catch up before they have validated their license.
+#[tokio::test(start_paused = true)]
+async fn a_resize_records_each_valid_license_in_released_event_types() {
+    for (license, expected) in [(Some(4), vec![LicenseStatus::Valid; 4]), (None, vec![])] {
+        let rig = cluster("26.0.3", license);
+        let (events, state) = rig.run(request("m6i.xlarge"), LIMIT).await;
+        assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&events));
+        assert_eq!(recorded_licenses(&rig).await, expected, "{}", lines(&events));
+        assert!(status(&rig).await.progress.warnings.is_empty());
+        assert!(events.iter().all(|event| !Extension::TYPES.contains(&Line::of(event).type_name.as_str())));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lost_license_pauses_the_update_after_a_takeover_and_a_rollback_restores_it() {
+    let rig = cluster("26.0.3", Some(2));
+    rig.append(request("m6i.xlarge").into(), 1).await;
+    let (first, _stop) = rig.spawn(0);
+    rig.until("NodeRejoined", 1).await;
+    first.abort();
+    let _second = rig.spawn(1);
+    rig.until("UpdatePaused", 1).await;
+    tokio::time::sleep(Duration::from_secs(120)).await;
+    let paused = status(&rig).await;
+    assert_eq!(paused.trouble.as_ref().and_then(|trouble| trouble.node.clone()), Some("esdb-4".into()), "{paused}");
+    for text in ["esdb-4: the server has no valid license; check its log", "WARNING: serverLicense: esdb-4 rejoined"] {
+        assert!(paused.to_string().contains(text), "{paused}");
+    }
+    assert_eq!(rig.world.with(|w| (0..4).filter(|n| !w.reports_license(*n)).count()), 1);
+
+    rig.append(RollbackRequested::default().into(), 2).await;
+    let (events, state) = rig.ended(LIMIT).await;
+    assert!(matches!(state.end, Some(End::Cancelled(_))), "{}", lines(&events));
+    assert_eq!(recorded_licenses(&rig).await, [LicenseStatus::Invalid, LicenseStatus::Valid]);
+    assert!(rig.world.with(|w| (0..4).all(|n| w.reports_license(n))));
+}
+
+/// Nodes that respond to `GET /license` with 401 while `denies` is set.
+struct DenyingNodes {
+    inner: Arc<dyn ClusterAdmin>,
+    denies: Arc<AtomicBool>,
+}
+
+#[async_trait]
+impl ClusterAdmin for DenyingNodes {
+    async fn has_license(&self, n: &Address) -> Result<bool, NodeError> {
+        if self.denies.load(Ordering::Relaxed) {
+            return Err(NodeError::Status { node: n.clone(), what: "GET /license".into(), status: 401 });
+        }
+        self.inner.has_license(n).await
+    }
+    async fn gossip(&self, n: &Address) -> Result<View, NodeError> {
+        self.inner.gossip(n).await
+    }
+    async fn live(&self, n: &Address) -> Result<bool, NodeError> {
+        self.inner.live(n).await
+    }
+    async fn cluster_size(&self, n: &Address) -> Result<Option<u32>, NodeError> {
+        self.inner.cluster_size(n).await
+    }
+    async fn replication(&self, n: &Address) -> Result<Vec<ReplicaSubscription>, NodeError> {
+        self.inner.replication(n).await
+    }
+    async fn scavenge(&self, n: &Address) -> Result<Option<String>, NodeError> {
+        self.inner.scavenge(n).await
+    }
+    async fn set_priority(&self, n: &Address, priority: i32) -> Result<(), NodeError> {
+        self.inner.set_priority(n, priority).await
+    }
+    async fn resign(&self, n: &Address) -> Result<(), NodeError> {
+        self.inner.resign(n).await
+    }
+    async fn resolve(&self, host: &str) -> Result<Vec<std::net::IpAddr>, NodeError> {
+        self.inner.resolve(host).await
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unreadable_license_is_unknown_and_pauses_the_update_until_it_is_resumed() {
+    let mut rig = cluster("26.0.3", Some(4));
+    let denies = Arc::new(AtomicBool::new(true));
+    rig.admin = Arc::new(DenyingNodes { inner: rig.admin.clone(), denies: denies.clone() });
+    let assessment = assess(&rig, Operation::Resize, &request("m6i.xlarge")).await;
+    assert!(findings(&assessment, "licensedMachineChanges")[0].starts_with("cannot read the license of esdb-1: "));
+
+    denies.store(false, Ordering::Relaxed);
+    rig.append(request("m6i.xlarge").into(), 1).await;
+    let _worker = rig.spawn(0);
+    rig.until("NodeSelected", 1).await;
+    denies.store(true, Ordering::Relaxed);
+    rig.until("UpdatePaused", 1).await;
+    assert!(status(&rig).await.to_string().contains("license could not be read (10.0.1.4:2113 returned status 401"));
+    denies.store(false, Ordering::Relaxed);
+    rig.append(ResumeRequested::default().into(), 2).await;
+    let (events, state) = rig.ended(LIMIT).await;
+    assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&events));
+    let valid = LicenseStatus::Valid;
+    assert_eq!(recorded_licenses(&rig).await, [LicenseStatus::Unknown, valid, valid, valid]);
+}
