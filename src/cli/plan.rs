@@ -53,8 +53,9 @@ its arguments differ, or if members, roles, instance types or check findings hav
 
 --output json prints one object: verdict (ready, readyWithWarnings, refused), cluster, strategy, targetInstanceType,
 digest, voters, spec (operation, holdCapacity, probe), nodeSteps[], hooks (beforeNode, afterNode, whileOut), freeze
-(until, message), steps[] (node, role, instance, address, zone, fromType, toType, elections, outOfServiceSeconds,
-already), elections, exposureSeconds, reasons[] (code, found, wanted, remedy), checks[] (code, found, outcome: passed,
+(until, message), serverVersions (by node),
+steps[] (node, role, instance, address, zone, fromType, toType, elections, outOfServiceSeconds, already),
+elections, exposureSeconds, reasons[] (code, found, wanted, remedy), checks[] (code, found, outcome: passed,
 failed or unknown, severity: refuse, warn or info, node, wanted, remedy, waivedBy, why, until) and sizes[] (node,
 load, memoryBytes, diskFreeBytes, diskBytes, and the current and target types as now and then: type, vcpus,
 memoryBytes, burstable). Unknown values are null or absent.
