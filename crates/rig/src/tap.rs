@@ -6,6 +6,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use async_trait::async_trait;
+use esdb_rollout_core::domain::auto_scaling::{
+    AttachedVolume, Group, InstanceRefresh, LaunchSource, LoadBalancer, ProcessNames, ScheduledAction,
+    StatusByInstance, TargetStates,
+};
 use esdb_rollout_core::domain::capacity::{Reservation, ReservationInspection, WantedPlace};
 use esdb_rollout_core::domain::cluster::{ReplicaSubscription, View};
 use esdb_rollout_core::domain::disk::Disk;
@@ -272,6 +276,33 @@ impl Fleet for Tapped<dyn Fleet> {
     }
     async fn cancel_reservation(&self, id: &str) -> Result<Done, FleetError> {
         self.intercept(Kind::Ec2Change, id, self.inner.cancel_reservation(id)).await
+    }
+    async fn describe_group(&self, group: &str) -> Result<Option<Group>, FleetError> {
+        self.intercept(Kind::Ec2, group, self.inner.describe_group(group)).await
+    }
+    async fn suspend_processes(&self, group: &str, processes: &ProcessNames) -> Result<Done, FleetError> {
+        self.intercept(Kind::Ec2Change, group, self.inner.suspend_processes(group, processes)).await
+    }
+    async fn resume_processes(&self, group: &str, processes: &ProcessNames) -> Result<Done, FleetError> {
+        self.intercept(Kind::Ec2Change, group, self.inner.resume_processes(group, processes)).await
+    }
+    async fn instance_refreshes(&self, group: &str) -> Result<Vec<InstanceRefresh>, FleetError> {
+        self.intercept(Kind::Ec2, group, self.inner.instance_refreshes(group)).await
+    }
+    async fn scheduled_actions(&self, group: &str) -> Result<Vec<ScheduledAction>, FleetError> {
+        self.intercept(Kind::Ec2, group, self.inner.scheduled_actions(group)).await
+    }
+    async fn launch_type(&self, source: &LaunchSource) -> Result<Option<InstanceType>, FleetError> {
+        self.intercept(Kind::Ec2, "", self.inner.launch_type(source)).await
+    }
+    async fn target_states(&self, balancer: &LoadBalancer) -> Result<TargetStates, FleetError> {
+        self.intercept(Kind::Ec2, "", self.inner.target_states(balancer)).await
+    }
+    async fn status_checks(&self, ids: &[InstanceId]) -> Result<StatusByInstance, FleetError> {
+        self.intercept(Kind::Ec2, "", self.inner.status_checks(ids)).await
+    }
+    async fn attached_volumes(&self, ids: &[InstanceId]) -> Result<Vec<AttachedVolume>, FleetError> {
+        self.intercept(Kind::Ec2, "", self.inner.attached_volumes(ids)).await
     }
 }
 
