@@ -148,7 +148,7 @@ pub struct Aws {
 pub struct Node {
     /// The instance that runs the node.
     pub instance: InstanceId,
-    /// The node's gossip address, needed if it cannot be matched to an address of the instance.
+    /// The node's gossip address. It is needed only if the node cannot be matched by one of the instance's addresses.
     pub address: Option<Address>,
     /// Whether `address` reaches the instance through NAT, and so is not one of the instance's own addresses.
     pub address_translated: bool,

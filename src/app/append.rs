@@ -20,7 +20,7 @@ use crate::worker::{FailuresReviewed, REVIEW_STREAM, REVIEWED};
 /// so together they outlast one or two elections.
 const MAX_ATTEMPTS: u32 = 3;
 
-/// Maximum revision conflicts before a command fails. So many conflicts mean that another client appends faster than
+/// Maximum revision conflicts before a command fails. Reaching this limit means that another client appends faster than
 /// this process can read.
 const MAX_CONFLICTS: u32 = 20;
 
@@ -65,7 +65,7 @@ pub(crate) async fn append_event(
     }
 }
 
-/// Builds the metadata of an operator's event. It has no incarnation, which distinguishes it from a worker's event.
+/// Builds the metadata of an operator's event. Unlike a worker's event, an operator's event has no incarnation.
 pub(super) fn command_metadata(update: UpdateId, at: jiff::Timestamp) -> Value {
     let mut map = Map::new();
     map.insert("$correlationId".into(), json!(update.0));

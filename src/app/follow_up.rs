@@ -1,4 +1,4 @@
-//! Builds the request of the new update that retries or rolls back an earlier one.
+//! Builds the request for a follow-up: a new update that retries or rolls back an earlier one.
 
 use std::collections::BTreeSet;
 

@@ -18,7 +18,8 @@ pub(crate) async fn set_freeze(
 
 /// Like [`set_freeze`], and returns the previous freeze if the new one shortens it.
 ///
-/// A freeze is urgent, so a failure to read the previous one is only passed to `warn`.
+/// A freeze is urgent, so the new one is set even if the previous one cannot be read. The read error is passed to
+/// `warn`.
 pub(crate) async fn replace_freeze(
     log: &dyn EventLog,
     clock: &dyn Clock,

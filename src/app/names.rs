@@ -13,8 +13,8 @@ pub fn update_id(text: &str) -> Result<UpdateId, String> {
     })
 }
 
-/// Resolves a cluster name from user input. It matches a configured name regardless of case and surrounding spaces,
-/// unless that is ambiguous.
+/// Resolves a cluster name from user input. Case and surrounding spaces are ignored, unless the input would then match
+/// several configured names.
 pub(crate) fn cluster_named(typed: &str, config: &Config) -> ClusterName {
     let exact = ClusterName::from(typed.trim());
     let mut matching = config.clusters.keys().filter(|name| name.as_str().eq_ignore_ascii_case(exact.as_str()));

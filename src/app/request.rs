@@ -85,10 +85,11 @@ pub(crate) const FIELDS: &[&str] = &[
     "why",
 ];
 
-/// A released field that is still parsed but never offered, because validation refuses it when it is `true`.
+/// A field from an earlier release. It is still parsed, but is never suggested to users, because validation refuses the
+/// value `true`.
 const UNSUPPORTED_FIELD: &str = "replicasTogether";
 
-/// Checks a field that remains in a document after [`take_spec`] has removed those of its operation.
+/// Checks one of the fields that are left in a document once [`take_spec`] has removed the operation's fields.
 fn check_field(field: &str) -> Result<(), Failure> {
     let needs = |strategy: &str| {
         format!("`{field}` requires `strategy` to be {strategy}; set \"strategy\": \"{strategy}\", or remove `{field}`")
@@ -105,7 +106,8 @@ fn check_field(field: &str) -> Result<(), Failure> {
     Err(Failure::usage(message).during("invalid request document"))
 }
 
-/// Parses a request document, or builds the default request if there is none. `cluster` overrides the document's.
+/// Parses a request document, or builds the default request if there is none. `cluster` overrides the cluster that the
+/// document names.
 pub(crate) fn from_document(
     cluster: Option<&str>,
     document: Option<Value>,
@@ -145,9 +147,9 @@ pub(crate) fn from_document(
     Ok(request)
 }
 
-/// Records who made a request and why, and normalizes its values in the same way as a document's.
+/// Records who made a request and why, and normalizes the request's values as if they had come from a document.
 ///
-/// `by` is only a default, because a document may name the requester. `why` overrides the document's.
+/// `by` is only a default, because a document may name the requester. `why` overrides the reason in the document.
 pub(crate) fn finalize(
     mut request: UpdateRequested,
     by: Option<String>,

@@ -14,7 +14,7 @@ use crate::update::event::{Event, UpdateRequested};
 use crate::views::why::PAUSED_BY_APPLY;
 use crate::worker::{heir, read_without_leader};
 
-/// If the update is paused once its pending commands are processed, returns the requester of that pause.
+/// Returns who requested the pause, if the update is paused or will be once its pending commands are processed.
 fn pause_requester(tracked: &Tracked) -> Option<Option<&str>> {
     let state = tracked.state();
     let pending = state.unanswered.iter().filter_map(|unanswered| unanswered.command.as_deref().ok());
@@ -30,14 +30,14 @@ pub(crate) fn is_paused(tracked: &Tracked) -> bool {
     pause_requester(tracked).is_some()
 }
 
-/// Whether `apply` paused the update and may resume it. It may not after an external change, because resuming would
-/// accept that change on the operator's behalf.
+/// Whether `apply` paused the update and may resume it. After an external change, `apply` must not resume the update,
+/// because doing so would accept that change on the operator's behalf.
 pub(crate) fn is_paused_by_apply(tracked: &Tracked) -> bool {
     pause_requester(tracked) == Some(Some(PAUSED_BY_APPLY)) && tracked.state().foreign.is_none()
 }
 
-/// Reads an update. If the event store has no leader, reads it from the nodes that still respond, because the event
-/// store may be missing the very node that this update stopped.
+/// Reads an update. If the event store has no leader, the update is read from the nodes that still respond. This is
+/// needed because the update may itself have stopped the node that the event store is missing.
 pub(crate) async fn read_even_without_leader(
     log: &dyn EventLog,
     clock: &dyn Clock,
@@ -81,8 +81,8 @@ pub(crate) fn is_same_request(tracked: &Tracked, request: &UpdateRequested, spec
         && tracked.state().request.as_ref().is_some_and(|stored| comparable(stored) == comparable(request))
 }
 
-/// Finds a recent request for the same plan that no worker has picked up. A process that is killed right after it
-/// submits a request leaves one behind, and a worker that is installed later would repeat the update.
+/// Finds a recent request for the same plan that no worker has picked up. Such a request is left behind if a process is
+/// killed right after submitting it. A worker that is installed later would pick it up and repeat the update.
 pub(crate) async fn abandoned_request(
     log: &dyn EventLog,
     clock: &dyn Clock,

@@ -38,7 +38,8 @@ impl KnownCommands {
         Self { clusters: settings.config.clusters.keys().cloned().collect(), ..Self::of_client(settings) }
     }
 
-    /// Uses a client's configuration. If it has no `[commands]`, the worker's commands count as unknown.
+    /// Uses a client's configuration. If that configuration has no `[commands]` section, the worker's commands count as
+    /// unknown.
     pub fn of_client(settings: &Settings) -> Self {
         let clusters = settings.config.clusters.keys().filter(|_| !settings.commands.is_empty());
         Self { commands: Arc::new(Configured::of(settings)), clusters: clusters.cloned().collect() }
@@ -67,7 +68,7 @@ impl KnownCommands {
     }
 }
 
-/// Returns the reasons why a worker would reject the request, as far as they are known without observing the cluster.
+/// Returns the reasons why a worker would reject the request. Reasons that require observing the cluster are omitted.
 pub(crate) async fn validate(
     submission: &Submission,
     spec: &Spec,

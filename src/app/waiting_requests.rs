@@ -110,14 +110,14 @@ pub(crate) async fn rejected_among(
     Ok(found)
 }
 
-/// The alternative to a standing worker, for the end of a remedy.
+/// The last part of a remedy, which suggests `apply` as the alternative to a standing worker.
 const OR_APPLY: &str = "or use `esdb-rollout apply`, and set `standing_worker = false` in the configuration";
 
 /// The result of listening for heartbeats.
 enum Workers {
     /// This worker accepts requests for the cluster.
     Serving(WorkerName),
-    /// No worker does. These are the workers that serve other clusters.
+    /// No worker accepts requests for the cluster. These are the workers that serve other clusters.
     Others(BTreeSet<WorkerName>),
 }
 
@@ -135,7 +135,7 @@ async fn listen_for_workers(log: &dyn EventLog, clock: &dyn Clock, cluster: &Clu
                 if heartbeat.clusters.contains(cluster) {
                     return Ok(Workers::Serving(heartbeat.worker));
                 }
-                // The worker of `apply` serves no cluster.
+                // Omit workers that `apply` started, which serve no cluster.
                 others.extend(Some(heartbeat.worker).filter(|_| !heartbeat.clusters.is_empty()));
             }
             Ok(Some(Feed::Looked(_) | Feed::CaughtUp)) => {}
@@ -163,7 +163,8 @@ pub(crate) async fn standing_worker(
     }
 }
 
-/// Whether the update's lease holder is a standing worker according to its last heartbeat, however old that is.
+/// Whether the update's lease holder is a standing worker. The holder's last heartbeat decides this, however old that
+/// heartbeat is.
 pub(crate) async fn holder_is_standing_worker(log: &dyn EventLog, state: &State) -> bool {
     let Some(holder) = &state.holder else { return false };
     let Ok(Some(last)) = log.read_last(&holder.worker.stream()).await else { return false };
@@ -172,7 +173,7 @@ pub(crate) async fn holder_is_standing_worker(log: &dyn EventLog, state: &State)
 
 /// Returns the reason why no worker would pick up a request for `cluster` now.
 ///
-/// Returns `None` if a worker that has the cluster sends a heartbeat, or if heartbeats cannot be read.
+/// Returns `None` if a worker that serves the cluster sends a heartbeat, or if heartbeats cannot be read.
 pub(crate) async fn missing_worker(
     log: &dyn EventLog,
     clock: &dyn Clock,

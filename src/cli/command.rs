@@ -452,7 +452,7 @@ fn still_blocked(update: UpdateId, state: &State, command: &Event) -> Option<Str
         .map(|why| format!("accepted, but the update is still waiting: {}", plain(&why.line())))
 }
 
-/// Lists the nodes that keep the new type because a cancellation interrupts their rollback.
+/// Lists the nodes that will keep the new instance type because the cancellation interrupts their rollback.
 fn unfinished_rollback(update: UpdateId, state: &State) -> Option<String> {
     let remaining: Vec<&str> = state.rollback.iter().flat_map(|_| state.to_roll_back()).map(NodeName::as_str).collect();
     let nodes = remaining.join(", ");

@@ -196,7 +196,7 @@ impl CommandLine {
         line.map_err(|error| error.format(&mut definition))
     }
 
-    /// Adds the values that the fields of the released structs cannot hold.
+    /// Builds the command line from `matches`, including the values that do not fit into the released structs.
     fn from_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let mut line = Self { short_id: named::read(matches), ..Self::from_arg_matches(matches)? };
         match (&mut line.command, matches.subcommand()) {

@@ -26,8 +26,8 @@ pub(crate) struct CompletionsArgs {
 pub(super) fn run(args: &CompletionsArgs) -> Result<Exit, Failure> {
     let mut definition = CommandLine::definition();
     let program = definition.get_name().to_owned();
-    // The bash generator escapes a hyphen in the program's name inconsistently, so that no option would be completed.
-    // That script is generated for a name without hyphens, and its `complete` lines are then given the real name.
+    // The bash generator escapes a hyphen in the program's name inconsistently, which breaks the completion of every
+    // option. So generate the bash script for a name without hyphens, then put the real name into its `complete` lines.
     let name = if args.shell == Shell::Bash { program.replace('-', "_") } else { program.clone() };
     // The generator panics on a write error, so it must not write to stdout directly.
     let mut script = Vec::new();

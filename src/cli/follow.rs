@@ -282,7 +282,8 @@ struct SupersedeWait {
     seen: Option<Why>,
     /// Whether the last read failed.
     is_unknown: bool,
-    /// The words of the last printed message, without those that contain numbers, which change on every poll.
+    /// The words of the last printed message. Words that contain numbers are omitted, because the numbers change on
+    /// every poll.
     reported: Vec<String>,
 }
 

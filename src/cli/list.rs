@@ -197,7 +197,7 @@ fn insert(update: Account, found: &mut Vec<Account>) {
     found.insert(index, update);
 }
 
-/// The verdict column, with a pause and the number of warnings.
+/// Formats the verdict column, which also shows whether the update is paused and how many warnings it has.
 fn verdict(update: &Overview) -> String {
     let paused = (update.paused && update.verdict == "running").then(|| "paused".to_owned());
     let warnings = (!update.warnings.is_empty()).then(|| count(update.warnings.len(), "warning"));

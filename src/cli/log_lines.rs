@@ -19,8 +19,8 @@ pub const OF_COMMANDS: &str = "esdb_rollout=error";
 /// The worker itself logs what a lost connection means for an update.
 pub const OF_WORKERS: &str = "info,eventstore=off";
 
-/// The default filter for `apply`. The progress display already shows the recorded events, but not a node that is
-/// started while the event store is unavailable.
+/// The default filter for `apply`. The progress display already shows the recorded events, but it cannot show that a
+/// node was started while the event store was unavailable.
 #[cfg(all(feature = "esdb", feature = "ec2"))]
 pub(super) const OF_APPLY: &str =
     "esdb_rollout=error,esdb_rollout_worker::driver::logging=off,esdb_rollout_worker::guard=warn";
@@ -39,7 +39,8 @@ pub fn begin(format: LogFormat, default: &str) -> Result<(), Failure> {
     };
     // The target (the module path) is shown only to users who set `RUST_LOG`, because they filter by it.
     let lines = tracing_subscriber::fmt().with_env_filter(filter).with_target(from_env.is_some());
-    // A failed write would otherwise be reported with `eprintln!`, which panics the logging task if stderr is closed.
+    // A failed write would otherwise be reported with `eprintln!`. If stderr is closed, that causes a panic in the task
+    // that is logging.
     let lines = lines.log_internal_errors(false);
     let set = match format {
         LogFormat::Json => lines.json().with_target(true).with_writer(io::stderr).try_init(),
@@ -49,8 +50,8 @@ pub fn begin(format: LogFormat, default: &str) -> Result<(), Failure> {
     set.map_err(|e| Failure::other(anyhow::anyhow!("cannot set up logging: {e}")))
 }
 
-/// Whether stderr is the systemd journal. `JOURNAL_STREAM` may be inherited by a process whose stderr is redirected, so
-/// its device and inode are compared with those of stderr.
+/// Whether stderr is the systemd journal. A process can inherit `JOURNAL_STREAM` although its stderr is redirected, so
+/// the device and inode in that variable are compared with those of stderr.
 fn is_journal() -> bool {
     let Ok(journal) = std::env::var("JOURNAL_STREAM") else { return false };
     let stderr = io::stderr().as_fd().try_clone_to_owned().map(File::from).and_then(|file| file.metadata());

@@ -67,7 +67,8 @@ pub(super) enum NodeAccess {
     Unknown,
 }
 
-/// Tests the client's user with requests that need the same permission as resigning a leader, but change nothing.
+/// Tests the permissions of the client's user. The requests change nothing, but need the same permission as making a
+/// leader resign.
 pub(super) async fn access(admin: &HttpAdmin, node: &Address) -> Result<NodeAccess, NodeError> {
     let response = match admin.cluster_size(node).await {
         Ok(None) => admin.scavenge(node).await.map(drop),

@@ -99,7 +99,8 @@ pub(super) fn read(line: &ArgMatches) -> Option<ShortId> {
     }
 }
 
-/// Returns the lookup that `status` needs when it names neither an update nor one of several configured clusters.
+/// Returns the id lookup for a `status` command that names no update and no cluster, if several clusters are
+/// configured.
 #[cfg(all(feature = "esdb", feature = "ec2"))]
 pub(super) fn implied(command: &CliCommand, config: &Config) -> Option<ShortId> {
     let CliCommand::Status(args) = command else { return None };

@@ -110,7 +110,7 @@ pub(super) fn strategy_parser<T: Clone + Send + Sync + 'static>(
         .map(move |name| if find_operation(&name) == Some(Operation::Resize) { resize.clone() } else { other.clone() })
 }
 
-/// Extends `--strategy` of `start` and `plan` to every operation.
+/// Makes the `--strategy` option of `start` and `plan` accept every operation.
 pub(super) fn with_every_strategy(strategy: Arg) -> Arg {
     let help = "Operation to run on each node. A restart stops and starts the instance, which moves it to another \
                 host. The API names are also accepted: Ec2InstanceTypeUpdate, Ec2InstanceRestart, \
@@ -118,7 +118,8 @@ pub(super) fn with_every_strategy(strategy: Arg) -> Arg {
     strategy.value_parser(strategy_parser(Strategy::Ec2InstanceTypeUpdate, Strategy::Ec2InstanceRestart)).help(help)
 }
 
-/// Extends `--threshold` of `start` and `plan` to -1. That value parses as 0, and `read_strategy` then replaces it.
+/// Makes the `--threshold` option of `start` and `plan` accept -1. That value parses as 0, and `read_strategy` then
+/// replaces it.
 pub(super) fn with_all_chunks(threshold: Arg) -> Arg {
     let help = "With --strategy scavenge, skip chunk files with fewer removable events than half of this weight, which \
                 leaves deleted data on disk. -1 rewrites every chunk file [default: 0]";
@@ -143,7 +144,8 @@ fn capacity_not_applicable(operation: &Operation) -> String {
 }
 
 impl TaskArgs {
-    /// Reads the values that released fields cannot hold: a task as `--strategy`, and `--threshold=-1`.
+    /// Reads the two values that the released fields cannot hold: a `--strategy` that names a task, and
+    /// `--threshold=-1`.
     ///
     /// # Errors
     /// An option does not apply to the operation. With `--from`, [`Self::spec`] checks this after the document is read.

@@ -55,7 +55,7 @@ pub(super) fn reject_empty_values(command: &clap::Command, line: &ArgMatches) ->
     }
 }
 
-/// Subcommand names that users know from other tools, each with a hint to the equivalent here.
+/// Subcommand names that users know from other tools, each with a hint that names the equivalent in this program.
 const SUBCOMMAND_HINTS: &[(&[&str], &str)] = &[
     (
         &["stop", "halt", "hold", "suspend"],

@@ -164,7 +164,8 @@ async fn access(
         fleet.region().ok_or_else(|| Failure::usage("no AWS region is configured; set `aws.region`"))?.into();
     let mut keys: BTreeSet<String> = args.kms_key.iter().cloned().collect();
     if let (Some(tag), Some(account)) = (args.tag.clone(), args.account.clone()) {
-        // A rollback needs the current types, which are unknown here, so `allowed_types` cannot limit the policy.
+        // The policy must allow the current types, for a rollback. They are unknown here, so allow every type instead
+        // of only `allowed_types`.
         let (instances, groups) = (Selection::Tagged(tag.clone()), Selection::Tagged(tag));
         let instance_types = BTreeSet::new();
         return Ok(ClusterAccess { features, region, account, instances, groups, instance_types, keys });

@@ -132,8 +132,9 @@ async fn deploy(leader: &ProjectionsLeader, projection: &BundledProjection) -> R
     };
     if found.text != text {
         leader.disable(name).await?;
-        // Reset before updating too, so that if this command is interrupted, state from the old code cannot be mistaken
-        // for state from the new code. A projection whose code cannot be loaded has no state.
+        // Reset before the update as well as after it. Otherwise, if this command is interrupted, state from the old
+        // code could be mistaken for state from the new code. Skip this first reset for a faulted projection: if its
+        // code cannot be loaded, it has no state.
         if leader.status(name).await?.is_some_and(|status| !status.is_faulted()) {
             leader.reset(name).await?;
         }

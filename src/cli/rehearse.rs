@@ -190,7 +190,7 @@ impl RehearsalExtras {
     }
 }
 
-/// Extends `--strategy` to the operations that [`StrategyName`] cannot hold.
+/// Makes `--strategy` also accept the operations that [`StrategyName`] cannot hold.
 pub(super) fn with_every_strategy(strategy: Arg) -> Arg {
     strategy.value_parser(strategy_parser(StrategyName::InstanceType, StrategyName::Restart)).default_value("resize")
 }

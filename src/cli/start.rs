@@ -35,7 +35,7 @@ use crate::worker::frozen;
 /// preflight checks take a few seconds.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Time after which a request without a response is checked for being queued.
+/// Time to wait for a response before checking whether the request is queued.
 const QUEUE_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Options of `start`.
@@ -139,12 +139,12 @@ pub(super) async fn execute(
     response.map(|()| Exit::Completed)
 }
 
-/// The hint for a request or command that no worker has responded to.
+/// The hint to show when no worker has responded to a request or command.
 pub(super) fn without_a_worker(update: UpdateId) -> String {
     format!("Without a standing worker, run it with: esdb-rollout apply --update {update}")
 }
 
-/// Fails if a worker would reject the request for a reason that is known without observing the cluster.
+/// Fails if a worker would reject the request. Only the checks that need no observation of the cluster are run.
 pub(super) async fn refuse_if_invalid(
     submission: &Submission,
     spec: &Spec,

@@ -71,7 +71,7 @@ pub async fn run(args: StatusArgs, config: &Config, log: &dyn EventLog, clock: &
     match args.output {
         StatusOutput::Table => {
             ignore_broken_pipe(show_account(&account, Output::Table))?;
-            // An update that is waiting for the freeze already shows it as the reason.
+            // If the freeze is blocking the update, the status already shows the freeze as the reason for waiting.
             if account.progress.waiting.as_ref().is_none_or(|why| why.code != FROZEN) {
                 for line in ActiveFreezes::read(cluster, log, clock).await.lines(clock.wall()) {
                     ignore_broken_pipe(print(&line))?;

@@ -170,7 +170,8 @@ async fn run_apply(args: &apply::ApplyArgs, settings: &Settings, clock: SystemCl
     };
     let commands = Arc::new(Configured { clients: clients(config)?, ..Configured::of(settings) });
     let worker = assemble(config, &worker_args, clock).await?;
-    // The heartbeat URL monitors standing workers. Calling it from here would hide that they are down.
+    // The heartbeat URL monitors standing workers. If `apply` pinged it, the monitor would not notice that those
+    // workers are down.
     let template = Notifier { heartbeat: None, ..notifier(settings.notify.clone(), &worker)? };
     let mut foreground = apply::Foreground::new(worker, commands, apply::listen_for_interrupts()?);
     foreground.known_commands = KnownCommands::of_client(settings);
@@ -285,7 +286,8 @@ pub async fn assemble(config: &Config, args: &worker::WorkerArgs, clock: SystemC
     for (cluster, configured) in &config.clusters {
         let during = |e: Failure| e.during(format!("cluster {cluster}"));
         let fleet = fleet(configured).await.map_err(fleet_failure).map_err(during)?;
-        // This check only warns, so it runs in the background: a previous worker may have left a node down.
+        // This check only warns, so it runs in the background. Startup must not wait for it, because a previous worker
+        // may have left a node down.
         tokio::spawn(warn_if_denied(cluster.clone(), fleet.clone()));
         let own = own.identify(&fleet).await;
         clusters.insert(cluster.clone(), handle(configured, fleet.running_on(own)).map_err(during)?);
@@ -357,8 +359,8 @@ fn aws_settings(cluster: &Cluster) -> AwsConfig {
     }
 }
 
-/// Converts a failure to create the EC2 client. systemd does not restart a worker after a usage error, so only a
-/// permanent error becomes one. Other errors can be temporary, such as a slow metadata service during boot.
+/// Converts a failure to create the EC2 client. Only a permanent error becomes a usage error, because systemd does not
+/// restart a worker after a usage error. Other errors can be temporary, such as a slow metadata service during boot.
 fn fleet_failure(error: FleetError) -> Failure {
     if error.class == CallClass::Terminal { Failure::usage(error.message) } else { Failure::unreachable(error.message) }
 }

@@ -191,7 +191,7 @@ struct BusyNode {
     cluster: ClusterName,
     holder: WorkerName,
     node: NodeName,
-    /// The node's current step, worded to follow "is".
+    /// The node's current step, worded to follow "which is" in a message.
     step: String,
     /// Whether the node is in service, and continues its task without a worker.
     in_service: bool,

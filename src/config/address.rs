@@ -41,7 +41,7 @@ pub(crate) fn parse(text: &str) -> Result<ParsedAddress, InvalidAddress> {
     }
     let bad = || InvalidAddress { found: format!("`{text}`"), remedy: "write host and port" };
     let (tls, authority) = match text.split_once("://") {
-        // Without a scheme, text after a slash may be a CIDR prefix length, so it is not dropped as a URL path.
+        // Without a scheme, the text after a slash may be a CIDR prefix length rather than a URL path, so keep it.
         None => (None, text.strip_suffix('/').unwrap_or(text)),
         Some((scheme, rest)) => {
             let tls = match scheme.to_ascii_lowercase().as_str() {

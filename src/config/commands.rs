@@ -11,7 +11,8 @@ pub use super::hooks::Hooks;
 use super::{ConfigReader, Section, non_empty_string, seconds};
 use crate::domain::ids::ClusterName;
 
-/// The default `PATH` of a command. The AWS CLI's installer puts `aws` in `/usr/local/bin`, and snap in `/snap/bin`.
+/// The default `PATH` of a command. The AWS CLI's installer puts `aws` in `/usr/local/bin`, and the snap package puts
+/// it in `/snap/bin`.
 const DEFAULT_PATH: &str = "/usr/local/bin:/usr/bin:/bin:/usr/sbin:/sbin:/snap/bin";
 
 /// The default timeout of a command.
@@ -42,11 +43,11 @@ pub struct ConfiguredCommand {
 /// How the worker waits for the restart that a command declares.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct RestartPolicy {
-    /// `restarts = "machine"`, as opposed to `"process"`.
+    /// Whether `restarts` is `"machine"` rather than `"process"`.
     pub of_machine: bool,
     /// `restart_wait_seconds`, if it is set.
     pub wait: Option<Duration>,
-    /// `on_restart_timeout = "park"`, as opposed to `"continue"`.
+    /// Whether `on_restart_timeout` is `"park"` rather than `"continue"`.
     pub parks: bool,
 }
 

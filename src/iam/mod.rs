@@ -49,7 +49,7 @@ pub(crate) struct ClusterAccess {
     pub instances: Selection<InstanceId>,
     /// The names of the Auto Scaling groups.
     pub groups: Selection<String>,
-    /// Patterns of the types that an instance may be given. Empty allows any type.
+    /// Patterns for the allowed instance types. An empty set allows any type.
     pub instance_types: BTreeSet<String>,
     /// The ARNs of the volumes' KMS keys.
     pub keys: BTreeSet<String>,
@@ -79,7 +79,7 @@ impl PolicyDocument {
         Self { version: "2012-10-17", statement }
     }
 
-    /// The policy for these clusters. Clusters share a statement if only its resources differ.
+    /// The policy for these clusters. Statements that differ only in their resources are merged into one.
     pub fn for_clusters(clusters: &[ClusterAccess]) -> Self {
         let mut all = Vec::new();
         for template in STATEMENTS {

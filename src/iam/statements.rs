@@ -37,7 +37,7 @@ pub(crate) enum Resource {
     Keys,
     /// All capacity reservations of the account and region.
     Reservations,
-    /// The placeholder on which `plan` tests a cancellation.
+    /// The placeholder reservation that `plan` uses to test the permission to cancel reservations.
     DryRunReservation,
     /// The Systems Manager documents that the packaged scripts send.
     Documents,

@@ -38,7 +38,8 @@ const RETRY_DELAY: Duration = Duration::from_secs(5);
 /// The interval between polls for responses.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// A worker that has not responded within this time is not running, or is too old to support tests.
+/// How long to wait for a worker to respond. A worker that takes longer is either not running or too old to support
+/// tests.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Once a worker has responded, the test still lasts at least this long, so that others can respond.
@@ -188,7 +189,7 @@ impl TestResponder {
     }
 }
 
-/// The latest test request, unless it is over.
+/// Returns the latest test request, unless its requester has stopped waiting.
 fn pending_request(events: &[StoredEvent]) -> Option<(Uuid, Vec<String>)> {
     let mut wanted = None;
     for test_event in read(events) {

@@ -17,8 +17,8 @@ pub(super) const ALERT_DELAY: Duration = Duration::from_secs(10);
 /// An update must run for this long without a problem before it is reported as recovered.
 pub(super) const RECOVERY_DELAY: Duration = Duration::from_secs(30);
 
-/// The maximum number of problem keys in one alert. It limits the effect of a client that appends events in a loop:
-/// further keys share the last slot.
+/// The maximum number of problem keys in one alert. Any further keys share the last slot, which limits the effect of a
+/// client that appends events in a loop.
 const KEYS_MAX: usize = 20;
 
 /// The incident key of the shared last slot.
@@ -70,7 +70,8 @@ pub(super) struct OpenAlert {
     pub down: Vec<NodeName>,
 }
 
-/// The incident id for one problem. Each problem has its own, so acknowledging one does not suppress the next.
+/// The incident id for one problem. Each problem has its own incident, so acknowledging one incident does not suppress
+/// the next.
 pub(super) fn incident(update: UpdateId, key: &str) -> Uuid {
     Uuid::new_v5(&update.0, key.as_bytes())
 }
@@ -85,7 +86,7 @@ impl OpenAlert {
         self.unsure.push(key.to_owned());
     }
 
-    /// Merges in the problems that another worker has sent, which must also be resolved later.
+    /// Adds the problems that another worker has reported, so that their incidents are also resolved later.
     fn merge(mut self, theirs: &Self) -> Self {
         for key in theirs.keys.iter().filter(|key| !self.keys.contains(key)).cloned().collect::<Vec<_>>() {
             self.add(&key);
@@ -140,7 +141,7 @@ impl Checkpoint {
         Self { update: Some(update), ..Self::default() }
     }
 
-    /// The checkpoint at which an update and all earlier ones are fully reported.
+    /// The checkpoint that marks an update, and all earlier ones, as fully reported.
     pub fn end_of(update: Option<UpdateId>) -> Self {
         Self { update, ended: true, ..Self::default() }
     }

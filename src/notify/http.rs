@@ -79,8 +79,8 @@ fn secret_address(file: &Path) -> Result<String, NotTaken> {
     Some(secret(file)?).filter(|line| is_address(line)).ok_or_else(bad)
 }
 
-/// Statuses that are not retried, because the receiver has rejected the message itself. Other errors, such as an
-/// expired key, a missing permission or a moved URL, can be fixed while the retries continue.
+/// The statuses after which a delivery is not retried, because the receiver has rejected the message itself. Other
+/// errors, such as an expired key, a missing permission or a moved URL, can be fixed while the retries continue.
 const PERMANENT_ERRORS: [StatusCode; 4] =
     [StatusCode::BAD_REQUEST, StatusCode::GONE, StatusCode::PAYLOAD_TOO_LARGE, StatusCode::UNPROCESSABLE_ENTITY];
 
@@ -120,7 +120,7 @@ impl Receiver for HttpReceiver {
     async fn take(&self, message: &Message) -> Result<String, NotTaken> {
         let (requests, to) = self.requests(message)?;
         let answers = join_all(requests.into_iter().map(|request| send(request, &to))).await;
-        // If one request needs a retry, all are sent again. That is safe because each names its incident.
+        // If one request needs a retry, all are sent again. That is safe because each request names its incident.
         let first = answers.into_iter().min_by_key(|answer| match answer {
             Err(NotTaken::Later { .. }) => 0,
             Err(NotTaken::Never(_)) => 1,

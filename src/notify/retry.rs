@@ -9,11 +9,11 @@ const INITIAL_BACKOFF: Duration = Duration::from_secs(5);
 
 const MAX_BACKOFF: Duration = Duration::from_secs(5 * 60);
 
-/// The attempts after which a notification is dropped, unless it is an alert.
+/// The maximum number of delivery attempts for a notification. Alerts have no such limit.
 const MAX_ATTEMPTS: u32 = 20;
 
-/// The delay after `failures` failed attempts (at least one). The receiver's `retry_after` can extend it up to the
-/// maximum.
+/// The delay after `failures` failed attempts (at least one). The receiver's `retry_after` can lengthen the delay, but
+/// not beyond the maximum backoff.
 pub(super) fn backoff(failures: u32, retry_after: Option<Duration>) -> Duration {
     let exponential = INITIAL_BACKOFF.saturating_mul(1 << (failures - 1).min(10));
     exponential.max(retry_after.unwrap_or_default()).min(MAX_BACKOFF)

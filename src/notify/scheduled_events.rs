@@ -14,7 +14,7 @@ use crate::worker::{Worker, look_for_events_of_aws};
 /// The delay before the first poll. A worker that has just started may need to recover a node first.
 const INITIAL_DELAY: Duration = Duration::from_secs(60);
 
-/// The poll interval. It is short enough that the event clears soon after the node has been moved.
+/// The poll interval. It is short enough that a scheduled event stops being shown soon after the node has been moved.
 const POLL_INTERVAL: Duration = Duration::from_secs(5 * 60);
 
 /// The delay before a failed delivery is retried.

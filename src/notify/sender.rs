@@ -44,7 +44,7 @@ const STANDBY_DELAY: Duration = Duration::from_secs(120);
 /// worker may be unable to reach the receiver.
 const CLAIM_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// An update that ended longer ago than this is not reported. The exception is the cluster's latest update, if its end
+/// An update that ended longer ago than this is not reported, unless it is the cluster's latest update and its end
 /// raises an alert.
 const MAX_REPORT_AGE: Duration = Duration::from_secs(24 * 3600);
 
@@ -338,7 +338,7 @@ impl ChannelSender {
     }
 
     /// Whether this process should send the message. The responsible worker is the claimant or, without a claim, the
-    /// lease holder. Returns true if that is this worker, or if that worker is unresponsive.
+    /// lease holder. Returns true if the responsible worker is this one or is unresponsive.
     async fn is_responsible(&mut self, delivery: &mut Delivery, snapshot: &Snapshot) -> bool {
         let claimant = self.store.checkpoint.as_ref().and_then(|checkpoint| checkpoint.sending.as_ref());
         let claimant =

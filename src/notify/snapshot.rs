@@ -56,7 +56,7 @@ pub(super) struct Snapshot {
     pub begun: bool,
     /// The problem that needs an operator's attention.
     pub problem: Option<Trouble>,
-    /// The command that an alert offers for copying.
+    /// The command that an alert suggests running.
     pub command: String,
     pub took_over: Option<Takeover>,
     pub down: Vec<Down>,
@@ -68,8 +68,8 @@ pub(super) struct Snapshot {
 }
 
 impl Snapshot {
-    /// The incident key if the update ended with a node down or with data lost. Such an end raises its own alert,
-    /// because the update may not have raised any while it ran.
+    /// The incident key if the update ended with a node down or with data lost. Ending this way raises a separate
+    /// alert, because the update may have raised none while it was running.
     pub fn final_alert_key(&self) -> Option<&'static str> {
         let has_lost_data = self.progress.code.as_deref() == Some(DATA_LOST);
         if self.ended.is_none() {
@@ -160,7 +160,8 @@ mod tests {
 
     const UPDATE: UpdateId = UpdateId(Uuid::from_u128(0xabc));
 
-    /// The command of the alert for a recorded update that is cut off after its first event of this type.
+    /// Cuts off a recorded update after its first event of type `last`, and returns the command that an alert would
+    /// suggest.
     fn command_after(fixture: &str, last: &str) -> String {
         let now = jiff::Timestamp::UNIX_EPOCH;
         let mut history = History::default();

@@ -33,7 +33,8 @@ const IDLE_POLLS_PER_SECOND: u32 = 10;
 /// The interval between checks of the lease holder's heartbeats.
 const HEARTBEAT_POLL_INTERVAL: Duration = Duration::from_secs(15);
 
-/// An outage is reported after this long, which rules out a leader election and leaves time for a takeover.
+/// How long an outage must last before it is reported. This rules out a leader election, and leaves time for a
+/// takeover.
 const OUTAGE_THRESHOLD: Duration = Duration::from_secs(60);
 
 /// The watcher's latest view of a cluster's updates.

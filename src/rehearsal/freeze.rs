@@ -33,7 +33,8 @@ enum FreezeStep {
 pub(super) struct RehearsedFreeze {
     /// How long the freeze blocks the update.
     lasts: Duration,
-    /// The duration of the recorded freeze: the rehearsal's timeout, so that it never expires first.
+    /// The duration of the recorded freeze. It equals the rehearsal's timeout, so the freeze cannot expire while the
+    /// rehearsal runs.
     longest: Duration,
     step: FreezeStep,
 }

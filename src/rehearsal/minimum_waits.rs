@@ -1,7 +1,7 @@
 //! The minimum time that an update must wait for EC2, the servers and the safety checks.
 //!
-//! It is computed from constants and the simulator's configuration, never from a run, so that it can serve as a
-//! baseline for a run.
+//! The minimum is computed from constants and the simulator's configuration, never from measurements. It can therefore
+//! serve as the baseline for a measured run.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ const ELECTION: Duration = Duration::from_millis(900);
 /// Before a leader resigns, its gossip entry must show the lowered priority. That takes at most one `GossipIntervalMs`.
 const PRIORITY_GATE: Duration = Duration::from_secs(2);
 
-/// Before each stop, EC2 must confirm the fencing tag twice, this far apart. Before the first stop, it must also
+/// Before each stop, EC2 must confirm the fencing tag twice, this far apart. Before the first stop, EC2 must also
 /// confirm that no other update's tag is present.
 const FENCE_GATE: Duration = FENCE_APART;
 
@@ -43,7 +43,7 @@ impl Waits {
         // A sole voter is stopped without resigning, because no other node could take over.
         let resignations = u32::from(config.voters > 1);
         let unavoidable = (downtime + fetch) * nodes + ELECTION;
-        // A node counts as caught up after three polls within the lag limit that span `SPAN_NEEDED`.
+        // A node counts as caught up once three polls show it within the lag limit. The polls must span `SPAN_NEEDED`.
         let gates = (FENCE_GATE + SPAN_NEEDED) * nodes + FENCE_GATE + PRIORITY_GATE * resignations;
         let ratio = wall.as_secs_f64() / (unavoidable + gates).as_secs_f64();
         Waits {

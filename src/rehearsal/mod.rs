@@ -80,8 +80,8 @@ const ATTENTION_TIMEOUT: Duration = Duration::from_secs(10);
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long to wait after a transient fault clears. It exceeds the worker's maximum backoff of five minutes.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(6 * 60);
-/// The minimum timeout for an unresponsive node, at any speed. It allows for a node that truncates its log, which has
-/// to start three times.
+/// The minimum timeout for an unresponsive node, at any speed. It is long enough for a node that truncates its log and
+/// therefore has to start three times.
 const MIN_FIRST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The UUID namespace of a rehearsal's ids. Each rehearsal has an empty store, so a seed can always yield the same ids.
 const NAMESPACE: Uuid = Uuid::from_u128(0x6573_6462_2d72_6f6c_6c6f_7574_0000_0003);
@@ -235,7 +235,8 @@ async fn run_update(
 ) -> Result<Report, RehearsalError> {
     let seed = options.wishes.seed;
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::start());
-    // Only the one-time setup runs as admin. The worker has minimal permissions, and the probe those of an application.
+    // Only the one-time setup runs as admin. The worker has minimal permissions, and the probe has an application's
+    // permissions.
     let log = EventStoreLog::new(stage.store("rehearsal", "admin"))?;
     let mut probe = WriteProbe::start(&stage.store("probe", "app"), StreamName::from(PROBE_STREAM))?;
     if !probe.has_begun(PROBE_START_TIMEOUT).await {
@@ -282,7 +283,8 @@ async fn run_update(
             freezing.advance((recorded, state), &log, &*clock, &beside.asides).await;
         }
         let now = clock.now();
-        // A write gap stays parked until an operator overrides it, even after the fault clears.
+        // An update that is parked for a write gap stays parked after the fault clears, until an operator overrides the
+        // gate.
         let needs_override = state.parked.as_ref().is_some_and(|parked| parked.code == WRITE_GAP);
         let attention_timeout = if needs_override { ATTENTION_TIMEOUT } else { attention_timeout };
         match Exit::of(state) {
@@ -341,8 +343,8 @@ fn seeded_id(seed: u64, what: &str) -> Uuid {
     Uuid::new_v5(&NAMESPACE, format!("{seed}\n{what}").as_bytes())
 }
 
-/// Reduces `world` to what the update has to wait for: only the nodes that are resized, and no EC2 transitions if the
-/// operation stops no instance.
+/// Reduces `world` to what the update has to wait for. Only the nodes that are resized remain. If the operation stops
+/// no instance, the EC2 transitions are removed.
 fn affected_world(options: &Options, spec: &Spec, mut world: WorldConfig) -> WorldConfig {
     if !spec.operation.stops_the_instance() {
         (world.ec2_stop, world.ec2_start, world.boot) = Default::default();
@@ -404,7 +406,8 @@ async fn request(options: &Options, spec: &Spec, log: &EventStoreLog, update: Up
         not_before: None,
         window: None,
         dwell_seconds: None,
-        // A cluster with fewer than three voters is refused otherwise, and downtime is harmless in a rehearsal.
+        // A cluster with fewer than three voters is refused unless the request accepts downtime, which is harmless in a
+        // rehearsal.
         accept_downtime: (options.wishes.voters < 3).then_some(true),
         replicas_together: None,
         supersedes: None,

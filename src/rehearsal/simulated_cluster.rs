@@ -39,8 +39,8 @@ const EC2_STOP: Duration = Duration::from_secs(45);
 const EC2_START: Duration = Duration::from_secs(25);
 /// The time from `running` to the node's first response, at speed 1.
 const BOOT: Duration = Duration::from_secs(10);
-/// The write load of other clients, in bytes per second. At speed 1 a node misses 80 MB. A higher speed shortens its
-/// downtime, and so the amount that it must replicate.
+/// The write load of other clients, in bytes per second. At speed 1 a node misses 80 MB. At a higher speed the node is
+/// down for less time, so it has less to replicate.
 const WRITE_LOAD: u64 = 1_000_000;
 /// The rate at which a node catches up, in bytes per second.
 const CATCH_UP_RATE: u64 = 20_000_000;
@@ -171,7 +171,8 @@ fn looks_like_a_version(text: &str) -> bool {
     (3..=4).contains(&numbers.len()) && numbers.iter().all(|n| n.parse::<u16>().is_ok() && !n.starts_with('+'))
 }
 
-/// Checks for `family.size`. Other names are not offered, so that they are refused as unknown types.
+/// Checks for `family.size`. The simulated EC2 does not offer a name in any other format, so a request for one is
+/// refused as an unknown type.
 fn looks_like_a_type(name: &str) -> bool {
     name.split_once('.').is_some_and(|(family, size)| {
         let word =
@@ -229,7 +230,7 @@ impl Stage {
     pub async fn open(wishes: &Wishes) -> Result<Stage, StageError> {
         let count = wishes.voters + wishes.replicas;
         let blocks = 20..=250_u8;
-        // Each process starts at a different block, so that two that start together rarely collide.
+        // Each process tries a different block first, so that concurrent processes rarely collide.
         let offset = std::process::id() as usize % blocks.len();
         let mut last = None;
         for block in blocks.clone().cycle().skip(offset).take(blocks.len()) {

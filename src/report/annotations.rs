@@ -103,7 +103,8 @@ fn wait(update: UpdateId, state: &State, at: Timestamp) -> Option<(WaitKind, Str
         WINDOW_CLOSED => (WaitKind::Window, html! { "The maintenance window was closed" }),
         DWELLING => (WaitKind::Delay, html! { "Requested delay between nodes" }),
         FROZEN => (WaitKind::Frozen, remedy(&why.detail)),
-        // An event store outage gets its own note when it is over. Delays of a node that is down are shown in its row.
+        // An event store outage gets its own note when it is over. Delays while a node is down are shown in that node's
+        // row.
         STORE_AWAY => return None,
         _ if is_reported && !is_down => (WaitKind::Blocked, html! { (capitalize(&why.detail)) }),
         _ => return None,
@@ -157,7 +158,8 @@ pub fn waits(update: UpdateId, history: &History, now: Timestamp) -> Vec<Wait> {
             }
         }
         let Some((kind, code, description)) = found else { continue };
-        // A blocking check is recorded with a delay, so such a wait started at the previous event.
+        // A check is recorded as blocking only after it has blocked for a while, so the wait really started at the
+        // previous event.
         let idle = waits.last().map_or(before, |last| last.to.max(before));
         let from = if kind == WaitKind::Blocked { idle.min(recorded.at) } else { recorded.at };
         // No event marks the end of a delay between nodes.
@@ -188,8 +190,8 @@ fn note_of(wait: &Wait) -> Option<Note> {
     is_reported.then_some(Note { at: wait.from, description, is_trouble: wait.kind == WaitKind::Parked })
 }
 
-/// Each leader with the start and end of its term. If the update did not cause an election, the change appears only
-/// when the update selects the new leader as its current node.
+/// Each leader with the start and end of its term. After an election that the update did not cause, the new leader
+/// appears only once the update selects it as the current node.
 pub fn leads(history: &[Recorded], now: Timestamp) -> Vec<(&NodeName, Timestamp, Timestamp)> {
     let mut leads: Vec<(&NodeName, Timestamp, Timestamp)> = Vec::new();
     for (recorded, event) in events(history) {

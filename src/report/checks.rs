@@ -22,8 +22,8 @@ fn label(check: &PlannedCheck) -> &'static str {
     }
 }
 
-/// Groups checks that differ only in their node. Each group lists its nodes, except those that the finding's text
-/// already names.
+/// Groups checks that differ only in their node. Each group lists its nodes, but omits any node that the text of the
+/// finding already names.
 fn grouped_findings<'a>(checks: &[&'a PlannedCheck]) -> Vec<(&'a PlannedCheck, Vec<&'a str>)> {
     let without_node = |check: &PlannedCheck| PlannedCheck { node: None, ..check.clone() };
     let mut groups: Vec<(&PlannedCheck, Vec<&str>)> = Vec::new();

@@ -1,4 +1,4 @@
-//! The released entry points, which take events in the form that the released `decode` returns.
+//! The public entry points from earlier releases. They take `Recorded` events, as returned by `decode`.
 
 use jiff::Timestamp;
 use jiff::tz::TimeZone;

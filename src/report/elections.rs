@@ -54,7 +54,7 @@ fn outages(history: &[Recorded]) -> impl Iterator<Item = &StepDelayed> {
 /// With fewer voters than this, stopping one loses the quorum.
 const ENOUGH_VOTERS: u32 = 3;
 
-/// The node updates that took a voter out of service although the quorum needed it.
+/// The node updates that took a voter out of service although the cluster needed that voter for its quorum.
 pub fn voters_out_without_a_quorum<'a>(
     state: &'a State,
     node_updates: &'a [NodeUpdate],

@@ -64,7 +64,7 @@ pub fn operator_action<'a>(event: &'a Event, gates: &BTreeMap<Revision, Gate>) -
     })
 }
 
-/// Describes an event with which the update waits for an operator. Returns `None` for other events.
+/// Describes an event that makes the update wait for an operator. Returns `None` for other events.
 fn wait_for_operator(event: &Event, pause_requested: bool) -> Option<(Markup, Option<&str>)> {
     match event {
         Event::ApprovalAwaited(e) => {

@@ -96,7 +96,7 @@ impl StepKind {
         })
     }
 
-    /// The step that an event of an added type belongs to.
+    /// The step that an extension event belongs to.
     fn of_added(extension: &Extension) -> Option<Self> {
         match extension {
             Extension::ScavengeRequested(_)

@@ -6,8 +6,8 @@ use maud::{Markup, html};
 
 use crate::views::plain;
 
-/// Removes ANSI escape sequences from HTML and replaces control characters and bidirectional overrides, except line
-/// breaks. Anyone who can append an event could otherwise reorder or hide other text.
+/// Removes ANSI escape sequences from HTML, and replaces bidirectional overrides and all control characters except line
+/// breaks. Otherwise, anyone who can append an event could reorder or hide other text.
 pub fn sanitize(html: &str) -> String {
     let shown = |c: char| match c {
         '\r' => None,
@@ -17,7 +17,7 @@ pub fn sanitize(html: &str) -> String {
         c => Some(c),
     };
     let html: String = html.chars().filter_map(shown).collect();
-    // Each piece of text is cleaned separately, so that an escape sequence cannot span and remove markup.
+    // Each piece of text is cleaned separately, so that removing an escape sequence never removes markup along with it.
     let clean = |line: &str| line.split_inclusive(['<', '>']).map(plain).collect::<String>();
     html.split('\n').map(clean).collect::<Vec<_>>().join("\n")
 }
@@ -66,7 +66,7 @@ pub fn remedy(text: &str) -> Markup {
     html! { @for (before, command) in parts { (before) code { (command) } } (rest) }
 }
 
-/// Splits text around its first command, which is either in backticks or extends to the end of its clause.
+/// Splits text around its first command. A command that is not in backticks extends to the end of its clause.
 fn first_command(text: &str) -> Option<(&str, &str, &str)> {
     let quoted = text.find('`').filter(|at| text[at + 1..].contains('`'));
     let bare = PROGRAMS.iter().filter_map(|program| text.find(program)).min();

@@ -143,8 +143,8 @@ fn row(index: usize, node: &NodeProgress, context: &ChartContext<'_>) -> Markup 
     }
 }
 
-/// The numbered note markers, stacked in as many lines as needed, and below them a label for each wait that is wide
-/// enough.
+/// Renders the numbered note markers, stacked in as many lines as needed. Below them, labels each wait that is wide
+/// enough for a label.
 fn markers(notes: &[Note], waits: &[Wait], axis: &TimeAxis) -> Markup {
     let mut lines: Vec<f64> = Vec::new();
     let mut placed: Vec<(f64, usize, bool)> = Vec::new();

@@ -68,8 +68,8 @@ async fn buffer_tail(mut output: impl AsyncRead + Unpin, buffer: Arc<Mutex<Vec<u
 struct NoRestartFile(TempDir);
 
 impl NoRestartFile {
-    /// Returns `None` if no temporary directory can be created. The command then still runs, but cannot signal, so the
-    /// worker waits for its restart.
+    /// Returns `None` if no temporary directory can be created. The command still runs in that case, but it cannot
+    /// signal that no restart is pending, so the worker waits for a restart.
     fn new() -> Option<Self> {
         let directory =
             tempfile::Builder::new().prefix("esdb-rollout-").permissions(Permissions::from_mode(0o700)).tempdir();

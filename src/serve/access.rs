@@ -1,8 +1,8 @@
 //! Authenticates API requests.
 //!
-//! With a token file, every request needs a bearer token. The token goes in a header, which another site cannot make a
-//! browser send. Without a token file, the server is read-only and listens only on loopback. To prevent DNS rebinding,
-//! it then also refuses requests whose `Host` is not a loopback name.
+//! With a token file, every request needs a bearer token. The token goes in a header, because another site cannot make
+//! a browser send that header. Without a token file, the server is read-only and listens only on loopback. To prevent
+//! DNS rebinding, it then also refuses requests whose `Host` is not a loopback name.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
@@ -34,7 +34,7 @@ pub struct Access {
     tokens: Vec<Token>,
 }
 
-/// A token, stored as a digest so that the time a comparison takes reveals nothing about it.
+/// A token. It is stored as a digest, so that the timing of a comparison reveals nothing about the token.
 #[derive(Debug, PartialEq, Eq)]
 struct Token {
     digest: [u8; 32],
@@ -49,8 +49,8 @@ impl Access {
     /// Loads the access rules for a server that listens on `listen`.
     ///
     /// # Errors
-    /// The token file is invalid, or it is missing although `listen` is not a loopback address. The message includes a
-    /// remedy.
+    /// Fails if the token file is invalid, or if there is none and `listen` is not a loopback address. The message
+    /// includes a remedy.
     pub fn new(listen: SocketAddr, tokens: Option<&Path>) -> Result<Self, String> {
         let Some(path) = tokens else {
             return if listen.ip().is_loopback() {

@@ -157,7 +157,8 @@ impl ClusterUpdates {
         self.order.len() == self.loaded.len() + self.ended.len()
     }
 
-    /// Whether some updates are still being read. Returns false after a failed read, although updates are missing.
+    /// Whether some updates are still being read. After a failed read this is false, even though some updates are
+    /// missing.
     pub fn is_loading(&self) -> bool {
         !self.is_complete() && self.read_error.is_none() && !self.ended_unreadable
     }
@@ -181,7 +182,7 @@ pub(super) struct UpdateCache {
     pub clusters: BTreeMap<ClusterName, ClusterUpdates>,
     /// The last heartbeat of this worker and of each lease holder.
     pub heartbeats: BTreeMap<WorkerName, jiff::Timestamp>,
-    /// When the least recently refreshed cluster started its last successful refresh.
+    /// When the last successful refresh started, for the cluster whose data is oldest.
     pub read: Option<Moment>,
 }
 
@@ -214,7 +215,7 @@ struct ClusterReader {
     updates: ClusterUpdates,
     /// The start of the last successful refresh.
     read: Option<Moment>,
-    /// The start of the first of the consecutive failed refreshes.
+    /// When the current run of failed refreshes began.
     failing_since: Option<Moment>,
 }
 
@@ -397,7 +398,7 @@ impl ClusterReader {
         self.catch_up(new, context).await
     }
 
-    /// Reads the running updates from individual nodes, while the event store has had no leader for `away`.
+    /// Reads the running updates from individual nodes. `away` is how long the event store has had no leader.
     async fn refresh_without_leader(&mut self, away: Duration, context: &ReadContext) {
         if self.read.is_none() && self.updates.loaded.is_empty() {
             // The cache is empty if the page is first opened during the outage, as happens after an alert.

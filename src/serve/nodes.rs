@@ -35,7 +35,7 @@ pub(super) struct NodeStatus {
     pub state: Option<NodeState>,
     /// The TLS error, if that is why the poll failed.
     pub tls_error: Option<String>,
-    /// The time of the first of the consecutive failed polls.
+    /// When the current run of failed polls began.
     pub unresponsive_since: Option<jiff::Timestamp>,
 }
 

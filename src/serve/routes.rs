@@ -109,8 +109,8 @@ fn id(path: Id) -> Result<UpdateId, ApiProblem> {
 }
 
 async fn scrape(State(server): State<Arc<ServerState>>) -> Result<Response, ApiProblem> {
-    // A scrape does not wait for the nodes. The previous poll is recent enough to show whether a node that was left
-    // down is back.
+    // A scrape does not wait for the nodes. The previous poll is recent enough to show whether a node has come back
+    // after an update left it down.
     let reads = (server.cache(), poll_all_nodes(&server, Duration::ZERO), server.rejected.get(Duration::ZERO));
     let ((cache, read), seen, rejected) = tokio::join!(reads.0, reads.1, reads.2);
     let nodes = |name: &ClusterName| seen.iter().find(|(n, _)| *n == name).map_or(&[][..], |(_, nodes)| nodes);

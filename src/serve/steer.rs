@@ -67,7 +67,7 @@ pub(super) fn outcome(
     by: String,
 ) -> Result<SteeringAction, ApiProblem> {
     let why = body.why.trim();
-    // Pausing can be urgent and is harmless, so neither it nor resuming requires a reason.
+    // `pause` and `resume` require no reason, because pausing is harmless and can be urgent.
     if why.is_empty() && !matches!(command, SteeringCommand::Pause | SteeringCommand::Resume) {
         return Err(ApiProblem::new(
             StatusCode::UNPROCESSABLE_ENTITY,

@@ -135,9 +135,9 @@ pub(super) struct OutOfService {
 
 /// Returns the nodes that an update took out of service.
 ///
-/// The current node counts from its stop until it has caught up. A node that an ended update left down counts until it
-/// serves again. During a command or scavenge, a node counts only while it is not serving, or while a declared restart
-/// is outstanding.
+/// The current node counts from its stop until it has caught up. If an update has ended and left a node down, that node
+/// counts until it serves again. During a command or scavenge, a node counts only while it is not serving, or while the
+/// update is waiting for the restart that the command declares.
 pub(super) fn out_of_service(loaded: &LoadedUpdate, nodes: &[NodeStatus], clock: &dyn Clock) -> Vec<OutOfService> {
     let state = loaded.tracked.state();
     let Some(end) = &state.end else {

@@ -68,7 +68,7 @@ impl NodeOwner {
 /// [`ClusterAdmin`](esdb_rollout_core::ports::ClusterAdmin) over HTTP.
 ///
 /// It follows no redirects and uses no proxy, because each call must reach exactly the named node. It reuses no
-/// connections, because a stale one would hide that a stopped node refuses connections.
+/// connections, because a stale connection would hide the fact that a stopped node refuses new ones.
 #[derive(Clone, Debug)]
 pub struct HttpAdmin {
     clients: Arc<StoreClients>,

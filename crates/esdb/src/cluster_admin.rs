@@ -105,7 +105,8 @@ impl ClusterAdmin for HttpAdmin {
         if disk.as_ref().is_none_or(|disk| disk.mount != "/") {
             return Ok(disk);
         }
-        // Trusting a server that always reports `/` would make an upgrade to it look like a lost volume.
+        // Some server versions always report `/` as the disk. Ignore their report, or an upgrade to such a version
+        // would look like a lost volume.
         let version = gossip::parse_version(&self.get_authenticated(node, "/info").await?);
         Ok(disk.filter(|_| !version.is_some_and(ServerVersion::always_reports_root_disk)))
     }

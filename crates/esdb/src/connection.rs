@@ -261,7 +261,8 @@ impl Target {
     }
 
     /// The CA file to pass to the `eventstore` crate. Without a CA file, that crate loads the system's certificates
-    /// even if it verifies nothing, and panics if any is unreadable. Passing an empty file prevents the panic.
+    /// even when verification is disabled, and panics if any of them is unreadable. Passing an empty file prevents the
+    /// panic.
     fn crate_ca_file(&self) -> Option<&Path> {
         if self.tls && (self.verify || self.ca_file.is_some()) {
             self.ca_file.as_deref()

@@ -1,7 +1,7 @@
 //! Classifies the errors of the `eventstore` crate by their effect on the call.
 //!
 //! The classification is based on errors recorded from servers 23.10.5 and 26.1.0. It often matches on message text,
-//! because the client library keeps nothing else.
+//! because that text is often all that the client library keeps of an error.
 
 use eventstore::{Error, GrpcConnectionError};
 
@@ -78,7 +78,7 @@ fn classify(error: &Error) -> (Effect, bool) {
         Error::DeadlineExceeded => (Effect::Unknown, false),
         Error::WrongExpectedVersion { .. } => (Effect::Conflict, false),
         Error::AccessDenied => (Effect::Denied, false),
-        // The client reports a not-leader response that names no leader as "not found". A missing stream never gets
+        // If a not-leader response names no leader, the client reports it as "not found". A missing stream never gets
         // here, because `read_stream` treats it as empty.
         Error::ResourceNotFound => (Effect::NotDone, false),
         Error::ResourceDeleted | Error::ResourceAlreadyExists | Error::UnsupportedFeature => (Effect::Refused, false),
@@ -189,7 +189,7 @@ mod tests {
             assert_eq!((verdict.effect, verdict.renew), (effect, renew), "{error:?}");
             assert!(!verdict.text.is_empty(), "{error:?}");
         }
-        // As tonic prints a status.
+        // This is the format in which tonic prints a status.
         let status =
             "status: Unavailable, message: \"error \\\"x\\\"\", details: [], metadata: MetadataMap { headers: {} }";
         assert_eq!(Fault::Client(Error::ServerError(status.into())).verdict().text, "error \\\"x\\\"");

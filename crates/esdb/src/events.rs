@@ -63,8 +63,9 @@ pub(super) async fn drain(
     Ok(events)
 }
 
-/// The maximum number of opening brackets, colons and commas in JSON that is parsed. Each can cost 200 bytes of memory,
-/// so a page of maximum-size events could otherwise take 10 GB. The plan for a four-node cluster has about 700.
+/// JSON is parsed only if it has at most this many opening brackets, colons and commas. Each of them can cost 200 bytes
+/// of memory, so a page of maximum-size events could otherwise take 10 GB. The plan for a four-node cluster has about
+/// 700.
 const JSON_PARTS_MAX: usize = 10_000;
 
 /// Parses JSON. Returns `None` if it is invalid or has too many parts.

@@ -89,7 +89,8 @@ pub(super) fn parse_view(json: &[u8]) -> Result<View, serde_json::Error> {
         .members
         .into_iter()
         .map(|m| {
-            // The disabled transport has port 0: the plain one with TLS, and the secure one without.
+            // A node reports port 0 for the transport that it does not use. With TLS that is the plain port, and
+            // without TLS it is the secure port.
             let port = if m.internal_tcp_port == 0 { m.internal_secure_tcp_port } else { m.internal_tcp_port };
             MemberEntry {
                 process: ProcessId(m.instance_id),

@@ -64,7 +64,8 @@ impl NodeReader {
     pub(super) async fn probe(&self) -> Probed {
         let (nodes, hosts) = (self.seeds.nodes(), &self.seeds.target().hosts);
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        // Include discovered members, because a single name may cover all nodes and resolve first to a dead one.
+        // Include discovered members, because the configuration may have a single name for all nodes, and that name's
+        // first address may be a dead node.
         let members = self.seeds.members();
         let mut queried: BTreeSet<Address> = BTreeSet::new();
         let mut views: Vec<(Address, View)> = Vec::new();
@@ -105,7 +106,7 @@ impl NodeReader {
     pub(super) async fn read(&self, stream: &StreamName) -> Vec<LocalRead> {
         let nodes = self.probe().await.reached;
         let deadline = Instant::now() + READ_TIME;
-        // Dropping this runtime discards the clients' leaked tasks, even if the caller is cancelled.
+        // The clients leak tasks. Dropping this runtime discards them, even if the caller is cancelled.
         let runtime = match SideRuntime::new("esdb-nodes") {
             Ok(runtime) => runtime,
             Err(error) => {
@@ -173,8 +174,8 @@ fn evaluate(known: &Known, hosts: &[Address], views: &[(Address, View)]) -> Prob
     let mut leader_reported = false;
     for (reached, view) in views {
         leader_reported |= view.members.iter().any(|m| m.is_alive && m.state == NodeState::Leader);
-        // Key by the node's own address, so that a node reached under two names counts once. Count only nodes that
-        // report themselves as voters.
+        // Use the node's own address as the key, so that a node counts once even if it was reached under two names.
+        // Count only nodes that report themselves as voters.
         if view.own().is_some_and(|own| !own.is_read_only_replica) {
             let by = answered.entry(view.server.clone()).or_insert_with(|| reached.clone());
             // Prefer the node's own address. An alias may cover several nodes, and the client uses only the first.

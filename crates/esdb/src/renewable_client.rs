@@ -1,8 +1,8 @@
 //! Replaces failed `eventstore` clients, with exponential backoff.
 //!
-//! Such a client never leaves a dead node, is permanently broken after one failed connect, and leaves tasks running
-//! when dropped. Each client therefore gets its own runtime, which also runs the client's calls. A client and its
-//! runtime form a *generation*. Replacing a generation discards every task that leaked, spun or panicked.
+//! An `eventstore` client stays connected to a dead node, is permanently broken after one failed connect, and leaves
+//! tasks running when dropped. Each client therefore gets its own runtime, which also runs the client's calls. A client
+//! and its runtime form a *generation*. Replacing a generation discards every task that leaked, spun or panicked.
 
 use std::future::Future;
 use std::hash::{BuildHasher, Hasher};
@@ -19,7 +19,7 @@ use super::error::Fault;
 use super::runtime::SideRuntime;
 use super::seeds::Seeds;
 
-/// The initial backoff before a client is replaced, equal to the fastest election.
+/// The initial backoff before a client is replaced. It equals the duration of the fastest election.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(200);
 /// The maximum backoff. It is kept short so that a new leader is found quickly.
 const MAX_BACKOFF: Duration = Duration::from_secs(2);

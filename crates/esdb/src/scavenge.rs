@@ -66,7 +66,8 @@ impl HttpAdmin {
         let path = "/admin/scavenge/last";
         match self.get_authenticated(node, path).await {
             Ok(body) => last_in(&body).map(Some).ok_or_else(|| unreadable(node, path, String::from_utf8_lossy(&body))),
-            // Before 24.10, the path matches only the route that stops a scavenge.
+            // Before 24.10 this endpoint does not exist. The path then matches the route that stops a scavenge, which
+            // does not allow GET.
             Err(NodeError::Status { status: 405, .. }) => Ok(None),
             Err(error) => Err(error),
         }
@@ -77,7 +78,8 @@ impl HttpAdmin {
         struct Plugin {
             enabled: bool,
         }
-        // Without a licence the plugin is disabled, and its status fails with the same 503 as a node that is not ready.
+        // First check that the plugin is enabled. Without a licence it is disabled, and its status request fails with a
+        // 503, which looks the same as a node that is not ready.
         let path = "/auto-scavenge/enabled";
         let plugin: Plugin = match self.get_authenticated(node, path).await {
             Err(NodeError::Status { status: 404, .. }) => return Ok(None),

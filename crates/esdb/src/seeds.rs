@@ -25,7 +25,8 @@ use esdb_rollout_core::ports::ClusterAdmin;
 /// The timeout for one node's response. A probe of the event store takes two rounds of requests, and both must fit
 /// within the timeout of one event store call.
 pub(super) const NODE_TIMEOUT: Duration = Duration::from_millis(1500);
-/// After a response that names no leader, how long to wait for one that does. A healthy node takes milliseconds.
+/// How long to wait for a response that names a leader, after receiving one that names none. A healthy node takes
+/// milliseconds.
 const LEADER_GRACE: Duration = Duration::from_millis(200);
 
 /// The seed nodes for one event store's clients.
@@ -121,8 +122,8 @@ impl Seeds {
         let of_names = async {
             let mut requests = Vec::new();
             for host in &self.target.hosts {
-                // Each address of a name is queried only while no member is known. Once members are known, their gossip
-                // lists the other nodes.
+                // While no member is known, query every address that the name resolves to. Once members are known,
+                // their gossip lists the other nodes.
                 let each = if known.is_empty() { self.clients_per_address(host).await } else { Vec::new() };
                 let each = if each.is_empty() { vec![self.nodes.clone()] } else { each };
                 requests.extend(each.into_iter().map(|nodes| read_gossip(nodes, host.clone())));

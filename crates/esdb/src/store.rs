@@ -30,10 +30,11 @@ use esdb_rollout_core::ports::{
 /// The timeout for one call, including retries. It outlasts an election (0.2 to 2.6 s) or a reconnect (0.1 to 1 s), and
 /// is short compared with the time in which a worker must detect an outage.
 const CALL_BUDGET: Duration = Duration::from_secs(5);
-/// The timeout for one attempt. A server without quorum responds after 2.2 s, so a slower one is presumed dead.
+/// The timeout for one attempt. Even a server without quorum responds after 2.2 s, so a server that exceeds this
+/// timeout is presumed dead.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(2500);
-/// No retry starts with less time left than this. An attempt that is cut short has an unknown outcome, hides the
-/// server's previous error, and discards a working client.
+/// A retry starts only if at least this much time is left. An attempt that is cut short has an unknown outcome, hides
+/// the server's previous error, and discards a working client.
 const SHORTEST_TRY: Duration = Duration::from_millis(500);
 /// The delay between attempts with the same client, about half of the fastest election.
 const RETRY_DELAY: Duration = Duration::from_millis(150);
@@ -246,7 +247,7 @@ impl LeaderCalls {
         let (stream, found) = (stream.clone(), failure.verdict.text);
         match (failure.verdict.effect, failure.unknown) {
             (Effect::Conflict, unknown) => {
-                // The conflict may be with these same events, stored by an earlier attempt or an earlier call.
+                // An earlier attempt or call may have stored these same events, which would also cause a conflict.
                 let ids: Vec<Uuid> = events.iter().map(|e| e.id).collect();
                 match (self.is_ours(&stream, expected, &ids, deadline).await, unknown) {
                     (Ok(Some(last)), _) => Ok(Appended { last }),

@@ -24,8 +24,8 @@ use super::events::stored;
 use super::renewable_client::{RenewableClient, backoff};
 use esdb_rollout_core::ports::{Feed, Position, StartFrom, StoredEvent};
 
-/// The idle time after which the subscription reconnects. A subscription can stay open but idle on a node that has
-/// lost leadership, so only reconnecting to the leader proves that there were no events.
+/// The idle time after which the subscription reconnects. On a node that has lost leadership, a subscription can stay
+/// open and receive nothing. Reconnecting to the leader is the only way to be sure that no events were missed.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The time for the server to confirm a subscription, including leader elections while connecting.
 const CONFIRMATION: Duration = Duration::from_secs(10);
@@ -242,7 +242,7 @@ thread_local! {
     static SPINS: Cell<u32> = const { Cell::new(0) };
 }
 
-/// This many consecutive warnings indicate an endless loop. A message that really is unknown causes only one.
+/// This many consecutive warnings indicate an endless loop. A message that really is unknown causes only one warning.
 const SPIN: u32 = 64;
 
 /// The panic payload that unwinds a spinning thread.
@@ -256,7 +256,7 @@ fn why_unwound(payload: &(dyn Any + Send)) -> String {
     }
 }
 
-/// A tracing subscriber that breaks the `eventstore` crate's endless loop, installed only on an attempt's thread.
+/// A tracing subscriber that breaks the `eventstore` crate's endless loop. It is installed only on an attempt's thread.
 ///
 /// When the server ends a subscription with OK, that crate loops without yielding. No timeout can fire, and the thread
 /// cannot be killed. However, the loop logs a warning on each iteration, so this subscriber runs inside the loop and

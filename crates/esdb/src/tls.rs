@@ -49,7 +49,8 @@ fn read(path: &Path) -> Result<Vec<reqwest::Certificate>, ClientConfigError> {
     if bytes.len() as u64 > MAX_CA_FILE_BYTES {
         return Err(bad(format!("a file larger than the limit of {} MiB", MAX_CA_FILE_BYTES >> 20), "check the path"));
     }
-    // After a byte-order mark, the first certificate is silently skipped, here and by the `eventstore` crate.
+    // If the file starts with a byte-order mark, both this parser and the `eventstore` crate silently skip the first
+    // certificate.
     if let [0xef, 0xbb, 0xbf, ..] | [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [_, 0, ..] | [0, ..] = bytes.as_slice() {
         return Err(bad("UTF-16, or a byte-order mark".into(), "save it as plain ASCII, or as UTF-8 without a mark"));
     }

@@ -69,7 +69,7 @@ impl TransportProbe {
         })
     }
 
-    /// Tries TLS first, and plain HTTP only if the node accepts the connection but TLS fails.
+    /// Tries TLS first. Falls back to plain HTTP only if the node accepts the connection but TLS fails.
     ///
     /// # Errors
     /// Fails if the node responds to neither.
@@ -105,7 +105,8 @@ impl TransportProbe {
 
 fn rejection(error: &CertificateError) -> CertificateRejection {
     match error {
-        // A different CA with the issuer's name causes a bad signature. Generated CAs often share a name.
+        // A bad signature can also mean an unknown issuer: a trusted CA may merely have the same name as the issuer.
+        // Generated CAs often share a name.
         CertificateError::UnknownIssuer | CertificateError::BadSignature => CertificateRejection::UnknownIssuer,
         CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => {
             CertificateRejection::WrongName

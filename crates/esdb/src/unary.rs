@@ -1,4 +1,5 @@
-//! Single-request gRPC calls to one specific node, for calls that the `eventstore` crate routes or encodes wrongly.
+//! Single-request gRPC calls to one specific node. They replace the calls that the `eventstore` crate routes or encodes
+//! wrongly.
 //!
 //! That crate cannot set a negative priority. When it creates a projection, the server misreads its "track emitted
 //! streams" field as permission to emit. gRPC calls also keep working when `DisableAdminUi` removes the HTTP routes.

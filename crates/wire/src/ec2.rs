@@ -145,7 +145,8 @@ fn perform(world: &mut World, action: &str, parameters: &Parameters, region: Opt
     }
 }
 
-/// Lists the matching instances. One endpoint serves every region, so those outside the request's `region` are omitted.
+/// Lists the matching instances. One endpoint serves every region, so instances outside the request's `region` are
+/// omitted.
 fn describe_instances(world: &mut World, parameters: &Parameters, region: Option<&str>) -> Result<String, Ec2Fault> {
     let ids: Vec<InstanceId> = parameters.list("InstanceId").into_iter().map(InstanceId).collect();
     if !ids.is_empty() && parameters.get("MaxResults").is_some() {

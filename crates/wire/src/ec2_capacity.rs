@@ -6,7 +6,7 @@ use esdb_rollout_core::domain::instance::{FENCE_TAG, Instance, RESERVED_ONLY};
 use esdb_rollout_sim::model::{Ec2Fault, fault};
 use esdb_rollout_sim::world::World;
 
-/// The platforms for which EC2 reserves capacity, without those that include SQL Server.
+/// The platforms for which EC2 can reserve capacity. The SQL Server platforms are omitted.
 const PLATFORMS: [&str; 6] =
     ["Linux/UNIX", "Red Hat Enterprise Linux", "RHEL with HA", "SUSE Linux", "Ubuntu Pro", "Windows"];
 

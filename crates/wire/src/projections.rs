@@ -1,7 +1,7 @@
 //! The leader's Projections service, and the HTTP route that returns a projection's source.
 //!
-//! All nodes share one catalog. This replaces the checkpoints in a real cluster's log: a new leader continues where the
-//! previous one stopped.
+//! All nodes share one catalog, so a new leader continues where the previous one stopped. A real cluster achieves this
+//! with checkpoints in its log.
 
 use std::sync::{MutexGuard, PoisonError};
 use std::time::Duration;
@@ -133,7 +133,8 @@ fn unexpected(node: &Node, name: &str, expected: &str, error: &CatalogError) -> 
 }
 
 impl Node {
-    /// Returns only on the leader. Other nodes do not run the projection manager, so their requests hang.
+    /// Returns at once if this node is the leader, and never returns otherwise. Only the leader runs the projection
+    /// manager, so requests to other nodes hang.
     async fn leads(&self) {
         if self.world.with(|w| w.leader()) != Some(self.n) {
             std::future::pending::<()>().await;

@@ -511,7 +511,8 @@ impl Subscription {
         let mut first = vec![confirmation];
         match subscription.advance() {
             Ok(messages) => first.extend(messages),
-            // Up to 23.10, the server confirms only after the first page. Later versions confirm first.
+            // Up to 23.10, the server confirms a subscription only after reading the first page. Later versions confirm
+            // it before reading.
             Err(error) if subscription.node.version.at_least(24, 10) => {
                 return Ok(Box::pin(stream::iter([Ok(first.remove(0)), Err(error)])));
             }

@@ -20,7 +20,7 @@ pub(crate) const APPEND_RETRY_DELAY: Duration = Duration::from_millis(200);
 /// node may be down.
 pub(crate) const REFUSED_RETRY_DELAY: Duration = Duration::from_secs(5);
 
-/// The delay before a failed audit is repeated with new observations. It matches the node polling interval of
+/// The delay before a failed audit is repeated with new observations. The delay matches the node polling interval of
 /// `Cadence::BUSY`.
 pub(crate) const AUDIT_RETRY_DELAY: Duration = Duration::from_millis(250);
 

@@ -42,7 +42,7 @@ impl Terms {
         }
     }
 
-    /// Declares that the command restarts the machine. Only a restart that starts after the command exits counts.
+    /// Declares that the command restarts the machine. A restart counts only if it begins after the command has exited.
     #[must_use]
     pub fn restarting_the_machine(self) -> Self {
         Self { restarts: true, restart_kind: RestartKind::Machine, ..self }
@@ -163,8 +163,7 @@ pub trait Commands: Send + Sync {
         None
     }
 
-    /// The maximum number of instances of one type that may be reserved at once for the cluster, when a request uses
-    /// capacity reservations.
+    /// The maximum number of instances of one type for which the cluster may hold capacity reservations at once.
     fn reserved_places(&self, _cluster: &ClusterName) -> u32 {
         RESERVED_PLACES
     }

@@ -67,7 +67,8 @@ pub fn freeze_stream(cluster: &ClusterName) -> StreamName {
     StreamName::from(format!("frozenCluster-{cluster}").as_str())
 }
 
-/// Returns the cluster's active freeze. A freeze event that cannot be decoded applies until an operator ends it.
+/// Returns the cluster's active freeze. If the freeze event cannot be decoded, the cluster stays frozen until an
+/// operator thaws it.
 ///
 /// # Errors
 /// Fails if the freeze stream cannot be read.

@@ -104,7 +104,7 @@ fn update_of(tag: &str) -> Option<UpdateId> {
 }
 
 /// Whether an instance belongs to the cluster, according to its fencing tag. Tags written by older versions name no
-/// cluster, so the configuration must list such an instance.
+/// cluster. An instance with such a tag belongs to the cluster only if the configuration lists it.
 fn belongs_to_cluster(instance: &Instance, name: &ClusterName, cluster: &ClusterHandle) -> bool {
     match instance.fence().and_then(|tag| tag.split_once(" of ")) {
         Some((_, named)) => named == name.as_str(),

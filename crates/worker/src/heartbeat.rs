@@ -73,7 +73,7 @@ pub(super) async fn run(
         tokio::time::sleep(MIN_PAUSE).await;
         if heartbeats.is_acknowledged && heartbeats.acknowledged.borrow().failing_since.is_some() {
             // The event store responds, but only a second timely heartbeat confirms that it is healthy, so send one
-            // now. Its read also provides the event store's time.
+            // now. The read that precedes that heartbeat also provides the event store's time.
             continue;
         }
         tokio::select! {
@@ -227,14 +227,14 @@ impl OwnHeartbeats {
         let event = encode_record(&self.stream, HEARTBEAT, &record, revision, writer, clock.wall())
             .map_err(|e| WorkerError::Store(e.to_string()))?;
         let (id, now) = (event.id, clock.now());
-        // Measure from the first send, because a slow event store acknowledges the retry of an earlier append
-        // immediately.
+        // Measure from the first send. Even a slow event store acknowledges a retry immediately if it has already
+        // stored the earlier attempt.
         let sent = self.sent.filter(|(of, _)| *of == id).map_or(now, |(_, first)| first);
         self.sent = Some((id, sent));
         let appended = log.append(&self.stream, Expected::after(revision), vec![event]).await;
         match appended {
-            // A leader that hung and was replaced briefly returns stale reads. A heartbeat built from a stale read has
-            // the id of one that is already stored, so the event store acknowledges it at the old revision.
+            // After a hung leader is replaced, it returns stale reads for a short time. A heartbeat built from a stale
+            // read gets the same id as a stored heartbeat, so the event store acknowledges it at the old revision.
             Ok(_) if self.stored_ids.contains(&id) => self.note_attempt(sent, true),
             // Revisions only increase, even after a soft delete, so the event store must have been replaced.
             Ok(appended) if self.written >= Some(appended.last) => {
@@ -254,8 +254,8 @@ impl OwnHeartbeats {
                 self.note_attempt(sent, true);
                 self.acknowledged.send_modify(|a| (a.beats, a.published) = (a.beats + 1, slot_state));
             }
-            // Either another process wrote between the read and the append, which the next read will show, or an
-            // earlier append of this process is not acknowledged yet.
+            // There are two possible causes. Another process may have written between the read and the append, which
+            // the next read will show. Or an earlier append by this process may not be acknowledged yet.
             Err(AppendError::Conflict { .. }) => self.note_attempt(sent, false),
             Err(error) => self.failed(error.into(), sent)?,
         }

@@ -225,7 +225,8 @@ impl Worker {
             beats: beats.clone(),
         };
         let mut services: JoinSet<Result<(), WorkerError>> = JoinSet::new();
-        // Start the guard before anything that waits for the event store, which may itself need a stopped node back.
+        // Start the guard before anything that waits for the event store, because the event store may be unavailable
+        // until the guard starts a stopped node.
         services.spawn(guard::run(self.clone(), scope.clone(), slots.clone(), beats.clone()));
         let worker = || self.clone();
         match scope {
@@ -246,7 +247,8 @@ impl Worker {
         let clusters = self.clusters.keys().map(ClusterName::as_str).collect::<Vec<_>>().join(", ");
         tracing::info!(worker = %self.writer.worker, incarnation = %self.writer.incarnation, clusters, "worker started");
         services.spawn(heartbeat::run(worker(), scope.served_clusters(&self), shared.slots.clone(), beats_tx));
-        // Keep a sender, so that the channel stays open while the drivers reach a safe point after the services end.
+        // Clone `wake` to keep its channel open after the services end, while the drivers are still reaching a safe
+        // point.
         services.spawn(discovery::poll_admissions(worker(), shared.clone(), wake.clone()));
         let ended = Drivers::new(self, shared).run(woken, &mut services, stop).await;
         publish_handovers(&slots, beats).await;
@@ -353,8 +355,8 @@ async fn publish_handovers(slots: &slots::WorkerSlots, mut beats: watch::Receive
     }
 }
 
-/// How long a stopping worker waits for its final heartbeat. This allows two attempts by the event store client, and
-/// is half the lease that other workers would otherwise wait for.
+/// How long a stopping worker waits for its final heartbeat. This allows two attempts by the event store client. It is
+/// half the lease duration, which is how long other workers wait if the heartbeat is not written.
 const FINAL_HEARTBEAT_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
 
 /// The status of this worker's heartbeats: how many were acknowledged, the slot state in the last one, and since when
@@ -372,8 +374,8 @@ struct HeartbeatStatus {
     first_written: Option<jiff::Timestamp>,
 }
 
-/// Offsets the monotonic clock so that it can represent times before the process started, such as those of stored
-/// events.
+/// A monotonic clock with an offset, so that it can represent times before the process started, such as the times of
+/// stored events.
 struct OffsetClock(Arc<dyn Clock>);
 
 /// The offset of [`OffsetClock`]. It is longer than any wait that another process may have started earlier.

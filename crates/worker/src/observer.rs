@@ -33,18 +33,20 @@ pub(super) struct Cadence {
 }
 
 impl Cadence {
-    /// A node update is in progress. A node replaces its gossip entry at least every two seconds, and may replace its
-    /// first entry after only 20 ms.
+    /// The intervals during a node update. Gossip is polled often because a node replaces its entry at least every two
+    /// seconds, and may replace its first entry after only 20 ms.
     pub const BUSY: Cadence =
         Cadence { nodes: Duration::from_millis(250), instances: Duration::from_secs(10), replication: false };
-    /// A node is about to be selected, stopped or untagged, or its instance is changing state. EC2 data must be fresh,
-    /// and tags must be observed twice. One call per second covers all instances (EC2's rate limit is 20 per second).
+    /// The intervals when a node is about to be selected, stopped or untagged, or when its instance is changing state.
+    /// EC2 data must be fresh, and tags must be observed twice. One call per second covers all instances (EC2's rate
+    /// limit is 20 per second).
     pub const TAKING: Cadence =
         Cadence { nodes: Duration::from_millis(250), instances: Duration::from_secs(1), replication: false };
-    /// A node is rejoining. Its first gossip entries show whether it still has its data.
+    /// The intervals while a node is rejoining. The node's first gossip entries show whether it still has its data.
     pub const RETURNING: Cadence =
         Cadence { nodes: Duration::from_millis(100), instances: Duration::from_secs(5), replication: true };
-    /// No node update is in progress. This is still often enough to see every two-second gossip refresh.
+    /// The intervals when no node update is in progress. They are still short enough to see every two-second gossip
+    /// refresh.
     pub const IDLE: Cadence =
         Cadence { nodes: Duration::from_millis(500), instances: Duration::from_secs(15), replication: false };
 }
@@ -122,7 +124,7 @@ impl Observer {
         publish(&self.cadence, cadence);
     }
 
-    /// Sets the instance that is described on its own if describing all of them fails.
+    /// Sets the instance to describe alone if the call that describes all instances fails.
     pub fn set_current_instance(&self, instance: Option<&InstanceId>) {
         publish(&self.current_instance, instance.cloned());
     }
@@ -213,8 +215,9 @@ impl NodePoller {
                 _ = self.out.send(PollResult::Node(self.node.clone(), at, alive)).await;
             }
             if now.replication && state == Some(NodeState::Leader) {
-                // Take the timestamp before the call. The count of bytes sent only grows, so an early timestamp can
-                // overestimate how much the node had to replicate, but never underestimate it.
+                // Take the timestamp before the call. The count of bytes sent only grows. An early timestamp can
+                // therefore lead to an overestimate of how much the node had to replicate, but never to an
+                // underestimate.
                 let sampled_at = clock.now();
                 if let Ok(subscriptions) = self.admin.replication(&self.address).await {
                     _ = self.out.send(PollResult::Replication(sampled_at, subscriptions)).await;

@@ -6,9 +6,9 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 use crate::domain::instance::Instance;
 use crate::ports::Fleet;
 
-/// Whether the worker runs on this instance, by instance id if known and by address otherwise. Returns `None` if the
-/// worker runs on an unidentified instance and no address matches, because a container with its own network cannot see
-/// the host's addresses.
+/// Whether the worker runs on this instance. Compares instance ids if the worker's own id is known, and addresses
+/// otherwise. Returns `None` if the worker runs on an unidentified instance and no address matches. That result is
+/// inconclusive, because a container with its own network cannot see the host's addresses.
 pub(super) fn is_own_instance(fleet: &dyn Fleet, instance: &Instance) -> Option<bool> {
     match fleet.own_instance() {
         Some(own) => Some(*own == instance.id),
@@ -18,7 +18,8 @@ pub(super) fn is_own_instance(fleet: &dyn Fleet, instance: &Instance) -> Option<
     }
 }
 
-/// Whether an address belongs to this machine, which is the case if packets to it would have it as their source.
+/// Whether an address belongs to this machine. It does if the machine would also use it as the source address of
+/// packets sent to it.
 ///
 /// Loopback proves nothing, because every machine has it. Neither does a successful bind, because with
 /// `ip_nonlocal_bind` (as keepalived uses) a socket can bind to any address.

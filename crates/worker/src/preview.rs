@@ -83,7 +83,8 @@ pub async fn preview_for(
         let observed = Observed {
             // A placeholder, because a preview holds no lease and makes no changes.
             me: Incarnation(uuid::Uuid::nil()),
-            // Tolerate the fencing tag of the update ahead in the queue, which removes the tag before it ends.
+            // Tolerate the fencing tag of the update that is ahead in the queue. That update removes its tag before it
+            // ends.
             update: ahead.unwrap_or(PLACEHOLDER_ID),
             watch: &observations.watch,
             instances: &observations.instances,

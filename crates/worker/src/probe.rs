@@ -117,7 +117,8 @@ struct Client {
 }
 
 impl Probe {
-    /// Starts to write to a cluster. `name` must be unique among the cluster's probes, and `run_id` to this run.
+    /// Starts to write to a cluster. `name` must be unique among the cluster's probes, and `run_id` must be unique to
+    /// this run.
     pub fn start(cluster: Arc<dyn EventLog>, clock: Arc<dyn Clock>, name: &str, run_id: Uuid) -> Self {
         let stream = StreamName(format!("probeWrites-{name}"));
         let (is_rate_reduced, findings) = (AtomicBool::default(), Mutex::default());

@@ -128,8 +128,8 @@ impl ReportListener {
         std::mem::take(&mut lock(&self.received).uncollected)
     }
 
-    /// The probe that has gone longest without a report, and for how long as of the last read. Considers only
-    /// unresponsive probes that sent no final report.
+    /// Returns the unresponsive probe that has gone longest without a report, and the length of that silence at the
+    /// last read. Probes that sent a final report are ignored.
     pub fn silent(&self) -> Option<(String, Duration)> {
         let received = lock(&self.received);
         let silent = received.last.iter().map(|(probe, last)| (probe.clone(), received.read.since(*last)));

@@ -27,7 +27,7 @@ pub const REVIEWED: &str = "FailuresReviewed";
 /// The number of releases remembered per cluster, which limits how many consecutive failures can be counted.
 const RELEASES_MAX: usize = 32;
 
-/// An operator reviewed the updates that failed before this event, so they no longer block new updates.
+/// Records that an operator has reviewed all earlier failed updates, which therefore no longer block new ones.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FailuresReviewed {
     /// The operator who reviewed the failures.
@@ -202,8 +202,8 @@ impl Queue {
         self.queued().iter().position(|(u, _)| *u == update)
     }
 
-    /// With `aside`, sets aside an update whose stream is gone, so that it blocks only its own cluster. Otherwise puts
-    /// the update back in the queue. Returns whether the queue changed.
+    /// Sets an update aside if `aside` is true, and puts it back in the queue otherwise. An update is set aside when
+    /// its stream is gone, so that it blocks only its own cluster. Returns whether the queue changed.
     pub fn put_aside(&mut self, update: UpdateId, aside: bool) -> bool {
         if aside { self.set_aside.insert(update) } else { self.set_aside.remove(&update) }
     }
@@ -224,7 +224,8 @@ impl Queue {
         self.clusters.get(cluster).is_some_and(|known| known.released.iter().any(|(_, released)| *released == update))
     }
 
-    /// Counts the updates that failed since the last completed update or review, up to `enough`.
+    /// Counts the updates that have failed since the last completed update or the last review. Stops counting at
+    /// `enough`.
     ///
     /// # Errors
     /// Fails if the event store is unavailable or denies a read.

@@ -4,7 +4,8 @@ use crate::aggregate::{Disruption, HookNames, Operation, ResolvedSpec, RestartKi
 use crate::commands::{AroundNode, Commands};
 use crate::domain::ids::ClusterName;
 
-/// Adds to a spec what its command restarts, or the reason why the command is not allowed.
+/// Looks up the spec's command in the configuration. The result says what the command restarts, or why the command is
+/// not allowed.
 pub fn resolve_spec(spec: &Spec, cluster: &ClusterName, commands: &dyn Commands) -> ResolvedSpec {
     let resolved = ResolvedSpec::from(spec.clone()).with_group_access(commands.group_access(cluster));
     let Operation::Run(run) = &spec.operation else { return resolved };

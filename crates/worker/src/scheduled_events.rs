@@ -57,8 +57,8 @@ impl AwsEvent {
         format!("AWS will {does} the instance of {} ({}){}", self.node, self.instance, when.unwrap_or_default())
     }
 
-    /// The command that pre-empts the event. For a scheduled reboot that is a reboot, which gives up no capacity. For
-    /// any other event it is a restart, which moves the node to another host.
+    /// The command that pre-empts the event. For a scheduled reboot, the command reboots the node, so the instance
+    /// keeps its capacity. For any other event, the command restarts the instance, which moves it to another host.
     pub fn command(&self, cluster: &ClusterName) -> String {
         let (cluster, node) = (quoted(cluster.as_str()), quoted(self.node.as_str()));
         let is_reboot = matches!(self.code.as_str(), "instance-reboot" | "system-reboot");

@@ -34,8 +34,9 @@ impl Scope {
 
     /// Whether the worker may run a driver for an admitted update.
     ///
-    /// A worker for one update also clears two obstacles that no other worker may be left to clear: it ends the update
-    /// that its own supersedes, and it releases the cluster of an update that has already ended.
+    /// A worker for one update also handles two kinds of update that would block its own, because there may be no other
+    /// worker to do so. It ends an update that is being superseded by its own, and it releases the cluster of an update
+    /// that has already ended.
     pub async fn includes(&self, worker: &Worker, admitted: UpdateId, cluster: &ClusterName) -> bool {
         let Scope::Update { update: own, .. } = self else { return true };
         if admitted == *own {

@@ -7,8 +7,8 @@ use tokio::sync::watch;
 use crate::codec::HandedOver;
 use crate::domain::ids::{Incarnation, UpdateId};
 
-/// The maximum number of handover offers inherited from previous incarnations. It bounds the heartbeat's size, and is
-/// more than any worker makes.
+/// The maximum number of handover offers inherited from previous incarnations. The limit bounds the heartbeat's size.
+/// No worker makes this many offers.
 const MAX_INHERITED_OFFERS: usize = 100;
 
 /// The slot state that a heartbeat publishes.
@@ -74,8 +74,8 @@ impl WorkerSlots {
         });
     }
 
-    /// Keeps publishing the offers of a previous incarnation, because this process's first heartbeat replaces the one
-    /// that contained them.
+    /// Keeps publishing the offers of a previous incarnation, because this process's first heartbeat replaces the
+    /// heartbeat that contained those offers.
     pub fn inherit(&self, offers: Vec<HandedOver>) {
         self.state.send_modify(|state| state.handed_over.extend(offers.into_iter().rev().take(MAX_INHERITED_OFFERS)));
     }

@@ -138,7 +138,8 @@ pub(super) async fn decide_admission(
     })
 }
 
-/// Checks that `old` is another update of the same cluster. `of` is the request of `old`, or `None` if there is none.
+/// Checks that `old` is another update of the same cluster. `of` is the request that created `old`, or `None` if there
+/// is no such request.
 fn invalid_target(
     update: UpdateId,
     cluster: &ClusterName,
@@ -163,8 +164,8 @@ fn invalid_target(
     })
 }
 
-/// Returns a rejection reason if `request` would interrupt the rollback of update `old` without including all the nodes
-/// that the rollback has yet to restore.
+/// Returns a rejection reason if `request` would interrupt the rollback of update `old` and leave out a node that the
+/// rollback has not restored yet.
 pub fn rollback_dropped(old: UpdateId, previous: &State, request: &UpdateRequested) -> Option<Reason> {
     if previous.rollback.is_none() || previous.cancelled.is_some() || previous.end.is_some() {
         return None;

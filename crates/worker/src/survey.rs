@@ -21,8 +21,8 @@ use crate::update::plan::reason;
 
 /// Surveys a cluster. In the result, `missing` lists failures that a retry may fix, and `reasons` lists permanent ones.
 ///
-/// Given a request and the event store with the cluster's past updates, also collects the inputs of the request's
-/// preflight checks.
+/// If `for_request` is set, also collects the inputs of that request's preflight checks. `for_request` holds the
+/// request, and the event store with the cluster's past updates.
 pub async fn survey(cluster: &ClusterHandle, for_request: Option<(&UpdateRequested, &dyn EventLog)>) -> Survey {
     survey_among(cluster, &Neighbours::new(), for_request).await
 }
@@ -77,7 +77,8 @@ pub(super) async fn survey_for(
     survey
 }
 
-/// Queries EC2 again for a plan's members and their candidate types. A timeout of one minute is listed in `missing`.
+/// Queries EC2 again for a plan's members and their candidate types. If that takes over a minute, the result lists the
+/// timeout in `missing`.
 pub(super) async fn survey_planned(
     cluster: &ClusterHandle,
     request: &UpdateRequested,
@@ -190,7 +191,7 @@ fn list(what: impl Iterator<Item = impl ToString>) -> String {
     what.map(|one| one.to_string()).collect::<Vec<_>>().join(", ")
 }
 
-/// The rejection reason for TLS failures. If all of them result from the wrong `tls` setting, it names that setting.
+/// The rejection reason for TLS failures. If a wrong `tls` setting caused all of them, the reason names that setting.
 fn not_trusted(untrusted: &BTreeMap<&Address, &NodeError>) -> Reason {
     let wanted: BTreeSet<Option<bool>> = untrusted.values().map(|error| error.wants_tls()).collect();
     let (1, Some(Some(tls))) = (wanted.len(), wanted.first()) else {
@@ -428,8 +429,8 @@ fn name_by_address(cluster: &ClusterHandle, address: &Address) -> NodeName {
     configured.map_or_else(|| NodeName(address.to_string()), |(name, _)| name.clone())
 }
 
-/// Names each member by its configured name, else its `Name` tag if that is unique, else its address. Names must be
-/// unique, or a request for one node could select a different one.
+/// Names each member. A configured name is preferred, then the instance's `Name` tag if that is unique, and then the
+/// address. Names must be unique, or a request for one node could select a different one.
 fn names(cluster: &ClusterHandle, members: &[(&Address, &Instance)]) -> Vec<NodeName> {
     fn tag(instance: &Instance) -> Option<&str> {
         instance.name_tag.as_deref().filter(|t| !t.is_empty())

@@ -12,7 +12,7 @@ use crate::cli::failure::Failure;
 /// terminal also delivers.
 const DUPLICATE_WINDOW: Duration = Duration::from_secs(1);
 
-/// How far the user has asked `apply` to stop.
+/// Whether the user has asked `apply` to stop, and how urgently.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Interrupt {

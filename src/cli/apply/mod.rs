@@ -84,7 +84,8 @@ impl Apply<'_> {
             Confirmation::Given { plan, standing } => (plan, standing),
             Confirmation::NotNeeded(exit) => return Ok(exit),
         };
-        // Run only the plan that was shown. A request that waits before it is planned will see a different cluster.
+        // Set the digest, so that only the plan that was shown can run. A scheduled or superseding request gets no
+        // digest, because the cluster will have changed by the time that request is planned.
         let request = &mut submission.request;
         if request.not_before.is_none() && request.supersedes.is_none() && request.plan_digest.is_none() {
             request.plan_digest.clone_from(&plan.digest);
@@ -110,7 +111,7 @@ impl Apply<'_> {
         let planning = make_plan(submission, spec, known_commands, cluster, log, &worker.clock, async { None });
         let planning = std::pin::pin!(planning);
         let mut planning = std::pin::pin!(plan::with_progress(planning, &request.cluster));
-        // Establishing that no worker is running takes longer than the plan, so do both at once.
+        // Confirming that no worker is running takes longer than planning, so do both concurrently.
         let mut search = std::pin::pin!(maybe_done(standing_worker(log, clock, &request.cluster)));
         let (plan, sizes) = tokio::select! {
             planned = &mut planning => planned,
@@ -128,7 +129,7 @@ impl Apply<'_> {
                 Exit::Completed
             }));
         }
-        // Without `$all`, neither a standing worker can be detected nor the event store be initialised.
+        // Permission to read `$all` is needed both to detect a standing worker and to initialise the event store.
         log.end_of_log().await.map_err(|error| may_not_read_all(error).during(NOTHING_STARTED))?;
         search.as_mut().await;
         let standing = search.take_output().flatten();
@@ -192,7 +193,8 @@ impl Apply<'_> {
         }
         note(&format!("recovering update {}: {}", tracked.update, self.headline(&tracked)));
         let (follower, ending) = self.run_session(cluster, tracked, Goal::Recover).await?;
-        // The update's own result is not this command's, unless a node is still down.
+        // The recovery succeeds whatever the update's result is, unless a node is still down or the user interrupted
+        // it.
         let exit = Some(exit_of(ending)).filter(|exit| matches!(exit, Exit::NodeNotRunning | Exit::Interrupted));
         self.conclude(follower, exit.unwrap_or(Exit::Completed)).await
     }
@@ -245,7 +247,7 @@ impl Apply<'_> {
         Ok(exit)
     }
 
-    /// Says which process will run the update. `nodes` has the predicted seconds out of service of each node.
+    /// Says which process will run the update. `nodes` holds each node's predicted time out of service, in seconds.
     async fn announce(&self, request: &UpdateRequested, nodes: Vec<Option<f64>>, standing: Option<&WorkerName>) {
         if let Some(worker) = standing {
             return note(&plain(&format!(

@@ -11,10 +11,10 @@ use crate::update::window::{date, is_open, next_opening};
 /// The time assumed for a node when there are no past updates to estimate from.
 const DEFAULT_NODE_TIME: Duration = Duration::from_secs(10 * 60);
 
-/// The time added to a node's estimate for the work while it is in service, and as a margin.
+/// The time added to each node's estimate. It covers the work done while the node is in service, plus a safety margin.
 const NODE_MARGIN: Duration = Duration::from_secs(2 * 60);
 
-/// What the user takes on by running an update without a standing worker.
+/// The warning about the risks of running an update without a standing worker.
 pub(super) const FOREGROUND: &str = "\
 This process runs the update. If it is killed, or this machine sleeps or loses its network, nothing brings a stopped \
 node back until you run the same command again. Ctrl-C is safe: it brings the current node back and pauses the update.";
@@ -29,7 +29,7 @@ pub(crate) enum Expiry {
     Fixed(Option<Timestamp>),
 }
 
-/// Estimates when an update ends, given the predicted seconds out of service of each node that is left.
+/// Estimates when an update ends, given each remaining node's predicted time out of service, in seconds.
 pub(super) fn estimated_end(
     request: &UpdateRequested,
     nodes: impl Iterator<Item = Option<f64>>,

@@ -10,11 +10,12 @@ use crate::cli::note;
 /// Asks `question` on stderr, and reads the answer from stdin.
 ///
 /// # Errors
-/// Fails unless the answer is `yes`. The message ends with `outcome`, which says what that leaves behind.
+/// Fails unless the answer is `yes`. The message ends with `outcome`, which tells the user the consequence of not
+/// confirming.
 pub(super) async fn confirm(question: &str, outcome: &str) -> Result<(), Failure> {
     // If stderr is closed, the answer can still be read.
     let _ = write!(std::io::stderr(), "\n{question} Type `yes` to confirm: ");
-    // A plain thread, because the runtime waits for its blocking tasks when a signal ends the command.
+    // Use a plain thread. When a signal ends the command, the runtime would wait for a blocking task to finish reading.
     let (sender, answer) = oneshot::channel();
     std::thread::spawn(move || sender.send(std::io::stdin().lines().next()));
     match answer.await {

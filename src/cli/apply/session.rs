@@ -28,8 +28,8 @@ use crate::views::plain;
 use crate::views::why::PAUSED_BY_APPLY;
 use crate::worker::{Stop, WorkerError};
 
-/// How long the event store may be unavailable while a node is down. The event store may need that node for its
-/// quorum, so this allows for the worker to start the node and for the server to boot.
+/// How long the event store may be unavailable while a node is down. The event store may need that node for its quorum,
+/// so this timeout is long enough for the worker to start the node and for the server to boot.
 const OUTAGE_TIMEOUT_WITH_NODE_DOWN: Duration = Duration::from_secs(10 * 60);
 
 /// How long an exit waits for an unavailable event store. This outlasts a leader election.
@@ -41,14 +41,15 @@ const CLEANUP_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long an exit waits for a new request to be admitted, so that the next `apply` finds it.
 const ADMISSION_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How long a park from before this session is ignored. This outlasts a lease and the quiet period after a takeover, so
-/// the worker can find that the cause is fixed, and can process the commands that were sent while no worker ran.
+/// How long the session keeps running if the update was already parked when the session started. This outlasts a lease
+/// plus the quiet period after a takeover. The worker therefore has time to notice that the cause is fixed, and to
+/// process any commands that were sent while no worker was running.
 const OLD_PARK_GRACE: Duration = Duration::from_secs(30);
 
-/// The delay before a worker that ended while a node was down is replaced.
+/// The delay before starting a new worker, if the previous one ended while a node was down.
 const RESTART_DELAY: Duration = Duration::from_secs(5);
 
-/// The interval at which an update that has not started is checked for being queued.
+/// The interval between checks of whether an update that has not started is queued.
 const QUEUE_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// How far a session takes its update.
@@ -118,18 +119,21 @@ pub(super) struct Session<'a> {
     worker: RunningWorker,
     started: Moment,
     ending: Option<Ending>,
-    /// Whether a pause by an earlier `apply` has yet to be lifted. A failed attempt is retried.
+    /// Whether the update still has to be resumed after an earlier `apply` paused it. A failed attempt to resume is
+    /// retried.
     must_resume: bool,
-    /// The error of the latest read, if it is permanent or the outage has outlasted an election.
+    /// The error from the latest read. Set only if the error is permanent, or if the outage has outlasted an election.
     store_failure: Option<Failure>,
-    /// Since when the session has been ending with every node in service.
+    /// The time from which the session has been waiting to exit with every node in service.
     in_service_since: Option<Moment>,
-    /// While the update still waits as it did before this session: its lease holder, and when that was first seen.
+    /// The update's lease holder, and when this session first saw that holder. Set only while the update is still in a
+    /// wait that began before this session.
     old_wait: Option<(Option<Incarnation>, Moment)>,
-    /// Whether the update that this one supersedes had a node out of service when it was last read.
+    /// Whether the superseded update, if there is one, had a node out of service when it was last read.
     superseded_node_is_down: bool,
     queue_checked: Moment,
-    /// The last message about what the session is waiting for, which is not repeated.
+    /// The last message about what the session is waiting for. It is kept so that the same message is not printed
+    /// again.
     last_message: String,
 }
 
@@ -168,7 +172,8 @@ impl<'a> Session<'a> {
     /// Runs until the worker has stopped safely. Returns `None` if the user forced an exit before that.
     ///
     /// # Errors
-    /// Fails if the event store is lost or the worker cannot continue, but only after the worker's node is running.
+    /// Fails if the event store is lost or the worker cannot continue. The error is returned only once the worker's
+    /// current node is running.
     pub async fn run(&mut self) -> Result<Option<Ending>, Failure> {
         let forced = interrupts::wait_for(&self.foreground.interrupts, |interrupt| interrupt == Interrupt::Exit);
         let ended = tokio::select! {
@@ -234,7 +239,8 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// For an update that has not started, checks the update that it supersedes, and reports if it is queued.
+    /// Checks what keeps the update from starting: reads the superseded update, if any, and reports if this one is
+    /// queued.
     async fn check_obstacles(&mut self) {
         let (log, clock, tracked) = (self.foreground.log(), self.foreground.clock(), &self.follower.tracked);
         if self.holder().is_some() {
@@ -331,8 +337,8 @@ impl<'a> Session<'a> {
         let pause = PauseRequested { by: Some(PAUSED_BY_APPLY.into()), why: Some(why) };
         if let Err(error) = append_command(log, clock, tracked.update, &pause.into()).await {
             tracing::debug!(%error, "cannot pause the update");
-            // Without the pause, the worker would continue with the next node. As the lease holder, it still brings its
-            // node back before it stops.
+            // Without the pause, the worker would continue with the next node, so stop the worker instead. It holds the
+            // lease, so it still brings its node back before it stops.
             if self.holds_lease() && error.exit() != Exit::Unreachable {
                 self.worker.stop.send_replace(Stop::AtSafePoint);
             }

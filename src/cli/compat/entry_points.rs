@@ -163,7 +163,8 @@ pub async fn run_sim_with(args: &sim::SimArgs, added: sim::AddedSimArgs) -> Resu
     sim::execute(args, added, sim::AwsArgs::default()).await
 }
 
-/// Returns the id lookup that `status` needs when it names neither an update nor one of several configured clusters.
+/// Returns the id lookup for a `status` command that names no update and no cluster, if several clusters are
+/// configured.
 pub fn of_several_clusters(command: &Command, config: &Config) -> Option<ShortId> {
     let Command::Status(args) = command else { return None };
     named::spans_clusters(args, config).then_some(ShortId::TheOnly)

@@ -72,8 +72,9 @@ pub(super) async fn check_nodes(
     Ok(usable)
 }
 
-/// Selects the CAs whose expiry matters: those that issued a node's certificate, or else the file's only CA, which is
-/// the root above an intermediate issuer. Of a CA that is listed twice during a rotation, only the newer entry counts.
+/// Selects the CAs whose expiry matters: those that issued a node's certificate. If the file has only one CA, that CA
+/// is always selected, because it may be the root above an intermediate issuer. If a CA is listed twice during a
+/// rotation, only the newer entry counts.
 fn relevant_authorities(authorities: &[Certificate], issuers: &[String]) -> Vec<Certificate> {
     let is_relevant = |ca: &&Certificate| {
         let is_only = authorities.iter().all(|other| other.subject == ca.subject);

@@ -55,7 +55,7 @@ async fn check_database(cluster: &Cluster, now: Timestamp, findings: &mut Findin
             }
             allowed.map(|()| responsive)
         }
-        // Gossip can require a user, whose failure is already reported.
+        // Gossip can require authentication, and the problem with the user has already been reported.
         Err(NodeError::Status { status: 401 | 403, .. }) if allowed.is_err() => Err(Reported),
         Err(error) => {
             findings.fail("members", error, "check that `seeds` lists nodes, and that gossip over HTTP is enabled");

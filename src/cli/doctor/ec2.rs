@@ -24,7 +24,7 @@ pub(super) async fn check(
     let cluster = &config.clusters[name];
     let fleet = match fleet(cluster).await {
         Ok(fleet) => fleet,
-        // The checks of the configuration file report an invalid region in the file.
+        // If the file sets an invalid region, the configuration checks have already reported it.
         Err(_) if cluster.aws.region.is_some() => return,
         Err(error) => return findings.fail("aws", error.message, "set `aws.region`"),
     };
@@ -71,7 +71,8 @@ pub(super) async fn check(
 }
 
 async fn check_permissions(fleet: &dyn Fleet, instances: &[&Instance], fence: bool, findings: &mut Findings) {
-    // A type change is tested only for an instance with several types. Without a target, the current type stands in.
+    // `inspect` tests a type change only if it is given several types for an instance. There is no target type here, so
+    // pass the current type twice.
     let resize = |instance: &&Instance| (instance.id.clone(), vec![instance.instance_type.clone(); 2]);
     let inspection = fleet.inspect(&instances.iter().map(resize).collect::<BTreeMap<_, _>>()).await;
     let types = match instances.first() {
@@ -99,7 +100,8 @@ fn report_inspection(inspection: &Inspection, fence: bool, findings: &mut Findin
             }
         }
     }
-    // An update runs without these queries, but its plan warns about the checks that need them.
+    // These failures are only warnings. An update can run without these queries, although its plan then warns about the
+    // checks that need them.
     let attributes = inspection.attributes.values().find_map(|attributes| attributes.stop_protected.as_ref().err());
     let events = inspection.events.as_ref().and_then(|events| events.as_ref().err());
     let volumes = inspection.volumes.as_ref().and_then(|volumes| volumes.as_ref().err());

@@ -18,7 +18,7 @@ pub(super) async fn check(settings: &Settings, clock: &dyn Clock) -> Findings {
 }
 
 async fn run_checks(settings: &Settings, clock: &dyn Clock, findings: &mut Findings) -> Result<(), Reported> {
-    // The checks of the configuration file report a missing or invalid connection string.
+    // If the connection string is missing or invalid, the configuration checks have already reported it.
     let store = settings.config.store.as_ref().ok_or(Reported)?;
     let connection = ConnectionString::parse(&store.connection).map_err(|_| Reported)?;
     let credentials = load_credentials(store.login.as_ref(), findings);

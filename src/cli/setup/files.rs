@@ -31,7 +31,7 @@ impl Destination {
         Ok(Self { config, directory })
     }
 
-    /// Writes the files, and returns their paths. After a failure, none of them remains.
+    /// Writes the files, and returns their paths. On failure, removes the files that it has already written.
     pub fn write(&self, name: &ClusterName, nodes: &Nodes, instances: &Instances) -> Result<Vec<PathBuf>, Failure> {
         let (credentials_file, secret) = match &nodes.login {
             None => (None, None),
@@ -65,7 +65,7 @@ impl Destination {
     }
 }
 
-/// Formats the contents of a credentials file, if they would be read back unchanged.
+/// Formats the contents of a credentials file. Fails if reading that file would not return the same credentials.
 fn secret_line(Login { user, password }: &Login) -> Result<String, Failure> {
     let line = format!("{user}:{password}");
     if user.contains(':') || user.starts_with(['"', '\'']) || password.is_empty() || line.contains(['\r', '\n', '\0']) {

@@ -103,7 +103,7 @@ fn ec2_failure(error: &FleetError, region: &str) -> Failure {
     }
 }
 
-/// Fails if a survey matched no member for a reason that another region would not fix.
+/// Checks why a survey matched no member, and fails if trying another region would not help.
 fn check_only_instances_are_missing(survey: &Survey) -> Result<(), Failure> {
     if !survey.missing.is_empty() {
         return Err(Failure::unreachable(plain(&survey.missing.join("; "))));

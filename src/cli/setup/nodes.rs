@@ -117,7 +117,7 @@ async fn log_in(
     }
 }
 
-/// Explains the error of a host that accepts connections, but does not respond as a node does.
+/// Explains the error from a host that accepts connections but does not respond like an EventStoreDB node.
 fn not_a_node(error: NodeError) -> Failure {
     let check_port = "check that this is the HTTP port of an EventStoreDB node (usually 2113)";
     Failure::unreachable(plain(&match &error {

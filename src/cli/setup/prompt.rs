@@ -8,8 +8,8 @@ use crate::cli::note;
 use crate::config::{Login, text};
 use crate::views::plain;
 
-/// Reports `problem` and asks `question`. Without a terminal, or after an empty answer, fails with `remedy` instead,
-/// which names the option that supplies the answer.
+/// Reports `problem` and asks `question`. Fails with `remedy` if there is no terminal or the answer is empty. `remedy`
+/// names the option that supplies the answer.
 pub(super) fn ask(problem: &str, question: &str, remedy: &str) -> Result<String, Failure> {
     let unanswered = || Failure::usage(plain(&format!("{problem}; {remedy}")));
     if !(io::stdin().is_terminal() && io::stderr().is_terminal()) {

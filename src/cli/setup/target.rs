@@ -30,7 +30,8 @@ impl GivenCluster {
                 let path = path.display();
                 Failure::usage(format!("--credentials-file {path}: expected one line `user:password`, found {found}"))
             })?;
-            // The configuration refers to a regular file. A pipe can be read only once, so its contents are saved.
+            // If the path is a regular file, the configuration can refer to it. A pipe can be read only once, so save
+            // its contents instead.
             let regular = path.canonicalize().ok().filter(|path| path.is_file());
             target.login = Some(regular.map_or(LoginSource::Given(login), LoginSource::File));
         }
@@ -40,7 +41,7 @@ impl GivenCluster {
     fn parse(text: &str) -> Result<Self, Failure> {
         let scheme = text.split_once("://").map(|(scheme, _)| scheme.to_ascii_lowercase());
         let is_url = matches!(scheme.as_deref(), Some("http" | "https"));
-        // Such text can contain a password anywhere, so the error does not quote it.
+        // The settings of a TCP client can contain a password anywhere, so the error does not quote them.
         if !is_url && scheme.as_deref().unwrap_or(text).contains('=') {
             return Err(Failure::usage(
                 "ADDRESS looks like the settings of a TCP client; specify a node's HTTP address, such as HOST:2113",

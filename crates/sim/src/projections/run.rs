@@ -75,7 +75,8 @@ impl Run {
         }
     }
 
-    /// Takes over the states of the projection's previous version, and its position in each source that both read.
+    /// Takes over the states of the projection's previous version. For each source that both versions read, also takes
+    /// over the position.
     pub(super) fn take_over(&mut self, old: &mut Run) {
         self.states = std::mem::take(&mut old.states);
         self.processed = old.processed;

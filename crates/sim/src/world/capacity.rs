@@ -16,7 +16,7 @@ use esdb_rollout_core::domain::instance::InstanceState;
 /// How long EC2 lists a failed reservation.
 const FAILED_LISTED_FOR: Duration = Duration::from_secs(3600);
 
-/// EC2 ends a reservation within this time after its end date. The simulation uses all of it.
+/// EC2 ends a reservation at most this long after its end date. The simulation always takes the full time.
 const ENDS_WITHIN: SignedDuration = SignedDuration::from_hours(1);
 
 /// A reservation for one instance. It is kept after it ends, so that its client token stays idempotent.
@@ -43,7 +43,7 @@ pub(super) struct Capacity {
     pub sold_out: BTreeSet<String>,
     /// How long a new reservation is pending.
     provisioning_time: Duration,
-    /// The settings of the instances that differ from the default.
+    /// The reservation settings of each instance that does not use the defaults.
     settings: BTreeMap<NodeIx, ReservationSettings>,
 }
 
@@ -57,8 +57,8 @@ impl World {
         }
     }
 
-    /// Sets how long new reservations are pending. Unless that is zero, EC2 accepts a request for which it has no
-    /// capacity, and the reservation fails afterwards.
+    /// Sets how long new reservations are pending. If the time is not zero, EC2 accepts a request even when it has no
+    /// capacity, and the reservation fails later.
     pub fn set_provisioning_time(&mut self, time: Duration) {
         self.capacity.provisioning_time = time;
     }
@@ -139,7 +139,7 @@ impl World {
         if !self.config.offered_types.iter().any(|(name, _)| name == instance_type) {
             return Err(fault("InvalidParameterValue", format!("Invalid value '{instance_type}' for InstanceType.")));
         }
-        // A reservation that a running instance uses immediately needs no additional capacity.
+        // If a running instance will use the new reservation immediately, no additional capacity is needed.
         let places = self.active().filter(|r| r.instance_type == instance_type && r.zone == zone).count();
         let needs_capacity = places >= self.instances_using(instance_type, zone);
         let shortage = if needs_capacity { self.check_capacity(instance_type, zone).err() } else { None };

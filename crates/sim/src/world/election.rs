@@ -91,7 +91,8 @@ impl World {
         }
     }
 
-    /// Runs one round. It fails without a majority; otherwise the first majority to respond decides it.
+    /// Runs one election round. The round fails without a majority of voters. Otherwise, it is decided as soon as a
+    /// majority has responded.
     pub(super) fn election_round(&mut self, number: u64) {
         if number != self.election.round {
             return;
@@ -176,7 +177,8 @@ impl World {
         let leader = (winner, self.process_id(winner));
         self.resigning.clear();
         self.election.elected = Some((leader.1, self.now));
-        // One leader change can raise the epoch by more than one. Recordings show 1 to 3 and 0 to 7.
+        // One leader change can raise the epoch by more than one. Recordings show it jumping from 1 to 3, and from 0 to
+        // 7.
         let skipped = if self.random.election.percent(30) { self.random.election.below(7) } else { 0 };
         self.election.decided += 1 + skipped;
         let number = self.election.decided;

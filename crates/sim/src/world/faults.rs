@@ -20,8 +20,8 @@ const FROZEN: Duration = Duration::from_secs(2 * 60);
 /// How long a volume stalls: long enough for writers to notice, but not for the event store to be considered lost.
 const STALLED: Duration = Duration::from_secs(20);
 
-/// The interval between flushes of a slow volume. It is long enough that an intent is acknowledged only after the
-/// deadline for executing it.
+/// The interval between flushes of a slow volume. It is so long that the deadline for executing an intent passes before
+/// the intent is acknowledged.
 const SLOW_FLUSH_INTERVAL: Duration = Duration::from_secs(12);
 
 /// How long a volume stays slow. This covers an instance's stop plus one minute of late appends, after which the worker
@@ -93,7 +93,8 @@ impl Fault {
         Self::FORMER_NAMES.iter().find(|(former, _)| *former == name).map(|(_, now)| *now)
     }
 
-    /// Returns the expected final status, and its reason, of a resize with default options under the named fault.
+    /// Returns the status with which a resize is expected to end under the named fault, and the reason. Assumes default
+    /// options.
     pub fn ends(name: &str) -> &'static str {
         match name {
             "capacity" | "capacity-both-ways" => "failed InsufficientInstanceCapacity",

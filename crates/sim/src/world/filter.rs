@@ -52,8 +52,8 @@ impl CompiledFilter {
     }
 }
 
-/// Compiles a client's regular expression. The real server uses .NET's engine; look-around and backreferences, which
-/// that engine also supports, are rejected here.
+/// Compiles a client's regular expression. Look-around and backreferences are rejected, although the real server's .NET
+/// engine supports them.
 fn regex(pattern: &str) -> Result<Regex, String> {
     Regex::new(pattern).map_err(|error| format!("invalid regular expression `{pattern}`: {error}"))
 }

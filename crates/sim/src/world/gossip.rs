@@ -92,8 +92,8 @@ impl World {
     }
 
     /// Merges `peer`'s view into `n`'s. Both nodes are authoritative for their own entries. For other members, the
-    /// higher epoch wins, then the longer log, then the later timestamp. For its leader, `n` keeps the liveness and
-    /// state that it has observed itself.
+    /// higher epoch wins, then the longer log, then the later timestamp. The exception is the entry for `n`'s leader,
+    /// where `n` keeps the liveness and state that it has observed itself.
     fn merge(&mut self, n: NodeIx, peer: NodeIx) {
         let Some(theirs) = self.nodes[peer].process.as_ref().map(|p| p.view.clone()) else { return };
         let now = self.now;

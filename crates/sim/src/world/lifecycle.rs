@@ -74,8 +74,8 @@ impl World {
         }
     }
 
-    /// Makes a starting process listen, after truncating its log if necessary. From version 24.6, a process exits after
-    /// a truncation instead.
+    /// Makes a starting process listen, after truncating its log if necessary. From version 24.6, a process that has
+    /// truncated its log exits instead of listening.
     pub(super) fn process_listens(&mut self, n: NodeIx, generation: u64) {
         let node = &mut self.nodes[n];
         if node.generation != generation || node.phase != Phase::Starting {
@@ -96,7 +96,8 @@ impl World {
     fn process_begins(&mut self, n: NodeIx) {
         let mut process = self.new_process(n);
         process.exits_once = self.inject(|f| *f == Fault::ExitsOnceAfterRejoining { node: n }, 1).is_some();
-        // Recordings show that indexing takes 0.2 to 0.6 s and can start before the middle of the log.
+        // Recordings show that indexing takes 0.2 to 0.6 s, and that it can start from a position in the first half of
+        // the log.
         let ready = self.random.lifecycle.millis(100, 600);
         let from = self.random.lifecycle.below(self.nodes[n].committed as u64 + 1);
         let from = usize::try_from(from).unwrap_or(usize::MAX);

@@ -451,8 +451,8 @@ impl World {
         self.nodes[n].up().map_or(0, |p| p.priority)
     }
 
-    /// Returns whether a node's `/health/live` responds with 204. As on a server with projections enabled, this holds
-    /// from when the process first becomes Follower, ReadOnlyReplica or Leader until it shuts down.
+    /// Returns whether a node's `/health/live` responds with 204. As on a server with projections enabled, it starts to
+    /// do so when the process first becomes Follower, ReadOnlyReplica or Leader, and stops when the process shuts down.
     pub fn live(&self, n: NodeIx) -> bool {
         self.nodes[n].up().is_some_and(|p| p.live)
     }
@@ -556,8 +556,8 @@ impl World {
     }
 
     /// Returns whether the simulator may destroy this node's data. For a voter, all other voters must be serving, so
-    /// that they have or will soon have all acknowledged data. A real cluster that loses a volume while another voter
-    /// lags or is down loses acknowledged data too. No orchestrator can prevent that, so it is not simulated.
+    /// that they have or will soon have all acknowledged data. If a real cluster loses a volume while another voter is
+    /// lagging or down, acknowledged data is lost. No orchestrator can prevent that, so it is not simulated.
     pub(super) fn may_lose_data(&self, n: NodeIx) -> bool {
         n >= self.config.voters
             || (0..self.config.voters).filter(|m| *m != n).all(|m| {

@@ -84,7 +84,8 @@ pub(super) struct Process {
     pub inaugurated_at: usize,
     /// On a leader: when it lost its quorum of subscribed voters.
     pub no_quorum_since: Option<Duration>,
-    /// Event ids written in this term, to deduplicate appends that expect no specific revision.
+    /// The ids of the events written in this term. They are used to deduplicate appends that expect no specific
+    /// revision.
     pub ids: IdCache,
     /// The progress of the index rebuild during startup.
     pub indexing: Option<Indexing>,

@@ -358,8 +358,8 @@ impl World {
         }
     }
 
-    /// Commits the records that a majority of voters, including the leader, has. Records from an earlier term are
-    /// committed only together with this term's epoch record.
+    /// Commits the records that are stored on a majority of voters. The leader counts towards that majority. Records
+    /// from an earlier term are committed only together with this term's epoch record.
     pub(super) fn advance_commit(&mut self, n: NodeIx) {
         let Some(p) =
             self.nodes[n].up().filter(|p| p.accepts && matches!(p.state, NodeState::Leader | NodeState::PreLeader))

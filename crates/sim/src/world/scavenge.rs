@@ -1,7 +1,7 @@
 //! Simulated scavenges, modelled on recordings.
 //!
-//! A scavenge point is a record in the log. A run removes the deleted events that precede one point from one node's
-//! disk. It does the first of these that applies:
+//! A scavenge point is a record in the log. A run works on one node's disk, and removes the deleted events that precede
+//! one point. The run does the first of these that applies:
 //!
 //! 1. Finish the node's stopped or interrupted scavenge.
 //! 2. Go to the newest point, if the node has not reached it.
@@ -27,7 +27,8 @@ const POINTS: &str = "$scavengePoints";
 /// The duration of an unthrottled scavenge.
 const FULL_DURATION: Duration = Duration::from_secs(10);
 
-/// The duration of a run with nothing to do, and the interval at which a run looks for the point that it has written.
+/// The duration of a run that has nothing to do. Also the interval at which a run checks whether its new point is
+/// readable.
 const TICK: Duration = Duration::from_millis(100);
 
 /// A run fails if it cannot read its new point back within this time.

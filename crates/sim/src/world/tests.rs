@@ -629,8 +629,8 @@ fn gossip_about_other_nodes_lags_behind_their_own_state() {
     }
     late.iter_mut().for_each(|late| late.sort());
     let of = |which: usize, percent: usize| late[which][percent * 2 - 1].as_secs_f64();
-    // Recorded lag: at most 1.5 s for a voter's own state. For its view of the leader, a median of 1.3 s and 5.4 s in
-    // one case of ten; for a read-only replica's view, 2 s and 8.9 s.
+    // In the recordings, a voter's own state lagged by at most 1.5 s. Its view of the leader lagged by a median of 1.3
+    // s, and by 5.4 s in one case out of ten. For a read-only replica's view, those figures were 2 s and 8.9 s.
     assert!(of(0, 100) < 2.0, "{:?}", late[0]);
     assert!((0.3..3.0).contains(&of(1, 50)) && of(1, 90) > 3.0, "{:?}", late[1]);
     assert!((0.5..4.0).contains(&of(2, 50)) && of(2, 90) > 3.0, "{:?}", late[2]);

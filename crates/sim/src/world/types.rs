@@ -75,7 +75,7 @@ pub(super) struct PendingWrite {
 
 #[derive(Clone, Debug)]
 pub(super) enum Stage {
-    /// Being forwarded to the leader, or silently dropped by it.
+    /// The write is being forwarded to the leader, or the leader has silently dropped it.
     Forwarded {
         leader: NodeIx,
         request: Option<Request>,

@@ -107,7 +107,8 @@ impl World {
             | NodeState::PreReadOnlyReplica
             | NodeState::ReadOnlyReplica
             | NodeState::ReadOnlyLeaderless => {
-                // Without authentication every client is the system user, whose writes read-only replicas also forward.
+                // Without authentication, every client is the system user. Even a read-only replica forwards that
+                // user's writes.
                 let leader = p.leader.map_or(n, |(leader, _)| leader);
                 let request = Some(Request { stream: stream.to_owned(), expected, write });
                 let write = self.pend(n, Stage::Forwarded { leader, request });

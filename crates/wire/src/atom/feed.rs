@@ -366,7 +366,8 @@ impl Reader<'_> {
         match direction {
             Direction::Forwards => {
                 let start = start.unwrap_or_default();
-                // A page covers a fixed range of revisions. Later events do not replace truncated ones.
+                // A page covers a fixed range of revisions. If some of them are truncated, the page is not filled up
+                // with later events.
                 records.retain(|r| r.revision < start.saturating_add(count));
                 ends = start.saturating_add(count) > page.last;
                 full = !ends || start + count == page.last + 1;

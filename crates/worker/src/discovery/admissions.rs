@@ -14,15 +14,15 @@ use crate::store::{fold_update, read_all};
 use crate::update::event::{self, AdmissionEvent};
 use crate::{Shared, WakeUp, Worker, WorkerError};
 
-/// The minimum pause after polling all admission streams, per configured cluster.
+/// The time that each configured cluster adds to the minimum pause between polls of the admission streams.
 const PAUSE_PER_CLUSTER: Duration = Duration::from_millis(5);
 
 /// How often queued updates are checked, because a worker with different limits may have started one.
 const QUEUED_POLL_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Wakes a driver for each admitted update within the concurrency limit. The driver starts or resumes the update, or
-/// releases its cluster if it has finished. An update beyond the limit gets a driver only if it has already started
-/// or finished.
+/// Wakes a driver for each admitted update within the concurrency limit. The driver starts or resumes the update. If
+/// the update has finished, the driver releases its cluster instead. An update beyond the limit gets a driver only if
+/// it has already started or finished.
 pub(crate) async fn poll_admissions(
     worker: Worker,
     shared: Shared,

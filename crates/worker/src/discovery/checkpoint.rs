@@ -32,8 +32,8 @@ pub enum StartPoint {
     CheckpointOrBeginning,
 }
 
-/// Returns the last revision of the checkpoint stream and the position after which requests are processed. Both are
-/// `None` before `init`.
+/// Returns the checkpoint stream's last revision, and the checkpoint itself: workers process the requests after that
+/// position. Both are `None` before `init`.
 pub async fn checkpoint(log: &dyn EventLog) -> Result<(Option<Revision>, Option<Position>), ReadError> {
     let last = log.read_last(&StreamName::from(CHECKPOINT_STREAM)).await?;
     let position = last.as_ref().filter(|e| e.event_type == CHECKPOINT).and_then(|e| {
@@ -81,8 +81,8 @@ pub(super) struct Checkpoint {
     stored: Option<Position>,
     moved: Moment,
     beats: watch::Receiver<HeartbeatStatus>,
-    /// The checkpoint is not written until this many heartbeats are acknowledged, because a heartbeat reveals whether
-    /// the event store was replaced.
+    /// The number of acknowledged heartbeats that must be reached before the checkpoint is written. Waiting for
+    /// heartbeats reveals whether the event store was replaced.
     beats_awaited: u64,
 }
 
@@ -92,8 +92,8 @@ impl Checkpoint {
         Self { stored, moved: now, beats, beats_awaited: 0 }
     }
 
-    /// Suspends checkpoint writes after a reconnect. The event store may have been replaced by one with unprocessed
-    /// requests before the current position.
+    /// Suspends checkpoint writes after a reconnect. The event store may have been replaced, and the new one may have
+    /// unprocessed requests before the current position.
     pub fn note_reconnect(&mut self) {
         // Wait for two heartbeats, because one may already have been in flight.
         self.beats_awaited = self.beats.borrow().beats + 2;
@@ -116,7 +116,8 @@ impl Checkpoint {
     }
 }
 
-/// Moves the checkpoint to `to` if that advances it by at least `least` bytes. Returns its position, if known.
+/// Moves the checkpoint to `to` if that advances it by at least `least` bytes. Returns the checkpoint's position, if
+/// known.
 async fn move_checkpoint(worker: &Worker, to: Position, least: u64) -> Option<Position> {
     let stream = StreamName::from(CHECKPOINT_STREAM);
     let (last, at) = checkpoint(&*worker.log).await.ok()?;

@@ -19,8 +19,8 @@ use crate::update::react::{answer_command, cancelled_before_plan};
 use crate::update::state::State;
 use crate::{Commands, Worker, resolve_spec};
 
-/// How long a failing command may block the commands after it. This is longer than a leader election, which makes all
-/// commands fail, so an election does not reorder them. A longer failure may be specific to this command's stream.
+/// How long a failing command may block the commands after it. All commands fail during a leader election. This limit
+/// outlasts an election, so that they stay in order. A longer failure may be specific to this command's stream.
 const MAX_BLOCKING_TIME: Duration = Duration::from_secs(10);
 
 /// The outcome of one attempt to process a command.
@@ -120,8 +120,8 @@ impl PendingCommand {
         }
         let cluster = &request.cluster;
         if !is_ours(&request) {
-            // A worker that is configured for the cluster may be starting. Keep the checkpoint before the request for a
-            // grace period, so that such a worker still finds it.
+            // A worker that is configured for the cluster may be starting. Do not move the checkpoint past the request
+            // until a grace period has ended, so that such a worker still finds it.
             if self.grace_period.is_running(worker.clock.now()) {
                 return Err(StoreFailure::Transient(format!("cluster {cluster} is not configured on this worker")));
             }

@@ -101,10 +101,10 @@ struct CommandProcessor {
     wake: mpsc::Sender<WakeUp>,
     /// The last processed revision of each stream. One pass handles all the commands that a stream contains.
     processed: BTreeMap<UpdateId, Revision>,
-    /// For each update with a pending command: the revision of its latest command, and the last position handled
-    /// before its first pending one.
+    /// The updates that have a pending command. Each has the revision of its latest command, and the last log position
+    /// that was handled before its first pending command.
     open: BTreeMap<UpdateId, (Revision, Option<Position>)>,
-    /// One task per entry of `open`. The checkpoint does not pass their commands.
+    /// One task per entry of `open`. The checkpoint never moves past a command that one of these tasks is processing.
     waiters: JoinSet<PendingCommand>,
 }
 

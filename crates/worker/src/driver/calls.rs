@@ -15,7 +15,7 @@ use crate::update::react::waiting;
 const REPORT_VIOLATION_AFTER: Duration = Duration::from_secs(3);
 
 impl Driver {
-    /// Makes one call or executes one side effect, if it passes the audit.
+    /// Audits a decision and, if it passes, makes its call or executes its side effect.
     pub(super) async fn act(&mut self, decision: Decision) -> NextIteration {
         self.drain_observations();
         let now = self.now();

@@ -17,7 +17,8 @@ use crate::update::action::CallOutcome;
 /// The timeout of a hook that is not a configured command, such as a URL.
 const ADDRESS_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// A command that runs in the background. Dropping this does not kill it, just as a worker crash would not.
+/// A command that runs in the background. The command keeps running if this handle is dropped, as it would after a
+/// worker crash.
 pub(super) struct RunningCommand(JoinHandle<(Moment, RunResult)>);
 
 impl RunningCommand {

@@ -1,5 +1,5 @@
-//! Identifies the node processes that updates of this cluster started, so that a voter which an update has just
-//! restarted is not mistaken for one that restarted unexpectedly.
+//! Identifies the node processes that were started by updates of this cluster. This distinguishes a voter that an
+//! update has just restarted from one that restarted unexpectedly.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -20,7 +20,7 @@ const ALWAYS_READ: usize = 4;
 /// At most this many updates are read.
 const MAX_READ: usize = 64;
 
-/// The processes with which nodes rejoined after their node updates, folded from one update's history.
+/// The process that each node was running when it rejoined after its node update. Folded from one update's history.
 #[derive(Default)]
 pub(super) struct StartedProcesses {
     pub processes: BTreeSet<ProcessId>,
@@ -106,7 +106,8 @@ impl Driver {
         }
         self.observations.load_known_restarts(&self.cluster, &*self.worker.log).await;
         if state.plan.is_some() {
-            // Try only once. Without the result, the update merely waits longer for such a voter.
+            // Try only once. If the read failed, the update merely waits longer after a voter was restarted by an
+            // earlier update.
             self.observations.earlier_processes.get_or_insert_default();
         }
     }

@@ -47,8 +47,9 @@ impl LeaseState {
         self.took_over.map(|(_, at)| at)
     }
 
-    /// Whether this worker offered the update because it cannot handle a node that is still pending. Such a worker
-    /// declines other workers' offers, or else two workers that cannot continue would pass the update back and forth.
+    /// Whether this worker offered the update for handover because it cannot handle a node, and that node is still
+    /// pending. Such a worker declines other workers' offers, or else two workers that cannot continue would pass the
+    /// update back and forth.
     fn needs_another_worker(&self, state: &State) -> bool {
         self.offered.as_ref().is_some_and(|(node, outcome)| state.results.get(node) == outcome.as_ref())
     }
@@ -138,7 +139,7 @@ impl Driver {
         self.record(assigned).await
     }
 
-    /// Offers the update for handover for as long as its next step must be done by another worker.
+    /// Offers the update for handover while its next step requires another worker.
     pub(super) fn offer(&mut self, decision: &Decision) {
         let node = match decision {
             Decision::Wait(Waiting { for_another: true, node, .. }) => node.clone(),

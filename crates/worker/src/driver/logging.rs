@@ -67,7 +67,7 @@ pub(super) struct WaitLog {
     last_logged: Option<&'static str>,
     /// The code and start time of the current wait.
     waits: Option<(&'static str, Moment)>,
-    /// Whether the last recorded events already logged that an operator is needed.
+    /// Whether the log lines for the last recorded events already said that an operator is needed.
     operator_logged: bool,
     /// When each delay was last recorded.
     recorded: BTreeMap<(&'static str, Option<NodeName>), Moment>,

@@ -330,8 +330,8 @@ impl Driver {
         self.aggregate.awaits_own_record(&self.signals, now) && failing_since.is_none_or(|at| now.since(at) < LASTING)
     }
 
-    /// Whether the current node is running again, but that cannot be recorded because appends fail. The event store
-    /// may have been replaced, so a stopping worker does not wait for it.
+    /// Whether the current node is running again, but failing appends prevent recording that. A stopping worker does
+    /// not wait for appends to succeed, because the event store may have been replaced.
     fn is_back_unrecorded(&self) -> bool {
         let is_back = self.recovery_start.for_current_node(self.aggregate.state()).is_some_and(|ticket| ticket.spent);
         is_back && self.shared.beats.borrow().failing_since.is_some()

@@ -218,8 +218,8 @@ impl Observations {
             Some((process, own.address.clone()))
         });
         observer.set_leader(leader);
-        // Only an out-of-service node is described on its own. Work on any other node waits until EC2 describes all
-        // instances.
+        // If EC2 cannot describe all instances together, describe the current node's instance alone, but only while
+        // that node is out of service. Any other work waits until EC2 describes all instances.
         observer.set_current_instance(state.in_hand.as_ref().filter(|h| h.step.out_of_service()).map(|h| &h.instance));
         observer.set_cadence(match state.in_hand.as_ref().map(|h| h.step) {
             // The update is waiting for an operator.
@@ -264,8 +264,8 @@ impl Observations {
         (self.survey, self.groups) = (Some((now, found)), groups);
     }
 
-    /// Surveys EC2 again in the background, for a planned update. A survey starts if the last one predates `outdated`.
-    /// An incomplete survey is repeated for up to a minute.
+    /// Surveys EC2 again in the background, for an update that already has a plan. A new survey starts if the last one
+    /// was taken before `outdated`. An incomplete survey is repeated for up to a minute.
     pub fn survey_again(
         &mut self,
         outdated: Moment,
@@ -288,7 +288,7 @@ impl Observations {
             let address = m.address.clone();
             Some((m.node.clone(), SurveyedMember { address, resolved: vec![], instance, is_own_machine: None }))
         };
-        // Skip the survey until every instance is described. No node is touched before then either.
+        // Skip the survey until EC2 has described every instance. The update changes no node before then anyway.
         if let Some(members) = plan.members.iter().map(member).collect() {
             let (handle, spec) = (handle.clone(), spec.clone());
             self.running_survey.spawn(async move {

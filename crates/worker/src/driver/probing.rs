@@ -18,7 +18,7 @@ use crate::update::state::{Body, Recorded};
 #[derive(Default)]
 pub(super) struct Probes {
     running: Option<RunningProbe>,
-    /// Reports of remote probes up to this time are accounted for.
+    /// The time up to which the reports of remote probes have been counted.
     reports_counted_until: Option<jiff::Timestamp>,
 }
 

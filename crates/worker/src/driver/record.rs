@@ -49,8 +49,8 @@ impl Driver {
                     .enumerate()
                     .map(|(i, (fact, id))| Entry::appended(fact, Revision(first.0 + i as u64), id, wall, seen));
                 self.fold_entries(appended.collect());
-                // Measure from the first send, because a slow event store acknowledges the retry of an earlier append
-                // immediately.
+                // Measure from the first send. Even a slow event store acknowledges a retry immediately if it has
+                // already stored the earlier attempt.
                 if seen.since(first_sent) <= ACT_WINDOW {
                     self.store_health.served_at = seen;
                 }

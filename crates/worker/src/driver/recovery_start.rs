@@ -21,7 +21,7 @@ pub(super) struct RecoveryStart {
 }
 
 impl RecoveryStart {
-    /// Returns the state for this stop intent, resetting it if it belonged to another.
+    /// Returns the state for this stop intent. If the state belonged to another intent, it is reset first.
     pub fn of(&mut self, intent: Revision) -> &mut Self {
         if self.intent != Some(intent) {
             *self = Self { intent: Some(intent), ..Self::default() };

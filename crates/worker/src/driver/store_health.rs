@@ -9,8 +9,8 @@ use crate::update::observed::StoreSeen;
 pub(super) struct StoreHealth {
     /// Since when the event store has been unavailable, and what its nodes report about a leader.
     pub seen: StoreSeen,
-    /// The last time that the event store acknowledged one of this update's appends in time for a call, or that the
-    /// node was started. Write failures before this time do not count towards a recovery start.
+    /// When the node was last started, or when the event store last acknowledged one of this update's appends in time
+    /// for a call, whichever is later. Write failures before this time do not count towards a recovery start.
     pub served_at: Moment,
     /// Outages that ended by this time are already recorded, or predate this driver.
     pub outages_recorded_until: Moment,

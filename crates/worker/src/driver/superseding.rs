@@ -1,5 +1,5 @@
-//! Loads the instance type that a superseding update requests. If the current node cannot start for lack of capacity
-//! while its update is being superseded, that type is tried too.
+//! Loads the instance type that a superseding update requests. That type is one more fallback if the current node of
+//! the superseded update cannot start for lack of capacity.
 
 use super::Driver;
 use crate::domain::ec2::lacks_capacity;

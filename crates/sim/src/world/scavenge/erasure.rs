@@ -14,7 +14,7 @@ const ALIGNMENT: u64 = 4096;
 /// Erases the deleted and expired events that precede the point at index `point`. Returns the bytes reclaimed.
 pub(super) fn erase(log: &mut Log, point: usize) -> u64 {
     let Some(Record { data, created_ticks, .. }) = log.get(point).map(|stored| &stored.record) else { return 0 };
-    // The threshold is that of the point, whatever the run was started with.
+    // Use the threshold that is stored in the point, even if the run was started with a different one.
     let threshold = serde_json::from_slice::<Value>(data).ok().and_then(|point| point["threshold"].as_i64());
     let records: Vec<(usize, &Record)> = log.records()[..point].iter().map(|s| &s.record).enumerate().collect();
     let last_revisions: BTreeMap<&str, u64> = records.iter().map(|(_, r)| (r.stream.as_str(), r.revision)).collect();
