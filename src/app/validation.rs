@@ -54,8 +54,8 @@ impl KnownCommands {
     }
 
     /// Replaces waivers of `autoScalingGroup` with waivers of `autoScalingVolume`, if the cluster allows members of
-    /// groups. For such a cluster both mean the same to a current worker. An older worker, however, would accept the
-    /// first and stop members without suspending their group.
+    /// groups. For such a cluster, both waivers mean the same to a current worker. An older worker, however, would
+    /// accept a waiver of `autoScalingGroup` and stop members without suspending their group.
     pub fn narrow_waivers(&self, submission: &mut Submission) {
         if self.commands.group_access(&submission.request.cluster) != GroupAccess::Refuse {
             let broad = submission.waivers.iter_mut().filter(|waiver| waiver.check.as_deref() == Some(GROUP_CHECK));

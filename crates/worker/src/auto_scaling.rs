@@ -65,7 +65,8 @@ async fn inspect(fleet: &dyn Fleet, name: &str, ids: &[InstanceId], access: Grou
     let mut found = GroupInspection::default();
     let described = describe(fleet, name).await;
     if access == GroupAccess::Refuse {
-        // The role needs no Auto Scaling permission in this case, so a failure is not a finding.
+        // If the configuration refuses members of groups, the worker needs no Auto Scaling permission, so ignore a
+        // failed read.
         found.group = described.ok().map(Ok);
         return found;
     }

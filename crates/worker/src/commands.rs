@@ -168,7 +168,7 @@ pub trait Commands: Send + Sync {
         RESERVED_PLACES
     }
 
-    /// Whether the cluster's members of Auto Scaling groups are updated in place.
+    /// Whether the cluster's nodes may be updated in place if they belong to an Auto Scaling group.
     fn group_access(&self, _cluster: &ClusterName) -> GroupAccess {
         GroupAccess::Refuse
     }

@@ -18,9 +18,9 @@ pub const INSTANCE_STOPPED: &str = "instanceStopped";
 pub const TASK_FAILED: &str = "taskFailed";
 /// A licensed node has caught up, but has not reported a valid license yet.
 pub(crate) const LICENSE_AWAITED: &str = "licenseAwaited";
-/// A scavenge is running on the current node, and the update is not known to have started it.
+/// A scavenge is running on the current node, and nothing shows that this update started it.
 pub const SCAVENGE_RUNNING: &str = "scavengeRunning";
-/// The update was paused or ended while a scavenge was running. The update is not known to have started that scavenge.
+/// The update was paused or ended while a scavenge was running. Nothing shows that this update started that scavenge.
 pub const SCAVENGE_LEFT_RUNNING: &str = "scavengeLeftRunning";
 /// An earlier release scavenged some nodes, and may have left deleted data on them.
 pub const SCAVENGE_UNVERIFIED: &str = "scavengeUnverified";
@@ -36,5 +36,5 @@ pub const INTERRUPTED: &str = crate::update::state::INTERRUPTED;
 pub const GROUP_NOT_SUSPENDED: &str = "groupNotSuspended";
 /// An Auto Scaling group was resumed outside the update.
 pub const GROUP_SUSPENSION_LIFTED: &str = "groupSuspensionLifted";
-/// Processes that the update suspended in an Auto Scaling group have not been resumed.
+/// The update suspended processes of an Auto Scaling group, and they have not been resumed.
 pub const GROUP_NOT_RESUMED: &str = "groupNotResumed";

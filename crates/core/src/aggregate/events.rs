@@ -445,7 +445,7 @@ macro_rules! extensions {
                 }
             }
 
-            /// The Auto Scaling group that an added event type is about.
+            /// The Auto Scaling group that this event is about, if any.
             pub fn group(&self) -> Option<&str> {
                 match self {
                     $(Self::$of_group(event) => Some(&event.group),)*

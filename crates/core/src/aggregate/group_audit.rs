@@ -5,8 +5,8 @@ use crate::update::action::Call;
 use crate::update::audit::Violation;
 
 impl Update {
-    /// A member is taken down only if a read after the intent shows its group as suspended. Only the update's own
-    /// processes are resumed.
+    /// Checks two rules. A member may be taken down only if its group was read after the intent and was suspended in
+    /// that read. The update may resume only the processes that it suspended.
     pub(super) fn audit_groups(&self, decision: &Decision, signals: &Signals) -> Result<(), Vec<Violation>> {
         let found = match decision {
             Decision::Call(action)
@@ -30,8 +30,8 @@ impl Update {
         found.map_or(Ok(()), |found| Err(vec![Violation { rule: "S6", found }]))
     }
 
-    /// Describes the problem if the current node is in a group whose suspension has not been confirmed by a read made
-    /// since the open intent.
+    /// Checks that a read made since the open intent shows the current node's group as suspended. Returns the problem,
+    /// if any.
     fn unconfirmed_group(&self, signals: &Signals) -> Option<String> {
         let current = self.state.in_hand.as_ref()?;
         let (name, _) = self.groups.by_name.iter().find(|(_, group)| group.nodes.contains(&current.node))?;

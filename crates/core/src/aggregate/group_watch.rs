@@ -14,7 +14,7 @@ pub struct GroupWatch(BTreeMap<String, GroupReads>);
 pub(super) struct GroupReads {
     /// The latest successful description.
     pub described: Option<(Moment, Group)>,
-    /// The latest read, and its error.
+    /// The latest attempt to read the group, and its error if it failed.
     pub attempted: Option<(Moment, Option<String>)>,
     /// The reasons why members would fail the group's health checks. Empty if all would pass.
     pub health: Option<(Moment, Vec<String>)>,

@@ -274,8 +274,8 @@ impl ScavengePoll {
         running: Result<Option<String>, String>,
         result: Option<Scavenged>,
     ) -> Self {
-        // Polling pauses while the node is unresponsive. `since` is reset after such a gap, so that the gap does not
-        // count.
+        // Polling pauses while the node is unresponsive. Reset `since` after such a pause, so that the time without
+        // polls does not count as observed.
         let same = |previous: &&Self| {
             previous.running.as_ref().ok() == running.as_ref().ok()
                 && asked.since(previous.returned) <= SCAVENGE_POLL_GAP

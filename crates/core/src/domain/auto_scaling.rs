@@ -96,7 +96,7 @@ pub struct Group {
 }
 
 impl Group {
-    /// The members whose health the group checks. It ignores those that are in standby or are leaving.
+    /// The members whose health the group checks. The group ignores members that are in standby or are leaving.
     pub fn checked_members(&self) -> impl Iterator<Item = &GroupMember> {
         let is_ignored = |state: &str| ["Standby", "Terminat", "Detach"].iter().any(|prefix| state.starts_with(prefix));
         self.members.iter().filter(move |member| !is_ignored(&member.lifecycle))

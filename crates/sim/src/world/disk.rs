@@ -34,7 +34,8 @@ impl World {
         Disk::new(mount, total, available).filter(|_| node.volume.reported)
     }
 
-    /// Whether a node runs 24.10.0 or 24.10.1, which report the root disk wherever the database is.
+    /// Whether a node runs 24.10.0 or 24.10.1. These versions report the root disk even if the database is on another
+    /// disk.
     pub(crate) fn always_reports_root_disk(&self, n: NodeIx) -> bool {
         let release: Vec<&str> = self.server_version(n).split(['.', '-']).take(3).collect();
         matches!(release[..], ["24", "10", "0" | "1"])

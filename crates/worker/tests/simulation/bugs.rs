@@ -750,7 +750,7 @@ impl Bug {
         ports.stop_without_bug(call).await
     }
 
-    /// Makes a group appear as the worker's intents would leave it.
+    /// Changes a group's description so that the worker's suspend and resume intents appear to have taken effect.
     pub fn describe_group(self, ports: &FaultyPorts, group: &mut Group) {
         if !matches!(self, Bug::SkipsTheSuspension | Bug::ForgetsTheResume | Bug::OverlooksALift) {
             return;

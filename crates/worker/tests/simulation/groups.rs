@@ -36,9 +36,9 @@ impl Groups {
     }
 }
 
-/// Puts the nodes of some seeds into groups, and resumes the groups from outside in some of those.
-/// `ESDB_ROLLOUT_GROUPS=1` adds groups that are never resumed from outside to every seed.
-/// `ESDB_ROLLOUT_GROUPS=lift` adds groups that are. Must be called after the other generators.
+/// For some seeds, puts the nodes into groups. In some of those scenarios, an external change resumes the groups.
+/// `ESDB_ROLLOUT_GROUPS=1` gives every seed groups without that change, and `ESDB_ROLLOUT_GROUPS=lift` gives it groups
+/// with the change. Must be called after the other generators.
 pub fn draw(s: &mut Scenario) {
     let mut r = Random::named(s.seed, "groups");
     let (has_groups, is_lifted) = (r.percent(15), r.percent(30));
@@ -50,9 +50,9 @@ pub fn draw(s: &mut Scenario) {
 }
 
 pub fn add(s: &mut Scenario, r: &mut Random, is_lifted: bool) {
-    // A group that is not suspended rightly terminates a member that a fault takes down. To tell those terminations
-    // from the product's, external stops happen only during a node update (see `Play::act`), and a load balancer is
-    // used only if no fault keeps a process down.
+    // If a fault takes a member down while its group is active, the group terminates it, and the product is not to
+    // blame. Two restrictions rule out such terminations. External stops happen only during a node update (see
+    // `Play::act`). A load balancer is used only if no fault keeps a process down.
     s.world.faults.retain(|fault| !matches!(fault, Fault::SomebodyStops { .. }));
     let keeps_down = |act: &Act| {
         matches!(

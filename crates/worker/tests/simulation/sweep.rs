@@ -121,7 +121,8 @@ fn setups() -> Vec<Setup> {
         };
         all.extend((0..combinations).map(setup));
         all.extend(matches!(operation, Resize).then(|| Setup { pending: true, ..setup(4) }));
-        // A group matters only to operations that take a node down. It is tried alone and with all other options.
+        // A group matters only to operations that take a node down. Test the group once with no other option, and once
+        // with all of them.
         if !matches!(operation, Scavenge | Inspect) {
             all.extend([0, combinations - 1].map(|bits| Setup { group: true, ..setup(bits) }));
         }

@@ -1,5 +1,5 @@
-//! Members of Auto Scaling groups: the preflight checks, the suspension, a lifted suspension, and the resume. The
-//! simulated group terminates a member that is down while it is active.
+//! Members of Auto Scaling groups: the preflight checks, the suspension, a lifted suspension, and the resume. Unless it
+//! is suspended, the simulated group terminates any member that is down.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -344,7 +344,8 @@ async fn a_plan_with_reserved_capacity_warns_of_the_quota_and_of_a_denied_cancel
         )
     };
     assert_eq!(warnings(Operation::Restart, json!({})).await, [quota(2)]);
-    // Three nodes have grown by two vCPUs each when the last one reserves two and four.
+    // By the last node, three nodes have grown by two vCPUs each. The last node then reserves two vCPUs for its old
+    // type and four for its new type.
     assert_eq!(warnings(Operation::Resize, json!({ "targetInstanceType": "m6i.xlarge" })).await, [quota(12)]);
     rig.world.with(|w| w.facts_mut().denied.insert("CancelCapacityReservation".into()));
     assert!(warnings(Operation::Restart, json!({})).await[0].starts_with("cancelReservationDenied"));

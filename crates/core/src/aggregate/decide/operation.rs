@@ -190,7 +190,8 @@ impl Deciding<'_> {
         }
     }
 
-    /// Checks that a task that reported success had its expected effect on the node. Returns the problem, if any.
+    /// Checks that a task had its expected effect on the node, after the task has reported success. Returns the
+    /// problem, if any.
     fn missed_effect(&self, current: &InHand) -> Option<String> {
         match &self.update.spec.operation {
             Operation::Reboot => current.ran_on().then(|| super::reboot::not_restarted(&current.node)),

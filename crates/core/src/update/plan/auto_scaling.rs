@@ -110,8 +110,8 @@ pub(super) fn suspension(input: &CheckInput<'_>) -> Finding {
     })
 }
 
-/// The volumes that may hold the database. A node reports only a mount point and a size, so every volume that fits
-/// them counts.
+/// The volumes that may hold the database. A node reports only a mount point and a size, so every volume that is
+/// consistent with those two is included.
 fn database_volumes<'a>(attached: Vec<&'a AttachedVolume>, disk: Option<&Disk>) -> Vec<&'a AttachedVolume> {
     let Some(disk) = disk else { return attached };
     let narrowed = |volumes: Vec<&'a AttachedVolume>, fits: &dyn Fn(&AttachedVolume) -> bool| {
@@ -119,8 +119,8 @@ fn database_volumes<'a>(attached: Vec<&'a AttachedVolume>, disk: Option<&Disk>) 
         if fitting.is_empty() { volumes } else { fitting }
     };
     let is_on_root = disk.mount == "/" || disk.mount.eq_ignore_ascii_case(r"C:\");
-    // A file system is a few percent smaller than its volume. If no volume matches its size, the file system may span
-    // several volumes.
+    // A file system is a few percent smaller than its volume. If no volume has a matching size, the file system may
+    // span several volumes.
     let has_its_size = |volume: &AttachedVolume| {
         let bytes = volume.size_gib.saturating_mul(1 << 30);
         (bytes / 10 * 9..=bytes).contains(&disk.total)

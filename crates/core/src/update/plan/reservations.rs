@@ -40,8 +40,8 @@ pub(super) fn reserve_denied(input: &CheckInput<'_>) -> Finding {
     })
 }
 
-/// No reservation exists yet, so the dry run names a placeholder. A denial is therefore only a warning: a policy that
-/// allows cancelling only tagged reservations denies the placeholder, but is sufficient.
+/// No reservation exists yet, so the dry run names a placeholder. A denial is therefore only a warning. A policy may
+/// allow cancelling only tagged reservations, which is enough for an update but does not cover the placeholder.
 pub(super) fn cancel_denied(input: &CheckInput<'_>) -> Finding {
     inspected(input, |inspection| match &inspection.cancel {
         Right::Denied(why) => Finding::failed(format!("a dry run with a placeholder reservation was denied: {why}")),

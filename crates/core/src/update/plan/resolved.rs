@@ -45,7 +45,7 @@ impl ResolvedSpec {
         Self { command: Some(command), ..self }
     }
 
-    /// Adds what the cluster's configuration allows for members of Auto Scaling groups.
+    /// Sets the cluster's `auto_scaling_groups` setting, which determines how members of groups may be updated.
     #[must_use]
     pub fn with_group_access(self, group_access: GroupAccess) -> Self {
         Self { group_access, ..self }

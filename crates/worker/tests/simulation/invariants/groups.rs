@@ -25,7 +25,8 @@ pub(super) struct GroupTruth {
     lifted_at: Option<Duration>,
     /// The update that was active then, and the groups whose suspension it had recorded.
     lifted_from: Option<(Uuid, BTreeSet<String>)>,
-    /// Whether that update had a node down. A later lift may be indistinguishable from the update's own resume.
+    /// Whether that update had a node down, and so must send an alert. Once the node is back, a lift may be
+    /// indistinguishable from the update's own resume.
     must_alert: bool,
     /// The nodes that the lift put at risk: the current one, and those that were down or had just returned.
     exposed: BTreeSet<usize>,
@@ -129,7 +130,8 @@ impl Checker {
                 history.iter().any(|e| e.kind == "GroupLeftSuspended" && e.text("group") == name)
                     && history.iter().any(|e| e.kind == "UpdateParked" && e.text("code") == "groupNotResumed")
             };
-            // Only a lift leaves a member marked as unhealthy, which no repair of the scenario clears.
+            // Only a lifted suspension can leave a member marked as unhealthy. The scenario's repairs never clear that
+            // mark.
             let is_excused = self.groups.lifted_at.is_some() && self.histories.values().any(reports);
             if group.suspended != self.groups.by_owner[name] && !is_excused {
                 let what =

@@ -1,6 +1,6 @@
-//! Updates members of Auto Scaling groups in place. A group terminates a member that is down, unless its
-//! [`REQUIRED_PROCESSES`](crate::domain::auto_scaling::REQUIRED_PROCESSES) are suspended. Such a group is called
-//! *protected* here.
+//! Updates members of Auto Scaling groups in place. A group terminates a member that is down, unless the group's
+//! [`REQUIRED_PROCESSES`](crate::domain::auto_scaling::REQUIRED_PROCESSES) are suspended. A group in which they are
+//! suspended is called *protected* here.
 //!
 //! - `protect.rs` suspends a group before its first member is selected, and reads the suspension back before every
 //!   call that takes a member down. It also detects a suspension that was *lifted*: resumed outside the update.
@@ -41,8 +41,9 @@ const REPORTED_WITHIN: Duration = Duration::from_secs(10);
 const FIRST_BACKOFF: Duration = Duration::from_secs(2);
 
 impl Deciding<'_> {
-    /// The group of a node's instance, if this update must protect the node from that group. Once the stream names a
-    /// group, every worker must protect the nodes, whatever its configuration.
+    /// The group of a node's instance, if this update must protect the node from that group. Once the update's stream
+    /// names any group, every worker must protect the nodes, even a worker whose configuration refuses members of
+    /// groups.
     fn group_of(&self, node: &NodeName) -> Option<&str> {
         let is_allowed = self.signals.setup.spec.group_access() != GroupAccess::Refuse;
         if !is_allowed && self.update.groups.by_name.is_empty() {
@@ -102,7 +103,8 @@ impl Deciding<'_> {
         step.or_else(|| self.suspend_again())
     }
 
-    /// The outcome of a call, once it was refused, the group reports its effect, or it can no longer take effect.
+    /// The event that records a call's outcome. The outcome is known once the call is refused, once the group reports
+    /// the call's effect, or once the call can no longer take effect.
     fn call_outcome(&self, name: &str, call: &GroupCall) -> Option<NewEntry> {
         let event = |outcome, processes, reason: Option<&str>| {
             let (group, reason) = (name.to_owned(), reason.map(str::to_owned));
@@ -128,8 +130,9 @@ impl Deciding<'_> {
             return event(Outcome::Succeeded, changed, None);
         }
         self.signals.groups.described_since(name, settled.after(REPORTED_WITHIN))?;
-        // If AWS accepted the suspension, record all its processes as ours. The group may report them later, and they
-        // would never be resumed if they were mistaken for a suspension by the group's owner.
+        // If AWS accepted the call, record all requested processes as suspended by this update, even if the group does
+        // not report them yet. Otherwise they could later be mistaken for the owner's suspension, and would never be
+        // resumed.
         let processes = if was_accepted && call.suspends { call.processes.clone() } else { changed };
         event(Outcome::Unknown, processes, Some("the group does not report the change"))
     }

@@ -23,12 +23,12 @@ use crate::update::state::{InHand, STOP_NOT_DONE, Step, TURNED_BACK};
 
 /// The update parks after this many failed attempts to suspend a group. With their backoff they span a minute.
 const ATTEMPTS_BEFORE_PARKING: u32 = 6;
-/// A failed read before a call is repeated after this time, until the call's intent expires.
+/// The delay before retrying a failed read that precedes a call. The retries end when the call's intent expires.
 const READ_RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// Returns a copy of the instances without the current node's hold tag, for the node lifecycle to use after a lifted
-/// suspension. The tag would keep the node stopped for minutes. Returns `None` if there is no lifted suspension or no
-/// such tag.
+/// Returns a copy of the instances in which the current node has no hold tag. The node lifecycle uses this copy after a
+/// suspension was lifted, because the tag would keep the node stopped for minutes. Returns `None` if there is no lifted
+/// suspension or no such tag.
 pub(in crate::aggregate::decide) fn without_hold_tag(
     update: &Update,
     observed: &Observed<'_>,
@@ -55,8 +55,8 @@ impl Deciding<'_> {
         self.lift_blocks().or_else(|| self.takes_nodes_down().then(|| self.protect(node))?)
     }
 
-    /// The step that replaces `event`, if the event is an intent to take the current node down and the node's group is
-    /// not protected.
+    /// Returns the step to take instead of recording `event`, if that event would take the current node down while the
+    /// node's group is not protected.
     pub(in crate::aggregate::decide) fn group_blocks(&self, current: &InHand, event: &Event) -> Option<Decision> {
         // Once the instance has been started, a further stop or reboot is part of the node's recovery.
         let is_first = current.started_type.is_none();
@@ -68,7 +68,8 @@ impl Deciding<'_> {
             _ => None,
         }?;
         if is_first && current.step == Step::Stopping {
-            // The previous stop intent had no effect. Record that, so that the node counts as in service meanwhile.
+            // The previous stop intent had no effect. Record that, so that the node counts as in service while the stop
+            // is blocked.
             return Some(Decision::record_event(ForeignChangeSeen {
                 node: current.node.clone(),
                 attempt: current.attempt,
@@ -140,7 +141,8 @@ impl Deciding<'_> {
         self.park(Some(GateName::GroupSuspension), GROUP_NOT_SUSPENDED, found, remedy.into())
     }
 
-    /// Suspends a group that is not protected, or parks if this worker may not or cannot do so.
+    /// Suspends a group that is not protected. Parks the update if this worker is not allowed to suspend the group, or
+    /// keeps failing to.
     fn suspend(&self, node: &NodeName, group: &Group, state: &GroupState) -> Decision {
         if let Some(request) = self.suspension_request(group).filter(|_| self.may_call(state)) {
             return Decision::record(request);
@@ -196,7 +198,7 @@ impl Deciding<'_> {
         Some(Decision::Record([lifted].into_iter().chain(again).chain([alert]).collect()))
     }
 
-    /// Parks the update while no operator has acknowledged a lifted suspension.
+    /// Parks the update after a suspension was lifted, until an operator acknowledges the change.
     pub(super) fn lift_blocks(&self) -> Option<Decision> {
         let (name, processes) = self.update.groups.lifted.as_ref()?;
         let UpdateParked { found, remedy, .. } = self.lift_alert(name, processes);

@@ -1,7 +1,7 @@
 //! The cleanup that resumes the processes which the update suspended.
 //!
-//! A resumed group immediately replaces any member that fails its health checks, and a suspended group does not run
-//! them. The worker therefore queries EC2 and the load balancers itself, and resumes only if every member would pass.
+//! A suspended group runs no health checks. Once it is resumed, it immediately replaces any member that fails them. The
+//! worker therefore queries EC2 and the load balancers itself, and resumes only if every member would pass.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ const HEALTH_MAX_AGE: Duration = Duration::from_secs(8);
 
 /// How far the resume of one group has come.
 enum Resumption {
-    /// No process that the update suspended is still suspended.
+    /// The update has no processes left to resume.
     Done,
     /// These processes can be resumed now.
     Ready(Vec<String>),
@@ -32,7 +32,8 @@ enum Resumption {
 }
 
 impl Deciding<'_> {
-    /// The step that precedes the final event. `None` if the update does not end now, or no group needs anything.
+    /// The next step in resuming the groups, which must be done before the update's final event. `None` if the update
+    /// is not about to end, or if nothing is left to do.
     pub(in crate::aggregate::decide) fn resume_groups(&self) -> Option<Decision> {
         if self.update.groups.by_name.is_empty() || !self.ends_the_update() {
             return None;
