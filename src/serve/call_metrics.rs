@@ -169,6 +169,7 @@ fn ec2<T>(result: &Result<T, FleetError>) -> &'static str {
 }
 
 #[async_trait]
+#[deny(clippy::missing_trait_methods, reason = "a default method would hide the adapter's implementation")]
 impl EventLog for Instrumented<dyn EventLog> {
     async fn append(&self, s: &StreamName, e: Expected, v: Vec<NewEvent>) -> Result<Appended, AppendError> {
         self.measure("append", appended, self.inner.append(s, e, v)).await
@@ -207,6 +208,7 @@ impl EventLog for Instrumented<dyn EventLog> {
 }
 
 #[async_trait]
+#[deny(clippy::missing_trait_methods, reason = "a default method would hide the adapter's implementation")]
 impl ClusterAdmin for Instrumented<dyn ClusterAdmin> {
     async fn gossip(&self, n: &Address) -> Result<View, NodeError> {
         self.measure("gossip", node, self.inner.gossip(n)).await
@@ -268,6 +270,7 @@ impl ClusterAdmin for Instrumented<dyn ClusterAdmin> {
 }
 
 #[async_trait]
+#[deny(clippy::missing_trait_methods, reason = "a default method would hide the adapter's implementation")]
 impl Fleet for Instrumented<dyn Fleet> {
     fn own_instance(&self) -> Option<&InstanceId> {
         self.inner.own_instance()
