@@ -9,7 +9,6 @@ use serde::Serialize;
 pub use self::operation_plan::{OperationPlan, PlannedFreeze};
 use super::{columns, plain, short_seconds};
 use crate::domain::ids::{Address, ClusterName, InstanceId, InstanceType, NodeName};
-use crate::domain::words::counted;
 use crate::update::event::{CheckOutcome, PlannedCheck, Reason, Role, Severity, UpdateRequested};
 use crate::update::plan::{Assessment, find as catalogued};
 use crate::update::state::FROZEN;
@@ -145,7 +144,7 @@ fn steps(found: &Assessment) -> Vec<PlannedStep> {
 
 /// The line for a check that passed: its title and the finding.
 fn passed_line(check: &PlannedCheck) -> String {
-    let found = counted(&check.found);
+    let found = check.found.clone();
     match catalogued(&check.code) {
         Some(known) if known.holds == found => found,
         Some(known) => format!("{}: {found}", known.holds),
@@ -204,7 +203,7 @@ fn findings(alike: &[&PlannedCheck]) -> Vec<String> {
     let mut groups: Vec<(String, Vec<&str>)> = Vec::new();
     for check in alike {
         let unknown = if check.outcome == Some(CheckOutcome::Unknown) { "unknown: " } else { "" };
-        let found = format!("{unknown}{}", counted(&check.found));
+        let found = format!("{unknown}{}", check.found);
         let node = check.node.as_ref().map(NodeName::as_str).filter(|node| !check.found.contains(node));
         match groups.iter_mut().find(|(known, _)| *known == found) {
             Some((_, nodes)) => nodes.extend(node),
@@ -297,7 +296,7 @@ impl PlanView {
         for r in self.reasons.iter().filter(|r| !self.checks.iter().any(|c| c.code == r.code)) {
             let details = vec![format!("required: {}", r.wanted), format!("fix: {}", r.remedy)];
             let status = if r.code == FROZEN { CheckStatus::Blocked } else { CheckStatus::Refused };
-            push(status, &[format!("{}: {}", r.code, counted(&r.found))], details);
+            push(status, &[format!("{}: {}", r.code, r.found)], details);
         }
         // A refusal often makes other checks unknown, for example if the target type does not exist. Their details are
         // hidden until the refusal is fixed.
@@ -515,15 +514,6 @@ note     restartPolicy: unknown: x
         for (window, not_before, expected) in rows {
             assert_eq!(not_yet(&UpdateRequested { window, not_before, ..request() }, now), expected);
         }
-    }
-
-    /// The stored finding stays unchanged, because it is hashed into the plan digest.
-    #[test]
-    fn one_voter_is_displayed_in_the_singular_but_stored_unchanged() {
-        let few = check("tooFewVoters", CheckOutcome::Failed, Severity::Refuse);
-        let view = PlanView::of(&request(), &found(vec![PlannedCheck { found: "1 voters".into(), ..few }]), vec![]);
-        assert!(view.to_string().contains("REFUSED  tooFewVoters: 1 voter\n"), "{view}");
-        assert_eq!(view.checks[0].found, "1 voters");
     }
 
     #[test]

@@ -5,11 +5,11 @@ pub fn count(number: usize, of: &str) -> String {
     format!("{number} {of}{}", if number == 1 { "" } else { "s" })
 }
 
-/// Nouns that some preflight findings put in the plural even for a count of one. Those findings are hashed into the
-/// plan digest, so their text cannot change.
+/// The nouns that older releases put in the plural even for a count of one.
 const ALWAYS_PLURAL: [&str; 4] = ["voter", "voting member", "core", "thread"];
 
-/// Corrects the plural in a preflight finding for display: `1 voters` becomes `1 voter`.
+/// Corrects the plural in a preflight finding of an older release: `1 voters` becomes `1 voter`. Current findings need no
+/// correction, so this function is kept only for API compatibility.
 pub fn counted(text: &str) -> String {
     let singularize = |shown: String, of: &&str| shown.replace(&format!(" 1 {of}s"), &format!(" 1 {of}"));
     ALWAYS_PLURAL.iter().fold(format!(" {text}"), singularize).split_off(1)

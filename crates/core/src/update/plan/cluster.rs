@@ -168,22 +168,24 @@ pub(super) fn voters_differ(input: &CheckInput<'_>) -> Finding {
         return Finding::NOT_APPLICABLE;
     }
     let voting = input.voting().count();
-    Finding::failed_if(voting != voters.0 as usize, format!("{voting} voting members, {} configured", voters.0))
+    let found = format!("{}, {} configured", count(voting, "voting member"), voters.0);
+    Finding::failed_if(voting != voters.0 as usize, found)
+        .digested_as(format!("{voting} voting members, {} configured", voters.0))
 }
 
 pub(super) fn too_few_voters(input: &CheckInput<'_>) -> Finding {
     let Some(voters) = input.voters else { return Finding::NOT_APPLICABLE };
-    let found = format!("{} voters", voters.0);
-    match (voters.0 < 3, input.request.accept_downtime) {
-        (false, _) => Finding::passed(found),
-        (true, Some(true)) => Finding::warned(format!("{found}; the downtime is accepted by the request")),
-        (true, Some(false) | None) => Finding::failed(found),
-    }
+    let (finding, suffix): (fn(String) -> Finding, _) = match (voters.0 < 3, input.request.accept_downtime) {
+        (false, _) => (Finding::passed, ""),
+        (true, Some(true)) => (Finding::warned, "; the downtime is accepted by the request"),
+        (true, Some(false) | None) => (Finding::failed, ""),
+    };
+    finding(count(voters.0 as usize, "voter") + suffix).digested_as(format!("{} voters{suffix}", voters.0))
 }
 
 pub(super) fn even_voters(input: &CheckInput<'_>) -> Finding {
     let Some(voters) = input.voters else { return Finding::NOT_APPLICABLE };
-    Finding::failed_if(voters.0.is_multiple_of(2), format!("{} voters", voters.0))
+    Finding::failed_if(voters.0.is_multiple_of(2), count(voters.0 as usize, "voter"))
 }
 
 pub(super) fn unknown_member(input: &CheckInput<'_>) -> Finding {

@@ -8,6 +8,7 @@ use super::check::{CheckInput, NodeInput};
 use super::finding::{Finding, not_reported};
 use crate::domain::inspection::{Attributes, Ec2Answer, ScheduledEvent};
 use crate::domain::instance::{FENCE_TAG, HOLD_TAG, InstanceState};
+use crate::domain::words::count;
 use crate::update::spec::Operation;
 
 /// A scheduled event counts as imminent if it is due within this time plus the requested delays between nodes. An
@@ -196,10 +197,12 @@ pub(super) fn cpu_options(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Findi
     let threads = details.threads_per_core.zip(usual.and_then(|t| t.threads_per_core));
     match (cores, threads) {
         (Some((cores, usual_cores)), Some((threads, usual_threads))) => {
-            let actual = format!("{} has {cores} cores with {threads} threads each", node.name);
-            let found = format!("{actual}, {present} defaults to {usual_cores} with {usual_threads}");
-            Finding::failed_if((cores, threads) != (usual_cores, usual_threads), found)
-                .digested_as(format!("{actual}, {present} by itself {usual_cores} with {usual_threads}"))
+            let (name, usual) = (node.name, format!("{usual_cores} with {usual_threads}"));
+            let actual = format!("{} with {} each", count(cores as usize, "core"), count(threads as usize, "thread"));
+            let found = format!("{name} has {actual}, {present} defaults to {usual}");
+            Finding::failed_if((cores, threads) != (usual_cores, usual_threads), found).digested_as(format!(
+                "{name} has {cores} cores with {threads} threads each, {present} by itself {usual}"
+            ))
         }
         (None, _) | (_, None) => not_reported(format!("the CPU cores of {} and {present}", node.instance.id)),
     }

@@ -9,7 +9,6 @@ use std::fmt;
 use super::commands::{Gate, UpdateRequested};
 use crate::domain::ids::{Incarnation, NodeName, Revision, WorkerName};
 use crate::domain::stored::stored;
-use crate::domain::words::counted;
 use crate::domain::writes::{ProbedWrites, at_most};
 
 pub use ends::*;
@@ -155,7 +154,7 @@ impl Reason {
 
 impl fmt::Display for Reason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}", self.code, counted(&self.found))?;
+        write!(f, "{}: {}", self.code, self.found)?;
         if !self.wanted.is_empty() {
             write!(f, "; expected {}", self.wanted)?;
         }
