@@ -8,6 +8,7 @@ use uuid::Uuid;
 use super::group_events::*;
 use crate::domain::ids::{InstanceType, NodeName, ProcessId, Revision};
 use crate::domain::stored::stored;
+pub use crate::domain::survey_details::ManagedNode;
 use crate::update::event::Event;
 use crate::update::spec::Spec;
 use crate::update::state::Recorded;
@@ -115,18 +116,6 @@ stored! {
     struct AcceptedFields {
         /// The operation and its options.
         spec: Spec,
-    }
-
-    /// A node whose instance type is also defined elsewhere, and has to be changed there too.
-    #[derive(Eq)]
-    #[non_exhaustive]
-    struct ManagedNode {
-        /// The node.
-        node: NodeName,
-        /// The infrastructure-as-code tool that manages the node's instance, such as `Terraform`.
-        tool?: String,
-        /// The Auto Scaling group of the node's instance.
-        auto_scaling_group?: String,
     }
 
     /// Added to `UpdatePlanned`.

@@ -6,6 +6,21 @@ use super::capacity::ReservationInspection;
 use super::ids::{InstanceId, NodeName};
 use super::inspection::Asked;
 use super::scavenge::AutoScavenge;
+use super::stored::stored;
+
+stored! {
+    /// A node whose instance type is also defined elsewhere, and has to be changed there too.
+    #[derive(Eq)]
+    #[non_exhaustive]
+    struct ManagedNode {
+        /// The node.
+        node: NodeName,
+        /// The infrastructure-as-code tool that manages the node's instance, such as `Terraform`.
+        tool?: String,
+        /// The Auto Scaling group of the node's instance.
+        auto_scaling_group?: String,
+    }
+}
 
 /// Facts about the members that are collected once, before the update is planned.
 #[derive(Clone, Debug, Default)]

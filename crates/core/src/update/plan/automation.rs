@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 
 use super::check::CheckInput;
 use super::finding::Finding;
-use crate::aggregate::ManagedNode;
 use crate::domain::instance::Instance;
-use crate::domain::survey_details::SurveyDetails;
+use crate::domain::survey_details::{ManagedNode, SurveyDetails};
 use crate::update::event::PlannedMember;
 use crate::update::observed::Survey;
 
