@@ -182,9 +182,9 @@
         TypeModified: node({ instance: str, type: str, ec2: ec2, returnTicket: def(bool) }),
         InstanceStartRequested: node({ instance: str, type: str }),
         InstanceStarted: node({ instance: str, type: str, ec2: ec2, returnTicket: def(bool) }),
-        InstanceStartFailed: node({ instance: str, type: str, code: str, again: bool, ec2: ec2 }),
+        InstanceStartFailed: node({ instance: str, type: str, code: str, again: bool, ec2: ec2, ec2Message: def(str) }),
         InstanceRebootRequested: node({ instance: str, type: str }),
-        InstanceRebooted: node({ instance: str, type: str, ec2: ec2, code: opt(str) }),
+        InstanceRebooted: node({ instance: str, type: str, ec2: ec2, code: opt(str), ec2Message: def(str) }),
         TaskStarted: node({
             instance: str, task: str, run: uuid, process: opt(uuid), timeoutSeconds: def(num), restart: opt(restart),
             baseline: opt(obj({ nodeWriter: i64, nodeCommit: i64, leaderWriter: i64, leaderCommit: i64 }))

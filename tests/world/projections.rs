@@ -287,14 +287,16 @@ fn released_streams_agree_with_the_fold_and_name_their_phases() {
 
 #[test]
 fn added_types_and_fields_are_trusted_only_if_they_decode() {
-    let lines = released_stream("command");
+    let (command, restart) = (released_stream("command"), released_stream("restart-with-hooks"));
     let mut run = engine(UPDATE_STATE, false);
     let mut tried = 0;
     for file in std::fs::read_dir(file("../events/added")).unwrap().map(|entry| entry.unwrap().path()) {
         let name = file.file_name().unwrap().to_str().unwrap().split('.').next().unwrap();
+        // The example replaces the first event of its type. If there is none, it replaces the outcome of a start or task.
+        let (lines, outcome) =
+            if name == "InstanceStartFailed" { (&restart, "InstanceStarted") } else { (&command, "TaskEnded") };
         let position = |name: &str| lines.iter().position(|line| line.event_type == name);
-        // Replace the first event of this type, or insert the example while the command is running.
-        let at = position(name).or(position("TaskEnded")).unwrap();
+        let at = position(name).or(position(outcome)).unwrap();
         let mut records = records(&lines[..=at]);
         let before = (at > 0).then(|| state_after(&records[..at]));
         let example = Line::new(name, &serde_json::from_slice(&std::fs::read(&file).unwrap()).unwrap());

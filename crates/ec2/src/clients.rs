@@ -107,7 +107,7 @@ impl Ec2Clients {
 
     /// The client in use.
     pub(super) fn get(&self) -> Client {
-        self.current().services.ec2.clone()
+        self.services().ec2
     }
 
     /// The clients in use, for all services.
