@@ -91,6 +91,9 @@ struct Play {
     store: SimPorts,
     workers: Vec<Slot>,
     random: Random,
+    /// When the worlds were created. The wall clock shows [`START`] at this instant.
+    created: Instant,
+    /// When the request was sent. The times in the scenario count from this instant.
     began: Instant,
     update: Uuid,
     /// The number of superseding requests sent.
@@ -162,6 +165,7 @@ impl Play {
                 .map(|after| Slot { running: None, comes_up: began + *after, lives: 0 })
                 .collect(),
             random: Random::named(seed, "play"),
+            created: began,
             began,
             update: Uuid::from_u128(0xabc0_0001),
             superseding: 0,
@@ -405,7 +409,7 @@ impl Play {
             log: ports.clone(),
             clock: Arc::new(SteppedClock {
                 shared: self.shared.clone(),
-                inner: SystemClock::start_at(START + self.began.elapsed()),
+                inner: SystemClock::start_at(START + self.created.elapsed()),
             }),
             limits: Limits::default(),
         };
@@ -541,7 +545,7 @@ impl Play {
             Act::FreezeCluster(for_) => {
                 self.was_frozen = true;
                 let off = jiff::SignedDuration::from_secs(*self.shared.clock_offset.lock().unwrap());
-                let until = START + self.began.elapsed() + off + for_;
+                let until = START + self.created.elapsed() + off + for_;
                 self.append(FREEZES.into(), "ClusterFrozen", json!({ "until": until, "by": "ann" }));
             }
             Act::ThawCluster => self.append(FREEZES.into(), "ClusterThawed", json!({ "by": "ann" })),

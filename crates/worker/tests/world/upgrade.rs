@@ -239,6 +239,13 @@ fn assert_readable(now: &Value, then: &Value, path: &str) {
         (Value::Object(_), Value::Object(fields)) => {
             fields.iter().for_each(|(name, then)| assert_readable(&now[name], then, &format!("{path}.{name}")));
         }
+        // Checks have been added since, so pair them by code.
+        (Value::Array(now), Value::Array(then)) if path.ends_with(".checks") => {
+            let pairs =
+                then.iter().filter_map(|then| Some((now.iter().find(|now| now["code"] == then["code"])?, then)));
+            let compared = pairs.map(|(now, then)| assert_readable(now, then, path)).count();
+            assert_eq!(compared, then.len(), "{path}");
+        }
         (Value::Array(now), Value::Array(then)) => now.iter().zip(then).for_each(|(a, b)| assert_readable(a, b, path)),
         (Value::Number(now), Value::Number(then)) => {
             assert!(then.is_f64() || !now.is_f64(), "{path}: {now}, was {then}")

@@ -15,7 +15,11 @@ const SPARE_CHUNKS: u64 = 3;
 pub(super) fn disk_space(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
     let Operation::Scavenge(options) = input.spec.operation() else { return Finding::NOT_APPLICABLE };
     let needed = (u64::from(options.threads.unwrap_or(1)) + SPARE_CHUNKS) * CHUNK_BYTES;
-    match input.observed.watch.node(node.name).and_then(|track| track.disk()) {
+    let track = input.observed.watch.node(node.name);
+    match track.and_then(|track| track.disk()) {
+        None if track.is_none_or(|track| track.own(input.now).is_none()) => {
+            input.after_grace_period(format!("{} has not reported its database disk", node.name), Finding::unknown)
+        }
         None => Finding::unknown(format!("{} does not report its database disk", node.name)),
         Some(disk) if disk.available >= needed => Finding::passed(format!("at least {} free", gigabytes(needed))),
         Some(disk) => Finding::failed(format!(
