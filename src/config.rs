@@ -31,6 +31,9 @@ pub(crate) use self::settings::Settings;
 /// The configuration file that is read by default.
 pub const DEFAULT_FILE: &str = "esdb-rollout.toml";
 
+/// The only top-level key that is not a section.
+const STANDING_WORKER: &str = "standing_worker";
+
 /// The default limit for replication lag and index lag.
 pub const DEFAULT_MAX_REPLICATION_DELAY: Duration = Duration::from_secs(5);
 
@@ -79,7 +82,7 @@ impl LoginSource {
         };
         let bytes = text::read(path).map_err(|error| match error.kind() {
             ErrorKind::FileTooLarge => bad(format!("more than {} MiB", text::MAX_FILE_MIB), "correct the path"),
-            _ => bad(error.to_string(), "correct `credentials_file`, or create the file with mode 0600"),
+            _ => bad(text::unreadable(&error), "correct `credentials_file`, or create the file with mode 0600"),
         })?;
         let text = text::decode(bytes).map_err(|found| bad(found, text::REMEDY))?;
         let line = text.trim_end_matches(['\r', '\n']);
@@ -231,7 +234,7 @@ impl ConfigError {
     /// An error for a failed read of a configuration file. `remedy` applies unless the file is too large.
     fn read_failed(file: &Path, error: &io::Error, remedy: &str) -> Self {
         if error.kind() != ErrorKind::FileTooLarge {
-            return Self::unreadable_file(file, "a readable file", error.to_string(), remedy);
+            return Self::unreadable_file(file, "a readable file", text::unreadable(error), remedy);
         }
         let limit = text::MAX_FILE_MIB;
         Self::unreadable_file(file, &format!("at most {limit} MiB"), format!("more than {limit} MiB"), "check the path")
@@ -553,6 +556,11 @@ impl Section {
         reader.problem(&self.key(key), expected, "nothing", "add it");
     }
 
+    /// Reports a top-level key that follows a section's heading, which makes it part of that section.
+    fn misplaced(&self, reader: &mut ConfigReader, key: &str) {
+        reader.problem(&self.key(key), "a key of this section", "a top-level key", "move it above the first section");
+    }
+
     fn strings(&mut self, reader: &mut ConfigReader, key: &'static str) -> Option<Vec<String>> {
         self.take(reader, key, "a list of quoted strings", |v| match v {
             Value::String(text) => text.split(',').map(|part| non_empty_string(&part.into())).collect(),
@@ -576,6 +584,7 @@ impl Section {
         for (key, value) in &self.table {
             match value.as_table() {
                 Some(table) => tables.push((key.clone(), reader.section(self.key(key), table.clone()))),
+                None if key == STANDING_WORKER => self.misplaced(reader, key),
                 None => reader.problem(
                     &self.key(key),
                     "a section",
@@ -590,7 +599,11 @@ impl Section {
     fn end(self, reader: &mut ConfigReader) {
         let expected = format!("one of {}", self.known.join(", "));
         for key in self.table.keys() {
-            reader.problem(&self.key(key), &expected, "an unknown key", "correct or remove it");
+            if key == STANDING_WORKER {
+                self.misplaced(reader, key);
+            } else {
+                reader.problem(&self.key(key), &expected, "an unknown key", "correct or remove it");
+            }
         }
     }
 }
@@ -751,7 +764,8 @@ tls = false
                 "clusters.p.nodes.n: expected a section, found a number; write [clusters.p.nodes.n]",
             ),
             (&format!("[clusters.\"a b\"]\n{seeds}"), "clusters.a b: expected a name that has no spaces"),
-            ("[store\n", "dir/x.toml: line 1: expected TOML"),
+            ("[store\n", "dir/x.toml: line 1: expected TOML, found a syntax error ("),
+            (&format!("[clusters.p]\n{seeds}standing_worker = false\n"), "move it above the first section"),
         ];
         for (text, expected) in table {
             let found = problems(text);

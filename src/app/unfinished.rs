@@ -7,10 +7,11 @@ use crate::app::admissions::{admissions, admissions_without_leader};
 use crate::app::failure::Failure;
 use crate::app::tracked::{Tracked, read_many};
 use crate::app::waiting_requests::recent_updates;
-use crate::domain::ids::{ClusterName, UpdateId};
+use crate::domain::ids::{ClusterName, NodeName, UpdateId};
 use crate::exit::Exit;
 use crate::ports::{Clock, EventLog};
 use crate::update::event::{Event, UpdateRequested};
+use crate::views::quoted;
 use crate::views::why::PAUSED_BY_APPLY;
 use crate::worker::{heir, read_without_leader};
 
@@ -70,6 +71,28 @@ pub(crate) async fn unfinished_update(
     let Some(update) = heir(log, clock, latest, cluster).await?.or(admitted.active) else { return Ok(None) };
     let tracked = read_even_without_leader(log, clock, update).await?;
     Ok(Some(tracked).filter(|tracked| tracked.state().end.is_none()))
+}
+
+/// Returns the update that `tracked` is waiting to supersede, unless that update has ended.
+pub(crate) async fn superseded_update(
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+    tracked: &Tracked,
+) -> Result<Option<Tracked>, Failure> {
+    let request = tracked.state().request.as_ref().filter(|_| tracked.state().holder.is_none());
+    let Some(old) = request.and_then(|request| request.supersedes) else { return Ok(None) };
+    Ok(Some(Tracked::read(log, clock, old).await?).filter(|old| old.state().end.is_none()))
+}
+
+/// The current node of an update, if it is out of service.
+pub(crate) fn node_out_of_service(tracked: &Tracked) -> Option<&NodeName> {
+    let current = tracked.state().in_hand.as_ref().filter(|_| tracked.history.update().node_is_out_of_service());
+    current.map(|current| &current.node)
+}
+
+/// The command that brings back the node of a cluster's unfinished update.
+pub(crate) fn recover_command(cluster: &ClusterName) -> String {
+    format!("esdb-rollout apply --recover --cluster {}", quoted(cluster.as_str()))
 }
 
 /// Whether an update does what `request` and `spec` ask for. The requester, the reason and the plan digest may differ,

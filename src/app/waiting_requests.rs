@@ -163,6 +163,11 @@ pub(crate) async fn standing_worker(
     }
 }
 
+/// Whether a running worker accepts requests for `cluster`. Returns `None` if heartbeats cannot be read.
+pub(crate) async fn is_served(log: &dyn EventLog, clock: &dyn Clock, cluster: &ClusterName) -> Option<bool> {
+    listen_for_workers(log, clock, cluster).await.ok().map(|workers| matches!(workers, Workers::Serving(_)))
+}
+
 /// Whether the update's lease holder is a standing worker. The holder's last heartbeat decides this, however old that
 /// heartbeat is.
 pub(crate) async fn holder_is_standing_worker(log: &dyn EventLog, state: &State) -> bool {

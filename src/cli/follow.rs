@@ -13,12 +13,13 @@ pub use crate::cli::compat::entry_points::show;
 use crate::cli::failure::{Failure, ignore_broken_pipe};
 use crate::cli::heard::Pulse;
 use crate::cli::{Output, note, print};
-use crate::domain::ids::{NodeName, UpdateId};
+use crate::domain::ids::{Incarnation, NodeName, UpdateId};
 use crate::domain::time::Moment;
 use crate::exit::Exit;
 use crate::lease::HEARTBEAT_EVERY;
 use crate::ports::{Clock, EventLog, ReadError};
 use crate::update::event::NodeResult;
+use crate::update::state::Holder;
 use crate::views::plain;
 use crate::views::timeline::Line;
 use crate::views::trouble::{Account, Heard, STORE_AWAY, Trouble};
@@ -54,59 +55,9 @@ pub struct Follow {
 pub async fn follow(log: &dyn EventLog, clock: &dyn Clock, how: Follow) -> Result<Exit, Failure> {
     let mut interrupt = signal(SignalKind::interrupt())
         .map_err(|e| Failure::other(anyhow::Error::new(e).context("cannot listen for signals")))?;
-    follow_until(log, clock, how, async { _ = interrupt.recv().await }).await
-}
-
-/// Like [`follow`], but stops when `interrupted` completes instead of on Ctrl-C.
-pub(super) async fn follow_until(
-    log: &dyn EventLog,
-    clock: &dyn Clock,
-    how: Follow,
-    interrupted: impl Future<Output = ()>,
-) -> Result<Exit, Failure> {
-    let (started, mut interrupted) = (clock.now(), std::pin::pin!(interrupted));
     let mut follower = Follower::new(how, Tracked::read(log, clock, how.update).await?);
-    let mut no_worker = NoWorkerWarning { since: started, reported: false };
-    let exit = loop {
-        follower.show(log, clock).await?;
-        let Follower { tracked, supersede, display, .. } = &follower;
-        match Exit::of(tracked.state()) {
-            Some(Exit::Waiting) if how.stay => {}
-            Some(exit) => break exit,
-            None => {}
-        }
-        let elapsed = clock.now().since(started);
-        if how.timeout.is_some_and(|limit| elapsed >= limit) {
-            break Exit::TimedOut;
-        }
-        let has_worker = tracked.state().holder.is_some() || supersede.waits() || supersede.is_unknown;
-        if no_worker.should_report(has_worker, clock.now()) {
-            display.note(&format!(
-                "no worker has picked up the update after {} s; check that a worker is configured for this event store \
-                 and cluster, or start one: esdb-rollout worker",
-                NO_WORKER_WARNING_DELAY.as_secs()
-            ));
-        }
-        let left = how.timeout.map_or(POLL_INTERVAL, |limit| POLL_INTERVAL.min(limit.saturating_sub(elapsed)));
-        tokio::select! {
-            () = tokio::time::sleep(left.max(Duration::from_millis(1))) => {}
-            () = &mut interrupted => break Exit::Interrupted,
-        }
-        follower.refresh(log, clock).await?;
-    };
-    follower.finish(log, clock).await?;
-    if exit == Exit::Interrupted {
-        note(&format!("the update continues; to watch it again: esdb-rollout watch {}", how.update));
-    } else if exit == Exit::TimedOut {
-        note(&format!(
-            "--timeout expired, and the update continues; to watch it again: esdb-rollout watch {}",
-            how.update
-        ));
-    } else if exit == Exit::Other {
-        note(
-            "cannot read the rest of the update's history; if a newer version of esdb-rollout wrote it, use that version",
-        );
-    }
+    let exit = follower.follow_until(log, clock, how, async { _ = interrupt.recv().await }).await?;
+    follower.conclude(log, clock, exit).await?;
     Ok(exit)
 }
 
@@ -120,12 +71,71 @@ pub(super) struct Follower {
     outage: StoreOutage,
     supersede: SupersedeWait,
     monitor: HolderMonitor,
+    /// Whether this process is ready to take over the lease. An unresponsive lease holder then needs no operator.
+    pub is_standby: bool,
 }
 
 impl Follower {
     pub fn new(how: Follow, tracked: Tracked) -> Self {
         let (outage, supersede, monitor) = Default::default();
-        Self { tracked, output: how.output, display: UpdateDisplay::new(how), shown: 0, outage, supersede, monitor }
+        let (output, display) = (how.output, UpdateDisplay::new(how));
+        Self { tracked, output, display, shown: 0, outage, supersede, monitor, is_standby: false }
+    }
+
+    /// Displays the update until it ends or needs attention, the timeout expires, or `interrupted` completes. Returns
+    /// the exit code.
+    pub async fn follow_until(
+        &mut self,
+        log: &dyn EventLog,
+        clock: &dyn Clock,
+        how: Follow,
+        interrupted: impl Future<Output = ()>,
+    ) -> Result<Exit, Failure> {
+        let (started, mut interrupted) = (clock.now(), std::pin::pin!(interrupted));
+        let mut no_worker = NoWorkerWarning { since: started, reported: false };
+        loop {
+            self.show(log, clock).await?;
+            let Follower { tracked, supersede, display, .. } = &*self;
+            match Exit::of(tracked.state()) {
+                Some(Exit::Waiting) if how.stay => {}
+                Some(exit) => return Ok(exit),
+                None => {}
+            }
+            let elapsed = clock.now().since(started);
+            if how.timeout.is_some_and(|limit| elapsed >= limit) {
+                return Ok(Exit::TimedOut);
+            }
+            let has_worker = tracked.state().holder.is_some() || supersede.waits() || supersede.is_unknown;
+            if no_worker.should_report(has_worker, clock.now()) {
+                display.note(&format!(
+                    "no worker has picked up the update after {} s; check that a worker is configured for this event \
+                     store and cluster, or start one: esdb-rollout worker",
+                    NO_WORKER_WARNING_DELAY.as_secs()
+                ));
+            }
+            let left = how.timeout.map_or(POLL_INTERVAL, |limit| POLL_INTERVAL.min(limit.saturating_sub(elapsed)));
+            tokio::select! {
+                () = tokio::time::sleep(left.max(Duration::from_millis(1))) => {}
+                () = &mut interrupted => return Ok(Exit::Interrupted),
+            }
+            self.refresh(log, clock).await?;
+        }
+    }
+
+    /// Prints the final status after [`Self::follow_until`], and explains an `exit` that is not the update's result.
+    pub async fn conclude(&mut self, log: &dyn EventLog, clock: &dyn Clock, exit: Exit) -> Result<(), Failure> {
+        self.finish(log, clock).await?;
+        let continues = format!("the update continues; to watch it again: esdb-rollout watch {}", self.tracked.update);
+        match exit {
+            Exit::Interrupted => note(&continues),
+            Exit::TimedOut => note(&format!("--timeout expired, and {continues}")),
+            Exit::Other => note(
+                "cannot read the rest of the update's history; if a newer version of esdb-rollout wrote it, use that \
+                 version",
+            ),
+            _ => {}
+        }
+        Ok(())
     }
 
     /// Displays the new events and the current status.
@@ -135,7 +145,11 @@ impl Follower {
             self.display.event(&Line::in_history(recorded, history))?;
         }
         self.shown = history.recorded().len();
-        let observed = self.observe(log, clock).await;
+        let mut observed = self.observe(log, clock).await;
+        if self.is_standby {
+            observed.silent = None;
+            self.monitor.reported.take_if(|(code, _)| *code == NO_WORKER);
+        }
         if let Some(why) = observed.held_back.as_ref().filter(|why| self.supersede.should_report(why)) {
             self.display.note(&plain(&why.line()));
         }
@@ -196,7 +210,7 @@ impl Follower {
 
     fn show_status(&mut self, observed: &Heard, clock: &dyn Clock) {
         let account = self.tracked.account(observed, clock);
-        if let Some(message) = self.monitor.status_change(&account) {
+        if let Some(message) = self.monitor.status_change(&account, self.tracked.state().holder.as_ref()) {
             self.display.note(&message);
         }
         self.display.account(&account);
@@ -216,8 +230,8 @@ pub fn show_account(account: &Account, output: Output) -> Result<(), Failure> {
 struct HolderMonitor {
     pulse: Option<Pulse>,
     polled: Option<Moment>,
-    /// The code of the last observed problem that was printed.
-    reported: Option<String>,
+    /// The code of the last observed problem that was printed, and the lease holder at that time.
+    reported: Option<(String, Option<Incarnation>)>,
 }
 
 impl HolderMonitor {
@@ -245,13 +259,19 @@ impl HolderMonitor {
 
     /// Returns a message for a problem that no event records, such as an unresponsive worker. There is one message when
     /// the problem appears, and one when the worker responds again or another worker takes over.
-    fn status_change(&mut self, account: &Account) -> Option<String> {
+    fn status_change(&mut self, account: &Account, holder: Option<&Holder>) -> Option<String> {
         let problem = account.trouble.as_ref().filter(|trouble| trouble.is_heard());
-        let was = std::mem::replace(&mut self.reported, problem.map(|trouble| trouble.why.code.clone()));
+        let incarnation = holder.map(|holder| holder.incarnation);
+        let was = std::mem::replace(&mut self.reported, problem.map(|trouble| (trouble.why.code.clone(), incarnation)));
         match (problem, was) {
-            (Some(trouble), was) if was.as_ref() != Some(&trouble.why.code) => Some(plain(&trouble.line())),
-            (None, Some(was)) if was != STORE_AWAY && account.progress.verdict == "running" => {
-                Some("the worker is responding again".to_owned())
+            (Some(trouble), was) if was.as_ref().is_none_or(|(code, _)| *code != trouble.why.code) => {
+                Some(plain(&trouble.line()))
+            }
+            (None, Some((code, previous))) if code != STORE_AWAY && account.progress.verdict == "running" => {
+                Some(match holder.filter(|_| incarnation != previous) {
+                    Some(holder) => plain(&format!("worker {} took over the update", holder.worker)),
+                    None => "the worker is responding again".to_owned(),
+                })
             }
             (_, _) => None,
         }

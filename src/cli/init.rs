@@ -13,7 +13,7 @@ use crate::domain::ids::{CHECKPOINT_STREAM, Incarnation, StreamName, UPDATE_PREF
 use crate::domain::words::count;
 use crate::exit::Exit;
 use crate::ports::{AppendError, Clock, EventLog, Expected, Position, ReadError};
-use crate::views::columns;
+use crate::views::{columns, quoted};
 use crate::worker::checkpoint;
 
 /// How many write conflicts `init` retries. A conflict means that another `init` or a worker wrote a checkpoint.
@@ -159,10 +159,20 @@ async fn let_read_all(user: &str, dry_run: bool, log: &dyn EventLog) -> Result<(
 
 /// Converts an error from reading `$all`. If access was denied, adds the command that grants it to the worker's user.
 pub(super) fn may_not_read_all(error: ReadError) -> Failure {
+    user_may_not_read_all(error, None)
+}
+
+/// The command with which an admin lets a user read `$all`. It has a placeholder if the user's name is unknown.
+pub(super) fn grant_command(user: Option<&str>) -> String {
+    format!("esdb-rollout init --worker-user {} --credentials-file ADMIN.cred", quoted(user.unwrap_or("USER")))
+}
+
+/// Like [`may_not_read_all`], with the user's name in the command.
+pub(super) fn user_may_not_read_all(error: ReadError, user: Option<&str>) -> Failure {
     match error {
         ReadError::Denied { .. } => Failure::other(anyhow::anyhow!(
-            "{error}; an admin must grant the worker's user permission to read $all: \
-             `esdb-rollout init --worker-user USER --credentials-file ADMIN.cred`"
+            "{error}; an admin must grant the worker's user permission to read $all: `{}`",
+            grant_command(user)
         )),
         ReadError::Unavailable { .. } | ReadError::Refused { .. } => Failure::from(error),
     }

@@ -38,6 +38,8 @@ mod policy;
 pub mod probe;
 #[cfg(all(feature = "esdb", feature = "ec2"))]
 pub mod projections;
+#[cfg(all(feature = "esdb", feature = "ec2"))]
+mod read_all;
 #[cfg(feature = "store")]
 pub mod rehearse;
 #[cfg(feature = "store")]

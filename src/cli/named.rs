@@ -157,9 +157,10 @@ impl ShortId {
             (ShortId::TheOnly, true) => {
                 Failure::usage("no update is in progress; specify an id from `esdb-rollout list`")
             }
-            (ShortId::Latest, true) => {
-                Failure::usage("the configured clusters have no updates; to start one: esdb-rollout start")
-            }
+            (ShortId::Latest, true) => Failure::usage(
+                "the configured clusters have no updates; start one with `esdb-rollout apply` (or `start`, if a \
+                 standing worker runs)",
+            ),
             (_, false) => Failure::usage(format!(
                 "several updates match; specify one by its id or a unique prefix:\n{}",
                 lines.join("\n")

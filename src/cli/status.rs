@@ -115,7 +115,7 @@ async fn select_update(
     found.pop().ok_or_else(|| {
         Failure::other(anyhow::anyhow!(
             "cluster {cluster} has no updates in this event store; check the cluster name and the event store, or \
-             start an update: esdb-rollout start"
+             start an update with `esdb-rollout apply` (or `start`, if a standing worker runs)"
         ))
     })
 }

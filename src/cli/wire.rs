@@ -14,7 +14,8 @@ use crate::cli::failure::Failure;
 use crate::cli::worker::LogFormat;
 use crate::cli::{
     apply, cluster_or_only, command, completions, doctor, freeze, fresh_id, history, init, list, log_lines, named,
-    notify, plan, policy, probe, projections, rehearse, report, settings, setup, sim, start, status, watch, worker,
+    note, notify, plan, policy, probe, projections, read_all, rehearse, report, settings, setup, sim, start, status,
+    watch, worker,
 };
 use crate::codec::Writer;
 use crate::config::notify::Notify;
@@ -128,7 +129,12 @@ async fn show_plan(
         commands: KnownCommands::of_client(settings),
         standing_worker: settings.standing_worker,
     };
-    plan::show(&args, context, submission, (&cluster, &neighbours), log, Arc::new(clock)).await
+    let shown = plan::show(&args, context, submission, (&cluster, &neighbours), log, Arc::new(clock));
+    // A standing worker has its own user, so only `apply` needs this permission.
+    let permission = async { if settings.standing_worker { None } else { read_all::warning(config, log).await } };
+    let (exit, warning) = tokio::join!(shown, permission);
+    warning.iter().for_each(|warning| note(warning));
+    exit
 }
 
 async fn run_worker(
@@ -175,6 +181,7 @@ async fn run_apply(args: &apply::ApplyArgs, settings: &Settings, clock: SystemCl
     let template = Notifier { heartbeat: None, ..notifier(settings.notify.clone(), &worker)? };
     let mut foreground = apply::Foreground::new(worker, commands, apply::listen_for_interrupts()?);
     foreground.known_commands = KnownCommands::of_client(settings);
+    foreground.store_user = read_all::store_user(config);
     let clusters = config.clusters.clone();
     foreground.credentials_expiry = Box::new(move |name| credentials_expiry(clusters.get(&name).cloned()).boxed());
     let notifying = Arc::new(Mutex::new(None));
@@ -223,7 +230,8 @@ pub(super) fn credentials(login: Option<&LoginSource>) -> Result<Option<Credenti
 fn store_config(config: &Config, connection_name: &str) -> Result<StoreConfig, Failure> {
     let Some(store) = &config.store else {
         return Err(Failure::usage(
-            "no event store is configured; add [store] with `connection` to the configuration file, or pass --store esdb://HOST:2113",
+            "no event store is configured; write a configuration with `esdb-rollout setup ADDRESS`, add [store] with \
+             `connection` to yours, or pass --store esdb://HOST:2113",
         ));
     };
     Ok(StoreConfig {
@@ -275,7 +283,8 @@ pub async fn assemble(config: &Config, args: &worker::WorkerArgs, clock: SystemC
     let (name, limits) = (args.worker_name(), args.limits(config));
     if config.clusters.is_empty() {
         return Err(Failure::usage(
-            "no cluster is configured; add [clusters.NAME] with `seeds` to the configuration file",
+            "no cluster is configured; write a configuration with `esdb-rollout setup ADDRESS`, or add [clusters.NAME] \
+             with `seeds` to yours",
         ));
     }
     // The server shows this name in its connection list, and accepts only ASCII.

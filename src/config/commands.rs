@@ -97,7 +97,7 @@ fn command(
             Ok(pattern) => _ = arguments.insert(name, pattern),
             Err(error) => {
                 let key = section.key(&format!("arguments.{name}"));
-                reader.problem(&key, "a regular expression", &error.to_string(), "correct it");
+                reader.problem(&key, "a regular expression", &format!("an invalid one ({error})"), "correct it");
             }
         }
     }

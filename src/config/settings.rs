@@ -86,7 +86,7 @@ impl Settings {
                 file: Some(file.to_owned()),
                 key: format!("line {line}"),
                 expected: "TOML".into(),
-                found: e.message().to_owned(),
+                found: format!("a syntax error ({})", e.message()),
                 remedy: "correct that line".into(),
             })
         })?;
@@ -101,7 +101,7 @@ impl Settings {
         let commands = commands::read(&mut reader, &mut root, &names);
         hooks::validate(&mut reader, &hooks, &commands);
         let standing_worker =
-            root.take(&mut reader, "standing_worker", "true or false", Value::as_bool).unwrap_or(true);
+            root.take(&mut reader, super::STANDING_WORKER, "true or false", Value::as_bool).unwrap_or(true);
         root.end(&mut reader);
         check_unique_instances(&mut reader, &clusters);
         if !reader.problems.is_empty() {

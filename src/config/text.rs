@@ -20,6 +20,14 @@ pub(crate) fn read(path: &Path) -> io::Result<Vec<u8>> {
     read_limited(File::open(path)?, MAX_FILE_MIB, || format!("the file exceeds the limit of {MAX_FILE_MIB} MiB"))
 }
 
+/// Describes a failed [`read`], to complete the sentence "expected …, found …".
+pub(super) fn unreadable(error: &io::Error) -> String {
+    match error.kind() {
+        io::ErrorKind::NotFound => "no such file".into(),
+        _ => format!("an unreadable file ({error})"),
+    }
+}
+
 /// Reads `source` to its end, and stops as soon as it exceeds `limit_mib`.
 ///
 /// # Errors

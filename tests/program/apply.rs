@@ -166,15 +166,17 @@ fn follow_the_readme(is_secure: bool) {
     let [setup, plan, apply] = readme_commands(&address);
     let before = (laptop.events(), laptop.instances());
 
+    let grant = "esdb-rollout init --worker-user worker ";
     let (code, output) = laptop.run(&[&setup[..], answers].concat(), "");
-    assert_eq!(code, 0, "{output}");
+    assert_eq!((code, output.contains(grant)), (0, is_secure), "{output}");
     let (code, output) = laptop.run(&plan, "");
     assert!(code == 0 && output.contains("esdb-3") && output.contains(" apply --target-type"), "{output}");
+    assert_eq!(output.contains(grant), is_secure, "{output}");
     assert_eq!((laptop.events(), laptop.instances()), before, "setup and plan write nothing");
 
     if is_secure {
         let (code, output) = laptop.run(&apply, "");
-        assert!(code == 1 && output.contains("esdb-rollout init --worker-user"), "{output}");
+        assert!(code == 1 && output.contains(grant), "{output}");
         assert_eq!(laptop.events(), before.0, "apply changes no ACL");
         assert_eq!(laptop.run(&["init", "--worker-user", "worker", "--credentials-file", &admin], "").0, 0);
     }
@@ -243,5 +245,7 @@ fn after_a_kill_the_node_is_brought_back_before_the_question() {
     drop(laptop.stops_a_voter(|| laptop.log()));
     let (code, output) = laptop.run(&RESIZE, "no\n");
     assert!(code == 3 && output.contains("Continue this update?"), "{output}");
+    assert!(output.contains("lease to expire") && output.contains("this command took over"), "{output}");
+    assert!(!output.contains("noWorker") && !output.contains("responding again"), "{output}");
     laptop.assert_running(1);
 }

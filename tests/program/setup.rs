@@ -166,10 +166,12 @@ fn one_address_of_an_insecure_cluster_is_enough() {
     assert_outcome(laptop.run(&["setup", &format!("esdb://{}", laptop.node(1))]), 2, &["does not use TLS"]);
     let wrong_region = laptop.run(&["setup", &laptop.node(1), "--region", "us-east-2"]);
     assert_outcome(wrong_region, 2, &["EC2 in us-east-2 has no instance", "--region"]);
+    let zone = laptop.run(&["setup", &laptop.node(1), "--region", "eu-west-1a"]);
+    assert_outcome(zone, 2, &["EC2 in eu-west-1a has no instance"]);
     let no_region = outcome(laptop.command(PROGRAM).args(["setup", &laptop.node(1)]).env_remove("AWS_REGION"));
     assert_outcome(no_region, 2, &["no AWS region", "--region"]);
     let no_keys = outcome(laptop.command(PROGRAM).args(["setup", &laptop.node(1)]).env_remove("AWS_ACCESS_KEY_ID"));
-    assert_outcome(no_keys, 2, &["no usable AWS credentials", "--profile"]);
+    assert_outcome(no_keys, 2, &["no usable AWS credentials: none were found;", "--profile"]);
     assert_eq!(laptop.files(), [""; 0]);
 
     // The first host is down, and the second is a read-only replica.
@@ -197,6 +199,8 @@ fn one_address_of_an_insecure_cluster_is_enough() {
         &["failed commands.patch program*no-such-program"],
     );
     assert_problems(laptop.doctor_with("voters", "votres", &["--offline"]), 2, &["failed file*clusters.esdb.votres"]);
+    let zone = laptop.doctor_with("eu-west-1", "eu-west-1a", &["--offline"]);
+    assert_problems(zone, 1, &["failed clusters.esdb configuration*set eu-west-1 in"]);
     assert_problems(laptop.doctor_with("?tls", "?tsl", &["--offline"]), 1, &["failed store configuration*tsl"]);
     assert_problems(laptop.doctor_with("standing_worker = false", "", &[]), 1, &["failed store*esdb-rollout init"]);
     assert_problems(laptop.doctor_with("eu-west-1", "us-east-2", &[]), 1, &["instances: EC2 in us-east-2*aws.region"]);

@@ -15,7 +15,7 @@ use esdb_rollout::sim::model::{Fault, WorldConfig};
 use esdb_rollout::update::event::{CancelRequested, PauseRequested, Reason, ResumeRequested};
 use esdb_rollout::update::state::{State, fold};
 use esdb_rollout::update::task::Run;
-use esdb_rollout::worker::{AroundNode, Commands, Job, RunResult, Terms, checkpoint};
+use esdb_rollout::worker::{AroundNode, Commands, Job, RunResult, StartPoint, Stop, Terms, WorkerError, checkpoint};
 use esdb_rollout_rig::{Rig, Truth, outline, quick_world, request};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -106,6 +106,13 @@ impl Fixture {
             result.map_err(|failure| (failure.exit(), failure.to_string()))
         });
         Process { task, signals }
+    }
+
+    /// Starts the standing worker `w1`, with the same hooks as `apply`.
+    fn standing_worker(&self) -> (JoinHandle<Result<(), WorkerError>>, watch::Sender<Stop>) {
+        let (stop, stopped) = watch::channel(Stop::No);
+        let worker = self.rig.worker(1).run_with(self.drain.clone(), StartPoint::CheckpointOrBeginning, stopped);
+        (tokio::spawn(worker), stop)
     }
 
     fn not_running(&self) -> Vec<usize> {
@@ -268,6 +275,61 @@ async fn two_commands_at_once_run_one_update() {
     assert_eq!(late.result().await, Ok(Exit::Completed));
     assert_eq!(outline(&fixture.rig.history().await).matches("WorkerAssigned").count(), 1);
     fixture.assert_completed().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn recover_pauses_an_update_that_a_standing_worker_runs() {
+    let mut fixture = Fixture::new(vec![]).await;
+    let (_worker, _stop) = fixture.standing_worker();
+    let killed = fixture.apply(RESIZE);
+    fixture.voter_goes_down().await;
+    drop(killed);
+    assert_eq!(fixture.apply("--recover").result().await, Ok(Exit::Completed));
+    fixture.assert_paused_cleanly().await;
+    sleep(Duration::from_secs(300)).await;
+    fixture.assert_paused_cleanly().await;
+    assert_eq!(fixture.apply(RESIZE).result().await, Ok(Exit::Completed));
+    assert_eq!(fixture.state().await.holder.unwrap().worker.as_str(), "w1");
+    fixture.assert_completed().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_following_command_takes_over_from_a_dead_standing_worker() {
+    for is_interrupted in [false, true] {
+        let mut fixture = Fixture::new(vec![]).await;
+        let (worker, _stop) = fixture.standing_worker();
+        let following = fixture.apply(RESIZE);
+        fixture.voter_goes_down().await;
+        assert_eq!(fixture.state().await.holder.unwrap().worker.as_str(), "w1");
+        worker.abort();
+        if is_interrupted {
+            // The signal arrives before the command can know that the worker is dead.
+            following.signals.send_replace(Interrupt::Pause("SIGTERM"));
+            assert_eq!(following.result().await, Ok(Exit::Interrupted));
+            fixture.assert_paused_cleanly().await;
+        } else {
+            assert_eq!(following.result().await, Ok(Exit::Completed));
+            fixture.assert_completed().await;
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn supersede_brings_the_node_back_even_if_its_own_request_is_refused() {
+    let mut fixture = Fixture::new(vec![]).await;
+    let killed = fixture.apply(RESIZE);
+    fixture.voter_goes_down().await;
+    drop(killed);
+    let refused = format!("--target-type m6i.nonesuch --yes --supersede {}", fixture.rig.update);
+    assert_eq!(fixture.apply(&refused).result().await.unwrap_or_else(|(exit, _)| exit), Exit::Refused);
+    fixture.assert_paused_cleanly().await;
+
+    let killed = fixture.apply(RESIZE);
+    fixture.voter_goes_down().await;
+    drop(killed);
+    let superseding = format!("--target-type m6i.2xlarge --yes --supersede {}", fixture.rig.update);
+    assert_eq!(fixture.apply(&superseding).result().await, Ok(Exit::Completed));
+    assert_eq!((fixture.not_running(), fixture.truth.check().iter().sum::<u32>()), (vec![], 5));
 }
 
 #[tokio::test(start_paused = true)]

@@ -235,7 +235,8 @@ where
     let shown = chain(&error);
     let (code, message) = match credentials_problem(&error) {
         Some(code) => {
-            (code, format!("no usable AWS credentials: {shown}; check the profile, the role and the environment"))
+            let cause = credentials_cause(&error);
+            (code, format!("no usable AWS credentials: {cause}; check the profile, the role and the environment"))
         }
         None if is_timeout(&error) => ("Timeout", shown),
         // This happens, for example, when the region does not exist.
@@ -272,6 +273,20 @@ fn chain(error: &(dyn Error + 'static)) -> String {
 
 fn is_timeout<E: Error + 'static>(error: &SdkError<E>) -> bool {
     matches!(error, SdkError::TimeoutError(_)) || matches!(error, SdkError::DispatchFailure(d) if d.is_timeout())
+}
+
+/// Describes a failure to load credentials. If there are none, the SDK's own message lists every provider that it
+/// tried, so that message is only logged.
+fn credentials_cause(error: &(dyn Error + 'static)) -> String {
+    let problems: Vec<&CredentialsError> = sources(error).filter_map(|e| e.downcast_ref()).collect();
+    match problems.last() {
+        Some(CredentialsError::CredentialsNotLoaded(_)) => {
+            tracing::debug!(error = chain(error), "no provider has AWS credentials");
+            "none were found".to_owned()
+        }
+        Some(problem) => chain(*problem),
+        None => chain(error),
+    }
 }
 
 /// The error code for a failure to load credentials. It is retryable if the provider was only slow or unavailable.

@@ -20,6 +20,7 @@ pub use crate::domain::ec2::classify;
 pub use expiry::{CredentialsExpiry, credentials_expiry};
 pub use fleet::Ec2Fleet;
 pub use instance_identity::{OwnMachine, own_machine};
+pub use region::check_region;
 
 /// The region, identity and endpoint for EC2 calls. Unset values come from the SDK's default chain: environment,
 /// profile, container, instance.

@@ -56,6 +56,14 @@ pub(super) fn is_region_code(text: &str) -> bool {
     }
 }
 
+/// Checks that a region in a cluster's configuration has the form of an AWS region code.
+///
+/// # Errors
+/// Returns a message that suggests the intended region.
+pub fn check_region(text: &str) -> Result<(), String> {
+    if is_region_code(text) { Ok(()) } else { Err(refusal(text, "the cluster's `aws` section")) }
+}
+
 /// Guesses the intended region from a misformatted code, a zone name or a location name.
 fn suggest(text: &str) -> Option<String> {
     let text = text.trim().to_lowercase();

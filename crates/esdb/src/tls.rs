@@ -43,9 +43,12 @@ fn read(path: &Path) -> Result<Vec<reqwest::Certificate>, ClientConfigError> {
         ClientConfigError::new(format!("the CA file {shown}"), "a readable file of PEM certificates", found, remedy)
     };
     let mut bytes = Vec::new();
-    File::open(path)
-        .and_then(|file| file.take(MAX_CA_FILE_BYTES + 1).read_to_end(&mut bytes))
-        .map_err(|e| bad(e.to_string(), "check the path and its permissions"))?;
+    File::open(path).and_then(|file| file.take(MAX_CA_FILE_BYTES + 1).read_to_end(&mut bytes)).map_err(|e| match e
+        .kind()
+    {
+        std::io::ErrorKind::NotFound => bad("no such file".into(), "check the path"),
+        _ => bad(format!("an unreadable file ({e})"), "check the path and its permissions"),
+    })?;
     if bytes.len() as u64 > MAX_CA_FILE_BYTES {
         return Err(bad(format!("a file larger than the limit of {} MiB", MAX_CA_FILE_BYTES >> 20), "check the path"));
     }

@@ -14,6 +14,8 @@ use super::operation::{options, possibly_changed, rollback_limits, with_argument
 use super::progress::Progress;
 use super::server_versions::ServerVersions;
 use super::task_failure::TaskFailure;
+use super::trouble::WORKER_KEEPS_ENDING;
+use super::why::NO_WORKER;
 use super::{events, plain, short_seconds};
 use crate::aggregate::{History, Operation, Spec, Warning};
 use crate::domain::ids::{InstanceType, NodeName};
@@ -129,7 +131,9 @@ const MIN_REMAINING_SHARE: f64 = 0.1;
 /// a node has finished, the plan's `estimate` is used instead.
 fn seconds_left(progress: &Progress, state: &State, estimate: Option<f64>) -> Option<f64> {
     let is_blocked = progress.paused || progress.cancelling || progress.stuck || state.awaited.is_some();
-    if progress.verdict != "running" || is_blocked || state.goes_back() {
+    let reason = progress.waiting.as_ref().map(|why| why.code.as_str());
+    let lacks_a_worker = matches!(reason, Some(NO_WORKER | WORKER_KEEPS_ENDING));
+    if progress.verdict != "running" || is_blocked || lacks_a_worker || state.goes_back() {
         return None;
     }
     let done = progress.nodes.iter().filter(|node| node.result == NodeResult::Updated && node.seconds.total > 0.0);
@@ -346,6 +350,9 @@ mod tests {
         // The third node takes longer than the first two.
         builder.select("esdb-4", Role::ReadOnlyReplica).stop("esdb-4").advance(200);
         assert_eq!(overview(&builder).seconds_left, Some(100.0));
+        let mut stalled = of(&builder);
+        stalled.waiting = Some(crate::why::Why::new(NO_WORKER, "no heartbeat"));
+        assert_eq!(Overview::new(stalled, &fold(&builder.history)).seconds_left, None);
         builder.push(UpdatePaused { by: None, why: None });
         assert_eq!(overview(&builder).seconds_left, None);
     }

@@ -275,12 +275,12 @@ impl PlanView {
     }
 
     fn headline(&self, update: &str) -> String {
-        let idle = if self.has_work() { "" } else { ", but no node needs updating" };
+        let outlook = if self.has_work() { "can start" } else { "would change nothing: no node needs updating" };
         plain(&match self.verdict {
             "refused" if self.only_frozen() => format!("NOT READY: {update} would wait, because the cluster is frozen"),
             "refused" => format!("NOT READY: {update} would be rejected"),
-            "ready" => format!("READY: {update} can start{idle}"),
-            _ => format!("READY, with warnings: {update} can start{idle}"),
+            "ready" => format!("READY: {update} {outlook}"),
+            _ => format!("READY, with warnings: {update} {outlook}"),
         })
     }
 

@@ -169,8 +169,9 @@ fn status_remedy(other: UpdateId) -> String {
 }
 
 /// The remedy for an unresponsive worker.
-pub(crate) const RESTART_WORKER_REMEDY: &str = "restart it or its `apply` command, or start another worker \
-    that is configured for this cluster: esdb-rollout worker";
+pub(crate) const RESTART_WORKER_REMEDY: &str = "restart it, or start another worker that is configured for this \
+    cluster: `esdb-rollout worker`; without a standing worker, repeat the `apply` command, or only bring the node \
+    back: `esdb-rollout apply --recover`";
 
 /// The requester that `apply` records in its own pause commands, so that it never resumes a pause that an operator
 /// requested.
@@ -180,8 +181,10 @@ pub const PAUSED_BY_APPLY: &str = "apply";
 pub const NO_WORKER: &str = "noWorker";
 
 fn no_worker(state: &State, now: jiff::Timestamp) -> Why {
-    Why::new(NO_WORKER, format!("no worker has picked up the update; requested {} ago", waited(state, now)))
-        .remedy("start a worker that is configured for this event store and this cluster: esdb-rollout worker")
+    Why::new(NO_WORKER, format!("no worker has picked up the update; requested {} ago", waited(state, now))).remedy(
+        "start a worker that is configured for this event store and this cluster: `esdb-rollout worker`; \
+             without a standing worker: `esdb-rollout apply --update ID`",
+    )
 }
 
 /// What a superseding request is waiting for, based on its own state and that of the cluster's active update.

@@ -158,7 +158,7 @@ fn describe_instances(world: &mut World, parameters: &Parameters, region: Option
     let filters = parameters.filters();
     let mut found = Vec::new();
     for instance in world.describe_instances(&ids)? {
-        let is_in_region = region.zip(instance.zone.as_ref()).is_none_or(|(region, zone)| zone.starts_with(region));
+        let is_in_region = region.zip(instance.zone.as_ref()).is_none_or(|(region, zone)| is_zone_of(zone, region));
         if matches_all(&instance, &filters)? && is_in_region {
             found.push(instance);
         }
@@ -175,6 +175,12 @@ fn describe_instances(world: &mut World, parameters: &Parameters, region: Option
         );
     }
     Ok(element("reservationSet", &set) + &next)
+}
+
+/// Whether a zone, such as `eu-west-1a` or the Local Zone `us-west-2-lax-1a`, belongs to exactly this region.
+fn is_zone_of(zone: &str, region: &str) -> bool {
+    let has_number = region.ends_with(|c: char| c.is_ascii_digit());
+    has_number && zone.strip_prefix(region).is_some_and(|suffix| suffix.starts_with(|c: char| !c.is_ascii_digit()))
 }
 
 fn matches_all(instance: &Instance, filters: &[(String, Vec<String>)]) -> Result<bool, Ec2Fault> {

@@ -417,7 +417,7 @@ fn without_instance(address: &Address) -> Reason {
         remedy: "if you do not recognize this address, identify it before you restart any node; if it belongs to the \
                  cluster, map it: [clusters.<name>.nodes.<node>] with instance_id and address in the worker's \
                  configuration; if it is not an instance in this account and region, exclude it by listing the other \
-                 nodes (--nodes)"
+                 nodes in the request (`plan --nodes`)"
             .into(),
         ..reason("noInstance", format!("no instance for {address}"))
     }

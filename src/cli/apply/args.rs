@@ -39,14 +39,19 @@ const REQUEST_OPTIONS: [&str; 21] = [
 /// Options of `apply`.
 #[derive(Args, Debug)]
 #[command(after_help = format!("\
-Shows the plan, asks for confirmation, and runs the update in this process. It needs neither `init` nor a worker. If a
-standing worker serves the cluster, that worker runs the update, and this command follows it as `start --wait` does.
+Shows the plan, asks for confirmation, and runs the update in this process. It needs no standing worker, and it
+initialises the event store itself. If its database user cannot read $all, an admin must first run
+`init --worker-user USER` once.
+
+If a standing worker serves the cluster, that worker runs the update, and this command follows it as `start --wait`
+does. If that worker dies, this command takes over.
 
 The command never exits by itself while a node that it stopped is down. Ctrl-C, SIGTERM, a closed terminal and --timeout
 bring the current node back and pause the update. A second Ctrl-C exits immediately.
 
 If this process is killed, a stopped node stays down. Run the same command again to bring the node back and continue
 the update, or use --recover to only bring it back. A different request is refused until the update has ended.
+--recover also pauses an update that a standing worker runs, but waits for one that another live `apply` runs.
 
 The request options, --from and --output json are those of `start`. With --output json, the plan goes to stderr.
 

@@ -27,6 +27,8 @@ pub struct Foreground {
     pub(super) commands: Arc<dyn Commands>,
     pub(super) interrupts: watch::Receiver<Interrupt>,
     pub(crate) known_commands: KnownCommands,
+    /// The event store's user, for the command that grants it a missing permission.
+    pub(crate) store_user: Option<String>,
     pub(crate) credentials_expiry: ExpiryLookup,
     pub(crate) on_worker_start: WorkerStartHook,
 }
@@ -39,6 +41,7 @@ impl Foreground {
             commands,
             interrupts,
             known_commands: KnownCommands::default(),
+            store_user: None,
             credentials_expiry: Box::new(|_| async { None }.boxed()),
             on_worker_start: Box::new(|_, _| ()),
         }

@@ -6,6 +6,7 @@ mod interrupts;
 pub(super) mod notice;
 mod prompt;
 mod session;
+mod standing;
 
 use futures::future::maybe_done;
 
@@ -20,21 +21,22 @@ use crate::app::request::Submission;
 use crate::app::start::submit;
 use crate::app::tracked::Tracked;
 use crate::app::unfinished::{
-    abandoned_request, is_paused, is_paused_by_apply, is_same_request, read_even_without_leader, unfinished_update,
+    abandoned_request, is_paused, is_paused_by_apply, is_same_request, node_out_of_service, read_even_without_leader,
+    recover_command, superseded_update, unfinished_update,
 };
 use crate::app::waiting_requests::{holder_is_standing_worker, standing_worker};
 use crate::cli::failure::{Failure, ignore_broken_pipe};
-use crate::cli::follow::{Follow, Follower, follow_until};
-use crate::cli::init::{initialise, may_not_read_all};
+use crate::cli::follow::{Follow, Follower};
+use crate::cli::init::{initialise, user_may_not_read_all};
 use crate::cli::{Output, cluster_or_only, note, plan, print, start};
 use crate::config::Config;
 use crate::domain::ids::{ClusterName, UpdateId, WorkerName};
 use crate::exit::Exit;
 use crate::update::event::{ResumeRequested, UpdateRequested};
+use crate::views::plain;
 use crate::views::plan::PlanView;
 use crate::views::trouble::Heard;
 use crate::views::why::PAUSED_BY_APPLY;
-use crate::views::{plain, quoted};
 use crate::worker::{ClusterHandle, checkpoint, neighbours};
 
 const NOTHING_STARTED: &str = "nothing was started";
@@ -59,7 +61,8 @@ pub async fn run(args: &ApplyArgs, config: &Config, foreground: &Foreground) -> 
     match unfinished_update(log, clock, &request.cluster).await? {
         Some(tracked) if is_same_request(&tracked, request, &spec) => apply.resume(tracked).await,
         Some(tracked) if request.supersedes != Some(tracked.update) => Err(apply.different_request(&tracked)),
-        _ => apply.start(submission, &spec).await,
+        Some(tracked) => apply.supersede(tracked, submission, &spec).await,
+        None => apply.start(submission, &spec).await,
     }
 }
 
@@ -102,6 +105,22 @@ impl Apply<'_> {
         self.execute(cluster, tracked, standing).await
     }
 
+    /// Replaces the unfinished update `old`. A node that is down is brought back first, because the plan may be refused
+    /// or not confirmed.
+    async fn supersede(&self, old: Tracked, submission: Submission, spec: &Spec) -> Result<Exit, Failure> {
+        let cluster = &submission.request.cluster;
+        if old.history.update().node_is_out_of_service() && self.standing_worker_for(cluster, &old).await.is_none() {
+            note(&format!("first recovering update {}: {}", old.update, self.headline(&old)));
+            let (follower, ending) = self.run_session(cluster.clone(), old, Goal::RestoreNode).await?;
+            let exit = exit_of(ending);
+            if matches!(exit, Exit::NodeNotRunning | Exit::Interrupted | Exit::TimedOut) {
+                note("the superseding update was not requested");
+                return self.conclude(follower, exit).await;
+            }
+        }
+        self.start(submission, spec).await
+    }
+
     /// Shows the plan and the warnings, and asks for confirmation. Writes nothing.
     async fn plan_and_confirm(&self, submission: &Submission, spec: &Spec) -> Result<Confirmation, Failure> {
         let Foreground { worker, known_commands, .. } = self.foreground;
@@ -130,7 +149,8 @@ impl Apply<'_> {
             }));
         }
         // Permission to read `$all` is needed both to detect a standing worker and to initialise the event store.
-        log.end_of_log().await.map_err(|error| may_not_read_all(error).during(NOTHING_STARTED))?;
+        let user = self.foreground.store_user.as_deref();
+        log.end_of_log().await.map_err(|error| user_may_not_read_all(error, user).during(NOTHING_STARTED))?;
         search.as_mut().await;
         let standing = search.take_output().flatten();
         let nodes = plan.steps.iter().filter(|step| step.already.is_none()).map(|step| step.out_of_service_seconds);
@@ -144,8 +164,7 @@ impl Apply<'_> {
 
     /// Continues an existing update. A node that is down is brought back before any question is asked.
     async fn resume(&self, mut tracked: Tracked) -> Result<Exit, Failure> {
-        let (log, clock, update) = (self.foreground.log(), self.foreground.clock(), tracked.update);
-        let state = tracked.state();
+        let (update, state) = (tracked.update, tracked.state());
         let Some(request) = state.request.clone().filter(|_| state.end.is_none()) else {
             let exit = Exit::of(state).unwrap_or(Exit::Other);
             return self.conclude(Follower::new(self.follow(update), tracked), exit).await;
@@ -153,11 +172,9 @@ impl Apply<'_> {
         let cluster = request.cluster.clone();
         self.handle(&cluster)?;
         note(&format!("continuing update {update}: {}", self.headline(&tracked)));
-        // The search takes seconds, so skip it if the update is known to belong to another `apply`.
-        let may_be_served = state.holder.is_none() || holder_is_standing_worker(log, state).await;
-        let standing = if may_be_served { standing_worker(log, clock, &cluster).await } else { None };
+        let standing = self.standing_worker_for(&cluster, &tracked).await;
         let continues_at_once = self.args.yes && !self.is_held_by_an_operator(&tracked);
-        if standing.is_none() && !continues_at_once && needs_a_worker(&tracked) {
+        if standing.is_none() && !continues_at_once && self.needs_a_worker(&tracked).await {
             let (follower, ending) = self.run_session(cluster.clone(), tracked, Goal::Recover).await?;
             if ending != Some(Ending::Recovered) {
                 return self.conclude(follower, exit_of(ending)).await;
@@ -180,15 +197,17 @@ impl Apply<'_> {
         self.execute(cluster, tracked, standing).await
     }
 
-    /// Brings back the node of the cluster's unfinished update, if there is one.
+    /// Brings back the node of the cluster's unfinished update, if there is one, and pauses that update.
     async fn recover(&self, cluster: ClusterName) -> Result<Exit, Failure> {
         self.handle(&cluster)?;
         let Some(tracked) = unfinished_update(self.foreground.log(), self.foreground.clock(), &cluster).await? else {
             note(&format!("cluster {cluster} has no unfinished update, so there is nothing to recover"));
             return Ok(Exit::Completed);
         };
-        let is_waiting = is_paused(&tracked) || tracked.state().needs_a_person();
-        if is_waiting && !needs_a_worker(&tracked) {
+        // A standing worker continues a parked update by itself once the cause is gone, so that update needs the pause.
+        let (log, state) = (self.foreground.log(), tracked.state());
+        let is_waiting = is_paused(&tracked) || state.needs_a_person() && !holder_is_standing_worker(log, state).await;
+        if is_waiting && !self.needs_a_worker(&tracked).await {
             return self.conclude(Follower::new(self.follow(tracked.update), tracked), Exit::Completed).await;
         }
         note(&format!("recovering update {}: {}", tracked.update, self.headline(&tracked)));
@@ -199,20 +218,25 @@ impl Apply<'_> {
         self.conclude(follower, exit.unwrap_or(Exit::Completed)).await
     }
 
-    /// Runs a confirmed update in this process, or follows it while the standing worker runs it.
+    /// Runs a confirmed update in this process, or follows it for as long as a standing worker runs it.
     async fn execute(
         &self,
         cluster: ClusterName,
         tracked: Tracked,
         standing: Option<WorkerName>,
     ) -> Result<Exit, Failure> {
-        if standing.is_none() {
-            let (follower, ending) = self.run_session(cluster, tracked, Goal::Finish).await?;
-            return self.conclude(follower, exit_of(ending)).await;
+        let (mut how, clock) = (self.follow(tracked.update), self.foreground.clock());
+        let (mut follower, started) = (Follower::new(how, tracked), clock.now());
+        if standing.is_some() {
+            lift_own_pause(&follower.tracked, self.foreground).await?;
+            if let Some(exit) = standing::follow(self.foreground, &cluster, &mut follower, how).await? {
+                return Ok(exit);
+            }
+            follower.note(notice::STANDING_WORKER_LOST);
+            how.timeout = how.timeout.map(|limit| limit.saturating_sub(clock.now().since(started)));
         }
-        let (log, clock) = (self.foreground.log(), self.foreground.clock());
-        lift_own_pause(&tracked, self.foreground).await?;
-        follow_until(log, clock, self.follow(tracked.update), self.interrupted()).await
+        let (follower, ending) = self.run_session_with(cluster, follower, Goal::Finish, how).await?;
+        self.conclude(follower, exit_of(ending)).await
     }
 
     async fn run_session(
@@ -222,25 +246,52 @@ impl Apply<'_> {
         goal: Goal,
     ) -> Result<(Follower, Option<Ending>), Failure> {
         let how = self.follow(tracked.update);
-        let mut session = Session::start(self.foreground, self.config, (cluster, tracked), goal, how);
+        self.run_session_with(cluster, Follower::new(how, tracked), goal, how).await
+    }
+
+    async fn run_session_with(
+        &self,
+        cluster: ClusterName,
+        follower: Follower,
+        goal: Goal,
+        how: Follow,
+    ) -> Result<(Follower, Option<Ending>), Failure> {
+        let mut session = Session::start(self.foreground, self.config, (cluster, follower), goal, how);
         let ending = session.run().await.inspect_err(|_| note(&how_to_continue(how.update)))?;
         Ok((session.follower, ending))
+    }
+
+    /// Returns the running standing worker that an existing update is left to, if there is one.
+    async fn standing_worker_for(&self, cluster: &ClusterName, tracked: &Tracked) -> Option<WorkerName> {
+        let (log, clock, state) = (self.foreground.log(), self.foreground.clock(), tracked.state());
+        // The search takes seconds, so skip it if the update is known to belong to another `apply`.
+        let may_be_served = state.holder.is_none() || holder_is_standing_worker(log, state).await;
+        if may_be_served { standing_worker(log, clock, cluster).await } else { None }
+    }
+
+    /// Whether the update, or the one that it is waiting to supersede, may have a node out of service or a cleanup that
+    /// only a worker can finish.
+    async fn needs_a_worker(&self, tracked: &Tracked) -> bool {
+        let Ok(superseded) = superseded_update(self.foreground.log(), self.foreground.clock(), tracked).await else {
+            return true;
+        };
+        let update = superseded.as_ref().unwrap_or(tracked).history.update();
+        update.node_is_out_of_service() || update.has_pending_cleanup()
     }
 
     /// Prints the final status, and what to do about an update that has not ended.
     async fn conclude(&self, mut follower: Follower, exit: Exit) -> Result<Exit, Failure> {
         let (log, clock) = (self.foreground.log(), self.foreground.clock());
-        // After a forced exit, do not wait for the event store.
-        if *self.foreground.interrupts.borrow() != Interrupt::Exit
-            && let Err(error) = follower.finish(log, clock).await
-        {
+        // After a forced exit, do not wait for the event store. The session has already warned of a node that is down.
+        let is_forced = *self.foreground.interrupts.borrow() == Interrupt::Exit;
+        if !is_forced && let Err(error) = follower.finish(log, clock).await {
             // The terminal may be gone, which must not hide the update's exit code.
             note(&format!("cannot print the final status: {error}"));
         }
         let (tracked, state) = (&follower.tracked, follower.tracked.state());
         if state.end.is_none() {
-            if let Some(node) = node_out_of_service(tracked) {
-                note(&format!("WARNING: {node} was out of service when the update was last read"));
+            if let Some(node) = node_out_of_service(tracked).filter(|_| !is_forced) {
+                note(&plain(&format!("WARNING: {node} was out of service when the update was last read")));
             }
             note(&how_to_continue(tracked.update));
         }
@@ -270,7 +321,8 @@ impl Apply<'_> {
         interrupts::wait_for(&self.foreground.interrupts, |interrupt| interrupt != Interrupt::None).await;
     }
 
-    /// Whether the update waits for a `resume` that only an operator may send. A cancellation overrides a pause.
+    /// Whether the command must exit because the update waits for a `resume` that only an operator may send. This is
+    /// false for a cancelled update, which ignores the pause, and with `--stay`, which waits for the `resume`.
     fn is_held_by_an_operator(&self, tracked: &Tracked) -> bool {
         is_paused(tracked) && !is_paused_by_apply(tracked) && tracked.state().cancelled.is_none() && !self.args.stay
     }
@@ -278,9 +330,9 @@ impl Apply<'_> {
     /// The refusal of a request that differs from the cluster's unfinished update.
     fn different_request(&self, unfinished: &Tracked) -> Failure {
         let (update, headline) = (unfinished.update, self.headline(unfinished));
-        let cluster = unfinished.state().request.as_ref().map(|request| quoted(request.cluster.as_str()));
+        let cluster = unfinished.state().request.as_ref().map(|request| &request.cluster);
         let recovery = node_out_of_service(unfinished).zip(cluster).map(|(node, cluster)| {
-            format!("\n{node} is out of service. To bring it back: esdb-rollout apply --cluster {cluster} --recover")
+            format!("\n{} is out of service. To bring it back: {}", plain(node.as_str()), recover_command(cluster))
         });
         Failure::refused(format!(
             "update {update} has a different request, and has not finished: {headline}{}\n\
@@ -299,8 +351,11 @@ impl Apply<'_> {
         })
     }
 
+    /// Summarises an update, without the time left, because its worker may be dead.
     fn headline(&self, tracked: &Tracked) -> String {
-        plain(&tracked.account(&Heard::default(), self.foreground.clock()).progress.headline())
+        let mut overview = tracked.account(&Heard::default(), self.foreground.clock()).progress;
+        overview.seconds_left = None;
+        plain(&overview.headline())
     }
 
     fn follow(&self, update: UpdateId) -> Follow {
@@ -335,17 +390,6 @@ async fn lift_own_pause(tracked: &Tracked, foreground: &Foreground) -> Result<()
         append_command(foreground.log(), foreground.clock(), tracked.update, &resume.into()).await?;
     }
     Ok(())
-}
-
-/// Whether the update has a node out of service, or a cleanup that only a worker can finish.
-fn needs_a_worker(tracked: &Tracked) -> bool {
-    let update = tracked.history.update();
-    update.node_is_out_of_service() || update.has_pending_cleanup()
-}
-
-fn node_out_of_service(tracked: &Tracked) -> Option<String> {
-    let current = tracked.state().in_hand.as_ref().filter(|_| tracked.history.update().node_is_out_of_service());
-    current.map(|current| plain(current.node.as_str()))
 }
 
 /// The exit code of a session. `None` means that the user forced the exit.

@@ -19,6 +19,11 @@ pub(super) const FOREGROUND: &str = "\
 This process runs the update. If it is killed, or this machine sleeps or loses its network, nothing brings a stopped \
 node back until you run the same command again. Ctrl-C is safe: it brings the current node back and pauses the update.";
 
+/// The notice that `apply` no longer only follows the update.
+pub(super) const STANDING_WORKER_LOST: &str = "\
+No standing worker is sending heartbeats, so this process will run the update. From now on, Ctrl-C and --timeout bring \
+the current node back and pause the update.";
+
 /// The expiry of temporary AWS credentials.
 #[derive(Clone, Copy, Debug)]
 #[cfg_attr(not(all(feature = "esdb", feature = "ec2")), allow(dead_code, reason = "only the EC2 adapter reports it"))]

@@ -13,17 +13,18 @@ use super::{Foreground, lift_own_pause};
 use crate::app::admissions::queue_wait;
 use crate::app::append::append_command;
 use crate::app::tracked::Tracked;
-use crate::app::unfinished::is_paused;
+use crate::app::unfinished::{is_paused, node_out_of_service, recover_command, superseded_update};
 use crate::app::waiting_requests::holder_is_standing_worker;
 use crate::cli::failure::Failure;
 use crate::cli::follow::{Follow, Follower, POLL_INTERVAL};
 use crate::cli::note;
 use crate::cli::worker::worker_failure;
 use crate::config::Config;
-use crate::domain::ids::{ClusterName, Incarnation};
+use crate::domain::ids::{ClusterName, Incarnation, NodeName};
 use crate::domain::time::Moment;
 use crate::exit::Exit;
-use crate::update::event::PauseRequested;
+use crate::lease::LEASE;
+use crate::update::event::{AssignedBecause, PauseRequested};
 use crate::views::plain;
 use crate::views::why::PAUSED_BY_APPLY;
 use crate::worker::{Stop, WorkerError};
@@ -57,8 +58,10 @@ const QUEUE_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 pub(super) enum Goal {
     /// Run the update to its end.
     Finish,
-    /// Take over from a dead process, return its node to service, and pause. If that process is alive, stand by.
+    /// Return the current node to service, and pause. If another live `apply` runs the update, stand by instead.
     Recover,
+    /// Like [`Goal::Recover`], but leave an update that another live process runs as soon as its node is in service.
+    RestoreNode,
 }
 
 /// The reason why a session is ending.
@@ -69,7 +72,7 @@ pub(super) enum Ending {
     /// A signal arrived, with this cause.
     Interrupted(&'static str),
     TimedOut,
-    /// [`Goal::Recover`] is reached as soon as every node is in service.
+    /// [`Goal::Recover`] or [`Goal::RestoreNode`] is reached as soon as every node is in service.
     Recovered,
 }
 
@@ -80,7 +83,7 @@ impl Ending {
             Ending::Outcome(_) => None,
             Ending::Interrupted(cause) => Some(format!("interrupted by {cause}")),
             Ending::TimedOut => Some("--timeout expired".into()),
-            Ending::Recovered => Some("the process that ran the update was lost".into()),
+            Ending::Recovered => Some("recovering from an interrupted run".into()),
         }
     }
 }
@@ -129,8 +132,12 @@ pub(super) struct Session<'a> {
     /// The update's lease holder, and when this session first saw that holder. Set only while the update is still in a
     /// wait that began before this session.
     old_wait: Option<(Option<Incarnation>, Moment)>,
-    /// Whether the superseded update, if there is one, had a node out of service when it was last read.
-    superseded_node_is_down: bool,
+    /// The update that this one is waiting to supersede, as it was last read.
+    superseded: Option<Tracked>,
+    /// The lease holder that the session last saw.
+    known_holder: Option<Incarnation>,
+    /// Whether `known_holder` is a standing worker. Only [`Goal::Recover`] determines this.
+    holder_is_standing: bool,
     queue_checked: Moment,
     /// The last message about what the session is waiting for. It is kept so that the same message is not printed
     /// again.
@@ -142,16 +149,17 @@ impl<'a> Session<'a> {
     pub fn start(
         foreground: &'a Foreground,
         config: &'a Config,
-        (cluster, tracked): (ClusterName, Tracked),
+        (cluster, mut follower): (ClusterName, Follower),
         goal: Goal,
         how: Follow,
     ) -> Self {
-        let (started, state) = (foreground.clock().now(), tracked.state());
+        follower.is_standby = true;
+        let (started, state) = (foreground.clock().now(), follower.tracked.state());
         let may_continue = state.parked.is_some() || !state.unanswered.is_empty();
         let old_wait = may_continue.then(|| (state.holder.as_ref().map(|holder| holder.incarnation), started));
         Self {
-            worker: RunningWorker::start(foreground, &cluster, &tracked),
-            follower: Follower::new(how, tracked),
+            worker: RunningWorker::start(foreground, &cluster, &follower.tracked),
+            follower,
             foreground,
             config,
             cluster,
@@ -163,7 +171,9 @@ impl<'a> Session<'a> {
             store_failure: None,
             in_service_since: None,
             old_wait,
-            superseded_node_is_down: false,
+            superseded: None,
+            known_holder: None,
+            holder_is_standing: false,
             queue_checked: started,
             last_message: String::new(),
         }
@@ -181,6 +191,13 @@ impl<'a> Session<'a> {
             () = forced => Ok(None),
         };
         self.follower.close_display();
+        if let (Ok(None), Some(node)) = (&ended, self.down_node()) {
+            let unless = if self.holds_lease() { "" } else { " unless another worker is running" };
+            let command = recover_command(&self.cluster);
+            note(&plain(&format!(
+                "WARNING: {node} is down, and nothing will start it{unless}. To bring it back: {command}"
+            )));
+        }
         ended
     }
 
@@ -193,6 +210,7 @@ impl<'a> Session<'a> {
             if let Err(error) = self.follower.show(log, clock).await {
                 tracing::debug!(%error, "cannot show the progress");
             }
+            self.check_holder().await;
             self.check_obstacles().await;
             if let Some(result) = worker_result {
                 if !self.needs_another_worker(&result) {
@@ -217,7 +235,12 @@ impl<'a> Session<'a> {
     /// Whether a node was out of service when the update was last read.
     pub fn node_is_down(&self) -> bool {
         let update = self.follower.tracked.history.update();
-        update.state().end.is_none() && (update.node_is_out_of_service() || self.superseded_node_is_down)
+        let superseded_is_down = self.superseded.iter().any(|old| old.history.update().node_is_out_of_service());
+        update.state().end.is_none() && (update.node_is_out_of_service() || superseded_is_down)
+    }
+
+    fn down_node(&self) -> Option<&NodeName> {
+        node_out_of_service(self.superseded.as_ref().unwrap_or(&self.follower.tracked)).filter(|_| self.node_is_down())
     }
 
     fn holder(&self) -> Option<Incarnation> {
@@ -239,18 +262,45 @@ impl<'a> Session<'a> {
         }
     }
 
+    /// Reports a change of the lease holder: that this process is waiting for the lease, or that it has taken over.
+    async fn check_holder(&mut self) {
+        let state = self.follower.tracked.state();
+        let Some(holder) = state.holder.clone().filter(|_| state.end.is_none()) else { return };
+        let previous = self.known_holder.replace(holder.incarnation);
+        let is_new = previous != self.known_holder;
+        // The result is also false if the read fails, so repeat the check until it is true.
+        if self.goal == Goal::Recover && (is_new || !self.holder_is_standing) {
+            self.holder_is_standing =
+                !self.holds_lease() && holder_is_standing_worker(self.foreground.log(), state).await;
+        }
+        self.follower.is_standby = !self.holds_lease();
+        if is_new && self.follower.is_standby {
+            let meanwhile = if self.holder_is_standing {
+                "pauses the update".to_owned()
+            } else {
+                format!("keeps running the update; to pause it: esdb-rollout pause {}", self.how.update)
+            };
+            self.follower.note(&plain(&format!(
+                "worker {} holds the lease. If it is dead, this command waits about {} s for the lease to expire, and \
+                 takes over. If it is alive, it {meanwhile}",
+                holder.worker,
+                LEASE.as_secs()
+            )));
+        } else if is_new && holder.reason != AssignedBecause::Admitted {
+            self.follower.note("this command took over the update");
+        }
+    }
+
     /// Checks what keeps the update from starting: reads the superseded update, if any, and reports if this one is
     /// queued.
     async fn check_obstacles(&mut self) {
         let (log, clock, tracked) = (self.foreground.log(), self.foreground.clock(), &self.follower.tracked);
         if self.holder().is_some() {
-            self.superseded_node_is_down = false;
+            self.superseded = None;
             return;
         }
-        if let Some(old) = tracked.state().request.as_ref().and_then(|request| request.supersedes)
-            && let Ok(old) = Tracked::read(log, clock, old).await
-        {
-            self.superseded_node_is_down = old.state().end.is_none() && old.history.update().node_is_out_of_service();
+        if let Ok(superseded) = superseded_update(log, clock, tracked).await {
+            self.superseded = superseded;
         }
         if clock.now().since(self.queue_checked) >= QUEUE_CHECK_INTERVAL {
             self.queue_checked = clock.now();
@@ -272,13 +322,12 @@ impl<'a> Session<'a> {
         self.ending = match interrupt {
             Interrupt::Pause(cause) => Some(Ending::Interrupted(cause)),
             _ if self.how.timeout.is_some_and(|limit| elapsed >= limit) => Some(Ending::TimedOut),
-            _ if self.ending == Some(Ending::Recovered) || self.has_recovered().await => Some(Ending::Recovered),
+            _ if self.ending == Some(Ending::Recovered) || self.has_recovered() => Some(Ending::Recovered),
             // This ending is withdrawn if an operator resolves the problem before the worker stops.
             _ => outcome.map(Ending::Outcome),
         };
         let Some(ending) = self.ending else { return };
-        let current = self.follower.tracked.state().in_hand.as_ref().filter(|_| self.node_is_down());
-        let Some(node) = current.map(|current| current.node.clone()) else { return };
+        let Some(node) = self.down_node().cloned() else { return };
         self.report(match ending {
             Ending::Outcome(_) => format!(
                 "the update needs attention, but apply keeps running because {node} is out of service; for the remedy, \
@@ -305,16 +354,19 @@ impl<'a> Session<'a> {
     }
 
     /// Whether a recovery has nothing left to wait for, apart from a node that is down.
-    async fn has_recovered(&self) -> bool {
+    fn has_recovered(&self) -> bool {
         let tracked = &self.follower.tracked;
-        if self.goal != Goal::Recover || tracked.state().end.is_some() {
+        if self.goal == Goal::Finish || tracked.state().end.is_some() {
             return false;
         }
-        // An update without a lease holder has not started, and must not start now.
-        self.holder().is_none() || self.holds_lease() || is_paused(tracked) || {
-            // A standing worker may have taken over first. The update is then left to it.
-            !self.node_is_down() && holder_is_standing_worker(self.foreground.log(), tracked.state()).await
-        }
+        self.recovery_pauses() || is_paused(tracked) || self.goal == Goal::RestoreNode && !self.node_is_down()
+    }
+
+    /// Whether a recovery pauses the update. An update without a lease holder has not started, and must not start now.
+    /// An update that another live `apply` runs is left to that command's user, and a cancelled one ends by itself.
+    fn recovery_pauses(&self) -> bool {
+        let is_cancelled = self.follower.tracked.state().cancelled.is_some();
+        self.holder().is_none() || self.holds_lease() || self.holder_is_standing && !is_cancelled
     }
 
     /// Lifts the pause of an earlier `apply`, unless this session is itself about to pause.
@@ -350,8 +402,7 @@ impl<'a> Session<'a> {
         let tracked = &self.follower.tracked;
         let pauses = match self.ending {
             Some(Ending::Interrupted(_) | Ending::TimedOut) => true,
-            // Never pause an update that another live process is running.
-            Some(Ending::Recovered) => self.holds_lease() || self.holder().is_none(),
+            Some(Ending::Recovered) => self.recovery_pauses(),
             Some(Ending::Outcome(_)) | None => false,
         };
         pauses && tracked.state().end.is_none() && !is_paused(tracked)
@@ -380,7 +431,8 @@ impl<'a> Session<'a> {
             return waited >= ADMISSION_TIMEOUT;
         }
         // The lease holder acknowledges the pause within a second. Until then, it may still stop a node.
-        let awaits_pause = self.must_pause() || self.holds_lease() && is_paused(&self.follower.tracked);
+        let is_responsible = self.holds_lease() || self.holder_is_standing;
+        let awaits_pause = self.must_pause() || is_responsible && is_paused(&self.follower.tracked);
         let is_pausing = awaits_pause && state.paused.is_none();
         let is_cleaning_up = update.has_pending_cleanup() && update.hook_node().is_none();
         !(is_pausing || is_cleaning_up) || waited >= CLEANUP_TIMEOUT

@@ -44,7 +44,10 @@ pub(super) async fn check_nodes(
     let (mut usable, mut certificates) = (Vec::new(), Vec::new());
     for (node, response) in nodes.iter().zip(join_all(nodes.iter().map(|node| probe.detect(node))).await) {
         match response {
-            Err(error) => findings.fail("connection", error, CHECK_ROUTE),
+            Err(error) => {
+                findings.fail("connection", error, CHECK_ROUTE);
+                findings.mark_unresponsive(node);
+            }
             Ok(transport) if transport.certificate.is_some() != tls.enabled => {
                 let uses = if tls.enabled { "does not use" } else { "uses" };
                 findings.fail("connection", format!("{node} {uses} TLS"), format!("set `tls` to {}", !tls.enabled));

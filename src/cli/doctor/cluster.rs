@@ -96,7 +96,10 @@ fn check_members(members: &Members, configured: Option<u32>, findings: &mut Find
     let voters = members.voters();
     let down: Vec<&Address> = members.all().iter().filter(|m| !m.is_alive).map(|m| &m.address).collect();
     if !down.is_empty() {
-        findings.warn("members", format!("gossip reports {} as down", list(down)), "start the server there");
+        for node in down {
+            findings.warn("members", format!("gossip reports {node} as down"), "start the server there");
+            findings.mark_unresponsive(node);
+        }
     } else if let Some(configured) = configured.filter(|configured| *configured != voters) {
         let detail = format!("`voters` is {configured}, but gossip lists {voters}");
         findings.fail("members", detail, "start the missing nodes, or correct `voters`");

@@ -1,9 +1,9 @@
 //! The checks that need only the configuration file.
 
 use super::findings::{Findings, list};
-use crate::cli::wire::fleet;
 use crate::cli::{Global, overrides};
 use crate::config::{Cluster, Config, DEFAULT_FILE, Problem, Settings, Store};
+use crate::ec2::check_region;
 use crate::esdb::{ClientConfigError, ConnectionString};
 
 const CHECK: &str = "configuration";
@@ -11,7 +11,7 @@ const RUN_SETUP: &str = "run `esdb-rollout setup ADDRESS`, or pass --config FILE
 const UNENCRYPTED: &str = "credentials are configured without TLS, so the password is sent unencrypted";
 
 /// Loads and checks the configuration. Returns no settings if it is missing or invalid.
-pub(super) async fn check(global: &Global) -> (Findings, Option<Settings>) {
+pub(super) fn check(global: &Global) -> (Findings, Option<Settings>) {
     let mut findings = Findings::of("file");
     let settings = match Settings::load(&overrides(global)) {
         Ok(settings) => settings,
@@ -36,7 +36,7 @@ pub(super) async fn check(global: &Global) -> (Findings, Option<Settings>) {
     }
     findings.extend(check_store(store.as_ref()));
     for (name, cluster) in clusters {
-        findings.extend(check_cluster(cluster, Findings::of(format!("clusters.{name}"))).await);
+        findings.extend(check_cluster(cluster, Findings::of(format!("clusters.{name}"))));
     }
     (findings, Some(settings))
 }
@@ -67,15 +67,18 @@ fn check_store(store: Option<&Store>) -> Findings {
     findings
 }
 
-async fn check_cluster(cluster: &Cluster, mut findings: Findings) -> Findings {
+fn check_cluster(cluster: &Cluster, mut findings: Findings) -> Findings {
     if !cluster.tls && cluster.login.is_some() {
         findings.warn(CHECK, UNENCRYPTED, "set tls = true, or remove `credentials_file`");
     }
-    // With an explicit region, creating the client only validates that region and makes no request.
-    if cluster.aws.region.is_none() {
-        findings.warn(CHECK, "no region is set, so it depends on the environment", "set `aws.region`");
-    } else if let Err(error) = fleet(cluster).await {
-        findings.fail(CHECK, error.message, "correct `aws.region`");
+    // The result depends only on the file, so an endpoint in the environment does not excuse the region.
+    match (cluster.aws.region.as_deref().map(check_region), &cluster.aws.endpoint) {
+        (None, _) => findings.warn(CHECK, "no region is set, so it depends on the environment", "set `aws.region`"),
+        (Some(Ok(())), _) => {}
+        (Some(Err(problem)), None) => findings.fail(CHECK, problem, "correct `aws.region`"),
+        (Some(Err(problem)), Some(_)) => {
+            findings.warn(CHECK, problem, "correct `aws.region`, unless `aws.endpoint` expects this name");
+        }
     }
     findings
 }

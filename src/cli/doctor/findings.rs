@@ -4,6 +4,7 @@ use std::fmt::Display;
 
 use serde::Serialize;
 
+use crate::domain::ids::Address;
 use crate::views::columns;
 
 /// The outcome of a check. A check that cannot reach a conclusion is never `Ok`.
@@ -24,6 +25,9 @@ struct DoctorFinding {
     detail: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     fix: Option<String>,
+    /// The node, if the problem is that this node does not respond.
+    #[serde(skip)]
+    unresponsive: Option<Address>,
 }
 
 /// A list of results. New ones are recorded for the list's current subject.
@@ -52,7 +56,27 @@ impl Findings {
     }
 
     fn push(&mut self, status: FindingStatus, check: &'static str, detail: impl Display, fix: Option<String>) {
-        self.all.push(DoctorFinding { status, subject: self.subject.clone(), check, detail: detail.to_string(), fix });
+        let (subject, detail) = (self.subject.clone(), detail.to_string());
+        self.all.push(DoctorFinding { status, subject, check, detail, fix, unresponsive: None });
+    }
+
+    /// Records that the latest problem is that `node` does not respond.
+    pub fn mark_unresponsive(&mut self, node: &Address) {
+        if let Some(finding) = self.all.last_mut() {
+            finding.unresponsive = Some(node.clone());
+        }
+    }
+
+    pub fn has_unresponsive_node(&self) -> bool {
+        self.all.iter().any(|finding| finding.unresponsive.is_some())
+    }
+
+    /// Adds the known cause to every finding that `node` does not respond, and replaces its fix.
+    pub fn explain_unresponsive(&mut self, node: &Address, cause: &str, fix: &str) {
+        for finding in self.all.iter_mut().filter(|finding| finding.unresponsive.as_ref() == Some(node)) {
+            finding.detail = format!("{}; {cause}", finding.detail);
+            finding.fix = Some(fix.to_owned());
+        }
     }
 
     /// Appends another list, whose results keep their subject.
@@ -65,7 +89,7 @@ impl Findings {
     }
 
     pub fn table(&self) -> String {
-        let row = |DoctorFinding { status, subject, check, detail, fix }: &DoctorFinding| {
+        let row = |DoctorFinding { status, subject, check, detail, fix, .. }: &DoctorFinding| {
             let status = match status {
                 FindingStatus::Ok => "ok",
                 FindingStatus::Warning => "WARNING",

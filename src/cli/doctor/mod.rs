@@ -7,6 +7,7 @@ mod ec2;
 mod file;
 mod findings;
 mod machine;
+mod stopped;
 mod store;
 
 use clap::Args;
@@ -52,7 +53,7 @@ pub(crate) struct DoctorArgs {
 
 /// Runs the checks and prints their results.
 pub(super) async fn run(args: &DoctorArgs, global: &Global, clock: &dyn Clock) -> Result<Exit, Failure> {
-    let (mut findings, settings) = file::check(global).await;
+    let (mut findings, settings) = file::check(global);
     if let Some(settings) = settings.as_ref().filter(|_| !args.offline) {
         findings.extend(check_environment(settings, clock).await);
     }
@@ -78,5 +79,6 @@ async fn check_environment(settings: &Settings, clock: &dyn Clock) -> Findings {
         tokio::join!(store::check(settings, clock), clusters.buffered(CONCURRENT_CLUSTERS).collect::<Vec<_>>());
     let mut findings = machine::check(settings);
     [store].into_iter().chain(clusters).for_each(|more| findings.extend(more));
+    stopped::explain(config, clock, &mut findings).await;
     findings
 }

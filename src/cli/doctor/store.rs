@@ -3,11 +3,11 @@
 use super::certificates::{TlsSettings, check_nodes};
 use super::findings::Findings;
 use super::machine::{Reported, load_credentials};
+use crate::cli::init::grant_command;
 use crate::cli::wire;
 use crate::config::Settings;
 use crate::esdb::ConnectionString;
 use crate::ports::{Clock, EventLog, ReadError};
-use crate::views::quoted;
 use crate::worker::checkpoint;
 
 /// Runs the checks in order, and stops at a failure that makes the later ones impossible.
@@ -64,7 +64,7 @@ async fn check_read_all(log: &dyn EventLog, user: Option<&str>, findings: &mut F
         (ReadError::Denied { .. }, Some(user)) => findings.fail(
             "permissions",
             format!("user `{user}` cannot read $all, which running an update requires"),
-            format!("esdb-rollout init --worker-user {} --credentials-file ADMIN.cred", quoted(user)),
+            grant_command(Some(user)),
         ),
         (ReadError::Denied { .. }, None) => findings.fail("permissions", error, "set `credentials_file`"),
         _ => findings.fail("permissions", error, "check that the event store has a leader"),

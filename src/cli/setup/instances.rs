@@ -76,6 +76,10 @@ impl Instances {
             "votersUnknown" => "the nodes do not report their ClusterSize, so `voters` was counted from gossip; \
                                 correct it if a voter is missing above"
                 .to_owned(),
+            "noInstance" => format!(
+                "{}; if the node belongs to the cluster, complete its commented mapping in the configuration",
+                reason.found
+            ),
             _ => format!("{}; {}", reason.found, reason.remedy),
         };
         let warnings = survey.reasons.iter().map(warning).chain(survey.missing).collect();

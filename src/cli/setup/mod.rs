@@ -16,8 +16,8 @@ use self::instances::Instances;
 use self::nodes::Nodes;
 use self::target::GivenCluster;
 use crate::cli::failure::{Failure, ignore_broken_pipe};
-use crate::cli::{Global, note, print};
-use crate::config::DEFAULT_FILE;
+use crate::cli::{Global, note, print, read_all, wire};
+use crate::config::{DEFAULT_FILE, Overrides, Settings};
 use crate::domain::ids::ClusterName;
 use crate::exit::Exit;
 use crate::views::{columns, plain, quoted};
@@ -79,7 +79,8 @@ fn cluster_name(text: &str) -> Result<ClusterName, String> {
 
 /// Discovers the cluster and writes its configuration.
 pub(super) async fn run(args: &SetupArgs, global: &Global) -> Result<Exit, Failure> {
-    let destination = Destination::new(global.config.clone().unwrap_or_else(|| DEFAULT_FILE.into()))?;
+    let file = global.config.clone().unwrap_or_else(|| DEFAULT_FILE.into());
+    let destination = Destination::new(file.clone())?;
     let nodes = nodes::discover(GivenCluster::of(args)?).await?;
     let instances = instances::discover(args, &nodes).await?;
     let name = args.cluster.clone().unwrap_or_else(|| suggested_name(&instances));
@@ -91,6 +92,12 @@ pub(super) async fn run(args: &SetupArgs, global: &Global) -> Result<Exit, Failu
     for warning in nodes.warnings.iter().chain(&instances.warnings) {
         note(&plain(&format!("warning: {warning}")));
     }
+    // A cluster without TLS has no users, and therefore no permissions.
+    if nodes.tls
+        && let Some(warning) = permission_warning(file).await
+    {
+        note(&warning);
+    }
     let written: Vec<String> = written.iter().map(|path| path.display().to_string()).collect();
     let option = |path: &PathBuf| format!(" --config {}", quoted(&path.to_string_lossy()));
     let config = global.config.as_ref().map(option).unwrap_or_default();
@@ -100,6 +107,12 @@ pub(super) async fn run(args: &SetupArgs, global: &Global) -> Result<Exit, Failu
         written.join(" and ")
     ));
     Ok(Exit::Completed)
+}
+
+/// Checks that the user in the written configuration can run updates. Any other problem is left to `doctor`.
+async fn permission_warning(file: PathBuf) -> Option<String> {
+    let config = Settings::load(&Overrides { file: Some(file), ..Overrides::default() }).ok()?.config;
+    read_all::warning(&config, &wire::store(&config, "esdb-rollout setup").ok()?).await
 }
 
 /// Derives a name that is the same for everyone who sets up this cluster, because its updates are stored by name.

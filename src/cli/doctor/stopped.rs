@@ -1,0 +1,40 @@
+//! Attributes an unresponsive node to the unfinished update that took it out of service.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+
+use super::findings::Findings;
+use crate::app::tracked::Tracked;
+use crate::app::unfinished::{node_out_of_service, recover_command, superseded_update, unfinished_update};
+use crate::cli::wire;
+use crate::config::Config;
+use crate::domain::ids::ClusterName;
+use crate::ports::{Clock, EventLog};
+
+/// The time limit for reading a cluster's update. It is reached if the event store is unreachable too.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Corrects the findings about nodes that an update has stopped. Failed reads are ignored, because the checks of the
+/// event store report them.
+pub(super) async fn explain(config: &Config, clock: &dyn Clock, findings: &mut Findings) {
+    if !findings.has_unresponsive_node() {
+        return;
+    }
+    let Ok(log) = wire::store(config, "esdb-rollout doctor") else { return };
+    let reads = config.clusters.keys().map(|name| tokio::time::timeout(TIMEOUT, active_update(&log, clock, name)));
+    for (cluster, read) in config.clusters.keys().zip(join_all(reads).await) {
+        let Ok(Some(tracked)) = read else { continue };
+        let (update, node) = (tracked.update, node_out_of_service(&tracked));
+        let mut members = tracked.state().plan.iter().flat_map(|plan| &plan.members);
+        let Some(member) = members.find(|member| Some(&member.node) == node) else { continue };
+        let cause = format!("the unfinished update {update} has taken {} out of service", member.node);
+        let fix = format!("if `esdb-rollout status {update}` reports noWorker, run: {}", recover_command(cluster));
+        findings.explain_unresponsive(&member.address, &cause, &fix);
+    }
+}
+
+async fn active_update(log: &dyn EventLog, clock: &dyn Clock, cluster: &ClusterName) -> Option<Tracked> {
+    let unfinished = unfinished_update(log, clock, cluster).await.ok()??;
+    Some(superseded_update(log, clock, &unfinished).await.ok()?.unwrap_or(unfinished))
+}
