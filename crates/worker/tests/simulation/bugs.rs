@@ -114,6 +114,8 @@ pub enum Bug {
     LosesTheScavenge,
     /// Takes the nodes only to an existing scavenge point. Every run still reports success.
     CreatesNoScavengePoint,
+    /// Treats every node as licensed.
+    OverlooksALostLicense,
     /// Treats a command as finished as soon as it has started.
     DoesNotWaitForTheCommand,
     /// Gives every attempt a new run id.
@@ -190,6 +192,7 @@ impl Bug {
         (Bug::IgnoresTheWriteGap, "write gap"),
         (Bug::LosesTheScavenge, "cleanup"),
         (Bug::CreatesNoScavengePoint, "erased"),
+        (Bug::OverlooksALostLicense, "license"),
         (Bug::DoesNotWaitForTheCommand, "overlap"),
         (Bug::ChangesTheRunId, "run id"),
         (Bug::SkipsTheSuspension, "suspended"),
@@ -335,6 +338,11 @@ impl Bug {
                 let mut s = asked(seed, probe);
                 s.request.as_object_mut().expect("a request").remove("targetInstanceType");
                 s.world.faults.push(Fault::OthersVolumesHang { for_: Duration::from_secs(20) });
+                s
+            }
+            Bug::OverlooksALostLicense => {
+                let mut s = asked(seed, json!({}));
+                (s.world.version, s.licensed_vcpus) = ("26.0.3".into(), Some(2));
                 s
             }
             Bug::CreatesNoScavengePoint => {

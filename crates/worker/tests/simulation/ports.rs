@@ -966,7 +966,8 @@ impl ClusterAdmin for FaultyPorts {
             sleep(Duration::from_secs(3)).await;
             return Err(NodeError::TimedOut { node: n.clone(), after_ms: 3000 });
         }
-        self.deliver(self.admin.has_license(n).await).await
+        let overlooks_loss = self.shared.bug == Some(Bug::OverlooksALostLicense);
+        self.deliver(self.admin.has_license(n).await).await.map(|is_licensed| is_licensed || overlooks_loss)
     }
 
     async fn set_priority(&self, n: &Address, p: i32) -> Result<(), NodeError> {
