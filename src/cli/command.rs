@@ -13,6 +13,7 @@ use crate::app::follow_up::{FollowUp, irreversibility_notice, rollback_request_i
 use crate::app::start::submit;
 use crate::app::steer::{SteeringAction, SteeringCommand, SteeringError, action_for, retryable_revision};
 use crate::app::tracked::Tracked;
+use crate::app::waiting_requests::holder_is_standing_worker;
 pub use crate::cli::compat::entry_points::rollback;
 use crate::cli::failure::ignore_broken_pipe;
 use crate::cli::heard::silence;
@@ -172,17 +173,25 @@ async fn send_cancel(update: UpdateId, command: Event, log: &dyn EventLog, clock
             if let Some(warning) = unfinished_rollback(update, tracked.state()) {
                 note(&warning);
             }
-            let mut progress = Progress::of(update, tracked.state(), tracked.history.recorded(), clock.wall());
-            progress.worker_silent_seconds = silence(log, clock, tracked.state()).await;
-            if let Some(silence) = progress.silence() {
-                note(&silence);
-                note(&without_a_worker(update));
-            }
+            note_missing_worker(&tracked, log, clock).await;
         }
         // The command is stored. Only the check of the worker's heartbeat failed.
         Err(error) => tracing::debug!(%error, "cannot read the worker's heartbeat"),
     }
     Ok(Exit::Completed)
+}
+
+/// Says how to run the update if no worker may be there to act on a stored command.
+async fn note_missing_worker(tracked: &Tracked, log: &dyn EventLog, clock: &dyn Clock) {
+    let (update, state) = (tracked.update, tracked.state());
+    let mut progress = Progress::of(update, state, tracked.history.recorded(), clock.wall());
+    progress.worker_silent_seconds = silence(log, clock, state).await;
+    if let Some(silence) = progress.silence() {
+        note(&silence);
+        note(&without_a_worker(update));
+    } else if state.end.is_none() && !holder_is_standing_worker(log, state).await {
+        note(&format!("Nothing happens unless a worker or `apply` is running. {}", without_a_worker(update)));
+    }
 }
 
 /// The text after the options in the help of `retry`.
@@ -357,6 +366,10 @@ async fn send(update: UpdateId, command: Event, log: &dyn EventLog, clock: &dyn 
         if has_taken_effect(tracked.state(), revision, &command) {
             let blocked = still_blocked(update, tracked.state(), &command);
             note(&blocked.unwrap_or_else(|| confirmation(update, tracked.history.update(), &command)));
+            // Every other command takes effect through a worker's response, which shows that a worker is running.
+            if matches!(command, Event::RollbackRequested(_)) {
+                note_missing_worker(&tracked, log, clock).await;
+            }
             return Ok(Exit::Completed);
         }
         if tracked.state().end.is_some() {

@@ -240,5 +240,8 @@ fn warn_if_untagged(members: &[Instance], Tag { key, value }: &Tag, region: &str
         let tags = quoted(&serde_json::json!([{ "Key": key, "Value": value }]).to_string());
         let command = format!("aws ec2 create-tags --region {region} --resources {} --tags {tags}", ids.join(" "));
         note(&plain(&format!("the policy does not cover these instances until they have the tag: {command}")));
+        if members.iter().any(|instance| instance.auto_scaling_group.is_some()) {
+            note("also tag their Auto Scaling group, with `propagate_at_launch`, so that replacements get the tag");
+        }
     }
 }

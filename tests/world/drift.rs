@@ -123,6 +123,28 @@ async fn a_rollback_reports_the_restored_types() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_launch_template_is_given_one_type() {
+    for (nodes, expected) in [
+        (None, "Set m6i.xlarge in the launch template of Auto Scaling group db and in the Terraform code"),
+        (Some(vec!["esdb-4".into()]), "group db have different types (m6i.large, m6i.xlarge)"),
+    ] {
+        let rig = launched_by_terraform(vec![]);
+        rig.world.with(|w| {
+            w.add_to_group("db", 0..4);
+            w.suspend_processes("db", &[]).unwrap();
+        });
+        rig.append(UpdateRequested { nodes, ..request(TARGET) }.into(), 1).await;
+        let waiver = json!({ "answers": 0, "check": "autoScalingGroup", "why": "the group is suspended" });
+        rig.append(Event::CheckWaived(serde_json::from_value(waiver).unwrap()), 2).await;
+        let _worker = rig.spawn(0);
+        let (recorded, _) = rig.ended(LIMIT).await;
+        let text = status(&rig).await.0.to_string();
+        let is_complete = text.contains(expected) && text.contains("Do not start an instance refresh");
+        assert!(is_complete, "{text}\n{}", lines(&recorded));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_restart_causes_no_drift() {
     let rig = launched_by_terraform(vec![]);
     let restart = serde_json::from_value(json!({ "cluster": "prod", "strategy": "Ec2InstanceRestart" })).unwrap();

@@ -103,13 +103,31 @@ fn after_the_end(nodes: &[DriftedNode]) -> String {
              the instance type. Otherwise it stops all instances that differ at once."
         )
     });
-    let group = distinct(nodes.iter().map(|node| node.managed.auto_scaling_group.as_deref())).map(|group| {
-        format!(
-            "Set the type below in the launch template of Auto Scaling group {group}, and in any code that manages \
-             the template. A new member gets the template's type."
-        )
-    });
-    Vec::from_iter(tool.into_iter().chain(group)).join(" ")
+    let groups: BTreeSet<&str> = nodes.iter().filter_map(|node| node.managed.auto_scaling_group.as_deref()).collect();
+    let templates = groups.into_iter().map(|group| template_advice(group, nodes));
+    Vec::from_iter(tool.into_iter().chain(templates)).join(" ")
+}
+
+/// Says which type to set in the launch template of `group`. A template has only one, even if the members differ.
+fn template_advice(group: &str, nodes: &[DriftedNode]) -> String {
+    let members = || nodes.iter().filter(|node| node.managed.auto_scaling_group.as_deref() == Some(group));
+    let types: BTreeSet<&str> = members().map(|node| node.instance_type.as_str()).collect();
+    let action = match Vec::from_iter(types).as_slice() {
+        [only] => format!("Set {only} in the launch template of Auto Scaling group {group}"),
+        several => format!(
+            "The members of Auto Scaling group {group} have different types ({}), but its launch template has only \
+             one. Resize them to one type, and set that type in the template",
+            several.join(", ")
+        ),
+    };
+    let code = match tools(members().map(|node| &node.managed)) {
+        Some(tool) => format!("the {tool} code that manages it"),
+        None => "any code that manages it, such as Terraform".to_owned(),
+    };
+    format!(
+        "{action} and in {code}. A new member gets the template's type. Do not start an instance refresh: it replaces \
+         the members."
+    )
 }
 
 /// Formats as `esdb-1 (i-0abc): m6i.xlarge, was m6i.large`.

@@ -69,6 +69,14 @@ fn perform(world: &mut World, version: &str, action: &str, parameters: &Paramete
         }
         (AUTO_SCALING, "SuspendProcesses") => world.suspend_processes(name()?, &processes).map(|()| String::new()),
         (AUTO_SCALING, "ResumeProcesses") => world.resume_processes(name()?, &processes).map(|()| String::new()),
+        (AUTO_SCALING, "SetInstanceHealth") => {
+            let is_healthy = match required(parameters, "HealthStatus")? {
+                "Healthy" => true,
+                "Unhealthy" => false,
+                _ => return Err(fault("ValidationError", "HealthStatus must be Healthy or Unhealthy")),
+            };
+            world.set_instance_health(&required(parameters, "InstanceId")?.into(), is_healthy).map(|()| String::new())
+        }
         (AUTO_SCALING, "DescribeInstanceRefreshes") => {
             let refreshes = world.instance_refreshes(name()?)?.into_iter();
             let refreshes = refreshes.map(|r| text("InstanceRefreshId", &r.id) + &text("Status", &r.status));

@@ -293,7 +293,15 @@ impl Apply<'_> {
             if let Some(node) = node_out_of_service(tracked).filter(|_| !is_forced) {
                 note(&plain(&format!("WARNING: {node} was out of service when the update was last read")));
             }
-            note(&how_to_continue(tracked.update));
+            let update = tracked.update;
+            note(&if state.parked.is_some() && state.cancelled.is_none() {
+                format!(
+                    "the update is parked; first follow its remedy, including `esdb-rollout retry {update}` if the \
+                     remedy names it. Then repeat its command or run: esdb-rollout apply --update {update}"
+                )
+            } else {
+                how_to_continue(update)
+            });
         }
         Ok(exit)
     }

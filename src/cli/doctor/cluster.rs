@@ -11,16 +11,16 @@ use super::file::without_remedy;
 use super::findings::{Findings, list};
 use super::machine::{Reported, load_credentials};
 use crate::cli::membership::{Members, NodeAccess, access};
-use crate::config::{Cluster, Config};
+use crate::config::{Cluster, Settings};
 use crate::domain::ids::{Address, ClusterName};
 use crate::esdb::{AdminConfig, HttpAdmin};
 use crate::ports::{ClusterAdmin, NodeError};
 
 /// Checks a configured cluster in the database and in AWS.
-pub(super) async fn check(name: &ClusterName, config: &Config, now: Timestamp) -> Findings {
+pub(super) async fn check(name: &ClusterName, settings: &Settings, now: Timestamp) -> Findings {
     let mut findings = Findings::of(format!("clusters.{name}"));
-    let responsive = check_database(&config.clusters[name], now, &mut findings).await.ok();
-    ec2::check(name, config, responsive, &mut findings).await;
+    let responsive = check_database(&settings.config.clusters[name], now, &mut findings).await.ok();
+    ec2::check(name, settings, responsive, &mut findings).await;
     findings
 }
 

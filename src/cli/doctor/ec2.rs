@@ -1,10 +1,11 @@
 //! Checks a cluster in AWS: the credentials, the instance of each node, and the IAM permissions.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::findings::{Findings, list};
 use crate::cli::wire::{fleet, handle, neighbours};
-use crate::config::Config;
+use crate::config::Settings;
+use crate::domain::auto_scaling::GroupAccess;
 use crate::domain::ids::{Address, ClusterName};
 use crate::domain::inspection::{IamAction, Inspection, Right, Unanswered};
 use crate::domain::instance::Instance;
@@ -17,10 +18,11 @@ const APPLY_POLICY: &str = "attach the policy that `esdb-rollout policy` prints"
 /// case only the credentials are checked.
 pub(super) async fn check(
     name: &ClusterName,
-    config: &Config,
+    settings: &Settings,
     responsive: Option<Vec<Address>>,
     findings: &mut Findings,
 ) {
+    let config = &settings.config;
     let cluster = &config.clusters[name];
     let fleet = match fleet(cluster).await {
         Ok(fleet) => fleet,
@@ -67,6 +69,14 @@ pub(super) async fn check(
         return;
     }
     findings.ok("instances", list(survey.members.iter().map(|(node, m)| format!("{node} on {}", m.instance.id))));
+    let groups: BTreeSet<&str> = instances.iter().filter_map(|i| i.auto_scaling_group.as_deref()).collect();
+    if !groups.is_empty() && settings.group_access.get(name).is_none_or(|access| *access == GroupAccess::Refuse) {
+        findings.warn(
+            "instances",
+            format!("updates are refused for members of Auto Scaling group {}", list(groups)),
+            format!("set auto_scaling_groups = \"suspend\" (docs/auto-scaling.md), then {APPLY_POLICY}"),
+        );
+    }
     check_permissions(&*handle.fleet, &instances, cluster.fence, findings).await;
 }
 

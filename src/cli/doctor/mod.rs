@@ -74,7 +74,7 @@ pub(super) async fn run(args: &DoctorArgs, global: &Global, clock: &dyn Clock) -
 /// Runs the checks that need more than the configuration file.
 async fn check_environment(settings: &Settings, clock: &dyn Clock) -> Findings {
     let config = &settings.config;
-    let clusters = stream::iter(config.clusters.keys()).map(|name| cluster::check(name, config, clock.wall()));
+    let clusters = stream::iter(config.clusters.keys()).map(|name| cluster::check(name, settings, clock.wall()));
     let (store, clusters) =
         tokio::join!(store::check(settings, clock), clusters.buffered(CONCURRENT_CLUSTERS).collect::<Vec<_>>());
     let mut findings = machine::check(settings);

@@ -128,6 +128,10 @@ tls = {tls}
 {access}aws = {{ {aws} }}
 "
     );
+    if !instances.groups().is_empty() {
+        text += "# Members of an Auto Scaling group are refused unless you set this. Read docs/auto-scaling.md first.\n\
+                 #auto_scaling_groups = \"suspend\"\n";
+    }
     let is_matched = |address: &Address| instances.matched.values().any(|member| member.address == *address);
     for (number, address) in (1..).zip(&addresses).filter(|(_, address)| !is_matched(address)) {
         text += &format!(

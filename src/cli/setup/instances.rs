@@ -1,6 +1,6 @@
 //! Finds the AWS region of a cluster, and matches its members to EC2 instances as a worker does.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::nodes::Nodes;
 use super::{SetupArgs, prompt};
@@ -71,6 +71,11 @@ pub(super) async fn discover(args: &SetupArgs, nodes: &Nodes) -> Result<Instance
 }
 
 impl Instances {
+    /// The names of the Auto Scaling groups that the instances belong to.
+    pub fn groups(&self) -> BTreeSet<&str> {
+        self.matched.values().filter_map(|member| member.instance.auto_scaling_group.as_deref()).collect()
+    }
+
     fn of(survey: Survey, region: String, Aws { profile, role_arn, .. }: Aws, nodes: &Nodes) -> Self {
         let warning = |reason: &Reason| match reason.code.as_str() {
             "votersUnknown" => "the nodes do not report their ClusterSize, so `voters` was counted from gossip; \

@@ -92,6 +92,12 @@ pub(super) async fn run(args: &SetupArgs, global: &Global) -> Result<Exit, Failu
     for warning in nodes.warnings.iter().chain(&instances.warnings) {
         note(&plain(&format!("warning: {warning}")));
     }
+    for group in instances.groups() {
+        note(&plain(&format!(
+            "warning: updates are refused for members of Auto Scaling group {group}; to allow them, uncomment \
+             `auto_scaling_groups` in the configuration (docs/auto-scaling.md)"
+        )));
+    }
     // A cluster without TLS has no users, and therefore no permissions.
     if nodes.tls
         && let Some(warning) = permission_warning(file).await

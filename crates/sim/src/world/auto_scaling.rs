@@ -245,6 +245,16 @@ impl World {
         Ok(())
     }
 
+    /// `SetInstanceHealth`.
+    pub fn set_instance_health(&mut self, id: &InstanceId, is_healthy: bool) -> Result<(), Ec2Fault> {
+        self.admit_group_call("SetInstanceHealth")?;
+        let member = self.machine(id).ok().filter(|n| self.auto_scaling.members.contains_key(n));
+        let n = member.ok_or_else(|| fault("ValidationError", format!("No managed instance found for ID {id}")))?;
+        self.set_member_health(n, is_healthy);
+        self.touch();
+        Ok(())
+    }
+
     /// `DescribeInstanceRefreshes`.
     pub fn instance_refreshes(&mut self, name: &str) -> Result<Vec<InstanceRefresh>, Ec2Fault> {
         Ok(self.existing_group("DescribeInstanceRefreshes", name)?.refreshes.clone())

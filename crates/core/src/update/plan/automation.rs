@@ -102,10 +102,20 @@ pub(super) fn types_to_set(input: &CheckInput<'_>) -> Option<String> {
         let planned = if is_resized(input, member) { &member.new_type } else { &member.old_type };
         format!("{} = {planned}", member.node)
     });
-    Some(format!(
+    let is_in_group = |member: &PlannedMember| {
+        input.survey.members.get(&member.node).is_some_and(|found| found.instance.auto_scaling_group.is_some())
+    };
+    let for_instances = members_with_a_tool(input).any(|(member, _)| !is_in_group(member)).then_some(
         "make your infrastructure code ignore the instance type, or set the types in it after the update and before \
-         the next apply, which would otherwise stop several nodes at once. Planned: {}. The update's result lists the \
-         actual types",
+         the next apply, which would otherwise stop several nodes at once",
+    );
+    let for_groups = members_with_a_tool(input).any(|(member, _)| is_in_group(member)).then_some(
+        "make your infrastructure code ignore the Auto Scaling group's suspended processes, and set the type in its \
+         launch template without an instance refresh",
+    );
+    Some(format!(
+        "{}. Planned: {}. The update's result lists the actual types",
+        Vec::from_iter(for_instances.into_iter().chain(for_groups)).join("; "),
         types.collect::<Vec<_>>().join(", ")
     ))
 }

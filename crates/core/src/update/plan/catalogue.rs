@@ -248,7 +248,8 @@ pub const CATALOGUE: &[Check] = &[
         "no Auto Scaling group, or the configuration allows it",
         "an instance that is not replaced automatically when it stops",
         "set auto_scaling_groups = \"suspend\" for the cluster in the worker's configuration, so that the worker \
-         suspends the group during the update (see docs/auto-scaling.md)"]).only(Restarts),
+         suspends the group during the update, and attach the policy that `esdb-rollout policy` then prints (see \
+         docs/auto-scaling.md)"]).only(Restarts),
     check(Theme::Instance, "autoScalingUnreadable", Refuse, 0, Cluster(auto_scaling::unreadable), [
         "Auto Scaling groups can be read",
         "a description of each Auto Scaling group, to verify its suspension",
@@ -288,8 +289,8 @@ pub const CATALOGUE: &[Check] = &[
     check(Theme::Instance, "autoScalingSuspension", Info, 0, Cluster(auto_scaling::suspension), [
         "no Auto Scaling group is changed",
         "the autoscaling:SuspendProcesses and autoscaling:ResumeProcesses permissions, which have no dry run",
-        "make sure that the worker's role has both, and that nothing resumes the group during the \
-         update"]).only(Restarts),
+        "make sure that the worker's role has autoscaling:SuspendProcesses and autoscaling:ResumeProcesses, and that \
+         nothing resumes the group during the update"]).only(Restarts),
     check(Theme::Instance, "clusterManager", Refuse, W | D | A, Node(instance::cluster_manager), [
         "no cluster manager",
         "an instance that Kubernetes or another cluster manager does not replace or start automatically",

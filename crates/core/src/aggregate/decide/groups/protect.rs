@@ -214,9 +214,14 @@ impl Deciding<'_> {
             true => String::new(),
             false => format!("suspend it again at once: {}; ", processes_command("suspend", name, REQUIRED_PROCESSES)),
         };
+        let members = self.current_description(name).into_iter().flat_map(|group| &group.members);
+        let marked: Vec<&str> = members.filter(|m| !m.is_healthy).map(|m| m.instance.as_str()).collect();
+        let marked = if marked.is_empty() { String::new() } else { format!("; marked now: {}", marked.join(", ")) };
         let remedy = format!(
-            "{suspend}check that no member is marked unhealthy or being replaced; stop whatever resumed the group, \
-             such as Terraform (CloudTrail shows the ResumeProcesses call); then continue: esdb-rollout retry {}",
+            "{suspend}check that no member is marked unhealthy or being replaced (aws autoscaling \
+             describe-auto-scaling-groups{marked}); clear the mark of a member that is healthy (aws autoscaling \
+             set-instance-health --health-status Healthy --instance-id ID); stop whatever resumed the group, such as \
+             Terraform (CloudTrail shows the ResumeProcesses call); then continue: esdb-rollout retry {}",
             self.observed.update
         );
         UpdateParked { code: GROUP_SUSPENSION_LIFTED.into(), found, remedy }

@@ -103,7 +103,9 @@ impl Deciding<'_> {
             return Decision::record(GroupLeftSuspended { group: name.to_owned(), node, processes, reason });
         }
         if waited < PARKS_AFTER && !is_parked {
-            return self.delay(None, GROUP_NOT_RESUMED, found);
+            let minutes = PARKS_AFTER.as_secs() / 60;
+            let detail = format!("{found}; the worker alerts after waiting for {minutes} minutes");
+            return self.delay(None, GROUP_NOT_RESUMED, detail);
         }
         let resume = processes_command("resume", name, &processes);
         let remedy = match completes {
