@@ -13,7 +13,12 @@ updates=$("$RESIZE_EXECUTABLE" list --cluster="$RESIZE_CLUSTER" --output json)
 unfinished=$(printf '%s\n' "$updates" | sed -nE '/"verdict":"(running|parked)"/s/.*"update":"([0-9a-f-]{36})".*/\1/p')
 for update in $unfinished; do
     echo "waiting for update $update, which is already in progress"
-    "$RESIZE_EXECUTABLE" watch "$update" --timeout="$RESIZE_TIMEOUT"
+    # Stop here unless that update completes. A new resize must not override a cancellation or hide a failure.
+    "$RESIZE_EXECUTABLE" watch "$update" --timeout="$RESIZE_TIMEOUT" || {
+        code=$?
+        echo "no resize was started, because update $update has not completed; review it, then apply again" >&2
+        exit "$code"
+    }
 done
 
 # Nodes that already have the type are skipped.

@@ -1,4 +1,5 @@
-# A cluster in an Auto Scaling group. Changing `instance_type` resizes its members in place, one at a time.
+# The settings for a cluster in an Auto Scaling group. Changing `instance_type` resizes its members in place, one at a
+# time. This is not a complete cluster: a replacement member has an empty volume and a new address.
 # The worker needs `auto_scaling_groups = "suspend"` in the configuration of this cluster.
 
 terraform {
@@ -38,6 +39,7 @@ resource "aws_launch_template" "node" {
     ebs {
       volume_type = "gp3"
       volume_size = 100
+      encrypted   = true
       # `plan` refuses to update a member whose database would be deleted with it.
       delete_on_termination = false
     }

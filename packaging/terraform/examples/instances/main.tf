@@ -37,6 +37,7 @@ resource "aws_instance" "node" {
     device_name           = "/dev/sdf"
     volume_type           = "gp3"
     volume_size           = 100
+    encrypted             = true
     delete_on_termination = false
   }
 
@@ -49,6 +50,9 @@ resource "aws_instance" "node" {
     # Terraform would apply these changes to all nodes at once: it stops the instances for a new type or new user data,
     # and replaces them for a new image. The values still apply to instances that are created later.
     ignore_changes = [instance_type, ami, user_data]
+
+    # A change to `subnet_id`, `private_ip` or `ebs_block_device` would replace all nodes at once.
+    prevent_destroy = true
   }
 }
 
