@@ -5,11 +5,13 @@
 # If the node does not become healthy with the change, the previous configuration is restored.
 source "$(dirname "$0")/ssm.sh"
 
+[[ $# == 0 || $* == --remove ]] || refuse "unknown option '$*'; the only option is --remove"
+
 setting=${ESDB_ROLLOUT_ARGUMENT_SETTING:-} value=${ESDB_ROLLOUT_ARGUMENT_VALUE:-}
 [[ $setting =~ ^[A-Za-z][A-Za-z0-9]*(:[A-Za-z][A-Za-z0-9]*)*$ ]] ||
     refuse "expected --argument setting=NAME or setting=SECTION:NAME, in letters and digits, found '$setting'"
 # shellcheck disable=SC2034 # `job_on_node` reads the variables by name.
-if [[ " $* " == *' --remove '* ]]; then
+if [[ $* == --remove ]]; then
     action=remove
     [ -z "$value" ] || refuse 'this command removes a setting, so it takes no value'
 else

@@ -4,7 +4,23 @@
 # SendCommand is not idempotent. Each command is therefore labelled with the run id, looked up before it is sent, and
 # sent without retries.
 set -euo pipefail
-: "${ESDB_ROLLOUT_RUN_ID:?}" "${ESDB_ROLLOUT_INSTANCE:?}"
+
+# Prints the comment at the top of the calling script, and how to run that script.
+ssm_usage() {
+    awk 'NR > 1 { if (!sub(/^# ?/, "")) exit; print }' "$0"
+    cat <<USAGE
+
+The esdb-rollout worker runs this script once for each node. Do not run it by hand. Instead, add it to the worker's
+configuration as [commands.NAME], and run: esdb-rollout start --run NAME [--argument KEY=VALUE]...
+For the configuration of each script, see docs/scripts.md.
+USAGE
+}
+
+if [[ -z ${ESDB_ROLLOUT_RUN_ID:-} || -z ${ESDB_ROLLOUT_INSTANCE:-} ]]; then
+    [[ ${1:-} != --help && ${1:-} != -h ]] || { ssm_usage && exit 0; }
+    ssm_usage >&2
+    exit 2
+fi
 export AWS_PAGER='' AWS_MAX_ATTEMPTS=10
 # `aws` caches the credentials of an assumed role under HOME. The packaged service has no home directory.
 export HOME="${HOME:-$(mktemp -d)}"
@@ -148,6 +164,7 @@ on_node() {
     ssm_documents=$((ssm_documents + 1))
     ssm_label=$ESDB_ROLLOUT_RUN_ID
     ((ssm_documents == 1)) || ssm_label+=-$ssm_documents
+    # If the lookup fails, a restart may be pending: an earlier attempt with this run id may have sent the command.
     command=$(ssm_find_command) || exit
     [ -n "$command" ] || ssm_check_agent
     ssm_problem='interrupted while sending the command'

@@ -5,6 +5,8 @@
 # The upgrade cannot be rolled back once the new server has started. Try it on a staging cluster first.
 source "$(dirname "$0")/ssm.sh"
 
+(($# == 0)) || refuse "unknown option '$1'; this script takes none"
+
 # shellcheck disable=SC2034 # `job_on_node` reads the variables by name.
 version=${ESDB_ROLLOUT_ARGUMENT_VERSION:-} migrates=no discard_unit_edits=${DISCARD_UNIT_EDITS:-no}
 [[ $version =~ ^(23\.10|24\.10|26\.0)\.[0-9]+$ ]] ||

@@ -33,6 +33,18 @@ class SystemsManager(unittest.TestCase):
         self.assert_unknown(self.node.run(PATCH), "AccessDenied")
         self.assertEqual(self.count("send-command"), 2)
 
+    def test_misuse_is_explained_and_sends_nothing(self) -> None:
+        by_hand = {"ESDB_ROLLOUT_RUN_ID": ""}
+        for script in [PATCH, "change-setting.sh", "upgrade-server.sh", "upgrade-to-kurrentdb.sh"]:
+            result = self.node.run(script, "--remov", setting="ClusterSize", value="5")
+            self.assertIn("unknown option '--remov'", result.last_line)
+            self.assertEqual((result.succeeded, result.signalled), (False, True))
+            for options in [[], ["--help"]]:
+                result = self.node.run(script, *options, env=by_hand)
+                self.assertIn("esdb-rollout start --run NAME", result.output)
+                self.assertEqual(result.succeeded, bool(options))
+        self.assertEqual(self.count("send-command"), 0)
+
     def test_nodes_share_one_patch_snapshot(self) -> None:
         earlier = UPDATE.replace("1", "2")
         self.node.run(PATCH)
