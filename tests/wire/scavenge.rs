@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use esdb_rollout::domain::scavenge::{AutoScavenge, LastScavenge, Scavenge};
-use esdb_rollout::esdb::{AdminConfig, HttpAdmin};
+use esdb_rollout::esdb::{AdminConfig, Credentials, HttpAdmin};
 use esdb_rollout::ports::{ClusterAdmin, NodeError};
 use serde_json::{Value, json};
 
@@ -53,4 +53,27 @@ async fn a_missing_or_unlicensed_feature_is_not_an_error() {
     let status = AutoScavenge::new("Waiting", Some("0 6 * * 6".into()));
     new.world.with(|w| w.set_auto_scavenge(&status));
     assert_eq!(admin.auto_scavenge(&new.addresses[0]).await, Ok(Some(status)));
+}
+
+/// 23.10 has no `/admin/scavenge/last`, so the run's stream is the only source of its result.
+#[tokio::test]
+async fn an_operator_reads_the_result_from_the_replica_of_a_secure_cluster() {
+    let (cluster, ca) = Cluster::start_secure(config("23.10.5.0"), |_| vec!["127.0.0.1".to_owned()]).await;
+    let ca_file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&ca_file, ca).unwrap();
+    let credentials = Some(Credentials::new("operator", "Op3rator-secret"));
+    let admin = HttpAdmin::new(AdminConfig { tls: true, ca_file: Some(ca_file.path().into()), credentials }).unwrap();
+    let replica = &cluster.addresses[cluster.replica()];
+
+    let id = admin.start_scavenge(replica, &Scavenge::default(), true).await.unwrap();
+    // The read is denied until the stream's ACL has been replicated.
+    let result = async {
+        loop {
+            match admin.scavenged(replica, &id).await {
+                Ok(Some(ended)) => return ended.result,
+                _ => tokio::time::sleep(Duration::from_millis(20)).await,
+            }
+        }
+    };
+    assert_eq!(tokio::time::timeout(PATIENCE, result).await.unwrap(), "Success");
 }

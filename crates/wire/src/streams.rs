@@ -10,7 +10,7 @@ use super::proto::streams::{
     append_resp, delete_req, delete_resp, streams_server, tombstone_req, tombstone_resp,
 };
 use super::users::{Caller, Permission};
-use super::{batch, read, status};
+use super::{batch, node, read, status};
 use esdb_rollout_sim::model::{ExpectedRevision, Write, WriteOutcome};
 
 /// The revision that old clients use for "no stream".
@@ -36,14 +36,14 @@ impl streams_server::Streams for Node {
     type BatchAppendStream = batch::Responses;
 
     async fn read(&self, request: Request<ReadReq>) -> Result<Response<read::Responses>, Status> {
-        let requires_leader = self.requires_leader(request.metadata());
+        let requires_leader = node::requires_leader(request.metadata());
         let caller = Caller::of(request.extensions());
         let options = request.into_inner().options.ok_or_else(status::handler_threw)?;
         read::read(self, &caller, requires_leader, options).map(Response::new)
     }
 
     async fn append(&self, request: Request<Streaming<AppendReq>>) -> Result<Response<AppendResp>, Status> {
-        let requires_leader = self.requires_leader(request.metadata());
+        let requires_leader = self.write_requires_leader(request.metadata());
         let caller = Caller::of(request.extensions());
         let mut messages = request.into_inner();
         let Some(append_req::Content::Options(options)) = messages.message().await?.and_then(|m| m.content) else {
@@ -83,7 +83,7 @@ impl streams_server::Streams for Node {
     }
 
     async fn delete(&self, request: Request<DeleteReq>) -> Result<Response<DeleteResp>, Status> {
-        let requires_leader = self.requires_leader(request.metadata());
+        let requires_leader = self.write_requires_leader(request.metadata());
         let caller = Caller::of(request.extensions());
         let options = request.into_inner().options.ok_or_else(status::handler_threw)?;
         let expected = expected!(delete_req::options::ExpectedStreamRevision, options.expected_stream_revision)?;
@@ -94,7 +94,7 @@ impl streams_server::Streams for Node {
     }
 
     async fn tombstone(&self, request: Request<TombstoneReq>) -> Result<Response<TombstoneResp>, Status> {
-        let requires_leader = self.requires_leader(request.metadata());
+        let requires_leader = self.write_requires_leader(request.metadata());
         let caller = Caller::of(request.extensions());
         let options = request.into_inner().options.ok_or_else(status::handler_threw)?;
         let expected = expected!(tombstone_req::options::ExpectedStreamRevision, options.expected_stream_revision)?;
@@ -109,7 +109,7 @@ impl streams_server::Streams for Node {
         &self,
         request: Request<Streaming<BatchAppendReq>>,
     ) -> Result<Response<batch::Responses>, Status> {
-        let requires_leader = self.requires_leader(request.metadata());
+        let requires_leader = self.write_requires_leader(request.metadata());
         let caller = Caller::of(request.extensions());
         Ok(Response::new(batch::batch_append(self.clone(), caller, requires_leader, request.into_inner())))
     }

@@ -141,9 +141,9 @@ impl Node {
         }
     }
 
-    /// Returns whether only the leader may handle a request. This is always so at a read-only replica of a secure
+    /// Returns whether only the leader may handle a write. This is always so at a read-only replica of a secure
     /// cluster, because a replica forwards only writes made as the system user.
-    pub(super) fn requires_leader(&self, metadata: &tonic::metadata::MetadataMap) -> bool {
+    pub(super) fn write_requires_leader(&self, metadata: &tonic::metadata::MetadataMap) -> bool {
         let replica = || self.world.with(|w| self.n >= w.config().voters);
         node::requires_leader(metadata) || (self.security.is_some() && replica())
     }
