@@ -253,6 +253,10 @@ pub fn summary(
                         }
                     }
                 }
+                @if let Some(totals) = progress.reclaimed_in_words() {
+                    dt { "Disk space" }
+                    dd { (capitalize(totals)) }
+                }
                 @if let Some(writes) = progress.writes_in_words() {
                     dt { "Write availability" }
                     dd { (capitalize(&writes)) }

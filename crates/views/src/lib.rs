@@ -19,6 +19,7 @@ pub mod overview;
 pub mod plan;
 pub mod progress;
 pub mod projected;
+mod reclaimed;
 mod server_versions;
 pub mod task_failure;
 #[cfg(test)]

@@ -25,18 +25,20 @@ pub fn with_arguments(operation: &Operation) -> String {
             let threshold = scavenge.server_threshold().map(|threshold| format!("threshold {threshold}"));
             let threads = scavenge.threads.map(|threads| format!("threads {threads}"));
             let options: Vec<String> = throttle.into_iter().chain(threshold).chain(threads).collect();
-            if options.is_empty() { noun(operation) } else { format!("scavenge ({})", options.join(", ")) }
+            let skips_chunks = scavenge.server_threshold().is_some_and(i64::is_positive);
+            let caveat = if skips_chunks { "; deleted data may remain" } else { "" };
+            if options.is_empty() { noun(operation) } else { format!("scavenge ({}{caveat})", options.join(", ")) }
         }
         _ => noun(operation),
     }
 }
 
-/// What a scavenge run is for, as a verb phrase: `create a new scavenge point`.
-pub fn purpose(step: ScavengeStep) -> &'static str {
+/// The name of a scavenge run. The two sync runs are only numbered, because either of them may do the node's work.
+pub(crate) fn run_name(step: ScavengeStep) -> &'static str {
     match step {
-        ScavengeStep::FinishStopped => "finish any stopped scavenge",
-        ScavengeStep::ReachLatestPoint => "reach the latest scavenge point",
-        _ => "create and reach a new scavenge point",
+        ScavengeStep::FinishStopped => "sync run 1 of 2",
+        ScavengeStep::ReachLatestPoint => "sync run 2 of 2",
+        _ => "run with a new scavenge point",
     }
 }
 

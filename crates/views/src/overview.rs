@@ -16,7 +16,7 @@ use super::server_versions::ServerVersions;
 use super::task_failure::TaskFailure;
 use super::trouble::WORKER_KEEPS_ENDING;
 use super::why::NO_WORKER;
-use super::{events, plain, short_seconds};
+use super::{events, plain, reclaimed, short_seconds};
 use crate::aggregate::{History, Operation, Spec, Warning};
 use crate::domain::ids::{InstanceType, NodeName};
 use crate::domain::time::lasting;
@@ -105,6 +105,8 @@ pub struct Overview {
     #[serde(skip_serializing_if = "ServerVersions::is_empty")]
     server_versions: ServerVersions,
     #[serde(skip)]
+    reclaimed: Option<String>,
+    #[serde(skip)]
     all_running: bool,
     #[serde(skip)]
     possibly_changed: Vec<NodeName>,
@@ -182,6 +184,7 @@ impl Overview {
             unmeasured_seconds: None,
             seconds_left: seconds_left(&progress, state, estimate),
             server_versions: ServerVersions::default(),
+            reclaimed: None,
             all_running: progress.not_running.is_empty(),
             possibly_changed: Vec::new(),
             rollback_cancels: !is_reversible && state.rollback.is_some() && state.end.is_none(),
@@ -201,6 +204,7 @@ impl Overview {
             overview.possibly_changed = possibly_changed(update);
         }
         overview.server_versions = ServerVersions::of(state.plan.as_ref(), |node| update.changed_version(node));
+        overview.reclaimed = reclaimed::totals(history);
         overview.drift = Drift::of(update);
         overview.task_failure = TaskFailure::of(update);
         overview.suspended_groups = update.suspended_groups().map(str::to_owned).collect();
@@ -252,6 +256,11 @@ impl Overview {
             (measured, None) => measured?,
         };
         Some(plain(&line))
+    }
+
+    /// The disk space that a scavenge has reclaimed so far, for the cluster and for each node.
+    pub fn reclaimed_in_words(&self) -> Option<&str> {
+        self.reclaimed.as_deref()
     }
 
     /// A short description of the request, such as `resize to m6i.xlarge`.
@@ -319,7 +328,9 @@ impl fmt::Display for Overview {
         let suspended = |group| format!("Auto Scaling group {group} is suspended until the update ends");
         self.suspended_groups.iter().try_for_each(|group| writeln!(f, "{}", plain(&suspended(group))))?;
         let warnings = self.warnings.iter().map(|warning| format!("WARNING: {}: {}", warning.code, warning.message));
-        let mut lines = self.not_undone_in_words().into_iter().chain(warnings).chain(self.writes_in_words());
+        let space = self.reclaimed_in_words().map(|totals| format!("disk space: {totals}"));
+        let mut lines =
+            space.into_iter().chain(self.not_undone_in_words()).chain(warnings).chain(self.writes_in_words());
         lines.try_for_each(|line| writeln!(f, "{}", plain(&line)))?;
         self.drift.iter().try_for_each(|drift| write!(f, "{drift}"))
     }

@@ -8,7 +8,7 @@ use crate::aggregate::{
 use crate::domain::scavenge::reclaimed;
 use crate::drift::tools;
 use crate::gate::gate_name;
-use crate::operation::{options, purpose, with_arguments};
+use crate::operation::{options, run_name, with_arguments};
 use crate::short_seconds;
 use crate::update::event::{Event, TaskEnded};
 use crate::update::state::{OUTCOME_UNKNOWN, Recorded};
@@ -28,10 +28,10 @@ pub(super) fn essence(extension: &Extension) -> String {
         Extension::RestartNotSeen(e) => {
             format!("WARNING: no restart within {} after {}; continuing", short_seconds(e.waited_seconds), e.task)
         }
-        Extension::ScavengeRequested(e) => format!("run to {}", purpose(e.step)),
+        Extension::ScavengeRequested(e) => run_name(e.step).to_owned(),
         Extension::ScavengeStarted(e) => format!("scavenge {}", e.scavenge_id),
         Extension::ScavengeEnded(e) => {
-            let ended = format!("run to {} {}{}", purpose(e.step), outcome(e.outcome), because(&e.reason));
+            let ended = format!("{} {}{}", run_name(e.step), outcome(e.outcome), because(&e.reason));
             join([ended, optional(&e.bytes_freed, |bytes| reclaimed(*bytes))])
         }
         Extension::TaskStopRequested(e) => {

@@ -5,6 +5,7 @@ use esdb_rollout_core::domain::scavenge::Scavenge;
 use esdb_rollout_core::update::event::CancelRequested;
 use esdb_rollout_rig::{Rig, quick_world};
 use esdb_rollout_sim::model::{ExpectedRevision, ProposedEvent, WorldConfig, Write};
+use esdb_rollout_views::trouble::{Account, Heard};
 use tokio::time::sleep;
 use uuid::Uuid;
 
@@ -37,6 +38,10 @@ fn nodes_with_secret(rig: &Rig) -> Vec<usize> {
 
 fn runs(stream: &Stream) -> Vec<&ScavengeEnded> {
     stream.extensions().filter_map(|e| if let Extension::ScavengeEnded(run) = e { Some(run) } else { None }).collect()
+}
+
+fn status_text(rig: &Rig, stream: &Stream) -> String {
+    Account::in_history(rig.update, &stream.0, &Heard::default(), rig.clock.wall()).to_string()
 }
 
 /// Another party starts a scavenge on a node.
@@ -73,6 +78,9 @@ async fn every_node_erases_the_secret_whatever_was_scavenged_before() {
         let totals: Vec<i64> = totals.filter(|bytes| *bytes > 190_000).collect();
         let of_runs: i64 = runs(&stream).iter().map(|run| run.bytes_freed.unwrap()).sum();
         assert_eq!((totals.len(), totals.iter().sum()), (4, of_runs), "{history:?}");
+        let status = status_text(&rig, &stream);
+        assert!(status.contains("the cluster reclaimed 0.8 MB (esdb-1 reclaimed 0.2 MB, esdb-2"), "{status}");
+        assert!(!status.contains("deleted data may remain"), "{status}");
     }
 }
 
@@ -136,6 +144,8 @@ async fn without_access_to_the_result_stream_only_a_server_with_the_last_endpoin
         let stream = Stream::ended(&rig).await;
         assert_eq!((stream.verdict(), nodes_with_secret(&rig).len()), (verdict, remaining), "{stream}");
         assert!(runs(&stream).iter().all(|run| run.bytes_freed.is_none()), "{stream}");
+        let status = status_text(&rig, &stream);
+        assert!(status.contains("the cluster reclaimed an unknown amount"), "{status}");
     }
 }
 
@@ -163,6 +173,8 @@ async fn the_requested_threshold_applies_on_every_node_despite_an_older_point() 
     let _worker = erase_secret(&rig, options).await;
     let stream = Stream::ended(&rig).await;
     assert_eq!((stream.verdict(), nodes_with_secret(&rig).len()), ("completed", 4), "{stream}");
+    let status = status_text(&rig, &stream);
+    assert!(status.contains("(threshold 1000; deleted data may remain)"), "{status}");
     let newest = rig.world.with(|w| w.committed().into_iter().rfind(|record| record.stream == "$scavengePoints"));
     assert_eq!(newest.unwrap().data, br#"{"threshold":1000}"#);
 }
