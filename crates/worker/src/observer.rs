@@ -55,7 +55,7 @@ impl Cadence {
 #[derive(Clone, Debug)]
 pub(super) enum PollResult {
     /// A node's gossip, or its failure to respond.
-    Node(NodeName, Moment, Answer),
+    Node { node: NodeName, sent: Moment, at: Moment, answer: Answer },
     /// A poll of a node failed in the TLS handshake.
     TlsError(NodeName, Moment, String),
     /// The instances (possibly only the current node's), or the reason why EC2 did not describe them.
@@ -190,10 +190,11 @@ impl NodePoller {
             let answer = answer.and_then(|view| in_time(view, at.since(started), NODE_CALL_TIMEOUT));
             let own = answer.as_ref().ok().and_then(View::own).cloned();
             let state = own.as_ref().map(|own| own.state);
+            let result = |answer| PollResult::Node { node: self.node.clone(), sent: started, at, answer };
             let seen = match &answer {
-                Ok(view) => PollResult::Node(self.node.clone(), at, Answer::View { view: view.clone(), live: None }),
+                Ok(view) => result(Answer::View { view: view.clone(), live: None }),
                 Err(why) if tls_failed => PollResult::TlsError(self.node.clone(), at, why.clone()),
-                Err(why) => PollResult::Node(self.node.clone(), at, Answer::Silent { why: why.clone() }),
+                Err(why) => result(Answer::Silent { why: why.clone() }),
             };
             _ = self.out.send(seen).await;
             if let Some(own) =
@@ -212,7 +213,7 @@ impl NodePoller {
             {
                 // Send the view again with the liveness result, keeping its original timestamp.
                 let alive = Answer::View { view, live: Some(live) };
-                _ = self.out.send(PollResult::Node(self.node.clone(), at, alive)).await;
+                _ = self.out.send(result(alive)).await;
             }
             if now.replication && state == Some(NodeState::Leader) {
                 // Take the timestamp before the call. The count of bytes sent only grows. An early timestamp can
@@ -423,9 +424,10 @@ mod tests {
         let _polling = tokio::spawn(poller.watch(clock.clone(), cadence));
         let answered = Moment(Duration::from_millis(200));
 
-        let Some(PollResult::Node(_, at, answer)) = results.recv().await else {
+        let Some(PollResult::Node { sent, at, answer, .. }) = results.recv().await else {
             panic!("expected the gossip view first")
         };
+        assert_eq!(at.since(sent), Duration::from_millis(200));
         assert_eq!((at, clock.now()), (answered, answered), "sent immediately, with the response time");
         let mut watch = ClusterWatch::new([node.clone()]);
         watch.absorb(&node, at, answer);
@@ -437,7 +439,7 @@ mod tests {
             panic!("expected replication statistics")
         };
         assert_eq!(at, answered.after(CALL), "timestamped before the call");
-        let Some(PollResult::Node(_, _, Answer::Silent { .. })) = results.recv().await else {
+        let Some(PollResult::Node { answer: Answer::Silent { .. }, .. }) = results.recv().await else {
             panic!("expected a timeout")
         };
     }

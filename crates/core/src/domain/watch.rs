@@ -105,6 +105,8 @@ pub struct Sent {
 pub struct NodeTrack {
     /// The node's last view, regardless of its age.
     pub last_view: Option<(Moment, View)>,
+    /// When the request for `last_view` was sent. The view is at least this recent.
+    pub(crate) view_requested_at: Option<Moment>,
     /// The last `/health/live` result of the current process, and its time.
     pub live: Option<(Moment, bool)>,
     /// The recent refreshes, oldest first.
@@ -379,6 +381,14 @@ impl ClusterWatch {
         if let Some(track) = self.nodes.get_mut(name) {
             track.tls_failed = true;
         }
+    }
+
+    /// Like [`Self::absorb`], and also records when the poll's request was sent.
+    pub fn absorb_poll(&mut self, name: &NodeName, sent: Moment, at: Moment, answer: Answer) {
+        if let (Some(track), Answer::View { .. }) = (self.nodes.get_mut(name), &answer) {
+            track.view_requested_at = Some(sent);
+        }
+        self.absorb(name, at, answer);
     }
 
     /// Records the result of one poll.

@@ -118,7 +118,7 @@ impl Observations {
     /// Applies one observation.
     pub fn absorb(&mut self, result: PollResult, state: &State, fleet: &dyn Fleet) {
         match result {
-            PollResult::Node(node, at, answer) => self.watch.absorb(&node, at, answer),
+            PollResult::Node { node, sent, at, answer } => self.watch.absorb_poll(&node, sent, at, answer),
             PollResult::TlsError(node, at, error) => self.watch.absorb_tls_error(&node, at, error),
             PollResult::Replication(at, subscriptions) => self.watch.absorb_replication(at, &subscriptions),
             PollResult::Projections(leader, status) => self.watch.absorb_projections(leader, status),

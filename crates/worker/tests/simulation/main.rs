@@ -228,6 +228,18 @@ fn a_restart_waiver_covers_only_restarts_from_before_the_update() {
     }
 }
 
+/// The command restarts the service just before it returns, so the old process's last response arrives after that.
+#[test]
+fn a_late_response_of_the_old_process_does_not_end_the_wait_for_a_reboot() {
+    on_all_processors(1, 8, |seed| {
+        let mut s = Scenario { script: maintenance::Script::PATCH, ..Scenario::calm(seed) };
+        s.request = serde_json::json!({ "cluster": "prod", "strategy": "Command", "run": { "command": "upgrade" } });
+        s.wire.slow_ms = 1_000;
+        let played = play(&s, None);
+        assert!(played.violations.is_empty() && played.verdict == "UpdateCompleted", "{}", played.trace);
+    });
+}
+
 #[test]
 fn the_restart_rule_applies_to_a_new_cluster_without_a_waiver() {
     let s = Scenario { ran_before: Duration::from_secs(30), ..Scenario::calm(5) };

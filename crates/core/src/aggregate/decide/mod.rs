@@ -164,10 +164,11 @@ impl Deciding<'_> {
         self.observed.watch.node(node)?.own(self.now)
     }
 
-    /// The node's own gossip entry, if it was received after `moment`.
+    /// The node's own gossip entry, if it was requested after `moment`. A response to an earlier request may describe
+    /// the node before `moment`, even if it arrived later.
     fn own_entry_since(&self, node: &NodeName, moment: Moment) -> Option<&MemberEntry> {
-        let answered = self.observed.watch.node(node)?.last_view.as_ref()?.0;
-        self.own_entry(node).filter(|_| answered > moment)
+        let requested = self.observed.watch.node(node)?.view_requested_at?;
+        self.own_entry(node).filter(|_| requested > moment)
     }
 
     /// Whether a call from the previous lease holder may still be in flight.
