@@ -197,9 +197,9 @@ pub fn unblocking_command(history: &[Entry]) -> Option<(&'static str, Value)> {
     let newest = |kinds: &[&str]| history.iter().rev().find(|e| kinds.contains(&e.kind.as_str()));
     let resuming = newest(&["UpdatePaused", "ResumeRequested"]).is_some_and(|e| e.kind == "ResumeRequested");
     let paused = crate::policy::paused(history);
-    let granted = |a: &Entry| {
-        let answers = |e: &Entry| e.data.get("answers").and_then(Value::as_u64) == Some(a.revision);
-        history.iter().any(|e| e.kind == "ApprovalGranted" && e.revision > a.revision && answers(e))
+    let is_answered = |request: &Entry, kind: &str| {
+        let answers = |e: &Entry| e.data.get("answers").and_then(Value::as_u64) == Some(request.revision);
+        history.iter().any(|e| e.kind == kind && e.revision > request.revision && answers(e))
     };
     // An approval request after which no node has been selected.
     let awaited = newest(&["ApprovalAwaited", "NodeSelected"]).filter(|e| e.kind == "ApprovalAwaited");
@@ -222,14 +222,14 @@ pub fn unblocking_command(history: &[Entry]) -> Option<(&'static str, Value)> {
         });
     }
     // Only an operator can open these gates.
-    let parked = newest(&["UpdateParked", "RetryRequested", "NodeSelected", "RestartSeen", "RestartNotSeen"]);
-    if let Some(parked) =
-        parked.filter(|e| ["writeGap", "restart", "groupLifted", "groupResume"].contains(&e.text("gate")))
-    {
+    let parked = newest(&["UpdateParked", "NodeSelected", "RestartSeen", "RestartNotSeen"]);
+    let parked = parked.filter(|e| ["writeGap", "restart", "groupLifted", "groupResume"].contains(&e.text("gate")));
+    // A retry that refers to another event is refused, and leaves the gate closed.
+    if let Some(parked) = parked.filter(|parked| !is_answered(parked, "RetryRequested")) {
         return Some(("RetryRequested", json!({ "answers": parked.revision, "by": APPROVER })));
     }
     // A rollback waits only at the `dataUnknown` gate.
     let awaited = awaited.filter(|a| a.text("gate") == "dataUnknown" || !is_rolling_back(history));
-    let awaited = awaited.filter(|a| !paused && !granted(a))?;
+    let awaited = awaited.filter(|a| !paused && !is_answered(a, "ApprovalGranted"))?;
     Some(("ApprovalGranted", json!({ "answers": awaited.revision, "by": APPROVER })))
 }
