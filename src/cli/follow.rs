@@ -278,7 +278,8 @@ impl HolderMonitor {
     }
 }
 
-/// Tracks how long no worker has been active for the update. Ending the superseded update counts as activity.
+/// Tracks how long the update has had no worker. If it supersedes another update, the time spent waiting for that
+/// update to end does not count.
 struct NoWorkerWarning {
     since: Moment,
     reported: bool,

@@ -80,8 +80,9 @@ const ATTENTION_TIMEOUT: Duration = Duration::from_secs(10);
 const STOP_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long to wait after a transient fault clears. It exceeds the worker's maximum backoff of five minutes.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(6 * 60);
-/// The minimum timeout for an unresponsive node, at any speed. It is long enough for a node that truncates its log and
-/// therefore has to start three times.
+/// The minimum timeout for an unresponsive node, however much the simulation is sped up. It allows for a node whose log
+/// has diverged. Such a node may start three times: it exits on finding the divergence, and again after truncating the
+/// log.
 const MIN_FIRST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The UUID namespace of a rehearsal's ids. Each rehearsal has an empty store, so a seed can always yield the same ids.
 const NAMESPACE: Uuid = Uuid::from_u128(0x6573_6462_2d72_6f6c_6c6f_7574_0000_0003);
@@ -119,8 +120,8 @@ pub struct Options {
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Beside {
-    /// A task to run on each node instead of, or in addition to, a resize. If the task replaces the instance stop, the
-    /// strategy must be a restart.
+    /// A reboot, command or scavenge to run instead of the strategy, or an option for the update: reserved capacity or
+    /// a write probe.
     pub task: Option<Task>,
     /// Whether to run a hook before and after each node.
     pub hooks: bool,
@@ -343,8 +344,8 @@ fn seeded_id(seed: u64, what: &str) -> Uuid {
     Uuid::new_v5(&NAMESPACE, format!("{seed}\n{what}").as_bytes())
 }
 
-/// Reduces `world` to what the update has to wait for. Only the nodes that are resized remain. If the operation stops
-/// no instance, the EC2 transitions are removed.
+/// Adjusts `world` for the estimate of the update's minimum duration. If the operation stops no instance, the stop,
+/// start and boot times become zero. If a resize names specific nodes, only those are counted.
 fn affected_world(options: &Options, spec: &Spec, mut world: WorldConfig) -> WorldConfig {
     if !spec.operation.stops_the_instance() {
         (world.ec2_stop, world.ec2_start, world.boot) = Default::default();
