@@ -32,6 +32,10 @@ pub(crate) struct Settings {
     /// `auto_scaling_groups` of each cluster.
     pub group_access: BTreeMap<ClusterName, GroupAccess>,
     /// `standing_worker`: whether a worker is expected to run as a service.
+    #[cfg_attr(
+        not(all(feature = "esdb", feature = "ec2")),
+        allow(dead_code, reason = "only the full program reads it")
+    )]
     pub standing_worker: bool,
 }
 
