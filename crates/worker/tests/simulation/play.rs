@@ -530,6 +530,9 @@ impl Play {
             Act::StoreLeaderDies => self.shared.store.with(|w| w.leader().into_iter().for_each(|l| w.kill(l))),
             Act::StoreFreezes => self.shared.store.with(|w| (0..2).for_each(|n| w.freeze(n))),
             Act::StoreThaws => self.shared.store.with(|w| (0..3).for_each(|n| w.unfreeze(n))),
+            // A node without a responding process cannot receive the request.
+            Act::OtherStartsScavenge(n) if self.shared.cluster.with(|w| w.reachability(n)) != Reachability::Answers => {
+            }
             Act::OtherStartsScavenge(n) => _ = self.shared.cluster.with(|w| w.start_scavenge(n, 100)),
             Act::OtherStopsScavenge(n) => _ = self.shared.cluster.with(|w| w.stop_scavenge(n, "current")),
             Act::CrashWorker(i) => {
