@@ -52,6 +52,8 @@ key = os.environ.get("AWS_ACCESS_KEY_ID", "worker")
 world["calls"].append([operation, key])
 if key.startswith("role-") and now > int(key.removeprefix("role-")) + 3600:
     finish(error="ExpiredToken")
+if any(os.environ.get(name) != value for name, value in world.get("required_environment", {}).items()):
+    finish(error="InvalidInstanceId")
 if world["denied"].get(operation):
     world["denied"][operation] -= 1
     finish(error="AccessDeniedException")
@@ -74,6 +76,9 @@ elif operation == "send-command":
     name = f"command-{len(commands)}"
     states = world["states"] or ["", status]
     commands[name] = {"comment": options["--comment"], "parameters": parameters, "output": text, "states": states}
+    # The CLI sends a request again if its response is lost.
+    if world["loses_response"] and os.environ.get("AWS_MAX_ATTEMPTS") != "1":
+        world["calls"].append([operation, key])
     finish(error="RequestTimeout") if world["loses_response"] else finish(name)
 elif operation == "list-command-invocations":
     sent = commands[options["--command-id"]]

@@ -105,6 +105,16 @@ class SystemsManager(unittest.TestCase):
         for operation, key in self.node.aws()["calls"]:
             self.assertEqual(key == "worker", operation == "assume-role", operation)
 
+    def test_every_call_uses_the_clusters_region_and_profile(self) -> None:
+        env = {"AWS_REGION": "eu-west-1", "AWS_PROFILE": "production"}
+        self.node.aws(required_environment=env)
+        result = self.node.run(PATCH, env=env | {"ESDB_ROLLOUT_AWS_ROLE_ARN": "arn:aws:iam::123456789012:role/x"})
+        self.assertEqual((result.succeeded, result.output), (True, "command command-0: Success\n"))
+
+    def test_agent_allows_a_script_as_much_time_as_the_worker_does(self) -> None:
+        self.own_script("shell_on_node '' <<<true")
+        self.assertEqual(self.node.aws()["commands"]["command-0"]["parameters"], {"executionTimeout": ["7200"]})
+
     def test_cause_is_the_last_line_even_after_long_output(self) -> None:
         result = self.own_script("""shell_on_node 'x="a\tb"' <<<'seq 2000; echo "disk full: $x" >&2; false; echo no'""")
         self.assertEqual((result.succeeded, result.last_line), (False, "disk full: a\tb"))
