@@ -1,12 +1,14 @@
 #!/bin/sh
 # Stands in for the programs of a node whose files are under DPKG_ROOT. The name of the link selects the program.
-# dpkg is real, and confined to that root. Time is virtual: only `sleep` advances it.
+# dpkg is real, and confined to that root. Time is virtual: only `sleep` and a waiting apt-get advance it.
 #
 # SANDBOX holds the state:
 #   clock      the time in seconds
 #   steps      one line for each action that changes the node
-#   kill       "N MODE": SIGKILL before step N, for the SSM command (cancel), the job's unit (crash) or both (reboot)
+#   kill       "N MODE": SIGKILL before step N, for the SSM command (cancel), the job's unit (crash) or both (both,
+#              or reboot, which also restarts the node)
 #   fail       patterns of the steps that fail
+#   unlock     the time at which another program releases dpkg's lock
 #   owners     "PATH UID GID" for the files whose owner matters
 #   loaded/    each unit with its drop-ins, as of the last daemon-reload
 #   running/   "START LIFETIME STATE" for each started server
@@ -33,6 +35,14 @@ step() {
     if [ -s "$SANDBOX/fail" ] && echo "$*" | grep -qEf "$SANDBOX/fail"; then
         echo "$1: No space left on device" >&2
         exit 1
+    fi
+}
+
+advance_clock() {
+    echo $((now + $1)) >"$SANDBOX/clock"
+    if [ -e "$SANDBOX/unlock" ] && read -r at <"$SANDBOX/unlock" && [ $((now + $1)) -ge "$at" ]; then
+        # The holder's lock does not apply to a new file.
+        rm "$SANDBOX/unlock" "$DPKG_ROOT/var/lib/dpkg/lock-frontend"
     fi
 }
 
@@ -156,7 +166,11 @@ change_owner() {
 }
 
 apt_get() {
-    while :; do case $1 in -o) shift 2 ;; -*) shift ;; *) break ;; esac done
+    lock_timeout=0
+    while :; do
+        case $1 in DPkg::Lock::Timeout=*) lock_timeout=${1#*=} ;; -* | *::*) ;; *) break ;; esac
+        shift
+    done
     step apt-get "$1"
     case $1 in
     update) ;;
@@ -165,12 +179,14 @@ apt_get() {
             { echo "E: Version '${2#*=}' for '${2%=*}' was not found" >&2 && exit 100; }
         ;;
     satisfy)
-        real_dpkg --install "$PACKAGES/libserver_1.deb" >/dev/null 2>&1 ||
+        install_library || { advance_clock "$lock_timeout" && install_library; } ||
             { echo 'E: Could not get lock /var/lib/dpkg/lock-frontend' >&2 && exit 100; }
         ;;
     *) echo "E: Invalid operation $1" >&2 && exit 100 ;;
     esac
 }
+
+install_library() { real_dpkg --install "$PACKAGES/libserver_1.deb" >/dev/null 2>&1; }
 
 real_dpkg() {
     /usr/bin/dpkg --root="$DPKG_ROOT" --log=/dev/null --force-script-chrootless,not-root,bad-path,unsafe-io "$@"
@@ -203,7 +219,7 @@ http_get() {
 case $program in
 date) echo "$now" ;;
 sleep)
-    echo $((now + $1)) >"$SANDBOX/clock"
+    advance_clock "$1"
     if [ -z "${ON_NODE:-}" ]; then
         [ "$now" -lt "$TERMINATE_AT" ] || kill -TERM $PPID
     elif [ -z "${IN_UNIT:-}" ]; then

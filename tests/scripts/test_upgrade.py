@@ -89,6 +89,29 @@ class Upgrade(unittest.TestCase):
         node.call(*issue, "extendedKeyUsage=serverAuth,clientAuth")
         self.assert_upgrades(node, UPGRADE, "eventstoredb-ee", "24.10.14")
 
+    def test_no_upgrade_stops_the_server_after_the_workers_timeout(self) -> None:
+        for version in ["24.10.14", "24.10.13"]:
+            node = Node.running(EE)
+            node.aws(delivery_delay=100)
+            result = node.run(UPGRADE, version=version, env={"ESDB_ROLLOUT_TIMEOUT_SECONDS": "60"})
+            self.assert_refused(node, result, "timed out before the restart")
+
+    def test_cancellation_does_not_interrupt_the_installation_of_dependencies(self) -> None:
+        node = Node.running(EE)
+        node.call("dpkg", "--remove", "libserver")
+        node.kill_at(len(node.steps()) + 4, "cancel")
+        self.assertIn("Cancelled", node.run(MOVE, version="26.0.3").last_line)
+        self.assertEqual((node.steps()[-1], node.serving()), ("apt-get satisfy", "24.10.13"))
+        # apt-get holds the script's lock until it ends.
+        node.call("flock", "root/var/lib/esdb-rollout-maintenance/lock", "dpkg-query", "--status", "libserver")
+
+    def test_job_that_crashes_after_a_cancellation_is_restarted(self) -> None:
+        reference, node = Node.running(OSS), Node.running(OSS)
+        reference.run(UPGRADE, version="24.10.14")
+        node.kill_at(next(n for n, step in enumerate(reference.steps(), 1) if "--install" in step), "both")
+        self.assertFalse(node.run(UPGRADE, version="24.10.14").succeeded)
+        self.assertEqual(node.serving(), "24.10.14")
+
     def test_locked_dpkg_does_not_stop_the_server(self) -> None:
         for script, package, version, cause in [
             (UPGRADE, "eventstoredb-ee", "24.10.14", "dpkg was locked for 300 s"),
@@ -97,7 +120,9 @@ class Upgrade(unittest.TestCase):
             node = Node.running(EE)
             with node.dpkg_locked():
                 self.assert_refused(node, node.run(script, version=version), cause)
-            self.assert_upgrades(node, script, package, version)
+                # A lock that is released in time only delays the upgrade.
+                write(node.sandbox / "unlock", f"{int(node.read('clock')) + 20}\n")
+                self.assert_upgrades(node, script, package, version)
 
     def test_old_server_returns_if_dpkg_is_locked_after_a_reboot_between_the_packages(self) -> None:
         reference, node = Node.running(EE), Node.running(EE)
