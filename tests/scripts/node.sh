@@ -9,7 +9,7 @@
 #              or reboot, which also restarts the node)
 #   fail       patterns of the steps that fail
 #   unlock     the time at which another program releases dpkg's lock
-#   owners     "PATH UID GID" for the files whose owner matters
+#   owners     "PATH UID GID" for the files that the server needs. It has access to root's files through their group
 #   loaded/    each unit with its drop-ins, as of the last daemon-reload
 #   running/   "START LIFETIME STATE" for each started server
 #   enabled/   a file for each enabled unit
@@ -155,6 +155,12 @@ change_owner() {
     done
     to=$1
     shift
+    case $to in
+    *:)
+        id=$(uid_of "${to%:}")
+        sed -i "s|^${1#"$DPKG_ROOT"} .*|${1#"$DPKG_ROOT"} $id $id|" "$SANDBOX/owners"
+        ;;
+    esac
     case $from in '') return ;; :*) column=3 ;; *) column=2 ;; esac
     [ "$column$recursive" != 21 ] || step chown "$to" "${1#"$DPKG_ROOT"}"
     for path; do
@@ -251,8 +257,8 @@ runuser)
     export RUN_AS
     shift 3
     [ "$1" = test ] || exec "$@"
-    awk -v path="${3#"$DPKG_ROOT"}/" -v user="$RUN_AS" 'index(path, $1 "/") == 1 && $2 != user { exit 1 }' \
-        "$SANDBOX/owners"
+    awk -v path="${3#"$DPKG_ROOT"}/" -v user="$RUN_AS" \
+        'index(path, $1 "/") == 1 && ($2 ? $2 : $3) != user { exit 1 }' "$SANDBOX/owners"
     ;;
 mv) step mv "${2##*/}" && exec /bin/mv "$@" ;;
 sync) [ "${1##*/}" != job ] || step sync job ;;

@@ -35,7 +35,7 @@ done <"$config"
 [ -z "$what_if" ] || exit 0
 
 [ -e "$DPKG_ROOT$database/writer.chk" ] || echo "$version created an empty database" >>"$SANDBOX/violations"
-awk -v user="$RUN_AS" '$2 != user { exit 1 }' "$SANDBOX/owners" || fatal 'Access to the path is denied.'
+awk -v user="$RUN_AS" '($2 ? $2 : $3) != user { exit 1 }' "$SANDBOX/owners" || fatal 'Access to the path is denied.'
 echo "$version" >>"$SANDBOX/opened"
 [ ! -e "$SANDBOX/crashes-$version" ] || fate='8 follower'
 [ "${fate% *}" != 8 ] || echo '[ 7, 1,12:00:08.000,FTL] Host terminated unexpectedly.' >&2

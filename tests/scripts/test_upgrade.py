@@ -51,6 +51,18 @@ class Upgrade(unittest.TestCase):
         self.assert_upgrades(node, MOVE, "kurrentdb", "26.0.3")
         self.assertEqual(node.config("kurrentdb").read_text(), "ClusterSize: 3\nDb: /var/lib/eventstore\n")
 
+    def test_move_reassigns_every_file_that_the_server_needs(self) -> None:
+        node = Node.running(EE)
+        paths = {"Index": "/index", "Log": "/logs", "CertificateFile": "/tls/crt", "TrustedRootCertificatesPath": "/ca"}
+        node.config().write_text(CONFIG + "".join(f"{name}: {path}\n" for name, path in paths.items()))
+        for file in ["index/map", "logs/log", "tls/crt", "ca/crt"]:
+            write(node.root / file, "")
+        owners = node.read("owners") + "/index/map 901 901\n/logs/log 901 901\n/tls 0 901\n/tls/crt 0 901\n"
+        owners += "/ca/crt 0 901\n"
+        write(node.sandbox / "owners", owners + "/etc/kurrentdb/kurrentdb.conf 0 0\n")
+        self.assert_upgrades(node, MOVE, "kurrentdb", "26.0.3")
+        self.assertEqual(node.read("owners"), owners.replace("901", "902") + "/etc/kurrentdb/kurrentdb.conf 902 902\n")
+
     def test_refusals_leave_the_server_running(self) -> None:
         for package, script, version, setting, cause in [
             (OSS, UPGRADE, "24.10.14; reboot", "", "expected a version"),
@@ -168,6 +180,18 @@ class Upgrade(unittest.TestCase):
         node.fail()
         node.call("dpkg", "--force-confold", "--install", f"{BASE}/{EE}.deb")
         self.assert_upgrades(node, UPGRADE, "eventstoredb-ee", "24.10.14")
+
+    def test_suspended_restoration_does_not_undo_a_manual_move(self) -> None:
+        node = Node.running(EE)
+        node.fail("^dpkg .*--install")
+        self.assertIn("restored without dpkg", node.run(MOVE, version="26.0.3").last_line)
+        node.fail()
+        node.call("systemctl", "stop", "eventstore")
+        node.call("rm", "-r", "root/etc/systemd/system/kurrentdb.service.d")
+        write(node.sandbox / "owners", "")
+        write(node.config("kurrentdb"), CONFIG)
+        node.call("dpkg", "--force-confold", "--install", f"{BASE}/kurrentdb_26.0.2.deb")
+        self.assert_upgrades(node, UPGRADE, "kurrentdb", "26.0.3")
 
     def test_new_server_that_has_opened_the_database_is_not_rolled_back(self) -> None:
         node = Node.running(OSS)
