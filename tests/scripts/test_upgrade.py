@@ -68,6 +68,7 @@ class Upgrade(unittest.TestCase):
             (OSS, UPGRADE, "24.10.14; reboot", "", "expected a version"),
             (OSS, UPGRADE, "24.10.99", "", "Version '24.10.99' for 'eventstoredb-ee' was not found"),
             (OSS, UPGRADE, "24.10.14", "TcpReadTimeoutMs: 1\n", "The option TcpReadTimeoutMs is not a known option"),
+            (EE, UPGRADE, "24.10.13", "TcpReadTimeoutMs: 1\n", "The option TcpReadTimeoutMs is not a known option"),
             (OSS, MOVE, "26.0.3", "", "upgrade it to 24.10"),
             (EE, MOVE, "26.0.3", "ExtIp: 10.0.1.11\n", "The option ExtIp is not a known option"),
             (EE, UPGRADE, "26.0.3", "", "use upgrade-to-kurrentdb.sh"),

@@ -100,6 +100,12 @@ validate_with_download() {
     rm -rf "$job/new" "$job/scratch"
 }
 
+validate_installed() {
+    local reason
+    reason=$(what_if "$(unit_user)" "$root/usr/bin/$program" --config "$config") ||
+        fail "the installed server rejects $config: $reason"
+}
+
 prepare() {
     command -v dpkg >/dev/null || fail 'this script needs Debian or Ubuntu'
     find_package
@@ -108,7 +114,10 @@ prepare() {
     choose_package
     remember blocker old_package old_version old_selection old_unit was_enabled new_package new_unit
     # The running process may still be an older server, so `apply` restarts it in any case.
-    [ "$new_package ${old_version%%-*}" != "$old_package $version" ] || return 0
+    if [ "$new_package ${old_version%%-*}" = "$old_package $version" ]; then
+        validate_installed
+        return
+    fi
 
     check_unit_file
     check_certificate
@@ -182,7 +191,6 @@ migrate() {
 }
 
 exchange() {
-    local reason
     stop_server
     [ "$new_unit" = "$old_unit" ] || systemctl --quiet disable "$old_unit" || true
     [ "$new_package" = "$old_package" ] || remove_package "$old_package"
@@ -194,8 +202,7 @@ exchange() {
     systemctl --quiet unmask "$unit"
     systemctl daemon-reload
     [ "$new_unit" = "$old_unit" ] || migrate
-    reason=$(what_if "$(unit_user)" "$root/usr/bin/$program" --config "$config") ||
-        fail "the installed server rejects $config: $reason"
+    validate_installed
     systemctl --quiet enable "$unit"
 }
 
