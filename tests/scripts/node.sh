@@ -67,6 +67,8 @@ directive() {
     while IFS='=' read -r key text; do [ "$key" != "$1" ] || value=$text; done <"$SANDBOX/loaded/$unit"
 }
 
+unit_environment() { sed -n 's/^Environment=//p' "$SANDBOX/loaded/$unit" | tr '\n' ' '; }
+
 # An unmet condition skips the start without an error. A simple service starts successfully even if its program fails.
 start() {
     [ -s "$SANDBOX/loaded/$unit" ] || { echo "Unit $unit.service not found." >&2 && exit 5; }
@@ -80,7 +82,7 @@ start() {
     directive User
     user=$(uid_of "$value")
     directive ExecStart
-    fate=$(RUN_AS=$user "$DPKG_ROOT$value" 2>>"$SANDBOX/journal") || fate='0 none'
+    fate=$(eval "env RUN_AS=$user $(unit_environment)" '"$DPKG_ROOT$value"' 2>>"$SANDBOX/journal") || fate='0 none'
     echo "$now $fate" >"$SANDBOX/running/$unit"
 }
 
@@ -118,6 +120,7 @@ systemctl() {
         properties
         case $3 in
         User) directive User && echo "$value" ;;
+        Environment) unit_environment ;;
         LoadState) echo $LoadState ;;
         *) printf '%s\n' MainPID=$MainPID NRestarts=$NRestarts ActiveState=$ActiveState ;;
         esac

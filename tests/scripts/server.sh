@@ -31,7 +31,11 @@ while IFS=': ' read -r key value; do
     ClusterSize=0) fate='8 follower' ;;
     GossipSeed=nowhere*) fate='1000000 discoverleader' ;;
     esac
-done <"$config"
+done <<OPTIONS
+$(cat "$config")
+${EVENTSTORE_ENABLE_EXTERNAL_TCP:+EnableExternalTcp}
+${KURRENTDB_EXT_IP:+ExtIp}
+OPTIONS
 [ -z "$what_if" ] || exit 0
 
 [ -e "$DPKG_ROOT$database/writer.chk" ] || echo "$version created an empty database" >>"$SANDBOX/violations"

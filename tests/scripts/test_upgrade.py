@@ -92,6 +92,19 @@ class Upgrade(unittest.TestCase):
         write(node.root / drop_in.format("kurrentdb"), "[Service]\nEnvironment=KURRENTDB_INDEX=/index\n")
         self.assert_upgrades(node, MOVE, "kurrentdb", "26.0.3", DISCARD_UNIT_EDITS="yes")
 
+    def test_options_in_the_units_environment_are_validated(self) -> None:
+        node = Node.running(OSS)
+        drop_in = "etc/systemd/system/{}.service.d/env.conf"
+        options = '[Service]\nEnvironment="NOTE=a b" EVENTSTORE_ENABLE_EXTERNAL_TCP=true\n'
+        write(node.root / drop_in.format("eventstore"), options)
+        node.call("systemctl", "daemon-reload")
+        self.assert_refused(node, node.run(UPGRADE, version="24.10.14"), "EnableExternalTcp is not a known option")
+        # KurrentDB's unit has its own environment, which systemd reports only once the unit is installed.
+        node = Node.running(EE)
+        write(node.root / drop_in.format("kurrentdb"), "[Service]\nEnvironment=KURRENTDB_EXT_IP=10.0.1.11\n")
+        self.assertRegex(node.run(MOVE, version="26.0.3").last_line, "was restored. Cause: .*ExtIp is not a known")
+        self.assertEqual(node.serving(), "24.10.13")
+
     def test_certificate_needs_both_usages(self) -> None:
         node = Node.running(OSS)
         node.config().write_text(CONFIG + "CertificateFile: /node.crt\n")

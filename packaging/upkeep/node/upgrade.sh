@@ -84,6 +84,15 @@ prepare_migration() {
     remember database paths old_owner old_groups
 }
 
+# export_options UNIT: exports the server options in the unit's `Environment`, because the server rejects unknown ones
+# there too. systemd quotes the entries that contain special characters, and those are left out.
+export_options() {
+    local entry
+    while read -r entry; do
+        [[ ! $entry =~ ^(EVENTSTORE|KURRENTDB)_[A-Za-z0-9_]+= ]] || export "${entry?}"
+    done <<<"$(systemctl show --property Environment --value "$1" | grep -oE '"([^"\\]|\\.)*"|[^ ]+')"
+}
+
 # Has the downloaded server validate the configuration, without installing it.
 validate_with_download() {
     local server reason
@@ -93,17 +102,19 @@ validate_with_download() {
         -regex '.*/(eventstored|kurrentd|EventStore\.ClusterNode|KurrentDB)' | sort | tail -n 1)
     [ -n "$server" ] || fail "found no server program in $new_package $version; nothing was changed"
     mkdir -m 0777 "$job/scratch"
-    reason=$(what_if "$user" env "DOTNET_BUNDLE_EXTRACT_BASE_DIR=$job/scratch" \
-        "$server" --config "$job/new.conf" --log "$job/scratch") ||
-        fail "nothing was changed, because $version rejects $config: $reason"
+    reason=$(
+        export_options "$new_unit"
+        what_if "$user" env "DOTNET_BUNDLE_EXTRACT_BASE_DIR=$job/scratch" \
+            "$server" --config "$job/new.conf" --log "$job/scratch"
+    ) || fail "nothing was changed, because $version rejects $config or the unit's environment: $reason"
     # This also frees the disk space that the installation needs.
     rm -rf "$job/new" "$job/scratch"
 }
 
 validate_installed() {
     local reason
-    reason=$(what_if "$(unit_user)" "$root/usr/bin/$program" --config "$config") ||
-        fail "the installed server rejects $config: $reason"
+    reason=$(export_options "$unit" && what_if "$(unit_user)" "$root/usr/bin/$program" --config "$config") ||
+        fail "the installed server rejects $config or the unit's environment: $reason"
 }
 
 prepare() {
