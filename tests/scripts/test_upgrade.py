@@ -39,6 +39,18 @@ class Upgrade(unittest.TestCase):
         node.call("dpkg", "--install", f"{BASE}/{EE}.deb")
         self.assertEqual(node.serving(), "26.0.3")
 
+    def test_old_package_that_replaces_kurrentdb_is_not_started(self) -> None:
+        node = Node.running(EE)
+        self.assert_upgrades(node, MOVE, "kurrentdb", "26.0.3")
+        node.call("dpkg", "--force-hold", "--remove", "kurrentdb")
+        node.call("dpkg", "--install", f"{BASE}/{EE}.deb")
+        write(node.sandbox / "owners", "")
+        for script, version in [(UPGRADE, "24.10.14"), (MOVE, "26.0.3")]:
+            self.assertIn("KurrentDB may have opened", node.run(script, version=version).last_line)
+        node.call("rm", "-r", "root/etc/systemd/system/eventstore.service.d")
+        write(node.sandbox / "opened", "")
+        self.assert_upgrades(node, UPGRADE, "eventstoredb-ee", "24.10.14")
+
     def test_commercial_package_is_replaced(self) -> None:
         self.assert_upgrades(Node.running("eventstore-commercial_23.10.5"), UPGRADE, "eventstoredb-ee", "24.10.14")
 

@@ -122,6 +122,10 @@ prepare() {
     find_package
     find_server
     old_unit=$unit was_enabled=$(systemctl is-enabled "$unit" || true)
+    # Only a completed move to KurrentDB leaves this drop-in. An upgrade or its rollback would remove it.
+    [[ $unit != eventstore || ! -e $units/$unit.service.d/$blocker ]] ||
+        fail "KurrentDB may have opened this node's database, so $old_version must not start; replace $old_package with\
+ kurrentdb, or restore a backup and remove $units/$unit.service.d/$blocker"
     choose_package
     remember blocker old_package old_version old_selection old_unit was_enabled new_package new_unit
     # The running process may still be an older server, so `apply` restarts it in any case.
