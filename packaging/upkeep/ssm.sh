@@ -181,6 +181,9 @@ on_node() {
     [ -z "$output" ] || printf '%s\n' "$output"
     if [[ $state != Success && ($state != Failed || -z $output) ]]; then
         echo "command $command ended on the node with the status $(invocation StatusDetails || echo "$state")"
+    elif [[ $state == Failed && $output =~ ---(Output|Error)\ truncated-+$ ]]; then
+        echo "command $command failed, and Systems Manager truncated its output before the cause; read the rest" \
+            "on the node, under /var/lib/amazon/ssm/$ESDB_ROLLOUT_INSTANCE/document/orchestration/$command"
     fi
     [ "$state" = Success ]
 }

@@ -70,7 +70,7 @@ elif operation == "send-command":
     if len(options["--parameters"]) > 64_000:
         finish(error="MaxDocumentSizeExceeded")
     parameters = json.loads(options["--parameters"])
-    status, text = "Success", ""
+    status, text = "Success", world.get("patch_output", "")
     if options["--document-name"] == "AWS-RunShellScript":
         status, text = run_shell_script("\n".join(parameters.pop("commands")))
     name = f"command-{len(commands)}"

@@ -119,6 +119,16 @@ class SystemsManager(unittest.TestCase):
         result = self.own_script("""shell_on_node 'x="a\tb"' <<<'seq 2000; echo "disk full: $x" >&2; false; echo no'""")
         self.assertEqual((result.succeeded, result.last_line), (False, "disk full: a\tb"))
 
+    def test_failed_patch_with_truncated_output_reports_where_the_cause_is(self) -> None:
+        errors = "\n----------ERROR-------\n"
+        for output, cause in [
+            (f"Loading\n---Output truncated---{errors}failed to run commands: exit status 1", "/var/lib/amazon/ssm"),
+            (f"Loading{errors}Traceback\n---Error truncated----", "/var/lib/amazon/ssm"),
+            (f"Loading\n---Output truncated---{errors}E: dpkg was interrupted", "E: dpkg was interrupted"),
+        ]:
+            self.node.aws(states=["Failed"], patch_output=output)
+            self.assert_unknown(self.node.run(PATCH), cause)
+
     def test_users_script_sends_each_document_and_must_opt_in_to_the_signal(self) -> None:
         result = self.own_script("shell_on_node x=1 <<<'shutdown -c'\nshell_on_node x=1 <<<'shutdown -r +$x'")
         self.assertEqual((result.succeeded, result.signalled), (True, False), result.output)
