@@ -11,7 +11,7 @@ use tempfile::TempDir;
 use tokio::process::{Child, Command};
 use tokio::time::timeout;
 
-use crate::support::{Cluster, config};
+use crate::support::{Cluster, VERSION, config};
 
 /// The timeout for one command.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
@@ -25,7 +25,7 @@ struct Fixture {
 
 impl Fixture {
     async fn new() -> Fixture {
-        let mut world = config("23.10.5.0");
+        let mut world = config(VERSION);
         world.instance_type = "m6i.xlarge".into();
         world.offered_types = ["m6i.xlarge", "r6i.large", "m4.xlarge"].map(|t| (t.into(), "x86_64".into())).to_vec();
         world.offered_types.push(("r7g.large".into(), "arm64".into()));

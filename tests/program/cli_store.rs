@@ -13,7 +13,7 @@ use tokio::process::{Child, Command};
 use tokio::time::timeout;
 use uuid::Uuid;
 
-use crate::support::{Cluster, config, free_addresses};
+use crate::support::{Cluster, VERSION, config, free_addresses};
 
 /// The timeout for one command. An update of three nodes takes about half a minute, because gossip runs in real time.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(180);
@@ -29,7 +29,7 @@ impl Fixture {
     }
 
     async fn with(change: impl FnOnce(&mut WorldConfig)) -> Fixture {
-        let mut world = config("23.10.5.0");
+        let mut world = config(VERSION);
         world.replicas = 0;
         world.addresses.truncate(3);
         world.names.truncate(3);

@@ -9,6 +9,7 @@ use aws_sdk_ec2::error::ProvideErrorMetadata;
 use aws_sdk_ec2::types::{
     ArchitectureType, AttributeValue, Filter, InstanceStateName, InstanceType, LocationType, Tag,
 };
+use esdb_rollout::domain::auto_scaling::{InstanceRefresh, ScheduledAction};
 use esdb_rollout::domain::capacity::{ReservationSettings, ReservationState, WantedPlace, tag_of};
 use esdb_rollout::domain::ids::{Revision, UpdateId};
 use esdb_rollout::domain::inspection::Right;
@@ -17,7 +18,7 @@ use esdb_rollout::ports::{CallClass, Fleet};
 use esdb_rollout::sim::model::Fault;
 use uuid::Uuid;
 
-use crate::support::{Cluster, PATIENCE, config};
+use crate::support::{Cluster, PATIENCE, VERSION, config};
 
 fn client(cluster: &Cluster) -> Client {
     let config = aws_sdk_ec2::Config::builder()
@@ -28,6 +29,12 @@ fn client(cluster: &Cluster) -> Client {
         .retry_config(RetryConfig::disabled())
         .build();
     Client::from_conf(config)
+}
+
+async fn fleet(cluster: &Cluster) -> Ec2Fleet {
+    let endpoint = Some(format!("http://{}", cluster.wire.ec2_endpoint().expect("EC2 is served")));
+    let aws = AwsConfig { region: Some("eu-west-1".into()), endpoint, ..AwsConfig::default() };
+    Ec2Fleet::connect_with_key(aws, "nobody", "secret").await.expect("a client")
 }
 
 async fn state(client: &Client, id: &str) -> InstanceStateName {
@@ -46,7 +53,7 @@ async fn until(client: &Client, id: &str, wanted: InstanceStateName) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_instance_changes_its_type() {
-    let mut config = config("23.10.5.0");
+    let mut config = config(VERSION);
     config.names[1] = "node <2> & \"more\"".to_owned();
     let cluster = Cluster::start(config).await;
     let client = client(&cluster);
@@ -103,7 +110,7 @@ async fn an_instance_changes_its_type() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_tag_can_be_overwritten_and_is_deleted_only_if_its_value_matches() {
-    let cluster = Cluster::start(config("23.10.5.0")).await;
+    let cluster = Cluster::start(config(VERSION)).await;
     let client = client(&cluster);
     let id = cluster.world.with(|w| w.instance_of(0).0.clone());
     let tag = |value: &str| Tag::builder().key("esdb-rollout:update").value(value).build();
@@ -154,7 +161,7 @@ async fn a_tag_can_be_overwritten_and_is_deleted_only_if_its_value_matches() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn instance_types_and_offerings_are_described() {
-    let cluster = Cluster::start(config("23.10.5.0")).await;
+    let cluster = Cluster::start(config(VERSION)).await;
     let client = client(&cluster);
     let types =
         client.describe_instance_types().instance_types(InstanceType::M7gLarge).send().await.expect("a response");
@@ -184,7 +191,7 @@ async fn instance_types_and_offerings_are_described() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn errors_have_ec2s_codes_and_statuses() {
-    let mut config = config("23.10.5.0");
+    let mut config = config(VERSION);
     config.faults.push(Fault::Throttled { percent: 100 });
     let throttled = Cluster::start(config).await;
     let error = client(&throttled).describe_instances().send().await.expect_err("throttled");
@@ -192,7 +199,7 @@ async fn errors_have_ec2s_codes_and_statuses() {
     assert_eq!(error.raw_response().map(|r| r.status().as_u16()), Some(503));
     throttled.wire.shutdown().await;
 
-    let cluster = Cluster::start(crate::support::config("23.10.5.0")).await;
+    let cluster = Cluster::start(crate::support::config(VERSION)).await;
     let client = client(&cluster);
     let error =
         client.describe_instances().instance_ids("i-00000000000000fff").send().await.expect_err("no such instance");
@@ -213,10 +220,8 @@ async fn errors_have_ec2s_codes_and_statuses() {
 /// Uses the product's EC2 client. Running instances fill the first reservations of their type, and the next stays free.
 #[tokio::test(flavor = "multi_thread")]
 async fn reservations_are_idempotent_and_running_instances_fill_them() {
-    let cluster = Cluster::start(config("23.10.5.0")).await;
-    let endpoint = Some(format!("http://{}", cluster.wire.ec2_endpoint().expect("EC2 is served")));
-    let aws = AwsConfig { region: Some("eu-west-1".into()), endpoint, ..AwsConfig::default() };
-    let fleet = Ec2Fleet::connect_with_key(aws, "nobody", "secret").await.expect("a client");
+    let cluster = Cluster::start(config(VERSION)).await;
+    let fleet = fleet(&cluster).await;
     let instance = cluster.world.with(|w| w.instance_of(0).clone());
     let update = UpdateId(Uuid::from_u128(7));
     let until = "2100-01-01T00:00:00Z".parse().expect("a time");
@@ -279,5 +284,21 @@ async fn reservations_are_idempotent_and_running_instances_fill_them() {
     assert_eq!(states().await, before, "a dry run reserves nothing");
     cluster.world.with(|w| w.facts_mut().denied.insert("CreateCapacityReservation".into()));
     assert!(matches!(inspect().await.create, Some(Right::Denied(_))));
+    cluster.wire.shutdown().await;
+}
+
+/// Uses the product's clients. moto has no instance refreshes, so only this test reads one.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_groups_refreshes_and_scheduled_actions_are_read() {
+    let cluster = Cluster::start(config(VERSION)).await;
+    let refreshes = vec![InstanceRefresh::new("r-2", "InProgress"), InstanceRefresh::new("r-1", "Successful")];
+    let actions = vec![ScheduledAction::new("night", "2100-01-01T00:00:00Z".parse().ok())];
+    cluster.world.with(|w| {
+        let group = w.add_to_group("db", 0..4);
+        (group.refreshes, group.scheduled_actions) = (refreshes.clone(), actions.clone());
+    });
+    let fleet = fleet(&cluster).await;
+    assert_eq!(fleet.instance_refreshes("db").await, Ok(refreshes));
+    assert_eq!(fleet.scheduled_actions("db").await, Ok(actions));
     cluster.wire.shutdown().await;
 }

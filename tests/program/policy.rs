@@ -12,7 +12,7 @@ use esdb_rollout_rig::{Rig, quick_world};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-use crate::support::{Cluster, config};
+use crate::support::{Cluster, VERSION, config};
 
 /// A cluster that is never contacted.
 const OFFLINE: &str = "[clusters.prod]\nseeds = ['127.0.0.1:1']\naws.region = 'eu-west-1'\n";
@@ -151,7 +151,7 @@ async fn each_policy_is_sufficient_and_each_of_its_actions_is_needed() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn discovery_fills_in_the_account_instances_groups_keys_and_types() {
-    let cluster = Cluster::start(config("23.10.5.0")).await;
+    let cluster = Cluster::start(config(VERSION)).await;
     cluster.until("a leader", |w| w.leader().is_some()).await;
     let ids: Vec<String> = cluster.world.with(|w| {
         w.facts_mut().instances[1].volumes[0].kms_key = Some(KEY.into());

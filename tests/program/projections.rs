@@ -20,7 +20,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Status};
 use uuid::Uuid;
 
-use crate::support::{Cluster, PATIENCE, config};
+use crate::support::{Cluster, PATIENCE, VERSION, config};
 
 const LINKS: &str = "esdb-rollout-cluster-updates";
 const STATES: &str = "esdb-rollout-update-state";
@@ -32,7 +32,7 @@ struct Stage {
 
 impl Stage {
     async fn new() -> Stage {
-        let cluster = Cluster::start(config("23.10.5.0")).await;
+        let cluster = Cluster::start(config(VERSION)).await;
         cluster.until("a leader", |w| w.leader().is_some()).await;
         let stage = Stage { cluster, dir: tempfile::tempdir().unwrap() };
         let seeds: Vec<String> = stage.cluster.addresses.iter().map(|a| format!("\"{a}\"")).collect();
@@ -198,7 +198,7 @@ fn disable(name: &str) -> wire::disable_req::Options {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_permission_error_names_the_required_groups() {
-    let (cluster, ca) = Cluster::start_secure(config("23.10.5.0"), |_| vec!["127.0.0.1".to_owned()]).await;
+    let (cluster, ca) = Cluster::start_secure(config(VERSION), |_| vec!["127.0.0.1".to_owned()]).await;
     cluster.until("a leader", |w| w.leader().is_some()).await;
     let dir = tempfile::tempdir().unwrap();
     let ca_file = dir.path().join("ca.pem");

@@ -18,6 +18,9 @@ use tokio::time::timeout;
 /// The timeout for anything that a test expects to happen.
 pub const PATIENCE: Duration = Duration::from_secs(20);
 
+/// The server version of tests that replay no recording and are not about a particular version.
+pub const VERSION: &str = esdb_rollout::rehearsal::VERSION;
+
 /// Returns free loopback addresses. The ports are below the ephemeral range, so no client socket can take them.
 pub fn free_addresses(count: usize) -> Vec<Address> {
     static NEXT: AtomicU32 = AtomicU32::new(0);

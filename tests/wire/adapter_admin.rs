@@ -260,7 +260,7 @@ async fn tls_mismatch_error_names_the_setting_to_change() {
     let (plain, _) = serve(healthy).await;
     let certificates = Certificates::make(&[vec!["127.0.0.1".to_owned()]]).unwrap();
     let secure = {
-        let mut world = crate::support::config("23.10.5.0");
+        let mut world = crate::support::config(crate::support::VERSION);
         (world.voters, world.replicas) = (1, 0);
         (world.names, world.addresses) = (vec!["n".into()], world.addresses[..1].to_vec());
         let addresses = world.addresses.clone();

@@ -33,7 +33,7 @@ async fn store() -> Store {
         voters: 3,
         replicas: 1,
         names: (0..nodes).map(|n| format!("n{n}")).collect(),
-        version: "23.10.5.0".into(),
+        version: "26.0.3".into(),
         instance_type: "m6i.large".into(),
         offered_types: vec![("m6i.large".into(), "x86_64".into())],
         ec2_stop: Duration::from_secs(1),

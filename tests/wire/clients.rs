@@ -17,7 +17,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use uuid::Uuid;
 
-use crate::support::{Cluster, PATIENCE, config};
+use crate::support::{Cluster, PATIENCE, VERSION, config};
 
 fn client(connection: &str) -> Client {
     Client::new(connection.parse().expect("a connection string")).expect("a client")
@@ -37,7 +37,7 @@ async fn soon<T>(what: &str, work: impl Future<Output = T>) -> T {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_rust_client_appends_and_reads() {
-    let cluster = Cluster::start(config("23.10.5.0")).await;
+    let cluster = Cluster::start(config(VERSION)).await;
     let client = client(&cluster.voters());
 
     let first =
@@ -115,7 +115,7 @@ async fn the_rust_client_appends_and_reads() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_rust_client_subscribes() {
-    let cluster = Cluster::start(config("23.10.5.0")).await;
+    let cluster = Cluster::start(config(VERSION)).await;
     let client = client(&cluster.voters());
     client
         .append_to_stream("follow-a", &expecting(ExpectedRevision::NoStream), vec![event(0), event(1)])
@@ -176,7 +176,7 @@ async fn the_rust_client_subscribes() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_rust_client_finds_the_new_leader() {
-    let cluster = Cluster::start(config("23.10.5.0")).await;
+    let cluster = Cluster::start(config(VERSION)).await;
     let client = client(&cluster.voters());
     client.append_to_stream("s", &expecting(ExpectedRevision::NoStream), event(0)).await.expect("an append");
     let old = cluster.leader();
@@ -214,7 +214,7 @@ async fn the_rust_client_finds_the_new_leader() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn killing_a_process_resets_its_connections() {
-    let cluster = Cluster::start(config("23.10.5.0")).await;
+    let cluster = Cluster::start(config(VERSION)).await;
     let node = cluster.follower();
     let at = (cluster.addresses[node].host.clone(), cluster.addresses[node].port);
     let pinned =
@@ -254,7 +254,7 @@ async fn killing_a_process_resets_its_connections() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn frozen_process_does_not_respond() {
-    let cluster = Cluster::start(config("23.10.5.0")).await;
+    let cluster = Cluster::start(config(VERSION)).await;
     let node = cluster.follower();
     let http = reqwest::Client::new();
     let kept = http.get(cluster.http(node, "/info")).send().await.expect("a response").text().await.expect("a body");
@@ -317,7 +317,7 @@ async fn http_endpoints_reflect_the_simulated_state() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn port_in_use_is_named_in_the_error() {
-    let taken = config("23.10.5.0");
+    let taken = config(VERSION);
     let _holder =
         std::net::TcpListener::bind((taken.addresses[2].host.as_str(), taken.addresses[2].port)).expect("a listener");
     let name = taken.addresses[2].to_string();
@@ -333,7 +333,7 @@ async fn official_client(variable: &str, what: &str, line: &[&str]) {
         eprintln!("skipped: {variable} is not set; it must point to {what}");
         return;
     };
-    let cluster = Cluster::start(config("23.10.5.0")).await;
+    let cluster = Cluster::start(config(VERSION)).await;
     let hosts: Vec<_> = cluster.addresses[..3].iter().map(ToString::to_string).collect();
     let mut command = tokio::process::Command::new(if variable == NODE { "node".into() } else { program.clone() });
     command.args(line).arg(hosts.join(",")).kill_on_drop(true);

@@ -2,6 +2,7 @@
 
 #![expect(missing_docs, reason = "this crate is used only by tests")]
 
+pub mod access;
 pub mod bomb;
 pub mod tap;
 
@@ -35,7 +36,7 @@ pub fn world(seed: u64) -> WorldConfig {
         replicas: 1,
         addresses: (1..=4).map(|n| Address::new(format!("10.0.1.{n}"), 2113)).collect(),
         names: (1..=4).map(|n| format!("esdb-{n}")).collect(),
-        version: "23.10.5.0".into(),
+        version: "26.0.3".into(),
         instance_type: "m6i.large".into(),
         offered_types: ["m6i.large", "m6i.xlarge", "m6i.2xlarge"].map(|t| (t.to_owned(), "x86_64".to_owned())).to_vec(),
         ec2_stop: Duration::from_secs(45),

@@ -225,12 +225,12 @@ fn external_changes(history: &[Recorded]) -> Vec<String> {
 
 #[tokio::test(start_paused = true)]
 async fn an_unexpected_server_version_pauses_the_update_before_the_next_node() {
-    let (restart, newer, older) = (json!({ "strategy": "Ec2InstanceRestart" }), "24.10.14", "23.10.1.0");
+    let (restart, newer, older) = (json!({ "strategy": "Ec2InstanceRestart" }), "26.1.0", "26.0.1");
     let all: &[usize] = &[0, 1, 2, 3];
     // Each row gives the request, the nodes on which a version is installed, that version, and the number of pauses.
     let rows = [
         ("an upgrade that waits for the next start of each node", json!({}), all, newer, 1),
-        ("a patch on a single node", json!({}), &all[3..], "23.10.5.1", 0),
+        ("a patch on a single node", json!({}), &all[3..], "26.0.3.1", 0),
         ("a restart that activates an upgrade", restart.clone(), all, newer, 0),
         ("a restart that activates an older version", restart, &all[3..], older, 1),
     ];
@@ -256,11 +256,7 @@ async fn an_unexpected_server_version_pauses_the_update_before_the_next_node() {
         assert_eq!(outline(&history).matches("UpdatePaused").count(), asked, "{what}\n{log}");
         let is_reported = nodes.len() > 1 || asked > 0;
         assert_eq!(external_changes(&history).len(), if is_reported { nodes.len() } else { 0 }, "{what}\n{log}");
-        assert_eq!(
-            shown(&rig).await.contains(&format!("server {version}, was 23.10.5.0")),
-            is_reported,
-            "{what}\n{log}"
-        );
+        assert_eq!(shown(&rig).await.contains(&format!("server {version}, was 26.0.3")), is_reported, "{what}\n{log}");
         stop.send(Stop::AtSafePoint).unwrap();
         worker.await.unwrap().unwrap();
     }

@@ -14,7 +14,7 @@ use esdb_rollout_rig::{Rig, lines, outline, quick_world, request};
 const LIMIT: Duration = Duration::from_secs(2 * 3600);
 
 const MISSING: &str =
-    "esdb-1's database is now on / (8 GB), but was on /var/lib/eventstore (500 GB): is the volume mounted?";
+    "esdb-1's database is now on / (8 GB), but was on /var/lib/kurrentdb (500 GB): is the volume mounted?";
 
 fn unmounted(seed: u64, log: u64) -> Rig {
     let faults = vec![Fault::ComesBackEmpty { node: 0 }];

@@ -23,6 +23,7 @@ use uuid::Uuid;
 /// The world in which the streams were recorded.
 pub fn recorded_world() -> Rig {
     let mut config = quick_world(46);
+    config.version = "23.10.5.0".into();
     config.replicas = 0;
     config.addresses.truncate(3);
     config.names.truncate(3);
