@@ -145,8 +145,6 @@ pub async fn append_command(
 
 /// The error for a command to an update that has ended.
 pub(crate) fn already_ended(update: UpdateId, state: &State) -> Failure {
-    Failure::refused(format!(
-        "update {update} has already ended ({}); start a new one with `esdb-rollout start`",
-        verdict_word(state)
-    ))
+    Failure::refused(format!("update {update} has already ended ({})", verdict_word(state)))
+        .with_remedy("start a new one with `esdb-rollout start`")
 }

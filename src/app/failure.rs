@@ -1,4 +1,4 @@
-//! The error type of every use case: an exit code, and a chain of causes that ends with a remedy.
+//! The error type of every use case: an exit code, a chain of causes, and a remedy.
 
 use std::fmt;
 
@@ -15,6 +15,8 @@ pub enum Failure {
         exit: Exit,
         /// The chain of causes, innermost last.
         error: anyhow::Error,
+        /// How to fix the error. The API returns it in a field of its own.
+        remedy: Option<String>,
     },
     /// The reader of stdout has exited, as `head` does. This is not reported as an error.
     BrokenPipe,
@@ -26,28 +28,36 @@ const STORE_REMEDY: &str = "check the connection string (--store, or `connection
 impl Failure {
     /// Creates an error for invalid arguments or an invalid configuration.
     pub fn usage(text: impl fmt::Display) -> Self {
-        Self::Error { exit: Exit::Usage, error: anyhow::anyhow!("{text}") }
+        Self::Error { exit: Exit::Usage, error: anyhow::anyhow!("{text}"), remedy: None }
     }
 
     /// Creates an error for a request that was refused without changing anything.
     pub fn refused(text: impl fmt::Display) -> Self {
-        Self::Error { exit: Exit::Refused, error: anyhow::anyhow!("{text}") }
+        Self::Error { exit: Exit::Refused, error: anyhow::anyhow!("{text}"), remedy: None }
     }
 
     /// Creates an error for an event store or AWS endpoint that is unreachable.
     pub fn unreachable(text: impl fmt::Display) -> Self {
-        Self::Error { exit: Exit::Unreachable, error: anyhow::anyhow!("{text}") }
+        Self::Error { exit: Exit::Unreachable, error: anyhow::anyhow!("{text}"), remedy: None }
     }
 
     /// Creates an error that has no exit code of its own.
     pub fn other(error: impl Into<anyhow::Error>) -> Self {
-        Self::Error { exit: Exit::Other, error: error.into() }
+        Self::Error { exit: Exit::Other, error: error.into(), remedy: None }
+    }
+
+    /// Adds how to fix the error.
+    pub fn with_remedy(self, remedy: impl Into<String>) -> Self {
+        match self {
+            Self::Error { exit, error, .. } => Self::Error { exit, error, remedy: Some(remedy.into()) },
+            Self::BrokenPipe => Self::BrokenPipe,
+        }
     }
 
     /// Prefixes the error with the operation that failed.
     pub fn during(self, what: impl fmt::Display + Send + Sync + 'static) -> Self {
         match self {
-            Self::Error { exit, error } => Self::Error { exit, error: error.context(what.to_string()) },
+            Self::Error { exit, error, remedy } => Self::Error { exit, error: error.context(what.to_string()), remedy },
             Self::BrokenPipe => Self::BrokenPipe,
         }
     }
@@ -64,7 +74,8 @@ impl Failure {
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Error { error, .. } => write!(f, "{error:#}"),
+            Self::Error { error, remedy: Some(remedy), .. } => write!(f, "{error:#}; {remedy}"),
+            Self::Error { error, remedy: None, .. } => write!(f, "{error:#}"),
             Self::BrokenPipe => f.write_str("broken pipe on stdout"),
         }
     }

@@ -32,13 +32,11 @@ pub fn cluster_or_only(named: Option<&str>, config: &Config) -> Result<ClusterNa
     let mut names = config.clusters.keys();
     match (names.next(), names.next()) {
         (Some(only), None) => Ok(only.clone()),
-        (None, _) => Err(Failure::usage("no cluster specified; add --cluster NAME")),
+        (None, _) => Err(Failure::usage("no cluster specified").with_remedy("add --cluster NAME")),
         (Some(_), Some(_)) => {
             let names: Vec<&str> = config.clusters.keys().map(ClusterName::as_str).collect();
-            Err(Failure::usage(format!(
-                "several clusters are configured; add --cluster with one of {}",
-                names.join(", ")
-            )))
+            Err(Failure::usage("several clusters are configured")
+                .with_remedy(format!("add --cluster with one of {}", names.join(", "))))
         }
     }
 }

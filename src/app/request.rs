@@ -50,14 +50,14 @@ pub struct Submission {
 /// Removes the operation and its options from a request document of either kind.
 pub(crate) fn take_spec(document: &mut Value) -> Result<Spec, Failure> {
     let spec = if article::Input::recognises(document) { article::take_spec(document) } else { Spec::take(document) };
+    let invalid = |found: &str| Failure::usage(found).during("invalid request document");
+    let spec = spec.map_err(|found| invalid(&found))?;
     // `rollbackOf` exempts an update from a change freeze, so a copied request must not carry it.
-    let spec = spec.and_then(|spec| match spec.rolls_back {
-        Some(undone) => {
-            Err(format!("only a rollback sets `rollbackOf`; remove it, or run: esdb-rollout rollback {undone}"))
-        }
+    match spec.rolls_back {
+        Some(undone) => Err(invalid("only a rollback sets `rollbackOf`")
+            .with_remedy(format!("remove it, or run: `esdb-rollout rollback {undone}`"))),
         None => Ok(spec),
-    });
-    spec.map_err(|found| Failure::usage(found).during("invalid request document"))
+    }
 }
 
 /// The document fields that configure a command, a scavenge or a write probe.
@@ -92,18 +92,17 @@ const UNSUPPORTED_FIELD: &str = "replicasTogether";
 /// Checks one of the fields that are left in a document once [`take_spec`] has removed the operation's fields.
 fn check_field(field: &str) -> Result<(), Failure> {
     let needs = |strategy: &str| {
-        format!("`{field}` requires `strategy` to be {strategy}; set \"strategy\": \"{strategy}\", or remove `{field}`")
+        Failure::usage(format!("`{field}` requires `strategy` to be {strategy}"))
+            .with_remedy(format!("set \"strategy\": \"{strategy}\", or remove `{field}`"))
     };
-    let message = match field {
+    let failure = match field {
         _ if FIELDS.contains(&field) || field == UNSUPPORTED_FIELD => return Ok(()),
         "run" => needs(Task::COMMAND),
         "scavenge" => needs(Task::SCAVENGE),
-        _ => format!(
-            "unknown field `{field}`; correct or remove it. Valid fields: {}",
-            [FIELDS, TASK_FIELDS].concat().join(", ")
-        ),
+        _ => Failure::usage(format!("unknown field `{field}`"))
+            .with_remedy(format!("correct or remove it. Valid fields: {}", [FIELDS, TASK_FIELDS].concat().join(", "))),
     };
-    Err(Failure::usage(message).during("invalid request document"))
+    Err(failure.during("invalid request document"))
 }
 
 /// Parses a request document, or builds the default request if there is none. `cluster` overrides the cluster that the
@@ -117,9 +116,9 @@ pub(crate) fn from_document(
         Some(Value::String(name)) => Some(name.as_str()),
         Some(Value::Null) | None => None,
         Some(other) => {
-            return Err(
-                Failure::usage(format!("`cluster` is {other}; use a cluster name")).during("invalid request document")
-            );
+            return Err(Failure::usage(format!("`cluster` is {other}"))
+                .with_remedy("use a cluster name")
+                .during("invalid request document"));
         }
     };
     let cluster = cluster_or_only(cluster.or(named), config)?;
@@ -161,5 +160,5 @@ pub(crate) fn finalize(
 }
 
 fn invalid(what: &'static str) -> impl Fn(String) -> Failure {
-    move |error| Failure::usage(format!("{error}; correct it")).during(what)
+    move |error| Failure::usage(error).with_remedy("correct it").during(what)
 }

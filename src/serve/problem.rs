@@ -78,20 +78,19 @@ impl From<ReadError> for ApiProblem {
 impl From<Failure> for ApiProblem {
     fn from(failure: Failure) -> Self {
         let text = failure.to_string();
-        // By convention, a failure's message has the error first, and the remedy after a semicolon.
-        let split = |status, default_remedy: &str| {
-            let (error, remedy) = text.split_once("; ").unwrap_or((&text, default_remedy));
-            ApiProblem::new(status, error, remedy)
+        let with_default = |status, default_remedy: &str| match &failure {
+            Failure::Error { error, remedy: Some(remedy), .. } => ApiProblem::new(status, format!("{error:#}"), remedy),
+            _ => ApiProblem::new(status, &text, default_remedy),
         };
         match failure.exit() {
             Exit::Usage => {
                 let fields = link("/api/openapi.json");
-                split(
+                with_default(
                     StatusCode::UNPROCESSABLE_ENTITY,
                     &format!("correct the request; {fields} lists the valid fields"),
                 )
             }
-            Exit::Refused => split(StatusCode::CONFLICT, "check the update's current status"),
+            Exit::Refused => with_default(StatusCode::CONFLICT, "check the update's current status"),
             Exit::Unreachable => ApiProblem::new(
                 StatusCode::SERVICE_UNAVAILABLE,
                 text,

@@ -541,6 +541,9 @@ async fn a_repeated_request_starts_one_update() {
         );
         assert!(!problem["remedy"].as_str().unwrap().is_empty(), "{problem}");
     }
+    let (_, problem) = served.send(Method::POST, "/api/updates", &with("a; b", json!("x"))).await;
+    assert_eq!(problem["error"], "invalid request document: unknown field `a; b`");
+    assert!(problem["remedy"].as_str().unwrap().starts_with("correct or remove it"), "{problem}");
     let response = served.request(Method::POST, "/api/updates").json(&type_of("m6i.xlarge")).send().await.unwrap();
     let at = response.headers()[LOCATION].to_str().unwrap().to_owned();
     assert_eq!((response.status().as_u16(), served.json(&at).await["by"].as_str()), (201, Some("ada")));
