@@ -34,9 +34,8 @@ pub(crate) fn retry_request(
 ) -> Result<FollowUp, Failure> {
     let (state, spec) = (update.state(), update.spec());
     let Some(request) = &state.request else {
-        return Err(Failure::refused(format!(
-            "cannot read the request of update {of}; start a new update with `esdb-rollout start`"
-        )));
+        return Err(Failure::refused(format!("cannot read the request of update {of}"))
+            .with_remedy("start a new update with `esdb-rollout start`"));
     };
     if matches!(state.end, Some(End::Completed(_))) {
         return Err(Failure::refused(format!("update {of} has completed, so there is nothing to retry")));
@@ -57,7 +56,10 @@ pub(crate) fn retry_request(
             }),
         }
     }
-    resumes.retain(|resumed| !update.unverified_scavenges().any(|node| *node == resumed.node));
+    // A scavenge starts again with every node. An older worker would skip the listed ones.
+    if matches!(spec.operation, Operation::Scavenge(_)) {
+        resumes.clear();
+    }
     let request = UpdateRequested {
         plan_digest: None,
         not_before: None,
@@ -91,8 +93,11 @@ fn rollback_request_for(
 ) -> Result<FollowUp, Failure> {
     let (state, mut spec) = (update.state(), update.spec().clone());
     if let Some(text) = irreversibility_notice(update) {
-        let cancel = if state.end.is_none() { format!(". To end it: esdb-rollout cancel {of}") } else { String::new() };
-        return Err(Failure::refused(format!("update {of}: {text}{cancel}")));
+        let refusal = Failure::refused(format!("update {of}: {text}"));
+        return Err(match state.end {
+            None => refusal.with_remedy(format!("to end it: `esdb-rollout cancel {of}`")),
+            Some(_) => refusal,
+        });
     }
     spec.rolls_back = Some(of);
     let previous_type = |node| Some((NodeName::clone(node), state.member(node)?.old_type.clone()));
@@ -130,9 +135,8 @@ pub(crate) fn rollback_request_in_window(
     let state = update.state();
     let window = state.request.as_ref().and_then(|request| request.window.clone());
     if window.is_none() && update.spec().operation.is_reversible() {
-        return Err(Failure::usage(format!(
-            "update {of} has no maintenance window; omit --in-window to roll back immediately"
-        )));
+        return Err(Failure::usage(format!("update {of} has no maintenance window"))
+            .with_remedy("omit --in-window to roll back immediately"));
     }
     let is_running = state.end.is_none();
     let current = state.in_hand.iter().filter(|_| is_running).map(|current| &current.node);

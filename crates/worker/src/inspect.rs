@@ -16,7 +16,7 @@ use crate::ports::{ClusterAdmin, EventLog, NodeError};
 use crate::update::event::{NodeResult, UpdateRequested};
 use crate::update::limits::NODE_CALL_TIMEOUT;
 use crate::update::observed::{PastChange, Survey, SurveyedMember};
-use crate::update::plan::{reason, to_be_done};
+use crate::update::plan::reason;
 use crate::update::state::fold;
 
 /// The number of past updates used to estimate durations. It is small because machines and load change, and because
@@ -34,14 +34,20 @@ const PAST_REQUESTS: usize = 32;
 const HISTORY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Runs the read-only EC2 queries and dry runs.
-pub(super) async fn inspect(cluster: &ClusterHandle, request: &UpdateRequested, survey: &mut Survey) {
+pub(super) async fn inspect(
+    cluster: &ClusterHandle,
+    request: &UpdateRequested,
+    operation: &Operation,
+    survey: &mut Survey,
+) {
     let known = || survey.members.iter().filter(|(_, m)| m.instance.id.is_known());
     let mut present: Vec<InstanceType> = known().map(|(_, m)| m.instance.instance_type.clone()).collect();
     present.sort();
     present.dedup();
     present.retain(|t| !survey.types.contains_key(t));
-    let of_member =
-        |(name, m): (&NodeName, &SurveyedMember)| (m.instance.id.clone(), started_with(request, name, &m.instance));
+    let of_member = |(name, m): (&NodeName, &SurveyedMember)| {
+        (m.instance.id.clone(), started_with(request, operation, name, &m.instance))
+    };
     let instances: BTreeMap<InstanceId, Vec<InstanceType>> = known().map(of_member).collect();
     for t in present {
         let described = cluster.fleet.type_info(&t).await.map_err(Unanswered::from);
@@ -59,7 +65,7 @@ pub(super) async fn query_scavenges_and_history(
     for (name, member) in &survey.members {
         let response = cluster.admin.scavenge(&member.address).await;
         if let (Operation::Scavenge(_), Err(error @ NodeError::Status { status: 404, .. })) = (operation, &response)
-            && to_be_done(request, name, &member.instance)
+            && operation.updates(request, name, &member.instance)
         {
             survey.reasons.push(reason("scavengeApiDisabled", format!("{name}: {error}")));
         }
@@ -84,11 +90,16 @@ pub(super) async fn has_license(admin: &dyn ClusterAdmin, node: &Address) -> Res
 
 /// The types that an instance may be started with, including its current type for a rollback. Empty if the request
 /// does not change the instance.
-pub(super) fn started_with(request: &UpdateRequested, node: &NodeName, instance: &Instance) -> Vec<InstanceType> {
-    if !to_be_done(request, node, instance) {
+pub(super) fn started_with(
+    request: &UpdateRequested,
+    operation: &Operation,
+    node: &NodeName,
+    instance: &Instance,
+) -> Vec<InstanceType> {
+    if !operation.updates(request, node, instance) {
         return Vec::new();
     }
-    request.strategy.change(request, node, instance, &instance.instance_type).return_types
+    operation.change(request, node, instance, &instance.instance_type).return_types
 }
 
 /// Whether the duration of one operation predicts that of the other.

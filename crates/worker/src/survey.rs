@@ -67,8 +67,8 @@ pub(super) async fn survey_for(
     let shared = shared_instances(cluster, neighbours, &survey).await;
     survey.reasons.extend(shared);
     survey.absent = absent(cluster, &members, unresponsive, &survey.members).await;
-    if let Some(for_request @ (request, ..)) = for_request {
-        query_ec2(cluster, request, &mut survey).await;
+    if let Some(for_request @ (request, operation, _)) = for_request {
+        query_ec2(cluster, request, operation, &mut survey).await;
         // Skip the remaining queries if the request will be rejected or the survey must be repeated anyway.
         if survey.reasons.is_empty() && survey.missing.is_empty() {
             query_scavenges_and_history(cluster, for_request, &mut survey).await;
@@ -82,10 +82,11 @@ pub(super) async fn survey_for(
 pub(super) async fn survey_planned(
     cluster: &ClusterHandle,
     request: &UpdateRequested,
+    operation: &Operation,
     members: BTreeMap<NodeName, SurveyedMember>,
 ) -> Survey {
     let mut survey = empty_survey(cluster, members);
-    if tokio::time::timeout(SURVEY_TIMEOUT, query_ec2(cluster, request, &mut survey)).await.is_err() {
+    if tokio::time::timeout(SURVEY_TIMEOUT, query_ec2(cluster, request, operation, &mut survey)).await.is_err() {
         survey.missing.push(format!("EC2 did not respond within {} s", SURVEY_TIMEOUT.as_secs()));
     }
     survey
@@ -107,7 +108,7 @@ fn empty_survey(cluster: &ClusterHandle, members: BTreeMap<NodeName, SurveyedMem
 }
 
 /// Describes the requested instance types and, if that succeeds, inspects the instances.
-async fn query_ec2(cluster: &ClusterHandle, request: &UpdateRequested, survey: &mut Survey) {
+async fn query_ec2(cluster: &ClusterHandle, request: &UpdateRequested, operation: &Operation, survey: &mut Survey) {
     for t in &request.types_to_try() {
         match cluster.fleet.type_info(t).await {
             Ok(info) => _ = survey.types.insert(t.clone(), info),
@@ -115,7 +116,7 @@ async fn query_ec2(cluster: &ClusterHandle, request: &UpdateRequested, survey: &
         }
     }
     if survey.reasons.is_empty() && survey.missing.is_empty() {
-        inspect(cluster, request, survey).await;
+        inspect(cluster, request, operation, survey).await;
     }
 }
 

@@ -31,7 +31,8 @@ pub(super) async fn survey_details(
     }
     let (mut details, operation) = (SurveyDetails::default(), &spec.operation);
     if spec.hold_capacity {
-        let inspected = cluster.fleet.inspect_reservations(&possible_reservations(request, survey, wall)).await;
+        let inspected =
+            cluster.fleet.inspect_reservations(&possible_reservations(request, operation, survey, wall)).await;
         details.reservations = inspected.map_err(|error| fleet_failed(error, survey)).ok()?;
         if let Some(error) = details.reservations.as_ref().and_then(|inspection| inspection.transient_error()) {
             survey.missing.push(error.why.clone());
@@ -69,11 +70,16 @@ pub(super) async fn survey_details(
 }
 
 /// The reservations that the update may request, for a dry run.
-fn possible_reservations(request: &UpdateRequested, survey: &Survey, wall: Timestamp) -> Vec<WantedPlace> {
+fn possible_reservations(
+    request: &UpdateRequested,
+    operation: &Operation,
+    survey: &Survey,
+    wall: Timestamp,
+) -> Vec<WantedPlace> {
     let known = survey.members.iter().filter(|(_, member)| member.instance.id.is_known());
     let each = known.flat_map(|(node, member)| {
         let place = |t| WantedPlace::new(member.instance.id.clone(), t, wall + DRY_RUN_LIFETIME, "dry-run".into());
-        started_with(request, node, &member.instance).into_iter().map(place)
+        started_with(request, operation, node, &member.instance).into_iter().map(place)
     });
     each.collect()
 }

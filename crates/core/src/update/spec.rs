@@ -7,11 +7,13 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use super::event::UpdateRequested;
 use super::limits::NODE_TIMEOUT;
 use super::probing::Probing;
-use super::strategy::Strategy;
+use super::strategy::{NodeChange, Strategy};
 use super::task::{Run, Task};
-use crate::domain::ids::UpdateId;
+use crate::domain::ids::{InstanceType, NodeName, UpdateId};
+use crate::domain::instance::{Instance, InstanceState};
 use crate::domain::scavenge::Scavenge;
 
 /// The request field that names the update to undo.
@@ -98,6 +100,31 @@ impl Operation {
             Self::Resize => Strategy::Ec2InstanceTypeUpdate,
             Self::Restart | Self::Reboot | Self::Run(_) | Self::Scavenge(_) => Strategy::Ec2InstanceRestart,
         }
+    }
+
+    /// The change for a node's instance, whose type before the change is `old_type`.
+    pub fn change(
+        &self,
+        request: &UpdateRequested,
+        node: &NodeName,
+        instance: &Instance,
+        old_type: &InstanceType,
+    ) -> NodeChange {
+        let change = request.strategy.change(request, node, instance, old_type);
+        let already = match self {
+            Self::Resize | Self::Restart => change.already,
+            Self::Reboot | Self::Run(_) => change.already.map(|_| "the previous update already finished it".into()),
+            // An earlier scavenge reached only a point that is older than this request.
+            Self::Scavenge(_) => None,
+        };
+        NodeChange { already, ..change }
+    }
+
+    /// Whether a node will be updated: the request selects it, and it is not already running in the desired state.
+    pub fn updates(&self, request: &UpdateRequested, node: &NodeName, instance: &Instance) -> bool {
+        let is_selected = request.nodes.as_ref().is_none_or(|nodes| nodes.contains(node));
+        let is_done = self.change(request, node, instance, &instance.instance_type).already.is_some();
+        is_selected && !(is_done && instance.state == InstanceState::Running)
     }
 
     fn task(&self) -> Option<Task> {

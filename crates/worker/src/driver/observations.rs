@@ -292,7 +292,7 @@ impl Observations {
         if let Some(members) = plan.members.iter().map(member).collect() {
             let (handle, spec) = (handle.clone(), spec.clone());
             self.running_survey.spawn(async move {
-                let found = survey_planned(&handle, &left_to_do, members).await;
+                let found = survey_planned(&handle, &left_to_do, spec.operation(), members).await;
                 let groups = survey_groups(&*handle.fleet, &spec, &found).await;
                 (found, groups)
             });

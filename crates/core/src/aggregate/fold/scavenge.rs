@@ -17,8 +17,6 @@ pub(in crate::aggregate) struct ScavengeState {
     pub bytes_freed: Option<i64>,
     /// The nodes that have finished their sequence of runs.
     pub verified: BTreeSet<NodeName>,
-    /// Whether the worker that accepted the request verifies its scavenges. Earlier releases did not.
-    pub accepted_with_verification: bool,
 }
 
 /// The current node's progress through its sequence. It is kept while the task is suspended.
@@ -61,7 +59,6 @@ impl ScavengeState {
     pub fn evolve(&mut self, folded: Folded<'_>) {
         let seen = folded.recorded.seen;
         match (folded.event, folded.extension, &mut self.run) {
-            (_, Some(Extension::Accepted(_)), _) => self.accepted_with_verification = true,
             (Some(Event::NodeSelected(_)), ..) => (self.run, self.progress) = Default::default(),
             (Some(Event::TaskStarted(_) | Event::TaskEnded(_)), ..) => (self.run, self.bytes_freed) = (None, Some(0)),
             (_, Some(Extension::ScavengeRequested(e)), _) => {
@@ -116,11 +113,9 @@ impl Update {
     /// Only a worker of an earlier release leaves such nodes.
     pub fn unverified_scavenges(&self) -> impl Iterator<Item = &NodeName> {
         let (scavenge, is_scavenge) = (&self.task.scavenge, matches!(self.spec.operation, Operation::Scavenge(_)));
-        let unverified = self.state.results.iter().filter(move |(node, outcome)| match outcome.result {
-            NodeResult::Updated => is_scavenge && !scavenge.verified.contains(*node),
-            // A retry skips the nodes that the previous update finished.
-            NodeResult::Skipped => is_scavenge && !scavenge.accepted_with_verification,
-            _ => false,
+        let unverified = self.state.results.iter().filter(move |(node, outcome)| {
+            let is_done = matches!(outcome.result, NodeResult::Updated | NodeResult::Skipped);
+            is_scavenge && is_done && !scavenge.verified.contains(*node)
         });
         unverified.map(|(node, _)| node)
     }

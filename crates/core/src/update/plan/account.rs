@@ -1,6 +1,6 @@
 //! Preflight checks of the AWS account: IAM permissions and quotas.
 
-use super::check::{CheckInput, to_be_done};
+use super::check::CheckInput;
 use super::finding::{Finding, not_reported};
 use crate::domain::ids::InstanceType;
 use crate::domain::inspection::{IamAction, Right};
@@ -69,7 +69,7 @@ pub(super) fn vcpu_quota(input: &CheckInput<'_>) -> Finding {
     for node in input.order.iter().filter_map(|n| input.planned(n)) {
         let Some(member) = input.survey.members.get(&node.node) else { continue };
         let before = input.current_type(&member.instance).and_then(|t| t.details.vcpus);
-        let change = input.request.strategy.change(input.request, &node.node, &member.instance, &node.old_type);
+        let change = input.change(&node.node, &member.instance, &node.old_type);
         let others = change.return_types.iter().filter(|t| **t != node.old_type);
         let (mut largest, mut node_growth) = (0, 0);
         for info in others.filter_map(|t| input.survey.types.get(t).and_then(Option::as_ref)) {
@@ -87,7 +87,7 @@ pub(super) fn vcpu_quota(input: &CheckInput<'_>) -> Finding {
             node_growth = largest.saturating_sub(u64::from(before));
         }
         growth += node_growth;
-        if reserves && to_be_done(input.request, &node.node, &member.instance) {
+        if reserves && input.updates(&node.node, &member.instance) {
             let Some(before) = before else { return not_reported(format!("the vCPUs of {}", node.old_type)) };
             reserved = reserved.max(u64::from(before) + largest - node_growth);
         }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::catalogue::{self, CATALOGUE, reason};
-use super::check::{Check, CheckInput, Evaluation, NodeInput, to_be_done};
+use super::check::{Check, CheckInput, Evaluation, NodeInput};
 use super::digest::{DigestTexts, digest};
 use super::estimate::exposure;
 use super::finding::{CheckVerdict, Finding};
@@ -208,7 +208,7 @@ fn check_input<'a>(
     now: Moment,
     missing: &mut Vec<String>,
 ) -> CheckInput<'a> {
-    let members = members(request, survey, observed, now, missing);
+    let members = members(spec.operation(), request, survey, observed, now, missing);
     let order = order::current(request, &members, observed, now);
     CheckInput { spec, request, survey, observed, now, since, voters: survey.voters, members, order }
 }
@@ -237,6 +237,7 @@ fn run_checks(
 
 /// Returns the members that have been observed, and adds the others to `missing`.
 fn members(
+    operation: &Operation,
     request: &UpdateRequested,
     survey: &Survey,
     observed: &Observed<'_>,
@@ -256,7 +257,7 @@ fn members(
         } else {
             Role::Follower
         };
-        let change = request.strategy.change(request, node, &m.instance, &m.instance.instance_type);
+        let change = operation.change(request, node, &m.instance, &m.instance.instance_type);
         members.push(PlannedMember {
             node: node.clone(),
             address: m.address.clone(),
@@ -297,7 +298,7 @@ fn steps(input: &CheckInput<'_>) -> Vec<ForetoldStep> {
     let step = |node: &NodeName| {
         let planned = input.planned(node)?;
         let instance = &input.survey.members.get(node)?.instance;
-        let already = input.request.strategy.change(input.request, node, instance, &planned.old_type).already;
+        let already = input.change(node, instance, &planned.old_type).already;
         let leads = planned.role == Role::Leader && input.voters.is_some_and(|v| v.0 > 1);
         Some(ForetoldStep {
             node: node.clone(),
@@ -436,10 +437,10 @@ fn each_node<'a>(
 ) -> Vec<(Option<&'a NodeName>, Finding)> {
     let nodes = input.survey.members.iter().map(|(name, member)| {
         let instance = &member.instance;
-        let change = input.request.strategy.change(input.request, name, instance, &instance.instance_type);
+        let change = input.change(name, instance, &instance.instance_type);
         let new_types: Vec<InstanceType> =
             change.return_types.into_iter().filter(|t| *t != instance.instance_type).collect();
-        NodeInput { name, member, instance, to_be_done: to_be_done(input.request, name, instance), new_types }
+        NodeInput { name, member, instance, to_be_done: input.updates(name, instance), new_types }
     });
     nodes.filter(keep).map(|node| (Some(node.name), find(input, &node))).collect()
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::check::{CheckInput, NodeInput, to_be_done};
+use super::check::{CheckInput, NodeInput};
 use super::finding::{CheckVerdict, Finding};
 use crate::domain::auto_scaling::{
     AttachedVolume, Group, GroupAccess, GroupInspection, REPLACING_PROCESSES, REQUIRED_PROCESSES, processes_command,
@@ -23,7 +23,7 @@ fn is_allowed(input: &CheckInput<'_>) -> bool {
 
 /// The names of the groups that have a node to update.
 fn group_names<'a>(input: &CheckInput<'a>) -> BTreeSet<&'a str> {
-    let members = input.survey.members.iter().filter(|(name, m)| to_be_done(input.request, name, &m.instance));
+    let members = input.survey.members.iter().filter(|(name, m)| input.updates(name, &m.instance));
     members.filter_map(|(_, member)| member.instance.auto_scaling_group.as_deref()).collect()
 }
 
@@ -111,21 +111,26 @@ pub(super) fn suspension(input: &CheckInput<'_>) -> Finding {
 }
 
 /// The volumes that may hold the database. A node reports only a mount point and a size, so every volume that is
-/// consistent with those two is included.
+/// consistent with those two is included. Empty if all volumes together are too small.
 fn database_volumes<'a>(attached: Vec<&'a AttachedVolume>, disk: Option<&Disk>) -> Vec<&'a AttachedVolume> {
     let Some(disk) = disk else { return attached };
-    let narrowed = |volumes: Vec<&'a AttachedVolume>, fits: &dyn Fn(&AttachedVolume) -> bool| {
-        let fitting: Vec<&AttachedVolume> = volumes.iter().copied().filter(|volume| fits(volume)).collect();
-        if fitting.is_empty() { volumes } else { fitting }
-    };
     let is_on_root = disk.mount == "/" || disk.mount.eq_ignore_ascii_case(r"C:\");
-    // A file system is a few percent smaller than its volume. If no volume has a matching size, the file system may
-    // span several volumes.
-    let has_its_size = |volume: &AttachedVolume| {
-        let bytes = volume.size_gib.saturating_mul(1 << 30);
-        (bytes / 10 * 9..=bytes).contains(&disk.total)
+    let bytes = |volume: &AttachedVolume| volume.size_gib.saturating_mul(1 << 30);
+    // A file system is a few percent smaller than its volume.
+    let has_its_size = |volume: &AttachedVolume| (bytes(volume) / 10 * 9..=bytes(volume)).contains(&disk.total);
+    let suits_its_mount = |volume: &AttachedVolume| volume.is_root == is_on_root;
+    // The best explanation comes first. Without a match, the file system may span several volumes, or be a bind mount
+    // of the root volume.
+    let explanations: [&dyn Fn(&AttachedVolume) -> bool; 3] = [
+        &|volume| suits_its_mount(volume) && has_its_size(volume),
+        &|volume| suits_its_mount(volume) || has_its_size(volume),
+        &|_| true,
+    ];
+    let candidates = explanations.map(|fits| Vec::from_iter(attached.iter().copied().filter(|volume| fits(volume))));
+    let holds_it = |volumes: &Vec<&AttachedVolume>| {
+        volumes.iter().map(|volume| bytes(volume)).fold(0, u64::saturating_add) >= disk.total
     };
-    narrowed(narrowed(attached, &|volume| volume.is_root == is_on_root), &has_its_size)
+    candidates.into_iter().find(holds_it).unwrap_or_default()
 }
 
 pub(super) fn volume(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
@@ -140,7 +145,9 @@ pub(super) fn volume(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
         let deleted: Vec<&str> = candidates.iter().filter(|v| v.delete_on_termination).map(|v| v.id.as_str()).collect();
         let found = format!("a termination of {node} would delete {}", deleted.join(" and "));
         match disk {
-            _ if candidates.is_empty() => Finding::failed(format!("{node} has no EBS volume")),
+            _ if candidates.is_empty() => {
+                Finding::failed(format!("{node} has no EBS volume that can hold its database"))
+            }
             _ if deleted.is_empty() => Finding::passed("kept on termination".into()),
             Some(disk) => Finding::failed(format!("{found}, with the database on {disk}")),
             // The node may not have been polled for its disk yet.
@@ -151,11 +158,12 @@ pub(super) fn volume(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
 
 pub(super) fn refresh(input: &CheckInput<'_>) -> Finding {
     each_allowed_group(input, |group, found| {
-        input.with_response(found.refreshes.as_ref(), &format!("the refreshes of {} were", group.name), |refreshes| {
+        let subject = format!("the refreshes of {} were", group.name);
+        must_be_known(input.with_response(found.refreshes.as_ref(), &subject, |refreshes| {
             let active = refreshes.iter().find(|refresh| refresh.is_active());
             let found = active.map(|r| format!("instance refresh {} of {} is {}", r.id, group.name, r.status));
             Finding::unless(found, "none")
-        })
+        }))
     })
 }
 
@@ -221,13 +229,16 @@ mod tests {
             is_root: id == "root",
             ..Default::default()
         };
-        let volumes = [volume("root", 30), volume("data", 500), volume("logs", 30)];
+        let volumes = [volume("root", 100), volume("data", 500), volume("logs", 30)];
         for (disk, expected) in [
-            (Some(("/", 29)), "root"),
+            (Some(("/", 97)), "root"),
             (Some(("/var/lib/eventstore", 492)), "data"),
             (Some(("/var/lib/eventstore", 29)), "logs"),
             // The file system spans several volumes.
             (Some(("/var/lib/eventstore", 525)), "data logs"),
+            // A bind mount of the root volume, and an instance store.
+            (Some(("/var/lib/eventstore", 97)), "root data logs"),
+            (Some(("/var/lib/eventstore", 900)), ""),
             (None, "root data logs"),
         ] {
             let disk = disk.and_then(|(mount, gib): (&str, u64)| Disk::new(mount, gib << 30, 0));

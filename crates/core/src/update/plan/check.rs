@@ -7,13 +7,14 @@ use super::finding::Finding;
 use super::resolved::{Disruption, ResolvedSpec};
 use crate::domain::ids::{InstanceType, NodeName};
 use crate::domain::inspection::{Ec2Answer, Unanswered, Volume};
-use crate::domain::instance::{Instance, InstanceState, TypeInfo};
+use crate::domain::instance::{Instance, TypeInfo};
 use crate::domain::quorum::Voters;
 use crate::domain::time::Moment;
 use crate::update::event::{PlannedMember, Role, Severity, UpdateRequested};
 use crate::update::limits::SURVEY_TIMEOUT;
 use crate::update::observed::{Observed, Survey, SurveyedMember};
 use crate::update::spec::{Operation, Spec};
+use crate::update::strategy::NodeChange;
 
 /// How long an unhealthy cluster is observed before a check fails. Roles settle within seconds of an election, and a
 /// node that lags briefly soon catches up.
@@ -54,7 +55,7 @@ impl fmt::Display for Theme {
 pub(super) enum Evaluation {
     /// Once for the whole cluster.
     Cluster(fn(&CheckInput<'_>) -> Finding),
-    /// For each node that will be updated ([`to_be_done`]).
+    /// For each node that will be updated ([`CheckInput::updates`]).
     Node(fn(&CheckInput<'_>, &NodeInput<'_>) -> Finding),
     /// For each node that will be updated and may get another instance type.
     Changed(fn(&CheckInput<'_>, &NodeInput<'_>) -> Finding),
@@ -165,7 +166,17 @@ impl CheckInput<'_> {
 
     /// Whether any node will be updated.
     pub fn updates_a_node(&self) -> bool {
-        self.survey.members.iter().any(|(node, member)| to_be_done(self.request, node, &member.instance))
+        self.survey.members.iter().any(|(node, member)| self.updates(node, &member.instance))
+    }
+
+    /// Whether this node will be updated.
+    pub fn updates(&self, node: &NodeName, instance: &Instance) -> bool {
+        self.spec.operation().updates(self.request, node, instance)
+    }
+
+    /// The change for a node's instance, whose type before the change is `old_type`.
+    pub fn change(&self, node: &NodeName, instance: &Instance, old_type: &InstanceType) -> NodeChange {
+        self.spec.operation().change(self.request, node, instance, old_type)
     }
 
     pub fn voting(&self) -> impl Iterator<Item = &PlannedMember> {
@@ -230,13 +241,6 @@ impl CheckInput<'_> {
 
 pub(super) fn is_selected(request: &UpdateRequested, node: &NodeName) -> bool {
     request.nodes.as_ref().is_none_or(|nodes| nodes.contains(node))
-}
-
-/// Whether a node will be updated: the request selects it, and it is not already running in the desired state.
-pub fn to_be_done(request: &UpdateRequested, node: &NodeName, instance: &Instance) -> bool {
-    let change = request.strategy.change(request, node, instance, &instance.instance_type);
-    let runs = instance.state == InstanceState::Running;
-    is_selected(request, node) && !(change.already.is_some() && runs)
 }
 
 /// One member, as the input of a per-node check.

@@ -7,6 +7,7 @@ use super::super::event::*;
 use super::super::limits::{PERSON_AFTER, UNSEEN_AFTER};
 use super::super::observed::{InstanceSeen, Observed};
 use super::super::safety::Scene;
+use super::super::spec::Operation;
 use super::super::state::{InHand, State, Step, round_ms};
 use super::parking::parked;
 use super::{Next, Waiting, number, waiting};
@@ -20,6 +21,7 @@ use crate::domain::time::{Moment, lasting};
 #[derive(Clone, Copy)]
 pub(super) struct UpdateContext<'a> {
     pub state: &'a State,
+    pub operation: &'a Operation,
     pub observed: &'a Observed<'a>,
     pub cluster: Scene<'a>,
     pub now: Moment,
@@ -115,7 +117,7 @@ impl NodeContext<'_> {
                 format!("{node} is out of service, and EC2 has not described its instance for {}: {why}", lasting(age));
             let remedy = format!(
                 "check the worker's credentials and its connection to EC2; the update continues automatically once \
-                 this command works on the worker's machine: aws ec2 describe-instances --instance-ids {id}"
+                 this command works on the worker's machine: `aws ec2 describe-instances --instance-ids {id}`"
             );
             return self.parked("instanceUnseen", found, &remedy);
         }

@@ -124,7 +124,13 @@ pub(crate) fn react_for(state: &State, spec: &ResolvedSpec, observed: &Observed<
     }
     let update = state.plan.as_ref().map(|plan| {
         let (watch, max_delay) = (observed.watch, observed.policy.max_replication_delay);
-        UpdateContext { state, observed, cluster: Scene { state, plan, watch, max_delay, now }, now }
+        UpdateContext {
+            state,
+            operation: spec.operation(),
+            observed,
+            cluster: Scene { state, plan, watch, max_delay, now },
+            now,
+        }
     });
     let current = state.in_hand.as_ref().zip(update).map(|(current, update)| NodeContext { current, update });
     // Recovering a node comes before acknowledging commands: the event store may refuse the append or be unavailable,

@@ -77,7 +77,10 @@ impl UpdateContext<'_> {
             return self.wait("foreignStopSettling", format!("EC2 reports that {node} is {is}"), vec![]);
         }
         let has = state.types.get(node).unwrap_or(&next.member.old_type);
-        let change = change(state, request, node, next.seen, has, rolling_back, self.now);
+        let mut change = change(state, request, node, next.seen, has, rolling_back, self.now);
+        if !rolling_back {
+            change.already = self.operation.change(request, node, &next.seen.instance, has).already;
+        }
         if let Some(already) = change.already.as_ref().filter(|_| is == InstanceState::Running) {
             return self.skip(next, already);
         }

@@ -2,14 +2,16 @@
 
 use esdb_rollout_core::aggregate::{Extension, Operation, Outcome, ScavengeEnded, ScavengeStep, Spec};
 use esdb_rollout_core::domain::scavenge::Scavenge;
+use esdb_rollout_core::ports::Expected;
 use esdb_rollout_core::update::event::CancelRequested;
 use esdb_rollout_rig::{Rig, quick_world};
 use esdb_rollout_sim::model::{ExpectedRevision, ProposedEvent, WorldConfig, Write};
 use esdb_rollout_views::trouble::{Account, Heard};
+use serde_json::json;
 use tokio::time::sleep;
 use uuid::Uuid;
 
-use super::{Process, Shell, Stream, seconds, start};
+use super::{Process, Shell, Stream, append, seconds, start};
 
 const SECRET: &[u8] = &[b's'; 200_000];
 
@@ -20,14 +22,18 @@ fn cluster(version: &str) -> Rig {
     Rig::new(WorldConfig { version: version.into(), ..quick_world(540) })
 }
 
-/// Writes and deletes the secret, then requests a scavenge and starts a worker.
-async fn erase_secret(rig: &Rig, options: Scavenge) -> Process {
+async fn write_and_delete_secret(rig: &Rig) {
     let (id, event_type, data) = (Uuid::from_u128(1), "written".into(), SECRET.to_vec());
     let event = ProposedEvent { id, event_type, is_json: false, data, metadata: Vec::new() };
     let leader = rig.world.with(|w| w.leader().unwrap());
     for write in [Write::Append(vec![event]), Write::Tombstone] {
         rig.world.write(leader, true, "secret", ExpectedRevision::Any, write).await;
     }
+}
+
+/// Writes and deletes the secret, then requests a scavenge and starts a worker.
+async fn erase_secret(rig: &Rig, options: Scavenge) -> Process {
+    write_and_delete_secret(rig).await;
     start(rig, &Spec::new(Operation::Scavenge(options))).await;
     Shell::new(rig).worker(rig, 0, &[])
 }
@@ -82,6 +88,18 @@ async fn every_node_erases_the_secret_whatever_was_scavenged_before() {
         assert!(status.contains("the cluster reclaimed 0.8 MB (esdb-1 reclaimed 0.2 MB, esdb-2"), "{status}");
         assert!(!status.contains("deleted data may remain"), "{status}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_an_earlier_update_finished_is_scavenged_again() {
+    let rig = cluster("26.0.3");
+    write_and_delete_secret(&rig).await;
+    let resumes = json!([{ "node": "esdb-4", "done": true }, { "node": "esdb-2", "done": true }]);
+    let request = json!({ "cluster": "prod", "strategy": "Scavenge", "resumes": resumes });
+    append(&rig, rig.update.stream().as_str(), Expected::NoStream, "UpdateRequested", request).await;
+    let _worker = Shell::new(&rig).worker(&rig, 0, &[]);
+    let stream = Stream::ended(&rig).await;
+    assert_eq!((stream.verdict(), nodes_with_secret(&rig)), ("completed", vec![]), "{stream}");
 }
 
 #[tokio::test(start_paused = true)]
