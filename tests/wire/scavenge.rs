@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
-use esdb_rollout::domain::scavenge::{AutoScavenge, LastScavenge, Scavenge};
+use esdb_rollout::domain::scavenge::{AutoScavenge, LastScavenge, Scavenge, Scavenged};
 use esdb_rollout::esdb::{AdminConfig, Credentials, HttpAdmin};
 use esdb_rollout::ports::{ClusterAdmin, NodeError};
+use esdb_rollout::sim::model::{ExpectedRevision, ProposedEvent, Record, Write};
 use serde_json::{Value, json};
+use uuid::Uuid;
 
 use crate::support::{Cluster, PATIENCE, config};
 
@@ -39,7 +41,17 @@ async fn the_options_reach_the_server_and_the_last_result_is_read() {
     let point = tokio::time::timeout(PATIENCE, point).await.unwrap();
     assert_eq!(serde_json::from_slice::<Value>(&point.data).unwrap(), json!({ "threshold": -1 }));
     admin.stop_scavenge(node, &id).await.unwrap();
-    assert_eq!(admin.last_scavenge(node).await, Ok(Some(LastScavenge::new(id, "Stopped"))));
+    assert_eq!(admin.last_scavenge(node).await, Ok(Some(LastScavenge::new(&id, "Stopped"))));
+
+    // An event that the node forwarded earlier can be written after the result.
+    let stream = Scavenged::stream(&id);
+    let is_result = |record: &Record| record.stream == stream && record.event_type == Scavenged::EVENT;
+    let result = cluster.world.until(|w| w.committed().iter().any(is_result).then_some(()));
+    tokio::time::timeout(PATIENCE, result).await.unwrap();
+    let (event_type, data) = ("$scavengeChunksCompleted".into(), b"{}".to_vec());
+    let late = ProposedEvent { id: Uuid::from_u128(1), event_type, is_json: true, data, metadata: Vec::new() };
+    cluster.world.write(cluster.leader(), true, &stream, ExpectedRevision::Any, Write::Append(vec![late])).await;
+    assert!(admin.scavenged(node, &id).await.unwrap().is_some());
 }
 
 #[tokio::test]

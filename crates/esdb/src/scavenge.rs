@@ -54,7 +54,7 @@ impl HttpAdmin {
 
     pub(super) async fn end_of_scavenge(&self, node: &Address, id: &str) -> Result<Option<Scavenged>, NodeError> {
         let stream = Scavenged::stream(id);
-        match self.call(node, "streams.Streams/Read", &last_event_of(&stream)).await? {
+        match self.call(node, "streams.Streams/Read", &last_events_of(&stream)).await? {
             Reply::Ok(messages) => Ok(messages.iter().find_map(|message| completed(message))),
             Reply::Status(refusal) => {
                 Err(refused_with(node, format!("Streams/Read of {stream}: {refusal}"), refusal.http))
@@ -108,12 +108,13 @@ fn id_in(body: &[u8]) -> Option<String> {
     words.find(|word| word.len() == 36 && Uuid::parse_str(word).is_ok()).map(str::to_owned)
 }
 
-fn last_event_of(stream: &str) -> ReadReq {
+/// Requests several events, because a node forwards its writes to the leader, where they can overtake the result.
+fn last_events_of(stream: &str) -> ReadReq {
     let stream_identifier = Some(StreamIdentifier { name: stream.as_bytes().to_vec() });
     let options = ReadOptions {
         stream: Some(StreamOptions { stream_identifier, end: Some(Empty {}) }),
         backwards: 1,
-        count: 1,
+        count: 20,
         no_filter: Some(Empty {}),
         uuid_option: Some(UuidOption { text: Some(Empty {}) }),
     };
@@ -126,7 +127,7 @@ fn completed(message: &[u8]) -> Option<Scavenged> {
     is_end.then(|| Scavenged::read(&event.data))?
 }
 
-/// The subset of `event_store.client.streams.ReadReq` needed to read a stream's last event.
+/// The subset of `event_store.client.streams.ReadReq` needed to read a stream's last events.
 #[derive(Clone, PartialEq, Message)]
 struct ReadReq {
     #[prost(message, optional, tag = "1")]
