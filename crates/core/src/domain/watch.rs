@@ -20,6 +20,9 @@ use super::time::Moment;
 /// The age at which a response is stale: the polling interval plus the call timeout (3 s), with a margin.
 pub const ANSWER_MAX_AGE: Duration = Duration::from_secs(4);
 
+/// After this long without a license query, the next one begins a new wait for a valid license.
+const LICENSE_GAP: Duration = Duration::from_secs(30);
+
 /// The number of refreshes kept per node. The rules need three, and the rest show a trend.
 const REFRESHES_KEPT: usize = 16;
 
@@ -492,7 +495,8 @@ impl ClusterWatch {
     pub fn absorb_license(&mut self, name: &NodeName, at: Moment, is_valid: Result<bool, String>) {
         let Some(track) = self.nodes.get_mut(name) else { return };
         let process = track.last_own().map(|own| own.process);
-        let first_at = track.license.as_ref().filter(|poll| poll.process == process).map_or(at, |poll| poll.first_at);
+        let previous = track.license.as_ref().filter(|poll| poll.process == process && at.since(poll.at) < LICENSE_GAP);
+        let first_at = previous.map_or(at, |poll| poll.first_at);
         track.license = Some(LicensePoll { process, first_at, at, is_valid });
     }
 

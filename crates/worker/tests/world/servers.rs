@@ -7,9 +7,9 @@ use std::time::Duration;
 use async_trait::async_trait;
 use esdb_rollout_core::aggregate::{Extension, History, HookNames, LicenseStatus, Operation, ResolvedSpec, Spec};
 use esdb_rollout_core::domain::cluster::{ReplicaSubscription, View};
-use esdb_rollout_core::domain::ids::Address;
+use esdb_rollout_core::domain::ids::{Address, ClusterName};
 use esdb_rollout_core::domain::time::Moment;
-use esdb_rollout_core::ports::{ClusterAdmin, NodeError};
+use esdb_rollout_core::ports::{ClusterAdmin, Expected, NewEvent, NodeError};
 use esdb_rollout_core::update::event::*;
 use esdb_rollout_core::update::plan::Assessment;
 use esdb_rollout_core::update::state::End;
@@ -20,7 +20,7 @@ use esdb_rollout_sim::model::WorldConfig;
 use esdb_rollout_views::plan::OperationPlan;
 use esdb_rollout_views::timeline::Line;
 use esdb_rollout_views::trouble::{Account, Heard};
-use esdb_rollout_worker::{Neighbours, preview_for, read_history};
+use esdb_rollout_worker::{Commands, Job, Neighbours, RunResult, StartPoint, Stop, Terms, preview_for, read_history};
 use serde_json::json;
 
 const LIMIT: Duration = Duration::from_secs(3 * 3600);
@@ -204,6 +204,40 @@ impl ClusterAdmin for DenyingNodes {
     async fn resolve(&self, host: &str) -> Result<Vec<std::net::IpAddr>, NodeError> {
         self.inner.resolve(host).await
     }
+}
+
+/// A command that restarts nothing.
+struct Inspect;
+
+#[async_trait]
+impl Commands for Inspect {
+    fn terms(&self, _: &ClusterName, _: &Run) -> Result<Terms, Reason> {
+        Ok(Terms::new(Duration::from_secs(600), false))
+    }
+
+    async fn run(&self, _: Job) -> RunResult {
+        tokio::time::sleep(Duration::from_secs(300)).await;
+        RunResult::default()
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_briefly_unreadable_license_is_awaited_although_the_node_did_not_restart() {
+    let mut rig = cluster("26.0.3", Some(4));
+    let denies = Arc::new(AtomicBool::new(false));
+    rig.admin = Arc::new(DenyingNodes { inner: rig.admin.clone(), denies: denies.clone() });
+    let data = json!({ "cluster": "prod", "strategy": "Command", "run": { "command": "inspect" } });
+    let (id, event_type) = (uuid::Uuid::from_u128(1), "UpdateRequested".into());
+    let request = NewEvent { id, event_type, data, metadata: json!({}) };
+    rig.log.append(&rig.update.stream(), Expected::NoStream, vec![request]).await.unwrap();
+    let (_stop, stopped) = tokio::sync::watch::channel(Stop::No);
+    tokio::spawn(rig.worker(0).run_with(Arc::new(Inspect), StartPoint::CheckpointOrBeginning, stopped));
+    rig.until("TaskEnded", 1).await;
+    denies.store(true, Ordering::Relaxed);
+    tokio::time::sleep(Duration::from_secs(60)).await;
+    denies.store(false, Ordering::Relaxed);
+    rig.until("CaughtUp", 1).await;
+    assert_eq!(recorded_licenses(&rig).await, [LicenseStatus::Valid]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -8,7 +8,7 @@ use crate::domain::time::Moment;
 pub(crate) struct LicensePoll {
     /// The node's process at the time of the query, if its gossip had been read by then.
     pub process: Option<ProcessId>,
-    /// When that process was first queried.
+    /// When the current series of queries of that process began.
     pub first_at: Moment,
     /// When the latest query returned.
     pub at: Moment,
