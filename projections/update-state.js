@@ -343,6 +343,10 @@
 
     function added(s, type, body) {
         if (type === "GroupLeftSuspended") { warn(s, "groupNotResumed", body.node); }
+        if (type === "GroupSuspensionLifted") {
+            var affected = s.inHand || (s.plan && s.plan.members[0]);
+            if (affected) { warn(s, "groupSuspensionLifted", affected.node); }
+        }
         if (type === "HookSkipped") { warn(s, "hookSkipped", body.node); }
         if (type === "RestartNotSeen") { warn(s, "restartNotSeen", body.node); }
         if (s.inHand && (type === "RestartSeen" || type === "RestartNotSeen")) { s.inHand.restartPending = false; }

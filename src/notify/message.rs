@@ -259,8 +259,7 @@ fn incidents(due: Due, snapshot: &Snapshot, checkpoint: &Checkpoint) -> (Option<
     let over = || checkpoint.trouble.as_ref().map(|trouble| trouble.incidents(snapshot.update)).unwrap_or_default();
     match due {
         Due::NeedsPerson => (snapshot.problem.as_ref().map(|problem| of(&problem.key)), Vec::new()),
-        // Ending with a node down or with data lost opens a new incident, because no worker is handling the node any
-        // more.
+        // Ending with an unresolved problem opens a new incident, because no worker is handling it any more.
         Due::Ended => (snapshot.final_alert_key().map(of), over()),
         Due::GoesOn => (None, over()),
         Due::Started | Due::TookOver => (None, Vec::new()),

@@ -15,6 +15,9 @@ use crate::views::trouble::{Account, Heard, STORE_AWAY, Trouble};
 /// The incident key for an update that ended with a node down.
 const LEFT_DOWN: &str = "leftDown";
 
+/// The incident key for an update that ended with an unresolved problem of an Auto Scaling group.
+const GROUP_PROBLEM: &str = "groupProblem";
+
 /// A node that is not running.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -62,22 +65,26 @@ pub(super) struct Snapshot {
     pub down: Vec<Down>,
     /// When the update ended.
     pub ended: Option<jiff::Timestamp>,
+    /// Whether the update ended with an unresolved problem of an Auto Scaling group.
+    pub left_a_group_problem: bool,
     /// The operation as a phrase, such as `the resize to m6i.xlarge`.
     pub what: String,
     pub progress: Overview,
 }
 
 impl Snapshot {
-    /// The incident key if the update ended with a node down or with data lost. Ending this way raises a separate
-    /// alert, because the update may have raised none while it was running.
+    /// The incident key if the update ended with a node down, with data lost, or with an Auto Scaling problem. Ending
+    /// this way raises a separate alert, because the update may have raised none while it was running.
     pub fn final_alert_key(&self) -> Option<&'static str> {
         let has_lost_data = self.progress.code.as_deref() == Some(DATA_LOST);
         if self.ended.is_none() {
             None
         } else if !self.down.is_empty() {
             Some(LEFT_DOWN)
+        } else if has_lost_data {
+            Some(DATA_LOST)
         } else {
-            has_lost_data.then_some(DATA_LOST)
+            self.left_a_group_problem.then_some(GROUP_PROBLEM)
         }
     }
 
@@ -109,6 +116,7 @@ impl Snapshot {
             took_over: took_over(history.recorded()),
             down: down.collect(),
             ended: state.end.as_ref().and(state.last_at),
+            left_a_group_problem: history.update().left_a_group_problem(),
             what,
             progress,
         }
@@ -129,7 +137,7 @@ fn next_command(update: UpdateId, history: &History, problem: Option<&Trouble>) 
         (Some("approvalAwaited"), _, Some(awaited)) => {
             format!("esdb-rollout approve {update} --answers {}", awaited.revision)
         }
-        _ if is_parked && can_override => format!("esdb-rollout retry {update}"),
+        _ if is_parked && can_override && state.cancelled.is_none() => format!("esdb-rollout retry {update}"),
         _ => format!("esdb-rollout status {update}"),
     }
 }

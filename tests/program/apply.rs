@@ -28,14 +28,16 @@ struct Laptop {
 
 impl Laptop {
     fn new(is_secure: bool) -> Self {
+        Self::with_options(if is_secure { &["--tls", "--tls-folder", "tls"] } else { &[] })
+    }
+
+    /// Starts the simulator with these additional options.
+    fn with_options(options: &[&str]) -> Self {
         let (net, home, scratch) = (net(), tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let mut sim = Command::new(env!("CARGO_BIN_EXE_esdb-rollout"));
         sim.args(["sim", "--seed", "5", "--speed", "15", "--replicas", "0", "--port", "2179", "--ec2-port", "4579"]);
         sim.args(["--base-ip", &format!("{net}.1"), "--ec2-ip", &format!("{net}.100")]);
-        sim.args(["--write-config", "sim.toml"]).current_dir(scratch.path());
-        if is_secure {
-            sim.args(["--tls", "--tls-folder", "tls"]);
-        }
+        sim.args(["--write-config", "sim.toml"]).args(options).current_dir(scratch.path());
         let sim = Process(sim.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap());
         let laptop = Self { net, home, scratch, _sim: sim };
         laptop.until("the simulator", || laptop.run(&["list", "--config", &laptop.path("sim.toml")], "").0 == 0);
@@ -195,6 +197,18 @@ fn the_readme_resizes_a_plain_cluster() {
 #[test]
 fn the_readme_resizes_a_cluster_with_tls_and_users() {
     follow_the_readme(true);
+}
+
+#[test]
+fn a_member_of_a_group_is_resized_and_the_output_ends_with_the_drift() {
+    let laptop = Laptop::with_options(&["--auto-scaling-group"]);
+    let mut apply = laptop.command(&RESIZE);
+    let output = apply.args(["--nodes", "esdb-2", "--yes", "--config", &laptop.path("sim.toml")]).output().unwrap();
+    let stdout = String::from_utf8(output.stdout).unwrap();
+    let last: Vec<&str> = stdout.lines().skip_while(|line| !line.starts_with("DRIFT: ")).collect();
+    assert!(output.status.success() && last.len() == 4, "{stdout}{}", String::from_utf8_lossy(&output.stderr));
+    assert!(last[2].starts_with("  esdb-2 ") && last[2].ends_with("m6i.xlarge, was m6i.large"), "{stdout}");
+    assert_eq!((laptop.count("instanceState", "running"), laptop.count("instanceType", "m6i.xlarge")), (3, 1));
 }
 
 #[test]

@@ -8,6 +8,7 @@ use clap::Parser;
 use esdb_rollout::cli::apply::{self, ApplyArgs, Foreground, Interrupt};
 use esdb_rollout::cli::store::admissions;
 use esdb_rollout::config::Config;
+use esdb_rollout::domain::auto_scaling::GroupAccess;
 use esdb_rollout::domain::ids::{ClusterName, UpdateId};
 use esdb_rollout::domain::instance::InstanceState;
 use esdb_rollout::exit::Exit;
@@ -47,6 +48,10 @@ impl Commands for Drain {
             AroundNode::AfterNode => Some(Run::of("undrain")),
             _ => None,
         }
+    }
+
+    fn group_access(&self, _: &ClusterName) -> GroupAccess {
+        GroupAccess::Suspend
     }
 
     async fn run(&self, job: Job) -> RunResult {
@@ -236,6 +241,31 @@ async fn a_park_ends_the_command_only_when_no_node_is_down() {
     let state = fixture.state().await;
     assert!(state.awaited.is_some() && state.results.len() == 1, "{}", outline(&fixture.rig.history().await));
     assert_eq!((fixture.not_running(), fixture.truth.check().iter().sum::<u32>()), (vec![], 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cancelled_update_is_ended_although_its_group_cannot_be_resumed() {
+    let mut fixture = Fixture::new(vec![]).await;
+    fixture.rig.world.with(|w| {
+        w.add_to_group("db", 0..3);
+        w.facts_mut().denied.insert("ResumeProcesses".into());
+    });
+    fixture.rig.append(request("m6i.xlarge").into(), 1).await;
+    let process = fixture.spawn(Line::parse_from(["apply", "--yes", "--update", &fixture.rig.update.to_string()]).args);
+    fixture.voter_goes_down().await;
+    fixture.rig.append(CancelRequested::default().into(), 2).await;
+    assert_eq!(process.result().await, Ok(Exit::Cancelled), "{}", outline(&fixture.rig.history().await));
+}
+
+#[test]
+fn an_existing_update_takes_no_option_of_a_new_request() {
+    let update = Uuid::nil().to_string();
+    for option in ["--throttle=5", "--threads=2", "--threshold=1", "--hold-capacity", "--probe", "--max-write-gap=2s"] {
+        for existing in [&["--update", &update][..], &["--recover"]] {
+            let error = Line::try_parse_from([&["apply", option], existing].concat()).err().map(|error| error.kind());
+            assert_eq!(error, Some(clap::error::ErrorKind::ArgumentConflict), "{option} {existing:?}");
+        }
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -10,6 +10,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use esdb_rollout::codec::Writer;
 use esdb_rollout::config::notify::Occasion;
+use esdb_rollout::domain::auto_scaling::GroupAccess;
 use esdb_rollout::domain::ids::{ClusterName, WorkerName};
 use esdb_rollout::domain::inspection::ScheduledEvent;
 use esdb_rollout::lease::LEASE;
@@ -19,12 +20,13 @@ use esdb_rollout::notify::{
 use esdb_rollout::ports::{Expected, NewEvent};
 use esdb_rollout::sim::model::Fault;
 use esdb_rollout::sim::world::World;
-use esdb_rollout::update::event::{Reason, UpdateRequested, Window};
+use esdb_rollout::update::event::{CancelRequested, Reason, UpdateRequested, Window};
 use esdb_rollout::update::state::{Body, End, Recorded};
 use esdb_rollout::update::task::Run;
 use esdb_rollout::worker::{
     AroundNode, Commands, Job, RunResult, StartPoint, Stop, Terms, events_of_aws, look_for_events_of_aws,
 };
+use esdb_rollout_rig::access::Access;
 use esdb_rollout_rig::tap::{Away, Kind, Tap, tapped};
 use esdb_rollout_rig::{Rig, lines, outline, quick_world, request};
 use serde_json::json;
@@ -349,6 +351,40 @@ async fn data_loss_is_sent_to_a_channel_that_only_gets_alerts() {
     let last = mailbox.messages().pop().expect("an alert was sent");
     assert_eq!((last.code.as_deref(), last.incident), (Some("dataLost"), Some(Incident::Trigger)), "{}", last.text);
     assert_eq!(mailbox.open_incidents(), last.opens.into_iter().collect::<Vec<_>>(), "the incident stays open");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cancelled_update_leaves_an_incident_open_for_a_group_problem() {
+    type Change = fn(&mut World);
+    let rows: [(Change, &[&str]); 3] = [
+        (|_| {}, &[]),
+        (|w| _ = w.facts_mut().denied.insert("ResumeProcesses".into()), &["groupNotResumed"]),
+        (|w| w.group_mut("db").unwrap().suspended.clear(), &["groupSuspensionLifted", "groupNotResumed"]),
+    ];
+    for (change, expected) in rows {
+        let rig = Rig::new(quick_world(44));
+        rig.world.with(|w| _ = w.add_to_group("db", 0..4));
+        let (worker, mailbox) = (rig.worker(0), Mailbox::default());
+        let accepts =
+            Accepts { mailbox: mailbox.clone(), from: worker.writer.worker.clone(), crash: CrashPoint::new(None) };
+        let ((_stop, stopped), (_end, ending)) = (watch::channel(Stop::No), watch::channel(false));
+        tokio::spawn(notifier(&rig, &worker.writer, vec![addressee("a", Arc::new(accepts))]).run(ending));
+        let access = Arc::new(Access(GroupAccess::Suspend));
+        tokio::spawn(worker.run_with(access, StartPoint::CheckpointOrBeginning, stopped));
+        rig.append(request("m6i.xlarge").into(), 1).await;
+        rig.until("InstanceStopped", 1).await;
+        rig.append(CancelRequested::default().into(), 2).await;
+        rig.world.with(change);
+        let ended = mailbox.until("ended").await;
+        let warnings: Vec<&str> = ended.warnings.iter().map(|warning| warning.code).collect();
+        let alerts: Vec<String> = mailbox.messages().into_iter().filter_map(|message| message.code).collect();
+        let mut alerts: Vec<&str> = alerts.iter().map(String::as_str).collect();
+        alerts.dedup();
+        let (open, expected_open) = (mailbox.open_incidents().len(), expected.len().min(1));
+        assert_eq!((&*warnings, &*alerts, open), (expected, expected, expected_open), "{}", mailbox.shown());
+        let suggests_retry = |message: &Message| message.command.contains("retry");
+        assert!(!mailbox.messages().iter().any(suggests_retry), "a cancelled update refuses it: {}", mailbox.shown());
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -202,7 +202,7 @@ async fn the_projection_handles_every_added_event_type() {
     }
     assert!(Extension::TYPES.iter().all(|added| types.contains(*added)), "{types:?}");
     assert!(phases.contains("awaiting the restart") && phases.contains("scavenging"), "{phases:?}");
-    assert_eq!(warnings, ["hookSkipped", "restartNotSeen", "groupNotResumed"]);
+    assert_eq!(warnings, ["hookSkipped", "restartNotSeen", "groupSuspensionLifted", "groupNotResumed"]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -12,7 +12,7 @@ use crate::domain::ids::{InstanceId, UpdateId};
 use crate::exit;
 
 /// The options that describe a new request, which `--update` and `--recover` would ignore.
-const REQUEST_OPTIONS: [&str; 21] = [
+const REQUEST_OPTIONS: [&str; 22] = [
     "strategy",
     "target_type",
     "nodes",
@@ -31,6 +31,7 @@ const REQUEST_OPTIONS: [&str; 21] = [
     "from",
     "run",
     "throttle",
+    "threads",
     "threshold",
     "hold_capacity",
     "probe",

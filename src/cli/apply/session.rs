@@ -350,7 +350,8 @@ impl<'a> Session<'a> {
         let old_wait = self.old_wait.filter(|_| exit == Some(Exit::Waiting));
         self.old_wait = old_wait.map(|(known, since)| (holder, if known == holder { since } else { now }));
         let is_in_grace = self.old_wait.is_some_and(|(_, since)| now.since(since) < OLD_PARK_GRACE);
-        exit.filter(|exit| *exit != Exit::Waiting || !(self.how.stay || is_in_grace))
+        let stays = self.how.stay || is_in_grace || self.follower.tracked.history.update().ends_despite_its_park();
+        exit.filter(|exit| *exit != Exit::Waiting || !stays)
     }
 
     /// Whether a recovery has nothing left to wait for, apart from a node that is down.

@@ -1,6 +1,6 @@
 //! Read-only queries on an update, for the views.
 
-use super::codes::{GROUP_NOT_RESUMED, HOOK_SKIPPED, RESTART_NOT_SEEN, SCAVENGE_LEFT_RUNNING};
+use super::codes::{GROUP_NOT_RESUMED, GROUP_SUSPENSION_LIFTED, HOOK_SKIPPED, RESTART_NOT_SEEN, SCAVENGE_LEFT_RUNNING};
 use super::fold::Folded;
 use super::{
     DeclaredRestart, Extension, GateName, Hook, HookNames, HookStarted, ManagedNode, Outcome, TaskResult, Update,
@@ -10,7 +10,7 @@ use crate::domain::ids::NodeName;
 use crate::domain::time::lasting;
 use crate::domain::writes::ProbedWrites;
 use crate::update::event::{Event, NodeResult};
-use crate::update::state::{OUTCOME_UNKNOWN, SERVER_LICENSE, Step};
+use crate::update::state::{End, OUTCOME_UNKNOWN, SERVER_LICENSE, Step};
 
 /// The most warnings that are kept: several for each node of the largest cluster.
 const WARNINGS_MAX: usize = 1000;
@@ -154,6 +154,23 @@ impl Update {
         groups.map(|(name, _)| name.as_str())
     }
 
+    /// Whether the update ended without completing, and left a group suspended or a lifted suspension unacknowledged.
+    pub fn left_a_group_problem(&self) -> bool {
+        let is_suspended = self.warnings.iter().any(|warning| warning.code == GROUP_NOT_RESUMED);
+        let is_incomplete = self.state.end.as_ref().is_some_and(|end| !matches!(end, End::Completed(_)));
+        is_incomplete && (is_suspended || self.groups.lifted.is_some())
+    }
+
+    /// Whether the update is parked only to send an alert, and will end without an operator if a worker keeps running.
+    pub fn ends_despite_its_park(&self) -> bool {
+        let state = &self.state;
+        match self.parked_gate() {
+            Some(GateName::GroupResume) => state.cancelled.is_some() || state.failure.is_some() || state.goes_back(),
+            Some(GateName::GroupLifted) => state.cancelled.is_some(),
+            _ => false,
+        }
+    }
+
     /// The update's warnings, oldest first.
     pub fn warnings(&self) -> &[Warning] {
         &self.warnings
@@ -172,10 +189,20 @@ impl Update {
             (_, Some(Extension::GroupLeftSuspended(e))) => {
                 let (group, resume) = (&e.group, processes_command("resume", &e.group, &e.processes));
                 let message = format!(
-                    "Auto Scaling group {group} was left suspended ({}); once every member is healthy, run: {resume}",
+                    "Auto Scaling group {group} was left suspended ({}); once every member is healthy, run: `{resume}`",
                     e.reason
                 );
                 (GROUP_NOT_RESUMED, &e.node, message)
+            }
+            (_, Some(Extension::GroupSuspensionLifted(e))) => {
+                let current = self.state.in_hand.as_ref().map(|current| &current.node);
+                let first = || Some(&self.state.plan.as_ref()?.members.first()?.node);
+                let Some(node) = current.or_else(first) else { return };
+                let message = format!(
+                    "Auto Scaling group {} was resumed outside this update; check that it replaced no member",
+                    e.group
+                );
+                (GROUP_SUSPENSION_LIFTED, node, message)
             }
             (_, Some(Extension::HookSkipped(e))) => {
                 let check = if e.hook == Hook::AfterNode { "; check that the node is back in use" } else { "" };

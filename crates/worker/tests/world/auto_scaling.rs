@@ -5,23 +5,19 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use esdb_rollout_core::aggregate::{History, Spec};
 use esdb_rollout_core::domain::auto_scaling::{GroupAccess, InstanceRefresh, ScheduledAction};
-use esdb_rollout_core::domain::ids::{ClusterName, Revision};
+use esdb_rollout_core::domain::ids::Revision;
 use esdb_rollout_core::domain::instance::{HOLD_TAG, InstanceState};
 use esdb_rollout_core::domain::time::Moment;
 use esdb_rollout_core::ports::{Expected, NewEvent};
-use esdb_rollout_core::update::event::{CancelRequested, CheckOutcome, Reason, RetryRequested};
+use esdb_rollout_core::update::event::{CancelRequested, CheckOutcome, RetryRequested};
 use esdb_rollout_core::update::plan::Waiver;
 use esdb_rollout_core::update::react::verdict_word;
-use esdb_rollout_core::update::task::Run;
+use esdb_rollout_rig::access::Access;
 use esdb_rollout_rig::{Rig, lines, quick_world};
 use esdb_rollout_sim::world::{GroupSettings, World};
-use esdb_rollout_worker::{
-    Commands, Job, Neighbours, RunResult, StartPoint, Stop, Terms, preview_for, read_history, resolve_spec,
-    unknown_command,
-};
+use esdb_rollout_worker::{Neighbours, StartPoint, Stop, preview_for, read_history, resolve_spec};
 use serde_json::json;
 use tokio::sync::watch;
 use tokio::time::sleep;
@@ -29,24 +25,6 @@ use tokio::time::sleep;
 const GROUP: &str = "esdb-prod";
 const MINUTE: Duration = Duration::from_secs(60);
 const BY_OWNER: [&str; 2] = ["HealthCheck", "ReplaceUnhealthy"];
-
-/// A configuration with only `auto_scaling_groups`.
-struct Access(GroupAccess);
-
-#[async_trait]
-impl Commands for Access {
-    fn terms(&self, _: &ClusterName, run: &Run) -> Result<Terms, Reason> {
-        Err(unknown_command(run, &[]))
-    }
-
-    fn group_access(&self, _: &ClusterName) -> GroupAccess {
-        self.0
-    }
-
-    async fn run(&self, _: Job) -> RunResult {
-        unreachable!("no command is configured")
-    }
-}
 
 fn group(w: &mut World) -> &mut GroupSettings {
     w.group_mut(GROUP).unwrap()
@@ -82,9 +60,13 @@ struct Resize {
 
 impl Resize {
     async fn start(access: GroupAccess, prepare: impl FnOnce(&mut World)) -> Self {
+        Self::of(request(), access, prepare).await
+    }
+
+    async fn of(data: serde_json::Value, access: GroupAccess, prepare: impl FnOnce(&mut World)) -> Self {
         let rig = cluster(prepare);
         let (id, event_type) = (uuid::Uuid::from_u128(1), "UpdateRequested".into());
-        let event = NewEvent { id, event_type, data: request(), metadata: json!({}) };
+        let event = NewEvent { id, event_type, data, metadata: json!({}) };
         rig.log.append(&rig.update.stream(), Expected::NoStream, vec![event]).await.unwrap();
         let (_stop, stopped) = watch::channel(Stop::No);
         tokio::spawn(rig.worker(0).run_with(Arc::new(Access(access)), StartPoint::CheckpointOrBeginning, stopped));
@@ -176,6 +158,51 @@ async fn a_lift_while_a_node_is_stopped_is_undone_and_stops_the_update() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_alert_of_a_lift_stays_open_until_it_is_acknowledged() {
+    let mut request = request();
+    request["dwellSeconds"] = json!(600);
+    let resize = Resize::of(request, GroupAccess::Suspend, |_| {}).await;
+    resize.rig.until("InstanceStopped", 1).await;
+    resize.rig.world.with(|w| suspend(w, &[]));
+    resize.expect(3 * MINUTE, "groupSuspensionLifted", 1, &OURS).await;
+    resize.retry().await;
+    resize.expect(MINUTE, "running", 1, &OURS).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lift_that_the_worker_may_not_undo_alerts_and_stops_no_further_node() {
+    let resize = Resize::start(GroupAccess::ReadOnly, |w| suspend(w, &BY_OWNER)).await;
+    resize.rig.until("InstanceStopped", 1).await;
+    resize.rig.world.with(|w| suspend(w, &[]));
+    sleep(10 * MINUTE).await;
+    let history = resize.history().await;
+    let story = lines(history.recorded());
+    assert_eq!(story.matches("InstanceStopRequested").count(), 1, "{story}");
+    assert!(story.contains("suspend it again at once: `aws autoscaling suspend-processes"), "{story}");
+    assert!(!story.contains("GroupSuspendRequested"), "{story}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lift_is_undone_while_the_update_waits_for_an_unhealthy_member() {
+    let resize = Resize::start(GroupAccess::Suspend, |_| {}).await;
+    resize.rig.until("CaughtUp", 4).await;
+    resize.rig.world.with(|w| w.impair_instance(3, true));
+    resize.expect(MINUTE, "running", 4, &OURS).await;
+    resize.rig.world.with(|w| suspend(w, &[]));
+    resize.expect(MINUTE, "groupSuspensionLifted", 4, &OURS).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_group_can_be_resumed_manually_after_the_alert_that_it_is_still_suspended() {
+    let resize = Resize::start(GroupAccess::Suspend, |w| deny(w, "DescribeTargetHealth")).await;
+    resize.expect(15 * MINUTE, "groupNotResumed", 4, &OURS).await;
+    resize.rig.world.with(|w| suspend(w, &[]));
+    resize.expect(MINUTE, "groupSuspensionLifted", 4, &[]).await;
+    resize.retry().await;
+    resize.expect(MINUTE, "completed", 4, &[]).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_lift_just_before_the_stop_prevents_it() {
     let resize = Resize::start(GroupAccess::ReadOnly, |w| suspend(w, &BY_OWNER)).await;
     // The stop intent is committed, but its acknowledgement has not reached the worker yet.
@@ -214,7 +241,7 @@ async fn a_group_with_an_unhealthy_member_is_left_suspended_with_an_alert() {
         }
         let history = resize.expect(3 * MINUTE, verdict, 4, &OURS).await;
         let [warning] = history.update().warnings() else { panic!("{:?}", history.update().warnings()) };
-        assert!(warning.message.contains(reason) && warning.message.ends_with(&OURS.join(" ")), "{warning:?}");
+        assert!(warning.message.contains(reason) && warning.message.ends_with(&(OURS.join(" ") + "`")), "{warning:?}");
     }
 }
 
@@ -232,7 +259,7 @@ async fn the_plan_reports_each_problem_of_a_group() {
     type Change = fn(&mut World);
     let deletes: Change = |w| w.delete_volume_on_termination(1, true);
     // The access, the change, the waived check, the checks that refuse the plan, and the warnings.
-    let rows: [(GroupAccess, Change, &str, &str, &str); 15] = [
+    let rows: [(GroupAccess, Change, &str, &str, &str); 16] = [
         (Suspend, |_| {}, "", "", ""),
         (Refuse, |_| {}, "", "autoScalingGroup", "autoScalingNotSuspended"),
         (Refuse, |w| deny(w, "DescribeAutoScalingGroups"), "autoScalingGroup", "", ""),
@@ -244,6 +271,7 @@ async fn the_plan_reports_each_problem_of_a_group() {
         (Suspend, |w| deny(w, "DescribeVolumes"), "", "autoScalingVolume", ""),
         (Suspend, |w| group(w).refreshes.push(InstanceRefresh::new("r", "InProgress")), "", "autoScalingRefresh", ""),
         (Suspend, |w| group(w).refreshes.push(InstanceRefresh::new("r", "Successful")), "", "", ""),
+        (Suspend, |w| deny(w, "DescribeInstanceRefreshes"), "", "autoScalingRefresh", ""),
         (Suspend, |w| group(w).scheduled_actions.push(ScheduledAction::new("a", None)), "", "", "autoScalingSchedule"),
         (Suspend, |w| group(w).max_lifetime = Some(1440 * MINUTE), "", "", "autoScalingLifetime"),
         (Suspend, |w| group(w).launch_type = "m6i.large".into(), "", "", "autoScalingLaunchType"),

@@ -55,7 +55,8 @@ impl Update {
             groups: deciding.group_poll(&gates),
             next_node_is_ready: gates.reached(GateName::Capacity),
         };
-        Directive { decision: deciding.with_unresponsive_current_node(deciding.decide(gates)), polls }
+        let decision = deciding.with_unresponsive_current_node(deciding.decide(gates));
+        Directive { decision: deciding.with_lift_alert(decision), polls }
     }
 }
 

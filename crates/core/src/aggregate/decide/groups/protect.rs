@@ -160,7 +160,7 @@ impl Deciding<'_> {
         };
         let command = processes_command("suspend", &group.name, REQUIRED_PROCESSES);
         let remedy =
-            format!("the update continues automatically once the group is suspended; {fix}, or run: {command}");
+            format!("the update continues automatically once the group is suspended; {fix}, or run: `{command}`");
         self.park(Some(GateName::GroupSuspension), GROUP_NOT_SUSPENDED, found, remedy)
     }
 
@@ -193,7 +193,8 @@ impl Deciding<'_> {
             return None;
         }
         let alert = parked_at(Some(GateName::GroupLifted), self.lift_alert(name, &processes));
-        let again = self.suspension_request(group).filter(|_| !self.ends_the_update());
+        // An operator who was alerted that the worker cannot resume the group may resume it manually.
+        let again = self.suspension_request(group).filter(|_| self.update.parked_gate() != Some(GateName::GroupResume));
         let lifted = GroupSuspensionLifted { group: name.to_owned(), processes }.into();
         Some(Decision::Record([lifted].into_iter().chain(again).chain([alert]).collect()))
     }
@@ -205,6 +206,16 @@ impl Deciding<'_> {
         Some(self.park(Some(GateName::GroupLifted), GROUP_SUSPENSION_LIFTED, found, remedy))
     }
 
+    /// Parks the update again instead of waiting, if a lifted suspension is still unacknowledged. Each step of a node's
+    /// recovery clears the park, which would resolve the alert and leave `retry` nothing to answer.
+    pub(in crate::aggregate::decide) fn with_lift_alert(&self, decision: Decision) -> Decision {
+        let may_park = self.state.parked.is_none() && self.observed.store.away_since.is_none();
+        match decision {
+            Decision::Wait(_) if may_park => self.lift_blocks().unwrap_or(decision),
+            _ => decision,
+        }
+    }
+
     fn lift_alert(&self, name: &str, processes: &[String]) -> UpdateParked {
         let found = format!(
             "Auto Scaling group {name} was resumed outside this update ({}), so no further node is taken down",
@@ -212,17 +223,22 @@ impl Deciding<'_> {
         );
         let suspend = match self.may_suspend() {
             true => String::new(),
-            false => format!("suspend it again at once: {}; ", processes_command("suspend", name, REQUIRED_PROCESSES)),
+            false => {
+                format!("suspend it again at once: `{}`; ", processes_command("suspend", name, REQUIRED_PROCESSES))
+            }
         };
         let members = self.current_description(name).into_iter().flat_map(|group| &group.members);
         let marked: Vec<&str> = members.filter(|m| !m.is_healthy).map(|m| m.instance.as_str()).collect();
         let marked = if marked.is_empty() { String::new() } else { format!("; marked now: {}", marked.join(", ")) };
+        let then = match self.state.cancelled {
+            None => format!("; then continue: `esdb-rollout retry {}`", self.observed.update),
+            Some(_) => String::new(),
+        };
         let remedy = format!(
-            "{suspend}check that no member is marked unhealthy or being replaced (aws autoscaling \
-             describe-auto-scaling-groups{marked}); clear the mark of a member that is healthy (aws autoscaling \
-             set-instance-health --health-status Healthy --instance-id ID); stop whatever resumed the group, such as \
-             Terraform (CloudTrail shows the ResumeProcesses call); then continue: esdb-rollout retry {}",
-            self.observed.update
+            "{suspend}check that no member is marked unhealthy or being replaced (`aws autoscaling \
+             describe-auto-scaling-groups`{marked}); clear the mark of a member that is healthy (`aws autoscaling \
+             set-instance-health --health-status Healthy --instance-id ID`); stop whatever resumed the group, such as \
+             Terraform (CloudTrail shows the ResumeProcesses call){then}"
         );
         UpdateParked { code: GROUP_SUSPENSION_LIFTED.into(), found, remedy }
     }

@@ -111,10 +111,12 @@ impl Deciding<'_> {
         let remedy = match completes {
             true => format!(
                 "fix the cause, and the worker resumes the group; to end the update and leave the group suspended: \
-                 esdb-rollout retry {}",
+                 `esdb-rollout retry {}`",
                 self.observed.update
             ),
-            false => format!("the update ends without resuming the group; once every member is healthy, run: {resume}"),
+            false => {
+                format!("the update ends without resuming the group; once every member is healthy, run: `{resume}`")
+            }
         };
         self.park(gate, GROUP_NOT_RESUMED, found, remedy)
     }
