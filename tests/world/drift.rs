@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use esdb_rollout::config::notify::Occasion;
-use esdb_rollout::domain::ids::Revision;
+use esdb_rollout::domain::ids::{NodeName, Revision};
 use esdb_rollout::notify::{Addressee, Message, NotTaken, Notifier, Receiver};
 use esdb_rollout::report::html_of;
 use esdb_rollout::sim::model::Fault;
@@ -122,6 +122,18 @@ async fn a_rollback_reports_the_restored_types() {
     assert_eq!(resize(&launched_by_terraform(vec![]), request(TARGET), Some(rollback)).await, [OLD; 4]);
 }
 
+/// Puts all nodes into a suspended group, and starts a resize of `nodes`. Returns the worker.
+async fn resize_suspended_group(rig: &Rig, nodes: Option<Vec<NodeName>>) -> impl Sized {
+    rig.world.with(|w| {
+        w.add_to_group("db", 0..4);
+        w.suspend_processes("db", &[]).unwrap();
+    });
+    rig.append(UpdateRequested { nodes, ..request(TARGET) }.into(), 1).await;
+    let waiver = json!({ "answers": 0, "check": "autoScalingGroup", "why": "the group is suspended" });
+    rig.append(Event::CheckWaived(serde_json::from_value(waiver).unwrap()), 2).await;
+    rig.spawn(0)
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_launch_template_is_given_one_type() {
     for (nodes, expected) in [
@@ -129,19 +141,27 @@ async fn a_launch_template_is_given_one_type() {
         (Some(vec!["esdb-4".into()]), "group db have different types (m6i.large, m6i.xlarge)"),
     ] {
         let rig = launched_by_terraform(vec![]);
-        rig.world.with(|w| {
-            w.add_to_group("db", 0..4);
-            w.suspend_processes("db", &[]).unwrap();
-        });
-        rig.append(UpdateRequested { nodes, ..request(TARGET) }.into(), 1).await;
-        let waiver = json!({ "answers": 0, "check": "autoScalingGroup", "why": "the group is suspended" });
-        rig.append(Event::CheckWaived(serde_json::from_value(waiver).unwrap()), 2).await;
-        let _worker = rig.spawn(0);
+        let _worker = resize_suspended_group(&rig, nodes).await;
         let (recorded, _) = rig.ended(LIMIT).await;
         let text = status(&rig).await.0.to_string();
         let is_complete = text.contains(expected) && text.contains("Do not start an instance refresh");
         assert!(is_complete, "{text}\n{}", lines(&recorded));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rollback_asks_for_no_new_type_in_the_launch_template() {
+    let rig = launched_by_terraform(vec![]);
+    let _worker = resize_suspended_group(&rig, None).await;
+    rig.until("NodeUpdated", 1).await;
+    rig.append(RollbackRequested::default().into(), 3).await;
+    rig.ended(LIMIT).await;
+    let drift = status(&rig).await.0.progress.drift.unwrap();
+    assert_eq!(
+        drift.message,
+        "The members of Auto Scaling group db have the same types as before. If you changed its launch template for \
+         this update, change it back."
+    );
 }
 
 #[tokio::test(start_paused = true)]

@@ -99,8 +99,8 @@ fn after_the_end(nodes: &[DriftedNode]) -> String {
     let separate = nodes.iter().filter(|node| node.managed.auto_scaling_group.is_none());
     let tool = tools(separate.map(|node| &node.managed)).map(|tool| {
         format!(
-            "{tool} manages these instances. Before the next apply, set the types below in its code, or make it ignore \
-             the instance type. Otherwise it stops all instances that differ at once."
+            "{tool} manages these instances. Before the next apply, make sure that its code has the types below, or \
+             ignores the instance type. Otherwise it stops all instances that differ at once."
         )
     });
     let groups: BTreeSet<&str> = nodes.iter().filter_map(|node| node.managed.auto_scaling_group.as_deref()).collect();
@@ -111,6 +111,12 @@ fn after_the_end(nodes: &[DriftedNode]) -> String {
 /// Says which type to set in the launch template of `group`. A template has only one, even if the members differ.
 fn template_advice(group: &str, nodes: &[DriftedNode]) -> String {
     let members = || nodes.iter().filter(|node| node.managed.auto_scaling_group.as_deref() == Some(group));
+    if members().all(|node| node.instance_type == node.from_type) {
+        return format!(
+            "The members of Auto Scaling group {group} have the same types as before. If you changed its launch \
+             template for this update, change it back."
+        );
+    }
     let types: BTreeSet<&str> = members().map(|node| node.instance_type.as_str()).collect();
     let action = match Vec::from_iter(types).as_slice() {
         [only] => format!("Set {only} in the launch template of Auto Scaling group {group}"),
