@@ -84,7 +84,7 @@ pub async fn queue_wait_in(
              --stop-after-failures start no new ones"
             .into(),
         numbers: vec![number("failed", failed)],
-        remedy: Some("review the failures with `list`, then run: esdb-rollout resume --after-failures".into()),
+        remedy: Some("review the failures with `list`, then run: `esdb-rollout resume --after-failures`".into()),
     }))
 }
 

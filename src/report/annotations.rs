@@ -8,7 +8,7 @@ use maud::{Markup, html};
 use super::elections::{leader_transfers, voters_out_without_a_quorum};
 use super::node_updates::NodeUpdate;
 use super::operator_actions::{gate_position, operator_action};
-use super::text::{capitalize, list, quotation, remedy, who};
+use super::text::{capitalize, list, quotation, who};
 use crate::aggregate::{Extension, History, Operation, Outcome};
 use crate::domain::ids::{InstanceType, NodeName, Revision, UpdateId};
 use crate::update::event::{AssignedBecause, Event, Role};
@@ -102,7 +102,7 @@ fn wait(update: UpdateId, state: &State, at: Timestamp) -> Option<(WaitKind, Str
         }
         WINDOW_CLOSED => (WaitKind::Window, html! { "The maintenance window was closed" }),
         DWELLING => (WaitKind::Delay, html! { "Requested delay between nodes" }),
-        FROZEN => (WaitKind::Frozen, remedy(&why.detail)),
+        FROZEN => (WaitKind::Frozen, html! { (capitalize(&why.detail)) }),
         // An event store outage gets its own note when it is over. Delays while a node is down are shown in that node's
         // row.
         STORE_AWAY => return None,

@@ -51,37 +51,16 @@ pub fn capitalize(text: &str) -> String {
     }
 }
 
-/// The prefixes that mark a shell command that is not in backticks.
-const PROGRAMS: [&str; 2] = ["esdb-rollout ", "aws ec2 "];
-
-/// Renders a remedy, with its shell commands as code.
+/// Renders a remedy. Its only markup is a pair of backticks around code.
 pub fn remedy(text: &str) -> Markup {
     let text = capitalize(text);
     let mut rest = text.as_str();
     let mut parts = Vec::new();
-    while let Some((before, command, after)) = first_command(rest) {
-        parts.push((before, command));
+    while let [before, code, after] = rest.splitn(3, '`').collect::<Vec<_>>()[..] {
+        parts.push((before, code));
         rest = after;
     }
-    html! { @for (before, command) in parts { (before) code { (command) } } (rest) }
-}
-
-/// Splits text around its first command. A command that is not in backticks extends to the end of its clause.
-fn first_command(text: &str) -> Option<(&str, &str, &str)> {
-    let quoted = text.find('`').filter(|at| text[at + 1..].contains('`'));
-    let bare = PROGRAMS.iter().filter_map(|program| text.find(program)).min();
-    match (quoted, bare) {
-        (Some(open), bare) if bare.is_none_or(|bare| open < bare) => {
-            let (command, after) = text[open + 1..].split_once('`')?;
-            Some((&text[..open], command, after))
-        }
-        (_, Some(begin)) => {
-            let ends = ["; ", ", ", ". ", "\n"].iter().filter_map(|end| text[begin..].find(end)).min();
-            let end = ends.map_or(text.len(), |end| begin + end);
-            Some((&text[..begin], &text[begin..end], &text[end..]))
-        }
-        (_, None) => None,
-    }
+    html! { @for (before, code) in parts { (before) code { (code) } } (rest) }
 }
 
 /// Renders a user's text as a quotation, preserving line breaks.
@@ -152,20 +131,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn commands_are_marked_up_and_other_text_is_kept() {
+    fn only_text_in_backticks_is_code() {
         let table = [
+            ("wait: `until a; do b, c. d; done`", "Wait: <code>until a; do b, c. d; done</code>"),
             (
-                "once the cause is gone, try again: esdb-rollout retry 1",
-                "Once the cause is gone, try again: <code>esdb-rollout retry 1</code>",
+                "see `history 1` or `list`; fix <that>",
+                "See <code>history 1</code> or <code>list</code>; fix &lt;that&gt;",
             ),
-            (
-                "esdb-2 is off: aws ec2 start-instances --x; then wait",
-                "esdb-2 is off: <code>aws ec2 start-instances --x</code>; then wait",
-            ),
-            (
-                "see `esdb-rollout history 1`; repair <that>",
-                "See <code>esdb-rollout history 1</code>; repair &lt;that&gt;",
-            ),
+            ("the script printed: aws ec2 terminate-instances", "The script printed: aws ec2 terminate-instances"),
             ("a lone ` is none", "A lone ` is none"),
         ];
         for (text, shown) in table {

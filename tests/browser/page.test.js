@@ -101,6 +101,26 @@ async function assertActions(/** @type {Page} */ page, /** @type {Cluster} */ cl
   assert.deepEqual(nodesOf('NodeRolledBack').sort(), nodesOf('NodeUpdated').sort());
 }
 
+/** Replaces the remedy of the ended update, and checks which part of it can be copied. */
+async function assertCopyableCommands(/** @type {Page} */ page) {
+  const loop = 'until aws ec2 modify-instance-attribute; do sleep 5; done';
+  /** @type {[string, string[]][]} */
+  const cases = [
+    [`first: \`${loop}\`; or give up: \`esdb-rollout cancel 1\``, [loop]],
+    ['second: check `voters`; the script printed esdb-rollout cancel 1', []],
+  ];
+  for (const [remedy, commands] of cases) {
+    await page.route('**/api/clusters', async (route) => {
+      const json = await (await route.fetch()).json();
+      json.clusters[0].update.remedy = remedy;
+      await route.fulfill({ json });
+    });
+    await page.locator('#remedy', { hasText: remedy.slice(1, 6) }).waitFor();
+    assert.deepEqual(await page.locator('#remedy .command code').allTextContents(), commands);
+    await page.unrouteAll({ behavior: 'wait' });
+  }
+}
+
 test('an operator starts, pauses, resumes and rolls back an update', { timeout: 600_000 }, async (t) => {
   const cluster = new Cluster();
   t.after(() => cluster.stop());
@@ -113,6 +133,7 @@ test('an operator starts, pauses, resumes and rolls back an update', { timeout: 
     const page = await newPage(browser, errors);
     await assertLoadingStates(page, cluster);
     await assertActions(page, cluster);
+    await assertCopyableCommands(page);
 
     const coloured = markup('\x1b[31mcli-reason\x1b[0m');
     await cluster.run('start', '--target-type', NEW_TYPE, '--by', 'bob', '--why', coloured);

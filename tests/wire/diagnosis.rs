@@ -183,7 +183,7 @@ impl Page {
         if let Some(trouble) = &account.trouble {
             let report = read(&self.get(&format!("/api/updates/{}/report", rig.update)).await);
             for part in [Some(&trouble.title), trouble.why.remedy.as_ref()].into_iter().flatten() {
-                check(report.contains(&part.to_lowercase()), &format!("the report lacks: {part}"));
+                check(report.contains(&part.to_lowercase().replace('`', "")), &format!("the report lacks: {part}"));
             }
         }
         wrong

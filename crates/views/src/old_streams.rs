@@ -1,7 +1,7 @@
 //! Fallbacks for streams of older releases, whose events lack some fields.
 //!
-//! This is the only module that derives facts from the text of events. The phrases here must keep matching what those
-//! releases wrote, whatever the current wording is.
+//! This is the only module of this crate that derives facts from the prose of events. The phrases here must keep
+//! matching what those releases wrote, whatever the current wording is.
 
 use super::events;
 use crate::aggregate::{Extension, History};

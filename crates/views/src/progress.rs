@@ -14,6 +14,7 @@ use super::{Span, columns, events, is_reversible, members, names, plain, seconds
 use crate::aggregate::{Entry, Extension, History, Operation, Outcome, Spec};
 use crate::domain::ids::{Address, ClusterName, InstanceId, InstanceType, NodeName, UpdateId, WorkerName};
 use crate::domain::words::count;
+use crate::domain::words::without_code;
 use crate::update::event::{Event, NodeResult, PhaseSeconds, PlannedMember, Reason, Role};
 use crate::update::react::verdict_word;
 use crate::update::state::{End, InHand, OTHER_OFF, Recorded, State, Step};
@@ -186,7 +187,7 @@ impl Progress {
         progress.waiting = ongoing_park_reason(state, history).or(progress.waiting);
         let Some((code, message)) = last_start_error(history) else { return progress };
         if let Some(remedy) = progress.remedy.as_mut().filter(|_| progress.code.as_deref() == Some(code)) {
-            *remedy = format!("EC2 error: \"{message}\"; {remedy}");
+            *remedy = format!("EC2 error: \"{}\"; {remedy}", without_code(message));
         }
         let is_not_started =
             state.in_hand.as_ref().is_some_and(|h| !h.failed_starts.is_empty() && h.step < Step::Started);

@@ -282,7 +282,7 @@ fn worker_problem(progress: &Progress, state: &State, heard: &Heard) -> Option<(
         let found =
             format!("worker {worker} restarted {times} times in {in_all}, running for at most {each} each time");
         let why = Why::new(WORKER_KEEPS_ENDING, found);
-        return Some((why.remedy("check the log on the worker's host: journalctl -u esdb-rollout -n 200"), within));
+        return Some((why.remedy("check the log on the worker's host: `journalctl -u esdb-rollout -n 200`"), within));
     }
     let silent = heard.silent?;
     let found = format!("worker {worker} holds the lease but has sent no heartbeat for {}", short_seconds(silent));
@@ -313,7 +313,7 @@ fn store_problem(state: &State, heard: &Heard) -> Option<(Why, f64)> {
         let (node, instance) = (&current.node, &current.instance);
         remedy.push_str(&format!(
             ". The worker starts {node} automatically after a minute without a leader; if it is still not running, start it manually: \
-             aws ec2 start-instances --instance-ids {instance}"
+             `aws ec2 start-instances --instance-ids {instance}`"
         ));
     }
     Some((Why::new(STORE_AWAY, found).remedy(remedy), outage))
@@ -338,7 +338,7 @@ fn update_problem(progress: &Progress, state: &State) -> Option<Why> {
 fn left_down(progress: &Progress) -> Option<Why> {
     let first = progress.not_running.first()?;
     let instance = progress.nodes.iter().find(|node| node.name == *first).map(|node| &node.instance);
-    let start = instance.map(|id| format!("start it: aws ec2 start-instances --instance-ids {id}"));
+    let start = instance.map(|id| format!("start it: `aws ec2 start-instances --instance-ids {id}`"));
     let code = progress.code.as_deref().unwrap_or(LEFT_DOWN);
     let why = Why::new(code, format!("the update has ended ({}), so no worker will start the node", progress.verdict));
     Some(Why { remedy: progress.remedy.clone().or(start), ..why })

@@ -165,7 +165,7 @@ fn waited(state: &State, now: jiff::Timestamp) -> String {
 }
 
 fn status_remedy(other: UpdateId) -> String {
-    format!("check that update: esdb-rollout status {other}")
+    format!("check that update: `esdb-rollout status {other}`")
 }
 
 /// The remedy for an unresponsive worker.
@@ -332,7 +332,7 @@ fn paused(update: UpdateId, state: &State) -> Option<Why> {
     };
     let is_interrupted_apply = paused.by.as_deref() == Some(PAUSED_BY_APPLY) && state.foreign.is_none();
     let command = if is_interrupted_apply { "apply --update" } else { "resume" };
-    Some(Why::new("paused", detail).remedy(format!("to continue: esdb-rollout {command} {update}")))
+    Some(Why::new("paused", detail).remedy(format!("to continue: `esdb-rollout {command} {update}`")))
 }
 
 fn awaited(update: UpdateId, state: &State) -> Option<Why> {
@@ -340,7 +340,7 @@ fn awaited(update: UpdateId, state: &State) -> Option<Why> {
     let node = awaited.node.as_ref().map(|n| format!(" before {n}")).unwrap_or_default();
     Some(
         Why::new("approvalAwaited", format!("approval required{node} (gate {})", awaited.gate))
-            .remedy(format!("to approve: esdb-rollout approve {update} --answers {}", awaited.revision)),
+            .remedy(format!("to approve: `esdb-rollout approve {update} --answers {}`", awaited.revision)),
     )
 }
 
@@ -441,7 +441,7 @@ mod tests {
         let at = builder.last().0;
         assert_eq!(
             of(&builder).remedy.unwrap(),
-            format!("to approve: esdb-rollout approve {} --answers {at}", test_history::UPDATE)
+            format!("to approve: `esdb-rollout approve {} --answers {at}`", test_history::UPDATE)
         );
         builder
             .push(PauseRequested::default())
@@ -485,7 +485,10 @@ mod tests {
         assert_eq!(held(&builder), None, "an older worker acknowledges a pause that was requested before the rollback");
         builder.push(PauseRequested::default()).push(UpdatePaused { by: Some("ada".into()), why: None });
         let shown = held(&builder).unwrap().line();
-        assert_eq!(shown, format!("paused: paused by ada; to continue: esdb-rollout resume {}", test_history::UPDATE));
+        assert_eq!(
+            shown,
+            format!("paused: paused by ada; to continue: `esdb-rollout resume {}`", test_history::UPDATE)
+        );
         let mut doubted = HistoryBuilder::planned();
         doubted.push(ApprovalAwaited { gate: Gate::DataUnknown, node: None, detail: String::new() });
         doubted.push(RollbackRequested::default());

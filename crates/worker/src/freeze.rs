@@ -51,7 +51,7 @@ impl Freeze {
         let who = self.by.as_deref().unwrap_or("an unknown user");
         let until = date(&self.until.to_zoned(TimeZone::UTC), now);
         let why = self.why.as_ref().map(|why| format!(" ({why})")).unwrap_or_default();
-        format!("{who} froze {cluster} until {until}{why}; to end the freeze: esdb-rollout thaw --cluster {cluster}")
+        format!("{who} froze {cluster} until {until}{why}; to end the freeze: `esdb-rollout thaw --cluster {cluster}`")
     }
 }
 

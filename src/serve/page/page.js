@@ -138,23 +138,25 @@ function goal(update) {
   return update.targetInstanceType ? `resize to ${update.targetInstanceType}` : 'unreadable request';
 }
 
-/** What to do, with the command in it ready to be copied. */
-function remedy(text) {
-  const found = /esdb-rollout [a-z][^;`]+|aws ec2 [a-z][^;`]+$/.exec(text);
-  if (!found) return [el('p', {}, sentence(text))];
-  const command = found[0].trim();
-  const before = text.slice(0, found.index).replace(/[`:\s]+$/, '');
-  const isLast = /^[`;.\s]*$/.test(text.slice(found.index + found[0].length));
+/** A command, ready to be copied. */
+function copyable(command) {
   const copy = el('button', { type: 'button' }, 'Copy');
   copy.addEventListener('click', async () => {
     await navigator.clipboard.writeText(command);
     copy.textContent = 'Copied';
   });
-  return [
-    el('p', {}, !isLast ? sentence(text) : before ? `${sentence(before).slice(0, -1)}:` : 'Run:'),
-    // Browsers have a clipboard only where the page is on this machine, or came over TLS.
-    el('div', { class: 'command' }, el('code', {}, command), navigator.clipboard && copy),
-  ];
+  // Browsers have a clipboard only where the page is on this machine, or came over TLS.
+  return el('div', { class: 'command' }, el('code', {}, command), navigator.clipboard && copy);
+}
+
+/** Renders a remedy. Its only markup is a pair of backticks around code. Code with arguments is a command, and the first one can be copied. */
+function remedy(text) {
+  // Odd indexes are code.
+  const parts = sentence(text).split(/`([^`]*)`/);
+  const at = parts.findIndex((part, index) => index % 2 === 1 && part.includes(' '));
+  const isLast = at === parts.length - 2 && parts.at(-1) === '.';
+  const shown = isLast ? parts.slice(0, at) : parts;
+  return [el('p', {}, ...shown.map((part, index) => index % 2 === 1 ? el('code', {}, part) : part)), ...at > 0 ? [copyable(parts[at])] : []];
 }
 
 const ended = ['completed', 'failed', 'cancelled', 'rejected'];
@@ -267,11 +269,11 @@ function remedies(update, said, offered, you) {
   const isForOthers = Boolean(you) && update.waiting?.code === 'approvalAwaited' && !offered.includes('approve');
   const waiting = isForOthers ? 'you do not have permission to approve this update; ask another operator' : update.waiting?.remedy;
   return [
-    isHeld && !hasButton && waiting,
-    update.remedy,
-    ...update.reasons?.map(reason => `${sentence(reason.found)} Expected: ${reason.wanted}. Remedy: ${reason.remedy}`) ?? [],
-    ...update.waivers?.map(({ check, node, by, why }) => `check ${check}${node ? ` on ${node}` : ''} was waived by ${by ?? 'an unknown user'}: ${why ?? 'no reason given'}`) ?? [],
-  ].filter(Boolean);
+    { fix: isHeld && !hasButton && waiting },
+    { fix: update.remedy },
+    ...update.reasons?.map(reason => ({ text: `${sentence(reason.found)} Expected: ${reason.wanted}`, fix: reason.remedy })) ?? [],
+    ...update.waivers?.map(({ check, node, by, why }) => ({ text: `check ${check}${node ? ` on ${node}` : ''} was waived by ${by ?? 'an unknown user'}: ${why ?? 'no reason given'}` })) ?? [],
+  ].filter(({ text, fix }) => text || fix);
 }
 
 /** How an update ended, for people. */
@@ -306,13 +308,12 @@ function about(update, isPast) {
 /** The newest request of a cluster, where it was refused: whoever asked may not have heard of it. */
 function refusal([last], current) {
   if (last?.verdict !== 'rejected' || last.update === current) return [];
-  // The first characters of an id are enough, here and for the command.
-  const short = text => text.replace(/([0-9a-f]{8})(-[0-9a-f]{4}){3}-[0-9a-f]{12}/g, '$1');
-  const found = (last.reasons ?? []).map(reason => short(reason.found)).join('; ');
+  const found = (last.reasons ?? []).map(reason => reason.found).join('; ');
   return [
     el('p', {}, `The last request (${goal(last)}, by ${last.by ?? 'an unknown user'}) was rejected on `,
       clock(last.requestedAt, true), `: ${found}. `, el('a', { href: `#${encodeURIComponent(last.cluster)}/${last.update}` }, 'Details')),
-    ...remedy(short(`to submit it again: esdb-rollout retry ${last.update}`)),
+    el('p', {}, 'To submit it again:'),
+    copyable(`esdb-rollout retry ${last.update.slice(0, 8)}`),
   ];
 }
 
@@ -553,11 +554,11 @@ function render(seen, cluster, update, isPast) {
   show('failure', update?.taskFailure ?? null, failure);
   show('warnings', warnings(update), texts => texts.map(text => el('p', {}, el('strong', {}, 'Warning: '), `${text}.`)));
   show('lead', lead(cluster, update, isPast, said), text => [text].filter(Boolean));
-  show('remedy', remedies(update, said, offered, seen.you), texts => texts.flatMap(remedy));
+  show('remedy', remedies(update, said, offered, seen.you), items => items.flatMap(({ text, fix }) => [...text ? [el('p', {}, sentence(text))] : [], ...fix ? remedy(fix) : []]));
   show('about', [update?.update, update?.verdict, update?.worker, isPast], () => about(update, isPast));
   showCommands(cluster, update, offered, seen);
   show('frozen', cluster.frozen ?? null, frozen => frozen ? [`${frozen.by ?? 'An unknown user'} has frozen ${cluster.name} until `, clock(frozen.until, true), frozen.why ? `: “${frozen.why}”.` : '.', ' No node update starts before then.'] : []);
-  show('announced', cluster.awsEvents ?? [], events => events.flatMap(({ what, command }) => remedy(`${what}. To do so at a time of your choice: ${command}`)));
+  show('announced', cluster.awsEvents ?? [], events => events.flatMap(({ what, command }) => [el('p', {}, `${sentence(what)} To do so at a time of your choice:`), copyable(command)]));
   show('refused', [past.updates[0], update?.update], ([last, current]) => refusal([last], current));
   showNodes(cluster, update, isPast);
   followFacts(update?.update);

@@ -36,10 +36,12 @@ pub(crate) fn processes_command(
     format!("aws autoscaling {verb}-processes --auto-scaling-group-name {group} --scaling-processes {names}")
 }
 
-/// Quotes text for a POSIX shell if necessary. A group's name may contain spaces and punctuation.
+/// Quotes text for a POSIX shell if necessary. A group's name may contain spaces and punctuation. A backtick is written
+/// as an escape sequence, because it would end the command in a remedy.
 fn shell_word(text: &str) -> String {
     let is_plain = text.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c));
-    if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
+    let escaped = || text.replace('\'', r"'\''").replace('`', r#"'"$(printf '\140')"'"#);
+    if is_plain { text.to_owned() } else { format!("'{}'", escaped()) }
 }
 
 /// What a cluster's configuration allows for members of Auto Scaling groups.
@@ -116,8 +118,8 @@ impl Group {
             let id = &member.instance;
             if !member.is_healthy {
                 return Some(format!(
-                    "{id} is marked unhealthy (if it is healthy: aws autoscaling set-instance-health \
-                     --instance-id {id} --health-status Healthy)"
+                    "{id} is marked unhealthy (if it is healthy: `aws autoscaling set-instance-health \
+                     --instance-id {id} --health-status Healthy`)"
                 ));
             }
             let in_balancers = || targets.iter().find_map(|(balancer, states)| target_problem(id, balancer, states));
@@ -361,5 +363,7 @@ mod tests {
     fn a_group_name_stays_one_word_in_a_command() {
         let command = processes_command("resume", "a's; b", ["Terminate"]);
         assert!(command.ends_with(r"-name 'a'\''s; b' --scaling-processes Terminate"), "{command}");
+        let command = processes_command("resume", "a`b", ["Terminate"]);
+        assert!(command.contains(r#"-name 'a'"$(printf '\140')"'b' "#), "{command}");
     }
 }

@@ -10,6 +10,7 @@ pub mod auto_scaling;
 pub mod capacity;
 pub mod catch_up;
 pub mod cluster;
+mod compat;
 pub mod disk;
 pub mod ec2;
 pub mod ids;

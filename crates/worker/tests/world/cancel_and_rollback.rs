@@ -252,7 +252,7 @@ async fn a_rollback_of_a_paused_update_starts_immediately_and_can_itself_be_paus
     let held = rig.history().await;
     assert!(fold(&held).end.is_none(), "{}", lines(&held));
     let reported = held_by_a_person(rig.update, &fold(&held)).and_then(|why| why.remedy);
-    assert_eq!(reported, Some(format!("to continue: esdb-rollout resume {}", rig.update)));
+    assert_eq!(reported, Some(format!("to continue: `esdb-rollout resume {}`", rig.update)));
     rig.append(ResumeRequested::default().into(), 5).await;
     let (history, state) = rig.ended(LIMIT).await;
     assert!(matches!(state.end, Some(End::Cancelled(_))), "{}", lines(&history));

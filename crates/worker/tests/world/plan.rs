@@ -982,7 +982,7 @@ async fn without_a_quorum_the_remedy_lists_the_manual_commands() {
             "aws ec2 stop-instances --instance-ids {all} && aws ec2 wait instance-stopped --instance-ids {all} && aws ec2 \
              modify-instance-attribute --instance-id {last} --instance-type Value=r6i.large && aws ec2 start-instances --instance-ids {all}"
         );
-        assert_eq!(refused.remedy.ends_with(&calls), by_hand, "{refused}");
+        assert_eq!(refused.remedy.ends_with(&format!("`{calls}`")), by_hand, "{refused}");
     }
 }
 

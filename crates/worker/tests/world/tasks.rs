@@ -62,7 +62,7 @@ impl Commands for FakeCommands {
             self.world.with(|w| w.reboot_instance(&job.instance)).unwrap();
         }
         let failed = (job.run.command == "fails").then(|| "exit code 3".to_owned());
-        RunResult::new(failed, vec!["first".into(), "the disk is full".into()])
+        RunResult::new(failed, vec!["first".into(), "the disk is full; run `rm -r x`".into()])
     }
 }
 
@@ -131,7 +131,11 @@ async fn a_command_that_fails_ends_the_update_with_its_node_serving() {
     let shown = lines(&history);
     let Some(End::Failed(failed)) = &state.end else { panic!("{shown}") };
     assert_eq!((failed.code.as_str(), failed.not_running.len()), ("taskFailed", 0), "{shown}");
-    assert!(failed.remedy.contains("fails failed on esdb-4 (exit code 3: the disk is full)"), "{}", failed.remedy);
+    assert!(
+        failed.remedy.contains("fails failed on esdb-4 (exit code 3: the disk is full; run 'rm -r x')"),
+        "{}",
+        failed.remedy
+    );
     assert_eq!(running.jobs.lock().unwrap().len(), 1, "no second node\n{shown}");
     running.worker.abort();
 }

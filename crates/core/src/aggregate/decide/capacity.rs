@@ -262,7 +262,7 @@ impl Deciding<'_> {
         }
         let remedy = format!(
             "all nodes are in service, and the update continues automatically when capacity is available; to request \
-             another instance type or no reservation instead, cancel it first: esdb-rollout cancel {}",
+             another instance type or no reservation instead, cancel it first: `esdb-rollout cancel {}`",
             self.observed.update
         );
         Err(Box::new(self.park(Some(GateName::Capacity), CAPACITY_NOT_HELD, found, remedy)))
@@ -381,8 +381,8 @@ impl Deciding<'_> {
             let found =
                 format!("the capacity reservations for {node} could not be cancelled and are still billed: {ids}");
             let remedy = format!(
-                "all nodes are in service; cancel each reservation, and the update continues automatically: aws ec2 cancel-capacity-reservation \
-                 --capacity-reservation-id {}",
+                "all nodes are in service; cancel each reservation, and the update continues automatically: `aws ec2 cancel-capacity-reservation \
+                 --capacity-reservation-id {}`",
                 first.id
             );
             return self.park(Some(GateName::Capacity), CAPACITY_NOT_RELEASED, found, remedy);

@@ -162,7 +162,7 @@ impl Deciding<'_> {
             return self.offer(node, HOOKS_MISSING, found);
         }
         let remedy = format!(
-            "add them to the cluster's [hooks] and restart the worker, or start a worker that has them; to skip them for {node}: esdb-rollout retry {}",
+            "add them to the cluster's [hooks] and restart the worker, or start a worker that has them; to skip them for {node}: `esdb-rollout retry {}`",
             self.observed.update
         );
         self.park(gate, HOOKS_MISSING, found, remedy)
@@ -206,7 +206,7 @@ impl Deciding<'_> {
             && (!self.is_parked(gate, HOOK_FAILED) || self.now.since(at) < backoff(Hook::BeforeNode, before.failures))
         {
             let remedy = format!(
-                "no node is down; fix the cause, and the update continues automatically; to select {node} without before_node: esdb-rollout retry {}",
+                "no node is down; fix the cause, and the update continues automatically; to select {node} without before_node: `esdb-rollout retry {}`",
                 self.observed.update
             );
             return Some(self.park(gate, HOOK_FAILED, found, remedy));
@@ -271,7 +271,7 @@ impl Deciding<'_> {
             let may_park = self.state.parked.is_none() || !matches!(self.proposal, Next::Wait(_));
             if is_exhausted && may_park && !self.is_parked(gate, HOOK_FAILED) {
                 let remedy = format!(
-                    "{node} may still be drained; fix the cause, and the update continues automatically; to continue without after_node: esdb-rollout retry {}",
+                    "{node} may still be drained; fix the cause, and the update continues automatically; to continue without after_node: `esdb-rollout retry {}`",
                     self.observed.update
                 );
                 return Some(self.park(gate, HOOK_FAILED, found, remedy));

@@ -10,6 +10,7 @@ use crate::aggregate::{
     AcceptedFields, Decision, Ec2Explanation, Extension, LastRun, NewEntry, Operation, Outcome, PlannedFields,
 };
 use crate::domain::ids::InstanceId;
+use crate::domain::words::without_code;
 use crate::update::event::{
     Event, InstanceStopRequested, NodeFailed, NodeRolledBack, NodeUpdated, TaskStarted, UpdateCancelled,
     UpdateSuperseded,
@@ -157,7 +158,9 @@ impl Deciding<'_> {
     fn node_result(&self, task: &str, current: &InHand, updated: NodeUpdated) -> Event {
         let (node, id) = (&current.node, self.observed.update);
         let failed = |found: String, left_in: String| {
-            let remedy = format!("{found}; the node is in service; fix the cause, then retry: esdb-rollout retry {id}");
+            let found = without_code(&found);
+            let remedy =
+                format!("{found}; the node is in service; fix the cause, then retry: `esdb-rollout retry {id}`");
             let (node, observed) = (node.clone(), updated.observed.clone());
             Event::from(NodeFailed { node, attempt: 1, code: TASK_FAILED.into(), remedy, left_in, observed })
         };
@@ -170,8 +173,9 @@ impl Deciding<'_> {
             _ if current.marks.contains_key(&Step::Stopped) => {
                 let NodeUpdated { node, attempt, instance_type, seconds, observed } = updated;
                 let remedy = format!(
-                    "the instance was stopped during {task}, whose outcome is unknown; to run it again: esdb-rollout resume {id}; to end the \
-                     update: esdb-rollout cancel {id}"
+                    "the instance was stopped during {}, whose outcome is unknown; to run it again: \
+                     `esdb-rollout resume {id}`; to end the update: `esdb-rollout cancel {id}`",
+                    without_code(task)
                 );
                 let code = FOREIGN_CHANGE.into();
                 return NodeRolledBack { node, attempt, instance_type, seconds, code, remedy, observed }.into();

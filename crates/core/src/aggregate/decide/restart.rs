@@ -116,7 +116,7 @@ impl Deciding<'_> {
         }
         let found = format!("the {what} of {node} has not restarted within {} after {task}", lasting(limit));
         let remedy = format!(
-            "the update continues automatically once it restarts; if no restart is scheduled on it, continue without one: esdb-rollout retry {}",
+            "the update continues automatically once it restarts; if no restart is scheduled on it, continue without one: `esdb-rollout retry {}`",
             self.observed.update
         );
         self.park(Some(GateName::Restart), RESTART_NOT_SEEN, found, remedy)

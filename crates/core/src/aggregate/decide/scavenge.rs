@@ -154,8 +154,8 @@ impl Deciding<'_> {
         };
         let unverified: Vec<&str> = self.update.unverified_scavenges().map(NodeName::as_str).collect();
         let remedy = format!(
-            "an earlier release scavenged {}, and may have left deleted data there; to scavenge again: esdb-rollout \
-             retry {}",
+            "an earlier release scavenged {}, and may have left deleted data there; to scavenge again: `esdb-rollout \
+             retry {}`",
             unverified.join(", "),
             self.observed.update
         );

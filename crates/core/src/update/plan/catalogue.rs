@@ -263,12 +263,13 @@ pub const CATALOGUE: &[Check] = &[
         "the database survives a termination",
         "a database volume that is kept if the group terminates the instance, as it does if it is resumed while the \
          node is stopped",
-        "set DeleteOnTermination to false for the volume (aws ec2 modify-instance-attribute --block-device-mappings), \
+        "set DeleteOnTermination to false for the volume (`aws ec2 modify-instance-attribute --block-device-mappings`), \
          or accept the risk and waive this check"]).only(Restarts),
     check(Theme::Instance, "autoScalingRefresh", Refuse, A, Cluster(auto_scaling::refresh), [
         "no instance refresh",
         "no instance refresh in progress, because it replaces members",
-        "wait for the refresh to finish, or cancel it (aws autoscaling cancel-instance-refresh)"]).only(Restarts),
+        "wait for the refresh to finish, or cancel it (`aws autoscaling cancel-instance-refresh`); the worker needs \
+         autoscaling:DescribeInstanceRefreshes to tell"]).only(Restarts),
     check(Theme::Instance, "autoScalingHealth", Warn, W, Cluster(auto_scaling::health), [
         "members pass the group's health checks",
         "members that are known to pass the group's health checks, because the worker resumes the group only then",

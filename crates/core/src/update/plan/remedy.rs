@@ -16,11 +16,11 @@ pub(super) fn of(check: &Check, input: &CheckInput<'_>, node: Option<&NodeName>)
         "leaderNotAgreed" => without_quorum(input)
             .map(|_| "no leader can be elected while a majority of voters is down; restore them first".into()),
         "infrastructureAsCode" => types_to_set(input),
-        "autoScalingNotSuspended" => Some(format!("{}: {}", check.remedy, suspend_commands(input))),
+        "autoScalingNotSuspended" => Some(format!("{}: `{}`", check.remedy, suspend_commands(input))),
         "votersDiffer" => too_many_voters(input),
         _ => node
             .zip(instance)
-            .and_then(|(node, id)| Some(format!("{}: {}", check.remedy, command(check.code, input, node, id)?))),
+            .and_then(|(node, id)| Some(format!("{}: `{}`", check.remedy, command(check.code, input, node, id)?))),
     };
     found.unwrap_or_else(|| check.remedy.to_owned())
 }
@@ -70,7 +70,7 @@ fn without_quorum(input: &CheckInput<'_>) -> Option<String> {
     let calls: Vec<String> = stop.into_iter().chain(changes).chain([start]).collect();
     Some(format!(
         "the cluster has lost its quorum, so a rolling update cannot keep it available; update all nodes that are \
-         down manually at the same time, and leave the others running: {}",
+         down manually at the same time, and leave the others running: `{}`",
         calls.join(" && ")
     ))
 }

@@ -21,7 +21,7 @@ impl UpdateContext<'_> {
         }
         if let Some(paused) = &state.paused {
             let by = paused.by.as_ref().map(|b| format!(" by {b}")).unwrap_or_default();
-            let detail = format!("paused{by}; to continue: esdb-rollout resume {}", observed.update);
+            let detail = format!("paused{by}; to continue: `esdb-rollout resume {}`", observed.update);
             // Even while paused, record that a node was stopped externally, and that it is running again.
             return match (self.externally_stopped_node(None), &state.delayed) {
                 (Some((member, found)), _) => self.delayed_by_node(&member.node, OTHER_OFF, found, vec![]),
@@ -78,16 +78,16 @@ impl UpdateContext<'_> {
             };
             let back =
                 self.state.to_roll_back().next().map(|_| {
-                    format!("to restore the original type of the updated nodes: esdb-rollout rollback {id}; ")
+                    format!("to restore the original type of the updated nodes: `esdb-rollout rollback {id}`; ")
                 });
             return format!(
-                "{again}: esdb-rollout retry {id}; {}to leave everything as it is: esdb-rollout cancel {id}",
+                "{again}: `esdb-rollout retry {id}`; {}to leave everything as it is: `esdb-rollout cancel {id}`",
                 back.unwrap_or_default()
             );
         };
         format!(
-            "{first}; then cancel this update: esdb-rollout cancel {id}; after it has ended, update the remaining \
-             nodes: esdb-rollout retry {id}"
+            "{first}; then cancel this update: `esdb-rollout cancel {id}`; after it has ended, update the remaining \
+             nodes: `esdb-rollout retry {id}`"
         )
     }
 }

@@ -31,10 +31,11 @@ fn acknowledge(unanswered: &UnansweredCommand, state: &State, id: &dyn Display) 
         Ok(event) => event,
     };
     if state.end.is_some() {
-        let remedy = format!("to repeat the update: esdb-rollout retry {id}; to undo it: esdb-rollout rollback {id}");
+        let remedy =
+            format!("to repeat the update: `esdb-rollout retry {id}`; to undo it: `esdb-rollout rollback {id}`");
         return refuse("ended", "the update has ended", "", &remedy);
     }
-    let see = format!("check the update's status: esdb-rollout status {id}");
+    let see = format!("check the update's status: `esdb-rollout status {id}`");
     let is_granted = state.granting.first() == Some(&unanswered.revision);
     match &**requested {
         Event::UpdateRequested(_) => refuse(
@@ -44,7 +45,7 @@ fn acknowledge(unanswered: &UnansweredCommand, state: &State, id: &dyn Display) 
             "append the new request to a new stream, named clusterUpdate- followed by a new UUID",
         ),
         Event::PauseRequested(_) if Some(unanswered.revision) < state.rollback_at => {
-            let remedy = format!("to pause the rollback: esdb-rollout pause {id}");
+            let remedy = format!("to pause the rollback: `esdb-rollout pause {id}`");
             refuse("rollingBack", "a rollback was requested after this pause", "", &remedy)
         }
         Event::PauseRequested(_) if state.paused.is_some() => {
@@ -65,15 +66,15 @@ fn acknowledge(unanswered: &UnansweredCommand, state: &State, id: &dyn Display) 
             let (found, remedy) = match (&state.cancelled, &state.rollback) {
                 (Some(_), _) => (
                     "the update is being cancelled",
-                    format!("after it has ended, undo it: esdb-rollout rollback {id}"),
+                    format!("after it has ended, undo it: `esdb-rollout rollback {id}`"),
                 ),
                 (None, Some(_)) if state.paused.is_some() => (
                     "the update is already being rolled back",
-                    format!("the rollback is paused; to continue it: esdb-rollout resume {id}"),
+                    format!("the rollback is paused; to continue it: `esdb-rollout resume {id}`"),
                 ),
                 (None, Some(_)) => ("the update is already being rolled back", see),
                 (None, None) => {
-                    ("the update has not changed anything yet", format!("to cancel it: esdb-rollout cancel {id}"))
+                    ("the update has not changed anything yet", format!("to cancel it: `esdb-rollout cancel {id}`"))
                 }
             };
             refuse("nothingToRollBack", found, "", &remedy)

@@ -65,8 +65,8 @@ impl<'a> UpdateContext<'a> {
         let off = member.filter(|m| seen(m).is_some_and(|seen| is_off(seen.instance.state)));
         let advice = match (what.as_str(), off) {
             (FOREIGN_STOP, Some(member)) => format!(
-                "; this update will not start it; start it before you resume: aws ec2 start-instances --instance-ids \
-                 {}",
+                "; this update will not start it; start it before you resume: `aws ec2 start-instances --instance-ids \
+                 {}`",
                 member.instance
             ),
             (FOREIGN_STOP, None) => "; it is running again".to_owned(),
@@ -127,7 +127,7 @@ impl<'a> UpdateContext<'a> {
 
     /// Parks the update until an operator starts an instance that was stopped externally. The update never starts it.
     pub(super) fn park_until_started(&self, member: &PlannedMember, found: String) -> Next {
-        let start = format!("start it: aws ec2 start-instances --instance-ids {}", member.instance);
+        let start = format!("start it: `aws ec2 start-instances --instance-ids {}`", member.instance);
         self.parked(OTHER_OFF, found, &format!("{start}; the update then continues automatically"))
     }
 }

@@ -17,6 +17,7 @@ use super::{Next, NodeContext, number, record};
 use crate::domain::ec2::{CallClass, classify};
 use crate::domain::ids::{InstanceType, Revision};
 use crate::domain::instance::{FENCE_TAG, InstanceState, is_fence_of};
+use crate::domain::words::without_code;
 
 /// The owner of the fencing tag on an instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,13 +44,13 @@ impl NodeContext<'_> {
     pub(super) fn why_not_tagged(&self, found: &str) -> (&'static str, String) {
         let again = self.try_again();
         if let Some(rest) = found.strip_prefix(FENCED_BY_ANOTHER) {
-            let tagged = rest.trim_start_matches(": ");
+            let tagged = without_code(rest.trim_start_matches(": "));
             // The text starts with the instance id.
             let instance = tagged.split(' ').next().unwrap_or_default();
             let remedy = format!(
                 "{tagged}: another update may be running on this cluster; find out who owns the tag; only if that \
-                 update is no longer running, remove the tag: aws ec2 delete-tags --resources {instance} --tags \
-                 Key={FENCE_TAG}; then {again}"
+                 update is no longer running, remove the tag: `aws ec2 delete-tags --resources {instance} --tags \
+                 Key={FENCE_TAG}`; then {again}"
             );
             return (FENCED_BY_ANOTHER, remedy);
         }

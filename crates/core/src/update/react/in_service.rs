@@ -38,7 +38,7 @@ impl NodeContext<'_> {
         // Checked before the node timeout, which does not expire during a pause.
         if let Some(paused) = &self.state.paused {
             let who = paused.by.as_deref().unwrap_or("an operator");
-            let detail = format!("paused by {who}; to continue: esdb-rollout resume {}", self.observed.update);
+            let detail = format!("paused by {who}; to continue: `esdb-rollout resume {}`", self.observed.update);
             return self.wait("paused", detail, vec![]);
         }
         if let Some((code, remedy)) = self.abandon_reason() {
@@ -155,7 +155,7 @@ impl NodeContext<'_> {
         let (code, remedy) = why.unwrap_or_else(|| {
             let id = self.observed.update;
             let found = "the node was left unchanged; the preceding events give the reason";
-            ("nodeLetGo", format!("{found}: esdb-rollout history {id}"))
+            ("nodeLetGo", format!("{found}: `esdb-rollout history {id}`"))
         });
         self.abandon_event(code, &remedy)
     }
@@ -170,12 +170,12 @@ impl NodeContext<'_> {
 
     /// The suffix for a remedy whose last step is `esdb-rollout retry`.
     pub(super) fn try_again(&self) -> String {
-        format!("try again: esdb-rollout retry {}", self.observed.update)
+        format!("try again: `esdb-rollout retry {}`", self.observed.update)
     }
 
     /// The remedy for a node that was left unchanged because of a cancellation or rollback.
     pub(super) fn unchanged_remedy(&self) -> String {
-        format!("the node is unchanged; to repeat the update: esdb-rollout retry {}", self.observed.update)
+        format!("the node is unchanged; to repeat the update: `esdb-rollout retry {}`", self.observed.update)
     }
 
     /// The remedy for a node that could not be stopped within the node timeout.

@@ -125,8 +125,8 @@ impl NodeContext<'_> {
         let (what, found) = change.map_or((FOREIGN_TYPE, has.as_str()), |change| (&change.what, &change.found));
         let (changed, id) = (change_in_words(what, found), self.observed.update);
         format!(
-            "{changed}; to update the node anyway: esdb-rollout resume {id}; to leave it as it is: esdb-rollout \
-             cancel {id}"
+            "{changed}; to update the node anyway: `esdb-rollout resume {id}`; to leave it as it is: `esdb-rollout \
+             cancel {id}`"
         )
     }
 
@@ -136,7 +136,7 @@ impl NodeContext<'_> {
             self.current.failed_starts.last().map_or("it was started before its type was changed", |f| f.code.as_str());
         let remedy = format!(
             "{instance} could not be restored to its original type {wanted} ({why}), and is running as {has}; after \
-             the update has ended, try again: esdb-rollout rollback {id}"
+             the update has ended, try again: `esdb-rollout rollback {id}`"
         );
         let (node, code, left_in) = (self.node(), "rollBackFailed".into(), format!("running as {has}"));
         NodeFailed { node, attempt: 1, code, remedy, left_in, observed: vec![] }.into()

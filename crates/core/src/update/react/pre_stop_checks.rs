@@ -92,7 +92,7 @@ impl<'a> UpdateContext<'a> {
                 self.parked(
                     WINDOW_CLOSED,
                     found,
-                    &format!("cancel the update, and start a new one with another window: esdb-rollout cancel {id}"),
+                    &format!("cancel the update, and start a new one with another window: `esdb-rollout cancel {id}`"),
                 )
             }
         })
@@ -135,11 +135,11 @@ impl<'a> UpdateContext<'a> {
             Some((node, address)) => format!(
                 "{node} reports a member at {address} that was not there when the update was planned. Identify it \
                  before you stop or restart any node: it may vote or hold data. Once it is gone, or you have confirmed \
-                 that it belongs to the cluster, update the remaining nodes: esdb-rollout retry {id}"
+                 that it belongs to the cluster, update the remaining nodes: `esdb-rollout retry {id}`"
             ),
             None => format!(
                 "the cluster's membership has changed since the update was planned. Find out which node joined or left \
-                 before you stop or restart any node; then update the remaining nodes: esdb-rollout retry {id}"
+                 before you stop or restart any node; then update the remaining nodes: `esdb-rollout retry {id}`"
             ),
         }
     }
@@ -155,7 +155,7 @@ impl<'a> UpdateContext<'a> {
         let gone = self.terminated_members().map(|m| format!("{} of {} was terminated", m.instance, m.node));
         let gone: Vec<String> = gone.collect();
         let (gone, id) = (Some(gone.join(", ")).filter(|gone| !gone.is_empty())?, self.observed.update);
-        Some(format!("{gone}; replace that node, then update the remaining ones: esdb-rollout retry {id}"))
+        Some(format!("{gone}; replace that node, then update the remaining ones: `esdb-rollout retry {id}`"))
     }
 
     /// Delays the stop or resignation of `node` while another voter has recently restarted outside this update.

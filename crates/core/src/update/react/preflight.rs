@@ -79,7 +79,7 @@ pub(crate) fn held_by_checks_for(
             String::new()
         };
         let remedy = format!(
-            "{}; the update then continues automatically; or cancel it: esdb-rollout cancel {}{or_waive}",
+            "{}; the update then continues automatically; or cancel it: `esdb-rollout cancel {}`{or_waive}",
             first.remedy, observed.update
         );
         return Some(parked(state, check.code, found, &remedy));

@@ -23,7 +23,7 @@ pub fn not_wanted(cancel: &CancelRequested) -> Reason {
     let (who, wanted) = (cancel.by.as_deref().unwrap_or("somebody"), "a request that nobody has cancelled");
     match cancel.superseded_by {
         Some(new) => {
-            let follow = format!("follow that one: esdb-rollout watch {new}");
+            let follow = format!("follow that one: `esdb-rollout watch {new}`");
             Reason::new("superseded", format!("{who} asked for {new} in its place"), wanted, follow)
         }
         None => {

@@ -173,8 +173,8 @@ impl NodeContext<'_> {
             let cause = match repair_of_start(&last.code) {
                 Some(repair) => format!("{repair}; changing the type will not help"),
                 None => format!(
-                    "fix the cause, or change the instance's type and start it: aws ec2 modify-instance-attribute \
-                     --instance-id {id} --instance-type Value=TYPE && aws ec2 start-instances --instance-ids {id}"
+                    "fix the cause, or change the instance's type and start it: `aws ec2 modify-instance-attribute \
+                     --instance-id {id} --instance-type Value=TYPE && aws ec2 start-instances --instance-ids {id}`"
                 ),
             };
             let remedy = format!("the update keeps retrying, and continues once the instance is running; {cause}");

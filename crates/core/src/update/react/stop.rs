@@ -125,7 +125,7 @@ impl NodeContext<'_> {
                 format!("{node} is not responding, although {id} is running; it is not known whether EC2 restarted it"),
                 &format!(
                     "check the node's log and start its process; or stop the instance, and the update starts it again: \
-                     aws ec2 stop-instances --instance-ids {id}"
+                     `aws ec2 stop-instances --instance-ids {id}`"
                 ),
             ));
         }

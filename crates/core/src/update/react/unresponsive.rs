@@ -267,7 +267,7 @@ impl NodeContext<'_> {
                 format!("{id} no longer has this update's tag, and cannot be stopped without it"),
                 &format!(
                     "find out who removed the tag, then stop the instance, and the update starts it with its original \
-                     type: aws ec2 stop-instances --instance-ids {id}"
+                     type: `aws ec2 stop-instances --instance-ids {id}`"
                 ),
             ),
             None => self.await_tag_confirmation(),
@@ -284,8 +284,8 @@ impl NodeContext<'_> {
         let or = self.rollback_hint(seen).unwrap_or_else(|| {
             let id = &seen.instance.id;
             format!(
-                "stop its instance, and the update starts it on another host: aws ec2 stop-instances \
-                --instance-ids {id}"
+                "stop its instance, and the update starts it on another host: `aws ec2 stop-instances \
+                --instance-ids {id}`"
             )
         });
         format!("check the node's log, and start its process if it has exited; or {or}")
@@ -297,7 +297,7 @@ impl NodeContext<'_> {
         let is_ours = self.current.foreign_type.as_ref() != Some(has) && !self.current.rolling_back;
         (is_ours && !self.is_abandoned() && has != old).then(|| {
             let id = self.observed.update;
-            format!("roll back the whole update, starting with this node (to {old}): esdb-rollout rollback {id}")
+            format!("roll back the whole update, starting with this node (to {old}): `esdb-rollout rollback {id}`")
         })
     }
 }

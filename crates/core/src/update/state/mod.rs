@@ -44,8 +44,8 @@ pub const UNANSWERED_HELD: usize = 10_000;
 /// The remedy for an update whose history is invalid.
 pub const HISTORY_ILLEGAL_REMEDY: &str = "inspect that event with `esdb-rollout history`; if a newer worker wrote \
     it, run the newer version everywhere; otherwise `esdb-rollout cancel` ends the update and lists any nodes that \
-    are not running; if its tag remains on an instance and blocks the next update, remove it: aws ec2 delete-tags \
-    --resources INSTANCE --tags Key=esdb-rollout:update";
+    are not running; if its tag remains on an instance and blocks the next update, remove it: `aws ec2 delete-tags \
+    --resources INSTANCE --tags Key=esdb-rollout:update`";
 
 /// Park code: other members report the current node in service, but the worker cannot reach it.
 pub const NODE_NOT_REACHED: &str = "nodeNotReached";

@@ -1,0 +1,28 @@
+//! Released items that the program itself no longer uses.
+
+/// The nouns that older releases put in the plural even for a count of one.
+const ALWAYS_PLURAL: [&str; 4] = ["voter", "voting member", "core", "thread"];
+
+/// Corrects the plural in a preflight finding of an older release: `1 voters` becomes `1 voter`.
+pub fn counted(text: &str) -> String {
+    let singularize = |shown: String, of: &&str| shown.replace(&format!(" 1 {of}s"), &format!(" 1 {of}"));
+    ALWAYS_PLURAL.iter().fold(format!(" {text}"), singularize).split_off(1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_plural_after_one_is_corrected() {
+        for (found, shown) in [
+            ("1 voters", "1 voter"),
+            ("1 voting members, 3 configured", "1 voting member, 3 configured"),
+            ("esdb-1 has 1 cores with 1 threads each", "esdb-1 has 1 core with 1 thread each"),
+            ("11 voters", "11 voters"),
+            ("1 voter", "1 voter"),
+        ] {
+            assert_eq!(counted(found), shown);
+        }
+    }
+}
