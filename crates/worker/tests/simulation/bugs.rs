@@ -116,6 +116,10 @@ pub enum Bug {
     CreatesNoScavengePoint,
     /// Treats every node as licensed.
     OverlooksALostLicense,
+    /// Does not recognise Terraform by its client token.
+    OverlooksTheClientToken,
+    /// Leaves the commands in a remedy unmarked.
+    OmitsBackticks,
     /// Treats a command as finished as soon as it has started.
     DoesNotWaitForTheCommand,
     /// Gives every attempt a new run id.
@@ -193,6 +197,8 @@ impl Bug {
         (Bug::LosesTheScavenge, "cleanup"),
         (Bug::CreatesNoScavengePoint, "erased"),
         (Bug::OverlooksALostLicense, "license"),
+        (Bug::OverlooksTheClientToken, "drift"),
+        (Bug::OmitsBackticks, "remedy"),
         (Bug::DoesNotWaitForTheCommand, "overlap"),
         (Bug::ChangesTheRunId, "run id"),
         (Bug::SkipsTheSuspension, "suspended"),
@@ -345,6 +351,7 @@ impl Bug {
                 (s.world.version, s.licensed_vcpus) = ("26.0.3".into(), Some(2));
                 s
             }
+            Bug::OverlooksTheClientToken => Scenario { launched_by_terraform: true, ..asked(seed, json!({})) },
             Bug::CreatesNoScavengePoint => {
                 let mut s = asked(seed, json!({}));
                 s.request = json!({ "cluster": "prod", "strategy": "Scavenge" });
@@ -375,7 +382,7 @@ impl Bug {
                 s.first_answer_timeout = Duration::from_secs(60);
                 s
             }
-            Bug::DoesNotHold => {
+            Bug::DoesNotHold | Bug::OmitsBackticks => {
                 let mut s = asked(seed, json!({ "onFailure": "hold" }));
                 let reason = "Client.InternalError".to_owned();
                 s.world.faults.push(Fault::FallsBackToStopped { node: Some(1), reason, times: 1 });
@@ -469,6 +476,11 @@ impl Bug {
                 for (i, event) in v.iter_mut().enumerate() {
                     let of = event.id.as_u128().rotate_left(7) ^ i as u128;
                     event.id = Uuid::new_v5(&Uuid::NAMESPACE_URL, &of.to_be_bytes());
+                }
+            }
+            Bug::OmitsBackticks => {
+                for remedy in v.iter_mut().filter_map(|event| event.data.get_mut("remedy")) {
+                    *remedy = json!(remedy.as_str().map(|text| text.replace('`', "")));
                 }
             }
             Bug::IdsWithoutIncarnation => {

@@ -2,10 +2,12 @@
 //! that were made, the events that a quorum of the event store acknowledged, the nodes that are serving) and the raw
 //! JSON of the events. It shares no code with the product's decisions or call audit.
 
+mod drift;
 mod gates;
 mod groups;
 mod hooks;
 mod license;
+mod remedies;
 mod restarts;
 mod runs;
 mod scavenges;
@@ -14,10 +16,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::time::Duration;
 
+use esdb_rollout_core::aggregate::Entry as Decoded;
 use esdb_rollout_core::domain::capacity::ReservationState;
 use esdb_rollout_core::domain::cluster::NodeState;
-use esdb_rollout_core::domain::ids::{Incarnation, ProcessId};
+use esdb_rollout_core::domain::ids::{Incarnation, ProcessId, Revision, UpdateId};
 use esdb_rollout_core::domain::instance::{FENCE_TAG, InstanceState};
+use esdb_rollout_core::domain::time::Moment;
+use esdb_rollout_core::ports::StoredEvent;
 use esdb_rollout_core::update::action::Call;
 use esdb_rollout_sim::model::{Reachability, Record};
 use esdb_rollout_sim::world::World;
@@ -111,6 +116,22 @@ pub struct Entry {
 impl Entry {
     pub fn text(&self, key: &str) -> &str {
         self.data.get(key).and_then(Value::as_str).unwrap_or_default()
+    }
+
+    /// The event as the product reads it, for the checks of what users are shown.
+    pub fn decode(&self, update: Uuid) -> Decoded {
+        let stored = StoredEvent {
+            stream: UpdateId(update).stream(),
+            revision: Revision(self.revision),
+            position: None,
+            id: self.id,
+            event_type: self.kind.clone(),
+            data: self.data.clone(),
+            metadata: self.metadata.clone(),
+            is_json: true,
+            created: START + self.at,
+        };
+        Decoded::decode(&stored, Moment::default())
     }
 
     pub fn is_end(&self) -> bool {
@@ -869,6 +890,8 @@ impl Checker {
         self.check_hooks(update, &entry);
         self.check_gates(&entry);
         self.check_license(w, update, &entry);
+        self.check_drift(w, update, &entry);
+        self.check_remedies(w.now(), &entry);
     }
 
     /// Checks an event against the true state of the world.

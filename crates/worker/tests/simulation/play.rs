@@ -117,6 +117,9 @@ impl Play {
         if let Some(limit) = scenario.licensed_vcpus {
             cluster.with(|w| w.install_license(limit));
         }
+        if scenario.launched_by_terraform {
+            cluster.with(|w| (0..w.node_count()).for_each(|n| w.set_client_token(n, "terraform-1")));
+        }
         let store = if scenario.store_elsewhere {
             let config = WorldConfig {
                 faults: vec![],

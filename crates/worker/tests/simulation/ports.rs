@@ -19,7 +19,7 @@ use esdb_rollout_core::domain::ec2::classify;
 use esdb_rollout_core::domain::ids::{Address, Incarnation, InstanceId, InstanceType, Revision, StreamName, UpdateId};
 use esdb_rollout_core::domain::inspection::Inspection;
 use esdb_rollout_core::domain::instance::{Instance, TypeInfo};
-use esdb_rollout_core::domain::scavenge::{LastScavenge, Scavenge, Scavenged};
+use esdb_rollout_core::domain::scavenge::{AutoScavenge, LastScavenge, Scavenge, Scavenged};
 use esdb_rollout_core::domain::time::Moment;
 use esdb_rollout_core::ports::*;
 use esdb_rollout_core::update::action::Call;
@@ -883,6 +883,14 @@ impl ClusterAdmin for FaultyPorts {
         }
     }
 
+    async fn is_in_memory(&self, n: &Address) -> Result<Option<bool>, NodeError> {
+        self.node_request(n, self.admin.is_in_memory(n)).await
+    }
+
+    async fn auto_scavenge(&self, n: &Address) -> Result<Option<AutoScavenge>, NodeError> {
+        self.node_request(n, self.admin.auto_scavenge(n)).await
+    }
+
     async fn replication(&self, n: &Address) -> Result<Vec<ReplicaSubscription>, NodeError> {
         let mut answer = self.node_request(n, self.admin.replication(n)).await;
         if let (Some(bug), Ok(sent)) = (self.shared.bug, &mut answer) {
@@ -1043,6 +1051,13 @@ impl Fleet for FaultyPorts {
             bug.describe(self, found);
         }
         self.deliver(answer).await
+    }
+
+    async fn client_tokens(&self, ids: &[InstanceId]) -> Result<BTreeMap<InstanceId, String>, FleetError> {
+        if self.shared.bug == Some(Bug::OverlooksTheClientToken) {
+            return Ok(BTreeMap::new());
+        }
+        self.deliver(self.fleet.client_tokens(ids).await).await
     }
 
     async fn type_info(&self, t: &InstanceType) -> Result<Option<TypeInfo>, FleetError> {

@@ -262,6 +262,8 @@ pub struct Scenario {
     pub scavenges: ScavengeHistory,
     /// The most vCPUs that the nodes' license allows, or `None` if they have no license.
     pub licensed_vcpus: Option<u32>,
+    /// Whether the instances have Terraform's client token.
+    pub launched_by_terraform: bool,
     /// Whether the status view is compared with the world after each event.
     pub checks_status: bool,
     /// When a majority of the voters is repaired. Everything else is repaired a minute later.
@@ -330,6 +332,7 @@ impl Scenario {
             groups: None,
             scavenges: ScavengeHistory::default(),
             licensed_vcpus: None,
+            launched_by_terraform: false,
             checks_status: false,
             heal_at: Duration::ZERO,
             respawn: Duration::from_secs(30),
@@ -392,6 +395,7 @@ impl Scenario {
         groups::draw(&mut s);
         scavenges::draw(&mut s);
         draw_server(&mut s);
+        s.launched_by_terraform = Random::named(s.seed, "terraform").percent(50);
         scope_workers(&mut s);
         s
     }

@@ -2,10 +2,8 @@
 
 use std::time::Duration;
 
-use esdb_rollout_core::aggregate::{Entry as Decoded, History};
-use esdb_rollout_core::domain::ids::{Revision, UpdateId};
-use esdb_rollout_core::domain::time::Moment;
-use esdb_rollout_core::ports::StoredEvent;
+use esdb_rollout_core::aggregate::History;
+use esdb_rollout_core::domain::ids::UpdateId;
 use esdb_rollout_sim::model::Reachability;
 use esdb_rollout_sim::world::World;
 use esdb_rollout_views::current_node::Condition;
@@ -40,18 +38,7 @@ impl StatusCheck {
     /// The status that the API returns now.
     fn status(&mut self, update: Uuid, events: &[Entry], w: &World) -> Value {
         for e in &events[self.history.recorded().len()..] {
-            let stored = StoredEvent {
-                stream: UpdateId(update).stream(),
-                revision: Revision(e.revision),
-                position: None,
-                id: e.id,
-                event_type: e.kind.clone(),
-                data: e.data.clone(),
-                metadata: e.metadata.clone(),
-                is_json: true,
-                created: START + e.at,
-            };
-            self.history.push(Decoded::decode(&stored, Moment::default()));
+            self.history.push(e.decode(update));
         }
         let current = self.history.state().in_hand.as_ref();
         let current = current.and_then(|hand| w.config().names.iter().position(|name| name == hand.node.as_str()));

@@ -154,6 +154,7 @@ impl Case {
     fn scenario(&self) -> Scenario {
         let mut s = Scenario::calm(7);
         (s.world.version, s.licensed_vcpus) = ("26.0.3".into(), Some(64));
+        s.launched_by_terraform = true;
         s.world.replicas = 0;
         s.world.addresses.truncate(3);
         s.world.names.truncate(3);
