@@ -284,6 +284,15 @@ async fn reservations_are_idempotent_and_running_instances_fill_them() {
     assert_eq!(states().await, before, "a dry run reserves nothing");
     cluster.world.with(|w| w.facts_mut().denied.insert("CreateCapacityReservation".into()));
     assert!(matches!(inspect().await.create, Some(Right::Denied(_))));
+    cluster.world.with(|w| w.facts_mut().denied.insert("CancelCapacityReservation".into()));
+    let found = inspect().await;
+    assert!(matches!((&found.describe, &found.cancel), (Right::Allowed, Right::Denied(_))), "{found:?}");
+    cluster.world.with(|w| w.facts_mut().denied.insert("DescribeCapacityReservations".into()));
+    assert!(matches!(inspect().await.describe, Right::Denied(_)));
+
+    let opted_out = ReservationSettings::new(Some("Linux/UNIX".into()), Some("none".into()));
+    cluster.world.with(|w| w.set_reservation_settings(0, opted_out.clone()));
+    assert_eq!(inspect().await.settings[&instance], opted_out);
     cluster.wire.shutdown().await;
 }
 

@@ -6,6 +6,7 @@ use esdb_rollout::domain::scavenge::{AutoScavenge, LastScavenge, Scavenge, Scave
 use esdb_rollout::esdb::{AdminConfig, Credentials, HttpAdmin};
 use esdb_rollout::ports::{ClusterAdmin, NodeError};
 use esdb_rollout::sim::model::{ExpectedRevision, ProposedEvent, Record, Write};
+use esdb_rollout::sim::wire::Hardening;
 use serde_json::{Value, json};
 use uuid::Uuid;
 
@@ -13,6 +14,14 @@ use crate::support::{Cluster, PATIENCE, config};
 
 fn admin() -> HttpAdmin {
     HttpAdmin::new(AdminConfig { tls: false, ca_file: None, credentials: None }).unwrap()
+}
+
+/// A client of a secure cluster, with a user in the `$ops` group.
+fn operator(ca: &str) -> HttpAdmin {
+    let ca_file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&ca_file, ca).unwrap();
+    let credentials = Some(Credentials::new("operator", "Op3rator-secret"));
+    HttpAdmin::new(AdminConfig { tls: true, ca_file: Some(ca_file.path().into()), credentials }).unwrap()
 }
 
 #[tokio::test]
@@ -67,14 +76,25 @@ async fn a_missing_or_unlicensed_feature_is_not_an_error() {
     assert_eq!(admin.auto_scavenge(&new.addresses[0]).await, Ok(Some(status)));
 }
 
+#[tokio::test]
+async fn a_disabled_admin_ui_is_named_as_the_cause() {
+    let hardening = Hardening { no_admin_page: true, ..Hardening::default() };
+    let (cluster, ca) = Cluster::start_hardened(config("26.0.3"), |_| vec!["127.0.0.1".to_owned()], hardening).await;
+    let (admin, node) = (operator(&ca), &cluster.addresses[0]);
+    let poll = admin.scavenge(node).await.unwrap_err();
+    let start = admin.start_scavenge(node, &Scavenge::default(), true).await.unwrap_err();
+    for error in [poll, start] {
+        let is_explained =
+            matches!(&error, NodeError::Status { status: 404, what, .. } if what.contains("DisableAdminUi"));
+        assert!(is_explained, "{error}");
+    }
+}
+
 /// 23.10 has no `/admin/scavenge/last`, so the run's stream is the only source of its result.
 #[tokio::test]
 async fn an_operator_reads_the_result_from_the_replica_of_a_secure_cluster() {
     let (cluster, ca) = Cluster::start_secure(config("23.10.5.0"), |_| vec!["127.0.0.1".to_owned()]).await;
-    let ca_file = tempfile::NamedTempFile::new().unwrap();
-    std::fs::write(&ca_file, ca).unwrap();
-    let credentials = Some(Credentials::new("operator", "Op3rator-secret"));
-    let admin = HttpAdmin::new(AdminConfig { tls: true, ca_file: Some(ca_file.path().into()), credentials }).unwrap();
+    let admin = operator(&ca);
     let replica = &cluster.addresses[cluster.replica()];
 
     let id = admin.start_scavenge(replica, &Scavenge::default(), true).await.unwrap();

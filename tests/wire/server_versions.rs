@@ -93,7 +93,8 @@ async fn the_root_disk_is_ignored_only_on_the_versions_that_always_report_it() {
         w.has_run_for(std::time::Duration::from_secs(60));
     });
     assert_eq!(admin.has_license(node).await, Ok(true));
-    for (version, mount, expected) in [("24.10.1", "/data", None), ("24.10.14", "/", Some("/"))] {
+    let cases = [("24.10.0", "/data", None), ("24.10.1", "/data", None), ("24.10.14", "/", Some("/"))];
+    for (version, mount, expected) in cases {
         cluster.world.with(|w| {
             w.install(replica, version);
             w.set_mount_point(replica, mount);

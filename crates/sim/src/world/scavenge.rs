@@ -24,7 +24,7 @@ use esdb_rollout_core::domain::scavenge::{AutoScavenge, LastScavenge, Scavenge, 
 /// The stream of scavenge points.
 const POINTS: &str = "$scavengePoints";
 
-/// The duration of an unthrottled scavenge.
+/// The duration of an unthrottled scavenge with one thread.
 const FULL_DURATION: Duration = Duration::from_secs(10);
 
 /// The duration of a run that has nothing to do. Also the interval at which a run checks whether its new point is
@@ -68,7 +68,7 @@ pub(super) struct ScavengeWork {
 struct Run {
     id: Uuid,
     started: Duration,
-    /// The duration of a full scavenge at this run's throttle.
+    /// The duration of a full scavenge with this run's throttle and threads.
     full_duration: Duration,
     /// Whether the run has written a point and is waiting to read it back.
     awaits_point: bool,
@@ -101,7 +101,8 @@ impl World {
         let started = json!({ "scavengeId": id, "nodeEndpoint": self.address(n).to_string() });
         self.write_system_event(n, &Scavenged::stream(&id), "$scavengeStarted", &started);
 
-        let full_duration = FULL_DURATION * 100 / options.throttle_percent.unwrap_or(100).clamp(1, 100);
+        let throttle_percent = options.throttle_percent.unwrap_or(100).clamp(1, 100);
+        let full_duration = FULL_DURATION * 100 / throttle_percent / options.threads.unwrap_or(1).max(1);
         let work = self.find_scavenge_work(n);
         let awaits_point = work.is_none() && !sync_only;
         if awaits_point {

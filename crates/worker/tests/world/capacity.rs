@@ -156,6 +156,28 @@ async fn reservations_that_fail_or_stay_pending_send_an_alert_and_none_is_left_a
     }
 }
 
+/// The leader has to resign first, which leaves time between its selection and its stop.
+#[tokio::test(start_paused = true)]
+async fn a_reservation_that_is_lost_after_the_selection_delays_the_stop() {
+    let rig = Rig::new(quick_world(407));
+    let truth = rig.watch_truth();
+    let leader = format!("esdb-{}", rig.world.with(|w| w.leader().unwrap()) + 1);
+    submit(&rig, UpdateRequested { nodes: Some(vec![leader.as_str().into()]), ..request(NEW) }).await;
+    let (worker, _stop) = rig.spawn(0);
+    rig.until("NodeSelected", 1).await;
+    rig.world.with(|w| {
+        let held = w.reservations().into_iter().find(|r| r.instance_type.as_str() == NEW).unwrap();
+        w.cancel_reservation(&held.id).unwrap();
+        w.sell_out(NEW, true);
+    });
+    tokio::time::sleep(Duration::from_secs(120)).await;
+    assert_eq!(truth.check(), [0; 4], "{}", lines(&rig.history().await));
+    rig.world.with(|w| w.sell_out(NEW, false));
+    let (history, state) = rig.ended(LIMIT).await;
+    assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
+    worker.abort();
+}
+
 /// An operator stops an instance to resize it. The update pauses for that stop before the type has changed.
 #[tokio::test(start_paused = true)]
 async fn a_manually_resized_node_falls_back_to_its_current_type() {

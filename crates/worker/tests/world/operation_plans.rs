@@ -324,6 +324,19 @@ fn set_reservation_settings(w: &mut World, platform: &str, preference: &str) {
     w.set_reservation_settings(0, ReservationSettings::new(Some(platform.into()), Some(preference.into())));
 }
 
+/// EC2 also accepts a reservation for a wrong platform, but the instance never uses it.
+#[test]
+fn an_instances_platform_maps_to_the_platform_of_its_reservations() {
+    for (of_instance, of_reservation) in [
+        ("Red Hat BYOL Linux", "Linux/UNIX"),
+        ("Red Hat Enterprise Linux with HA", "RHEL with HA"),
+        ("SQL Server Standard", "Linux with SQL Server Standard"),
+        ("Ubuntu Pro Linux", "Ubuntu Pro"),
+    ] {
+        assert_eq!(ReservationSettings::new(Some(of_instance.into()), None).reservation_platform(), Ok(of_reservation));
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_plan_with_reserved_capacity_warns_of_the_quota_and_of_a_denied_cancellation() {
     let rig = Rig::new(quick_world(469));

@@ -8,7 +8,7 @@ use esdb_rollout_rig::{Rig, quick_world};
 use esdb_rollout_sim::model::{ExpectedRevision, ProposedEvent, WorldConfig, Write};
 use esdb_rollout_views::trouble::{Account, Heard};
 use serde_json::json;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use uuid::Uuid;
 
 use super::{Process, Shell, Stream, append, seconds, start};
@@ -57,7 +57,8 @@ fn other_starts(rig: &Rig, n: usize, throttle_percent: u32) -> String {
 
 /// Waits until the update's run that creates the new point is in progress.
 async fn until_point_is_created(rig: &Rig) {
-    rig.world.until(|w| (w.scavenge_points() > 0).then_some(())).await;
+    let created = rig.world.until(|w| (w.scavenge_points() > 0).then_some(()));
+    timeout(seconds(600), created).await.expect("a new scavenge point");
     sleep(seconds(2)).await;
 }
 
@@ -143,14 +144,35 @@ async fn a_run_that_a_restart_interrupts_is_run_again() {
     }
 }
 
+/// Unlike a replica, a voter writes a result for the interrupted run after its restart.
+#[tokio::test(start_paused = true)]
+async fn a_run_that_a_voter_reports_as_interrupted_does_not_count() {
+    let rig = cluster("26.0.3");
+    let _worker = erase_secret(&rig, Scavenge::default()).await;
+    let started = rig.world.until(|w| w.facts().scavenges.keys().copied().find(|n| *n != REPLICA));
+    let voter = timeout(seconds(600), started).await.expect("a run on a voter");
+    sleep(seconds(2)).await;
+    rig.world.with(|w| w.kill(voter));
+    let stream = Stream::ended(&rig).await;
+    assert_eq!((stream.verdict(), nodes_with_secret(&rig)), ("completed", vec![]), "{stream}");
+    let run = runs(&stream)[3];
+    assert_eq!((run.outcome, run.reason.as_deref()), (Outcome::Failed, Some("The node was restarted.")), "{stream}");
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_run_that_an_operator_stops_fails_the_update() {
-    let rig = cluster("24.10.14.0");
-    let _worker = erase_secret(&rig, Scavenge::default()).await;
-    until_point_is_created(&rig).await;
-    assert!(rig.world.with(|w| w.stop_scavenge(REPLICA, "current")));
-    let stream = Stream::ended(&rig).await;
-    assert_eq!((stream.verdict(), runs(&stream).len()), ("failed", 3), "{stream}");
+    // Without the stream, the result comes from `/admin/scavenge/last`.
+    for is_stream_denied in [false, true] {
+        let rig = cluster("24.10.14.0");
+        if is_stream_denied {
+            rig.world.with(|w| w.deny_scavenge_results());
+        }
+        let _worker = erase_secret(&rig, Scavenge::default()).await;
+        until_point_is_created(&rig).await;
+        assert!(rig.world.with(|w| w.stop_scavenge(REPLICA, "current")));
+        let stream = Stream::ended(&rig).await;
+        assert_eq!((stream.verdict(), runs(&stream).len()), ("failed", 3), "{stream}");
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -195,4 +217,17 @@ async fn the_requested_threshold_applies_on_every_node_despite_an_older_point() 
     assert!(status.contains("(threshold 1000; deleted data may remain)"), "{status}");
     let newest = rig.world.with(|w| w.committed().into_iter().rfind(|record| record.stream == "$scavengePoints"));
     assert_eq!(newest.unwrap().data, br#"{"threshold":1000}"#);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_threads_and_a_threshold_of_minus_one_reach_the_server() {
+    let rig = cluster("26.0.3");
+    let mut options = Scavenge::default();
+    (options.all_chunks, options.threads) = (true, Some(4));
+    let _worker = erase_secret(&rig, options).await;
+    until_point_is_created(&rig).await;
+    sleep(seconds(3)).await;
+    assert_eq!(nodes_with_secret(&rig), [0, 1, 2], "with one thread, the replica's run takes ten seconds");
+    let point = rig.world.with(|w| w.committed().into_iter().find(|record| record.stream == "$scavengePoints"));
+    assert_eq!(point.unwrap().data, br#"{"threshold":-1}"#);
 }
