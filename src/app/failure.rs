@@ -1,4 +1,4 @@
-//! The error type of every use case: an exit code, a chain of causes, and a remedy.
+//! The error type of every use case: an exit code, and a chain of causes that ends with a remedy.
 
 use std::fmt;
 
@@ -15,11 +15,17 @@ pub enum Failure {
         exit: Exit,
         /// The chain of causes, innermost last.
         error: anyhow::Error,
-        /// How to fix the error. The API returns it in a field of its own.
-        remedy: Option<String>,
     },
     /// The reader of stdout has exited, as `head` does. This is not reported as an error.
     BrokenPipe,
+}
+
+/// An innermost cause whose remedy is a value of its own. [`Failure`] is released, so it cannot have such a field.
+#[derive(Debug, thiserror::Error)]
+#[error("{cause}; {remedy}")]
+struct WithRemedy {
+    cause: String,
+    remedy: String,
 }
 
 const STORE_REMEDY: &str = "check the connection string (--store, or `connection` in the configuration), the network, \
@@ -28,36 +34,43 @@ const STORE_REMEDY: &str = "check the connection string (--store, or `connection
 impl Failure {
     /// Creates an error for invalid arguments or an invalid configuration.
     pub fn usage(text: impl fmt::Display) -> Self {
-        Self::Error { exit: Exit::Usage, error: anyhow::anyhow!("{text}"), remedy: None }
+        Self::Error { exit: Exit::Usage, error: anyhow::anyhow!("{text}") }
     }
 
     /// Creates an error for a request that was refused without changing anything.
     pub fn refused(text: impl fmt::Display) -> Self {
-        Self::Error { exit: Exit::Refused, error: anyhow::anyhow!("{text}"), remedy: None }
+        Self::Error { exit: Exit::Refused, error: anyhow::anyhow!("{text}") }
     }
 
     /// Creates an error for an event store or AWS endpoint that is unreachable.
     pub fn unreachable(text: impl fmt::Display) -> Self {
-        Self::Error { exit: Exit::Unreachable, error: anyhow::anyhow!("{text}"), remedy: None }
+        Self::Error { exit: Exit::Unreachable, error: anyhow::anyhow!("{text}") }
     }
 
     /// Creates an error that has no exit code of its own.
     pub fn other(error: impl Into<anyhow::Error>) -> Self {
-        Self::Error { exit: Exit::Other, error: error.into(), remedy: None }
+        Self::Error { exit: Exit::Other, error: error.into() }
     }
 
     /// Adds how to fix the error.
-    pub fn with_remedy(self, remedy: impl Into<String>) -> Self {
-        match self {
-            Self::Error { exit, error, .. } => Self::Error { exit, error, remedy: Some(remedy.into()) },
-            Self::BrokenPipe => Self::BrokenPipe,
-        }
+    pub(crate) fn with_remedy(self, remedy: impl Into<String>) -> Self {
+        let Self::Error { exit, error } = self else { return self };
+        Self::Error { exit, error: WithRemedy { cause: format!("{error:#}"), remedy: remedy.into() }.into() }
+    }
+
+    /// The chain of causes and the remedy, if one was added with [`Self::with_remedy`].
+    #[cfg(feature = "store")]
+    pub(crate) fn causes_and_remedy(&self) -> Option<(String, &str)> {
+        let Self::Error { error, .. } = self else { return None };
+        let WithRemedy { cause, remedy } = error.downcast_ref()?;
+        let outer = error.chain().take(error.chain().len() - 1).map(|context| format!("{context}: "));
+        Some((outer.collect::<String>() + cause, remedy))
     }
 
     /// Prefixes the error with the operation that failed.
     pub fn during(self, what: impl fmt::Display + Send + Sync + 'static) -> Self {
         match self {
-            Self::Error { exit, error, remedy } => Self::Error { exit, error: error.context(what.to_string()), remedy },
+            Self::Error { exit, error } => Self::Error { exit, error: error.context(what.to_string()) },
             Self::BrokenPipe => Self::BrokenPipe,
         }
     }
@@ -74,8 +87,7 @@ impl Failure {
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Error { error, remedy: Some(remedy), .. } => write!(f, "{error:#}; {remedy}"),
-            Self::Error { error, remedy: None, .. } => write!(f, "{error:#}"),
+            Self::Error { error, .. } => write!(f, "{error:#}"),
             Self::BrokenPipe => f.write_str("broken pipe on stdout"),
         }
     }

@@ -78,9 +78,9 @@ impl From<ReadError> for ApiProblem {
 impl From<Failure> for ApiProblem {
     fn from(failure: Failure) -> Self {
         let text = failure.to_string();
-        let with_default = |status, default_remedy: &str| match &failure {
-            Failure::Error { error, remedy: Some(remedy), .. } => ApiProblem::new(status, format!("{error:#}"), remedy),
-            _ => ApiProblem::new(status, &text, default_remedy),
+        let with_default = |status, default_remedy: &str| match failure.causes_and_remedy() {
+            Some((error, remedy)) => ApiProblem::new(status, error, remedy),
+            None => ApiProblem::new(status, &text, default_remedy),
         };
         match failure.exit() {
             Exit::Usage => {
