@@ -691,7 +691,7 @@
     // Whether it was parked since the node in hand was stopped, and that node is not back yet. What is tried meanwhile changes nothing of that.
     function parkedForItsNode(s) {
         var h = s.inHand;
-        if (!h || h.step < STOPPING || h.step >= REJOINED || s.parkedAt === null) { return false; }
+        if (!h || h.step < STOPPING || h.step >= REJOINED || h.ticket === null || s.parkedAt === null) { return false; }
         return s.parkedAt > h.ticket || (h.step < STARTED && has(h.marks, STEPS[STARTED]));
     }
 
@@ -703,7 +703,7 @@
     }
 
     function describe(s) {
-        var needsPerson = s.parked || s.awaited || (s.paused && s.foreign) || parkedForItsNode(s);
+        var needsPerson = s.parked || (s.awaited && !s.cancelled) || (s.paused && s.foreign) || parkedForItsNode(s);
         s.status = s.end ? ENDS[s.end.type] : needsPerson ? "parked" : "running";
         if (s.inHand) { s.inHand.phase = phase(s, s.inHand); }
         s.counts = { events: s.revision + 1, planned: s.plan ? s.plan.order.length : 0, skipped: 0, updated: 0, rolledBack: 0, failed: 0 };

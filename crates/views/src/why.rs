@@ -449,6 +449,7 @@ mod tests {
         assert_eq!(of(&builder).detail, "paused by ada: lunch");
         builder.push(CancelRequested::default());
         assert_eq!(of(&builder).code, "cancelling");
+        assert!(!fold(&builder.history).needs_a_person(), "a cancelled update awaits no approval");
     }
 
     #[test]

@@ -49,13 +49,15 @@ impl State {
     /// update that was parked while its node was down keeps needing attention until that node has rejoined.
     pub fn needs_a_person(&self) -> bool {
         let paused = self.paused.is_some() && self.foreign.is_some();
-        self.parked.is_some() || self.awaited.is_some() || paused || self.was_parked_for_its_node()
+        let awaits_approval = self.awaited.is_some() && self.cancelled.is_none();
+        self.parked.is_some() || awaits_approval || paused || self.was_parked_for_its_node()
     }
 
     /// Whether the update was parked after the current node was stopped, and that node has not rejoined yet. Retries in
     /// the meantime do not clear this.
     pub fn was_parked_for_its_node(&self) -> bool {
-        let down = |current: &&InHand| current.step.out_of_service() && current.step < Step::Rejoined;
+        let down =
+            |current: &&InHand| current.step.out_of_service() && current.step < Step::Rejoined && !current.has_a_task();
         self.end.is_none()
             && self.in_hand.as_ref().filter(down).is_some_and(|current| {
                 // A node that started but did not rejoin has been stopped a second time.

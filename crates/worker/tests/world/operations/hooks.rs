@@ -36,6 +36,20 @@ async fn retry_overrides_a_failing_hook_for_one_node_and_resume_does_not() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_task_that_runs_after_a_park_needs_no_attention() {
+    let rig = Rig::new(quick_world(511));
+    let shell = Shell::new(&rig);
+    shell.fail(&["drain"]);
+    start(&rig, &patch()).await;
+    let _worker = shell.worker(&rig, 0, PROXY);
+    rig.until("UpdateParked", 1).await;
+    shell.fail(&[]);
+    shell.until("patch", 1).await;
+    let status = Stream::read(&rig).await.status(&rig);
+    assert_eq!((&status["verdict"], status.get("trouble")), (&json!("running"), None), "{status}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_retry_of_the_health_check_does_not_skip_the_drain() {
     let rig = Rig::new(quick_world(512));
     let shell = Shell::new(&rig);
