@@ -169,15 +169,17 @@ fn a_worker_that_is_cut_off_from_the_nodes_reboots_none_of_them() {
 }
 
 #[test]
-fn a_wall_clock_that_is_set_back_does_not_delay_the_task_of_a_dead_worker() {
-    let mut s = Scenario::calm(5);
-    s.request = serde_json::json!({ "cluster": "prod", "strategy": "Command", "run": { "command": "upgrade" } });
-    s.acts = vec![(Duration::from_secs(5), Act::CrashWorker(0)), (Duration::from_secs(6), Act::ClockSteps(-7200))];
-    s.heal_at = Duration::from_secs(60);
-    s.ends_within = Duration::from_secs(1800);
-    let played = play(&s, None);
-    assert!(played.violations.is_empty() && played.verdict == "UpdateCompleted", "{}", played.trace);
-    assert!(played.trace.contains("reason=taskRuns"), "{}", played.trace);
+fn a_step_of_the_wall_clock_does_not_change_the_wait_for_the_task_of_a_dead_worker() {
+    for step in [-7200, 7200] {
+        let mut s = Scenario::calm(5);
+        s.request = serde_json::json!({ "cluster": "prod", "strategy": "Command", "run": { "command": "upgrade" } });
+        s.acts = vec![(Duration::from_secs(5), Act::CrashWorker(0)), (Duration::from_secs(6), Act::ClockSteps(step))];
+        s.heal_at = Duration::from_secs(60);
+        s.ends_within = Duration::from_secs(1800);
+        let played = play(&s, None);
+        assert!(played.violations.is_empty() && played.verdict == "UpdateCompleted", "{}", played.trace);
+        assert!(played.trace.contains("reason=taskRuns"), "{}", played.trace);
+    }
 }
 
 #[test]

@@ -14,6 +14,9 @@ use crate::update::limits::ACT_WINDOW;
 /// A command that is killed at its time limit needs this long to exit.
 const KILLED_WITHIN: Duration = Duration::from_secs(20);
 
+/// The largest error of a wall clock that cannot shorten the wait for another process's command.
+const CLOCK_ERROR_MAX: Duration = Duration::from_secs(6 * 3600);
+
 /// What this process knows about the effect of an intent.
 #[derive(Clone, Copy)]
 pub(super) enum EffectStatus<'a> {
@@ -128,11 +131,13 @@ impl Deciding<'_> {
         limit: Duration,
     ) -> Result<Moment, jiff::Timestamp> {
         let lifetime = ACT_WINDOW + limit + KILLED_WITHIN;
-        let until = intent.at.checked_add(lifetime).unwrap_or(jiff::Timestamp::MAX);
-        // The wall clock may be set back by hours, so the wait also ends by this process's monotonic clock.
-        let by_own_clock = Some(intent.seen.after(lifetime)).filter(|at| *at <= self.now);
-        let overdue = Duration::try_from(self.observed.wall.duration_since(until)).ok();
-        let by_wall_clock = overdue.map(|overdue| Moment(self.now.0.saturating_sub(overdue)));
-        by_own_clock.into_iter().chain(by_wall_clock).min().ok_or(until)
+        let exits = intent.seen.after(lifetime);
+        // The wall clock can step in either direction, or differ from that of the other process.
+        let age = Duration::try_from(self.observed.wall.duration_since(intent.at)).unwrap_or_default();
+        match age.checked_sub(lifetime + CLOCK_ERROR_MAX) {
+            Some(overdue) => Ok(Moment(self.now.0.saturating_sub(overdue)).min(exits)),
+            None if exits <= self.now => Ok(exits),
+            None => Err(self.observed.wall.checked_add(exits.since(self.now)).unwrap_or(jiff::Timestamp::MAX)),
+        }
     }
 }
