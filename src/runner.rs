@@ -223,6 +223,27 @@ arguments = { version = '.*' }
         assert_eq!(result.said, ["eu-west-1 prod arn:aws:iam::1:role/x 1800"]);
     }
 
+    #[test]
+    fn a_command_can_keep_printing_after_its_worker_has_exited() {
+        let directory = tempfile::tempdir().unwrap();
+        let [started, orphaned, finished] = ["started", "orphaned", "finished"].map(|name| directory.path().join(name));
+        let script = format!(
+            "touch {started:?}; until [ -e {orphaned:?} ]; do sleep 0.1; done; seq 100000 && touch {finished:?}"
+        );
+        let appears = |path: &Path| {
+            (0..300).any(|_| {
+                std::thread::sleep(Duration::from_millis(100));
+                path.exists()
+            })
+        };
+        let worker = tokio::runtime::Runtime::new().unwrap();
+        worker.spawn(async move { done(&script, 60).await });
+        assert!(appears(&started));
+        drop(worker);
+        std::fs::write(&orphaned, "").unwrap();
+        assert!(appears(&finished));
+    }
+
     #[tokio::test]
     async fn a_timeout_terminates_the_command_and_its_children() {
         let mark = format!("{}", 30_000 + std::process::id());

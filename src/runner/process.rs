@@ -5,6 +5,7 @@
 
 use std::fs::Permissions;
 use std::io;
+use std::os::fd::OwnedFd;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
@@ -104,14 +105,24 @@ fn is_executable(command: &ConfiguredCommand) -> bool {
     }
 }
 
+/// Starts a process that relays a command's output to the worker, and discards it once the worker has exited. Without
+/// it, the command would get SIGPIPE. Returns the end for the command and the end for the worker.
+fn relay() -> io::Result<(OwnedFd, pipe::Receiver)> {
+    let ((from_command, writer), (to_worker, output)) = (io::pipe()?, pipe::pipe()?);
+    let mut relay = tokio::process::Command::new("/bin/sh");
+    // Like the command, it is in a process group of its own, so a Ctrl-C does not reach it.
+    relay.args(["-c", "cat; exec cat >/dev/null"]).env_clear().process_group(0);
+    relay.stdin(from_command).stdout(to_worker.into_blocking_fd()?).stderr(Stdio::null()).spawn()?;
+    Ok((writer.into(), output))
+}
+
 /// Starts a command with one pipe for stdout and stderr, which keeps their lines in order.
 fn spawn(
     command: &ConfiguredCommand,
     job: &Job,
     signal: Option<&NoRestartFile>,
 ) -> io::Result<(Child, pipe::Receiver)> {
-    let (writer, output) = pipe::pipe()?;
-    let writer = writer.into_blocking_fd()?;
+    let (writer, output) = relay()?;
     let mut program = tokio::process::Command::new("timeout");
     program.args(["-k", KILL_GRACE_SECONDS, &limit(command).as_secs().to_string()]).args(&command.line);
     program.env_clear().envs(&command.environment).envs(variables(job));
@@ -152,7 +163,7 @@ pub(super) async fn run(command: &ConfiguredCommand, job: &Job) -> RunResult {
     let (signal, was_executable, started) = (NoRestartFile::new(), is_executable(command), Instant::now());
     let (mut child, output) = match spawn(command, job, signal.as_ref()) {
         Ok(spawned) => spawned,
-        Err(error) => return not_started(format!("cannot start the `timeout` wrapper: {error}")),
+        Err(error) => return not_started(format!("cannot start `timeout` or `/bin/sh`: {error}")),
     };
     let buffer = Arc::new(Mutex::new(Vec::new()));
     let reading = tokio::spawn(buffer_tail(output, buffer.clone()));
