@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::snapshot::{Snapshot, WorkerProcess};
+use crate::aggregate::codes::GROUP_SUSPENSION_LIFTED;
 use crate::config::notify::Occasion;
 use crate::domain::ids::{Incarnation, NodeName, Revision, UpdateId, WorkerName};
 
@@ -163,7 +164,9 @@ impl Checkpoint {
                 let is_confirmed = self.sending.as_ref().is_none_or(|sending| sending.what != Due::NeedsPerson);
                 let is_sent =
                     is_confirmed && trouble.as_ref().is_some_and(|trouble| trouble.is_delivered(&problem.key));
-                (!is_sent && duration >= ALERT_DELAY).then_some(Due::NeedsPerson)
+                // A lifted suspension never clears by itself, and the group may be about to terminate a node.
+                let is_urgent = problem.why.code == GROUP_SUSPENSION_LIFTED;
+                (!is_sent && (is_urgent || duration >= ALERT_DELAY)).then_some(Due::NeedsPerson)
             }
             (None, Some(trouble)) => {
                 let still_down = snapshot.down.iter().any(|down| trouble.down.contains(&down.node));

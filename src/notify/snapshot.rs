@@ -15,8 +15,8 @@ use crate::views::trouble::{Account, Heard, STORE_AWAY, Trouble};
 /// The incident key for an update that ended with a node down.
 const LEFT_DOWN: &str = "leftDown";
 
-/// The incident key for an update that ended with an unresolved problem of an Auto Scaling group.
-const GROUP_PROBLEM: &str = "groupProblem";
+/// The incident key for an update that was cancelled or has failed, and left an Auto Scaling group suspended.
+const GROUP_ABANDONED: &str = "groupAbandoned";
 
 /// A node that is not running.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -65,15 +65,15 @@ pub(super) struct Snapshot {
     pub down: Vec<Down>,
     /// When the update ended.
     pub ended: Option<jiff::Timestamp>,
-    /// Whether the update ended with an unresolved problem of an Auto Scaling group.
-    pub left_a_group_problem: bool,
+    /// Whether the update was cancelled or has failed, and left an Auto Scaling group suspended.
+    pub abandoned_a_group: bool,
     /// The operation as a phrase, such as `the resize to m6i.xlarge`.
     pub what: String,
     pub progress: Overview,
 }
 
 impl Snapshot {
-    /// The incident key if the update ended with a node down, with data lost, or with an Auto Scaling problem. Ending
+    /// The incident key if the update ended with a node down, with data lost, or with a group suspended. Ending
     /// this way raises a separate alert, because the update may have raised none while it was running.
     pub fn final_alert_key(&self) -> Option<&'static str> {
         let has_lost_data = self.progress.code.as_deref() == Some(DATA_LOST);
@@ -84,7 +84,7 @@ impl Snapshot {
         } else if has_lost_data {
             Some(DATA_LOST)
         } else {
-            self.left_a_group_problem.then_some(GROUP_PROBLEM)
+            self.abandoned_a_group.then_some(GROUP_ABANDONED)
         }
     }
 
@@ -116,7 +116,7 @@ impl Snapshot {
             took_over: took_over(history.recorded()),
             down: down.collect(),
             ended: state.end.as_ref().and(state.last_at),
-            left_a_group_problem: history.update().left_a_group_problem(),
+            abandoned_a_group: history.update().abandoned_a_group(),
             what,
             progress,
         }

@@ -234,6 +234,8 @@ impl Trouble {
         let park = last_park(state, history.recorded()).filter(|_| lasted.is_none());
         let code = park.map_or(why.code.as_str(), |(parked, _)| parked.code.as_str());
         let of = match &state.awaited {
+            // It remains the same problem after its node has returned.
+            _ if code == GROUP_SUSPENSION_LIFTED => String::new(),
             // Each approval is a separate problem.
             Some(awaited) if lasted.is_none() && park.is_none() => awaited.revision.to_string(),
             Some(_) | None => node.as_ref().map(ToString::to_string).unwrap_or_default(),
@@ -353,7 +355,9 @@ fn last_park<'a>(state: &State, history: &'a [Recorded]) -> Option<(&'a UpdatePa
     let mut is_resolved = false;
     for (_, event) in events(history).rev() {
         match event {
-            Event::UpdateParked(parked) => return Some((parked, is_resolved)),
+            Event::UpdateParked(parked) => {
+                return Some((parked, is_resolved && parked.code != GROUP_SUSPENSION_LIFTED));
+            }
             Event::NodeSelected(_) => return None,
             // The stop or start succeeded, so a different cause keeps the node down from here on.
             Event::InstanceStopped(_) | Event::InstanceStarted(_) => is_resolved = true,

@@ -154,11 +154,11 @@ impl Update {
         groups.map(|(name, _)| name.as_str())
     }
 
-    /// Whether the update ended without completing, and left a group suspended or a lifted suspension unacknowledged.
-    pub fn left_a_group_problem(&self) -> bool {
-        let is_suspended = self.warnings.iter().any(|warning| warning.code == GROUP_NOT_RESUMED);
+    /// Whether the update left a group suspended because it was cancelled or has failed. An update that completes does
+    /// so only at an operator's request.
+    pub fn abandoned_a_group(&self) -> bool {
         let is_incomplete = self.state.end.as_ref().is_some_and(|end| !matches!(end, End::Completed(_)));
-        is_incomplete && (is_suspended || self.groups.lifted.is_some())
+        is_incomplete && self.warnings.iter().any(|warning| warning.code == GROUP_NOT_RESUMED)
     }
 
     /// Whether the update is parked only to send an alert, and will end without an operator if a worker keeps running.

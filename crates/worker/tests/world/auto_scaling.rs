@@ -170,6 +170,19 @@ async fn the_alert_of_a_lift_stays_open_until_it_is_acknowledged() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_second_lift_before_the_new_suspension_is_confirmed_is_undone_too() {
+    for event in ["InstanceStopped", "NodeUpdated"] {
+        let mut request = request();
+        request["dwellSeconds"] = json!(600);
+        let resize = Resize::of(request, GroupAccess::Suspend, |w| group(w).load_balancer = false).await;
+        resize.rig.until(event, 1).await;
+        resize.rig.world.with(|w| suspend(w, &[]));
+        resize.rig.world.until(|w| (!group(w).suspended.is_empty()).then(|| suspend(w, &[]))).await;
+        resize.expect(2 * MINUTE, "groupSuspensionLifted", 1, &OURS).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_lift_that_the_worker_may_not_undo_alerts_and_stops_no_further_node() {
     let resize = Resize::start(GroupAccess::ReadOnly, |w| suspend(w, &BY_OWNER)).await;
     resize.rig.until("InstanceStopped", 1).await;

@@ -71,7 +71,8 @@ impl Deciding<'_> {
         let recorded = self.update.groups.by_name.keys().map(String::as_str);
         let groups: BTreeSet<String> = recorded.chain(needed).map(str::to_owned).collect();
         let is_out = current.is_some_and(|current| current.step.out_of_service());
-        let is_idle = !is_out && (self.state.parked.is_some() || self.state.stands_still());
+        let is_changing = self.update.groups.by_name.values().any(|group| group.open.is_some());
+        let is_idle = !is_out && !is_changing && (self.state.parked.is_some() || self.state.stands_still());
         let every = if is_idle { IDLE_POLL_EVERY } else { POLL_EVERY };
         (!groups.is_empty()).then(|| GroupPoll { groups, every, with_health: self.ends_the_update() })
     }
@@ -129,7 +130,11 @@ impl Deciding<'_> {
         if changed == call.processes {
             return event(Outcome::Succeeded, changed, None);
         }
-        self.signals.groups.described_since(name, settled.after(REPORTED_WITHIN))?;
+        // A member that is down cannot wait for a suspension that may already have been lifted again.
+        let is_urgent = call.suspends && was_accepted && self.update.node_is_out_of_service();
+        self.signals
+            .groups
+            .described_since(name, settled.after(if is_urgent { Duration::ZERO } else { REPORTED_WITHIN }))?;
         // If AWS accepted the call, record all requested processes as suspended by this update, even if the group does
         // not report them yet. Otherwise they could later be mistaken for the owner's suspension, and would never be
         // resumed.

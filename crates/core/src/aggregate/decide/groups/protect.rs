@@ -172,14 +172,17 @@ impl Deciding<'_> {
         is_possible.then(|| GroupSuspendRequested { group: group.name.clone(), processes }.into())
     }
 
-    /// Suspends the group again while the current node is down. This is needed if the suspension was lifted and the
-    /// first attempt to restore it has failed.
+    /// Suspends a group again, if its suspension was lifted and the first attempt to restore it has failed or was lifted
+    /// too. Once an operator has acknowledged the lift, this applies only while the current node is down.
     pub(super) fn suspend_again(&self) -> Option<Decision> {
-        let current = self.state.in_hand.as_ref().filter(|_| self.update.node_is_out_of_service())?;
-        let name = self.group_of(&current.node)?;
-        self.update.groups.by_name.get(name).filter(|state| state.open.is_none() && self.may_call(state))?;
-        let group = self.current_description(name).filter(|group| !protects_members(&group.suspended))?;
-        self.suspension_request(group).map(Decision::record)
+        let down = self.state.in_hand.as_ref().filter(|_| self.update.node_is_out_of_service());
+        let lifted = self.update.groups.lifted.as_ref().filter(|_| !self.ends_the_update());
+        let names = [down.and_then(|current| self.group_of(&current.node)), lifted.map(|(name, _)| name.as_str())];
+        names.into_iter().flatten().find_map(|name| {
+            self.update.groups.by_name.get(name).filter(|state| state.open.is_none() && self.may_call(state))?;
+            let group = self.current_description(name).filter(|group| !protects_members(&group.suspended))?;
+            self.suspension_request(group).map(Decision::record)
+        })
     }
 
     /// Records a lifted suspension. The alert and the intent to suspend again are in the same append, because a member
@@ -206,10 +209,12 @@ impl Deciding<'_> {
         Some(self.park(Some(GateName::GroupLifted), GROUP_SUSPENSION_LIFTED, found, remedy))
     }
 
-    /// Parks the update again instead of waiting, if a lifted suspension is still unacknowledged. Each step of a node's
-    /// recovery clears the park, which would resolve the alert and leave `retry` nothing to answer.
+    /// Parks the update again instead of waiting, if a lifted suspension is still unacknowledged after the current node
+    /// has rejoined. The node's recovery clears the park, which would resolve the alert and leave `retry` nothing to
+    /// answer.
     pub(in crate::aggregate::decide) fn with_lift_alert(&self, decision: Decision) -> Decision {
-        let may_park = self.state.parked.is_none() && self.observed.store.away_since.is_none();
+        let is_back = self.state.in_hand.as_ref().is_none_or(|current| current.step == Step::Rejoined);
+        let may_park = is_back && self.state.parked.is_none() && self.observed.store.away_since.is_none();
         match decision {
             Decision::Wait(_) if may_park => self.lift_blocks().unwrap_or(decision),
             _ => decision,
@@ -229,6 +234,7 @@ impl Deciding<'_> {
         };
         let members = self.current_description(name).into_iter().flat_map(|group| &group.members);
         let marked: Vec<&str> = members.filter(|m| !m.is_healthy).map(|m| m.instance.as_str()).collect();
+        let first = marked.first().copied().unwrap_or("ID");
         let marked = if marked.is_empty() { String::new() } else { format!("; marked now: {}", marked.join(", ")) };
         let then = match self.state.cancelled {
             None => format!("; then continue: `esdb-rollout retry {}`", self.observed.update),
@@ -237,7 +243,7 @@ impl Deciding<'_> {
         let remedy = format!(
             "{suspend}check that no member is marked unhealthy or being replaced (`aws autoscaling \
              describe-auto-scaling-groups`{marked}); clear the mark of a member that is healthy (`aws autoscaling \
-             set-instance-health --health-status Healthy --instance-id ID`); stop whatever resumed the group, such as \
+             set-instance-health --health-status Healthy --instance-id {first}`); stop whatever resumed the group, such as \
              Terraform (CloudTrail shows the ResumeProcesses call){then}"
         );
         UpdateParked { code: GROUP_SUSPENSION_LIFTED.into(), found, remedy }
