@@ -284,6 +284,14 @@ async fn a_digest_starts_only_its_own_operation_with_its_own_arguments() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_digest_of_a_task_covers_the_nodes_that_it_skips() {
+    let rig = Rig::new(quick_world(465));
+    let resumes = json!({ "resumes": [{ "node": "esdb-2", "done": true }] });
+    let skipping = assess(&rig, &Spec::new(Operation::Reboot).into(), resumes).await.plan.unwrap().digest;
+    assert_ne!(skipping, digest(&rig, &Operation::Reboot).await);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_stored_task_with_the_digest_of_an_earlier_release_runs_unless_the_cluster_has_changed() {
     let rig = Rig::new(quick_world(466));
     // The digest includes findings that apply only to a restart.

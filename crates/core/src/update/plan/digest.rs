@@ -66,7 +66,10 @@ pub(super) fn digest(
         ));
     }
     for n in order {
-        hash.update(format!("{n}\n"));
+        // The digest of a restart is released, and does not cover skipped nodes. A scavenge skips none.
+        let is_skipped =
+            matches!(operation, Operation::Reboot | Operation::Run(_)) && request.resumed(n).is_some_and(|r| r.done);
+        hash.update(format!("{n}{}\n", if is_skipped { " skipped" } else { "" }));
     }
     // The `plan` subcommand may not know what a configured command restarts, but must compute the same digest as the
     // worker. The digest of a command therefore covers only the checks that apply to every operation.
