@@ -36,6 +36,10 @@ pub fn draw(s: &mut Scenario) {
     if !is_requested(s) {
         return;
     }
+    // A throttled scavenge makes progress only while its window is open.
+    if s.request.get("window").is_some() {
+        s.ends_within *= 2;
+    }
     let mut r = Random::named(s.seed, "scavenges");
     let (count, end) = (s.world.names.len() as u64, s.heal_at.as_millis() as u64);
     for _ in 0..r.below(5) {
