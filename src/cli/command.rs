@@ -201,7 +201,7 @@ failed node is updated again. Prints the revision of the command, and waits up t
 Exits with code 3 if the worker rejects the command.
 
 If the update has ended, starts a new update with the same request and prints its id. Nodes that are already updated
-are skipped.
+are skipped, except in a scavenge.
 
 Example:
   esdb-rollout retry ID --why 'quota raised'";

@@ -26,9 +26,7 @@ pub fn role(role: Role) -> &'static str {
 pub fn result(node: &NodeProgress, is_current: bool) -> &'static str {
     match node.result {
         NodeResult::Pending if is_current => "in progress",
-        NodeResult::Pending if [HOOKS_RAN, HOOKS_UNDONE].contains(&&*node.phase) => {
-            "prepared by before_node, not changed"
-        }
+        NodeResult::Pending if [HOOKS_RAN, HOOKS_UNDONE].contains(&&*node.phase) => "not changed after before_node",
         NodeResult::Pending if node.phase == TASK_UNKNOWN => "with unknown outcome",
         NodeResult::Pending if node.phase == TASK_STOPPED => TASK_STOPPED,
         NodeResult::RolledBack if node.phase == NOT_COMPLETED => NOT_COMPLETED,

@@ -179,6 +179,9 @@ fn follow_up_actions(progress: &Overview, state: &State, history: &History) -> V
     }
     let changed = state.left_changed().count();
     let is_half_done = changed > 0 && changed < progress.nodes.len();
+    let updated = progress.nodes.iter().filter(|node| node.result == NodeResult::Updated).count();
+    let keeps_types = progress.operation().is_some_and(|operation| !operation.is_reversible());
+    let is_unfinished_task = keeps_types && updated > 0 && state.remaining().next().is_some();
     match end {
         End::Superseded(e) => {
             actions.push(html! { "Check the superseding update: " code { "esdb-rollout report " (e.superseded_by) } });
@@ -189,6 +192,11 @@ fn follow_up_actions(progress: &Overview, state: &State, history: &History) -> V
                 code { "esdb-rollout retry " (update) }
             });
             actions.push(html! { "Or, to roll back: " code { "esdb-rollout rollback " (update) } });
+        }
+        End::Cancelled(_) if is_unfinished_task => {
+            actions.push(
+                html! { "Not every node was finished. To finish the update: " code { "esdb-rollout retry " (update) } },
+            );
         }
         End::Completed(_) | End::Failed(_) | End::Cancelled(_) | End::Rejected(_) => {}
     }

@@ -125,9 +125,12 @@ fn cancel_effect(state: &State, context: EffectContext<'_>) -> String {
     )
 }
 
-fn retry_effect(state: &State) -> String {
+fn retry_effect(state: &State, operation: &Operation) -> String {
     if state.end.is_some() && state.plan.is_none() {
         return "The same request is submitted again.".to_owned();
+    }
+    if state.end.is_some() && matches!(operation, Operation::Scavenge(_)) {
+        return "A new update scavenges every selected node, including those that this one finished.".to_owned();
     }
     let of = |results: &[NodeResult]| {
         let has = |node: &&NodeName| state.results.get(*node).is_some_and(|found| results.contains(&found.result));
@@ -182,7 +185,9 @@ pub(super) fn describe_effect(command: SteeringCommand, state: &State, context: 
             };
             format!("{assumption}{}", continues(node, EffectContext { leader, ..context }))
         }
-        SteeringCommand::Retry => context.skipped.map_or_else(|| retry_effect(state), |skipped| skipped.effect.clone()),
+        SteeringCommand::Retry => {
+            context.skipped.map_or_else(|| retry_effect(state, context.operation), |skipped| skipped.effect.clone())
+        }
         SteeringCommand::Rollback => rollback_effect(state, context),
         SteeringCommand::Cancel => cancel_effect(state, context),
     }

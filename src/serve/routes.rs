@@ -74,6 +74,7 @@ pub(super) fn router(server: Arc<ServerState>) -> Router {
         .route_layer(from_fn_with_state(server.access.clone(), authenticate));
     api.merge(page::routes())
         .fallback(not_found)
+        .method_not_allowed_fallback(method_not_allowed)
         .layer(from_fn(links::with_prefix))
         .layer(from_fn_with_state(server.access.clone(), check_host))
         .layer(map_response(add_security_headers))
@@ -84,6 +85,11 @@ async fn not_found() -> ApiProblem {
     let (page, api) = (links::link("/"), links::link("/api/openapi.json"));
     let remedy = format!("the web page is at {page}, and {api} lists the API's paths");
     ApiProblem::new(StatusCode::NOT_FOUND, "path not found", remedy)
+}
+
+async fn method_not_allowed() -> ApiProblem {
+    let remedy = format!("{} lists the methods of each path", links::link("/api/openapi.json"));
+    ApiProblem::new(StatusCode::METHOD_NOT_ALLOWED, "this path does not support the request's method", remedy)
 }
 
 async fn add_security_headers(mut response: Response) -> Response {

@@ -541,6 +541,8 @@ async fn a_repeated_request_starts_one_update() {
         );
         assert!(!problem["remedy"].as_str().unwrap().is_empty(), "{problem}");
     }
+    let (status, problem) = served.send(Method::DELETE, "/api/updates", &json!({})).await;
+    assert!(status == 405 && problem["remedy"].is_string(), "{status} {problem}");
     let (_, problem) = served.send(Method::POST, "/api/updates", &with("a; b", json!("x"))).await;
     assert_eq!(problem["error"], "invalid request document: unknown field `a; b`");
     assert!(problem["remedy"].as_str().unwrap().starts_with("correct or remove it"), "{problem}");

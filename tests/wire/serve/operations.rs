@@ -336,7 +336,7 @@ async fn the_retry_button_names_the_hook_that_it_skips_and_a_drained_node_counts
             running.status_at("cancelled").await;
             running.open_page().await;
             let report = running.text("/api/updates/ID/report").await;
-            assert_contains(&report, &["1 prepared by before_node, not changed, 3 not changed"]);
+            assert_contains(&report, &["1 not changed after before_node, 3 not changed"]);
         } else {
             let update = running.open_page().await["update"].take();
             assert_eq!(update["retrySkips"], "before_node");

@@ -300,8 +300,8 @@ pub const CATALOGUE: &[Check] = &[
         "no AWS scheduled events",
         "no AWS scheduled event for any instance of the cluster within a day, or at any time if the update has a \
          maintenance window or an approval gate",
-        "move the node to another host first with `start --strategy Ec2InstanceRestart --nodes NODE`, or wait until \
-         the event is over"]).only(Restarts),
+        "move the node to another host first with `start --strategy Ec2InstanceRestart --nodes NODE`, or for a \
+         scheduled reboot use Ec2InstanceReboot; waive this check if the event is due, or wait until it is over"]).only(Restarts),
     check(Theme::Instance, "fence", Refuse, W | D, Member(instance::fence), [
         "no fencing tag from another update",
         "no instance tagged by another update, including one in a different event store",
