@@ -1076,7 +1076,7 @@ impl Checker {
         self.check_plan(now, &history, n, call);
         // A requested reboot takes the node out of service, as a stop does.
         let is_task = history.iter().rev().find(|e| e.is_intent()).is_some_and(|e| e.kind == "TaskStarted");
-        if is_task && operation(&history) == "Scavenge" {
+        if is_task && operation(&history) == "Scavenge" && matches!(call, Call::RebootInstance { .. }) {
             return self.starts_scavenge(now, me, n);
         }
         let stop = match call {
