@@ -92,10 +92,15 @@ impl Snapshot {
     pub fn of(update: UpdateId, cluster: &ClusterName, history: &History, heard: &Heard, now: jiff::Timestamp) -> Self {
         let state = history.state();
         let Account { progress, trouble, .. } = Account::in_history(update, history, heard, now);
+        let is_updated = |node: &NodeName| {
+            let is_current = state.in_hand.as_ref().is_some_and(|current| current.node == *node);
+            !is_current && state.results.get(node).is_some_and(|outcome| outcome.result == NodeResult::Updated)
+        };
         let down = progress.not_running.iter().map(|node| Down {
             node: node.clone(),
             instance: state.member(node).map(|member| member.instance.clone()),
-            since: down_since(history, node),
+            // A node that had been updated went down later, at an unknown time.
+            since: down_since(history, node).filter(|_| !is_updated(node)),
         });
         let what = match (progress.operation(), &progress.target_instance_type) {
             (Some(Operation::Resize), Some(target)) => format!("the resize to {target}"),

@@ -354,6 +354,19 @@ async fn data_loss_is_sent_to_a_channel_that_only_gets_alerts() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_node_that_goes_down_after_its_update_is_not_dated_by_its_planned_stop() {
+    let (rig, mailbox) = (Rig::new(quick_world(43)), Mailbox::default());
+    let _worker = healthy(&rig, "w1", 0, &mailbox);
+    rig.append(UpdateRequested { dwell_seconds: Some(600.0), ..request("m6i.xlarge") }.into(), 1).await;
+    rig.until("NodeUpdated", 1).await;
+    rig.fleet.stop(&rig.world.with(|w| w.instance_of(3).clone())).await.unwrap();
+    tokio::time::sleep(QUIET).await;
+    rig.append(CancelRequested::default().into(), 2).await;
+    let down = mailbox.until("ended").await.down;
+    assert_eq!(Vec::from_iter(down.iter().map(|down| (down.node.as_str(), down.since))), [("esdb-4", None)]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_cancelled_update_leaves_an_incident_open_for_a_group_problem() {
     type Change = fn(&mut World);
     let rows: [(Change, &[&str]); 3] = [
