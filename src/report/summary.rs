@@ -179,9 +179,8 @@ fn follow_up_actions(progress: &Overview, state: &State, history: &History) -> V
     }
     let changed = state.left_changed().count();
     let is_half_done = changed > 0 && changed < progress.nodes.len();
-    let updated = progress.nodes.iter().filter(|node| node.result == NodeResult::Updated).count();
     let keeps_types = progress.operation().is_some_and(|operation| !operation.is_reversible());
-    let is_unfinished_task = keeps_types && updated > 0 && state.remaining().next().is_some();
+    let is_unfinished_task = keeps_types && state.remaining().next().is_some();
     match end {
         End::Superseded(e) => {
             actions.push(html! { "Check the superseding update: " code { "esdb-rollout report " (e.superseded_by) } });
