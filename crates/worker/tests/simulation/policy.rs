@@ -152,7 +152,10 @@ pub fn check(
                 broken.push(("reboot", "the request does not allow a reboot".into()));
             }
             let ours = since_selected().any(|e| e.kind == "InstanceStarted" && e.text("node") == node);
-            if !ours || since_selected().any(|e| e.kind == "CaughtUp") {
+            // A task counts as the node's one reboot, but a retry allows another.
+            let is_retried_task =
+                ["TaskEnded", "RetryRequested"].iter().all(|kind| since_selected().any(|e| e.kind == *kind));
+            if !(ours || is_retried_task) || since_selected().any(|e| e.kind == "CaughtUp") {
                 broken.push(("reboot", format!("{node} is not down because of the update")));
             }
             let anew = |e: &&Entry| e.kind == "RetryRequested" || e.kind == "NodeSelected";

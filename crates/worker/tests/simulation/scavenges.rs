@@ -47,7 +47,8 @@ pub fn draw(s: &mut Scenario) {
             r.pick(&[Ending::Finished, Ending::Finished, Ending::Stopped, Ending::Stopped, Ending::StillRunning]);
         s.scavenges.earlier.push((r.below(count) as usize, ending.expect("the list is not empty")));
     }
-    s.scavenges.results_denied = r.percent(10);
+    // The denial is never repaired, so the operator would retry a held update forever.
+    s.scavenges.results_denied = r.percent(10) && s.request["onFailure"] != "hold";
     s.steered |= s.scavenges.results_denied;
     for _ in 0..if r.percent(40) { 1 + r.below(4) } else { 0 } {
         let (at, n) = (r.millis(0, end), r.below(count) as usize);
