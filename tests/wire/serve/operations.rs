@@ -362,6 +362,18 @@ async fn a_rollback_of_a_command_says_that_nothing_was_undone() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_cancelled_scavenge_offers_a_retry_of_every_node() {
+    let scavenge = json!({ "strategy": "Scavenge", "scavenge": { "throttlePercent": 5 } });
+    let mut running = Running::start(Rig::new(quick_world(506)), scavenge, None).await;
+    running.rig.until("TaskStarted", 1).await;
+    running.rig.append(CancelRequested::default().into(), 2).await;
+    running.status_at("cancelled").await;
+    running.open_page().await;
+    assert_contains(&running.text("/api/updates/ID").await, &["scavenges every selected node"]);
+    assert_contains(&running.text("/api/updates/ID/report").await, &["Not every node was finished"]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_report_of_a_probed_update_has_only_the_result_of_the_probe() {
     let faults = vec![Fault::OthersVolumesHang { for_: Duration::from_secs(20) }];
     let rig = Rig::new(WorldConfig { faults, ..quick_world(402) });
