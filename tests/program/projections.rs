@@ -32,7 +32,11 @@ struct Stage {
 
 impl Stage {
     async fn new() -> Stage {
-        let cluster = Cluster::start(config(VERSION)).await;
+        Self::of_version(VERSION).await
+    }
+
+    async fn of_version(version: &str) -> Stage {
+        let cluster = Cluster::start(config(version)).await;
         cluster.until("a leader", |w| w.leader().is_some()).await;
         let stage = Stage { cluster, dir: tempfile::tempdir().unwrap() };
         let seeds: Vec<String> = stage.cluster.addresses.iter().map(|a| format!("\"{a}\"")).collect();
@@ -298,7 +302,7 @@ fn refused(status: &Status) -> Value {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_service_responds_as_recorded() {
-    let stage = Stage::new().await;
+    let stage = Stage::of_version("23.10.5.0").await;
     let recording = include_str!("../fixtures/recorded/projections-23.10.5.jsonl");
     let recording: Vec<Value> = recording.lines().map(|l| serde_json::from_str(l).unwrap()).collect();
     let streams = ["7eaf0baa-a637-4e2b-b7d6-08d1ca90393d", "079a7397-c0c6-4a0e-b032-c9981c419f17"]
