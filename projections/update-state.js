@@ -120,6 +120,7 @@
     }
     var spec = obj({ operation: operation, holdCapacity: def(bool), probe: opt(probe), rollbackOf: opt(uuid) });
     var outcome = one("succeeded", "failed", "suspended", "notStarted", "unknown"), hook = one("beforeNode", "afterNode", "whileOut");
+    var disk = obj({ mount: str, totalBytes: revision, availableBytes: revision });
     var restart = obj({ kind: one("process", "machine"), waitSeconds: num, onTimeout: one("continue", "park") });
 
     var request = both(obj({
@@ -175,7 +176,7 @@
         PriorityLoweringRequested: node({ original: i32, priority: i32 }), PriorityLowered: node({ original: i32, priority: i32 }),
         ResignationRequested: node({ from: uuid, epoch: opt(i32) }), LeadershipTransferred: node({ newLeader: str, epoch: i32 }),
         InstanceStopRequested: node({
-            instance: str, returnTypes: list(str), process: opt(uuid),
+            instance: str, returnTypes: list(str), process: opt(uuid), disk: def(disk),
             baseline: opt(obj({ nodeWriter: i64, nodeCommit: i64, leaderWriter: i64, leaderCommit: i64 }))
         }),
         InstanceStopped: node({ instance: str, type: str, ec2: ec2 }), TypeModificationRequested: node({ instance: str, type: str }),
@@ -186,7 +187,7 @@
         InstanceRebootRequested: node({ instance: str, type: str }),
         InstanceRebooted: node({ instance: str, type: str, ec2: ec2, code: opt(str), ec2Message: def(str) }),
         TaskStarted: node({
-            instance: str, task: str, run: uuid, process: opt(uuid), timeoutSeconds: def(num), restart: opt(restart),
+            instance: str, task: str, run: uuid, process: opt(uuid), timeoutSeconds: opt(num), restart: opt(restart), disk: opt(disk),
             baseline: opt(obj({ nodeWriter: i64, nodeCommit: i64, leaderWriter: i64, leaderCommit: i64 }))
         }),
         TaskEnded: node({
@@ -204,7 +205,7 @@
             dataKept: obj({ kept: one("yes", "no", "unknown"), how: str }),
             license: def(one("valid", "invalid", "unknown")), licenseError: opt(str)
         }),
-        ForeignChangeSeen: node({ what: str, found: str, expected: str }),
+        ForeignChangeSeen: node({ what: str, found: str, expected: str, code: def(str), message: opt(str), taggedInstance: opt(str) }),
         PriorityRestorationRequested: node({ priority: i32 }), PriorityRestored: node({ priority: i32, by: one("call", "restart") }),
         NodeUpdated: node({ type: str, seconds: seconds }), NodeRolledBack: node({ type: str, seconds: seconds, code: str, remedy: str }),
         NodeFailed: node({ code: str, remedy: str, leftIn: str }),

@@ -102,6 +102,9 @@ pub struct Message {
     /// Whether `notify test` created the message.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub test: bool,
+    /// The lines of the text without the command, which some channels format separately.
+    #[serde(skip)]
+    pub(super) lines: Vec<String>,
 }
 
 /// The parts that differ between kinds of message.
@@ -125,7 +128,7 @@ impl Message {
         let task_failure =
             snapshot.progress.task_failure.clone().filter(|_| matches!(due, Due::NeedsPerson | Due::Ended));
         let failure = task_failure.iter().flat_map(failure_lines).collect::<Vec<_>>();
-        let lines = failure.iter().chain(&lines).chain([&about, &command]).map(|line| sanitize(line));
+        let lines: Vec<String> = failure.iter().chain(&lines).chain([&about]).map(|line| sanitize(line)).collect();
         let key = match (due, &snapshot.problem) {
             (Due::NeedsPerson, Some(problem)) => problem.key.as_str(),
             _ => "",
@@ -145,7 +148,7 @@ impl Message {
             opens,
             closes,
             subject: sanitize(&subject),
-            text: lines.collect::<Vec<_>>().join("\n"),
+            text: full_text(&lines, &command),
             cluster: snapshot.cluster.clone(),
             update: snapshot.update,
             operation: snapshot.progress.operation().cloned(),
@@ -163,6 +166,7 @@ impl Message {
             why: snapshot.progress.why.clone(),
             at: to_ms(at),
             test: false,
+            lines,
         }
     }
 
@@ -170,7 +174,7 @@ impl Message {
     fn standalone(cluster: ClusterName, about: &str, content: Wording, at: jiff::Timestamp) -> Self {
         let Wording { subject, lines, code, found, remedy, command } = content;
         let id = Uuid::new_v5(&NAMESPACE, about.as_bytes());
-        let lines = lines.iter().chain([&command]).map(|line| sanitize(line));
+        let lines: Vec<String> = lines.iter().map(|line| sanitize(line)).collect();
         Self {
             id,
             moment: Due::NeedsPerson.occasion().name(),
@@ -178,7 +182,7 @@ impl Message {
             opens: None,
             closes: Vec::new(),
             subject: sanitize(&subject),
-            text: lines.collect::<Vec<_>>().join("\n"),
+            text: full_text(&lines, &command),
             cluster,
             update: UpdateId(id),
             operation: None,
@@ -196,6 +200,7 @@ impl Message {
             why: None,
             at: to_ms(at),
             test: false,
+            lines,
         }
     }
 
@@ -235,19 +240,25 @@ impl Message {
     /// Marks a test message as sent by `worker`, and gives it an id of its own.
     pub(super) fn sent_by(self, worker: &WorkerName) -> Self {
         let id = Uuid::new_v5(&self.id, worker.as_str().as_bytes());
-        let text = format!("Sent by worker {worker}.\n{}", self.text);
-        Self { id, opens: Some(id), text, worker: Some(worker.clone()), ..self }
+        let lines: Vec<String> = [format!("Sent by worker {worker}.")].into_iter().chain(self.lines).collect();
+        Self {
+            id,
+            opens: Some(id),
+            text: full_text(&lines, &self.command),
+            lines,
+            worker: Some(worker.clone()),
+            ..self
+        }
     }
 
     /// The follow-up that resolves the incident that a test message opened.
     pub fn resolved(self) -> Self {
         Self { incident: Some(Incident::Resolve), closes: self.opens.into_iter().collect(), opens: None, ..self }
     }
+}
 
-    /// The text without the command, which some channels format separately.
-    pub(super) fn lines(&self) -> &str {
-        self.text.rsplit_once('\n').map_or(&self.text, |(lines, _)| lines)
-    }
+fn full_text(lines: &[String], command: &str) -> String {
+    format!("{}\n{}", lines.join("\n"), sanitize(command))
 }
 
 /// The incident that a message opens, and the incidents that it resolves.

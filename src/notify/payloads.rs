@@ -46,7 +46,7 @@ pub(super) fn slack(message: &Message) -> Value {
         "text": escaped_within(&message.subject, SECTION_MAX),
         "blocks": [
             section(format!("*{}*", escaped_within(&message.subject.replace('*', "∗"), SECTION_MAX - 2))),
-            section(escaped_within(message.lines(), SECTION_MAX)),
+            section(escaped_within(&message.lines.join("\n"), SECTION_MAX)),
             section(format!("```{command}```")),
         ],
     })
@@ -61,7 +61,7 @@ pub(super) fn teams(message: &Message) -> Value {
         json!({ "type": "RichTextBlock", "inlines": [run] })
     };
     let subject = line(json!({ "weight": "bolder", "size": "large" }), &message.subject);
-    let lines = message.lines().lines().map(|text| line(json!({}), text));
+    let lines = message.lines.iter().map(|text| line(json!({}), text));
     let command = line(json!({ "fontType": "monospace" }), &message.command);
     let body: Vec<Value> = [subject].into_iter().chain(lines).chain([command]).collect();
     json!({

@@ -9,10 +9,9 @@ use super::elections::{leader_transfers, voters_out_without_a_quorum};
 use super::node_updates::NodeUpdate;
 use super::operator_actions::{gate_position, operator_action};
 use super::text::{capitalize, list, quotation, who};
-use crate::aggregate::{Extension, History, Operation, Outcome};
+use crate::aggregate::{Extension, History, Operation, Outcome, Refusal, describe_foreign_change};
 use crate::domain::ids::{InstanceType, NodeName, Revision, UpdateId};
 use crate::update::event::{AssignedBecause, Event, Role};
-use crate::update::react::change_in_words;
 use crate::update::state::{Body, CANCELLED, DWELLING, FROZEN, ROLLED_BACK, Recorded, State, WINDOW_CLOSED};
 use crate::views::old_streams::{lacks_added_fields, unresponsive_by_text};
 use crate::views::operation::with_arguments;
@@ -277,7 +276,9 @@ pub fn notes(progress: &Overview, full_history: &History, waits: &[Wait]) -> Vec
                 Some(html! { bdi { (e.node) } " failed to start as " (e.instance_type) ": " (e.code) })
             }
             Event::ForeignChangeSeen(e) => {
-                Some(html! { "External change to " bdi { (e.node) } ": " (change_in_words(&e.what, &e.found)) })
+                let change = describe_foreign_change(e, full_history.extension(recorded.revision));
+                let is_external = !Refusal::is_reported_as(&e.what);
+                Some(html! { @if is_external { "External change to " } bdi { (e.node) } ": " (change) })
             }
             Event::StepDelayed(e) if e.reason == STORE_AWAY && !e.numbers.is_empty() => {
                 Some(html! { (capitalize(&e.detail)) })

@@ -252,6 +252,9 @@ impl ClusterAdmin for Instrumented<dyn ClusterAdmin> {
     async fn has_license(&self, n: &Address) -> Result<bool, NodeError> {
         self.measure("has_license", node, self.inner.has_license(n)).await
     }
+    async fn tls_mismatch(&self, n: &Address) -> Option<bool> {
+        self.inner.tls_mismatch(n).await
+    }
     async fn disk(&self, n: &Address) -> Result<Option<Disk>, NodeError> {
         self.measure("disk", node, self.inner.disk(n)).await
     }

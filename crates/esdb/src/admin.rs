@@ -144,6 +144,11 @@ impl HttpAdmin {
         NodeError::Tls { node: node.clone(), found: format!("{is}; {}", self.owner.set_tls(!self.tls)) }
     }
 
+    /// The TLS setting with which the node responds, if it is the opposite of this client's.
+    pub(super) async fn required_tls_setting(&self, node: &Address) -> Option<bool> {
+        self.clients.has_tls_mismatch(node).await.then_some(!self.tls)
+    }
+
     fn error(&self, node: &Address, what: &str, error: reqwest::Error) -> NodeError {
         let node = node.clone();
         if error.is_timeout() {

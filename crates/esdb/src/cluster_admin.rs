@@ -100,6 +100,10 @@ impl ClusterAdmin for HttpAdmin {
         self.statistics(node, gossip::parse_process_start).await
     }
 
+    async fn tls_mismatch(&self, node: &Address) -> Option<bool> {
+        self.required_tls_setting(node).await
+    }
+
     async fn disk(&self, node: &Address) -> Result<Option<Disk>, NodeError> {
         let disk = self.statistics(node, gossip::parse_disk).await?;
         if disk.as_ref().is_none_or(|disk| disk.mount != "/") {

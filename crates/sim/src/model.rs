@@ -67,7 +67,8 @@ pub enum Fault {
         /// The number of elections affected.
         times: u32,
     },
-    /// After its first stop, a node starts without its data because its volume is not mounted. The next stop mounts it.
+    /// After its first stop or reboot, a node starts without its data because its volume is not mounted. The next stop
+    /// mounts it.
     ComesBackEmpty {
         /// The affected node.
         node: NodeIx,

@@ -9,12 +9,11 @@ use super::operation::{options, preposition, with_arguments};
 use super::why::Why;
 use super::{names, plain, short_seconds};
 use crate::aggregate::codes::INTERRUPTED;
-use crate::aggregate::{Extension, History, Spec};
+use crate::aggregate::{Extension, History, Spec, describe_foreign_change};
 use crate::domain::catch_up::DataKept;
 use crate::domain::ids::{InstanceType, NodeName, Revision};
 use crate::domain::words::count;
 use crate::update::event::*;
-use crate::update::react::change_in_words;
 use crate::update::state::{Body, NODE_ANSWERS, NOT_BEGUN, NOT_RUNNING, OUTCOME_UNKNOWN, PUT_OFF, Recorded, node_of};
 
 /// The row for one event.
@@ -151,6 +150,10 @@ fn ec2_error(code: &str, message: Option<&str>) -> String {
     message.map_or_else(|| code.to_owned(), |message| format!("{code}: {message}"))
 }
 
+fn foreign_change(e: &ForeignChangeSeen, extension: Option<&Extension>) -> String {
+    format!("{}: {}", e.what, describe_foreign_change(e, extension))
+}
+
 fn start_failed(e: &InstanceStartFailed, ec2_message: Option<&str>) -> String {
     format!("{} as {}: {}", e.instance, e.instance_type, ec2_error(&e.code, ec2_message))
 }
@@ -275,7 +278,7 @@ pub fn essence(event: &Event) -> String {
         }
         Event::NodeRejoined(e) => format!("{}, epoch {}", e.state, e.epoch),
         Event::CaughtUp(e) => caught_up(e),
-        Event::ForeignChangeSeen(e) => format!("{}: {}", e.what, change_in_words(&e.what, &e.found)),
+        Event::ForeignChangeSeen(e) => foreign_change(e, None),
         Event::PriorityRestorationRequested(e) => with_attempt(e.attempt, format!("to {}", e.priority)),
         Event::PriorityRestored(e) => {
             let by = match e.by {

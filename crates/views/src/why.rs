@@ -10,6 +10,7 @@ use crate::aggregate::codes::{HOOK_RUNS, INTERRUPTED, NODE_SILENT, RESTART_AWAIT
 use crate::aggregate::{History, Operation};
 use crate::domain::ids::UpdateId;
 use crate::update::event::{Number, StepDelayed, UpdateParked};
+use crate::update::measurement::Measurement;
 use crate::update::state::{HISTORY_ILLEGAL_REMEDY, InHand, State, Step, TASK_RUNS, WINDOW_CLOSED};
 use crate::update::window;
 
@@ -87,18 +88,20 @@ pub fn numbers(numbers: &[Number]) -> String {
 }
 
 fn format_number(number: &Number) -> Option<String> {
-    let (value, name) = (number.value, number.name.as_str());
-    match (name, name.strip_prefix("seconds")) {
+    let value = number.value;
+    let duration = if value < 120.0 { format!("{value} s") } else { short_seconds(value) };
+    Some(match Measurement::named(&number.name) {
         // The detail text already includes these.
-        ("doubts" | "seconds behind" | "seconds behind in the index", _) => None,
-        ("try", _) => Some(format!("attempt {value}")),
-        (_, Some(of)) if value < 120.0 => Some(format!("{value} s{of}")),
-        (_, Some(of)) => Some(format!("{}{of}", short_seconds(value))),
-        ("bytes behind", _) => Some(format!("{:.1} MB behind", value / 1e6)),
-        ("failed starts", _) if value == 1.0 => Some("1 failed start".into()),
-        ("refreshes", _) if value == 1.0 => Some("1 refresh".into()),
-        _ => Some(format!("{value} {name}")),
-    }
+        Some(Measurement::Doubts | Measurement::SecondsBehind | Measurement::IndexSecondsBehind) => return None,
+        Some(Measurement::Attempt) => format!("attempt {value}"),
+        Some(Measurement::Seconds) => duration,
+        Some(Measurement::SecondsLeft) => format!("{duration} left"),
+        Some(Measurement::SecondsSpanned) => format!("{duration} spanned"),
+        Some(Measurement::BytesBehind) => format!("{:.1} MB behind", value / 1e6),
+        Some(Measurement::FailedStarts) if value == 1.0 => "1 failed start".into(),
+        Some(Measurement::Refreshes) if value == 1.0 => "1 refresh".into(),
+        _ => format!("{value} {}", number.name),
+    })
 }
 
 /// The most urgent thing that the update is waiting for, or `None` once it has ended.

@@ -159,7 +159,7 @@ async fn addresses(
     let is_off = |error: &NodeError| matches!(error, NodeError::Status { status: 404, .. });
     let off: Vec<&Address> = unresponsive.iter().filter(|(_, error)| is_off(error)).map(|(node, _)| node).collect();
     if !untrusted.is_empty() {
-        survey.reasons.push(not_trusted(&untrusted));
+        survey.reasons.push(not_trusted(cluster, &untrusted).await);
     } else if !off.is_empty() {
         survey.reasons.push(reason("gossipOff", format!("gossip over HTTP is disabled (404) at {}", list(off.iter()))));
     } else if found.is_empty() {
@@ -193,8 +193,11 @@ fn list(what: impl Iterator<Item = impl ToString>) -> String {
 }
 
 /// The rejection reason for TLS failures. If a wrong `tls` setting caused all of them, the reason names that setting.
-fn not_trusted(untrusted: &BTreeMap<&Address, &NodeError>) -> Reason {
-    let wanted: BTreeSet<Option<bool>> = untrusted.values().map(|error| error.wants_tls()).collect();
+async fn not_trusted(cluster: &ClusterHandle, untrusted: &BTreeMap<&Address, &NodeError>) -> Reason {
+    let mut wanted: BTreeSet<Option<bool>> = BTreeSet::new();
+    for node in untrusted.keys() {
+        wanted.insert(cluster.admin.tls_mismatch(node).await);
+    }
     let (1, Some(Some(tls))) = (wanted.len(), wanted.first()) else {
         return reason("nodeNotTrusted", list(untrusted.values()));
     };

@@ -14,7 +14,7 @@ use crate::domain::scavenge::Scavenge;
 use crate::domain::time::Moment;
 use crate::update::action::Action;
 use crate::update::event::Event;
-use crate::update::react::{Next, Verdict, Waiting};
+use crate::update::react::{Proposal, Verdict, Waiting};
 use crate::update::task::Run;
 
 /// The next step, and the background polls that are needed meanwhile.
@@ -52,13 +52,15 @@ impl Decision {
     }
 }
 
-impl From<Next> for Decision {
-    fn from(next: Next) -> Self {
-        match next {
-            Next::Act(action) => Self::Call(action),
-            Next::Record(events) => Self::Record(events.into_iter().map(NewEntry::from).collect()),
-            Next::Wait(waiting) => Self::Wait(waiting),
-            Next::Done(verdict) => Self::Done(verdict),
+impl From<Proposal> for Decision {
+    fn from(proposal: Proposal) -> Self {
+        match proposal {
+            Proposal::Act(action) => Self::Call(action),
+            Proposal::Record(events, refusal) => {
+                Self::Record(events.into_iter().map(|event| NewEntry::with_refusal(event, refusal.as_ref())).collect())
+            }
+            Proposal::Wait(waiting) => Self::Wait(waiting),
+            Proposal::Done(verdict) => Self::Done(verdict),
         }
     }
 }

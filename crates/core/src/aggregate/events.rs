@@ -6,10 +6,12 @@ use serde_json::Value;
 use uuid::Uuid;
 
 use super::group_events::*;
+use crate::domain::disk::Disk;
 use crate::domain::ids::{InstanceType, NodeName, ProcessId, Revision};
 use crate::domain::stored::stored;
 pub use crate::domain::survey_details::ManagedNode;
 use crate::update::event::Event;
+pub use crate::update::refusal::Refusal;
 use crate::update::spec::Spec;
 use crate::update::state::Recorded;
 
@@ -154,14 +156,23 @@ stored! {
         license_error?: String,
     }
 
-    /// Added to `TaskStarted` of a command.
-    #[derive(Copy)]
+    /// Added to `InstanceStopRequested` if the node has reported its disk.
     #[non_exhaustive]
-    struct CommandTerms {
+    struct StopFields {
+        /// The disk that holds the node's database, to detect a volume that is missing afterwards.
+        disk: Disk,
+    }
+
+    /// Added to `TaskStarted`.
+    #[derive(Default)]
+    #[non_exhaustive]
+    struct TaskFields {
         /// The command's timeout, in seconds.
-        timeout_seconds: f64,
+        timeout_seconds?: f64,
         /// The restart that the command declares.
         restart?: DeclaredRestart,
+        /// The disk that holds the node's database, to detect a volume that is missing afterwards.
+        disk?: Disk,
     }
 
     /// Added to `TaskEnded`.
@@ -399,7 +410,7 @@ stored! {
 
 macro_rules! extensions {
     (
-        fields { $($variant:ident($fields:ident): $stored:literal if $key:literal,)* }
+        fields { $($variant:ident($fields:ident): $stored:literal if $($key:literal)or+,)* }
         types { $($name:ident)* }
         groups { $($of_group:ident)* }
     ) => {
@@ -445,7 +456,7 @@ macro_rules! extensions {
             /// Decodes the extension from a stored event's data, if the event has one.
             pub(crate) fn read(type_name: &str, data: &Value) -> serde_json::Result<Option<Self>> {
                 Ok(Some(match type_name {
-                    $($stored if data.get($key).is_some() => Self::$variant(serde::Deserialize::deserialize(data)?),)*
+                    $($stored if $(data.get($key).is_some())||+ => Self::$variant(serde::Deserialize::deserialize(data)?),)*
                     $(stringify!($name) => Self::$name(serde::Deserialize::deserialize(data)?),)*
                     $(stringify!($of_group) => Self::$of_group(serde::Deserialize::deserialize(data)?),)*
                     _ => return Ok(None),
@@ -480,7 +491,9 @@ extensions! {
     fields {
         Accepted(AcceptedFields): "UpdateAccepted" if "spec",
         Planned(PlannedFields): "UpdatePlanned" if "hooks",
-        TaskStarted(CommandTerms): "TaskStarted" if "timeoutSeconds",
+        StopRequested(StopFields): "InstanceStopRequested" if "disk",
+        Refused(Refusal): "ForeignChangeSeen" if "code",
+        TaskStarted(TaskFields): "TaskStarted" if "timeoutSeconds" or "disk",
         TaskEnded(TaskResult): "TaskEnded" if "outcome",
         Parked(ParkedFields): "UpdateParked" if "gate",
         DelayedWithout(UnresponsiveNodes): "StepDelayed" if "unresponsive",
@@ -514,6 +527,12 @@ pub enum NewEntry {
 impl NewEntry {
     pub(super) fn extended(event: impl Into<Event>, extension: Extension) -> Self {
         Self::Released(Box::new(event.into()), Some(extension))
+    }
+
+    /// The entry for a proposed event. A `ForeignChangeSeen` gets the proposal's refusal.
+    pub(super) fn with_refusal(event: Event, refusal: Option<&Refusal>) -> Self {
+        let refusal = refusal.filter(|_| matches!(event, Event::ForeignChangeSeen(_)));
+        Self::Released(Box::new(event), refusal.cloned().map(Extension::Refused))
     }
 
     /// The stored event type.
@@ -596,6 +615,21 @@ impl DeclaredRestart {
     pub fn new(kind: RestartKind, wait: std::time::Duration, on_timeout: OnRestartTimeout) -> Self {
         Self { kind, wait_seconds: wait.as_secs_f64(), on_timeout }
     }
+}
+
+impl TaskFields {
+    /// The terms of the task, if it is a command.
+    pub fn terms(&self) -> Option<CommandTerms> {
+        Some(CommandTerms { timeout_seconds: self.timeout_seconds?, restart: self.restart })
+    }
+}
+
+/// How long a command may run, and what it restarts.
+#[derive(Clone, Copy, Debug, PartialEq)]
+#[non_exhaustive]
+pub struct CommandTerms {
+    pub timeout_seconds: f64,
+    pub restart: Option<DeclaredRestart>,
 }
 
 impl CommandTerms {

@@ -2,9 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use super::{Entry, Extension, Update};
+use super::{Entry, Extension, Refusal, Update};
 use crate::domain::ids::{NodeName, Revision};
-use crate::update::event::Event;
+use crate::update::event::{Event, ForeignChangeSeen};
+use crate::update::old_streams::refusal_by_text;
+use crate::update::react::describe_change;
 use crate::update::state::{Body, Recorded, State, side_effect};
 
 /// The events of an update that were read so far, and their fold.
@@ -65,6 +67,16 @@ impl History {
         }
         effects
     }
+}
+
+/// Describes a `ForeignChangeSeen` event that has this extension.
+pub fn describe_foreign_change(change: &ForeignChangeSeen, extension: Option<&Extension>) -> String {
+    let refused = match extension {
+        Some(Extension::Refused(refusal)) => refusal.describe(&change.what),
+        _ if Refusal::is_reported_as(&change.what) => refusal_by_text(&change.found).describe(&change.what),
+        _ => None,
+    };
+    refused.unwrap_or_else(|| describe_change(&change.what, &change.found))
 }
 
 impl Extend<Entry> for History {

@@ -20,7 +20,7 @@ pub use decision::*;
 pub use events::*;
 pub use group_events::*;
 pub use group_watch::GroupWatch;
-pub use history::History;
+pub use history::{History, describe_foreign_change};
 pub use queries::{LastRun, ProbeResult, Warning};
 pub use signals::{
     Attempts, CommandReport, EffectReport, HealthWatch, Inputs, ProbeStatus, ProbeWatch, ReservationWatch,
@@ -36,6 +36,7 @@ use crate::update::state::{Body, State};
 pub struct Update {
     spec: Spec,
     state: State,
+    current: fold::CurrentNodeFacts,
     task: fold::TaskState,
     hooks: fold::HookState,
     capacity: fold::CapacityState,
@@ -71,6 +72,7 @@ impl Update {
                 self.seconds_per_node = planned.seconds_per_node;
                 self.managed.clone_from(&planned.managed);
             }
+            self.current.evolve(folded);
             self.task.evolve(folded);
             self.hooks.evolve(folded);
             self.overrides.evolve(folded, &self.state);

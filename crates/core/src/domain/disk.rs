@@ -4,17 +4,21 @@ use std::fmt;
 use std::str::FromStr;
 
 /// A disk, identified by its mount point.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
 #[non_exhaustive]
 pub struct Disk {
+    /// The mount point.
     pub mount: String,
     /// The size in bytes.
+    #[serde(rename = "totalBytes")]
     pub total: u64,
     /// The free space in bytes.
+    #[serde(rename = "availableBytes")]
     pub available: u64,
 }
 
-/// The prefix of [`Disk::told`]. Stored events contain this text and it is parsed, so it must not change.
+/// The prefix of [`Disk::told`]. Older workers parse this text, so it must not change.
 const EVIDENCE_PREFIX: &str = "its database lies on ";
 
 impl Disk {

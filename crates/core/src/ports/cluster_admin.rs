@@ -123,6 +123,11 @@ pub trait ClusterAdmin: Send + Sync {
     async fn has_license(&self, _node: &Address) -> Result<bool, NodeError> {
         Ok(false)
     }
+    /// Whether the node requires TLS, if that differs from the client's setting. The default implementation derives it
+    /// from the error of [`Self::gossip`].
+    async fn tls_mismatch(&self, node: &Address) -> Option<bool> {
+        self.gossip(node).await.err()?.wants_tls()
+    }
     /// Sets the node's priority in memory. Success does not prove that it took effect.
     async fn set_priority(&self, node: &Address, priority: i32) -> Result<(), NodeError>;
     /// Requests that the node resign. Success does not prove that it did: a node that is not the leader accepts the

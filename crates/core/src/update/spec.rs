@@ -89,6 +89,11 @@ impl Operation {
         matches!(self, Self::Resize)
     }
 
+    /// Whether a node may rejoin with a newer server version without pausing the update.
+    pub(crate) fn may_upgrade_the_server(&self) -> bool {
+        !matches!(self, Self::Resize)
+    }
+
     /// The node timeout if the request does not set one.
     pub fn default_node_timeout(&self) -> Duration {
         if matches!(self, Self::Scavenge(_)) { SCAVENGE_TIMEOUT } else { NODE_TIMEOUT }
@@ -110,7 +115,7 @@ impl Operation {
         instance: &Instance,
         old_type: &InstanceType,
     ) -> NodeChange {
-        let change = request.strategy.change(request, node, instance, old_type);
+        let change = self.lifecycle_strategy().change(request, node, instance, old_type);
         let already = match self {
             Self::Resize | Self::Restart => change.already,
             Self::Reboot | Self::Run(_) => change.already.map(|_| "the previous update already finished it".into()),
@@ -122,9 +127,8 @@ impl Operation {
 
     /// Whether a node will be updated: the request selects it, and it is not already running in the desired state.
     pub fn updates(&self, request: &UpdateRequested, node: &NodeName, instance: &Instance) -> bool {
-        let is_selected = request.nodes.as_ref().is_none_or(|nodes| nodes.contains(node));
         let is_done = self.change(request, node, instance, &instance.instance_type).already.is_some();
-        is_selected && !(is_done && instance.state == InstanceState::Running)
+        request.selects(node) && !(is_done && instance.state == InstanceState::Running)
     }
 
     fn task(&self) -> Option<Task> {

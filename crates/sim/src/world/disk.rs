@@ -3,7 +3,7 @@
 use super::node::Phase;
 use super::state::World;
 use super::types::Volume;
-use crate::model::NodeIx;
+use crate::model::{Fault, NodeIx};
 use esdb_rollout_core::domain::disk::Disk;
 
 const GB: u64 = 1 << 30;
@@ -65,6 +65,12 @@ impl World {
     /// Returns whether a node runs with `MemDb`.
     pub fn is_in_memory(&self, n: NodeIx) -> bool {
         self.nodes[n].volume.in_memory
+    }
+
+    /// Whether [`Fault::ComesBackEmpty`] applies to the stop or reboot that was just counted.
+    pub(super) fn loses_its_volume(&self, n: NodeIx) -> bool {
+        let machine = &self.nodes[n].machine;
+        machine.stops + machine.reboots == 1 && self.config.faults.contains(&Fault::ComesBackEmpty { node: n })
     }
 
     /// Unmounts a node's volume, so that its next process finds an empty directory on the root disk. Like

@@ -28,6 +28,7 @@ impl Machine {
             architecture: architecture(config, &config.instance_type).unwrap_or("x86_64").to_owned(),
             transition: 0,
             stops: 0,
+            reboots: 0,
             client_token: None,
         }
     }
@@ -260,9 +261,7 @@ impl World {
         }
         // EC2 moves an instance with a `system-reboot` event to another host when it is rebooted.
         self.facts.instances[n].events.retain(|e| !matches!(e.code.as_str(), "instance-reboot" | "system-reboot"));
-        let boot = self.config.boot;
-        self.end_process(n);
-        self.start_process(n, boot);
+        self.restart_from_inside(n, self.config.boot);
         Ok(())
     }
 
@@ -532,7 +531,7 @@ impl World {
         self.end_process(n);
         self.free_volume(n);
         self.nodes[n].machine.state = InstanceState::Stopped;
-        if self.nodes[n].machine.stops == 1 && self.config.faults.contains(&Fault::ComesBackEmpty { node: n }) {
+        if self.loses_its_volume(n) {
             self.unmount(n);
         } else {
             self.mount(n);

@@ -223,6 +223,10 @@ impl World {
     pub fn restart_from_inside(&mut self, n: NodeIx, outage: Duration) {
         if self.nodes[n].machine.state == InstanceState::Running {
             self.end_process(n);
+            self.nodes[n].machine.reboots += 1;
+            if self.loses_its_volume(n) {
+                self.unmount(n);
+            }
             self.start_process(n, outage);
         }
     }

@@ -167,6 +167,8 @@ pub(super) struct Machine {
     pub transition: u64,
     /// The number of times the instance has been stopped.
     pub stops: u32,
+    /// The number of times the machine has been rebooted.
+    pub reboots: u32,
     /// The idempotency token with which the instance was launched.
     pub client_token: Option<String>,
 }

@@ -1,6 +1,6 @@
 //! History rows for the event types and fields that were added after `Event` was released.
 
-use super::{join, optional, rebooted, start_failed, with_attempt};
+use super::{foreign_change, join, optional, rebooted, start_failed, with_attempt};
 use crate::aggregate::codes::INTERRUPTED;
 use crate::aggregate::{
     CapacityReserved, Extension, History, Hook, HookEnded, Operation, Outcome, StopReason, TaskResult,
@@ -78,10 +78,15 @@ pub(super) fn extended(event: &Event, extension: &Extension, released: String) -
             let tools = tools(&e.managed).map(|tools| format!("; managed by {tools}")).unwrap_or_default();
             format!("{released}{hooks}{tools}")
         }
-        (_, Extension::TaskStarted(terms)) => {
-            let restart = optional(&terms.restart, |restart| format!("restarts the {}", restart.kind.name()));
-            join([released, format!("timeout {}", short_seconds(terms.timeout_seconds)), restart])
+        (_, Extension::TaskStarted(e)) => {
+            let restart = optional(&e.restart, |restart| format!("restarts the {}", restart.kind.name()));
+            join([
+                released,
+                optional(&e.timeout_seconds, |limit| format!("timeout {}", short_seconds(*limit))),
+                restart,
+            ])
         }
+        (Event::ForeignChangeSeen(e), Extension::Refused(_)) => foreign_change(e, Some(extension)),
         (Event::TaskEnded(e), Extension::TaskEnded(result)) => task_ended(e, result),
         (Event::InstanceStartFailed(e), Extension::StartFailed(why)) => start_failed(e, Some(&why.ec2_message)),
         (Event::InstanceRebooted(e), Extension::RebootRefused(why)) => rebooted(e, Some(&why.ec2_message)),
@@ -149,7 +154,7 @@ pub(super) fn ended_without_pending_restart(recorded: &Recorded, history: &Histo
     let Some(Extension::TaskEnded(result)) = history.extension(recorded.revision) else { return false };
     let earlier = history.recorded().iter().rev().skip_while(|other| other.revision >= recorded.revision);
     let terms = earlier.filter_map(|other| history.extension(other.revision)).find_map(|extension| match extension {
-        Extension::TaskStarted(terms) => Some(terms),
+        Extension::TaskStarted(fields) => Some(fields),
         _ => None,
     });
     result.exit_code.is_some() && result.restart_pending.is_none() && terms.is_some_and(|terms| terms.restart.is_some())

@@ -28,11 +28,11 @@ use super::{ClusterHandle, Shared, Stop, Worker, neighbours, stop_changed};
 use crate::aggregate::{Decision, Inputs, Signals, Update};
 use crate::domain::ids::{ClusterName, Revision, UpdateId};
 use crate::domain::time::Moment;
-use crate::update::event::{Number, StepDelayed};
+use crate::update::event::StepDelayed;
 use crate::update::limits::LASTING;
+use crate::update::measurement::Measurement;
 use crate::update::observed::Observed;
 use crate::update::react::{Verdict, Waiting, serves_unheard};
-use crate::update::state::round_ms;
 use crate::views::trouble::STORE_AWAY;
 
 /// The interval at which the update's stream is polled. The subscription reports new events sooner, but can fail.
@@ -298,7 +298,7 @@ impl Driver {
             self.store_health.outages_recorded_until = to;
             let at = |moment| (self.worker.clock.wall() - now.since(moment)).strftime("%H:%M:%S");
             let detail = format!("the event store was unavailable for writes from {} to {} UTC", at(from), at(to));
-            let numbers = vec![Number { name: "seconds".into(), value: round_ms(to.since(from).as_secs_f64()) }];
+            let numbers = vec![Measurement::Seconds.of(to.since(from).as_secs_f64())];
             let fact = StepDelayed { reason: STORE_AWAY.into(), detail, numbers, ..waiting.into() };
             return self.record(fact).await;
         }

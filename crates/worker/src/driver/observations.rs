@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 
 use super::known_restarts::StartedProcesses;
-use crate::aggregate::ResolvedSpec;
+use crate::aggregate::{ResolvedSpec, Update};
 use crate::auto_scaling::survey_groups;
 use crate::domain::auto_scaling::{GroupInspection, GroupSurvey};
 use crate::domain::disk::Disk;
@@ -23,10 +23,10 @@ use crate::ports::{Clock, Fleet};
 use crate::survey::{SurveyRequest, survey_for, survey_planned};
 use crate::survey_details::survey_details;
 use crate::update::action::Call;
-use crate::update::event::{Event, PlannedMember, UpdatePlanned, UpdateRequested};
+use crate::update::event::{PlannedMember, UpdatePlanned, UpdateRequested};
 use crate::update::limits::SURVEY_TIMEOUT;
 use crate::update::observed::{FleetTrouble, InstanceSeen, Survey, SurveyedMember};
-use crate::update::state::{Body, Recorded, State, Step};
+use crate::update::state::{Recorded, State, Step};
 use crate::{ClusterHandle, Neighbours};
 
 /// The interval between surveys, which matches how often a node's gossip changes. Missing data either appears on its
@@ -46,8 +46,8 @@ pub(crate) struct Observations {
     started: StartedProcesses,
     /// The node processes that earlier updates started, once loaded.
     pub earlier_processes: Option<BTreeSet<ProcessId>>,
-    /// The disk that held each node's database before the node was stopped.
-    disks: BTreeMap<NodeName, Disk>,
+    /// A copy of [`Update::disk_before`], for a new `watch`.
+    disk_before: Option<(NodeName, Disk)>,
     /// The latest survey, which planning uses, and its time.
     survey: Option<(Moment, Survey)>,
     /// The Auto Scaling groups, as of that survey.
@@ -68,7 +68,7 @@ impl Observations {
         let details = self.watch.survey_details().clone();
         self.watch = ClusterWatch::new(nodes.keys().cloned());
         self.watch.set_survey_details(details);
-        self.disks.iter().for_each(|(node, disk)| self.watch.set_disk_before(node, Some(disk.clone())));
+        self.disk_before.iter().for_each(|(node, disk)| self.watch.set_disk_before(node, Some(disk.clone())));
         self.observer = Some(Observer::new(nodes, instances, handle, clock));
     }
 
@@ -99,19 +99,15 @@ impl Observations {
         self.observer.as_mut().and_then(|observer| observer.results.try_recv().ok())
     }
 
-    /// Tracks the process ids and disks that a recorded event names.
-    pub fn folded(&mut self, recorded: &Recorded) {
+    /// Tracks the process ids and the disk that `update` has after `recorded`.
+    pub fn folded(&mut self, recorded: &Recorded, update: &Update) {
         self.started.fold(recorded);
-        let Body::Event(event) = &recorded.body else { return };
-        if let Event::NodeSelected(selected) = &**event {
-            // The node's disk is unknown until its stop is recorded.
-            self.watch.set_disk_before(&selected.node, None);
-            self.disks.remove(&selected.node);
-        } else if let Event::InstanceStopRequested(stop) = &**event
-            && let Some(disk) = stop.disk()
-        {
-            self.watch.set_disk_before(&stop.node, Some(disk.clone()));
-            self.disks.insert(stop.node.clone(), disk);
+        if let Some((node, _)) = &self.disk_before {
+            self.watch.set_disk_before(node, None);
+        }
+        self.disk_before = update.disk_before().map(|(node, disk)| (node.clone(), disk.clone()));
+        if let Some((node, disk)) = &self.disk_before {
+            self.watch.set_disk_before(node, Some(disk.clone()));
         }
     }
 

@@ -969,7 +969,9 @@ impl Checker {
         if !self.nodes[n].is_emptied || kept != Some("yes") {
             return;
         }
-        let is_its_stop = |e: &&Entry| e.kind == "InstanceStopRequested" && e.text("node") == self.names[n];
+        let is_its_stop = |e: &&Entry| {
+            matches!(e.kind.as_str(), "InstanceStopRequested" | "TaskStarted") && e.text("node") == self.names[n]
+        };
         let stop = self.histories[&update].iter().rev().find(is_its_stop);
         let had = stop.and_then(|e| e.data.pointer("/baseline/nodeWriter")).and_then(Value::as_i64);
         let leader = w.leader().and_then(|l| w.own_writer(l));

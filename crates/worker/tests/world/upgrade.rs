@@ -3,6 +3,8 @@
 
 #[path = "upgrade/replay.rs"]
 mod replay;
+#[path = "upgrade/wording.rs"]
+mod wording;
 
 use std::collections::BTreeSet;
 use std::mem::discriminant;

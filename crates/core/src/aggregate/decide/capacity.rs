@@ -21,7 +21,7 @@ use crate::update::event::{
 use crate::update::limits::{
     DELAY_CALLS_AFTER, EC2_CALL_TIMEOUT, LASTING, NODE_TIMEOUT, SETTLE_AFTER, TAKE_OVER_QUIET,
 };
-use crate::update::react::types_to_start;
+use crate::update::react::start_types;
 use crate::update::state::{CAPACITY_NOT_HELD, CAPACITY_NOT_RELEASED, round_ms};
 
 const POLL_EVERY: Duration = Duration::from_secs(2);
@@ -189,7 +189,8 @@ impl Deciding<'_> {
         if !self.update.spec.hold_capacity || self.before_node_fails(node) {
             return None;
         }
-        let types = types_to_start(self.state, self.observed, node, self.now).unwrap_or_default();
+        let types =
+            start_types(self.state, &self.update.spec.operation, self.observed, node, self.now).unwrap_or_default();
         self.hold_capacity(node, &types).err().map(|blocked| *blocked)
     }
 

@@ -11,7 +11,7 @@ use crate::domain::ids::NodeName;
 use crate::domain::time::Moment;
 use crate::update::event::{Event, StepDelayed};
 use crate::update::observed::Observed;
-use crate::update::react::{Next, held_by_checks_for, touches_a_node};
+use crate::update::react::{disrupts_a_node, held_by_checks_for};
 use crate::update::state::{FROZEN, Step};
 
 /// Returns `None` if the node passes, and otherwise the step to take instead of selecting it.
@@ -114,16 +114,14 @@ impl Deciding<'_> {
 
     /// The plan's checks are repeated before each step that touches a serving node.
     pub(super) fn checks(&self) -> Option<Decision> {
-        if !touches_a_node(self.state, self.proposal) {
+        if !disrupts_a_node(self.state, self.proposed()) {
             return None;
         }
         let fresh = self.inputs.survey.filter(|(at, _)| self.now.since(*at) <= SURVEY_MAX_AGE);
         let observed = Observed { survey: fresh.map(|(_, survey)| survey), ..self.observed.clone() };
         let unanswered_for = self.inputs.survey_unanswered_for;
         let next = held_by_checks_for(self.state, &self.signals.setup.spec, &observed, unanswered_for, self.now)?;
-        if let Next::Record(events) = &next
-            && let [Event::UpdateParked(parked)] = &events[..]
-        {
+        if let [Event::UpdateParked(parked)] = next.events() {
             return Some(Decision::record(parked_at(Some(GateName::Checks), parked.clone())));
         }
         Some(next.into())
@@ -133,7 +131,7 @@ impl Deciding<'_> {
     /// before a node is touched, and is also made in advance while the previous node catches up.
     pub(super) fn survey_poll(&self, gates: &Gates<'_>) -> Option<Moment> {
         let aged = Moment(self.now.0.saturating_sub(SURVEY_EVERY));
-        if touches_a_node(self.state, self.proposal) && !gates.is_frozen() {
+        if disrupts_a_node(self.state, self.proposed()) && !gates.is_frozen() {
             return Some(aged);
         }
         let current = self.state.in_hand.as_ref().filter(|current| current.step >= Step::Rejoined)?;

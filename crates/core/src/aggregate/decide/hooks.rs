@@ -19,7 +19,7 @@ use crate::domain::ids::NodeName;
 use crate::domain::time::Moment;
 use crate::update::event::Event;
 use crate::update::limits::PERSON_AFTER;
-use crate::update::react::Next;
+use crate::update::react::Proposal;
 
 /// The number of attempts of `after_node` that use the short backoff. The update parks if they all fail.
 const QUICK_ATTEMPTS: u32 = 3;
@@ -268,7 +268,7 @@ impl Deciding<'_> {
             }
             let gate = Some(GateName::AfterNode);
             // If the node lifecycle has its own reason to park, that takes precedence.
-            let may_park = self.state.parked.is_none() || !matches!(self.proposal, Next::Wait(_));
+            let may_park = self.state.parked.is_none() || !matches!(self.proposal, Proposal::Wait(_));
             if is_exhausted && may_park && !self.is_parked(gate, HOOK_FAILED) {
                 let remedy = format!(
                     "{node} may still be drained; fix the cause, and the update continues automatically; to continue without after_node: `esdb-rollout retry {}`",

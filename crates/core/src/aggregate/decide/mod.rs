@@ -30,7 +30,7 @@ use crate::update::action::Call;
 use crate::update::event::{Event, UpdateParked};
 use crate::update::limits::TAKE_OVER_QUIET;
 use crate::update::observed::Observed;
-use crate::update::react::{Next, Waiting, answer, react_for, waiting};
+use crate::update::react::{Proposal, Waiting, answer, propose, waiting};
 use crate::update::state::State;
 
 impl Update {
@@ -40,11 +40,12 @@ impl Update {
         let unheld = groups::without_hold_tag(self, &inputs.observed);
         let for_lifecycle =
             Observed { instances: unheld.as_ref().unwrap_or(inputs.observed.instances), ..inputs.observed.clone() };
-        let proposal = react_for(&self.state, &inputs.signals.setup.spec, &for_lifecycle, now);
+        let refusal = self.current.refusal.as_ref();
+        let proposal = propose(&self.state, &inputs.signals.setup.spec, refusal, &for_lifecycle, now);
         let Inputs { observed, signals, .. } = inputs;
         let deciding =
             Deciding { update: self, state: &self.state, inputs, observed, signals, proposal: &proposal, now };
-        if self.state.plan.is_none() || self.state.end.is_some() || matches!(proposal, Next::Done(_)) {
+        if self.state.plan.is_none() || self.state.end.is_some() || matches!(proposal, Proposal::Done(_)) {
             return Directive { decision: deciding.accept(), polls: Polls::default() };
         }
         let gates = deciding.gates();
@@ -68,7 +69,7 @@ struct Deciding<'a> {
     observed: &'a Observed<'a>,
     signals: &'a Signals,
     /// What the node lifecycle would do next.
-    proposal: &'a Next,
+    proposal: &'a Proposal,
     now: Moment,
 }
 
@@ -77,7 +78,7 @@ impl Deciding<'_> {
         if let Some(execution) = self.due_group_call() {
             return Decision::Execute(execution);
         }
-        if let Next::Act(action) = self.proposal {
+        if let Proposal::Act(action) = self.proposal {
             let takes_down = matches!(action.call, Call::StopInstance { .. } | Call::RebootInstance { .. });
             return takes_down.then(|| self.read_back()).flatten().unwrap_or_else(|| Decision::Call(action.clone()));
         }
@@ -90,7 +91,7 @@ impl Deciding<'_> {
         }
         // Returning a node to service takes precedence over everything else.
         let is_out = self.state.in_hand.as_ref().is_some_and(|current| current.step.out_of_service());
-        let records = matches!(self.proposal, Next::Record(_));
+        let records = matches!(self.proposal, Proposal::Record(..));
         let restart = self.outstanding_restart();
         if is_out && records && restart.is_none() && !self.ends_the_update() {
             return self.lifecycle_step();
@@ -139,7 +140,7 @@ impl Deciding<'_> {
 
     /// The events that the lifecycle proposes.
     fn proposed(&self) -> &[Event] {
-        if let Next::Record(events) = self.proposal { events } else { &[] }
+        self.proposal.events()
     }
 
     /// The node that the lifecycle proposes to select.

@@ -7,16 +7,18 @@ use super::Deciding;
 use crate::aggregate::codes::TASK_FAILED;
 use crate::aggregate::signals::with_last_line;
 use crate::aggregate::{
-    AcceptedFields, Decision, Ec2Explanation, Extension, LastRun, NewEntry, Operation, Outcome, PlannedFields,
+    AcceptedFields, Decision, Ec2Explanation, Extension, LastRun, NewEntry, Operation, Outcome, PlannedFields, Refusal,
+    StopFields, TaskFields,
 };
-use crate::domain::ids::InstanceId;
+use crate::domain::disk::Disk;
+use crate::domain::ids::{InstanceId, NodeName};
 use crate::domain::words::without_code;
 use crate::update::event::{
     Event, InstanceStopRequested, NodeFailed, NodeRolledBack, NodeUpdated, TaskStarted, UpdateCancelled,
     UpdateSuperseded,
 };
 use crate::update::plan::{managed_nodes, seconds_per_node};
-use crate::update::react::{Next, ec2_message, unwanted_end};
+use crate::update::react::{Proposal, ec2_message, unwanted_end};
 use crate::update::state::{FOREIGN_CHANGE, InHand, ROLLED_BACK, Step};
 use crate::update::task::run_id;
 
@@ -47,14 +49,14 @@ impl Deciding<'_> {
 
     /// The lifecycle's proposal, adapted to this operation and its options.
     pub(super) fn lifecycle_step(&self) -> Decision {
-        let Next::Record(events) = self.proposal else { return self.proposal.clone().into() };
+        let Proposal::Record(events, refusal) = self.proposal else { return self.proposal.clone().into() };
         // For a selection, the gates have already run the checks.
         if let Some(blocked) = self.selected_node().is_none().then(|| self.checks()).flatten() {
             return blocked;
         }
         let mut entries: Vec<NewEntry> = self.probe_measurement().into_iter().chain(self.skipped_hooks()).collect();
         for event in events {
-            let entry = match self.adapt(event) {
+            let entry = match self.adapt(event, refusal.as_ref()) {
                 Ok(entry) => entry,
                 Err(blocked) => return *blocked,
             };
@@ -70,7 +72,7 @@ impl Deciding<'_> {
     }
 
     /// Adapts one lifecycle event to the operation. `Err`: the step to take instead.
-    fn adapt(&self, event: &Event) -> Result<NewEntry, Box<Decision>> {
+    fn adapt(&self, event: &Event, refusal: Option<&Refusal>) -> Result<NewEntry, Box<Decision>> {
         let Some(current) = &self.state.in_hand else {
             return Ok(self.unverified_scavenge_end(event).unwrap_or_else(|| event.clone()).into());
         };
@@ -88,7 +90,8 @@ impl Deciding<'_> {
                 self.task_started(task, current, stop)
             }
             (Event::InstanceStopRequested(stop), None) if current.started_type.is_none() => {
-                Event::from(self.with_capacity(stop)?).into()
+                let fields = self.disk(&current.node).map(|disk| Extension::StopRequested(StopFields { disk }));
+                NewEntry::Released(Box::new(self.with_capacity(stop)?.into()), fields)
             }
             (Event::InstanceStartFailed(failed), _) => {
                 let explanation = self.ec2_explanation(&failed.instance, &failed.code);
@@ -98,6 +101,7 @@ impl Deciding<'_> {
                 let explanation = reboot.code.as_ref().and_then(|code| self.ec2_explanation(&reboot.instance, code));
                 NewEntry::Released(Box::new(reboot.into()), explanation.map(Extension::RebootRefused))
             }
+            (change @ Event::ForeignChangeSeen(_), _) => NewEntry::with_refusal(change, refusal),
             (Event::CaughtUp(caught_up), _) => self.with_license(caught_up)?,
             (Event::NodeUpdated(updated), Some(task)) => self.node_result(task, current, updated).into(),
             (event, Some(task)) => self.noting_unfinished_task(task, current, event).into(),
@@ -109,14 +113,25 @@ impl Deciding<'_> {
         ec2_message(self.observed, instance, code).map(|ec2_message| Ec2Explanation { ec2_message })
     }
 
+    fn disk(&self, node: &NodeName) -> Option<Disk> {
+        self.observed.watch.node(node)?.disk().cloned()
+    }
+
     fn task_started(&self, task: &str, current: &InHand, stop: InstanceStopRequested) -> NewEntry {
         let InstanceStopRequested { node, instance, baseline, process, observed, .. } = stop;
         // An unresponsive node may respond again with the same process, which must not count as a restart.
         let last_seen = || Some(self.observed.watch.node(&node)?.last_own()?.process);
         let process = process.or_else(last_seen);
         let (attempt, run) = (current.next_attempt(Step::Rebooting), run_id(self.observed.update, current));
+        let terms = self.configured_terms();
+        let fields = TaskFields {
+            timeout_seconds: terms.map(|terms| terms.timeout_seconds),
+            restart: terms.and_then(|terms| terms.restart),
+            disk: self.disk(&node),
+        };
+        let fields = (fields != TaskFields::default()).then_some(fields);
         let started = TaskStarted { node, attempt, instance, task: task.to_owned(), run, baseline, process, observed };
-        NewEntry::Released(Box::new(started.into()), self.configured_terms().map(Extension::TaskStarted))
+        NewEntry::Released(Box::new(started.into()), fields.map(Extension::TaskStarted))
     }
 
     /// The last run of the current node's task, ignoring runs that never started.

@@ -15,7 +15,7 @@ use crate::domain::cluster::NodeState;
 use crate::domain::ids::NodeName;
 use crate::domain::time::{Moment, lasting};
 use crate::update::event::{Event, TagRequested};
-use crate::update::react::Next;
+use crate::update::react::Proposal;
 use crate::update::state::{INSTANCE_TERMINATED, InHand, Step, round_ms};
 
 /// Whether the event marks the node as back in service, or ends its update.
@@ -51,7 +51,7 @@ impl Deciding<'_> {
     fn restart_before_rerun(&self, task: &str) -> Option<Decision> {
         let current = self.state.in_hand.as_ref().filter(|current| !current.step.out_of_service())?;
         let pending = self.update.task.restart.as_ref()?;
-        if !matches!(self.proposal, Next::Wait(waiting) if !waiting.for_another) {
+        if !matches!(self.proposal, Proposal::Wait(waiting) if !waiting.for_another) {
             return None;
         }
         if self.own_entry(&current.node).is_none() {

@@ -14,7 +14,7 @@ use crate::domain::instance::InstanceState;
 use crate::domain::time::Moment;
 use crate::update::event::{Evidence, TaskEnded};
 use crate::update::observed::InstanceSeen;
-use crate::update::react::{Next, is_put_off};
+use crate::update::react::{Proposal, is_put_off};
 use crate::update::state::{INTERRUPTED, InHand, NOT_BEGUN, OUTCOME_UNKNOWN, PUT_OFF, TASK_RUNS};
 
 /// Backoff before a task is retried after a transient refusal.
@@ -98,7 +98,7 @@ impl Deciding<'_> {
 
     /// The next step of the task, while the lifecycle waits for it.
     pub(super) fn task_step(&self) -> Option<Decision> {
-        let task = self.open_task().filter(|_| matches!(self.proposal, Next::Wait(w) if w.code == TASK_RUNS))?;
+        let task = self.open_task().filter(|_| matches!(self.proposal, Proposal::Wait(w) if w.code == TASK_RUNS))?;
         if let Operation::Scavenge(_) = self.update.spec.operation {
             return Some(self.scavenge_step(task, self.stopped_instance(task.current).is_some()));
         }

@@ -1,6 +1,7 @@
 //! The parts of an update's state outside the node lifecycle. Each depends only on the stream.
 
 mod capacity;
+mod current_node;
 mod groups;
 mod hooks;
 mod overrides;
@@ -12,6 +13,7 @@ mod task;
 use std::time::Duration;
 
 pub(super) use capacity::*;
+pub(super) use current_node::*;
 pub(super) use groups::*;
 pub(super) use hooks::*;
 pub(super) use overrides::*;

@@ -6,6 +6,7 @@ use super::{Folded, ends_a_node_update};
 use crate::aggregate::codes::HOOK_FAILED;
 use crate::aggregate::{Extension, GateName, Hook, Outcome};
 use crate::update::event::{Event, UpdateParked};
+use crate::update::old_streams::is_health_hook_by_text;
 use crate::update::state::{State, WRITE_GAP};
 
 #[derive(Clone, Debug, Default)]
@@ -52,12 +53,11 @@ impl Overrides {
     }
 }
 
-/// Infers the gate from an event of an older worker, which did not record it. Those workers used one code for both
-/// `before_node` and `while_out`, so only the message distinguishes the two.
+/// Infers the gate from an event of an older worker, which did not record it.
 fn gate_of_older_worker(parked: &UpdateParked) -> Option<GateName> {
     match parked.code.as_str() {
         WRITE_GAP => Some(GateName::WriteGap),
-        HOOK_FAILED if parked.found.contains(" says no, so that ") => Some(GateName::WhileOut),
+        HOOK_FAILED if is_health_hook_by_text(parked) => Some(GateName::WhileOut),
         HOOK_FAILED => Some(GateName::BeforeNode),
         _ => None,
     }

@@ -52,7 +52,7 @@ impl TaskState {
                 (self.run, self.restart, self.may_have_run) = (None, None, false);
             }
             (Some(Event::TaskStarted(e)), extension) => {
-                let terms = if let Some(Extension::TaskStarted(terms)) = extension { Some(*terms) } else { None };
+                let terms = if let Some(Extension::TaskStarted(fields)) = extension { fields.terms() } else { None };
                 let announced = folded.intent_record();
                 self.run =
                     Some(TaskRun { id: e.run, announced, terms, node_responded: e.baseline.is_some(), ended: None });

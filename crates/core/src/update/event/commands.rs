@@ -150,6 +150,11 @@ stored! {
 }
 
 impl UpdateRequested {
+    /// Whether the request applies to `node`.
+    pub(crate) fn selects(&self, node: &NodeName) -> bool {
+        self.nodes.as_ref().is_none_or(|nodes| nodes.contains(node))
+    }
+
     /// The progress of `node` in the previous run, if the request includes it.
     pub fn resumed(&self, node: &NodeName) -> Option<&ResumedNode> {
         self.resumes.iter().flatten().find(|r| &r.node == node)

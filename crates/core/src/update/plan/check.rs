@@ -239,10 +239,6 @@ impl CheckInput<'_> {
     }
 }
 
-pub(super) fn is_selected(request: &UpdateRequested, node: &NodeName) -> bool {
-    request.nodes.as_ref().is_none_or(|nodes| nodes.contains(node))
-}
-
 /// One member, as the input of a per-node check.
 pub(super) struct NodeInput<'a> {
     pub name: &'a NodeName,

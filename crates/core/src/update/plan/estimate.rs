@@ -6,7 +6,6 @@ use super::check::CheckInput;
 use super::finding::Finding;
 use crate::domain::ids::NodeName;
 use crate::domain::words::count;
-use crate::update::event::UpdatePlanned;
 use crate::update::observed::{PastChange, Survey};
 use crate::update::state::round_ms;
 
@@ -30,23 +29,6 @@ pub(crate) fn seconds_per_node(survey: &Survey, nodes: &[NodeName]) -> Option<f6
     (!predicted.is_empty()).then(|| round_ms(predicted.values().sum::<f64>() / predicted.len() as f64))
 }
 
-/// The prefix of the estimate in a check's text.
-const ESTIMATE_PREFIX: &str = "one node out of service for ";
-
-/// The same prefix in plans that earlier releases stored.
-const RELEASED_ESTIMATE_PREFIX: &str = "one node short for ";
-
-/// Parses the predicted mean seconds out of service per node from a check's text. This is the fallback for plans that
-/// lack `secondsPerNode`.
-pub fn foretold(plan: &UpdatePlanned) -> Option<f64> {
-    let mut minutes = plan.checks.iter().filter_map(|check| {
-        let estimate =
-            [ESTIMATE_PREFIX, RELEASED_ESTIMATE_PREFIX].iter().find_map(|prefix| check.found.strip_prefix(prefix))?;
-        estimate.split(' ').next()?.parse::<f64>().ok()
-    });
-    minutes.next().map(|all| all * 60.0 / plan.order.len().max(1) as f64)
-}
-
 pub(super) fn time_out_of_service(input: &CheckInput<'_>) -> Finding {
     let operation = input.spec.operation();
     let kind = operation.task_name().map_or_else(|| "update".to_owned(), |task| format!("`{task}` update"));
@@ -61,7 +43,7 @@ pub(super) fn time_out_of_service(input: &CheckInput<'_>) -> Finding {
     let all: f64 = predicted.values().sum();
     let longest = predicted.values().copied().fold(0.0, f64::max);
     Finding::passed(format!(
-        "{ESTIMATE_PREFIX}{:.1} minutes in total, at most {:.1} at a time, based on {}",
+        "one node out of service for {:.1} minutes in total, at most {:.1} at a time, based on {}",
         all / 60.0,
         longest / 60.0,
         count(past.len(), "previous node update")

@@ -26,6 +26,7 @@ mod scavenge;
 mod server;
 mod waiver;
 
+pub use super::old_streams::foretold;
 pub use assess::{Assessment, ForetoldStep, Planning, assess, check_again, plan};
 pub(crate) use assess::{check_again_for, plan_for};
 pub use auto_scaling::{GROUP_CHECK, VOLUME_CHECK};
@@ -33,7 +34,6 @@ pub(crate) use automation::managed_nodes;
 pub use catalogue::{CATALOGUE, find, reason};
 pub use check::{Check, Theme};
 pub use compat::to_be_done;
-pub use estimate::foretold;
 pub(crate) use estimate::seconds_per_node;
 pub(crate) use order::Standing;
 pub use order::rank;

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use super::check::is_selected;
 use crate::domain::catch_up::{NotCaughtUp, level};
 use crate::domain::ids::NodeName;
 use crate::domain::time::Moment;
@@ -80,7 +79,7 @@ fn sorted<K: Ord>(
     members: &[PlannedMember],
     key: impl Fn(&PlannedMember) -> K,
 ) -> Vec<NodeName> {
-    let mut order: Vec<&PlannedMember> = members.iter().filter(|m| is_selected(request, &m.node)).collect();
+    let mut order: Vec<&PlannedMember> = members.iter().filter(|m| request.selects(&m.node)).collect();
     order.sort_by_cached_key(|m| (key(m), m.node.clone()));
     order.into_iter().map(|m| m.node.clone()).collect()
 }

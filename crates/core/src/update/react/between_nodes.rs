@@ -2,15 +2,16 @@
 //! `select.rs` selects the next node.
 
 use super::super::event::*;
+use super::super::measurement::Measurement;
 use super::super::state::{
     DATA_LOST, DWELLING, INSTANCE_NOT_THE_NODES, INSTANCE_TERMINATED, OTHER_OFF, OTHER_TERMINATED, round_ms,
 };
 use super::end::{HELD_AFTER_FAILURE, end, not_running};
 use super::pre_stop_checks::UNEXPECTED_MEMBER;
-use super::{Next, UpdateContext, number, record};
+use super::{Proposal, UpdateContext, record};
 
 impl UpdateContext<'_> {
-    pub(super) fn between_nodes(&self) -> Next {
+    pub(super) fn between_nodes(&self) -> Proposal {
         let (state, observed) = (self.state, self.observed);
         if let Some(end) = end(state, observed, self.now) {
             return record(end);
@@ -41,11 +42,11 @@ impl UpdateContext<'_> {
 
     /// Waits for the requested delay between nodes. The delay follows every node update, even if that node's result has
     /// since been cleared for a retry.
-    fn delay_between_nodes(&self) -> Option<Next> {
+    fn delay_between_nodes(&self) -> Option<Proposal> {
         let dwell = self.state.request.as_ref().filter(|_| !self.state.goes_back())?.dwell_seconds?;
         // Measured on the monotonic clock, because the wall clock can be set back by hours.
         let waited = self.now.since(self.state.turn_ended?).as_secs_f64();
-        let left = vec![number("seconds left", round_ms(dwell - waited))];
+        let left = vec![Measurement::SecondsLeft.of(round_ms(dwell - waited))];
         (waited < dwell).then(|| self.delayed(DWELLING, "waiting for the requested delay between nodes", left))
     }
 

@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use super::super::event::*;
 use super::super::limits::{CATCH_UP_STALL, LASTING, SUPERVISED_STARTS};
+use super::super::measurement::Measurement;
 use super::super::observed::InstanceSeen;
 use super::super::safety;
 use super::super::state::{DATA_LOST, FOREIGN_STOP, round_ms};
 use super::unresponsive::{BOOTING, NODE_SILENT};
-use super::{Next, NodeContext, number, record};
+use super::{NodeContext, Proposal, record};
 use crate::domain::agreement::{Agreement, in_words};
 use crate::domain::catch_up::{DataJudgement, DataKept, Delay, NotCaughtUp, judge_data, level};
 use crate::domain::cluster::NodeState;
@@ -24,7 +25,7 @@ const DISK_REPORT_TIMEOUT: Duration = Duration::from_secs(20);
 
 impl NodeContext<'_> {
     /// Detects that the instance was stopped or terminated externally after its start.
-    pub(super) fn external_stop_or_termination(&self, seen: &InstanceSeen) -> Option<Next> {
+    pub(super) fn external_stop_or_termination(&self, seen: &InstanceSeen) -> Option<Proposal> {
         match seen.instance.state {
             InstanceState::Stopped | InstanceState::Stopping if seen.times >= 2 => {
                 let (found, observed) = (attributed(&seen.instance), self.ec2_evidence(seen));
@@ -71,7 +72,7 @@ impl NodeContext<'_> {
     }
 
     /// Waits until the node has caught up, all members agree on the leader, and the node reports that it is ready.
-    pub(super) fn rejoined(&self) -> Next {
+    pub(super) fn rejoined(&self) -> Proposal {
         let Some(seen) = self.description() else { return self.no_description() };
         if let Some(next) = self.external_stop_or_termination(seen) {
             return next;
@@ -94,7 +95,7 @@ impl NodeContext<'_> {
         let gone = self.terminated_members().map(|m| m.node.clone()).collect();
         let agreement = self.cluster.agreement_without(&gone);
         let Agreement::Yes { epoch, .. } = agreement else { return self.agreement_awaited(&agreement, since) };
-        let numbers = vec![number("seconds", since.as_secs_f64())];
+        let numbers = vec![Measurement::Seconds.of(since.as_secs_f64())];
         if track.live.map(|(_, live)| live) != Some(true) {
             let detail = "the node has caught up, but does not report ready yet (/health/live)";
             return self.wait_then_record("healthAwaited", detail.to_owned(), since);
@@ -120,11 +121,11 @@ impl NodeContext<'_> {
     }
 
     /// Waits, and records a delay after [`LASTING`]. Gossip normally settles within seconds of a change.
-    fn wait_then_record(&self, code: &'static str, detail: String, since: Duration) -> Next {
-        Next::Wait(self.waiting(code, detail, vec![number("seconds", since.as_secs_f64())], since > LASTING))
+    fn wait_then_record(&self, code: &'static str, detail: String, since: Duration) -> Proposal {
+        Proposal::Wait(self.waiting(code, detail, vec![Measurement::Seconds.of(since.as_secs_f64())], since > LASTING))
     }
 
-    fn agreement_awaited(&self, agreement: &Agreement, since: Duration) -> Next {
+    fn agreement_awaited(&self, agreement: &Agreement, since: Duration) -> Proposal {
         // Agreement may be impossible because a member was stopped externally.
         let off = self.externally_stopped_node(Some(&self.current.node));
         if let Some((member, found)) = off.filter(|_| since > LASTING) {
@@ -168,22 +169,22 @@ impl NodeContext<'_> {
     }
 
     /// Waits for a node that has not caught up yet.
-    fn await_catch_up(&self, seen: &InstanceSeen, track: &NodeTrack, why: &NotCaughtUp, since: Duration) -> Next {
+    fn await_catch_up(&self, seen: &InstanceSeen, track: &NodeTrack, why: &NotCaughtUp, since: Duration) -> Proposal {
         if *why == NotCaughtUp::Silent {
             let silent = track.silent_since.map_or(Duration::ZERO, |at| self.now.since(at));
             let is_long = silent > self.observed.policy.first_answer_timeout;
             return self.unreachable().or_else(|| self.tls_failed(seen)).unwrap_or_else(|| match is_long {
                 true => self.handle_unresponsive(seen, silent),
-                false => self.wait(NODE_SILENT, BOOTING, vec![number("seconds", silent.as_secs_f64())]),
+                false => self.wait(NODE_SILENT, BOOTING, vec![Measurement::Seconds.of(silent.as_secs_f64())]),
             });
         }
         let behind = if let NotCaughtUp::Behind(d) = why { d.replication.duration() } else { Duration::ZERO };
         let leader = self.observed.watch.samples().writer();
         let bytes = leader.zip(self.own_entry()).map_or(0, |(leader, own)| (leader - own.writer).max(0));
         let numbers = vec![
-            number("seconds", since.as_secs_f64()),
-            number("seconds behind", behind.as_secs_f64()),
-            number("bytes behind", bytes as f64),
+            Measurement::Seconds.of(since.as_secs_f64()),
+            Measurement::SecondsBehind.of(behind.as_secs_f64()),
+            Measurement::BytesBehind.of(bytes as f64),
         ];
         self.wait("catchingUp", format!("{} {why}", self.current.node), numbers)
     }

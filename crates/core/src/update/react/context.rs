@@ -5,12 +5,15 @@ use std::ops::Deref;
 use super::super::action::CallOutcome;
 use super::super::event::*;
 use super::super::limits::{PERSON_AFTER, UNSEEN_AFTER};
+use super::super::measurement::Measurement;
 use super::super::observed::{InstanceSeen, Observed};
+use super::super::old_streams::refusal_by_text;
+use super::super::refusal::Refusal;
 use super::super::safety::Scene;
 use super::super::spec::Operation;
 use super::super::state::{InHand, State, Step, round_ms};
 use super::parking::parked;
-use super::{Next, Waiting, number, waiting};
+use super::{Proposal, Waiting, waiting};
 use crate::domain::cluster::MemberEntry;
 use crate::domain::ec2::{in_its_words, readable_message};
 use crate::domain::ids::{InstanceId, NodeName};
@@ -22,6 +25,8 @@ use crate::domain::time::{Moment, lasting};
 pub(super) struct UpdateContext<'a> {
     pub state: &'a State,
     pub operation: &'a Operation,
+    /// The last refusal in the stream, unless an older worker recorded it.
+    pub refusal: Option<&'a Refusal>,
     pub observed: &'a Observed<'a>,
     pub cluster: Scene<'a>,
     pub now: Moment,
@@ -32,12 +37,12 @@ impl UpdateContext<'_> {
         waiting(self.state, code, detail, numbers, delay)
     }
 
-    pub(super) fn wait(&self, code: &'static str, detail: impl Into<String>, numbers: Vec<Number>) -> Next {
-        Next::Wait(self.waiting(code, detail.into(), numbers, false))
+    pub(super) fn wait(&self, code: &'static str, detail: impl Into<String>, numbers: Vec<Number>) -> Proposal {
+        Proposal::Wait(self.waiting(code, detail.into(), numbers, false))
     }
 
-    pub(super) fn delayed(&self, code: &'static str, detail: impl Into<String>, numbers: Vec<Number>) -> Next {
-        Next::Wait(self.waiting(code, detail.into(), numbers, true))
+    pub(super) fn delayed(&self, code: &'static str, detail: impl Into<String>, numbers: Vec<Number>) -> Proposal {
+        Proposal::Wait(self.waiting(code, detail.into(), numbers, true))
     }
 
     /// Like [`Self::delayed`], but the delay is attributed to `node` instead of the current node.
@@ -47,12 +52,12 @@ impl UpdateContext<'_> {
         code: &'static str,
         detail: String,
         numbers: Vec<Number>,
-    ) -> Next {
-        Next::Wait(Waiting { node: Some(node.clone()), ..self.waiting(code, detail, numbers, true) })
+    ) -> Proposal {
+        Proposal::Wait(Waiting { node: Some(node.clone()), ..self.waiting(code, detail, numbers, true) })
     }
 
     /// Parks the update, which sends one alert, and waits for an operator.
-    pub(super) fn parked(&self, code: &'static str, found: String, remedy: &str) -> Next {
+    pub(super) fn parked(&self, code: &'static str, found: String, remedy: &str) -> Proposal {
         parked(self.state, code, found, remedy)
     }
 
@@ -81,7 +86,7 @@ impl<'a> Deref for NodeContext<'a> {
 }
 
 impl NodeContext<'_> {
-    pub(super) fn react(&self) -> Next {
+    pub(super) fn react(&self) -> Proposal {
         let step = self.current.step;
         if !step.out_of_service()
             && step != Step::CaughtUp
@@ -91,16 +96,16 @@ impl NodeContext<'_> {
         }
         let next = self.decide_step();
         match next {
-            Next::Wait(waiting) if step.out_of_service() && step < Step::Started => {
+            Proposal::Wait(waiting) if step.out_of_service() && step < Step::Started => {
                 self.escalate_if_undescribed(waiting)
             }
-            Next::Wait(_) | Next::Act(_) | Next::Record(_) | Next::Done(_) => next,
+            Proposal::Wait(_) | Proposal::Act(_) | Proposal::Record(..) | Proposal::Done(_) => next,
         }
     }
 
     /// Escalates a wait while the node is down and EC2 is not describing its instance: records the delay, offers the
     /// update to a worker that can reach EC2, and parks if the problem persists.
-    fn escalate_if_undescribed(&self, original: Waiting) -> Next {
+    fn escalate_if_undescribed(&self, original: Waiting) -> Proposal {
         let trouble = self.observed.fleet_trouble;
         let why = trouble.map_or("EC2 no longer describes its instance", |t| &t.why);
         // Count from the takeover at the earliest, because this worker was not polling before it.
@@ -108,7 +113,7 @@ impl NodeContext<'_> {
         let since = self.description().map_or(held, |seen| seen.at).max(held).max(self.current.step_seen);
         let age = self.now.since(since);
         if age <= UNSEEN_AFTER {
-            return Next::Wait(original);
+            return Proposal::Wait(original);
         }
         let is_parked = self.state.parked.is_some();
         if age > PERSON_AFTER && !is_parked {
@@ -121,10 +126,10 @@ impl NodeContext<'_> {
             );
             return self.parked("instanceUnseen", found, &remedy);
         }
-        let numbers = vec![number("seconds", age.as_secs_f64())];
+        let numbers = vec![Measurement::Seconds.of(age.as_secs_f64())];
         let recorded =
             if is_parked { original } else { self.waiting("describingInstances", why.to_owned(), numbers, true) };
-        Next::Wait(Waiting { for_another: trouble.is_some(), ..recorded })
+        Proposal::Wait(Waiting { for_another: trouble.is_some(), ..recorded })
     }
 
     /// Whether this update has taken the instance down: the stop is recorded as complete, or EC2 reports it.
@@ -137,6 +142,22 @@ impl NodeContext<'_> {
     pub(super) fn unexpected_state(&self, what: &str, found: String, expected: &str, observed: Vec<Evidence>) -> Event {
         let (node, attempt, expected) = (self.node(), self.current.attempt, expected.to_owned());
         ForeignChangeSeen { node, attempt, what: what.to_owned(), found, expected, observed }.into()
+    }
+
+    /// Records that the instance was not stopped or not tagged.
+    pub(super) fn record_refusal(
+        &self,
+        what: &str,
+        refusal: Refusal,
+        expected: &str,
+        observed: Vec<Evidence>,
+    ) -> Proposal {
+        Proposal::Record(vec![self.unexpected_state(what, refusal.to_string(), expected, observed)], Some(refusal))
+    }
+
+    /// The refusal that the state holds as the text `found`.
+    pub(super) fn recorded_refusal(&self, found: &str) -> Refusal {
+        self.refusal.cloned().unwrap_or_else(|| refusal_by_text(found))
     }
 
     pub(super) fn node(&self) -> NodeName {
@@ -181,7 +202,7 @@ impl NodeContext<'_> {
         error.into_iter().chain(self.ec2_evidence(seen)).collect()
     }
 
-    pub(super) fn no_description(&self) -> Next {
+    pub(super) fn no_description(&self) -> Proposal {
         match self.observed.fleet_trouble {
             Some(trouble) => self.delayed("describingInstances", &trouble.why, vec![]),
             None => self.wait("describingInstances", "EC2 has not described the instance yet", vec![]),

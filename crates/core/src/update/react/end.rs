@@ -7,7 +7,7 @@ use super::super::limits::FENCE_UNSEEN_MAX;
 use super::super::observed::Observed;
 use super::super::state::{HISTORY_ILLEGAL_REMEDY, State, round_ms};
 use super::parking::parked;
-use super::{Next, UpdateContext, record};
+use super::{Proposal, UpdateContext, record};
 use crate::domain::ids::NodeName;
 use crate::domain::instance::InstanceState;
 use crate::domain::time::Moment;
@@ -67,7 +67,7 @@ pub(crate) fn unwanted_end(state: &State, observed: &Observed<'_>, now: Moment) 
 
 /// Handles an update with an invalid history: it stays parked until an operator cancels it. The final event lists the
 /// nodes that are not running, because an event that could not be applied may have stopped one.
-pub(super) fn broken(state: &State, observed: &Observed<'_>, why: &str, now: Moment) -> Next {
+pub(super) fn broken(state: &State, observed: &Observed<'_>, why: &str, now: Moment) -> Proposal {
     match &state.cancelled {
         Some(cancel) => record(cancelled(state, observed, cancel, now)),
         None => parked(state, "historyIllegal", why.to_owned(), HISTORY_ILLEGAL_REMEDY),
@@ -98,12 +98,14 @@ pub(super) fn end(state: &State, observed: &Observed<'_>, now: Moment) -> Option
 
 /// Delays a final event, or the park after a failure, until EC2 has described every instance, because both report which
 /// nodes are running. The wait is limited: EC2 stops describing an instance an hour after its termination.
-pub(super) fn await_descriptions_before_end(next: Next, at: &UpdateContext<'_>) -> Next {
+pub(super) fn await_descriptions_before_end(next: Proposal, at: &UpdateContext<'_>) -> Proposal {
     let reports_node_states = |f: &Event| {
         f.ends_the_update() || matches!(f, Event::UpdateParked(parked) if parked.code == HELD_AFTER_FAILURE)
     };
     let waited = at.state.last_seen.map_or(Duration::ZERO, |last| at.now.since(last));
-    if !matches!(&next, Next::Record(facts) if facts.iter().any(reports_node_states)) || waited > FENCE_UNSEEN_MAX {
+    if !matches!(&next, Proposal::Record(facts, _) if facts.iter().any(reports_node_states))
+        || waited > FENCE_UNSEEN_MAX
+    {
         return next;
     }
     let mut known = at.cluster.plan.members.iter().filter(|m| m.instance.is_known());

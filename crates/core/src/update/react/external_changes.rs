@@ -5,17 +5,15 @@ use super::super::event::*;
 use super::super::limits::SETTLE_AFTER;
 use super::super::observed::InstanceSeen;
 use super::super::state::{
-    FENCE_NOT_WRITTEN, FENCED_BY_ANOTHER, FOREIGN_START, FOREIGN_STOP, FOREIGN_TYPE, ForeignChange,
-    INSTANCE_NOT_THE_NODES, OTHER_OFF, SERVER_LICENSE, SERVER_VERSION, STOP_NOT_DONE, State, TURNED_BACK,
+    FOREIGN_START, FOREIGN_STOP, FOREIGN_TYPE, ForeignChange, OTHER_OFF, SERVER_LICENSE, SERVER_VERSION, State,
 };
-use super::{Next, UpdateContext};
+use super::{Proposal, UpdateContext};
 use crate::domain::ec2::attributed;
 use crate::domain::ids::NodeName;
 use crate::domain::instance::InstanceState;
 
-/// Describes the `ForeignChangeSeen` event that has this `what` and `found`.
-pub fn change_in_words(what: &str, found: &str) -> String {
-    let after = |code: &str| found.strip_prefix(code).map(|rest| rest.trim_start_matches(": "));
+/// Describes the external change that has this `what` and `found`.
+pub(crate) fn describe_change(what: &str, found: &str) -> String {
     match what {
         // `found` includes who stopped the instance, if EC2 reports that.
         FOREIGN_STOP => format!("the instance was found {found}"),
@@ -23,15 +21,6 @@ pub fn change_in_words(what: &str, found: &str) -> String {
         FOREIGN_START => {
             format!("the instance was started outside this update before its change was applied; it is {found}")
         }
-        STOP_NOT_DONE if found == TURNED_BACK => "the stop was aborted; the node is unchanged".to_owned(),
-        STOP_NOT_DONE => match after(INSTANCE_NOT_THE_NODES) {
-            Some(stopped) => format!("{stopped}, but the node kept responding: it runs on another machine"),
-            None => format!("EC2 did not stop the instance: {found}"),
-        },
-        FENCE_NOT_WRITTEN => match after(FENCED_BY_ANOTHER) {
-            Some(tagged) => format!("another update may be running on this cluster: {tagged}"),
-            None => format!("the instance could not be tagged: {found}"),
-        },
         _ => found.to_owned(),
     }
 }
@@ -83,7 +72,7 @@ impl<'a> UpdateContext<'a> {
             }
             _ => String::new(),
         };
-        format!("{node}: {}{advice}", change_in_words(what, found))
+        format!("{node}: {}{advice}", describe_change(what, found))
     }
 
     /// Evidence for an external change of the instance type.
@@ -126,7 +115,7 @@ impl<'a> UpdateContext<'a> {
     }
 
     /// Parks the update until an operator starts an instance that was stopped externally. The update never starts it.
-    pub(super) fn park_until_started(&self, member: &PlannedMember, found: String) -> Next {
+    pub(super) fn park_until_started(&self, member: &PlannedMember, found: String) -> Proposal {
         let start = format!("start it: `aws ec2 start-instances --instance-ids {}`", member.instance);
         self.parked(OTHER_OFF, found, &format!("{start}; the update then continues automatically"))
     }

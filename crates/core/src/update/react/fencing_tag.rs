@@ -10,10 +10,12 @@ use std::time::Duration;
 use super::super::action::Call;
 use super::super::event::*;
 use super::super::limits::{ACT_WINDOW, CALL_TRIES_MAX, EC2_CALL_TIMEOUT, FENCE_APART, FENCE_FRESH, FENCE_PATIENCE};
+use super::super::measurement::Measurement;
 use super::super::observed::InstanceSeen;
-use super::super::state::{FENCE_NOT_WRITTEN, FENCED_BY_ANOTHER, Step, round_ms};
-use super::intent::{CALLED_OFF, STORE_SLOW, UNANSWERED, refusal};
-use super::{Next, NodeContext, number, record};
+use super::super::refusal::Refusal;
+use super::super::state::{FENCE_NOT_WRITTEN, FENCED_BY_ANOTHER, Step, TAG_REMOVED, round_ms};
+use super::intent::{CALLED_OFF, STORE_SLOW, UNANSWERED};
+use super::{NodeContext, Proposal, record, record_all};
 use crate::domain::ec2::{CallClass, classify};
 use crate::domain::ids::{InstanceType, Revision};
 use crate::domain::instance::{FENCE_TAG, InstanceState, is_fence_of};
@@ -30,23 +32,15 @@ enum TagOwner<'a> {
     OtherUpdate(&'a str),
 }
 
-/// The code that is recorded when the tag disappears after every write.
-const TAG_REMOVED: &str = "tagRemoved";
-
-/// What older workers recorded in place of [`TAG_REMOVED`].
-const RELEASED_TAG_REMOVED: &str = "something removes the tag";
-
 /// EC2 usually shows an accepted change within this time.
 const SHOWN_WITHIN: Duration = Duration::from_secs(10);
 
 impl NodeContext<'_> {
     /// The failure code and remedy for a node whose instance could not be tagged.
-    pub(super) fn why_not_tagged(&self, found: &str) -> (&'static str, String) {
+    pub(super) fn why_not_tagged(&self, refusal: &Refusal) -> (&'static str, String) {
         let again = self.try_again();
-        if let Some(rest) = found.strip_prefix(FENCED_BY_ANOTHER) {
-            let tagged = without_code(rest.trim_start_matches(": "));
-            // The text starts with the instance id.
-            let instance = tagged.split(' ').next().unwrap_or_default();
+        if let Some(instance) = &refusal.tagged_instance {
+            let tagged = without_code(refusal.message.as_deref().unwrap_or_default());
             let remedy = format!(
                 "{tagged}: another update may be running on this cluster; find out who owns the tag; only if that \
                  update is no longer running, remove the tag: `aws ec2 delete-tags --resources {instance} --tags \
@@ -54,10 +48,10 @@ impl NodeContext<'_> {
             );
             return (FENCED_BY_ANOTHER, remedy);
         }
-        let code = found.split(':').next().unwrap_or_default();
+        let code = refusal.code.as_str();
         let repair = match (code, classify(code)) {
             (STORE_SLOW, _) => "check the event store's nodes for a slow disk or a heavy write load",
-            (TAG_REMOVED | RELEASED_TAG_REMOVED, _) => {
+            (TAG_REMOVED, _) => {
                 "find out what removes it, such as Terraform (see the provider's ignore_tags) or an AWS Config rule, \
                  and exempt this tag"
             }
@@ -71,7 +65,7 @@ impl NodeContext<'_> {
             (_, CallClass::Denied | CallClass::Terminal) => "grant the worker's role ec2:CreateTags and ec2:DeleteTags",
         };
         let unfenced = "or disable tagging (fence = false for the cluster in the worker's configuration)";
-        let found = format!("the instance could not be tagged {FENCE_TAG} ({found})");
+        let found = without_code(&format!("the instance could not be tagged {FENCE_TAG} ({refusal})"));
         (FENCE_NOT_WRITTEN, format!("{found}; {repair}, {unfenced}, then {again}"))
     }
 
@@ -106,7 +100,7 @@ impl NodeContext<'_> {
 
     /// Blocks while any instance of the cluster has another update's tag. After [`FENCE_PATIENCE`] the current node
     /// fails, and stays in service.
-    pub(super) fn fenced_by_another(&self) -> Option<Next> {
+    pub(super) fn fenced_by_another(&self) -> Option<Proposal> {
         if !self.observed.policy.fence {
             return None;
         }
@@ -117,13 +111,14 @@ impl NodeContext<'_> {
         let found = format!("{} of {} is tagged {FENCE_TAG} = {value}", seen.instance.id, member.node);
         let since = self.now.since(seen.fence_since);
         if since > FENCE_PATIENCE {
-            return Some(self.not_tagged(FENCED_BY_ANOTHER, &found));
+            let tagged_instance = Some(seen.instance.id.clone());
+            return Some(self.not_tagged(Refusal { tagged_instance, ..Refusal::new(FENCED_BY_ANOTHER, &found) }));
         }
-        Some(self.delayed(FENCED_BY_ANOTHER, found, vec![number("seconds", since.as_secs_f64())]))
+        Some(self.delayed(FENCED_BY_ANOTHER, found, vec![Measurement::Seconds.of(since.as_secs_f64())]))
     }
 
     /// Tags the instance before the stop. Returns `None` once the tag is confirmed.
-    pub(super) fn ensure_tagged(&self, seen: &InstanceSeen) -> Option<Next> {
+    pub(super) fn ensure_tagged(&self, seen: &InstanceSeen) -> Option<Proposal> {
         match self.is_tag_in_place(seen) {
             Some(true) => None,
             Some(false) => Some(self.request_tag(seen)),
@@ -146,14 +141,14 @@ impl NodeContext<'_> {
         }
     }
 
-    pub(super) fn await_tag_confirmation(&self) -> Next {
+    pub(super) fn await_tag_confirmation(&self) -> Proposal {
         match self.observed.fleet_trouble {
             Some(trouble) => self.delayed("describingInstances", &trouble.why, vec![]),
             None => self.wait("fenceUnseen", "waiting for a second EC2 response to confirm the instance's tag", vec![]),
         }
     }
 
-    fn request_tag(&self, seen: &InstanceSeen) -> Next {
+    fn request_tag(&self, seen: &InstanceSeen) -> Proposal {
         if let TagOwner::OtherUpdate(value) = self.current_tag_owner(seen) {
             return self.wait(FENCED_BY_ANOTHER, value, vec![]);
         }
@@ -175,23 +170,23 @@ impl NodeContext<'_> {
 
     /// Waits for EC2 to show a tag that it accepted. Once the tag has disappeared twice, reports that something removes
     /// it.
-    pub(super) fn tag_awaited(&self) -> Next {
+    pub(super) fn tag_awaited(&self) -> Proposal {
         let tries = self.current.tags;
         let gone_twice = if self.was_tagged() { tries > 2 } else { tries > 1 && self.intent_age() > SHOWN_WITHIN };
         if gone_twice {
             let detail =
                 format!("something removes the tag {FENCE_TAG} from {} after every write", self.current.instance);
-            return self.delayed(TAG_REMOVED, detail, vec![number("try", f64::from(tries))]);
+            return self.delayed(TAG_REMOVED, detail, vec![Measurement::Attempt.of(f64::from(tries))]);
         }
         self.wait("tagAwaited", "EC2 does not show the instance's new tag yet", vec![])
     }
 
-    pub(super) fn tag_refused(&self, code: &str, message: &str) -> Next {
+    pub(super) fn tag_refused(&self, code: &str, message: &str) -> Proposal {
         let is_removed = code == UNANSWERED && (self.accepted() || self.was_tagged());
         if is_removed {
-            self.not_tagged(TAG_REMOVED, "something removes the tag")
+            self.not_tagged(Refusal::new(TAG_REMOVED, "something removes the tag"))
         } else {
-            self.not_tagged(code, message)
+            self.not_tagged(Refusal::new(code, message))
         }
     }
 
@@ -215,15 +210,15 @@ impl NodeContext<'_> {
     }
 
     /// Records that the instance cannot be tagged. The node then fails without having been stopped.
-    fn not_tagged(&self, code: &str, message: &str) -> Next {
+    fn not_tagged(&self, refusal: Refusal) -> Proposal {
         let (_, observed) = self.tag_evidence();
         let expected = "an instance that carries this update's tag";
-        record(self.unexpected_state(FENCE_NOT_WRITTEN, refusal(code, message), expected, observed))
+        self.record_refusal(FENCE_NOT_WRITTEN, refusal, expected, observed)
     }
 
     /// Records `Tagged` once EC2 confirms the tag. If something blocks or aborts the step, returns to the in-service
     /// decision, which handles it.
-    pub(super) fn tag_seen(&self) -> Option<Next> {
+    pub(super) fn tag_seen(&self) -> Option<Proposal> {
         let Some(seen) = self.description() else { return Some(self.in_service()) };
         match self.current_tag_owner(seen) {
             TagOwner::Ours(value) if self.is_tag_confirmed(seen) => {
@@ -239,7 +234,7 @@ impl NodeContext<'_> {
 
     /// The call that tags the instance. Two recent descriptions must show that no other update is running on the
     /// cluster.
-    pub(super) fn tag_call(&self) -> Result<Call, Next> {
+    pub(super) fn tag_call(&self) -> Result<Call, Proposal> {
         if let Some(next) = self.fenced_by_another() {
             return Err(next);
         }
@@ -254,7 +249,7 @@ impl NodeContext<'_> {
 
     /// Removes the tag before the node update ends. Returns `None` if no tag was requested. The events in `before` are
     /// recorded together with the intent.
-    pub(super) fn remove_tag(&self, before: Vec<Event>) -> Option<Next> {
+    pub(super) fn remove_tag(&self, before: Vec<Event>) -> Option<Proposal> {
         let fence = self.current.fence.as_ref()?;
         if let Some(next) = self.takeover_quiet_period() {
             return Some(next);
@@ -279,19 +274,19 @@ impl NodeContext<'_> {
 
     /// Records the intent to remove the tag, with the value that EC2 shows. If EC2 shows none, as can happen just after
     /// a write, the last requested value is used.
-    pub(super) fn request_untag(&self, mut before: Vec<Event>) -> Next {
+    pub(super) fn request_untag(&self, mut before: Vec<Event>) -> Proposal {
         let requested = self.current.fence.as_ref().map(|fence| fence.value.as_str()).unwrap_or_default();
         let value = match self.description().map(|seen| self.current_tag_owner(seen)) {
             Some(TagOwner::Ours(shown)) => shown,
             Some(TagOwner::Nobody | TagOwner::OtherUpdate(_)) | None => requested,
         };
         before.push(self.tag_requested(self.current.next_attempt(Step::Untagging), value.to_owned(), true));
-        Next::Record(before)
+        record_all(before)
     }
 
     /// Records `Untagged` once EC2 no longer shows our tag after accepting the removal. EC2 also accepts the removal of
     /// a tag that does not exist.
-    pub(super) fn untag_seen(&self) -> Option<Next> {
+    pub(super) fn untag_seen(&self) -> Option<Proposal> {
         let seen = self.description().filter(|seen| !matches!(self.current_tag_owner(seen), TagOwner::Ours(_)))?;
         // If another worker made the call, its outcome is unknown, so two descriptions must confirm the removal.
         let is_gone = match self.accepted() {
@@ -303,7 +298,7 @@ impl NodeContext<'_> {
 
     /// Records that the tag was removed or, with a `code`, that it could not be. A leftover tag does not affect the
     /// database, so an operator can remove it later.
-    pub(super) fn untagged(&self, code: Option<&str>) -> Next {
+    pub(super) fn untagged(&self, code: Option<&str>) -> Proposal {
         let ((node, attempt, instance), (instance_type, observed)) = (self.event_fields(), self.tag_evidence());
         let value = self.current.fence.as_ref().and_then(|fence| fence.remove.clone()).unwrap_or_default();
         let unseen = || Ec2Word { state: InstanceState::Unrecognized, reason: None, request_id: None };

@@ -9,26 +9,26 @@ use super::super::safety::{self, Blocker};
 use super::super::state::{CANCELLED, INSTANCE_TERMINATED, ROLLED_BACK, Step, WINDOW_CLOSED};
 use super::end::{cancelled, failure_end};
 use super::pre_stop_checks::Obstacle;
-use super::select::change;
+use super::select::{change, with_scarce_types_last};
 use super::stop::REPLACE_NODE;
-use super::{Next, NodeContext, record};
+use super::{NodeContext, Proposal, record};
 use crate::domain::catch_up::Baseline;
 use crate::domain::instance::InstanceState;
 
 impl NodeContext<'_> {
     /// Decides the next step for a node in service. Until the stop, the node can be abandoned without downtime.
-    pub(super) fn in_service(&self) -> Next {
+    pub(super) fn in_service(&self) -> Proposal {
         let recorded = self.state.delayed.as_ref().is_some_and(|d| d.reason == WINDOW_CLOSED);
         let mut next = self.take_out_of_service();
         // The node timeout is suspended as long as the last recorded delay says that the window is closed. Record the
         // next wait as a delay too, so that the timeout resumes.
-        if let Next::Wait(waiting) = &mut next {
+        if let Proposal::Wait(waiting) = &mut next {
             waiting.delay |= recorded;
         }
         next
     }
 
-    fn take_out_of_service(&self) -> Next {
+    fn take_out_of_service(&self) -> Proposal {
         if self.is_abandoned() {
             return self.fail_in_service(CANCELLED, &self.unchanged_remedy());
         }
@@ -72,20 +72,21 @@ impl NodeContext<'_> {
     /// The failure code and remedy if the node must be abandoned while it is in service.
     fn abandon_reason(&self) -> Option<(&'static str, String)> {
         if let Some(found) = &self.current.stop_refused {
-            return Some(self.why_not_stopped(found));
+            return Some(self.why_not_stopped(&self.recorded_refusal(found)));
         }
         if let Some(found) = &self.current.fence_refused {
-            return Some(self.why_not_tagged(found));
+            return Some(self.why_not_tagged(&self.recorded_refusal(found)));
         }
         self.is_timed_out().then(|| ("nodeTimedOut", self.timeout_remedy()))
     }
 
-    pub(super) fn request_stop(&self, seen: &InstanceSeen) -> Next {
+    pub(super) fn request_stop(&self, seen: &InstanceSeen) -> Proposal {
         let Some(request) = &self.state.request else {
             return self.wait("noRequest", "there is no request", vec![]);
         };
         let (has, rolling_back) = (&self.current.old_type, self.current.rolling_back);
-        let change = change(self.state, request, &self.current.node, seen, has, rolling_back, self.now);
+        let change = change(self.state, self.operation, request, &self.current.node, seen, has, rolling_back);
+        let change = with_scarce_types_last(change, self.state, &self.current.node, self.now);
         // A node that is stopped a second time keeps the baseline from before its first stop.
         let before = self.own_entry().filter(|_| !self.has_run());
         let samples = self.observed.watch.samples();
@@ -96,6 +97,7 @@ impl NodeContext<'_> {
             leader_writer,
             leader_commit,
         });
+        // Older workers read the disk from the evidence.
         let disk = before.and_then(|_| self.observed.watch.node(&self.current.node)?.disk());
         let disk = disk.map(|disk| Evidence { what: disk.told(), by: self.current.node.to_string(), age_seconds: 0.0 });
         let (attempt, process) = (self.current.next_attempt(Step::Stopping), self.own_entry().map(|own| own.process));
@@ -106,7 +108,7 @@ impl NodeContext<'_> {
 
     /// Ends the node update while the node is in service. An open intent is left to expire, because its call cannot
     /// stop a node.
-    pub(super) fn fail_in_service(&self, code: &str, remedy: &str) -> Next {
+    pub(super) fn fail_in_service(&self, code: &str, remedy: &str) -> Proposal {
         if let Some(next) = self.remove_tag(vec![]) {
             return next;
         }

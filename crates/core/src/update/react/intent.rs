@@ -7,10 +7,11 @@ use super::super::event::StepDelayed;
 use super::super::limits::{
     ACT_WINDOW, CALL_TRIES_MAX, EC2_CALL_TIMEOUT, LASTING, PERSON_AFTER, SETTLE_AFTER, UNSEEN_AFTER,
 };
+use super::super::measurement::Measurement;
 use super::super::observed::IntentInHand;
 use super::super::state::Step;
 use super::steps::CallStep;
-use super::{Next, NodeContext, number};
+use super::{NodeContext, Proposal};
 use crate::domain::ec2::{CallClass, classify};
 use crate::domain::ids::Revision;
 use crate::domain::time::Moment;
@@ -23,11 +24,6 @@ pub(super) const STORE_SLOW: &str = "storeSlow";
 
 /// Error code: the call was never made, because each time a check failed after the intent had been recorded.
 pub(super) const CALLED_OFF: &str = "calledOff";
-
-/// Formats the code and message of a failed call for an event.
-pub(super) fn refusal(code: &str, message: &str) -> String {
-    if message.is_empty() { code.to_owned() } else { format!("{code}: {message}") }
-}
 
 /// The status of the open intent.
 pub(super) enum IntentStatus<'a> {
@@ -43,7 +39,7 @@ pub(super) enum IntentStatus<'a> {
 
 impl NodeContext<'_> {
     /// Decides the next step after the intent for a call has been recorded.
-    pub(super) fn follow_intent(&self, step: &CallStep) -> Next {
+    pub(super) fn follow_intent(&self, step: &CallStep) -> Proposal {
         if let Some(next) = (step.effect)(self) {
             return next;
         }
@@ -59,7 +55,7 @@ impl NodeContext<'_> {
     }
 
     /// Retries a transient error after a backoff. Any other error fails the step.
-    fn after_refusal(&self, step: &CallStep, code: &str, message: &str, again: Again, at: Moment) -> Next {
+    fn after_refusal(&self, step: &CallStep, code: &str, message: &str, again: Again, at: Moment) -> Proposal {
         let tries = self.current.attempt;
         let may_pass =
             classify(code) == CallClass::Unauthenticated || matches!(again, Again::Soon | Again::WithCapacity);
@@ -74,13 +70,13 @@ impl NodeContext<'_> {
         }
         if self.now.since(at) < self.backoff(tries) {
             let reason = if self.is_node_call() { "nodeRefused" } else { "ec2Refused" };
-            return self.delayed(reason, format!("{code}: {message}"), vec![number("try", f64::from(tries))]);
+            return self.delayed(reason, format!("{code}: {message}"), vec![Measurement::Attempt.of(f64::from(tries))]);
         }
         (step.retry)(self)
     }
 
     /// Handles a call that has had no visible effect, and whose outcome is unknown.
-    fn after_unknown_outcome(&self, step: &CallStep) -> Next {
+    fn after_unknown_outcome(&self, step: &CallStep) -> Proposal {
         let (tries, never_called) = (self.current.attempt, self.never_called());
         if !never_called && let Some(waits) = (step.outcome_unknown)(self) {
             return waits;
@@ -105,20 +101,22 @@ impl NodeContext<'_> {
 
     /// Appends a `StepDelayed` event to `next` if the event store was too slow for the previous call, at most once a
     /// minute.
-    fn with_slow_store_delay(&self, next: Next) -> Next {
+    fn with_slow_store_delay(&self, next: Proposal) -> Proposal {
         let is_recorded = self.state.delayed_seen.is_some_and(|at| self.now.since(at) <= LASTING);
         match (next, self.outcome_awaited()) {
-            (Next::Record(mut facts), Next::Wait(recorded)) if self.acknowledged_too_late() && !is_recorded => {
+            (Proposal::Record(mut facts, refusal), Proposal::Wait(recorded))
+                if self.acknowledged_too_late() && !is_recorded =>
+            {
                 facts.push(StepDelayed::from(recorded).into());
-                Next::Record(facts)
+                Proposal::Record(facts, refusal)
             }
             (next, _) => next,
         }
     }
 
-    fn outcome_awaited(&self) -> Next {
+    fn outcome_awaited(&self) -> Proposal {
         let tries = self.current.attempt;
-        let numbers = vec![number("try", f64::from(tries))];
+        let numbers = vec![Measurement::Attempt.of(f64::from(tries))];
         if self.acknowledged_too_late() {
             let seconds = ACT_WINDOW.as_secs();
             let detail = format!(
@@ -135,12 +133,12 @@ impl NodeContext<'_> {
         } else {
             ("ec2Unanswered", "EC2 has not confirmed the request")
         };
-        Next::Wait(self.waiting(code, detail.to_owned(), numbers, tries > 1))
+        Proposal::Wait(self.waiting(code, detail.to_owned(), numbers, tries > 1))
     }
 
     /// Waits until EC2 has described the instance after the call. While the node is in service, a long EC2 outage is
     /// reported by the pre-stop checks instead.
-    pub(super) fn await_description_after_call(&self) -> Option<Next> {
+    pub(super) fn await_description_after_call(&self) -> Option<Proposal> {
         let seen = self.description()?;
         let is_described = seen.times > 0 && seen.fence_times > 0;
         let is_reported_elsewhere = !self.current.step.out_of_service() && self.now.since(seen.at) > UNSEEN_AFTER;
@@ -164,7 +162,7 @@ impl NodeContext<'_> {
     /// Waits after a call was refused because of invalid credentials. No call can succeed until they are renewed, and
     /// the first sign of renewal is a successful describe call. The refusal does not count as a failure, but the update
     /// parks if the credentials stay invalid. `None` means that the call can be retried.
-    pub(super) fn unauthenticated(&self, code: &str, refused: Moment, tries: u32) -> Option<Next> {
+    pub(super) fn unauthenticated(&self, code: &str, refused: Moment, tries: u32) -> Option<Proposal> {
         if classify(code) != CallClass::Unauthenticated {
             return None;
         }
@@ -181,12 +179,12 @@ impl NodeContext<'_> {
                 two SIGTERM signals (one is not enough while a node is down), and start it again";
             return Some(self.parked("credentialsRefused", found, remedy));
         }
-        Some(self.delayed("credentialsRefused", found, vec![number("try", f64::from(tries))]))
+        Some(self.delayed("credentialsRefused", found, vec![Measurement::Attempt.of(f64::from(tries))]))
     }
 
-    fn act(&self, call: Call) -> Next {
+    fn act(&self, call: Call) -> Proposal {
         let revision = self.current.intent.as_ref().map_or(Revision(0), |i| i.revision);
-        Next::Act(Action { node: self.node(), call, warrant: Warrant::Intent(revision) })
+        Proposal::Act(Action { node: self.node(), call, warrant: Warrant::Intent(revision) })
     }
 
     pub(super) fn intent_age(&self) -> Duration {

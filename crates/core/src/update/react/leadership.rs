@@ -4,11 +4,12 @@
 use super::super::action::Call;
 use super::super::event::*;
 use super::super::limits::{PERSON_AFTER, PRIORITY_TRIES_MAX, RESIGNATIONS_MAX};
+use super::super::measurement::Measurement;
 use super::super::observed::InstanceSeen;
 use super::super::safety;
 use super::super::state::{Lowered, Step};
 use super::intent::IntentStatus;
-use super::{Next, NodeContext, number, record};
+use super::{NodeContext, Proposal, record, record_all};
 use crate::domain::agreement::{Agreement, in_words};
 use crate::domain::cluster::NodeState;
 use crate::domain::instance::InstanceState;
@@ -25,7 +26,7 @@ const LEADER_DOES_NOT_RESIGN: &str = "leaderDoesNotResign";
 impl NodeContext<'_> {
     /// Tags the leader, lowers its priority, and makes it resign. Tagging comes first, so that the stop can follow the
     /// election without delay.
-    pub(super) fn transfer_leadership(&self, seen: &InstanceSeen) -> Next {
+    pub(super) fn transfer_leadership(&self, seen: &InstanceSeen) -> Proposal {
         // Checked before tagging, because a node that is being abandoned may already have had its tag removed.
         if let Some((code, remedy)) = self.transfer_failure() {
             return self.fail_in_service(code, &remedy);
@@ -64,7 +65,7 @@ impl NodeContext<'_> {
     }
 
     /// Requests the `beforeLeader` approval, if the request has that gate and it is not approved yet.
-    fn leader_approval(&self) -> Option<Next> {
+    fn leader_approval(&self) -> Option<Proposal> {
         let gates = self.state.request.as_ref().filter(|_| !self.current.rolling_back)?.gates.as_ref()?;
         let (gate, node) = (Gate::BeforeLeader, Some(self.node()));
         if !gates.contains(&gate) || self.state.approved.contains(&(gate, node.clone())) {
@@ -93,37 +94,37 @@ impl NodeContext<'_> {
         })
     }
 
-    pub(super) fn priority_lowered(&self) -> Option<Next> {
+    pub(super) fn priority_lowered(&self) -> Option<Proposal> {
         let lowered =
             self.current.lowered.filter(|lowered| self.own_entry().is_some_and(|own| own.priority == lowered.to))?;
         let ((node, attempt, _), observed) = (self.event_fields(), safety::evidence(&self.cluster));
         Some(record(PriorityLowered { node, attempt, original: lowered.original, priority: lowered.to, observed }))
     }
 
-    pub(super) fn lowering_call(&self) -> Result<Call, Next> {
+    pub(super) fn lowering_call(&self) -> Result<Call, Proposal> {
         let lowered = self.current.lowered.map(|lowered| lowered.to);
         self.set_priority(lowered)
     }
 
-    pub(super) fn restoration_call(&self) -> Result<Call, Next> {
+    pub(super) fn restoration_call(&self) -> Result<Call, Proposal> {
         let original = self.current.lowered.map(|lowered| lowered.original);
         self.set_priority(original)
     }
 
-    fn set_priority(&self, priority: Option<i32>) -> Result<Call, Next> {
+    fn set_priority(&self, priority: Option<i32>) -> Result<Call, Proposal> {
         match self.own_entry().zip(priority) {
             Some((own, priority)) => Ok(Call::SetPriority { address: own.address.clone(), priority }),
             None => Err(self.wait("nodeSilent", "the node is not responding", vec![])),
         }
     }
 
-    pub(super) fn priority_awaited(&self) -> Next {
+    pub(super) fn priority_awaited(&self) -> Proposal {
         let found = self.own_entry().map(|own| format!("the node's priority is still {}", own.priority));
         self.wait("priorityAwaited", found.unwrap_or_else(|| "the node is not responding".into()), vec![])
     }
 
     /// Records the transfer once another node reports that it is the leader and this node is a follower.
-    pub(super) fn leadership_transferred(&self) -> Option<Next> {
+    pub(super) fn leadership_transferred(&self) -> Option<Proposal> {
         let Agreement::Yes { node: leader, epoch, .. } = self.cluster.agreement(None) else { return None };
         let follows = self.own_entry().is_some_and(|own| own.state == NodeState::Follower);
         let ((node, attempt, _), observed) = (self.event_fields(), safety::evidence(&self.cluster));
@@ -131,19 +132,19 @@ impl NodeContext<'_> {
             .then(|| record(LeadershipTransferred { node, attempt, new_leader: leader, epoch, observed }))
     }
 
-    pub(super) fn resignation_call(&self) -> Result<Call, Next> {
+    pub(super) fn resignation_call(&self) -> Result<Call, Proposal> {
         match self.own_entry() {
             Some(own) => Ok(Call::Resign { address: own.address.clone() }),
             None => Err(self.wait("nodeSilent", "the leader is not responding", vec![])),
         }
     }
 
-    pub(super) fn election_awaited(&self) -> Next {
+    pub(super) fn election_awaited(&self) -> Proposal {
         let agreement = self.cluster.agreement(None);
         let is_still_leader = agreement.leader_node() == Some(&self.current.node);
         let detail =
             if is_still_leader { "the node is still the leader".to_owned() } else { in_words(agreement.doubts()) };
-        self.wait("electionAwaited", detail, vec![number("seconds", self.intent_age().as_secs_f64())])
+        self.wait("electionAwaited", detail, vec![Measurement::Seconds.of(self.intent_age().as_secs_f64())])
     }
 
     /// The priority to restore: the original one, or the current one if an operator or a restart has changed it.
@@ -155,12 +156,12 @@ impl NodeContext<'_> {
         self.own_entry().map(|own| own.priority).filter(|p| !may_be_ours(p)).unwrap_or(lowered.original)
     }
 
-    pub(super) fn restore(&self, lowered: Lowered, attempt: u32) -> Next {
+    pub(super) fn restore(&self, lowered: Lowered, attempt: u32) -> Proposal {
         let (priority, observed) = (self.priority_to_restore(lowered), safety::evidence(&self.cluster));
         record(PriorityRestorationRequested { node: self.node(), attempt, priority, observed })
     }
 
-    pub(super) fn restore_again(&self) -> Next {
+    pub(super) fn restore_again(&self) -> Proposal {
         match self.current.lowered {
             Some(lowered) => self.restore(lowered, self.current.attempt.saturating_add(1)),
             None => self.in_service(),
@@ -168,7 +169,7 @@ impl NodeContext<'_> {
     }
 
     /// Records that the node reports its original priority again, or parks if the priority cannot be restored.
-    pub(super) fn priority_restored(&self) -> Option<Next> {
+    pub(super) fn priority_restored(&self) -> Option<Proposal> {
         let Some(lowered) = self.current.lowered else { return Some(self.in_service()) };
         if let Some(seen) = self.description()
             && matches!(seen.instance.state, InstanceState::Terminated | InstanceState::ShuttingDown)
@@ -178,7 +179,7 @@ impl NodeContext<'_> {
         let Some(own) = self.own_entry() else {
             let since = self.now.since(self.current.step_seen);
             if since <= PERSON_AFTER {
-                let numbers = vec![number("seconds", since.as_secs_f64())];
+                let numbers = vec![Measurement::Seconds.of(since.as_secs_f64())];
                 return Some(self.delayed("nodeSilent", "the node is not responding", numbers));
             }
             let found = format!(
@@ -200,7 +201,7 @@ impl NodeContext<'_> {
             let restored = PriorityRestored { node, attempt, priority, by, observed };
             // A node that completed its task without a restart continues normally. Any other node is being abandoned.
             let failure = self.current.caught_up.is_none().then(|| self.failure_after_restoring());
-            return Some(Next::Record([restored.into()].into_iter().chain(failure).collect()));
+            return Some(record_all([restored.into()].into_iter().chain(failure)));
         }
         let is_recorded = self.state.parked.as_ref().is_some_and(|parked| parked.code == PRIORITY_NOT_RESTORED);
         (self.current.attempt > PRIORITY_TRIES_MAX && !is_recorded).then(|| {

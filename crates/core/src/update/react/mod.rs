@@ -7,6 +7,7 @@ mod backoff;
 mod between_nodes;
 mod catch_up;
 mod commands;
+mod compat;
 mod context;
 mod end;
 mod external_changes;
@@ -33,8 +34,9 @@ use super::action::Action;
 use super::event::*;
 use super::observed::Observed;
 use super::plan::ResolvedSpec;
+use super::refusal::Refusal;
 use super::safety::Scene;
-use super::state::{End, State, UNANSWERED_MAX, round_ms};
+use super::state::{End, State, UNANSWERED_MAX};
 use crate::domain::ids::NodeName;
 use crate::domain::time::Moment;
 use context::{NodeContext, UpdateContext};
@@ -45,13 +47,14 @@ use request::before_plan;
 pub use backoff::next_start_after;
 pub(crate) use commands::answer;
 pub use commands::answer_command;
+pub use compat::{Next, change_in_words, held_by_checks, react, touches_a_node, types_to_start};
 pub(crate) use context::ec2_message;
 pub(crate) use end::unwanted_end;
-pub use external_changes::change_in_words;
-pub(crate) use preflight::held_by_checks_for;
-pub use preflight::{held_by_checks, left_to_do, touches_a_node};
+pub(crate) use external_changes::describe_change;
+pub use preflight::left_to_do;
+pub(crate) use preflight::{disrupts_a_node, held_by_checks_for};
 pub use request::{cancelled_before_plan, not_wanted};
-pub use select::types_to_start;
+pub(crate) use select::start_types;
 pub use task::is_put_off;
 pub(crate) use unresponsive::NODE_SILENT;
 pub use unresponsive::serves_unheard;
@@ -59,15 +62,23 @@ pub use unresponsive::serves_unheard;
 /// The next step. Every state has one.
 #[derive(Clone, Debug, PartialEq)]
 #[must_use = "a decision that is not carried out is lost"]
-pub enum Next {
+pub(crate) enum Proposal {
     /// Make this call, if it passes the audit.
     Act(Action),
-    /// Append these events, conditional on the revision that was folded.
-    Record(Vec<Event>),
+    /// Append these events, conditional on the revision that was folded. The refusal belongs to the
+    /// `ForeignChangeSeen` among them.
+    Record(Vec<Event>, Option<Refusal>),
     /// Wait, for the given reason.
     Wait(Waiting),
     /// Stop: the update has ended, or another worker holds its lease.
     Done(Verdict),
+}
+
+impl Proposal {
+    /// The events that are proposed, if any.
+    pub(crate) fn events(&self) -> &[Event] {
+        if let Self::Record(events, _) = self { events } else { &[] }
+    }
 }
 
 /// The reason for a wait, with the related measurements.
@@ -104,29 +115,26 @@ impl From<Waiting> for StepDelayed {
     }
 }
 
-/// Decides the next step.
-pub fn react(state: &State, observed: &Observed<'_>, now: Moment) -> Next {
-    react_for(state, &released_spec(state), observed, now)
-}
-
-/// The spec as far as [`State`] can express it: a resize or a restart.
-fn released_spec(state: &State) -> ResolvedSpec {
-    state.request.as_ref().map(ResolvedSpec::of_request).unwrap_or_default()
-}
-
-/// Like [`react`], but plans the update according to `spec`.
-pub(crate) fn react_for(state: &State, spec: &ResolvedSpec, observed: &Observed<'_>, now: Moment) -> Next {
+/// Decides the next step. `refusal` is the last one in the stream, which [`State`] holds only as text.
+pub(crate) fn propose(
+    state: &State,
+    spec: &ResolvedSpec,
+    refusal: Option<&Refusal>,
+    observed: &Observed<'_>,
+    now: Moment,
+) -> Proposal {
     let Some(holder) = &state.holder else {
         return wait(state, "notAssigned", "no worker is assigned to the update", vec![]);
     };
     if holder.incarnation != observed.me {
-        return Next::Done(Verdict::HeldByAnother);
+        return Proposal::Done(Verdict::HeldByAnother);
     }
     let update = state.plan.as_ref().map(|plan| {
         let (watch, max_delay) = (observed.watch, observed.policy.max_replication_delay);
         UpdateContext {
             state,
             operation: spec.operation(),
+            refusal,
             observed,
             cluster: Scene { state, plan, watch, max_delay, now },
             now,
@@ -136,9 +144,11 @@ pub(crate) fn react_for(state: &State, spec: &ResolvedSpec, observed: &Observed<
     // Recovering a node comes before acknowledging commands: the event store may refuse the append or be unavailable,
     // and the commands are already in effect. Parking recovers nothing, so pending commands are acknowledged before it.
     let next_for_node = match current.map(|current| (current.is_down(), current.react())) {
-        Some((true, next @ Next::Act(_))) => return next,
-        Some((true, Next::Record(facts))) if !facts.iter().all(|f| matches!(f, Event::UpdateParked(_))) => {
-            return Next::Record(facts);
+        Some((true, next @ Proposal::Act(_))) => return next,
+        Some((true, Proposal::Record(facts, refusal)))
+            if !facts.iter().all(|f| matches!(f, Event::UpdateParked(_))) =>
+        {
+            return Proposal::Record(facts, refusal);
         }
         next => next.map(|(_, next)| next),
     };
@@ -146,10 +156,10 @@ pub(crate) fn react_for(state: &State, spec: &ResolvedSpec, observed: &Observed<
     let flooded =
         state.unanswered.len() > UNANSWERED_MAX && state.in_hand.as_ref().is_some_and(|h| h.step.out_of_service());
     if !flooded && let Some(answer) = answer(state, &observed.update) {
-        return Next::Record(vec![answer]);
+        return record(answer);
     }
     if state.end.is_some() {
-        return Next::Done(Verdict::Ended);
+        return Proposal::Done(Verdict::Ended);
     }
     if let Some(why) = &state.broken
         && state.in_hand.as_ref().is_none_or(|h| !h.step.out_of_service())
@@ -173,21 +183,22 @@ pub fn waiting(state: &State, code: &'static str, detail: String, numbers: Vec<N
     Waiting { code, detail, numbers, node, step, delay, for_another: false }
 }
 
-fn wait(state: &State, code: &'static str, detail: impl Into<String>, numbers: Vec<Number>) -> Next {
-    Next::Wait(waiting(state, code, detail.into(), numbers, false))
+fn wait(state: &State, code: &'static str, detail: impl Into<String>, numbers: Vec<Number>) -> Proposal {
+    Proposal::Wait(waiting(state, code, detail.into(), numbers, false))
 }
 
-fn delayed(state: &State, code: &'static str, detail: impl Into<String>, numbers: Vec<Number>) -> Next {
-    Next::Wait(waiting(state, code, detail.into(), numbers, true))
+fn delayed(state: &State, code: &'static str, detail: impl Into<String>, numbers: Vec<Number>) -> Proposal {
+    Proposal::Wait(waiting(state, code, detail.into(), numbers, true))
 }
 
 /// Records a single event.
-fn record(fact: impl Into<Event>) -> Next {
-    Next::Record(vec![fact.into()])
+fn record(fact: impl Into<Event>) -> Proposal {
+    record_all([fact.into()])
 }
 
-fn number(name: &str, value: f64) -> Number {
-    Number { name: name.into(), value: round_ms(value) }
+/// Records several events in one append.
+fn record_all(facts: impl IntoIterator<Item = Event>) -> Proposal {
+    Proposal::Record(facts.into_iter().collect(), None)
 }
 
 /// The status of an update, as `--output json` reports it in `verdict`.

@@ -6,9 +6,8 @@ use super::super::state::{
     CANCELLED, DATA_LOST, FOREIGN_CHANGE, FOREIGN_TYPE, FailedStart, Lowered, PRIORITY_LOST, PROJECTIONS_STOPPED,
     ROLLED_BACK, SERVER_UPGRADED, SERVER_VERSION, Step,
 };
-use super::super::strategy::Strategy;
-use super::external_changes::change_in_words;
-use super::{Next, NodeContext};
+use super::external_changes::describe_change;
+use super::{NodeContext, Proposal, record_all};
 use crate::domain::catch_up::{DataJudgement, DataKept};
 use crate::domain::cluster::MemberEntry;
 use crate::domain::ids::InstanceType;
@@ -25,7 +24,7 @@ fn is_same_release(one: Option<&str>, other: Option<&str>) -> bool {
 }
 
 impl NodeContext<'_> {
-    pub(super) fn caught_up(&self) -> Next {
+    pub(super) fn caught_up(&self) -> Proposal {
         // A restart resets the lowered priority, because the new process starts with its configured one.
         let caught_up = self.current.caught_up.as_ref();
         let restarted = caught_up.map(|c| c.instance_id_of_process) != self.current.process_before;
@@ -50,7 +49,7 @@ impl NodeContext<'_> {
                 facts.extend(self.changed_by_restart());
             }
         }
-        Next::Record(facts)
+        record_all(facts)
     }
 
     fn restored_by_restart(&self, lowered: &Lowered) -> Event {
@@ -123,7 +122,7 @@ impl NodeContext<'_> {
     fn external_change_remedy(&self, has: &InstanceType) -> String {
         let change = self.state.foreign.as_ref().filter(|change| change.node == self.current.node);
         let (what, found) = change.map_or((FOREIGN_TYPE, has.as_str()), |change| (&change.what, &change.found));
-        let (changed, id) = (change_in_words(what, found), self.observed.update);
+        let (changed, id) = (describe_change(what, found), self.observed.update);
         format!(
             "{changed}; to update the node anyway: `esdb-rollout resume {id}`; to leave it as it is: `esdb-rollout \
              cancel {id}`"
@@ -186,7 +185,7 @@ impl NodeContext<'_> {
     }
 
     /// Reports a server version that differs from the plan. The change is expected in three cases: the node is being
-    /// rolled back, another node already runs that version, or a restart has picked up a newer version. Any other
+    /// rolled back, another node already runs that version, or the operation may upgrade it. Any other
     /// change may be irreversible, so the update pauses before the next node.
     fn version_changed(&self, own: &MemberEntry, planned: &PlannedMember) -> Option<Event> {
         let (is, was) = (own.version.as_deref(), planned.version.as_deref());
@@ -196,9 +195,8 @@ impl NodeContext<'_> {
         let others = self.cluster.plan.members.iter().filter(|m| m.node != self.current.node);
         let mut others = others.filter_map(|m| self.observed.watch.node(&m.node)?.last_own());
         let rolled_out = others.any(|other| is_same_release(other.version.as_deref(), is));
-        let restart = self.state.request.as_ref().is_some_and(|r| r.strategy == Strategy::Ec2InstanceRestart);
         let newer = is.map(release) > was.map(release);
-        let expected = rolled_out || self.current.rolling_back || restart && newer;
+        let expected = rolled_out || self.current.rolling_back || self.operation.may_upgrade_the_server() && newer;
         let in_words = |version: Option<&str>| version.unwrap_or("older than 23.10").to_owned();
         let what = if expected { SERVER_UPGRADED } else { SERVER_VERSION };
         Some(self.unexpected_state(what, in_words(is), &in_words(was), safety::evidence(&self.cluster)))

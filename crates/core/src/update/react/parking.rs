@@ -5,16 +5,16 @@ use std::time::Duration;
 use super::super::event::*;
 use super::super::limits::{DELAY_CALLS_AFTER, HOLD_CALLS_AFTER};
 use super::super::state::{DWELLING, State, WINDOW_CLOSED};
-use super::{Next, record, wait};
+use super::{Proposal, record, wait};
 use crate::domain::time::{Moment, lasting};
 
-pub(super) fn park(code: &str, found: String, remedy: &str) -> Next {
+pub(super) fn park(code: &str, found: String, remedy: &str) -> Proposal {
     record(UpdateParked { code: code.into(), found, remedy: remedy.into() })
 }
 
 /// Parks the update, or waits for an operator if it is already parked with this code. A rollback request makes the
 /// recorded remedy obsolete, so the update is parked again after such a request.
-pub(super) fn parked(state: &State, code: &'static str, found: String, remedy: &str) -> Next {
+pub(super) fn parked(state: &State, code: &'static str, found: String, remedy: &str) -> Proposal {
     match &state.parked {
         Some(p) if p.code == code && state.parked_at.is_none_or(|at| state.rollback_at < Some(at)) => {
             wait(state, code, found, vec![])
@@ -25,8 +25,8 @@ pub(super) fn parked(state: &State, code: &'static str, found: String, remedy: &
 
 /// Parks an update that has been delayed for too long, whatever the cause. The limit is shorter while a node is out of
 /// service.
-pub(super) fn park_if_delayed_too_long(next: Next, state: &State, now: Moment) -> Next {
-    let Next::Wait(waiting) = &next else { return next };
+pub(super) fn park_if_delayed_too_long(next: Proposal, state: &State, now: Moment) -> Proposal {
+    let Proposal::Wait(waiting) = &next else { return next };
     let held = state.delayed_seen.filter(|_| state.delayed.is_some()).map_or(Duration::ZERO, |since| now.since(since));
     let out = state.in_hand.as_ref().filter(|current| current.step.out_of_service());
     let is_long = held > if out.is_some() { DELAY_CALLS_AFTER } else { HOLD_CALLS_AFTER };

@@ -6,19 +6,20 @@ use std::time::Duration;
 
 use super::super::event::*;
 use super::super::limits::{LASTING, PERSON_AFTER, RESIGNATION_TIMEOUT, RESTART_REST, TAKE_OVER_QUIET, UNSEEN_AFTER};
+use super::super::measurement::Measurement;
 use super::super::observed::{InstanceSeen, Observed};
 use super::super::safety::{self, Blocker, Restarted};
 use super::super::state::{AwaitedApproval, OTHER_OFF, OTHER_TERMINATED, State, VOTER_RESTARTED, WINDOW_CLOSED};
 use super::super::window;
 use super::parking::park;
-use super::{Next, UpdateContext, Waiting, number};
+use super::{Proposal, UpdateContext, Waiting};
 use crate::domain::catch_up::NotCaughtUp;
 use crate::domain::ids::NodeName;
 
 /// A reason, other than being the leader, why a node cannot be taken out of service now.
 pub(super) enum Obstacle {
     /// The problem clears by itself or an operator fixes it. The value is the step to take in the meantime.
-    Transient(Next),
+    Transient(Proposal),
     /// Waiting does not help. The node fails with this code and remedy.
     Permanent(&'static str, String),
 }
@@ -54,7 +55,7 @@ impl<'a> UpdateContext<'a> {
 
     /// Blocks if the update was resumed while a node other than `next` is still stopped externally. The update does not
     /// start that node, and stops no other until it is running.
-    fn blocked_by_external_stop(&self, next: &NodeName) -> Option<Next> {
+    fn blocked_by_external_stop(&self, next: &NodeName) -> Option<Proposal> {
         let (member, found) = self.externally_stopped_node(Some(next))?;
         let is_recorded = |d: &StepDelayed| d.reason == OTHER_OFF && d.node.as_ref() == Some(&member.node);
         self.state.foreign_nodes.contains(&member.node).then(|| {
@@ -66,19 +67,19 @@ impl<'a> UpdateContext<'a> {
     }
 
     /// Waits for [`TAKE_OVER_QUIET`] after a takeover.
-    pub(super) fn takeover_quiet_period(&self) -> Option<Next> {
+    pub(super) fn takeover_quiet_period(&self) -> Option<Proposal> {
         let left = TAKE_OVER_QUIET.checked_sub(self.now.since(self.observed.took_over_at?)).filter(|l| !l.is_zero())?;
         let detail = "waiting for any call by the previous worker to take effect";
-        Some(self.wait("tookOver", detail, vec![number("seconds left", left.as_secs_f64())]))
+        Some(self.wait("tookOver", detail, vec![Measurement::SecondsLeft.of(left.as_secs_f64())]))
     }
 
-    pub(super) fn approval_awaited(&self) -> Option<Next> {
+    pub(super) fn approval_awaited(&self) -> Option<Proposal> {
         let AwaitedApproval { gate, revision, .. } = self.state.awaited.as_ref()?;
         let detail = format!("waiting at gate {gate} for approval of revision {revision}");
         Some(self.wait("approvalAwaited", detail, vec![]))
     }
 
-    pub(super) fn window_closed(&self) -> Option<Next> {
+    pub(super) fn window_closed(&self) -> Option<Proposal> {
         let window = closed_window(self.state, self.observed)?;
         Some(match window::next_opening(window, self.observed.wall) {
             Some(at) => {
@@ -99,18 +100,18 @@ impl<'a> UpdateContext<'a> {
     }
 
     /// Waits while EC2 fails to describe the instances. Nothing is changed without a current description.
-    pub(super) fn not_described(&self, seen: &InstanceSeen) -> Option<Next> {
+    pub(super) fn not_described(&self, seen: &InstanceSeen) -> Option<Proposal> {
         let trouble = self.observed.fleet_trouble?;
         // Count from the start of the problem at the latest, because EC2 may keep describing the next node's instance
         // while it omits another one from every response.
         let age = self.now.since(seen.at.min(trouble.since));
-        let numbers = vec![number("seconds", age.as_secs_f64())];
-        Some(Next::Wait(self.waiting("describingInstances", trouble.why.clone(), numbers, age > UNSEEN_AFTER)))
+        let numbers = vec![Measurement::Seconds.of(age.as_secs_f64())];
+        Some(Proposal::Wait(self.waiting("describingInstances", trouble.why.clone(), numbers, age > UNSEEN_AFTER)))
     }
 
     /// Blocks if this worker runs on the instance of `node`, because stopping it would kill the worker. The update is
     /// offered to other workers, and parks if none takes over.
-    pub(super) fn blocked_by_own_instance(&self, node: &NodeName) -> Option<Next> {
+    pub(super) fn blocked_by_own_instance(&self, node: &NodeName) -> Option<Proposal> {
         let state = self.state;
         let instance =
             self.observed.own_instance.filter(|own| state.member(node).is_some_and(|m| m.instance == **own))?;
@@ -125,7 +126,7 @@ impl<'a> UpdateContext<'a> {
             ));
         }
         let waiting = self.waiting(OWN_MACHINE, found, vec![], true);
-        Some(Next::Wait(Waiting { node: Some(node.clone()), for_another: true, ..waiting }))
+        Some(Proposal::Wait(Waiting { node: Some(node.clone()), for_another: true, ..waiting }))
     }
 
     /// The remedy for a cluster whose membership no longer matches the plan.
@@ -159,13 +160,13 @@ impl<'a> UpdateContext<'a> {
     }
 
     /// Delays the stop or resignation of `node` while another voter has recently restarted outside this update.
-    fn restarted_beside(&self, node: &NodeName) -> Option<Next> {
+    fn restarted_beside(&self, node: &NodeName) -> Option<Proposal> {
         let restarted = safety::restarted_voters(&self.cluster, node).filter(|found| !self.is_waived(found));
         let found = restarted.min_by_key(|found| found.runs_for)?;
         let minutes = RESTART_REST.as_secs() / 60;
         let detail = format!("{found}; waiting until it has been up for {minutes} min before stopping {node}");
         let left = RESTART_REST.saturating_sub(found.runs_for);
-        let left = vec![number("seconds left", left.as_secs_f64())];
+        let left = vec![Measurement::SecondsLeft.of(left.as_secs_f64())];
         Some(self.delayed_by_node(&found.node, VOTER_RESTARTED, detail, left))
     }
 
@@ -179,18 +180,18 @@ impl<'a> UpdateContext<'a> {
     }
 
     /// Waits for `blocker` to clear, and reports the related measurements. `what` names the blocked step.
-    pub(super) fn blocked(&self, blocker: &Blocker, what: &str) -> Next {
+    pub(super) fn blocked(&self, blocker: &Blocker, what: &str) -> Proposal {
         if let Some(next) = blocker.unresponsive().find_map(|node| self.blocked_by_tls(node, what)) {
             return next;
         }
         let why = if let Blocker::VoterNotReady(_, why) = blocker { Some(why) } else { None };
         let numbers = match why {
             Some(NotCaughtUp::Behind(d)) => vec![
-                number("seconds behind", d.replication.duration().as_secs_f64()),
-                number("seconds behind in the index", d.index.duration().as_secs_f64()),
+                Measurement::SecondsBehind.of(d.replication.duration().as_secs_f64()),
+                Measurement::IndexSecondsBehind.of(d.index.duration().as_secs_f64()),
             ],
             Some(NotCaughtUp::Confirming { refreshes, span }) => {
-                vec![number("refreshes", *refreshes as f64), number("seconds spanned", span.as_secs_f64())]
+                vec![Measurement::Refreshes.of(*refreshes as f64), Measurement::SecondsSpanned.of(span.as_secs_f64())]
             }
             Some(NotCaughtUp::Silent | NotCaughtUp::State(_) | NotCaughtUp::Epoch { .. } | NotCaughtUp::NoLeader)
             | None => vec![],
@@ -206,6 +207,6 @@ impl<'a> UpdateContext<'a> {
         let since = current.map(|h| h.step_seen).or(self.state.last_seen);
         let lasting = since.is_some_and(|at| self.now.since(at) > LASTING);
         let is_delay = !settling && (lasting || !is_ordinary);
-        Next::Wait(self.waiting(blocker.code(), format!("{what}: {blocker}"), numbers, is_delay))
+        Proposal::Wait(self.waiting(blocker.code(), format!("{what}: {blocker}"), numbers, is_delay))
     }
 }

@@ -9,13 +9,12 @@ use super::super::observed::Observed;
 use super::super::plan::{self, ResolvedSpec};
 use super::super::state::{State, Step};
 use super::parking::parked;
-use super::{Next, delayed, wait};
+use super::{Proposal, delayed, wait};
 use crate::domain::time::Moment;
 
-/// Whether `next` selects, tags, demotes or stops a node that is in service.
-pub fn touches_a_node(state: &State, next: &Next) -> bool {
+/// Whether `facts` select, tag, demote or stop a node that is in service.
+pub(crate) fn disrupts_a_node(state: &State, facts: &[Event]) -> bool {
     let serves = state.in_hand.as_ref().is_none_or(|h| !h.step.out_of_service() && !h.rolling_back);
-    let Next::Record(facts) = next else { return false };
     let touches = |fact: &Event| {
         matches!(
             fact,
@@ -38,22 +37,17 @@ pub fn left_to_do(state: &State) -> Option<UpdateRequested> {
     Some(UpdateRequested { nodes: Some(nodes), window, gates, dwell_seconds, ..state.request.clone()? })
 }
 
-/// Returns the wait that the preflight checks impose before a node is disrupted, or `None` if they pass.
+/// Returns the wait that the preflight checks of `spec` impose before a node is disrupted, or `None` if they pass.
 ///
-/// `observed.survey` holds EC2's responses from the last minute. `unanswered_for` is how long some of the queries have gone
-/// without a response.
-pub fn held_by_checks(state: &State, observed: &Observed<'_>, unanswered_for: Duration, now: Moment) -> Option<Next> {
-    held_by_checks_for(state, &super::released_spec(state), observed, unanswered_for, now)
-}
-
-/// Like [`held_by_checks`], with the checks that apply to `spec`.
+/// `observed.survey` holds EC2's responses from the last minute. `unanswered_for` is how long some of the queries have
+/// gone without a response.
 pub(crate) fn held_by_checks_for(
     state: &State,
     spec: &ResolvedSpec,
     observed: &Observed<'_>,
     unanswered_for: Duration,
     now: Moment,
-) -> Option<Next> {
+) -> Option<Proposal> {
     let request = left_to_do(state)?;
     let Some(survey) = observed.survey else {
         return Some(wait(

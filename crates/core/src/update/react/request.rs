@@ -5,7 +5,7 @@ use super::super::limits::SURVEY_TIMEOUT;
 use super::super::observed::Observed;
 use super::super::plan::{self, Planning, ResolvedSpec};
 use super::super::state::State;
-use super::{Next, record, wait};
+use super::{Proposal, record, record_all, wait};
 use crate::domain::time::Moment;
 
 /// The final event of an update that was cancelled before it had a plan. It lists no nodes.
@@ -32,7 +32,7 @@ pub fn not_wanted(cancel: &CancelRequested) -> Reason {
     }
 }
 
-pub(super) fn before_plan(state: &State, spec: &ResolvedSpec, observed: &Observed<'_>, now: Moment) -> Next {
+pub(super) fn before_plan(state: &State, spec: &ResolvedSpec, observed: &Observed<'_>, now: Moment) -> Proposal {
     let reject = |reasons: Vec<Reason>| record(UpdateRejected { reasons });
     let Some(request) = &state.request else {
         return reject(state.bad_request.clone().into_iter().collect());
@@ -61,7 +61,7 @@ pub(super) fn before_plan(state: &State, spec: &ResolvedSpec, observed: &Observe
             // The request may already be accepted without a plan, because a store that loses its leader may keep only
             // the first event of an append.
             let accepted = state.accepted_at.is_none().then(|| UpdateAccepted { request: request.clone(), cluster_id });
-            Next::Record(accepted.map(Event::from).into_iter().chain([(*plan).into()]).collect())
+            record_all(accepted.map(Event::from).into_iter().chain([(*plan).into()]))
         }
         Planning::Refused(reasons) => reject(reasons),
         Planning::Incomplete(missing) if now.since(since) > SURVEY_TIMEOUT => {

@@ -7,15 +7,17 @@ use std::time::Duration;
 
 use super::super::event::*;
 use super::super::limits::{CAPACITY_COOLS, CAPACITY_REMEMBERED};
+use super::super::measurement::Measurement;
 use super::super::observed::{InstanceSeen, Observed};
 use super::super::plan::Standing;
 use super::super::safety::{self, Scene};
+use super::super::spec::Operation;
 use super::super::state::State;
 use super::super::strategy::{NodeChange, Strategy};
 use super::end::failure_end;
 use super::external_changes::is_unrecorded_external_stop;
 use super::pre_stop_checks::{Obstacle, UNEXPECTED_MEMBER};
-use super::{Next, UpdateContext, number, record};
+use super::{Proposal, UpdateContext, record};
 use crate::domain::agreement::{Agreement, in_words};
 use crate::domain::cluster::NodeState;
 use crate::domain::ids::{InstanceType, NodeName};
@@ -56,7 +58,7 @@ impl<'a> Candidate<'a> {
 
 impl UpdateContext<'_> {
     /// Selects the next node, or returns the reason why it cannot be selected yet.
-    pub(super) fn select(&self) -> Next {
+    pub(super) fn select(&self) -> Proposal {
         let (state, observed, cluster) = (self.state, self.observed, &self.cluster);
         let rolling_back = state.goes_back();
         let left: BTreeSet<&NodeName> =
@@ -77,10 +79,8 @@ impl UpdateContext<'_> {
             return self.wait("foreignStopSettling", format!("EC2 reports that {node} is {is}"), vec![]);
         }
         let has = state.types.get(node).unwrap_or(&next.member.old_type);
-        let mut change = change(state, request, node, next.seen, has, rolling_back, self.now);
-        if !rolling_back {
-            change.already = self.operation.change(request, node, &next.seen.instance, has).already;
-        }
+        let change = change(state, self.operation, request, node, next.seen, has, rolling_back);
+        let change = with_scarce_types_last(change, state, node, self.now);
         if let Some(already) = change.already.as_ref().filter(|_| is == InstanceState::Running) {
             return self.skip(next, already);
         }
@@ -96,7 +96,7 @@ impl UpdateContext<'_> {
     }
 
     /// Skips a node that needs no change, once it is known to be healthy.
-    fn skip(&self, next: &Candidate<'_>, already: &str) -> Next {
+    fn skip(&self, next: &Candidate<'_>, already: &str) -> Proposal {
         let (node, agreement) = (next.member.node.clone(), self.cluster.agreement(None));
         if let Err(why) = &next.standing.level {
             return self.delayed("nodeNotReady", format!("{node} {why}"), vec![]);
@@ -111,17 +111,17 @@ impl UpdateContext<'_> {
 
     /// Waits if EC2 recently had no capacity for the type. Waiting is free while the node is in service, whereas every
     /// failed start extends its downtime.
-    fn capacity_awaited(&self, next: &Candidate<'_>, change: &NodeChange) -> Option<Next> {
+    fn capacity_awaited(&self, next: &Candidate<'_>, change: &NodeChange) -> Option<Proposal> {
         let (node, t) = (&next.member.node, &change.new_type);
         let ago = change.return_types.first().and_then(|t| lacked(self.state, node, t, self.now))?;
         let left = CAPACITY_COOLS.checked_sub(ago).filter(|left| !left.is_zero())?;
         let detail = format!("EC2 recently had no capacity for {t} in the zone of the next node, {node}");
-        let left = vec![number("seconds left", left.as_secs_f64())];
+        let left = vec![Measurement::SecondsLeft.of(left.as_secs_f64())];
         (next.seen.instance.state == InstanceState::Running).then(|| self.delayed("capacityAwaited", detail, left))
     }
 
     /// Requests an approval before the next node, if the request has a gate there or a node may have lost its data.
-    fn request_approval(&self, next: &Candidate<'_>, request: &UpdateRequested) -> Option<Next> {
+    fn request_approval(&self, next: &Candidate<'_>, request: &UpdateRequested) -> Option<Proposal> {
         let (state, node) = (self.state, &next.member.node);
         let approved = |gate: Gate| state.approved.contains(&(gate, Some(node.clone())));
         // During a rollback, the request's gates need no approval.
@@ -150,7 +150,7 @@ impl UpdateContext<'_> {
     }
 
     /// Runs the pre-stop checks before the node is selected, so that no node is tagged or demoted during the wait.
-    fn run_pre_stop_checks(&self, node: &NodeName) -> Option<Next> {
+    fn run_pre_stop_checks(&self, node: &NodeName) -> Option<Proposal> {
         Some(match self.obstacle(node, &safety::stop_blockers(&self.cluster, node))? {
             Obstacle::Transient(next) => next,
             Obstacle::Permanent(code, remedy) => {
@@ -172,8 +172,9 @@ fn lacked(state: &State, node: &NodeName, t: &InstanceType, now: Moment) -> Opti
 
 /// The types to try, in order, if `node` were selected now. Its current type is last. Returns `None` until EC2 has
 /// described its instance.
-pub fn types_to_start(
+pub(crate) fn start_types(
     state: &State,
+    operation: &Operation,
     observed: &Observed<'_>,
     node: &NodeName,
     now: Moment,
@@ -181,24 +182,33 @@ pub fn types_to_start(
     let (member, request) = (state.member(node)?, state.request.as_ref()?);
     let seen = observed.instances.get(&member.instance)?;
     let has = state.types.get(node).unwrap_or(&member.old_type);
-    Some(change(state, request, node, seen, has, state.goes_back(), now).return_types)
+    let change = change(state, operation, request, node, seen, has, state.goes_back());
+    Some(with_scarce_types_last(change, state, node, now).return_types)
 }
 
-/// The change to apply to a node: the strategy's change, or its rollback. Types that recently lacked capacity are tried
-/// after the others.
+/// The change to apply to a node: the operation's change, or its rollback.
 pub(super) fn change(
     state: &State,
+    operation: &Operation,
     request: &UpdateRequested,
     node: &NodeName,
     seen: &InstanceSeen,
     old_type: &InstanceType,
     rolling_back: bool,
+) -> NodeChange {
+    match state.member(node).filter(|_| rolling_back) {
+        Some(member) => Strategy::way_back(&seen.instance, &member.old_type, old_type),
+        None => operation.change(request, node, &seen.instance, old_type),
+    }
+}
+
+/// Moves the types that recently lacked capacity behind the others.
+pub(super) fn with_scarce_types_last(
+    mut change: NodeChange,
+    state: &State,
+    node: &NodeName,
     now: Moment,
 ) -> NodeChange {
-    let mut change = match state.member(node).filter(|_| rolling_back) {
-        Some(member) => Strategy::way_back(&seen.instance, &member.old_type, old_type),
-        None => request.strategy.change(request, node, &seen.instance, old_type),
-    };
     // The last type is known to start, so it stays last as the final fallback.
     if let Some((_, others)) = change.return_types.split_last_mut() {
         others.sort_by_key(|t| lacked(state, node, t, now).is_some_and(|ago| ago < CAPACITY_REMEMBERED));

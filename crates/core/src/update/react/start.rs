@@ -8,6 +8,7 @@ use super::super::limits::{
     PERSON_AFTER, SETTLE_AFTER, START_REFUSALS_MAX, START_TIMEOUT, STOP_TIMEOUT, TICKET_AFTER,
     TICKET_AFTER_APPENDS_FAIL,
 };
+use super::super::measurement::Measurement;
 use super::super::observed::InstanceSeen;
 use super::super::state::{FOREIGN_START, FOREIGN_TYPE, FailedStart, Step};
 use super::backoff::next_start_after;
@@ -15,7 +16,7 @@ use super::external_changes::cloudtrail_hint;
 use super::intent::{IntentStatus, UNANSWERED};
 use super::parking::park;
 use super::stop::STUCK_HOST;
-use super::{Next, NodeContext, number, record};
+use super::{NodeContext, Proposal, record, record_all};
 use crate::domain::ec2::{CallClass, classify, lacks_capacity, may_pass, repair_of_start, stopped_by, why_no_start};
 use crate::domain::ids::InstanceType;
 use crate::domain::instance::{HOLD_TAG, InstanceState};
@@ -96,7 +97,7 @@ impl NodeContext<'_> {
     }
 
     /// Decides the next step for a stopped instance: change its type if necessary, then start it.
-    pub(super) fn stopped(&self) -> Next {
+    pub(super) fn stopped(&self) -> Proposal {
         let Some(seen) = self.description() else { return self.no_description() };
         if let Some(next) = self.unless_stopped(seen) {
             return next;
@@ -105,7 +106,7 @@ impl NodeContext<'_> {
             return next;
         }
         if let Some(foreign) = self.foreign_type(seen).filter(|_| self.other_voters_respond()) {
-            return Next::Record(vec![foreign]);
+            return record(foreign);
         }
         let wanted = self.type_to_start();
         if let Some(last) = self.current.failed_starts.last().filter(|_| self.current.step == Step::StartFailed)
@@ -135,7 +136,7 @@ impl NodeContext<'_> {
 
     /// Keeps the instance stopped while it has the hold tag, so that an operator can change attributes that require a
     /// stopped instance. The tag is ignored while another voter is unresponsive, or if the change is no longer wanted.
-    fn hold_tag_wait(&self, seen: &InstanceSeen) -> Option<Next> {
+    fn hold_tag_wait(&self, seen: &InstanceSeen) -> Option<Proposal> {
         let is_held = seen.instance.is_held() && self.current.step == Step::Stopped && !self.is_abandoned();
         let left = HELD_MAX.checked_sub(self.now.since(self.current.step_seen)).filter(|left| !left.is_zero());
         let left = left.filter(|_| is_held && self.other_voters_respond())?;
@@ -143,14 +144,14 @@ impl NodeContext<'_> {
             "the instance has the tag {HOLD_TAG}, and stays stopped until you remove it, for at most {} min",
             HELD_MAX.as_secs() / 60
         );
-        Some(self.delayed("heldStopped", detail, vec![number("seconds left", left.as_secs_f64())]))
+        Some(self.delayed("heldStopped", detail, vec![Measurement::SecondsLeft.of(left.as_secs_f64())]))
     }
 
     pub(super) fn starts_so_far(&self) -> u32 {
         u32::try_from(self.current.failed_starts.len()).unwrap_or(u32::MAX)
     }
 
-    pub(super) fn wait_after_failed_start(&self, last: &FailedStart, wanted: &InstanceType) -> Option<Next> {
+    pub(super) fn wait_after_failed_start(&self, last: &FailedStart, wanted: &InstanceType) -> Option<Proposal> {
         if &last.instance_type != wanted {
             return None;
         }
@@ -161,7 +162,7 @@ impl NodeContext<'_> {
         }
         let first = self.failed_as(wanted).next().map_or(last.seen, |f| f.seen);
         let is_last = self.current.return_types.last() == Some(wanted);
-        let numbers = vec![number("failed starts", fails as f64)];
+        let numbers = vec![Measurement::FailedStarts.of(fails as f64)];
         // The last type is retried indefinitely. Park at once if the error is permanent, or if several starts of any
         // type found no capacity.
         let lacking = self.current.failed_starts.iter().filter(|f| lacks_capacity(&f.code)).count();
@@ -193,24 +194,24 @@ impl NodeContext<'_> {
 
     /// Handles an instance that is running without a recorded start: a recovery start, a previous worker or an operator
     /// started it.
-    pub(super) fn started_without_intent(&self, seen: &InstanceSeen) -> Next {
+    pub(super) fn started_without_intent(&self, seen: &InstanceSeen) -> Proposal {
         // No start was requested, so this description may be a stale one from before the stop.
         if seen.instance.state == InstanceState::Pending || seen.times < 2 {
             let detail = format!("EC2 reports the instance as {}", seen.instance.state);
             let lasts = self.now.since(self.current.step_seen) > START_TIMEOUT;
-            return Next::Wait(self.waiting("instanceStarting", detail, vec![], lasts));
+            return Proposal::Wait(self.waiting("instanceStarting", detail, vec![], lasts));
         }
         self.runs(seen, true)
     }
 
     /// Records `InstanceStarted`, preceded by any external change of type or external start.
-    fn runs(&self, seen: &InstanceSeen, return_ticket: bool) -> Next {
+    fn runs(&self, seen: &InstanceSeen, return_ticket: bool) -> Proposal {
         let ((node, _, instance), attempt) = (self.event_fields(), self.starts_so_far() + 1);
         let (instance_type, ec2) = (seen.instance.instance_type.clone(), self.ec2(seen));
         let observed = self.ec2_evidence(seen);
         let started = InstanceStarted { node, attempt, instance, instance_type, ec2, return_ticket, observed };
         let foreign = self.foreign_type(seen).or_else(|| self.foreign_start(seen).filter(|_| return_ticket));
-        Next::Record(foreign.into_iter().chain([started.into()]).collect())
+        record_all(foreign.into_iter().chain([started.into()]))
     }
 
     /// The event for an external start before the type was changed. A start is external if it cannot have been a
@@ -230,7 +231,7 @@ impl NodeContext<'_> {
     /// The recovery start: starts the instance unchanged when no event can be appended, possibly because the event
     /// store needs this very node. It is allowed once the store has had no leader for 10 s, or has acknowledged nothing
     /// in time for a minute. The permission ends when the node runs again, because a later stop may be external.
-    pub(super) fn recovery_start(&self, seen: &InstanceSeen) -> Option<Next> {
+    pub(super) fn recovery_start(&self, seen: &InstanceSeen) -> Option<Proposal> {
         let (store, ticket) = (self.observed.store, self.current.ticket?);
         let lasts = |since: Option<Moment>, wanted| since.is_some_and(|since| self.now.since(since) >= wanted);
         let is_leaderless = store.leader_reported == Some(false) && lasts(store.away_since, TICKET_AFTER);
@@ -251,11 +252,11 @@ impl NodeContext<'_> {
             return Some(self.delayed("storeAway", detail, vec![]));
         }
         let call = Call::StartInstance { instance: self.current.instance.clone() };
-        Some(Next::Act(Action { node: self.node(), call, warrant: Warrant::ReturnTicket(ticket) }))
+        Some(Proposal::Act(Action { node: self.node(), call, warrant: Warrant::ReturnTicket(ticket) }))
     }
 
     /// The next step if the instance is not stopped, or if the event store is unavailable. Otherwise `None`.
-    fn unless_stopped(&self, seen: &InstanceSeen) -> Option<Next> {
+    fn unless_stopped(&self, seen: &InstanceSeen) -> Option<Proposal> {
         match seen.instance.state {
             InstanceState::Running | InstanceState::Pending => Some(self.started_without_intent(seen)),
             InstanceState::Terminated | InstanceState::ShuttingDown => Some(self.terminated(seen)),
@@ -269,7 +270,7 @@ impl NodeContext<'_> {
         self.current.intended_type.clone().unwrap_or_else(|| self.type_to_start())
     }
 
-    pub(super) fn type_seen(&self) -> Option<Next> {
+    pub(super) fn type_seen(&self) -> Option<Proposal> {
         let Some(seen) = self.description() else { return Some(self.no_description()) };
         let wanted = self.requested_type();
         let modified = || {
@@ -285,20 +286,20 @@ impl NodeContext<'_> {
     }
 
     /// Records a failed type change as a failed start, so that the next type is tried.
-    pub(super) fn not_modified(&self, code: &str) -> Next {
+    pub(super) fn not_modified(&self, code: &str) -> Proposal {
         let Some(seen) = self.description() else { return self.no_description() };
         let code = if code == UNANSWERED { "typeNotModified" } else { code };
         self.start_failed(seen, self.requested_type(), code, false)
     }
 
-    fn start_failed(&self, seen: &InstanceSeen, instance_type: InstanceType, code: &str, again: bool) -> Next {
+    fn start_failed(&self, seen: &InstanceSeen, instance_type: InstanceType, code: &str, again: bool) -> Proposal {
         let ((node, _, instance), attempt) = (self.event_fields(), self.starts_so_far() + 1);
         let (ec2, observed, code) = (self.ec2(seen), self.refusal_evidence(seen, code), code.to_owned());
         record(InstanceStartFailed { node, attempt, instance, instance_type, code, again, ec2, observed })
     }
 
     /// Evaluates EC2's description of the instance after the start was requested.
-    pub(super) fn start_seen(&self) -> Option<Next> {
+    pub(super) fn start_seen(&self) -> Option<Proposal> {
         let Some(seen) = self.description() else { return Some(self.no_description()) };
         let has = &seen.instance.instance_type;
         let expected = self.state.types.get(&self.current.node).is_none_or(|t| t == has);
@@ -323,7 +324,7 @@ impl NodeContext<'_> {
 
     /// Detects an accepted start that went from `pending` back to `stopped`. The same type is retried only if the
     /// reason is transient.
-    fn fell_back(&self, seen: &InstanceSeen) -> Option<Next> {
+    fn fell_back(&self, seen: &InstanceSeen) -> Option<Proposal> {
         let is_refused = matches!(self.intent(), IntentStatus::Refused { .. });
         let fell_back = self.may_have_called() && !is_refused && seen.pending_seen && seen.times >= 2;
         let code = seen.instance.state_reason.as_deref();
@@ -334,16 +335,16 @@ impl NodeContext<'_> {
         fell_back.then(|| self.start_failed(seen, seen.instance.instance_type.clone(), code, again))
     }
 
-    pub(super) fn start_awaited(&self) -> Next {
+    pub(super) fn start_awaited(&self) -> Proposal {
         let state = self.description().map_or("unknown".to_owned(), |seen| seen.instance.state.to_string());
-        let numbers = vec![number("seconds", self.intent_age().as_secs_f64())];
+        let numbers = vec![Measurement::Seconds.of(self.intent_age().as_secs_f64())];
         self.wait("instanceStarting", format!("EC2 reports the instance as {state}"), numbers)
     }
 
     /// Waits for a start with an unknown outcome. The start counts as lost once EC2 has reported `stopped` for long
     /// enough. If another process recorded the intent, the start is retried sooner: a second start is harmless, and
     /// this process may crash as quickly as the previous one did.
-    pub(super) fn may_have_started(&self) -> Option<Next> {
+    pub(super) fn may_have_started(&self) -> Option<Proposal> {
         let (seen, age) = (self.description()?, self.intent_age());
         let is_stopped = seen.instance.state == InstanceState::Stopped;
         let shows_within = if self.observed.intent.is_some() { SETTLE_AFTER } else { ACT_WINDOW };
@@ -359,7 +360,7 @@ impl NodeContext<'_> {
     }
 
     /// Records a failed start. EC2's error code determines whether the same type is retried.
-    pub(super) fn not_started(&self, code: &str) -> Next {
+    pub(super) fn not_started(&self, code: &str) -> Proposal {
         let Some(seen) = self.description() else { return self.no_description() };
         let code = if code == UNANSWERED { "startDidNotHappen" } else { code };
         let has = &seen.instance.instance_type;

@@ -22,28 +22,28 @@ use super::super::limits::{
     RESIGNATIONS_MAX, SETTLE_AFTER, UNTAG_TRIES_MAX,
 };
 use super::super::state::Step;
-use super::{Next, NodeContext};
+use super::{NodeContext, Proposal};
 
 /// A step that makes a call, with the handlers for each stage of that call.
 pub(super) struct CallStep {
     /// The step that the intent starts. [`Step::out_of_service`] determines whether the node is out of service in it.
     pub step: Step,
     /// Checks for the call's effect, or for an external change. Returns `None` if neither is visible.
-    pub effect: fn(&NodeContext<'_>) -> Option<Next>,
+    pub effect: fn(&NodeContext<'_>) -> Option<Proposal>,
     /// Checks the preconditions and builds the call. Returns `Err` with the next step if they do not hold.
-    pub call: fn(&NodeContext<'_>) -> Result<Call, Next>,
+    pub call: fn(&NodeContext<'_>) -> Result<Call, Proposal>,
     /// How long an accepted call may take to show its effect.
     pub visible_within: Duration,
     /// The wait to report during that time.
-    pub awaited: fn(&NodeContext<'_>) -> Next,
+    pub awaited: fn(&NodeContext<'_>) -> Proposal,
     /// The wait before a retry, if the outcome of the call is unknown.
-    pub outcome_unknown: fn(&NodeContext<'_>) -> Option<Next>,
+    pub outcome_unknown: fn(&NodeContext<'_>) -> Option<Proposal>,
     /// The maximum number of attempts, after which the call counts as refused.
     pub max_attempts: u32,
     /// Retries a call that had no effect, if it is still wanted.
-    pub retry: fn(&NodeContext<'_>) -> Next,
+    pub retry: fn(&NodeContext<'_>) -> Proposal,
     /// Handles a permanent failure, given its code and message.
-    pub refused: fn(&NodeContext<'_>, &str, &str) -> Next,
+    pub refused: fn(&NodeContext<'_>, &str, &str) -> Proposal,
 }
 
 /// The calls of a node update, in order. The last three are made only after a problem, or at the end.
@@ -162,7 +162,7 @@ pub(super) const CALL_STEPS: [CallStep; 9] = [
 
 impl NodeContext<'_> {
     /// Dispatches on the current node's step.
-    pub(super) fn decide_step(&self) -> Next {
+    pub(super) fn decide_step(&self) -> Proposal {
         match self.current.step {
             Step::Selected | Step::PriorityLowered | Step::Transferred | Step::Tagged => self.in_service(),
             Step::Stopped | Step::Modified | Step::StartFailed => self.stopped(),

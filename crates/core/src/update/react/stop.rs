@@ -3,14 +3,17 @@
 use super::super::action::Call;
 use super::super::event::*;
 use super::super::limits::{ACT_WINDOW, EC2_CALL_TIMEOUT, NODE_CALL_TIMEOUT, SETTLE_AFTER, STOP_TIMEOUT};
+use super::super::measurement::Measurement;
 use super::super::observed::InstanceSeen;
+use super::super::refusal::Refusal;
 use super::super::safety::{self, Blocker};
 use super::super::state::{INSTANCE_NOT_THE_NODES, INSTANCE_TERMINATED, STOP_NOT_DONE, TURNED_BACK};
-use super::intent::{CALLED_OFF, IntentStatus, STORE_SLOW, UNANSWERED, refusal};
+use super::intent::{CALLED_OFF, IntentStatus, STORE_SLOW, UNANSWERED};
 use super::pre_stop_checks::{Obstacle, closed_window};
-use super::{Next, NodeContext, number, record};
+use super::{NodeContext, Proposal, record, record_all};
 use crate::domain::instance::InstanceState;
 use crate::domain::time::lasting;
+use crate::domain::words::without_code;
 
 /// The remedy for a terminated instance.
 pub(super) const REPLACE_NODE: &str = "the instance was terminated outside this update; replace this node before you \
@@ -21,10 +24,10 @@ pub(super) const STUCK_HOST: &str =
     "the instance's host appears to be stuck: open a case with AWS Support; the update then continues automatically";
 
 impl NodeContext<'_> {
-    /// The failure code and remedy for a node that was not stopped, derived from the recorded finding.
-    pub(super) fn why_not_stopped(&self, found: &str) -> (&'static str, String) {
+    /// The failure code and remedy for a node that was not stopped.
+    pub(super) fn why_not_stopped(&self, refusal: &Refusal) -> (&'static str, String) {
         let again = self.try_again();
-        if found.starts_with(INSTANCE_NOT_THE_NODES) {
+        if refusal.code == INSTANCE_NOT_THE_NODES {
             let (instance, node) = (&self.current.instance, &self.current.node);
             let remedy = format!(
                 "{instance} was stopped and started again, but {node} does not run on it; check that its workload has \
@@ -32,7 +35,7 @@ impl NodeContext<'_> {
             );
             return (INSTANCE_NOT_THE_NODES, remedy);
         }
-        let why = match found {
+        let why = match refusal.code.as_str() {
             STORE_SLOW => {
                 "the instance was not stopped because the event store was too slow; check the store's nodes for a slow \
                  disk or a heavy write load"
@@ -46,17 +49,16 @@ impl NodeContext<'_> {
                  the worker can reach EC2"
             }
             _ => {
-                return (
-                    "stopRefused",
-                    format!("EC2 refused to stop the instance ({found}); fix the cause, then {again}"),
-                );
+                let found = without_code(&refusal.to_string());
+                let remedy = format!("EC2 refused to stop the instance ({found}); fix the cause, then {again}");
+                return ("stopRefused", remedy);
             }
         };
         ("stopRefused", format!("{why}; then {again}"))
     }
 
     /// Evaluates EC2's description after the stop was requested. Returns `None` if the instance is running as before.
-    pub(super) fn stop_seen(&self) -> Option<Next> {
+    pub(super) fn stop_seen(&self) -> Option<Proposal> {
         let Some(seen) = self.description() else { return Some(self.no_description()) };
         if let Some(next) = self.recovery_start(seen) {
             return Some(next);
@@ -69,7 +71,7 @@ impl NodeContext<'_> {
                 return Some(self.wait("instanceStopping", detail, vec![]));
             }
             InstanceState::Stopped => {
-                return Some(Next::Record(vec![self.was_stopped(seen, self.ec2_evidence(seen))]));
+                return Some(record(self.was_stopped(seen, self.ec2_evidence(seen))));
             }
             InstanceState::Stopping | InstanceState::Pending => return Some(self.await_stop(seen)),
             InstanceState::Terminated | InstanceState::ShuttingDown => return Some(self.terminated(seen)),
@@ -87,7 +89,7 @@ impl NodeContext<'_> {
     }
 
     /// The call that stops the instance, if the pre-stop checks still pass.
-    pub(super) fn stop_call(&self) -> Result<Call, Next> {
+    pub(super) fn stop_call(&self) -> Result<Call, Proposal> {
         if self.state.broken.is_some() || self.must_not_stop() && !self.has_run() {
             let detail = "the stop was aborted, because the update must not continue now";
             return Err(self.wait("stopCalledOff", detail, vec![]));
@@ -107,7 +109,7 @@ impl NodeContext<'_> {
     /// Waits after a stop request that got no response, or that EC2 accepted without ever reporting a stop. Either the
     /// request had no effect, or the instance was stopped and started between two polls. If the node responds when no
     /// call can be in flight any more, it stays in service.
-    pub(super) fn may_have_stopped(&self) -> Option<Next> {
+    pub(super) fn may_have_stopped(&self) -> Option<Proposal> {
         let seen = self.description()?;
         let settled = !matches!(self.intent(), IntentStatus::Unresolved { settled: false });
         let requested_at = self.current.intent.as_ref().map_or(self.current.step_seen, |i| i.seen);
@@ -129,13 +131,13 @@ impl NodeContext<'_> {
                 ),
             ));
         }
-        let numbers = vec![number("seconds", self.intent_age().as_secs_f64())];
+        let numbers = vec![Measurement::Seconds.of(self.intent_age().as_secs_f64())];
         Some(self.wait("stopUnresolved", "it is not known yet whether EC2 received the stop request", numbers))
     }
 
     /// Waits for an instance that is stopping, even if the stop is external. A stop takes a minute or two, and the
     /// update never forces it.
-    pub(super) fn await_stop(&self, seen: &InstanceSeen) -> Next {
+    pub(super) fn await_stop(&self, seen: &InstanceSeen) -> Proposal {
         let since = self.now.since(self.current.step_seen);
         if since > STOP_TIMEOUT {
             return self.parked(
@@ -144,20 +146,20 @@ impl NodeContext<'_> {
                 STUCK_HOST,
             );
         }
-        let numbers = vec![number("seconds", since.as_secs_f64())];
+        let numbers = vec![Measurement::Seconds.of(since.as_secs_f64())];
         self.wait("instanceStopping", format!("EC2 reports the instance as {}", seen.instance.state), numbers)
     }
 
-    pub(super) fn stopped_and_started(&self, seen: &InstanceSeen) -> Next {
+    pub(super) fn stopped_and_started(&self, seen: &InstanceSeen) -> Proposal {
         let stopped = self.was_stopped(seen, safety::evidence(&self.cluster));
-        let Next::Record(started) = self.started_without_intent(seen) else {
+        let Proposal::Record(started, _) = self.started_without_intent(seen) else {
             return self.wait(
                 "instanceStarting",
                 format!("EC2 reports the instance as {}", seen.instance.state),
                 vec![],
             );
         };
-        Next::Record([stopped].into_iter().chain(started).collect())
+        record_all([stopped].into_iter().chain(started))
     }
 
     fn was_stopped(&self, seen: &InstanceSeen, observed: Vec<Evidence>) -> Event {
@@ -174,7 +176,7 @@ impl NodeContext<'_> {
     }
 
     /// Fails the node once EC2 has confirmed its termination, which cannot be undone.
-    pub(super) fn terminated(&self, seen: &InstanceSeen) -> Next {
+    pub(super) fn terminated(&self, seen: &InstanceSeen) -> Proposal {
         let found = format!("{} is {}", seen.instance.id, seen.instance.state);
         if seen.times < 2 {
             return self.wait(INSTANCE_TERMINATED, found, vec![]);
@@ -205,7 +207,7 @@ impl NodeContext<'_> {
     }
 
     /// Handles a stop that had no effect: retries it if the pre-stop checks pass, or records that it was aborted.
-    pub(super) fn stop_again(&self) -> Next {
+    pub(super) fn stop_again(&self) -> Proposal {
         let Some(seen) = self.description() else { return self.no_description() };
         if self.has_run() {
             return self.stop_for_rollback(seen);
@@ -237,8 +239,8 @@ impl NodeContext<'_> {
     }
 
     /// Records that the stop did not happen and will not. The instance keeps running.
-    pub(super) fn not_stopped(&self, code: &str, message: &str) -> Next {
+    pub(super) fn not_stopped(&self, code: &str, message: &str) -> Proposal {
         let observed = self.description().map(|s| self.ec2_evidence(s)).unwrap_or_default();
-        record(self.unexpected_state(STOP_NOT_DONE, refusal(code, message), "a stopping instance", observed))
+        self.record_refusal(STOP_NOT_DONE, Refusal::new(code, message), "a stopping instance", observed)
     }
 }

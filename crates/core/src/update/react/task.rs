@@ -1,9 +1,10 @@
 //! Waits for a task (reboot, command or scavenge), which runs instead of an instance stop. `aggregate::decide` runs it.
 
+use super::super::measurement::Measurement;
 use super::super::observed::Observed;
 use super::super::state::{State, TASK_RUNS};
 use super::pre_stop_checks::closed_window;
-use super::{Next, NodeContext, number};
+use super::{NodeContext, Proposal};
 use crate::domain::instance::InstanceState;
 
 /// Whether a resumable task must be suspended now: the update is paused, cancelled or rolling back, or its maintenance
@@ -14,7 +15,7 @@ pub fn is_put_off(state: &State, observed: &Observed<'_>) -> bool {
 }
 
 impl NodeContext<'_> {
-    pub(super) fn task_runs(&self) -> Next {
+    pub(super) fn task_runs(&self) -> Proposal {
         let gone = |state| matches!(state, InstanceState::Terminated | InstanceState::ShuttingDown);
         if let Some(seen) = self.description().filter(|seen| gone(seen.instance.state)) {
             return self.terminated(seen);
@@ -23,7 +24,7 @@ impl NodeContext<'_> {
         self.wait(
             TASK_RUNS,
             "the requested operation is running on the node",
-            vec![number("seconds", since.as_secs_f64())],
+            vec![Measurement::Seconds.of(since.as_secs_f64())],
         )
     }
 }

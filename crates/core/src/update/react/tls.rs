@@ -4,7 +4,7 @@
 use super::super::limits::PERSON_AFTER;
 use super::super::observed::InstanceSeen;
 use super::super::state::TLS_FAILED;
-use super::{Next, NodeContext, UpdateContext};
+use super::{NodeContext, Proposal, UpdateContext};
 use crate::domain::ids::NodeName;
 
 const REMEDY: &str = "add the CA that signed the node's certificate to the cluster's ca_file, or give the node a \
@@ -16,7 +16,7 @@ impl UpdateContext<'_> {
     }
 
     /// Waits for a node that blocks the next step only because of a TLS error. `blocked` names the step.
-    pub(super) fn blocked_by_tls(&self, node: &NodeName, blocked: &str) -> Option<Next> {
+    pub(super) fn blocked_by_tls(&self, node: &NodeName, blocked: &str) -> Option<Proposal> {
         let error = self.tls_error(node)?;
         Some(self.delayed_by_node(node, TLS_FAILED, format!("{blocked}: {node}: {error}; {REMEDY}"), vec![]))
     }
@@ -25,7 +25,7 @@ impl UpdateContext<'_> {
 impl NodeContext<'_> {
     /// Reports a TLS error of the current node at once, and parks if it persists. After a cancellation or rollback, the
     /// error does not prevent the node from being restored to its original type.
-    pub(super) fn tls_failed(&self, seen: &InstanceSeen) -> Option<Next> {
+    pub(super) fn tls_failed(&self, seen: &InstanceSeen) -> Option<Proposal> {
         let node = &self.current.node;
         let error = self.tls_error(node).filter(|_| !self.needs_rollback_restart(seen))?;
         let found = format!("{node} is running, but this worker cannot connect: {error}");

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use super::super::event::*;
 use super::super::limits::{PERSON_AFTER, START_RETRY_MAX};
+use super::super::measurement::Measurement;
 use super::super::observed::InstanceSeen;
 use super::super::plan::allows_a_stop;
 use super::super::safety;
@@ -16,7 +17,7 @@ use super::super::state::{
     INSTANCE_NOT_THE_NODES, NODE_ANSWERS, NODE_NOT_REACHED, NOT_RUNNING, OUTCOME_UNKNOWN, State, Step, TURNED_BACK,
 };
 use super::intent::IntentStatus;
-use super::{Next, NodeContext, number, record};
+use super::{NodeContext, Proposal, record};
 use crate::domain::catch_up::level;
 use crate::domain::cluster::NodeState;
 use crate::domain::ids::NodeName;
@@ -55,7 +56,7 @@ fn reported_in_service_by<'a>(state: &State, watch: &'a ClusterWatch, now: Momen
 
 impl NodeContext<'_> {
     /// Waits for the node's first response after its start.
-    pub(super) fn started(&self) -> Next {
+    pub(super) fn started(&self) -> Proposal {
         let Some(seen) = self.description() else { return self.no_description() };
         if let Some(next) = self.external_stop_or_termination(seen) {
             return next;
@@ -94,12 +95,12 @@ impl NodeContext<'_> {
         if since > self.observed.policy.first_answer_timeout || refused {
             return self.handle_unresponsive(seen, since);
         }
-        self.wait("nodeBooting", BOOTING, vec![number("seconds", since.as_secs_f64())])
+        self.wait("nodeBooting", BOOTING, vec![Measurement::Seconds.of(since.as_secs_f64())])
     }
 
     /// Handles a node that has been unresponsive for too long: reboots it once if the request allows that, restores its
     /// original type if the change is no longer wanted, and otherwise parks.
-    pub(super) fn handle_unresponsive(&self, seen: &InstanceSeen, since: Duration) -> Next {
+    pub(super) fn handle_unresponsive(&self, seen: &InstanceSeen, since: Duration) -> Proposal {
         let policy = self.state.request.as_ref().and_then(|r| r.on_silent_node);
         let runs = seen.instance.state == InstanceState::Running;
         let reboots = policy == Some(OnSilentNode::Reboot) && !self.current.rebooted && runs;
@@ -125,7 +126,7 @@ impl NodeContext<'_> {
 
     /// Blocks the restart of an unresponsive node if it may only be unreachable from this worker, or if another voter
     /// is down.
-    fn restart_blocker(&self, since: Duration) -> Option<Next> {
+    fn restart_blocker(&self, since: Duration) -> Option<Proposal> {
         let (node, silence) = (&self.current.node, lasting(since));
         if !self.reaches_others() {
             let detail = "this worker cannot reach any other node either, so the node is not restarted";
@@ -152,11 +153,11 @@ impl NodeContext<'_> {
         }
         // This worker must itself have observed the node as unresponsive for the whole timeout.
         let watched = self.observed.watch.silent_for(node, self.now);
-        let numbers = || vec![number("seconds", watched.as_secs_f64())];
+        let numbers = || vec![Measurement::Seconds.of(watched.as_secs_f64())];
         (watched < self.observed.policy.first_answer_timeout).then(|| self.wait("nodeBooting", BOOTING, numbers()))
     }
 
-    fn request_reboot(&self, seen: &InstanceSeen) -> Next {
+    fn request_reboot(&self, seen: &InstanceSeen) -> Proposal {
         let ((node, _, instance), instance_type) = (self.event_fields(), seen.instance.instance_type.clone());
         let (attempt, observed) = (self.current.next_attempt(Step::Rebooting), self.ec2_evidence(seen));
         record(InstanceRebootRequested { node, attempt, instance, instance_type, observed })
@@ -171,7 +172,7 @@ impl NodeContext<'_> {
 
     /// Records the outcome of the reboot. The call is made only once, and the node's return shows whether it worked. A
     /// reboot that has not been made yet is aborted if it is no longer useful.
-    pub(super) fn reboot_seen(&self) -> Option<Next> {
+    pub(super) fn reboot_seen(&self) -> Option<Proposal> {
         let Some(seen) = self.description() else { return Some(self.no_description()) };
         let code = match self.intent() {
             IntentStatus::Called => None,
@@ -183,19 +184,19 @@ impl NodeContext<'_> {
         Some(self.rebooted(code))
     }
 
-    pub(super) fn reboot_unknown(&self) -> Next {
+    pub(super) fn reboot_unknown(&self) -> Proposal {
         self.wait("rebootUnresolved", "it is not known yet whether EC2 received the reboot request", vec![])
     }
 
     /// Retries the reboot, after repeating the checks that preceded the first attempt.
-    pub(super) fn reboot_again(&self) -> Next {
+    pub(super) fn reboot_again(&self) -> Proposal {
         let Some(seen) = self.description() else { return self.no_description() };
         let silent = self.observed.watch.silent_for(&self.current.node, self.now);
         self.restart_blocker(silent).unwrap_or_else(|| self.request_reboot(seen))
     }
 
     /// Records `InstanceRebooted`, with an error code if the reboot was not made.
-    pub(super) fn rebooted(&self, code: Option<&str>) -> Next {
+    pub(super) fn rebooted(&self, code: Option<&str>) -> Proposal {
         let Some(seen) = self.description() else { return self.no_description() };
         let ((node, attempt, instance), instance_type) = (self.event_fields(), seen.instance.instance_type.clone());
         let observed = code.map_or_else(|| self.ec2_evidence(seen), |code| self.refusal_evidence(seen, code));
@@ -204,7 +205,7 @@ impl NodeContext<'_> {
     }
 
     /// Parks the update if the node is in service but this worker cannot reach it.
-    pub(super) fn unreachable(&self) -> Option<Next> {
+    pub(super) fn unreachable(&self) -> Option<Proposal> {
         let silent =
             self.observed.watch.silent_for(&self.current.node, self.now).min(self.now.since(self.current.step_seen));
         let who =
@@ -246,7 +247,7 @@ impl NodeContext<'_> {
     }
 
     /// Requests the stop after which the instance is started with its original type.
-    pub(super) fn stop_for_rollback(&self, seen: &InstanceSeen) -> Next {
+    pub(super) fn stop_for_rollback(&self, seen: &InstanceSeen) -> Proposal {
         if let Some(next) = self.takeover_quiet_period().or_else(|| self.blocked_by_own_instance(&self.current.node)) {
             return next;
         }

@@ -27,16 +27,17 @@ pub const TLS_FAILED: &str = "tlsFailed";
 pub const DATA_LOST: &str = "dataLost";
 /// `ForeignChangeSeen::what`: a requested stop did not happen and will not.
 pub const STOP_NOT_DONE: &str = "stopNotDone";
-/// Node failure: the stopped instance is not the node's machine. Also the prefix of `found` in the [`STOP_NOT_DONE`]
-/// event.
+/// Node failure: the stopped instance is not the node's machine. Also the `code` of the [`STOP_NOT_DONE`] event.
 pub const INSTANCE_NOT_THE_NODES: &str = "instanceNotTheNodes";
 /// The `found` value of a [`STOP_NOT_DONE`] event if the stop was aborted rather than refused.
 pub const TURNED_BACK: &str = "turnedBack";
 /// `ForeignChangeSeen::what`: the fencing tag could not be written, so the node is abandoned.
 pub const FENCE_NOT_WRITTEN: &str = "fenceNotWritten";
-/// Node failure: an instance of the cluster has another update's tag. Also the prefix of `found` in the
-/// [`FENCE_NOT_WRITTEN`] event.
+/// Node failure: an instance of the cluster has another update's tag. Also the `code` of the [`FENCE_NOT_WRITTEN`]
+/// event.
 pub const FENCED_BY_ANOTHER: &str = "fencedByAnother";
+/// Delay reason, and the `code` of a [`FENCE_NOT_WRITTEN`] event: the tag disappears after every write.
+pub(crate) const TAG_REMOVED: &str = "tagRemoved";
 /// Node outcome: the node was abandoned or restored because the update was cancelled. This is not a failure.
 pub const CANCELLED: &str = "cancelled";
 /// Delay reason: the maintenance window is closed.

@@ -9,6 +9,7 @@ use crate::domain::disk::Disk;
 use crate::domain::ids::{InstanceId, InstanceType, NodeName, ProcessId};
 use crate::domain::instance::InstanceState;
 use crate::domain::stored::stored;
+use crate::update::old_streams::disk_by_text;
 
 macro_rules! node_facts {
     ($( $(#[$about:meta])* struct $name:ident { $($fields:tt)* } )*) => { stored! { $(
@@ -355,6 +356,6 @@ stored! {
 impl InstanceStopRequested {
     /// The disk that held the node's database at the time of the stop, if the node reported it.
     pub fn disk(&self) -> Option<Disk> {
-        self.observed.iter().filter(|e| e.by == self.node.as_str()).find_map(|e| e.what.parse().ok())
+        disk_by_text(&self.node, &self.observed)
     }
 }

@@ -6,8 +6,9 @@ mod prepare;
 mod transitions;
 
 use super::super::event::*;
-use super::{FENCE_NOT_WRITTEN, Recorded, STOP_NOT_DONE, State, Step, node_of};
+use super::{Recorded, State, Step, node_of};
 use crate::domain::catch_up::DataKept;
+use crate::update::refusal::Refusal;
 
 impl State {
     /// Applies a fact about the current node. An illegal fact changes nothing.
@@ -67,7 +68,7 @@ impl State {
             }
             Event::ForeignChangeSeen(e) => {
                 current.apply_external_change(e, recorded);
-                if ![STOP_NOT_DONE, FENCE_NOT_WRITTEN].contains(&e.what.as_str()) {
+                if !Refusal::is_reported_as(&e.what) {
                     self.note_external_change(e);
                 }
             }

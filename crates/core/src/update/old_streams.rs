@@ -1,0 +1,42 @@
+//! Fallbacks for streams of older releases, whose events lack some fields.
+//!
+//! This is the only module of this crate that derives facts from the prose of events. The phrases here must keep
+//! matching what those releases wrote, whatever the current wording is.
+
+use super::event::{Evidence, UpdateParked, UpdatePlanned};
+use super::refusal::Refusal;
+use super::state::{FENCED_BY_ANOTHER, TAG_REMOVED};
+use crate::domain::disk::Disk;
+use crate::domain::ids::{InstanceId, NodeName};
+
+/// Parses the `found` of a `ForeignChangeSeen` that has no `code`.
+pub(crate) fn refusal_by_text(found: &str) -> Refusal {
+    let (code, message) = match found {
+        "something removes the tag" => (TAG_REMOVED, found),
+        _ => found.split_once(": ").unwrap_or((found, "")),
+    };
+    let tagged = message.split(' ').next().filter(|_| code == FENCED_BY_ANOTHER);
+    Refusal { tagged_instance: tagged.map(InstanceId::from), ..Refusal::new(code, message) }
+}
+
+/// Parses a node's disk from the evidence of an intent that has no `disk`.
+pub(crate) fn disk_by_text(node: &NodeName, observed: &[Evidence]) -> Option<Disk> {
+    observed.iter().filter(|e| e.by == node.as_str()).find_map(|e| e.what.parse().ok())
+}
+
+/// Whether a park for a failed hook is about `while_out`. Older workers used the same code for `before_node`, and
+/// recorded no gate.
+pub(crate) fn is_health_hook_by_text(parked: &UpdateParked) -> bool {
+    parked.found.contains(" says no, so that ")
+}
+
+/// Parses the predicted mean seconds out of service per node from a check's text. This is the fallback for plans that
+/// lack `secondsPerNode`.
+pub fn foretold(plan: &UpdatePlanned) -> Option<f64> {
+    const PREFIXES: [&str; 2] = ["one node short for ", "one node out of service for "];
+    let mut minutes = plan.checks.iter().filter_map(|check| {
+        let estimate = PREFIXES.iter().find_map(|prefix| check.found.strip_prefix(prefix))?;
+        estimate.split(' ').next()?.parse::<f64>().ok()
+    });
+    minutes.next().map(|all| all * 60.0 / plan.order.len().max(1) as f64)
+}

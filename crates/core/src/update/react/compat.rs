@@ -1,0 +1,74 @@
+//! The released entry points of the node lifecycle. They know only [`State`], so they plan a resize or a restart.
+
+use std::time::Duration;
+
+use super::{Proposal, Verdict, Waiting, describe_change, disrupts_a_node, held_by_checks_for, propose, start_types};
+use crate::domain::ids::{InstanceType, NodeName};
+use crate::domain::time::Moment;
+use crate::update::action::Action;
+use crate::update::event::Event;
+use crate::update::observed::Observed;
+use crate::update::old_streams::refusal_by_text;
+use crate::update::plan::ResolvedSpec;
+use crate::update::state::State;
+
+/// The next step. Every state has one.
+#[derive(Clone, Debug, PartialEq)]
+#[must_use = "a decision that is not carried out is lost"]
+pub enum Next {
+    /// Make this call, if it passes the audit.
+    Act(Action),
+    /// Append these events, conditional on the revision that was folded.
+    Record(Vec<Event>),
+    /// Wait, for the given reason.
+    Wait(Waiting),
+    /// Stop: the update has ended, or another worker holds its lease.
+    Done(Verdict),
+}
+
+fn released(proposal: Proposal) -> Next {
+    match proposal {
+        Proposal::Act(action) => Next::Act(action),
+        Proposal::Record(events, _) => Next::Record(events),
+        Proposal::Wait(waiting) => Next::Wait(waiting),
+        Proposal::Done(verdict) => Next::Done(verdict),
+    }
+}
+
+fn spec(state: &State) -> ResolvedSpec {
+    state.request.as_ref().map(ResolvedSpec::of_request).unwrap_or_default()
+}
+
+/// Decides the next step.
+pub fn react(state: &State, observed: &Observed<'_>, now: Moment) -> Next {
+    released(propose(state, &spec(state), None, observed, now))
+}
+
+/// Whether `next` selects, tags, demotes or stops a node that is in service.
+pub fn touches_a_node(state: &State, next: &Next) -> bool {
+    matches!(next, Next::Record(facts) if disrupts_a_node(state, facts))
+}
+
+/// Returns the wait that the preflight checks impose before a node is disrupted, or `None` if they pass.
+///
+/// `observed.survey` holds EC2's responses from the last minute. `unanswered_for` is how long some of the queries have
+/// gone without a response.
+pub fn held_by_checks(state: &State, observed: &Observed<'_>, unanswered_for: Duration, now: Moment) -> Option<Next> {
+    held_by_checks_for(state, &spec(state), observed, unanswered_for, now).map(released)
+}
+
+/// The types to try, in order, if `node` were selected now. Its current type is last. Returns `None` until EC2 has
+/// described its instance.
+pub fn types_to_start(
+    state: &State,
+    observed: &Observed<'_>,
+    node: &NodeName,
+    now: Moment,
+) -> Option<Vec<InstanceType>> {
+    start_types(state, spec(state).operation(), observed, node, now)
+}
+
+/// Describes the `ForeignChangeSeen` event that has this `what` and `found`.
+pub fn change_in_words(what: &str, found: &str) -> String {
+    refusal_by_text(found).describe(what).unwrap_or_else(|| describe_change(what, found))
+}

@@ -1,0 +1,89 @@
+//! A worker that takes over gets its facts from an event's fields. It reads the text only if an older worker wrote no
+//! fields.
+
+use esdb_rollout_core::aggregate::{Entry, History};
+use esdb_rollout_core::domain::ids::Revision;
+use esdb_rollout_core::domain::instance::FENCE_TAG;
+use esdb_rollout_core::domain::time::Moment;
+use esdb_rollout_core::ports::StoredEvent;
+use esdb_rollout_core::update::state::End;
+use esdb_rollout_rig::{Rig, lines, request};
+use esdb_rollout_sim::world::World;
+use esdb_rollout_views::timeline::Line;
+use esdb_rollout_worker::read_all;
+use serde_json::{Value, json};
+
+use super::LIMIT;
+use super::replay::{Scripts, recorded_world, replay};
+
+async fn remedy(rig: &Rig) -> String {
+    let (history, state) = rig.ended(LIMIT).await;
+    let Some(End::Failed(end)) = state.end else { panic!("{}", lines(&history)) };
+    end.remedy
+}
+
+/// Runs a resize in which `obstruct` happens after the event `after`, and returns its events up to the first of type
+/// `until`, and its remedy.
+async fn record(after: &str, obstruct: fn(&mut World), until: &str) -> (Vec<StoredEvent>, String) {
+    let rig = recorded_world();
+    rig.append(request("m6i.xlarge").into(), 1).await;
+    let _worker = rig.spawn(0);
+    rig.until(after, 1).await;
+    rig.world.with(obstruct);
+    let remedy = remedy(&rig).await;
+    let mut events = read_all(&*rig.log, &rig.update.stream(), Revision(0)).await.unwrap();
+    events.truncate(events.iter().position(|event| event.event_type == until).expect(until) + 1);
+    (events, remedy)
+}
+
+fn edited(events: &[StoredEvent], edit: fn(&mut Value)) -> Vec<StoredEvent> {
+    let mut events = events.to_vec();
+    edit(&mut events.last_mut().unwrap().data);
+    events
+}
+
+fn history(events: &[StoredEvent]) -> History {
+    events.iter().map(|event| Entry::decode(event, Moment::default())).collect()
+}
+
+fn without_text(data: &mut Value) {
+    (data["found"], data["observed"]) = (json!("reworded"), json!([]));
+}
+
+fn without_fields(data: &mut Value) {
+    data.as_object_mut().unwrap().retain(|name, _| !["code", "message", "taggedInstance", "disk"].contains(&&**name));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refusal_needs_either_its_fields_or_its_text() {
+    fn tag_the_leader(w: &mut World) {
+        let instance = w.instance_of(w.leader().unwrap()).clone();
+        w.create_tags(&[instance], &[(FENCE_TAG.into(), "11111111-2222-4333-8444-555555555555@8".into())]).unwrap();
+    }
+    let rows: [(fn(&mut World), &str); 2] = [
+        (tag_the_leader, "`aws ec2 delete-tags --resources i-0"),
+        (|w| _ = w.facts_mut().denied.insert("CreateTags".into()), "grant the worker's role ec2:CreateTags"),
+    ];
+    for (obstruct, advice) in rows {
+        let (events, original) = record("NodeSelected", obstruct, "ForeignChangeSeen").await;
+        assert!(original.contains(advice), "{original}");
+        let row = |history: History| Line::in_history(history.recorded().last().unwrap(), &history).essence;
+        for edit in [without_text, without_fields] {
+            let (rig, changed) = (recorded_world(), edited(&events, edit));
+            assert_eq!(row(history(&changed)), row(history(&events)));
+            replay(&rig, &Scripts::new(&rig, false), &changed).await;
+            let _worker = rig.spawn(1);
+            assert_eq!(remedy(&rig).await, original);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_disk_before_a_stop_needs_either_its_field_or_its_text() {
+    let (events, _) = record("InstanceStopped", |w| w.unmount(0), "InstanceStopRequested").await;
+    let mount = |events: &[StoredEvent]| history(events).update().disk_before().map(|(_, disk)| disk.mount.clone());
+    for edit in [without_text, without_fields] {
+        assert_eq!(mount(&edited(&events, edit)).as_deref(), Some("/var/lib/eventstore"));
+    }
+    assert_eq!(mount(&edited(&edited(&events, without_text), without_fields)), None);
+}
