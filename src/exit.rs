@@ -33,15 +33,28 @@ pub enum Exit {
     Interrupted = 130,
 }
 
-/// The table of exit codes for `--help`.
-pub const HELP: &str = "\
+/// The table of exit codes, which ends with the effect of Ctrl-C.
+macro_rules! help {
+    ($after_interrupt:literal) => {
+        concat!(
+            "\
 Exit codes:
   0 success                         5 ended with a node not running
   1 other error                     6 cancelled
   2 usage or configuration error    7 needs attention (parked) or approval
   3 refused                         8 --timeout expired
   4 failed, all nodes running       9 event store or AWS unreachable
-  130 interrupted by Ctrl-C; the update continues";
+  130 interrupted by Ctrl-C; ",
+            $after_interrupt
+        )
+    };
+}
+
+/// The table of exit codes for `--help`.
+pub const HELP: &str = help!("the update continues");
+
+/// The table of exit codes for `apply --help`.
+pub(crate) const APPLY_HELP: &str = help!("the update is paused");
 
 impl Exit {
     /// Returns the numeric exit code.

@@ -77,7 +77,9 @@ impl Configured {
             // A program would treat a value that starts with a dash as an option.
             let is_plain = !value.starts_with('-') && !value.contains(char::is_control);
             if !is_plain || !pattern.is_match(value) {
-                let pattern = pattern.as_str().trim_start_matches("^(?:").trim_end_matches(")$");
+                let anchored = pattern.as_str();
+                let pattern =
+                    anchored.strip_prefix("^(?:").and_then(|rest| rest.strip_suffix(")$")).unwrap_or(anchored);
                 let found =
                     if value.is_empty() { format!("no `{name}`") } else { format!("{name} `{}`", plain(value)) };
                 return Err(refused(

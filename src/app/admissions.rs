@@ -2,14 +2,14 @@
 
 use crate::app::Warn;
 use crate::app::failure::Failure;
-use crate::app::tracked::read_state;
+use crate::app::tracked::Tracked;
 use crate::codec::Admissions;
 use crate::config::{Config, DEFAULT_MAX_CONCURRENT};
 use crate::domain::ids::{ClusterName, Revision, UpdateId};
 use crate::ports::{Clock, EventLog, ReadError};
 use crate::update::event::Number;
 use crate::update::state::State;
-use crate::views::why::{Why, awaiting_its_turn};
+use crate::views::why::{Why, awaiting_predecessor, why_in};
 use crate::worker::{Queue, read_all};
 
 /// Reads a cluster's admission stream, which lists its past updates and the active one.
@@ -95,12 +95,33 @@ pub async fn supersede_wait(
     update: UpdateId,
     state: &State,
 ) -> Result<Option<Why>, Failure> {
+    Ok(supersede_status(log, clock, update, state).await?.map(|status| status.why))
+}
+
+/// Why a superseding request has not started.
+pub(crate) struct SupersedeStatus {
+    pub why: Why,
+    /// Whether the active update is being cancelled, and the code of what it is waiting for. Unlike `why`, this does
+    /// not change with time.
+    pub predecessor: Option<(bool, Option<String>)>,
+}
+
+/// Like [`supersede_wait`], with the status of the update that must end first.
+pub(crate) async fn supersede_status(
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+    update: UpdateId,
+    state: &State,
+) -> Result<Option<SupersedeStatus>, Failure> {
     let waits = state.holder.is_none() && state.end.is_none();
     let Some(request) = state.request.as_ref().filter(|r| waits && r.supersedes.is_some()) else { return Ok(None) };
-    let active = admissions(log, &request.cluster).await?.active.filter(|active| *active != update);
-    let previous = match active {
-        Some(active) => Some((active, read_state(log, clock, active).await?.1)),
+    let active = match admissions(log, &request.cluster).await?.active.filter(|active| *active != update) {
+        Some(active) => Some(Tracked::read(log, clock, active).await?),
         None => None,
     };
-    Ok(awaiting_its_turn(state, previous.as_ref().map(|(active, state)| (*active, state)), clock.wall()))
+    let (active, now) = (active.as_ref().map(|active| (active.update, active.state(), &active.history)), clock.wall());
+    let predecessor = active.map(|(update, state, history)| {
+        (state.cancelled.is_some(), why_in(update, state, history, now).map(|why| why.code))
+    });
+    Ok(awaiting_predecessor(state, active, now).map(|why| SupersedeStatus { why, predecessor }))
 }

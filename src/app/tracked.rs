@@ -8,6 +8,7 @@ use crate::app::failure::Failure;
 use crate::domain::ids::{ClusterName, Revision, UpdateId};
 use crate::ports::{Clock, EventLog, ReadError};
 use crate::update::state::{Recorded, State, fold};
+use crate::views::progress::Progress;
 use crate::views::trouble::{Account, Heard};
 use crate::worker::{read_entries, read_update};
 
@@ -52,6 +53,11 @@ impl Tracked {
     /// Whether the update was requested for this cluster.
     pub fn is_for(&self, cluster: &ClusterName) -> bool {
         self.state().request.as_ref().is_some_and(|request| &request.cluster == cluster)
+    }
+
+    /// The progress that the stream alone shows.
+    pub fn progress(&self, clock: &dyn Clock) -> Progress {
+        self.account(&Heard::default(), clock).progress.progress
     }
 
     /// Builds the current status. `heard` holds observations from outside the update's stream, such as heartbeats.

@@ -29,7 +29,6 @@ use crate::update::state::{Body, State, Step};
 use crate::update::window::closed;
 use crate::views::plain;
 use crate::views::plan::not_yet;
-use crate::views::progress::Progress;
 use crate::views::why::held_by_a_person;
 use crate::worker::FailuresReviewed;
 
@@ -184,7 +183,7 @@ async fn send_cancel(update: UpdateId, command: Event, log: &dyn EventLog, clock
 /// Says how to run the update if no worker may be there to act on a stored command.
 async fn note_missing_worker(tracked: &Tracked, log: &dyn EventLog, clock: &dyn Clock) {
     let (update, state) = (tracked.update, tracked.state());
-    let mut progress = Progress::of(update, state, tracked.history.recorded(), clock.wall());
+    let mut progress = tracked.progress(clock);
     progress.worker_silent_seconds = silence(log, clock, state).await;
     if let Some(silence) = progress.silence() {
         note(&silence);

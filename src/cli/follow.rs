@@ -7,7 +7,7 @@ use std::time::Duration;
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::app::admissions::supersede_wait;
+use crate::app::admissions::{SupersedeStatus, supersede_status};
 use crate::app::tracked::Tracked;
 pub use crate::cli::compat::entry_points::show;
 use crate::cli::failure::{Failure, ignore_broken_pipe};
@@ -150,7 +150,7 @@ impl Follower {
             observed.silent = None;
             self.monitor.reported.take_if(|(code, _)| *code == NO_WORKER);
         }
-        if let Some(why) = observed.held_back.as_ref().filter(|why| self.supersede.should_report(why)) {
+        if let Some(why) = observed.held_back.as_ref().filter(|_| self.supersede.should_report()) {
             self.display.note(&plain(&why.line()));
         }
         self.show_status(&observed, clock);
@@ -300,39 +300,32 @@ impl NoWorkerWarning {
 /// Tracks what a superseding request is waiting for.
 #[derive(Default)]
 struct SupersedeWait {
-    seen: Option<Why>,
+    seen: Option<SupersedeStatus>,
     /// Whether the last read failed.
     is_unknown: bool,
-    /// The words of the last printed message. Words that contain numbers are omitted, because the numbers change on
-    /// every poll.
-    reported: Vec<String>,
+    /// The status of the predecessor when the last message was printed.
+    reported: Option<(bool, Option<String>)>,
 }
 
 impl SupersedeWait {
     async fn held_back(&mut self, log: &dyn EventLog, clock: &dyn Clock, tracked: &Tracked) -> Option<Why> {
-        let polled = supersede_wait(log, clock, tracked.update, tracked.state()).await;
+        let polled = supersede_status(log, clock, tracked.update, tracked.state()).await;
         self.is_unknown = polled.is_err();
         match polled {
-            Ok(why) => self.seen = why,
+            Ok(status) => self.seen = status,
             // The main loop reads the update's own stream, and reports the outage from there.
             Err(error) => tracing::debug!(%error, "cannot read what the update is waiting for"),
         }
-        self.seen.clone()
+        self.seen.as_ref().map(|status| status.why.clone())
     }
 
     fn waits(&self) -> bool {
-        self.seen.as_ref().is_some_and(|why| why.code != NO_WORKER)
+        self.seen.as_ref().is_some_and(|status| status.why.code != NO_WORKER)
     }
 
-    fn should_report(&mut self, why: &Why) -> bool {
-        let line = why.line();
-        let words = line.split(' ').filter(|word| !word.contains(|c: char| c.is_ascii_digit()));
-        let words: Vec<String> = words.map(str::to_owned).collect();
-        let is_new = why.code != NO_WORKER && words != self.reported;
-        if is_new {
-            self.reported = words;
-        }
-        is_new
+    fn should_report(&mut self) -> bool {
+        let predecessor = self.seen.as_ref().filter(|_| self.waits()).and_then(|status| status.predecessor.clone());
+        predecessor.is_some() && std::mem::replace(&mut self.reported, predecessor) != self.reported
     }
 }
 

@@ -6,9 +6,9 @@ use std::time::Duration;
 use crate::app::admissions::{queue_wait, supersede_wait};
 use crate::app::tracked::Tracked;
 use crate::app::waiting_requests::why_ignored;
+pub use crate::cli::compat::followed::{HeardUpdate, told};
 use crate::cli::failure::Failure;
 use crate::cli::note;
-use crate::cli::store::Followed;
 use crate::config::Config;
 use crate::domain::ids::{ClusterName, UpdateId};
 use crate::domain::time::Moment;
@@ -60,19 +60,15 @@ pub async fn of_worker(log: &dyn EventLog, clock: &dyn Clock, state: &State) -> 
 }
 
 /// An update together with the observations made when it was read.
-#[derive(Clone, Debug)]
-#[non_exhaustive]
-pub struct HeardUpdate {
-    /// The update's history and state.
-    pub followed: Followed,
+pub(super) struct ObservedUpdate {
+    pub tracked: Tracked,
     /// The observations that are not in the update's history.
     pub heard: Heard,
     /// Whether the event store has a leader. If not, the history was read from the nodes that still respond.
     pub is_led: bool,
-    pub(crate) tracked: Tracked,
 }
 
-impl HeardUpdate {
+impl ObservedUpdate {
     /// Returns the update's status for display.
     pub fn account(&self, clock: &dyn Clock) -> Account {
         self.tracked.account(&self.heard, clock)
@@ -82,26 +78,30 @@ impl HeardUpdate {
     ///
     /// # Errors
     /// Fails with [`Exit::Unreachable`] if the event store has no leader.
-    pub fn says_whether_led(&self) -> Result<(), Failure> {
-        if self.is_led {
-            return Ok(());
-        }
-        let outage = short_seconds(self.heard.store_away.unwrap_or_default());
-        Err(Failure::unreachable(format!(
-            "the event store has no leader and has accepted no writes for {outage}; this status was read from the nodes \
-             that still respond"
-        )))
+    pub fn require_leader(&self) -> Result<(), Failure> {
+        require_leader(self.is_led, &self.heard)
     }
+}
+
+pub(super) fn require_leader(is_led: bool, heard: &Heard) -> Result<(), Failure> {
+    if is_led {
+        return Ok(());
+    }
+    let outage = short_seconds(heard.store_away.unwrap_or_default());
+    Err(Failure::unreachable(format!(
+        "the event store has no leader and has accepted no writes for {outage}; this status was read from the nodes \
+         that still respond"
+    )))
 }
 
 /// Reads an update and its observations from the event store's leader. If there has been no leader for longer than an
 /// election takes, reads them from the remaining nodes.
-pub async fn told(
+pub(super) async fn observe(
     log: &dyn EventLog,
     clock: &dyn Clock,
     config: &Config,
     update: UpdateId,
-) -> Result<HeardUpdate, Failure> {
+) -> Result<ObservedUpdate, Failure> {
     let started = clock.now();
     loop {
         let failure = match read_from_leader(log, clock, config, update).await {
@@ -114,7 +114,7 @@ pub async fn told(
         };
         if observed.store_away >= Some(STORE_AWAY_AFTER.as_secs_f64()) {
             let tracked = Tracked { update, history };
-            return Ok(HeardUpdate { followed: (&tracked).into(), heard: observed, is_led: false, tracked });
+            return Ok(ObservedUpdate { heard: observed, is_led: false, tracked });
         }
     }
 }
@@ -124,19 +124,18 @@ async fn read_from_leader(
     clock: &dyn Clock,
     config: &Config,
     update: UpdateId,
-) -> Result<HeardUpdate, Failure> {
+) -> Result<ObservedUpdate, Failure> {
     let tracked = Tracked::read(log, clock, update).await?;
-    let followed = Followed::from(&tracked);
     let mut blocked = queue_wait(log, clock, config, update, tracked.state(), note).await?;
     if blocked.is_none() {
         blocked = why_ignored(log, update, tracked.state()).await?;
     }
     if blocked.is_none() {
-        blocked = supersede_wait(log, clock, update, &followed.state).await?;
+        blocked = supersede_wait(log, clock, update, tracked.state()).await?;
     }
-    let mut observed = of_worker(log, clock, &followed.state).await;
+    let mut observed = of_worker(log, clock, tracked.state()).await;
     observed.held_back = blocked;
-    Ok(HeardUpdate { followed, heard: observed, is_led: true, tracked })
+    Ok(ObservedUpdate { heard: observed, is_led: true, tracked })
 }
 
 /// Prints the EC2 scheduled events of the clusters' instances, each with the command that avoids it.

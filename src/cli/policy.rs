@@ -16,7 +16,7 @@ use crate::iam::statements::Feature;
 use crate::iam::{ClusterAccess, PolicyDocument, Selection, Tag};
 use crate::ports::Fleet;
 use crate::views::{plain, quoted};
-use crate::worker::survey;
+use crate::worker::{Neighbours, survey_members};
 
 const WITHOUT_DISCOVERY: &str = "to print the policy without discovery, pass --tag KEY=VALUE and --account ID";
 
@@ -201,7 +201,7 @@ async fn access(
 
 /// Finds the instances of a cluster's members, as a worker would.
 async fn discover(name: &ClusterName, cluster: &Cluster, fleet: &Ec2Fleet) -> Result<Vec<Instance>, Failure> {
-    let found = survey(&wire::handle(cluster, fleet.clone())?, None).await;
+    let found = survey_members(&wire::handle(cluster, fleet.clone())?, &Neighbours::new()).await;
     if let Some(reason) = found.reasons.first() {
         return Err(Failure::refused(format!("{}; {}; or, {WITHOUT_DISCOVERY}", reason.found, reason.remedy)));
     }

@@ -6,7 +6,7 @@ use clap::Args;
 use jiff::tz::TimeZone;
 
 use crate::cli::failure::{Failure, ignore_broken_pipe};
-use crate::cli::heard::told;
+use crate::cli::heard::observe;
 use crate::cli::{print, update_id};
 use crate::config::Config;
 use crate::domain::ids::UpdateId;
@@ -36,13 +36,13 @@ pub async fn run(args: ReportArgs, config: &Config, log: &dyn EventLog, clock: &
         let text = format!("the report is an HTML file; redirect it: esdb-rollout report {} > update.html", args.id);
         return Err(Failure::usage(text));
     }
-    let observed = told(log, clock, config, args.id).await?;
+    let observed = observe(log, clock, config, args.id).await?;
     ignore_broken_pipe(print(&render(
         &observed.account(clock),
         &observed.tracked.history,
         clock.wall(),
         Some(&TimeZone::system()),
     )))?;
-    observed.says_whether_led()?;
+    observed.require_leader()?;
     Ok(Exit::Completed)
 }

@@ -26,7 +26,6 @@ use crate::exit::{self, Exit};
 use crate::ports::{Clock, EventLog};
 use crate::views::plain;
 use crate::views::plan::not_yet;
-use crate::views::progress::Progress;
 use crate::views::trouble::Heard;
 use crate::views::why::NO_WORKER;
 use crate::worker::frozen;
@@ -206,7 +205,7 @@ pub(super) async fn report_response(
         return Err(Failure::refused(reasons.join("\n")).during(format!("update {update} was rejected")));
     }
     let started = tracked.state().plan.is_some();
-    let progress = Progress::of(update, tracked.state(), tracked.history.recorded(), clock.wall());
+    let progress = tracked.progress(clock);
     let wait_reason = wait_reason.or(progress.waiting).filter(|_| !started).map(|why| plain(&why.line()));
     note(&match (&tracked.state().holder, wait_reason) {
         (Some(holder), None) => format!("worker {} picked up the update. {follow}", holder.worker),

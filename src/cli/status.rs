@@ -6,7 +6,7 @@ use crate::app::admissions::admissions_without_leader;
 use crate::cli::failure::{Failure, ignore_broken_pipe};
 use crate::cli::follow::show_account;
 use crate::cli::freeze::ActiveFreezes;
-use crate::cli::heard::{note_scheduled_events, told};
+use crate::cli::heard::{note_scheduled_events, observe};
 use crate::cli::named::default_updates;
 use crate::cli::watch::JSON_HELP;
 use crate::cli::{Output, cluster_or_only, note, print, update_id};
@@ -63,8 +63,8 @@ pub struct StatusArgs {
 
 /// Prints the status of an update.
 pub async fn run(args: StatusArgs, config: &Config, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
-    let observed = told(log, clock, config, select_update(&args, config, log, clock).await?).await?;
-    let state = &observed.followed.state;
+    let observed = observe(log, clock, config, select_update(&args, config, log, clock).await?).await?;
+    let state = observed.tracked.state();
     let account = observed.account(clock);
     // The cluster's other streams can be read only from a leader.
     let cluster = state.request.as_ref().filter(|_| observed.is_led).map(|request| &request.cluster);
@@ -87,7 +87,7 @@ pub async fn run(args: StatusArgs, config: &Config, log: &dyn EventLog, clock: &
             ignore_broken_pipe(print(&serde_json::to_string_pretty(&document).map_err(Failure::other)?))?;
         }
     }
-    observed.says_whether_led()?;
+    observed.require_leader()?;
     Ok(if args.exit_code { Exit::of(state).unwrap_or(Exit::Other) } else { Exit::Completed })
 }
 

@@ -3,11 +3,11 @@
 use maud::{Markup, html};
 
 use super::text::{capitalize, list, moment, quotation, who};
-use crate::domain::ids::NodeName;
 use crate::domain::words::count;
 use crate::update::event::{CheckOutcome, PlannedCheck, Severity};
 use crate::update::plan::find;
 use crate::update::state::State;
+use crate::views::plan::node_label;
 
 fn has_passed(check: &PlannedCheck) -> bool {
     check.outcome.is_none_or(|outcome| outcome == CheckOutcome::Passed)
@@ -28,7 +28,7 @@ fn grouped_findings<'a>(checks: &[&'a PlannedCheck]) -> Vec<(&'a PlannedCheck, V
     let without_node = |check: &PlannedCheck| PlannedCheck { node: None, ..check.clone() };
     let mut groups: Vec<(&PlannedCheck, Vec<&str>)> = Vec::new();
     for check in checks {
-        let node = check.node.iter().map(NodeName::as_str).filter(|node| !check.found.contains(node));
+        let node = node_label(check).into_iter();
         match groups.iter_mut().find(|(known, _)| without_node(known) == without_node(check)) {
             Some((_, nodes)) => nodes.extend(node),
             None => groups.push((check, node.collect())),

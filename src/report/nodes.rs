@@ -9,10 +9,9 @@ use crate::aggregate::History;
 use crate::domain::ids::NodeName;
 use crate::update::event::{NodeResult, Role};
 use crate::update::state::{CANCELLED, ROLLED_BACK, State};
-use crate::views::progress::{
-    HOOKS_RAN, HOOKS_UNDONE, NOT_COMPLETED, NodeProgress, Progress, TASK_STOPPED, TASK_UNKNOWN,
-};
+use crate::views::progress::{NodeProgress, Progress};
 use crate::views::short_seconds;
+use crate::views::unfinished::Unfinished;
 
 pub fn role(role: Role) -> &'static str {
     match role {
@@ -23,18 +22,17 @@ pub fn role(role: Role) -> &'static str {
 }
 
 /// The label for a node's result.
-pub fn result(node: &NodeProgress, is_current: bool) -> &'static str {
-    match node.result {
-        NodeResult::Pending if is_current => "in progress",
-        NodeResult::Pending if [HOOKS_RAN, HOOKS_UNDONE].contains(&&*node.phase) => "not changed after before_node",
-        NodeResult::Pending if node.phase == TASK_UNKNOWN => "with unknown outcome",
-        NodeResult::Pending if node.phase == TASK_STOPPED => TASK_STOPPED,
-        NodeResult::RolledBack if node.phase == NOT_COMPLETED => NOT_COMPLETED,
-        NodeResult::Pending => "not changed",
-        NodeResult::Skipped => "skipped",
-        NodeResult::Updated => "updated",
-        NodeResult::RolledBack => "rolled back",
-        NodeResult::Failed => "failed",
+pub fn result(node: &NodeProgress, is_current: bool, history: &History) -> &'static str {
+    match (node.result, Unfinished::of(history.update(), &node.name, node.result)) {
+        (NodeResult::Pending, _) if is_current => "in progress",
+        (_, Some(Unfinished::HookStarted | Unfinished::HookUndone)) => "not changed after before_node",
+        (_, Some(Unfinished::TaskUnknown)) => "with unknown outcome",
+        (_, Some(unfinished)) => unfinished.phase(),
+        (NodeResult::Pending, None) => "not changed",
+        (NodeResult::Skipped, None) => "skipped",
+        (NodeResult::Updated, None) => "updated",
+        (NodeResult::RolledBack, None) => "rolled back",
+        (NodeResult::Failed, None) => "failed",
     }
 }
 
@@ -100,7 +98,7 @@ fn node(node: &NodeProgress, node_updates: &[&NodeUpdate], context: &NodesContex
     let became = match (progress.not_running.contains(&node.name), &state.end) {
         (true, Some(_)) => "not running",
         (true, None) => "out of service",
-        (false, _) => result(node, progress.in_hand.as_ref() == Some(&node.name)),
+        (false, _) => result(node, progress.in_hand.as_ref() == Some(&node.name), context.history),
     };
     let is_left_down = state.end.is_some() && progress.not_running.contains(&node.name);
     let zone = state.member(&node.name).and_then(|member| member.zone.as_deref());

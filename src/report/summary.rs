@@ -111,10 +111,10 @@ fn request_summary(progress: &Overview, state: &State) -> Markup {
 }
 
 /// The node counts by result, such as `2 updated, 1 not changed`.
-fn results(progress: &Progress) -> String {
+fn results(progress: &Progress, history: &History) -> String {
     let mut counted: Vec<(&str, usize)> = Vec::new();
     for node in &progress.nodes {
-        let label = result(node, progress.in_hand.as_ref() == Some(&node.name));
+        let label = result(node, progress.in_hand.as_ref() == Some(&node.name), history);
         match counted.iter_mut().find(|(known, _)| *known == label) {
             Some((_, count)) => *count += 1,
             None => counted.push((label, 1)),
@@ -246,7 +246,7 @@ pub fn summary(
                         @if is_rolled_back(progress, state) { "Rolled back" } @else { (capitalize(progress.standing())) }
                     }
                     @if let Some(code) = &progress.code { " (" (code) ")" }
-                    @if !progress.nodes.is_empty() { ": " (results(progress)) }
+                    @if !progress.nodes.is_empty() { ": " (results(progress, history)) }
                     @if let Some(not_undone) = progress.not_undone_in_words() { p { (capitalize(&not_undone)) } }
                 }
                 @if let Some(began) = began {

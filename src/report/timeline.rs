@@ -21,8 +21,9 @@ use crate::domain::writes::at_most;
 use crate::update::event::{NodeResult, Role};
 use crate::update::state::State;
 use crate::views::overview::Overview;
-use crate::views::progress::{HOOKS_RAN, HOOKS_UNDONE, NodeProgress};
+use crate::views::progress::NodeProgress;
 use crate::views::short_seconds;
+use crate::views::unfinished::Unfinished;
 
 /// The minimum width of a bar, in percent, so that short periods stay visible.
 const MIN_BAR_WIDTH: f64 = 0.35;
@@ -110,14 +111,13 @@ fn row(index: usize, node: &NodeProgress, context: &ChartContext<'_>) -> Markup 
     let out: f64 =
         node_updates.iter().filter_map(|node_update| node_update.out.as_ref()).map(|out| out.seconds()).sum();
     let is_pending = node.result == NodeResult::Pending
-        && node.phase != HOOKS_RAN
-        && node.phase != HOOKS_UNDONE
+        && Unfinished::of(context.history.update(), &node.name, node.result).is_none()
         && context.state.end.is_none();
     let status = match (is_left_down, is_current, is_pending) {
         (true, ..) => "not running",
         (_, true, _) => node.phase.as_str(),
         (.., true) => "not started",
-        _ => result(node, false),
+        _ => result(node, false, context.history),
     };
     let role = if node.planned_role == Role::ReadOnlyReplica { "replica" } else { role(node.planned_role) };
     let row = html! {

@@ -43,7 +43,7 @@ fn openings(window: &Window, now: jiff::Timestamp) -> Vec<String> {
 }
 
 /// Runs the same preflight checks against the cluster and EC2 as a worker does.
-pub(super) async fn plan(
+pub(super) async fn preview(
     server: &ServerState,
     caller: &Caller,
     wanted: Result<Json<StartBody>, JsonRejection>,

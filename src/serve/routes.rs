@@ -270,7 +270,7 @@ async fn plan(
     Extension(caller): Extension<Caller>,
     body: Result<Json<StartBody>, JsonRejection>,
 ) -> Result<Json<plan::Plan>, ApiProblem> {
-    plan::plan(&server, &caller, body).await
+    plan::preview(&server, &caller, body).await
 }
 
 async fn start_as(

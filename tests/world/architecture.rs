@@ -335,7 +335,7 @@ fn compat_exports(code: &str) -> Vec<(usize, &str)> {
 
 /// The module that a file defines, and the names under which it re-exports items of a `compat` module.
 fn released_names(file: &str, source: &str) -> Vec<(String, String)> {
-    let path = file.trim_end_matches(".rs").trim_end_matches("/mod");
+    let path = file.trim_end_matches(".rs").trim_end_matches("/mod").trim_end_matches("/lib");
     let module = path.rsplit('/').next().unwrap_or(path);
     let code = product_code(source);
     let items = compat_exports(&code).into_iter().flat_map(|(_, statement)| statement.split(','));
@@ -343,9 +343,25 @@ fn released_names(file: &str, source: &str) -> Vec<(String, String)> {
     names.map(|name| (module.to_owned(), name.to_owned())).collect()
 }
 
+/// The type and name of each function in an inherent `impl` block of a `compat` module. These need no re-export.
+fn released_functions(file: &str, source: &str) -> Vec<(String, String)> {
+    let word = |text: &str| text.split(|c| !is_word(c)).next().unwrap_or_default().to_owned();
+    let code = if is_compat(file) { product_code(source) } else { String::new() };
+    let blocks = code.split("\nimpl ").skip(1).filter_map(|block| block.split("\n}").next());
+    let functions = |block: &str| {
+        let names = ["pub fn ", "pub async fn "].into_iter().flat_map(|start| block.split(start).skip(1));
+        names.map(|name| (word(block), word(name))).collect::<Vec<_>>()
+    };
+    blocks.flat_map(functions).collect()
+}
+
+fn is_compat(file: &str) -> bool {
+    file.split(['/', '.']).any(|part| part == "compat")
+}
+
 /// Uses of a `compat` module, directly or by a released path, in a file that is not part of one.
 fn compat_uses(file: &str, source: &str, released: &[(String, String)]) -> Vec<Violation> {
-    if file.split(['/', '.']).any(|part| part == "compat") {
+    if is_compat(file) {
         return Vec::new();
     }
     let code = product_code(source);
@@ -363,8 +379,11 @@ fn compat_uses(file: &str, source: &str, released: &[(String, String)]) -> Vec<V
     // In the file that re-exports it, a name needs no path.
     for (_, name) in released_names(file, source) {
         let is_bare = |at: &usize| !code[..*at].ends_with(['.', ':']) && !code[..*at].ends_with("fn ");
-        let is_used =
-            |at: &usize| code[at + name.len()..].starts_with('(') || code[at + name.len()..].starts_with("::");
+        let is_also_a_module = code.contains(&format!("mod {name};"));
+        let is_used = |at: &usize| {
+            let rest = &code[at + name.len()..];
+            rest.starts_with('(') || rest.starts_with("::") && !is_also_a_module
+        };
         uses.extend(occurrences(&code, &name).filter(is_bare).filter(is_used).map(|at| (at, name.clone())));
     }
     let violation = |(at, name): (usize, String)| Violation {
@@ -377,16 +396,23 @@ fn compat_uses(file: &str, source: &str, released: &[(String, String)]) -> Vec<V
 
 #[test]
 fn nothing_imports_a_compat_module() {
-    let package = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
-    let own = sources().into_iter().filter(|(_, path)| path.starts_with(&package));
-    let own: Vec<(String, String)> =
-        own.map(|(file, path)| (file, fs::read_to_string(path).expect("a source"))).collect();
-    let mut released: Vec<_> = own.iter().flat_map(|(file, source)| released_names(file, source)).collect();
-    for (module, name) in [("cli", "Cli"), ("cli", "today"), ("start", "run_with"), ("commands", "load")] {
+    let read = |(file, path)| (file, fs::read_to_string(path).expect("a source"));
+    let own: Vec<(String, String)> = sources().into_iter().map(read).collect();
+    let released =
+        own.iter().flat_map(|(file, source)| [released_names(file, source), released_functions(file, source)]);
+    let released: Vec<_> = released.flatten().collect();
+    for (module, name) in [
+        ("cli", "Cli"),
+        ("cli", "today"),
+        ("start", "run_with"),
+        ("commands", "load"),
+        ("Notify", "load"),
+        ("Progress", "of"),
+        ("react", "react"),
+        ("worker", "survey"),
+    ] {
         assert!(released.contains(&(module.into(), name.into())), "{module}::{name} is not found in {released:?}");
     }
-    // A method needs no re-export.
-    released.push(("Notify".into(), "load".into()));
     let violations = own.iter().flat_map(|(file, source)| compat_uses(file, source, &released));
     let shown: Vec<String> = violations.map(|violation| violation.to_string()).collect();
     assert!(shown.is_empty(), "\n{}\n", shown.join("\n"));

@@ -7,7 +7,7 @@ use esdb_rollout::cli::store::awaited_turn;
 use esdb_rollout::codec::{CHECKPOINT, CheckpointMoved};
 use esdb_rollout::domain::ids::{CHECKPOINT_STREAM, ClusterName, Revision, StreamName, UpdateId};
 use esdb_rollout::domain::instance::InstanceState;
-use esdb_rollout::ports::Position;
+use esdb_rollout::ports::{Expected, NewEvent, Position};
 use esdb_rollout::sim::model::Fault;
 use esdb_rollout::update::event::*;
 use esdb_rollout::update::state::{Body, End, Recorded, State, fold};
@@ -629,4 +629,20 @@ async fn an_update_that_waits_for_a_slot_can_be_superseded() {
     far.append(Event::CancelRequested(CancelRequested::default()), 4).await;
     next.ended(LIMIT).await;
     assert_handover(&rig, &next).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_waiting_request_describes_the_operation_of_its_predecessor() {
+    let old = Rig::new(quick_world(77));
+    let (id, data) = (Uuid::from_u128(1), json!({ "cluster": "prod", "strategy": "Ec2InstanceReboot" }));
+    let reboot = NewEvent { id, event_type: "UpdateRequested".into(), data, metadata: json!({}) };
+    old.log.append(&old.update.stream(), Expected::NoStream, vec![reboot]).await.unwrap();
+    let (worker, _stop) = old.spawn(0);
+    old.until("TaskStarted", 1).await;
+    worker.abort();
+    let new = another(&old, 2);
+    new.append(superseding(old.update).into(), 2).await;
+    let state = fold(&new.history().await);
+    let why = awaited_turn(&*new.log, &*new.clock, new.update, &state).await.unwrap().unwrap();
+    assert!(why.detail.contains("taskRuns: esdb-4 is rebooting"), "{}", why.detail);
 }

@@ -250,7 +250,7 @@ impl HttpAdmin {
         if status == StatusCode::OK {
             Ok(body)
         } else {
-            Err(refused_with(node, explained(format!("GET {path}"), status, challenged, credentials), status.as_u16()))
+            Err(refused_with(node, explained(Method::GET, path, status, challenged, credentials), status.as_u16()))
         }
     }
 
@@ -322,7 +322,7 @@ impl HttpAdmin {
             return Ok(());
         }
         if status != StatusCode::NOT_FOUND {
-            let what = explained(format!("POST {path}"), status, challenged, credentials);
+            let what = explained(Method::POST, path, status, challenged, credentials);
             return Err(refused_with(node, what, status.as_u16()));
         }
         match self.call(node, &format!("operations.Operations/{method}"), message).await? {
@@ -339,9 +339,16 @@ pub(super) fn refused_with(node: &Address, what: String, status: u16) -> NodeErr
     NodeError::Status { node: node.clone(), what, status }
 }
 
-/// Adds the likely cause of a 401, or of a 404 from an admin route, to the description of a request.
-fn explained(what: String, status: StatusCode, challenged: bool, credentials: Option<&Credentials>) -> String {
-    if status == StatusCode::NOT_FOUND && what.contains(" /admin/") {
+/// Describes a request, with the likely cause of a 401, or of a 404 from an admin route.
+fn explained(
+    method: Method,
+    path: &str,
+    status: StatusCode,
+    challenged: bool,
+    credentials: Option<&Credentials>,
+) -> String {
+    let what = format!("{method} {path}");
+    if status == StatusCode::NOT_FOUND && path.starts_with("/admin/") {
         return format!("{what} (the node's admin routes are disabled: DisableAdminUi)");
     }
     if status != StatusCode::UNAUTHORIZED {

@@ -1,15 +1,24 @@
 //! Compatibility wrappers for released functions, which take events in the form that the released `decode` returns.
 
+use std::fmt;
+
 use jiff::Timestamp;
 
 use super::events;
+use super::old_streams::estimate_by_text;
+use super::overview::Overview;
+use super::plan::{PlanView, Wording};
 use super::progress::Progress;
+use super::projected::Projected;
+use super::timeline::Line;
 use super::trouble::{Account, Heard};
+use super::why::{Why, awaiting_predecessor, why_in};
 use crate::aggregate::{Entry, History, Operation, Spec};
 use crate::domain::ids::UpdateId;
 use crate::domain::scavenge::Scavenge;
 use crate::update::event::Event;
 use crate::update::state::{Recorded, State};
+use crate::update::strategy::Strategy;
 use crate::update::task::Run;
 
 impl Account {
@@ -42,4 +51,89 @@ pub fn history_of(recorded: &[Recorded]) -> History {
         entry
     };
     recorded.iter().map(entry).collect()
+}
+
+impl Progress {
+    /// Computes the progress at `now` from an update's history and the `state` that the history folds to.
+    pub fn of(update: UpdateId, state: &State, history: &[Recorded], now: jiff::Timestamp) -> Self {
+        Self::in_history(update, state, &history.iter().cloned().map(Entry::from_recorded).collect(), now)
+    }
+
+    /// A short description of the request, such as `resize to m6i.xlarge`.
+    pub fn what(&self) -> String {
+        match (&self.strategy, &self.target_instance_type) {
+            (Some(Strategy::Ec2InstanceTypeUpdate), Some(target)) => format!("resize to {target}"),
+            (Some(Strategy::Ec2InstanceTypeUpdate), None) => "resize".into(),
+            (Some(Strategy::Ec2InstanceRestart), _) => "restart".into(),
+            (None, _) => "unreadable request".into(),
+        }
+    }
+
+    /// A one-line summary of the update.
+    pub fn headline(&self) -> String {
+        let operation = self.strategy.map(|strategy| Spec::from(strategy).operation);
+        self.headline_with(operation.as_ref(), self.status_text(true))
+    }
+}
+
+impl fmt::Display for Progress {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.write(f, &self.headline())
+    }
+}
+
+impl Overview {
+    /// Builds an overview from the folded `state` alone, which distinguishes only a resize and a restart.
+    pub fn new(progress: Progress, state: &State) -> Self {
+        Self::with_spec(
+            progress,
+            state,
+            state.request.as_ref().map(|request| request.strategy.into()),
+            estimate_by_text(state),
+        )
+    }
+}
+
+impl Line {
+    /// The row for an event from the released `codec::decode`. It omits what [`Recorded`] cannot hold: the full
+    /// operation ([`Spec`]) and any added fields ([`Extension`](crate::aggregate::Extension)). [`Line::in_history`] includes both.
+    pub fn of(recorded: &Recorded) -> Self {
+        Self::with(recorded, None, None)
+    }
+}
+
+impl PlanView {
+    /// Formats the verdict, the findings with their remedies, the steps and their impact. With `verbose`, also shows
+    /// every check and its requirement.
+    pub fn text(&self, verbose: bool) -> String {
+        self.render(&Wording::new(self, &Spec::from(self.strategy).operation), verbose)
+    }
+}
+
+impl fmt::Display for PlanView {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.text(false))
+    }
+}
+
+impl Projected {
+    /// The update's progress at `now`, as [`Progress::of`] gives it.
+    pub fn progress(&self, update: UpdateId, now: Timestamp) -> Progress {
+        Progress::build(update, self.state(), &without_events(self.state()), &self.spans, now)
+    }
+}
+
+fn without_events(state: &State) -> History {
+    History::of_spec(state.request.as_ref().map(|request| request.strategy.into()).unwrap_or_default())
+}
+
+/// The most urgent thing that the update is waiting for, or `None` once it has ended.
+pub fn why(update: UpdateId, state: &State, now: Timestamp) -> Option<Why> {
+    why_in(update, state, &without_events(state), now)
+}
+
+/// Like [`awaiting_predecessor`], without the history of the active update.
+pub fn awaiting_its_turn(state: &State, active: Option<(UpdateId, &State)>, now: Timestamp) -> Option<Why> {
+    let history = active.map(|(_, state)| without_events(state)).unwrap_or_default();
+    awaiting_predecessor(state, active.map(|(update, state)| (update, state, &history)), now)
 }

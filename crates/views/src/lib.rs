@@ -26,13 +26,13 @@ pub mod task_failure;
 mod test_history;
 pub mod timeline;
 pub mod trouble;
+pub mod unfinished;
 pub mod why;
 
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
 
-use crate::aggregate::Spec;
 use crate::domain::ids::NodeName;
 use crate::update::event::{Event, PlannedMember};
 use crate::update::state::{Body, Recorded, State, node_of};
@@ -83,11 +83,6 @@ fn members(state: &State) -> impl Iterator<Item = &PlannedMember> {
     let planned = state.plan.iter().flat_map(|plan| &plan.order);
     let others = planned.filter(move |node| !state.order.contains(node));
     state.order.iter().chain(others).filter_map(move |node| state.member(node))
-}
-
-/// Whether a rollback can undo the update. The request's `strategy` is enough to determine this for every operation.
-fn is_reversible(state: &State) -> bool {
-    state.request.as_ref().is_none_or(|request| Spec::from(request.strategy).operation.is_reversible())
 }
 
 /// Joins node names with commas.

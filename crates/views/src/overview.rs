@@ -156,17 +156,7 @@ fn seconds_left(progress: &Progress, state: &State, estimate: Option<f64>) -> Op
 }
 
 impl Overview {
-    /// Builds an overview from the folded `state` alone, which distinguishes only a resize and a restart.
-    pub fn new(progress: Progress, state: &State) -> Self {
-        Self::with_spec(
-            progress,
-            state,
-            state.request.as_ref().map(|request| request.strategy.into()),
-            estimate_by_text(state),
-        )
-    }
-
-    fn with_spec(progress: Progress, state: &State, spec: Option<Spec>, estimate: Option<f64>) -> Self {
+    pub(super) fn with_spec(progress: Progress, state: &State, spec: Option<Spec>, estimate: Option<f64>) -> Self {
         let operation = spec.as_ref().map(|spec| &spec.operation);
         let is_reversible = operation.is_none_or(Operation::is_reversible);
         let is_updated = |node: &&NodeName| state.results.get(*node).is_some_and(|r| r.result == NodeResult::Updated);
@@ -265,8 +255,11 @@ impl Overview {
 
     /// A short description of the request, such as `resize to m6i.xlarge`.
     pub fn what(&self) -> String {
-        let operation = self.operation().filter(|operation| **operation != Operation::Resize);
-        operation.map_or_else(|| self.progress.what(), with_arguments)
+        match (self.operation(), &self.target_instance_type) {
+            (Some(Operation::Resize), Some(target)) => format!("resize to {target}"),
+            (Some(operation), _) => with_arguments(operation),
+            (None, _) => "unreadable request".into(),
+        }
     }
 
     /// The verdict for display. During and after a rollback, `running` and `cancelled` become `rolling back` and

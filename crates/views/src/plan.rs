@@ -2,12 +2,12 @@
 
 mod operation_plan;
 
-use std::fmt;
-
 use serde::Serialize;
 
 pub use self::operation_plan::{OperationPlan, PlannedFreeze};
+use super::operation::{preposition, with_arguments};
 use super::{columns, plain, short_seconds};
+use crate::aggregate::Operation;
 use crate::domain::ids::{Address, ClusterName, InstanceId, InstanceType, NodeName};
 use crate::update::event::{CheckOutcome, PlannedCheck, Reason, Role, Severity, UpdateRequested};
 use crate::update::plan::{Assessment, find as catalogued};
@@ -198,13 +198,20 @@ fn are_alike(a: &&PlannedCheck, b: &&PlannedCheck) -> bool {
     CheckStatus::of(a) != CheckStatus::Passed && key(a) == key(b)
 }
 
+/// The node to show before a finding. It is omitted if the finding has the node's name as a word.
+pub fn node_label(check: &PlannedCheck) -> Option<&str> {
+    let node = check.node.as_ref()?.as_str();
+    let is_named = check.found.split([' ', ',', ':', ';', '(', ')', '\'']).any(|word| word == node);
+    (!is_named).then_some(node)
+}
+
 /// Formats the findings, grouping nodes that have the same text.
 fn findings(alike: &[&PlannedCheck]) -> Vec<String> {
     let mut groups: Vec<(String, Vec<&str>)> = Vec::new();
     for check in alike {
         let unknown = if check.outcome == Some(CheckOutcome::Unknown) { "unknown: " } else { "" };
         let found = format!("{unknown}{}", check.found);
-        let node = check.node.as_ref().map(NodeName::as_str).filter(|node| !check.found.contains(node));
+        let node = node_label(check);
         match groups.iter_mut().find(|(known, _)| *known == found) {
             Some((_, nodes)) => nodes.extend(node),
             None => groups.push((found, node.into_iter().collect())),
@@ -217,7 +224,7 @@ fn findings(alike: &[&PlannedCheck]) -> Vec<String> {
 }
 
 /// The parts of a plan's text that depend on the operation.
-struct Wording {
+pub(super) struct Wording {
     /// The update, as the subject of the headline.
     update: String,
     /// Whether every node stays in service.
@@ -226,14 +233,22 @@ struct Wording {
     details: Vec<String>,
 }
 
+impl Wording {
+    /// The wording for an operation that takes each node out of service, without details.
+    pub(super) fn new(view: &PlanView, operation: &Operation) -> Self {
+        let article = if matches!(operation, Operation::Run(_)) { "" } else { "a " };
+        let target = view.target_instance_type.as_ref().filter(|_| *operation == Operation::Resize);
+        let target = target.map(|target| format!(" to {target}")).unwrap_or_default();
+        let update =
+            format!("{article}{} {} {}{target}", with_arguments(operation), preposition(operation), view.cluster);
+        Self { update, keeps_serving: false, details: Vec::new() }
+    }
+}
+
 impl PlanView {
     /// Formats the verdict, the findings with their remedies, the steps and their impact. With `verbose`, also shows
     /// every check and its requirement.
-    pub fn text(&self, verbose: bool) -> String {
-        self.render(&Wording { update: self.update(), keeps_serving: false, details: Vec::new() }, verbose)
-    }
-
-    fn render(&self, wording: &Wording, verbose: bool) -> String {
+    pub(super) fn render(&self, wording: &Wording, verbose: bool) -> String {
         let mut lines = vec![self.headline(&wording.update)];
         lines.extend(self.finding_lines(verbose));
         // The steps of a refused plan are not useful yet.
@@ -263,15 +278,6 @@ impl PlanView {
     /// Whether a change freeze is the only obstacle.
     fn only_frozen(&self) -> bool {
         matches!(self.reasons.as_slice(), [only] if only.code == FROZEN)
-    }
-
-    /// A resize or a restart, as the subject of a sentence.
-    fn update(&self) -> String {
-        match (self.strategy, &self.target_instance_type) {
-            (Strategy::Ec2InstanceRestart, _) => format!("a restart of {}", self.cluster),
-            (Strategy::Ec2InstanceTypeUpdate, Some(wanted)) => format!("a resize of {} to {wanted}", self.cluster),
-            (Strategy::Ec2InstanceTypeUpdate, None) => format!("a resize of {}", self.cluster),
-        }
     }
 
     fn headline(&self, update: &str) -> String {
@@ -397,12 +403,6 @@ fn about(seconds: Option<f64>) -> String {
     seconds.map_or_else(|| "unknown".into(), |s| format!("about {}", short_seconds(s)))
 }
 
-impl fmt::Display for PlanView {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.text(false))
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::super::test_history::request;
@@ -425,6 +425,14 @@ mod tests {
 
     fn found(checks: Vec<PlannedCheck>) -> Assessment {
         Assessment { checks, reasons: vec![], missing: vec![], plan: None, steps: vec![], cluster_id: String::new() }
+    }
+
+    #[test]
+    fn a_finding_is_labelled_unless_it_names_its_node() {
+        for (found, label) in [("i-0a of db-1 is t2", None), ("db-1: t2", None), ("same as db-10", Some("db-1"))] {
+            let check = PlannedCheck { node: Some("db-1".into()), found: found.into(), ..PlannedCheck::default() };
+            assert_eq!(node_label(&check), label, "{found}");
+        }
     }
 
     #[test]

@@ -9,34 +9,19 @@ use super::current_node::{Condition, is_in_task};
 use super::old_streams::ec2_message_by_text;
 use super::operation::{preposition, with_arguments};
 use super::trouble::ongoing_park_reason;
+use super::unfinished::Unfinished;
 use super::why::{RESTART_WORKER_REMEDY, Why, why_in};
-use super::{Span, columns, events, is_reversible, members, names, plain, seconds_between, short_seconds, spans};
-use crate::aggregate::{Entry, Extension, History, Operation, Outcome, Spec};
+use super::{Span, columns, events, members, names, plain, seconds_between, short_seconds, spans};
+use crate::aggregate::{Extension, History, Operation};
 use crate::domain::ids::{Address, ClusterName, InstanceId, InstanceType, NodeName, UpdateId, WorkerName};
-use crate::domain::words::count;
-use crate::domain::words::without_code;
+use crate::domain::words::{count, without_code};
 use crate::update::event::{Event, NodeResult, PhaseSeconds, PlannedMember, Reason, Role};
 use crate::update::react::verdict_word;
-use crate::update::state::{End, InHand, OTHER_OFF, Recorded, State, Step};
+use crate::update::state::{End, InHand, OTHER_OFF, State, Step};
 use crate::update::strategy::Strategy;
 
 #[doc(hidden)]
 pub use super::overview::{Overview, Rollback};
-
-/// The phase of a node whose update was abandoned, when the operation has nothing to roll back.
-pub const NOT_COMPLETED: &str = "not completed";
-
-/// The phase of a node that is not the current node, and whose `before_node` hook has started and has not been undone.
-pub const HOOKS_RAN: &str = "before_node started";
-
-/// The phase of a node that is not the current node, and whose `before_node` hook was undone by its `after_node` hook.
-pub const HOOKS_UNDONE: &str = "before_node undone";
-
-/// The phase of a node that has no result and whose task has an unknown outcome.
-pub const TASK_UNKNOWN: &str = "outcome unknown";
-
-/// The phase of a node that has no result and whose task was stopped before it finished.
-pub const TASK_STOPPED: &str = "stopped early";
 
 /// The progress of one node.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -177,11 +162,6 @@ pub struct Progress {
 
 impl Progress {
     /// Computes the progress at `now` from an update's history and the `state` that the history folds to.
-    pub fn of(update: UpdateId, state: &State, history: &[Recorded], now: jiff::Timestamp) -> Self {
-        Self::in_history(update, state, &history.iter().cloned().map(Entry::from_recorded).collect(), now)
-    }
-
-    /// Like [`Progress::of`], but also uses the operation and the added events.
     pub(super) fn in_history(update: UpdateId, state: &State, history: &History, now: jiff::Timestamp) -> Self {
         let mut progress = Self::build(update, state, history, &spans(history.recorded()), now);
         progress.waiting = ongoing_park_reason(state, history).or(progress.waiting);
@@ -197,17 +177,7 @@ impl Progress {
         progress
     }
 
-    /// Computes the progress without a history, from node spans that a projection supplies.
-    pub(super) fn with_spans(
-        update: UpdateId,
-        state: &State,
-        spans: &BTreeMap<NodeName, Span>,
-        now: jiff::Timestamp,
-    ) -> Self {
-        Self::build(update, state, &History::default(), spans, now)
-    }
-
-    fn build(
+    pub(super) fn build(
         update: UpdateId,
         state: &State,
         history: &History,
@@ -258,21 +228,6 @@ impl Progress {
         }
     }
 
-    /// A short description of the request, such as `resize to m6i.xlarge`.
-    pub fn what(&self) -> String {
-        match (&self.strategy, &self.target_instance_type) {
-            (Some(Strategy::Ec2InstanceTypeUpdate), Some(target)) => format!("resize to {target}"),
-            (Some(Strategy::Ec2InstanceTypeUpdate), None) => "resize".into(),
-            (Some(Strategy::Ec2InstanceRestart), _) => "restart".into(),
-            (None, _) => "unreadable request".into(),
-        }
-    }
-
-    /// A one-line summary of the update.
-    pub fn headline(&self) -> String {
-        self.headline_with(None, self.status_text(true))
-    }
-
     /// The verdict, duration and node counts. Unless `reversible`, a `rolledBack` node is shown as not completed.
     pub(super) fn status_text(&self, reversible: bool) -> String {
         let mut text = self.standing().to_owned();
@@ -286,11 +241,10 @@ impl Progress {
         text
     }
 
-    /// Builds a headline from the operation, the cluster and `status`. `operation` defaults to the request's strategy.
+    /// Builds a headline from the operation, the cluster and `status`. Without an operation, the request is unreadable.
     pub(super) fn headline_with(&self, operation: Option<&Operation>, status: String) -> String {
         let cluster = self.cluster.as_ref().map_or("an unknown cluster", ClusterName::as_str);
-        let requested = self.strategy.map(|strategy| Spec::from(strategy).operation);
-        let subject = match (operation.or(requested.as_ref()), &self.target_instance_type) {
+        let subject = match (operation, &self.target_instance_type) {
             (Some(Operation::Resize), Some(target)) => format!("resize of {cluster} to {target}"),
             (Some(operation), _) => format!("{} {} {cluster}", with_arguments(operation), preposition(operation)),
             (None, _) => format!("unreadable request for {cluster}"),
@@ -326,7 +280,10 @@ impl Progress {
             |node: &&NodeProgress| node.result == NodeResult::RolledBack && node.instance_type != node.from_type;
         let external = self.nodes.iter().filter(is_external).count();
         let others = [
-            (with(NodeResult::RolledBack) - external, if reversible { "rolled back" } else { NOT_COMPLETED }),
+            (
+                with(NodeResult::RolledBack) - external,
+                if reversible { "rolled back" } else { Unfinished::Abandoned.phase() },
+            ),
             (external, "changed externally"),
             (with(NodeResult::Failed), "failed"),
             (with(NodeResult::Skipped), "skipped"),
@@ -445,17 +402,12 @@ fn node(
     // A node that is selected again for a rollback is no longer done, whatever its earlier result.
     let outcome = state.results.get(name).filter(|_| current.is_none());
     let result = outcome.map_or(NodeResult::Pending, |o| o.result);
-    let update = history.update();
-    let is_abandoned = result == NodeResult::RolledBack && !is_reversible(state);
-    let unfinished = update.last_run(name).map(|run| run.outcome).filter(|_| result == NodeResult::Pending);
-    let phase = match current {
-        Some(current) => current_phase(current, state, history),
-        None if is_abandoned => NOT_COMPLETED.to_owned(),
-        None if unfinished == Some(Outcome::Unknown) => TASK_UNKNOWN.to_owned(),
-        None if unfinished == Some(Outcome::Suspended) => TASK_STOPPED.to_owned(),
-        None if result == NodeResult::Pending && update.before_node_is_undone(name) => HOOKS_UNDONE.to_owned(),
-        None if result == NodeResult::Pending && update.before_node_ran(name) => HOOKS_RAN.to_owned(),
-        None => result.to_string(),
+    let unfinished = Unfinished::of(history.update(), name, result);
+    let is_abandoned = unfinished == Some(Unfinished::Abandoned);
+    let phase = match (current, unfinished) {
+        (Some(current), _) => current_phase(current, state, history),
+        (None, Some(unfinished)) => unfinished.phase().to_owned(),
+        (None, None) => result.to_string(),
     };
     // `NodeFailed` records no durations. If a failed node has any, they are from an earlier, successful pass.
     let recorded = state.phases.get(name).filter(|_| result != NodeResult::Failed);
@@ -514,12 +466,6 @@ fn phases_so_far(current: &InHand, now: jiff::Timestamp) -> PhaseSeconds {
         }
     }
     phases
-}
-
-impl fmt::Display for Progress {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.write(f, &self.headline())
-    }
 }
 
 impl Progress {

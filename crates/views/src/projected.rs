@@ -8,9 +8,8 @@ use uuid::Uuid;
 
 use super::Span;
 use super::current_node::{is_in_task, means_down};
-use super::progress::Progress;
 use crate::aggregate::Spec;
-use crate::domain::ids::{NodeName, Revision, UpdateId};
+use crate::domain::ids::{NodeName, Revision};
 use crate::domain::time::Moment;
 use crate::update::event::*;
 use crate::update::plan::Waiver;
@@ -50,7 +49,7 @@ pub struct Projected {
     revision: Revision,
     spec: Spec,
     state: State,
-    spans: BTreeMap<NodeName, Span>,
+    pub(super) spans: BTreeMap<NodeName, Span>,
 }
 
 /// Deserializes a field, or returns `None` if it is invalid. A missing field is read as `null`.
@@ -156,11 +155,6 @@ impl Projected {
     /// Sets the request time.
     pub fn requested(&mut self, at: jiff::Timestamp) {
         self.state.requested_at = Some(at);
-    }
-
-    /// The update's progress at `now`.
-    pub fn progress(&self, update: UpdateId, now: jiff::Timestamp) -> Progress {
-        Progress::with_spans(update, &self.state, &self.spans, now)
     }
 }
 

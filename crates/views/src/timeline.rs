@@ -32,12 +32,6 @@ pub struct Line {
 }
 
 impl Line {
-    /// The row for an event from the released `codec::decode`. It omits what [`Recorded`] cannot hold: the full
-    /// operation ([`Spec`]) and any added fields ([`Extension`]). [`Line::in_history`] includes both.
-    pub fn of(recorded: &Recorded) -> Self {
-        Self::with(recorded, None, None)
-    }
-
     /// The row for an event of `history`.
     pub fn in_history(recorded: &Recorded, history: &History) -> Self {
         let spec = (recorded.revision == Revision(0)).then(|| history.update().spec());
@@ -48,7 +42,7 @@ impl Line {
         line
     }
 
-    fn with(recorded: &Recorded, extension: Option<&Extension>, spec: Option<&Spec>) -> Self {
+    pub(super) fn with(recorded: &Recorded, extension: Option<&Extension>, spec: Option<&Spec>) -> Self {
         let (type_name, node, essence) = match (&recorded.body, extension) {
             (Body::Event(event), _) => {
                 let essence = match (&**event, spec) {

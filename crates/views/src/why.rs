@@ -2,10 +2,11 @@
 
 use serde::Serialize;
 
+pub use super::compat::{awaiting_its_turn, why};
 use super::current_node::{Condition, down_since, is_in_task};
 use super::old_streams::{lacks_added_fields, without_rollback_advice};
 use super::operation::noun;
-use super::{is_reversible, seconds_between, short_seconds};
+use super::{seconds_between, short_seconds};
 use crate::aggregate::codes::{HOOK_RUNS, INTERRUPTED, NODE_SILENT, RESTART_AWAITED};
 use crate::aggregate::{History, Operation};
 use crate::domain::ids::UpdateId;
@@ -104,13 +105,8 @@ fn format_number(number: &Number) -> Option<String> {
     })
 }
 
-/// The most urgent thing that the update is waiting for, or `None` once it has ended.
-pub fn why(update: UpdateId, state: &State, now: jiff::Timestamp) -> Option<Why> {
-    why_in(update, state, &History::default(), now)
-}
-
-/// Like [`why`], but also uses the operation and the hooks in `history`, which may be empty.
-pub(crate) fn why_in(update: UpdateId, state: &State, history: &History, now: jiff::Timestamp) -> Option<Why> {
+/// The most urgent thing that the update is waiting for, or `None` once it has ended. `history` may have no events.
+pub fn why_in(update: UpdateId, state: &State, history: &History, now: jiff::Timestamp) -> Option<Why> {
     if state.end.is_some() {
         return None;
     }
@@ -124,7 +120,7 @@ pub(crate) fn why_in(update: UpdateId, state: &State, history: &History, now: ji
         .or_else(|| delayed(state, now))
         .or_else(|| not_started(state, now))
         .or_else(|| current_step(state, now))
-        .or_else(|| ending(state));
+        .or_else(|| ending(state, &history.update().spec().operation));
     Some(why.unwrap_or_else(|| Why::new("betweenNodes", "selecting the next node")))
 }
 
@@ -194,17 +190,22 @@ fn no_worker(state: &State, now: jiff::Timestamp) -> Why {
 ///
 /// `active` is the update that must end first: either the update named in the request's `supersedes`, or an older
 /// update that the named update itself supersedes. `active` is `None` if the cluster has no active update.
-pub fn awaiting_its_turn(state: &State, active: Option<(UpdateId, &State)>, now: jiff::Timestamp) -> Option<Why> {
+pub fn awaiting_predecessor(
+    state: &State,
+    active: Option<(UpdateId, &State, &History)>,
+    now: jiff::Timestamp,
+) -> Option<Why> {
     let waits = state.holder.is_none() && state.end.is_none() && state.broken.is_none();
     let named = state.request.as_ref().and_then(|r| r.supersedes).filter(|_| waits)?;
     // This request will be rejected if the active update is not the one that it names, unless that active update is
     // being cancelled.
-    let Some((old, old_state)) = active.filter(|(old, old_state)| *old == named || old_state.cancelled.is_some())
+    let Some((old, old_state, history)) =
+        active.filter(|(old, old_state, _)| *old == named || old_state.cancelled.is_some())
     else {
         return Some(no_worker(state, now));
     };
     let cancellation = if old_state.cancelled.is_some() { "is being cancelled" } else { "has not been cancelled yet" };
-    let (activity, remedy) = match why(old, old_state, now) {
+    let (activity, remedy) = match why_in(old, old_state, history, now) {
         Some(why) => (format!("{}: {}", why.code, why.detail), why.remedy),
         None => ("it has ended, and this update starts shortly".to_owned(), None),
     };
@@ -347,11 +348,11 @@ fn awaited(update: UpdateId, state: &State) -> Option<Why> {
     )
 }
 
-fn ending(state: &State) -> Option<Why> {
+fn ending(state: &State, operation: &Operation) -> Option<Why> {
     if state.cancelled.is_some() {
         return Some(Why::new("cancelling", "the update was cancelled and ends when all nodes are running"));
     }
-    let detail = match is_reversible(state) {
+    let detail = match operation.is_reversible() {
         true => "restoring the previous instance type of the updated nodes",
         false => "the operation cannot be undone; the update ends when all nodes are running",
     };

@@ -10,7 +10,6 @@
 //! The guard skips updates whose lease this worker holds, because their drivers have the full history and start the
 //! node themselves. If another worker holds the lease, both may start the node, which is harmless.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,18 +19,15 @@ use super::perform::perform;
 use super::scope::Scope;
 use super::slots::WorkerSlots;
 use super::{ClusterHandle, HeartbeatStatus, Worker, WorkerError};
-use crate::domain::ids::{ClusterName, InstanceId, UpdateId};
-use crate::domain::instance::{FENCE_TAG, Instance, InstanceState};
-use crate::domain::time::Moment;
+use crate::aggregate::StoppedInstances;
+use crate::domain::ids::{ClusterName, UpdateId};
+use crate::domain::instance::{FENCE_TAG, Instance};
 use crate::ports::{FleetError, Wanted};
 use crate::update::action::Call;
-use crate::update::limits::{EC2_CALL_TIMEOUT, TICKET_AFTER, TICKET_AFTER_REPLACEMENT};
+use crate::update::limits::TICKET_AFTER;
 
 /// The interval between checks.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
-
-/// The instances that an update left stopped, and when EC2 first reported each as stopped.
-type Stopped = BTreeMap<InstanceId, Moment>;
 
 /// Guards the nodes of the clusters in `scope`. Never returns.
 pub(super) async fn run(
@@ -40,12 +36,12 @@ pub(super) async fn run(
     slots: Arc<WorkerSlots>,
     beats: watch::Receiver<HeartbeatStatus>,
 ) -> Result<(), WorkerError> {
-    let mut stopped = Stopped::new();
+    let mut stopped = StoppedInstances::default();
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
         // If no event store node responds, this worker may just be cut off from a healthy event store.
-        if !writes_failing_for(&worker, &beats, TICKET_AFTER) || worker.log.probe().await.answered == 0 {
-            stopped.clear();
+        if writes_fail_for(&worker, &beats) < TICKET_AFTER || worker.log.probe().await.answered == 0 {
+            stopped = StoppedInstances::default();
             continue;
         }
         for (name, cluster) in
@@ -58,9 +54,9 @@ pub(super) async fn run(
     }
 }
 
-/// Whether this worker's heartbeats have been failing or late for at least `lasting`.
-fn writes_failing_for(worker: &Worker, beats: &watch::Receiver<HeartbeatStatus>, lasting: Duration) -> bool {
-    beats.borrow().failing_since.is_some_and(|since| worker.clock.now().since(since) >= lasting)
+/// How long this worker's heartbeats have been failing or late.
+fn writes_fail_for(worker: &Worker, beats: &watch::Receiver<HeartbeatStatus>) -> Duration {
+    beats.borrow().failing_since.map_or(Duration::ZERO, |since| worker.clock.now().since(since))
 }
 
 /// Starts the tagged instances of one cluster that have been stopped for a minute.
@@ -70,29 +66,17 @@ async fn start_stopped_nodes(
     beats: &watch::Receiver<HeartbeatStatus>,
     name: &ClusterName,
     cluster: &ClusterHandle,
-    stopped: &mut Stopped,
+    stopped: &mut StoppedInstances,
 ) -> Result<(), FleetError> {
     let requested_at = worker.clock.now();
     let tagged = cluster.fleet.find(&Wanted::Tag { key: FENCE_TAG.into(), values: vec!["*".into()] }).await?;
     for instance in tagged.into_iter().filter(|instance| belongs_to_cluster(instance, name, cluster)) {
         let is_ours = instance.fence().and_then(update_of).is_some_and(|update| slots.contains(update));
-        // An operator can tag an instance to keep it stopped.
-        if instance.state != InstanceState::Stopped || instance.is_held() || is_ours {
-            stopped.remove(&instance.id);
-            continue;
-        }
-        let now = worker.clock.now();
-        let since = *stopped.entry(instance.id.clone()).or_insert(now);
-        let lasts =
-            now.since(since) >= TICKET_AFTER_REPLACEMENT && writes_failing_for(worker, beats, TICKET_AFTER_REPLACEMENT);
-        // Do not act on a stale EC2 response.
-        if lasts && now.since(requested_at) <= EC2_CALL_TIMEOUT {
+        if stopped.should_start(&instance, is_ours, writes_fail_for(worker, beats), requested_at, worker.clock.now()) {
             tracing::warn!(cluster = %name, instance = %instance.id, "starting a node that an update left stopped, because the event store is not accepting writes");
             let start = Call::StartInstance { instance: instance.id.clone() };
             let outcome = perform(&start, &*cluster.admin, &*cluster.fleet).await;
             tracing::warn!(instance = %instance.id, ?outcome, "the update continues when the event store is available");
-            // If the instance stays stopped, the next attempt follows in a minute.
-            stopped.remove(&instance.id);
         }
     }
     Ok(())

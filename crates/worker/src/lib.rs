@@ -10,6 +10,7 @@ use esdb_rollout_views as views;
 mod auto_scaling;
 mod backoff;
 mod commands;
+mod compat;
 mod discovery;
 mod driver;
 mod freeze;
@@ -50,11 +51,12 @@ use crate::scope::Scope;
 use crate::update::observed::Policy;
 
 pub use commands::{AroundNode, Commands, Job, RunResult, Terms, unknown as unknown_command};
+pub use compat::{preview, preview_among, survey, survey_among};
 pub use discovery::{StartPoint, checkpoint};
 pub use freeze::{CLUSTER_FROZEN, CLUSTER_THAWED, Freeze, Thaw, freeze_stream, frozen};
 pub use heartbeat::beat_of;
 pub use liveness::{hear_without_leader, listen, read_without_leader};
-pub use preview::{Preview, preview, preview_among, preview_for};
+pub use preview::{Preview, preview_for};
 pub use probe::Probe;
 pub use probe_reports::{PROBE_REPORTED, ProbeReport, REPORT_EVERY, REPORTS_KEPT, probe_stream};
 pub use queue::{FailuresReviewed, Limits, Queue, REVIEW_STREAM, REVIEWED, WhyQueued};
@@ -63,7 +65,7 @@ pub use scheduled_events::{AwsEvent, events_of_aws, look_for_events_of_aws};
 pub use shared_instances::{Neighbours, neighbours};
 pub use store::{read_all, read_entries, read_history, read_update};
 pub use supersede::{heir, rollback_dropped};
-pub use survey::{survey, survey_among};
+pub use survey::survey_members;
 
 // The name under which this type was first released.
 #[doc(hidden)]

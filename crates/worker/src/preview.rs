@@ -6,7 +6,7 @@ use super::driver::Observations;
 use super::store::read_all;
 use super::supersede::{AdmissionDecision, decide_admission};
 use super::{ClusterHandle, Neighbours};
-use crate::aggregate::ResolvedSpec;
+use crate::aggregate::{ResolvedSpec, Update};
 use crate::codec::Admissions;
 use crate::domain::ids::{Incarnation, Revision, UpdateId};
 use crate::ports::{Clock, EventLog, ReadError};
@@ -14,7 +14,6 @@ use crate::update::event::{Reason, UpdateRequested};
 use crate::update::limits::SURVEY_TIMEOUT;
 use crate::update::observed::{Observed, StoreSeen, Survey};
 use crate::update::plan::{Assessment, Waiver};
-use crate::update::state::State;
 
 /// The interval at which the observations are evaluated.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -33,30 +32,8 @@ pub struct Preview {
     pub survey: Survey,
 }
 
-/// Observes the cluster until the checks have all their inputs, or until a worker would time out.
-pub async fn preview(
-    cluster: &ClusterHandle,
-    log: &dyn EventLog,
-    clock: &std::sync::Arc<dyn Clock>,
-    request: &UpdateRequested,
-    waivers: &[Waiver],
-) -> Preview {
-    preview_among(cluster, &Neighbours::new(), log, clock, request, waivers).await
-}
-
-/// Like [`preview`], and also checks for instances shared with the other clusters in `neighbours`.
-pub async fn preview_among(
-    cluster: &ClusterHandle,
-    neighbours: &Neighbours,
-    log: &dyn EventLog,
-    clock: &std::sync::Arc<dyn Clock>,
-    request: &UpdateRequested,
-    waivers: &[Waiver],
-) -> Preview {
-    preview_for(cluster, neighbours, log, clock, &ResolvedSpec::of_request(request), request, waivers).await
-}
-
-/// Like [`preview_among`], for any operation.
+/// Observes the cluster until the checks have all their inputs, or until a worker would time out. Also checks for
+/// instances shared with the other clusters in `neighbours`.
 pub async fn preview_for(
     cluster: &ClusterHandle,
     neighbours: &Neighbours,
@@ -72,13 +49,13 @@ pub async fn preview_for(
         observations.load_known_restarts(&request.cluster, log)
     );
     let mut spec = spec.clone();
-    let (state, since) = (State::default(), clock.now());
+    let (update, since) = (Update::default(), clock.now());
     loop {
         observations.survey_unplanned(cluster, neighbours, clock, Some((request, spec.operation(), log)), &spec).await;
         spec.set_group_survey(&observations.groups);
-        observations.set_cadence(&state);
+        observations.set_cadence(update.state());
         while let Some(result) = observations.waiting() {
-            observations.absorb(result, &state, &*cluster.fleet);
+            observations.absorb(result, &update, &*cluster.fleet);
         }
         let observed = Observed {
             // A placeholder, because a preview holds no lease and makes no changes.

@@ -9,7 +9,7 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use serde::{Deserialize, Serialize};
 
-use super::{ClusterHandle, Worker, survey};
+use super::{ClusterHandle, Neighbours, Worker, survey_members};
 use crate::codec::encode_record;
 use crate::domain::ids::{ClusterName, InstanceId, NodeName, StreamName};
 use crate::ports::{AppendError, EventLog, Expected, ReadError, StoredEvent};
@@ -114,7 +114,7 @@ pub async fn look_for_events_of_aws(worker: &Worker, cluster: &ClusterName) -> R
 }
 
 async fn announced(cluster: &ClusterHandle) -> Result<Vec<AwsEvent>, String> {
-    let found = survey(cluster, None).await;
+    let found = survey_members(cluster, &Neighbours::new()).await;
     if let Some(missing) = found.missing.first().or(found.reasons.first().map(|reason| &reason.found)) {
         return Err(missing.clone());
     }

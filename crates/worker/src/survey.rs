@@ -7,7 +7,7 @@ use super::ClusterHandle;
 use super::inspect::{inspect, query_scavenges_and_history};
 use super::own_instance::is_own_instance;
 use super::shared_instances::{Neighbours, shared_instances};
-use crate::aggregate::{Operation, Spec};
+use crate::aggregate::Operation;
 use crate::domain::cluster::NodeState;
 use crate::domain::ids::{Address, InstanceId, NodeName};
 use crate::domain::inspection::Inspection;
@@ -19,28 +19,16 @@ use crate::update::limits::SURVEY_TIMEOUT;
 use crate::update::observed::{Survey, SurveyedMember};
 use crate::update::plan::reason;
 
-/// Surveys a cluster. In the result, `missing` lists failures that a retry may fix, and `reasons` lists permanent ones.
-///
-/// If `for_request` is set, also collects the inputs of that request's preflight checks. `for_request` holds the
-/// request, and the event store with the cluster's past updates.
-pub async fn survey(cluster: &ClusterHandle, for_request: Option<(&UpdateRequested, &dyn EventLog)>) -> Survey {
-    survey_among(cluster, &Neighbours::new(), for_request).await
-}
-
-/// Like [`survey`], and also checks for instances shared with the other clusters in `neighbours`.
-pub async fn survey_among(
-    cluster: &ClusterHandle,
-    neighbours: &Neighbours,
-    for_request: Option<(&UpdateRequested, &dyn EventLog)>,
-) -> Survey {
-    let spec = for_request.map(|(request, _)| Spec::from(request.strategy)).unwrap_or_default();
-    survey_for(cluster, neighbours, for_request.map(|(request, log)| (request, &spec.operation, log))).await
+/// Surveys a cluster, and checks for instances shared with the other clusters in `neighbours`. In the result, `missing`
+/// lists failures that a retry may fix, and `reasons` lists permanent ones.
+pub async fn survey_members(cluster: &ClusterHandle, neighbours: &Neighbours) -> Survey {
+    survey_for(cluster, neighbours, None).await
 }
 
 /// A request, its operation, and the event store that holds the cluster's past updates.
 pub(super) type SurveyRequest<'a> = (&'a UpdateRequested, &'a Operation, &'a dyn EventLog);
 
-/// Like [`survey_among`], for any operation.
+/// Like [`survey_members`], and also collects the inputs of the request's preflight checks.
 pub(super) async fn survey_for(
     cluster: &ClusterHandle,
     neighbours: &Neighbours,

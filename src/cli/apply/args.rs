@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use clap::Args;
+use clap::{Args, Command, Id};
 
 use crate::cli::request::RequestArgs;
 use crate::cli::start::TaskArgs;
@@ -11,31 +11,13 @@ use crate::cli::{Output, duration, update_id};
 use crate::domain::ids::{InstanceId, UpdateId};
 use crate::exit;
 
-/// The options that describe a new request, which `--update` and `--recover` would ignore.
-const REQUEST_OPTIONS: [&str; 22] = [
-    "strategy",
-    "target_type",
-    "nodes",
-    "fallback_types",
-    "on_failure",
-    "on_silent_node",
-    "window",
-    "gates",
-    "not_before",
-    "dwell_seconds",
-    "node_timeout_seconds",
-    "accept_downtime",
-    "plan_digest",
-    "supersede",
-    "waive",
-    "from",
-    "run",
-    "throttle",
-    "threads",
-    "threshold",
-    "hold_capacity",
-    "probe",
-];
+/// The options that describe a new request, which `--update` and `--recover` would ignore. They do use the cluster, the
+/// requester and the reason.
+fn request_options() -> Vec<Id> {
+    let options = TaskArgs::augment_args(RequestArgs::augment_args(Command::new("apply")));
+    let ids = options.get_arguments().map(|option| option.get_id().clone());
+    ids.filter(|id| !["cluster", "by", "why"].contains(&id.as_str())).collect()
+}
 
 /// Options of `apply`.
 #[derive(Args, Debug)]
@@ -62,7 +44,7 @@ Examples:
   esdb-rollout apply --target-type m6i.xlarge
   esdb-rollout apply --target-type m6i.xlarge --yes --timeout 2h --output json
   esdb-rollout apply --recover
-  esdb-rollout apply --update ID", exit::HELP.replace("the update continues", "the update is paused")))]
+  esdb-rollout apply --update ID", exit::APPLY_HELP))]
 pub struct ApplyArgs {
     #[command(flatten)]
     pub(crate) request: RequestArgs,
@@ -75,11 +57,11 @@ pub struct ApplyArgs {
     #[arg(long)]
     pub(super) verbose: bool,
     /// Run this existing update instead of a new one, for example after `cancel`, `retry` or `rollback`
-    #[arg(long, value_name = "ID", value_parser = update_id, conflicts_with_all = REQUEST_OPTIONS)]
-    #[arg(conflicts_with_all = ["max_write_gap", "cluster", "recover"])]
+    #[arg(long, value_name = "ID", value_parser = update_id, conflicts_with_all = request_options())]
+    #[arg(conflicts_with_all = ["cluster", "recover"])]
     pub(super) update: Option<UpdateId>,
     /// Only bring back the node that the cluster's unfinished update left down, and pause that update
-    #[arg(long, conflicts_with_all = REQUEST_OPTIONS, conflicts_with_all = ["max_write_gap", "timeout", "stay"])]
+    #[arg(long, conflicts_with_all = request_options(), conflicts_with_all = ["timeout", "stay"])]
     pub(super) recover: bool,
     /// Pause the update after this duration, such as 90, 15m or 2h
     #[arg(long, value_parser = duration)]

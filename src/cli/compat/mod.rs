@@ -4,6 +4,7 @@
 //! imports them.
 
 pub(super) mod entry_points;
+pub(super) mod followed;
 pub(super) mod store;
 pub mod today;
 

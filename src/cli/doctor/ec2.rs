@@ -10,7 +10,7 @@ use crate::domain::ids::{Address, ClusterName};
 use crate::domain::inspection::{IamAction, Inspection, Right, Unanswered};
 use crate::domain::instance::Instance;
 use crate::ports::{CallClass, Fleet};
-use crate::worker::survey_among;
+use crate::worker::survey_members;
 
 const APPLY_POLICY: &str = "attach the policy that `esdb-rollout policy` prints";
 
@@ -54,7 +54,7 @@ pub(super) async fn check(
     };
     // Unresponsive seeds are already reported, and each would delay the survey.
     handle.seeds = seeds;
-    let survey = survey_among(&handle, &neighbours(config, name), None).await;
+    let survey = survey_members(&handle, &neighbours(config, name)).await;
     for reason in &survey.reasons {
         findings.fail("instances", &reason.found, &reason.remedy);
     }

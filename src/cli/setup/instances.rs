@@ -12,7 +12,7 @@ use crate::ports::{CallClass, Fleet, FleetError};
 use crate::update::event::Reason;
 use crate::update::observed::{Survey, SurveyedMember};
 use crate::views::plain;
-use crate::worker::survey;
+use crate::worker::{Neighbours, survey_members};
 
 const SET_REGION: &str = "pass the instances' region with --region, such as eu-west-1";
 
@@ -49,7 +49,7 @@ pub(super) async fn discover(args: &SetupArgs, nodes: &Nodes) -> Result<Instance
             Ok(fleet) => {
                 let region = fleet.region().unwrap_or_default().to_owned();
                 fleet.check_credentials().await.map_err(|error| ec2_failure(&error, &region))?;
-                let survey = survey(&handle(&cluster, fleet)?, None).await;
+                let survey = survey_members(&handle(&cluster, fleet)?, &Neighbours::new()).await;
                 if !survey.members.is_empty() {
                     return Ok(Instances::of(survey, region, cluster.aws, nodes));
                 }

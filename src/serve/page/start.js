@@ -34,9 +34,10 @@ export function starter({ ask, post, el, remedy, sentence, took, started }) {
     const told = plan.checks.filter(check => isOpen(check) && !plan.reasons.some(reason => reason.code === check.code));
     // Once something refuses, what could not be asked is of no use yet.
     const warnings = plan.verdict === 'refused' ? told.filter(check => check.outcome === 'failed') : told;
+    const labelled = ({ node, found }) => node && !found.split(/[ ,:;()']/).includes(node) ? `${node}: ${found}` : found;
     const seen = new Set();
-    return [...plan.reasons, ...warnings].filter(({ found, remedy }) => !seen.has(found + remedy) && seen.add(found + remedy)).map(({ node, found, remedy: todo }) =>
-      el('li', {}, el('p', {}, sentence(node && !found.includes(node) ? `${node}: ${found}` : found)), todo && remedy(todo)));
+    return [...plan.reasons, ...warnings].filter(one => !seen.has(labelled(one) + one.remedy) && seen.add(labelled(one) + one.remedy)).map(one =>
+      el('li', {}, el('p', {}, sentence(labelled(one))), one.remedy && remedy(one.remedy)));
   }
 
   function step({ node, role, fromType, toType, outOfServiceSeconds, already }) {

@@ -24,6 +24,8 @@ use crate::update::task::Run;
 pub struct Directive {
     pub decision: Decision,
     pub polls: Polls,
+    /// The node that this worker cannot handle, so that it should offer the update to other workers.
+    pub needs_another_worker: Option<NodeName>,
 }
 
 /// The next step of an update.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Entry, Extension, Refusal, Update};
+use super::{Entry, Extension, Refusal, Spec, Update};
 use crate::domain::ids::{NodeName, Revision};
 use crate::update::event::{Event, ForeignChangeSeen};
 use crate::update::old_streams::refusal_by_text;
@@ -18,6 +18,20 @@ pub struct History {
 }
 
 impl History {
+    /// A history whose events are not available, and of which only the spec is known.
+    pub fn of_spec(spec: Spec) -> Self {
+        Self { update: Update { spec, ..Update::default() }, ..Self::default() }
+    }
+
+    /// The events with their extensions, from which any prefix of this history can be built.
+    pub fn entries(&self) -> impl Iterator<Item = Entry> {
+        self.recorded.iter().map(|recorded| Entry {
+            recorded: recorded.clone(),
+            extension: self.extension(recorded.revision).cloned(),
+            spec: (recorded.revision == Revision(0)).then(|| self.update.spec.clone()),
+        })
+    }
+
     /// Adds the next event. A duplicate is ignored.
     pub fn push(&mut self, entry: Entry) {
         if entry.recorded.revision < self.next_revision() {

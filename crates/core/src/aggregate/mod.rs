@@ -12,16 +12,20 @@ mod fold;
 mod group_audit;
 mod group_events;
 mod group_watch;
+mod guard;
 mod history;
 mod queries;
+mod recovery_start;
 mod signals;
 
 pub use decision::*;
 pub use events::*;
 pub use group_events::*;
 pub use group_watch::GroupWatch;
+pub use guard::StoppedInstances;
 pub use history::{History, describe_foreign_change};
 pub use queries::{LastRun, ProbeResult, Warning};
+pub use recovery_start::RecoveryStart;
 pub use signals::{
     Attempts, CommandReport, EffectReport, HealthWatch, Inputs, ProbeStatus, ProbeWatch, ReservationWatch,
     ScavengePoll, Signals, WorkerSetup,
@@ -45,6 +49,8 @@ pub struct Update {
     overrides: fold::Overrides,
     license: fold::LicenseState,
     versions: fold::ChangedVersions,
+    processes: fold::StartedProcesses,
+    delays: fold::RecordedDelays,
     warnings: Vec<Warning>,
     seconds_per_node: Option<f64>,
     managed: Vec<ManagedNode>,
@@ -67,6 +73,8 @@ impl Update {
         self.capacity.evolve(folded);
         self.groups.evolve(folded, self.overrides.retried_gate(folded, &self.state));
         self.probe.evolve(folded);
+        self.processes.evolve(folded);
+        self.delays.evolve(folded, &self.state);
         if counts {
             if let Some(Extension::Planned(planned)) = extension {
                 self.seconds_per_node = planned.seconds_per_node;

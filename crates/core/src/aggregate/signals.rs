@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::{CommandTerms, GroupWatch, Hook, ProbeInterval, ResolvedSpec, Update};
+use super::{CommandTerms, GroupWatch, Hook, ProbeInterval, RecoveryStart, ResolvedSpec, Update};
 use crate::domain::capacity::Reservation;
 use crate::domain::ids::{InstanceType, NodeName, Revision};
 use crate::domain::scavenge::Scavenged;
@@ -36,12 +36,23 @@ pub struct Inputs<'a> {
     pub survey: Option<(Moment, &'a Survey)>,
     /// How long EC2 has failed to respond to part of the survey.
     pub survey_unanswered_for: Duration,
+    /// Since when this worker's heartbeats have been failing or late.
+    pub heartbeats_fail_since: Option<Moment>,
+    /// The start and end of the last outage of the event store, if it ended while this worker was following the update.
+    pub store_outage: Option<(Moment, Moment)>,
 }
 
 impl<'a> Inputs<'a> {
     /// Creates inputs that have no survey.
     pub fn new(observed: Observed<'a>, signals: &'a Signals) -> Self {
-        Self { observed, signals, survey: None, survey_unanswered_for: Duration::ZERO }
+        Self {
+            observed,
+            signals,
+            survey: None,
+            survey_unanswered_for: Duration::ZERO,
+            heartbeats_fail_since: None,
+            store_outage: None,
+        }
     }
 }
 
@@ -58,6 +69,7 @@ pub struct Signals {
     pub reservations: ReservationWatch,
     pub groups: GroupWatch,
     pub scavenge: Option<ScavengePoll>,
+    pub recovery_start: RecoveryStart,
     /// When the next node last passed all gates that precede the capacity gate. If one of those gates blocks the node
     /// only briefly, its reservation and drain are kept.
     pub next_node_ready_at: Option<Moment>,

@@ -6,7 +6,9 @@ use serde_json::{Map, Value, json};
 
 use crate::domain::ids::UPDATE_PREFIX;
 use crate::update::event::Event;
+use crate::update::spec::Operation;
 use crate::update::strategy::Strategy;
+use crate::update::task::Task;
 
 /// Fields that are not normalized: free text, and node names, which come from EC2 tags and may contain anything.
 const VERBATIM_FIELDS: [&str; 5] = ["by", "why", "node", "nodes", "resumes"];
@@ -53,7 +55,7 @@ fn read<T>(document: Value, parse: impl Fn(Value) -> Result<T, serde_json::Error
         let Some(found) = field_error(name, value) else { continue };
         match alternatives(value).into_iter().find(|other| field_error(name, other).is_none()) {
             Some(other) => *value = other,
-            None => return Err(format!("`{name}` is {}: {}", quoted(value), expected(&found))),
+            None => return Err(format!("`{name}` is {}: {}", quoted(value), expected(name, &found))),
         }
     }
     parse(Value::Object(fields)).map_err(|_| error)
@@ -115,16 +117,22 @@ fn quoted(value: &Value) -> String {
     super::truncate(&value.to_string(), QUOTED_MAX)
 }
 
-/// Rewrites serde's "expected ..." message without Rust type names.
-fn expected(error: &str) -> String {
+/// What a field must contain. serde reports that only as a message with Rust type names, which are translated here.
+fn expected(field: &str, error: &str) -> String {
+    // The released type knows only two strategies. The others are converted before it is decoded.
+    if field == "strategy" {
+        let [resize, restart] = [Operation::Resize, Operation::Restart].map(|operation| operation.strategy_name());
+        return format!(
+            "expected `{resize}`, `{restart}`, `{}`, `{}` or `{}`",
+            Task::REBOOT,
+            Task::COMMAND,
+            Task::SCAVENGE
+        );
+    }
     let Some((_, wanted)) = error.rsplit_once("expected ") else { return error.to_owned() };
     let wanted = match wanted {
         "f64" => "a number",
         "u32" | "u64" | "i32" => "a whole number",
-        // The released type knows only these two. The other strategies are converted before it is decoded.
-        "`Ec2InstanceTypeUpdate` or `Ec2InstanceRestart`" => {
-            "`Ec2InstanceTypeUpdate`, `Ec2InstanceRestart`, `Ec2InstanceReboot`, `Command` or `Scavenge`"
-        }
         "a boolean" => "true or false",
         "a sequence" => "a list",
         "struct Window" => "an object with cron, minutes and timeZone",

@@ -28,6 +28,19 @@ pub const LEASE: Duration = Duration::from_secs(20);
 /// process adds at most this much time to another worker's expiry timer.
 const READS_APART_MAX: Duration = Duration::from_secs(10);
 
+/// A worker that has sent no heartbeat for this long has missed one.
+const MISSED_HEARTBEAT_AFTER: Duration = HEARTBEAT_EVERY.saturating_add(Duration::from_millis(2500));
+
+/// Whether a newly started process may take over without waiting for a full lease. It may while a node is down, because
+/// the process may be in a crash loop, in two cases:
+///
+/// - The holder is a previous incarnation of this worker, and has missed a heartbeat. `as_predecessor` is its silence.
+/// - By the event store's clock, the lease had expired before this process's first heartbeat. `before_start` is the
+///   holder's silence until then.
+pub fn expires_early(node_is_down: bool, as_predecessor: Option<Duration>, before_start: Option<Duration>) -> bool {
+    node_is_down && (as_predecessor >= Some(MISSED_HEARTBEAT_AFTER) || before_start >= Some(LEASE))
+}
+
 /// The lease expiry timer for one incarnation of a worker.
 ///
 /// Time counts only between two successful reads from the event store's leader, and only if a heartbeat of this process

@@ -91,7 +91,7 @@ impl Operation {
 
     /// Whether a node may rejoin with a newer server version without pausing the update.
     pub(crate) fn may_upgrade_the_server(&self) -> bool {
-        !matches!(self, Self::Resize)
+        matches!(self, Self::Restart | Self::Reboot | Self::Run(_))
     }
 
     /// The node timeout if the request does not set one.

@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::{PlanView, Wording};
 use crate::aggregate::{Disruption, Hook, HookNames, Operation, ResolvedSpec};
-use crate::operation::{preposition, with_arguments};
+use crate::operation::with_arguments;
 use crate::plain;
 use crate::server_versions::ServerVersions;
 use crate::update::event::{Reason, UpdateRequested};
@@ -86,13 +86,10 @@ impl OperationPlan {
 
     /// Formats the plan as text. With `verbose`, shows every check.
     pub fn text(&self, verbose: bool) -> String {
-        let (operation, cluster) = (self.spec.operation(), &self.view.cluster);
-        let article = if matches!(operation, Operation::Run(_)) { "" } else { "a " };
-        let task = format!("{article}{} {} {cluster}", with_arguments(operation), preposition(operation));
         let wording = Wording {
-            update: if operation.stops_the_instance() { self.view.update() } else { task },
             keeps_serving: self.spec.disruption() == Disruption::None,
             details: self.server_versions.line().into_iter().chain(self.details().map(|line| plain(&line))).collect(),
+            ..Wording::new(&self.view, self.spec.operation())
         };
         let capacity = if self.spec.spec().hold_capacity { RESERVED_CAPACITY } else { "" };
         self.view.render(&wording, verbose) + capacity

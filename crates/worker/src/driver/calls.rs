@@ -1,7 +1,5 @@
 //! Audits a call or side effect just before it runs, and makes the node lifecycle's calls to EC2 and the nodes.
 
-use std::time::Duration;
-
 use super::{Driver, NextIteration};
 use crate::aggregate::Decision;
 use crate::backoff::AUDIT_RETRY_DELAY;
@@ -9,10 +7,6 @@ use crate::domain::time::Moment;
 use crate::perform::perform;
 use crate::update::action::{Action, Call, CallOutcome, Warrant};
 use crate::update::audit::Violation;
-use crate::update::react::waiting;
-
-/// An audit violation that lasts this long is reported as a delay. By then the nodes have been polled several times.
-const REPORT_VIOLATION_AFTER: Duration = Duration::from_secs(3);
 
 impl Driver {
     /// Audits a decision and, if it passes, makes its call or executes its side effect.
@@ -43,7 +37,7 @@ impl Driver {
                     self.store_health.served_at = now;
                 }
             }
-            Warrant::ReturnTicket(ticket) => self.recovery_start.of(ticket).called = Some(now),
+            Warrant::ReturnTicket(ticket) => self.signals.recovery_start.of(ticket).called = Some(now),
         }
         self.observations.before_call(&action.call);
         let outcome = perform(&action.call, &*self.handle.admin, &*self.handle.fleet).await;
@@ -61,18 +55,14 @@ impl Driver {
         self.observations.after_call();
     }
 
-    /// Handles a decision that the audit rejected. Most violations clear with the next observation, so only a lasting
-    /// one is recorded as a delay.
+    /// Handles a decision that the audit rejected.
     async fn handle_violations(&mut self, action: String, violations: &[Violation], now: Moment) -> NextIteration {
         let found = violations.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ");
         tracing::warn!(action, violations = found, "call blocked: it would violate a safety rule");
-        if self.intent.own().is_some_and(|intent| now.since(intent.first_sent) >= REPORT_VIOLATION_AFTER) {
-            let detail = format!("the final safety check blocked the call to {action}: {found}");
-            if let NextIteration::Again =
-                self.wait(waiting(self.aggregate.state(), "lastLookObjects", detail, vec![], true)).await
-            {
-                return NextIteration::Again;
-            }
+        if let Decision::Record(entries) = self.aggregate.after_failed_audit(&action, &found, &self.inputs(), now)
+            && let NextIteration::Again = self.record_entries(entries).await
+        {
+            return NextIteration::Again;
         }
         NextIteration::Sleep(AUDIT_RETRY_DELAY)
     }

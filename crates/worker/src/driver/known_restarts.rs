@@ -9,37 +9,15 @@ use crate::codec::decode_admission;
 use crate::domain::ids::{ClusterName, ProcessId, Revision, UpdateId};
 use crate::domain::time::Moment;
 use crate::ports::{EventLog, ReadError, StoredEvent};
-use crate::store::{read_all, read_update};
-use crate::update::event::{AdmissionEvent, Event};
+use crate::store::{read_all, read_history};
+use crate::update::event::AdmissionEvent;
 use crate::update::limits::RESTART_REST;
-use crate::update::state::{Body, Recorded};
 
 /// This many of the latest updates are always read, in case the event store's clock has jumped.
 const ALWAYS_READ: usize = 4;
 
 /// At most this many updates are read.
 const MAX_READ: usize = 64;
-
-/// The process that each node was running when it rejoined after its node update. Folded from one update's history.
-#[derive(Default)]
-pub(super) struct StartedProcesses {
-    pub processes: BTreeSet<ProcessId>,
-    /// The current node's process before its task. A task does not necessarily restart it.
-    before: Option<ProcessId>,
-}
-
-impl StartedProcesses {
-    pub fn fold(&mut self, recorded: &Recorded) {
-        let Body::Event(event) = &recorded.body else { return };
-        if let Event::TaskStarted(task) = &**event {
-            self.before = task.process;
-        } else if let Event::CaughtUp(caught_up) = &**event
-            && self.before != Some(caught_up.instance_id_of_process)
-        {
-            self.processes.insert(caught_up.instance_id_of_process);
-        }
-    }
-}
 
 /// The updates that may have started a process younger than [`RESTART_REST`], latest first. Only the event store's
 /// clock is used: the time of the last admission event counts as the present.
@@ -71,10 +49,7 @@ async fn recently_started_processes(
     let admissions = read_all(log, &cluster.admission_stream(), Revision(0)).await?;
     let mut found = BTreeSet::new();
     for update in recent_updates(&admissions) {
-        let history = read_update(log, update, Revision(0), Moment::default()).await?;
-        let mut started = StartedProcesses::default();
-        history.iter().for_each(|recorded| started.fold(recorded));
-        found.extend(started.processes);
+        found.extend(read_history(log, update, Moment::default()).await?.update().started_processes());
     }
     Ok(found)
 }

@@ -7,24 +7,19 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::{Driver, NextIteration, READ_INTERVAL};
-use crate::aggregate::Decision;
 use crate::discovery::admission_poll_interval;
 use crate::domain::ids::{Incarnation, NodeName, Revision};
 use crate::domain::time::Moment;
 use crate::heartbeat::{beat_of, heartbeat_of};
-use crate::lease::{HEARTBEAT_EVERY, LEASE, Silence};
+use crate::lease::{Silence, expires_early};
 use crate::ports::ReadError;
 use crate::queue::WhyQueued;
 use crate::update::event::{AssignedBecause, NodeOutcome, WorkerAssigned};
-use crate::update::react::Waiting;
 use crate::update::state::{Holder, State};
 use crate::{HeartbeatStatus, Stop};
 
 /// How often a worker with no free slot checks for one.
 const SLOT_POLL_INTERVAL: Duration = Duration::from_secs(5);
-
-/// A worker that has sent no heartbeat for this long has missed one.
-const MISSED_HEARTBEAT_AFTER: Duration = HEARTBEAT_EVERY.saturating_add(Duration::from_millis(2500));
 
 /// This worker's view of the lease, whichever worker holds it.
 #[derive(Default)]
@@ -139,12 +134,8 @@ impl Driver {
         self.record(assigned).await
     }
 
-    /// Offers the update for handover while its next step requires another worker.
-    pub(super) fn offer(&mut self, decision: &Decision) {
-        let node = match decision {
-            Decision::Wait(Waiting { for_another: true, node, .. }) => node.clone(),
-            _ => None,
-        };
+    /// Offers the update for handover while there is a `node` that requires another worker.
+    pub(super) fn offer(&mut self, node: Option<NodeName>) {
         self.shared.slots.offer(self.update, self.worker.writer.incarnation, node.is_some());
         if let Some(node) = node {
             let outcome = self.aggregate.state().results.get(&node).cloned();
@@ -173,17 +164,12 @@ impl Driver {
             }
             Ok(last) => {
                 self.lease.silence.read(holder.incarnation, beat_of(last.as_ref()), beats, self.worker.clock.now());
-                // While a node is down, a newly started process does not wait for a full lease, because the process may
-                // be in a crash loop. It takes over early in two cases:
-                // - The holder is a previous incarnation of this worker, and has missed a heartbeat.
-                // - By the event store's clock, the lease had expired before this process's first heartbeat.
                 // Each process takes over early only once, because the holder may still be alive.
-                let is_new = self.lease.take_over_sent.is_none() && self.current_node_is_down();
-                let is_previous_incarnation =
-                    predecessors.silent_for(holder.incarnation).is_some_and(|silent| silent >= MISSED_HEARTBEAT_AFTER);
+                let is_first = self.lease.take_over_sent.is_none();
                 let silent = last.zip(first_written).map(|(last, first)| first.duration_since(last.created));
-                let was_silent = silent.and_then(|s| Duration::try_from(s).ok()).is_some_and(|silent| silent >= LEASE);
-                if is_new && (is_previous_incarnation || was_silent) {
+                let silent = silent.and_then(|silent| Duration::try_from(silent).ok());
+                let as_predecessor = predecessors.silent_for(holder.incarnation);
+                if is_first && expires_early(self.current_node_is_down(), as_predecessor, silent) {
                     return self.acquire_lease(AssignedBecause::Silent).await;
                 }
             }

@@ -1,6 +1,5 @@
-//! Logs an update's events and waits, and limits how often a delay is recorded in its stream.
+//! Logs an update's events and waits.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tracing::Level;
@@ -12,10 +11,6 @@ use crate::update::event::Event;
 use crate::update::react::Waiting;
 use crate::update::state::{CANCELLED, FOREIGN_CHANGE, ROLLED_BACK, State, node_of};
 use crate::views::timeline::extended_essence;
-
-/// The minimum interval between records of the same delay, unless the update has progressed. Without it, two
-/// alternating delays would flood the stream.
-const DELAY_RECORD_INTERVAL: Duration = Duration::from_secs(60);
 
 /// An ordinary wait is logged only after this long, because most waits end within seconds.
 const LOG_WAIT_AFTER: Duration = Duration::from_secs(10);
@@ -60,7 +55,7 @@ fn level_of_extension(added: &Extension) -> Level {
     if is_warning { Level::WARN } else { Level::INFO }
 }
 
-/// Remembers what was logged and recorded, to suppress repeats.
+/// Remembers what was logged, to suppress repeats.
 #[derive(Debug, Default)]
 pub(super) struct WaitLog {
     /// The code of the last logged wait.
@@ -69,8 +64,6 @@ pub(super) struct WaitLog {
     waits: Option<(&'static str, Moment)>,
     /// Whether the log lines for the last recorded events already said that an operator is needed.
     operator_logged: bool,
-    /// When each delay was last recorded.
-    recorded: BTreeMap<(&'static str, Option<NodeName>), Moment>,
 }
 
 impl WaitLog {
@@ -107,21 +100,5 @@ impl WaitLog {
             .iter()
             .filter_map(NewEntry::event)
             .any(|f| matches!(f, Event::UpdateParked(_) | Event::ApprovalAwaited(_)));
-    }
-
-    /// Whether to record this wait now: it counts as a delay, is not the stream's current delay, and was not recorded
-    /// recently.
-    pub fn should_record(&mut self, state: &State, waiting: &Waiting, now: Moment) -> bool {
-        if state.delayed.is_none() {
-            self.recorded.clear();
-        }
-        let is_current = state.delayed.as_ref().is_some_and(|d| d.reason == waiting.code && d.node == waiting.node);
-        let delay = (waiting.code, waiting.node.clone());
-        let is_due = self.recorded.get(&delay).is_none_or(|at| now.since(*at) >= DELAY_RECORD_INTERVAL);
-        let should_record = waiting.delay && !is_current && is_due;
-        if should_record {
-            self.recorded.insert(delay, now);
-        }
-        should_record
     }
 }

@@ -13,7 +13,6 @@ mod polls;
 mod probing;
 mod reading;
 mod record;
-mod recovery_start;
 mod release;
 mod store_health;
 mod superseding;
@@ -28,12 +27,8 @@ use super::{ClusterHandle, Shared, Stop, Worker, neighbours, stop_changed};
 use crate::aggregate::{Decision, Inputs, Signals, Update};
 use crate::domain::ids::{ClusterName, Revision, UpdateId};
 use crate::domain::time::Moment;
-use crate::update::event::StepDelayed;
-use crate::update::limits::LASTING;
-use crate::update::measurement::Measurement;
 use crate::update::observed::Observed;
-use crate::update::react::{Verdict, Waiting, serves_unheard};
-use crate::views::trouble::STORE_AWAY;
+use crate::update::react::{Verdict, Waiting};
 
 /// The interval at which the update's stream is polled. The subscription reports new events sooner, but can fail.
 const READ_INTERVAL: Duration = Duration::from_secs(1);
@@ -57,9 +52,10 @@ pub(super) struct Driver {
     signals: Signals,
     reading: reading::ReadProgress,
     store_health: store_health::StoreHealth,
+    /// When this driver was created.
+    started: Moment,
     observations: Observations,
     intent: intent::Intent,
-    recovery_start: recovery_start::RecoveryStart,
     lease: lease::LeaseState,
     wait_log: logging::WaitLog,
     /// The tasks and hooks that this process is running, with the revisions of their intents.
@@ -102,10 +98,10 @@ impl Driver {
             aggregate: Update::default(),
             signals: Signals::default(),
             reading: Default::default(),
-            store_health: store_health::StoreHealth::since(started),
+            store_health: Default::default(),
+            started,
             observations: Observations::default(),
             intent: Default::default(),
-            recovery_start: Default::default(),
             lease: Default::default(),
             wait_log: Default::default(),
             commands: Vec::new(),
@@ -133,11 +129,9 @@ impl Driver {
                 NextIteration::Sleep(delay) => self.sleep(delay).await,
             }
             // Only the lease holder must bring the update to a safe point before it stops.
-            let is_needed = self.current_node_is_down()
-                && !self.is_back_unrecorded()
-                && !serves_unheard(self.aggregate.state(), &self.observations.watch, self.now());
-            let is_needed = is_needed || self.has_outcome_to_record();
-            if *self.stop.borrow() == Stop::AtSafePoint && !(self.holds_lease() && is_needed) {
+            let may_stop = || !self.holds_lease() || self.aggregate.is_at_safe_point(&self.inputs(), self.now());
+            let is_stopping = *self.stop.borrow() == Stop::AtSafePoint;
+            if is_stopping && may_stop() {
                 if self.holds_lease() && self.aggregate.state().end.is_none() {
                     tracing::info!("handed over at a safe point: no node is out of service");
                     self.shared.slots.offer(self.update, self.worker.writer.incarnation, true);
@@ -168,7 +162,7 @@ impl Driver {
     }
 
     fn absorb(&mut self, result: PollResult) {
-        self.observations.absorb(result, self.aggregate.state(), &*self.handle.fleet);
+        self.observations.absorb(result, &self.aggregate, &*self.handle.fleet);
         let current_instance = self
             .aggregate
             .state()
@@ -176,7 +170,7 @@ impl Driver {
             .as_ref()
             .and_then(|current| self.observations.instances.get(&current.instance));
         if let Some(seen) = current_instance {
-            self.recovery_start.note_return(self.aggregate.state(), seen);
+            self.signals.recovery_start.note_return(self.aggregate.state(), seen);
         }
     }
 
@@ -224,12 +218,10 @@ impl Driver {
             self.load_known_restarts().await;
         }
         self.load_superseding_request().await;
-        let decision = self.decide().await;
-        self.offer(&decision);
-        match decision {
+        match self.decide().await {
             Decision::Record(entries) => self.record_entries(entries).await,
-            Decision::Call(_) | Decision::Execute(_) => self.act(decision).await,
-            Decision::Wait(waiting) => self.wait(waiting).await,
+            decision @ (Decision::Call(_) | Decision::Execute(_)) => self.act(decision).await,
+            Decision::Wait(waiting) => self.wait(&waiting),
             Decision::Done(Verdict::Ended) => self.finish().await,
             _ => NextIteration::Sleep(READ_INTERVAL),
         }
@@ -253,6 +245,7 @@ impl Driver {
                 Decision::Observe(query) if queries < MAX_QUERIES => self.query(query).await,
                 decision => {
                     self.poll(&directive.polls);
+                    self.offer(directive.needs_another_worker);
                     return decision;
                 }
             }
@@ -264,11 +257,14 @@ impl Driver {
         let mut inputs = Inputs::new(self.observed(), &self.signals);
         inputs.survey = self.observations.dated_survey();
         inputs.survey_unanswered_for = self.observations.unanswered_for(self.now());
+        let beats = self.shared.beats.borrow();
+        inputs.heartbeats_fail_since = beats.failing_since;
+        inputs.store_outage = beats.outage.filter(|(_, to)| *to > self.started);
         inputs
     }
 
     fn observed(&self) -> Observed<'_> {
-        let ticket = self.recovery_start.for_current_node(self.aggregate.state());
+        let ticket = self.signals.recovery_start.for_current_node(self.aggregate.state());
         let failing_since = self.shared.beats.borrow().failing_since;
         Observed {
             me: self.worker.writer.incarnation,
@@ -291,23 +287,9 @@ impl Driver {
         }
     }
 
-    async fn wait(&mut self, waiting: Waiting) -> NextIteration {
+    fn wait(&mut self, waiting: &Waiting) -> NextIteration {
         let now = self.now();
-        let outage = self.shared.beats.borrow().outage.filter(|(_, to)| *to > self.store_health.outages_recorded_until);
-        if let Some((from, to)) = outage {
-            self.store_health.outages_recorded_until = to;
-            let at = |moment| (self.worker.clock.wall() - now.since(moment)).strftime("%H:%M:%S");
-            let detail = format!("the event store was unavailable for writes from {} to {} UTC", at(from), at(to));
-            let numbers = vec![Measurement::Seconds.of(to.since(from).as_secs_f64())];
-            let fact = StepDelayed { reason: STORE_AWAY.into(), detail, numbers, ..waiting.into() };
-            return self.record(fact).await;
-        }
-        if self.store_health.seen.away_since.is_none()
-            && self.wait_log.should_record(self.aggregate.state(), &waiting, now)
-        {
-            return self.record(StepDelayed::from(waiting)).await;
-        }
-        self.wait_log.log_waiting(self.aggregate.state(), &waiting, now);
+        self.wait_log.log_waiting(self.aggregate.state(), waiting, now);
         NextIteration::Sleep(self.time_until_start().map_or(READ_INTERVAL, |left| left.min(SCHEDULED_READ_INTERVAL)))
     }
 
@@ -321,20 +303,6 @@ impl Driver {
 
     fn current_node_is_down(&self) -> bool {
         self.aggregate.node_is_out_of_service()
-    }
-
-    /// Whether this process should record a hook's outcome or a scavenge's id before it stops. It does not wait through
-    /// a lasting event store outage.
-    fn has_outcome_to_record(&self) -> bool {
-        let (now, failing_since) = (self.now(), self.shared.beats.borrow().failing_since);
-        self.aggregate.awaits_own_record(&self.signals, now) && failing_since.is_none_or(|at| now.since(at) < LASTING)
-    }
-
-    /// Whether the current node is running again, but failing appends prevent recording that. A stopping worker does
-    /// not wait for appends to succeed, because the event store may have been replaced.
-    fn is_back_unrecorded(&self) -> bool {
-        let is_back = self.recovery_start.for_current_node(self.aggregate.state()).is_some_and(|ticket| ticket.spent);
-        is_back && self.shared.beats.borrow().failing_since.is_some()
     }
 
     /// Notes that an event store call which started at `since` failed.

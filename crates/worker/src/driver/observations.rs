@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use tokio::task::JoinSet;
 
-use super::known_restarts::StartedProcesses;
 use crate::aggregate::{ResolvedSpec, Update};
 use crate::auto_scaling::survey_groups;
 use crate::domain::auto_scaling::{GroupInspection, GroupSurvey};
@@ -26,7 +25,7 @@ use crate::update::action::Call;
 use crate::update::event::{PlannedMember, UpdatePlanned, UpdateRequested};
 use crate::update::limits::SURVEY_TIMEOUT;
 use crate::update::observed::{FleetTrouble, InstanceSeen, Survey, SurveyedMember};
-use crate::update::state::{Recorded, State, Step};
+use crate::update::state::{State, Step};
 use crate::{ClusterHandle, Neighbours};
 
 /// The interval between surveys, which matches how often a node's gossip changes. Missing data either appears on its
@@ -42,8 +41,6 @@ pub(crate) struct Observations {
     pub fleet_trouble: Option<FleetTrouble>,
     /// The instance that this worker runs on, if it is one of the cluster's.
     pub own_instance: Option<InstanceId>,
-    /// The node processes that this update started. Their recent start is expected.
-    started: StartedProcesses,
     /// The node processes that earlier updates started, once loaded.
     pub earlier_processes: Option<BTreeSet<ProcessId>>,
     /// A copy of [`Update::disk_before`], for a new `watch`.
@@ -99,9 +96,8 @@ impl Observations {
         self.observer.as_mut().and_then(|observer| observer.results.try_recv().ok())
     }
 
-    /// Tracks the process ids and the disk that `update` has after `recorded`.
-    pub fn folded(&mut self, recorded: &Recorded, update: &Update) {
-        self.started.fold(recorded);
+    /// Passes [`Update::disk_before`] on to the watch.
+    pub fn set_disk_before(&mut self, update: &Update) {
         if let Some((node, _)) = &self.disk_before {
             self.watch.set_disk_before(node, None);
         }
@@ -112,7 +108,8 @@ impl Observations {
     }
 
     /// Applies one observation.
-    pub fn absorb(&mut self, result: PollResult, state: &State, fleet: &dyn Fleet) {
+    pub fn absorb(&mut self, result: PollResult, update: &Update, fleet: &dyn Fleet) {
+        let state = update.state();
         match result {
             PollResult::Node { node, sent, at, answer } => self.watch.absorb_poll(&node, sent, at, answer),
             PollResult::TlsError(node, at, error) => self.watch.absorb_tls_error(&node, at, error),
@@ -124,12 +121,8 @@ impl Observations {
                     current.node == node && current.step.out_of_service() && current.process_before != Some(process)
                 });
                 let is_ours = is_rejoining
-                    || self
-                        .started
-                        .processes
-                        .iter()
-                        .chain(self.earlier_processes.iter().flatten())
-                        .any(|p| *p == process);
+                    || update.started_processes().contains(&process)
+                    || self.earlier_processes.as_ref().is_some_and(|earlier| earlier.contains(&process));
                 self.watch.absorb_age(&node, process, at, ran_for, is_ours);
             }
             PollResult::Instances(at, Ok(found)) => {

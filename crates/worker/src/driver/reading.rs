@@ -103,12 +103,12 @@ impl Driver {
             if entry.spec.is_some() {
                 self.signals.setup = self.setup();
             }
-            self.observations.folded(recorded, &self.aggregate);
             self.note_recorded_writes(recorded);
             if let Some(first_sent) = self.intent.folded(recorded, self.aggregate.state()) {
                 self.signals.attempts.appended(recorded.revision, first_sent);
             }
         }
+        self.observations.set_disk_before(&self.aggregate);
         self.signals.prune(&self.aggregate);
         self.note_holder();
     }

@@ -22,8 +22,6 @@ impl Driver {
         if sent < self.reading.append_from {
             return NextIteration::Sleep(self.reading.append_from.since(sent));
         }
-        let complete = |fact| self.aggregate.with_unresponsive_nodes(fact, &self.observations.watch);
-        let facts: Vec<NewEntry> = facts.into_iter().map(complete).collect();
         let wall = self.worker.clock.wall();
         let last = self.aggregate.state().last;
         let events = match NewEntry::encode_all(self.update, &facts, last, &self.worker.writer, wall) {

@@ -12,16 +12,9 @@ pub(super) struct StoreHealth {
     /// When the node was last started, or when the event store last acknowledged one of this update's appends in time
     /// for a call, whichever is later. Write failures before this time do not count towards a recovery start.
     pub served_at: Moment,
-    /// Outages that ended by this time are already recorded, or predate this driver.
-    pub outages_recorded_until: Moment,
 }
 
 impl StoreHealth {
-    /// Creates a tracker that ignores outages which ended before `now`.
-    pub fn since(now: Moment) -> Self {
-        Self { outages_recorded_until: now, ..Self::default() }
-    }
-
     /// Notes a successful call.
     pub fn note_success(&mut self) {
         self.seen = StoreSeen::default();

@@ -5,8 +5,10 @@
 
 mod capacity;
 mod command;
+mod delays;
 mod gates;
 mod groups;
+mod handover;
 mod health;
 mod hooks;
 mod intent;
@@ -16,6 +18,7 @@ mod probe;
 mod reboot;
 mod restart;
 mod scavenge;
+mod superseding;
 mod task;
 mod unresponsive;
 
@@ -37,6 +40,15 @@ impl Update {
     /// Decides the next step. The result depends only on the stream and on `inputs`, so crash recovery needs no
     /// special code.
     pub fn decide(&self, inputs: &Inputs<'_>, now: Moment) -> Directive {
+        let (decision, polls) = self.next_step(inputs, now);
+        let needs_another_worker = match &decision {
+            Decision::Wait(Waiting { for_another: true, node, .. }) => node.clone(),
+            _ => None,
+        };
+        Directive { decision: self.with_delay_records(decision, inputs, now), polls, needs_another_worker }
+    }
+
+    fn next_step(&self, inputs: &Inputs<'_>, now: Moment) -> (Decision, Polls) {
         let unheld = groups::without_hold_tag(self, &inputs.observed);
         let for_lifecycle =
             Observed { instances: unheld.as_ref().unwrap_or(inputs.observed.instances), ..inputs.observed.clone() };
@@ -46,7 +58,7 @@ impl Update {
         let deciding =
             Deciding { update: self, state: &self.state, inputs, observed, signals, proposal: &proposal, now };
         if self.state.plan.is_none() || self.state.end.is_some() || matches!(proposal, Proposal::Done(_)) {
-            return Directive { decision: deciding.accept(), polls: Polls::default() };
+            return (deciding.accept(), Polls::default());
         }
         let gates = deciding.gates();
         let polls = Polls {
@@ -57,7 +69,7 @@ impl Update {
             next_node_is_ready: gates.reached(GateName::Capacity),
         };
         let decision = deciding.with_unresponsive_current_node(deciding.decide(gates));
-        Directive { decision: deciding.with_lift_alert(decision), polls }
+        (deciding.with_lift_alert(decision), polls)
     }
 }
 

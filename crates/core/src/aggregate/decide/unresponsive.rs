@@ -36,7 +36,7 @@ impl Deciding<'_> {
 impl Update {
     /// Adds the list of unresponsive nodes to `entry`, if it is a `StepDelayed` or an `UpdateParked` that names no
     /// gate. The list omits the current node.
-    pub fn with_unresponsive_nodes(&self, entry: NewEntry, watch: &ClusterWatch) -> NewEntry {
+    pub(super) fn with_unresponsive_nodes(&self, entry: NewEntry, watch: &ClusterWatch) -> NewEntry {
         let NewEntry::Released(event, None) = entry else { return entry };
         let extension = match *event {
             Event::StepDelayed(_) => Extension::DelayedWithout,

@@ -2,6 +2,7 @@
 
 mod capacity;
 mod current_node;
+mod delays;
 mod groups;
 mod hooks;
 mod overrides;
@@ -14,6 +15,7 @@ use std::time::Duration;
 
 pub(super) use capacity::*;
 pub(super) use current_node::*;
+pub(super) use delays::*;
 pub(super) use groups::*;
 pub(super) use hooks::*;
 pub(super) use overrides::*;

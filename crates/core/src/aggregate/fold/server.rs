@@ -1,10 +1,10 @@
-//! What the stream records about the nodes' servers: their licenses and their versions.
+//! What the stream records about the nodes' servers: their licenses, versions and processes.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::Folded;
 use crate::aggregate::{CheckedLicense, Extension, Update};
-use crate::domain::ids::NodeName;
+use crate::domain::ids::{NodeName, ProcessId};
 use crate::update::event::{Event, NodeRolledBack, NodeUpdated};
 use crate::update::state::{SERVER_UPGRADED, SERVER_VERSION};
 
@@ -48,6 +48,32 @@ impl ChangedVersions {
             }
             Some(Event::ForeignChangeSeen(e)) if [SERVER_UPGRADED, SERVER_VERSION].contains(&e.what.as_str()) => {
                 self.0.insert(e.node.clone(), e.found.clone());
+            }
+            _ => {}
+        }
+    }
+}
+
+#[derive(Clone, Debug, Default)]
+pub(in crate::aggregate) struct StartedProcesses {
+    started: BTreeSet<ProcessId>,
+    /// The current node's process before its task. A task does not necessarily restart it.
+    before: Option<ProcessId>,
+}
+
+impl Update {
+    /// The server processes that this update has started. Their recent start is expected.
+    pub fn started_processes(&self) -> &BTreeSet<ProcessId> {
+        &self.processes.started
+    }
+}
+
+impl StartedProcesses {
+    pub fn evolve(&mut self, folded: Folded<'_>) {
+        match folded.event {
+            Some(Event::TaskStarted(task)) => self.before = task.process,
+            Some(Event::CaughtUp(caught_up)) if self.before != Some(caught_up.instance_id_of_process) => {
+                self.started.insert(caught_up.instance_id_of_process);
             }
             _ => {}
         }

@@ -73,18 +73,6 @@ impl Assessment {
     }
 }
 
-/// Plans a resize or a restart. `since` is when observation of the cluster started.
-pub fn plan(
-    request: &UpdateRequested,
-    survey: &Survey,
-    waivers: &[Waiver],
-    observed: &Observed<'_>,
-    since: Moment,
-    now: Moment,
-) -> Planning {
-    plan_for(&ResolvedSpec::of_request(request), request, survey, waivers, observed, since, now)
-}
-
 /// Plans a stored request for any operation.
 pub(crate) fn plan_for(
     spec: &ResolvedSpec,
@@ -109,18 +97,6 @@ pub(crate) fn plan_for(
         return Planning::Incomplete(as_restart.missing);
     }
     assess(spec, request).into_planning()
-}
-
-/// Runs all preflight checks for a resize or a restart.
-pub fn assess(
-    request: &UpdateRequested,
-    survey: &Survey,
-    waivers: &[Waiver],
-    observed: &Observed<'_>,
-    since: Moment,
-    now: Moment,
-) -> Assessment {
-    ResolvedSpec::of_request(request).assess(request, survey, waivers, observed, since, now)
 }
 
 impl ResolvedSpec {
@@ -173,17 +149,6 @@ impl ResolvedSpec {
 
 /// Repeats the checks that can start to fail during an update. Returns the reasons that block the next node, and the
 /// observations that are still missing.
-pub fn check_again(
-    request: &UpdateRequested,
-    survey: &Survey,
-    waivers: &[Waiver],
-    observed: &Observed<'_>,
-    now: Moment,
-) -> (Vec<Reason>, Vec<String>) {
-    check_again_for(&ResolvedSpec::of_request(request), request, survey, waivers, observed, now)
-}
-
-/// Like [`check_again`], for any operation.
 pub(crate) fn check_again_for(
     spec: &ResolvedSpec,
     request: &UpdateRequested,

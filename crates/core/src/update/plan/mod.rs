@@ -27,18 +27,19 @@ mod server;
 mod waiver;
 
 pub use super::old_streams::foretold;
-pub use assess::{Assessment, ForetoldStep, Planning, assess, check_again, plan};
+pub use assess::{Assessment, ForetoldStep, Planning};
 pub(crate) use assess::{check_again_for, plan_for};
 pub use auto_scaling::{GROUP_CHECK, VOLUME_CHECK};
 pub(crate) use automation::managed_nodes;
 pub use catalogue::{CATALOGUE, find, reason};
 pub use check::{Check, Theme};
-pub use compat::to_be_done;
+pub use compat::{assess, check_again, check_request, plan, to_be_done};
 pub(crate) use estimate::seconds_per_node;
 pub(crate) use order::Standing;
 pub use order::rank;
 pub(crate) use recovery::allows_a_stop;
-pub use request::{check_request, matches_pattern};
+pub(crate) use request::check_request_for;
+pub use request::matches_pattern;
 pub(crate) use resolved::ResolvedSpec;
 pub use waiver::{Waiver, answer as answer_waiver, refusal as waiver_refusal};
 

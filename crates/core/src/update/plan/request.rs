@@ -8,8 +8,12 @@ use crate::update::spec::Operation;
 use crate::update::window;
 
 /// Returns the reasons why a request is invalid regardless of the cluster's state.
-pub fn check_request(request: &UpdateRequested, allowed_types: &[String]) -> Vec<Reason> {
-    let mut reasons = request.strategy.check(request);
+pub(crate) fn check_request_for(
+    operation: &Operation,
+    request: &UpdateRequested,
+    allowed_types: &[String],
+) -> Vec<Reason> {
+    let mut reasons = operation.lifecycle_strategy().check(request);
     for t in &request.types_to_try() {
         if !allowed_types.is_empty() && !allowed_types.iter().any(|pattern| matches_pattern(pattern, t.as_str())) {
             reasons.push(Reason {
@@ -65,6 +69,7 @@ pub fn matches_pattern(pattern: &str, text: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::update::plan::check_request;
 
     #[test]
     fn patterns() {

@@ -2,7 +2,7 @@
 
 use super::catalogue::reason;
 use super::digest;
-use super::request::check_request;
+use super::request::check_request_for;
 use crate::domain::auto_scaling::{GroupAccess, GroupSurvey};
 use crate::update::event::{Reason, UpdateRequested};
 use crate::update::spec::{Operation, Spec};
@@ -67,11 +67,6 @@ impl ResolvedSpec {
         &self.group_survey
     }
 
-    /// The resize or restart that a request names by its released strategy.
-    pub fn of_request(request: &UpdateRequested) -> Self {
-        Spec::from(request.strategy).into()
-    }
-
     pub fn spec(&self) -> &Spec {
         &self.spec
     }
@@ -98,7 +93,7 @@ impl ResolvedSpec {
     /// Validates the request independently of the cluster's state. `plan`, `start`, the API and the worker all call
     /// this.
     pub fn validate(&self, request: &UpdateRequested, allowed_types: &[String]) -> Vec<Reason> {
-        let mut reasons = check_request(request, allowed_types);
+        let mut reasons = check_request_for(self.operation(), request, allowed_types);
         reasons.extend(self.command.clone().and_then(Result::err));
         reasons
     }

@@ -10,6 +10,7 @@ use crate::update::event::Event;
 use crate::update::observed::Observed;
 use crate::update::old_streams::refusal_by_text;
 use crate::update::plan::ResolvedSpec;
+use crate::update::spec::Spec;
 use crate::update::state::State;
 
 /// The next step. Every state has one.
@@ -36,7 +37,7 @@ fn released(proposal: Proposal) -> Next {
 }
 
 fn spec(state: &State) -> ResolvedSpec {
-    state.request.as_ref().map(ResolvedSpec::of_request).unwrap_or_default()
+    state.request.as_ref().map(|request| Spec::from(request.strategy).into()).unwrap_or_default()
 }
 
 /// Decides the next step.

@@ -29,7 +29,7 @@ impl NodeContext<'_> {
         let caught_up = self.current.caught_up.as_ref();
         let restarted = caught_up.map(|c| c.instance_id_of_process) != self.current.process_before;
         // After a task, a restart cannot be confirmed if the previous process is unknown.
-        let is_uncertain = self.current.process_before.is_none() && self.current.return_types.is_empty();
+        let is_uncertain = self.current.process_before.is_none() && !self.current.has_stop_intent();
         if let Some(lowered) = self.current.lowered.filter(|_| self.current.ran_on() || is_uncertain) {
             return self.restore(lowered, 1);
         }

@@ -112,7 +112,7 @@ impl NodeContext<'_> {
         let tried = match (&self.current.stop_refused, &self.current.reboot_refused) {
             (Some(code), _) => format!("; EC2 refused to stop it: {code}"),
             // A task replaced the stop, so no recovery was attempted.
-            (None, _) if !self.current.marks.contains_key(&Step::Starting) && self.current.return_types.is_empty() => {
+            (None, _) if !self.current.marks.contains_key(&Step::Starting) && !self.current.has_stop_intent() => {
                 String::new()
             }
             (None, Some(code)) => format!("; EC2 refused to reboot it: {code}"),

@@ -116,6 +116,11 @@ pub struct InHand {
 }
 
 impl InHand {
+    /// Whether a stop of the instance has been requested since the node was selected.
+    pub(crate) fn has_stop_intent(&self) -> bool {
+        !self.return_types.is_empty()
+    }
+
     /// The state of a newly selected node whose instance has the type `has`.
     pub fn new(member: &PlannedMember, has: InstanceType, rolling_back: bool, role: Role, recorded: &Recorded) -> Self {
         Self {

@@ -231,3 +231,19 @@ async fn the_threads_and_a_threshold_of_minus_one_reach_the_server() {
     let point = rig.world.with(|w| w.committed().into_iter().find(|record| record.stream == "$scavengePoints"));
     assert_eq!(point.unwrap().data, br#"{"threshold":-1}"#);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_is_upgraded_during_its_scavenge_pauses_the_update() {
+    let rig = cluster("24.10.13.0");
+    let mut options = Scavenge::default();
+    options.throttle_percent = Some(5);
+    let _worker = erase_secret(&rig, options).await;
+    Stream::until(&rig, "ScavengeStarted").await;
+    rig.world.with(|w| {
+        w.install(REPLICA, "24.10.14.0");
+        w.restart_from_inside(REPLICA, seconds(10));
+    });
+    let stream = Stream::until(&rig, "UpdatePaused").await;
+    assert!(status_text(&rig, &stream).contains("rejoined with server version 24.10.14.0"), "{stream}");
+    assert_eq!(stream.count("NodeSelected"), 1, "{stream}");
+}

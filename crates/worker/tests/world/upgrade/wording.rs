@@ -16,6 +16,8 @@ use serde_json::{Value, json};
 use super::LIMIT;
 use super::replay::{Scripts, recorded_world, replay};
 
+type Obstruction = fn(&mut World);
+
 async fn remedy(rig: &Rig) -> String {
     let (history, state) = rig.ended(LIMIT).await;
     let Some(End::Failed(end)) = state.end else { panic!("{}", lines(&history)) };
@@ -24,7 +26,7 @@ async fn remedy(rig: &Rig) -> String {
 
 /// Runs a resize in which `obstruct` happens after the event `after`, and returns its events up to the first of type
 /// `until`, and its remedy.
-async fn record(after: &str, obstruct: fn(&mut World), until: &str) -> (Vec<StoredEvent>, String) {
+async fn record(after: &str, obstruct: Obstruction, until: &str) -> (Vec<StoredEvent>, String) {
     let rig = recorded_world();
     rig.append(request("m6i.xlarge").into(), 1).await;
     let _worker = rig.spawn(0);
@@ -60,12 +62,16 @@ async fn a_refusal_needs_either_its_fields_or_its_text() {
         let instance = w.instance_of(w.leader().unwrap()).clone();
         w.create_tags(&[instance], &[(FENCE_TAG.into(), "11111111-2222-4333-8444-555555555555@8".into())]).unwrap();
     }
-    let rows: [(fn(&mut World), &str); 2] = [
-        (tag_the_leader, "`aws ec2 delete-tags --resources i-0"),
-        (|w| _ = w.facts_mut().denied.insert("CreateTags".into()), "grant the worker's role ec2:CreateTags"),
+    let rows: [(&str, Obstruction, &str); 2] = [
+        ("NodeSelected", tag_the_leader, "`aws ec2 delete-tags --resources i-0"),
+        (
+            "UpdatePlanned",
+            |w| _ = w.facts_mut().denied.insert("CreateTags".into()),
+            "grant the worker's role ec2:CreateTags",
+        ),
     ];
-    for (obstruct, advice) in rows {
-        let (events, original) = record("NodeSelected", obstruct, "ForeignChangeSeen").await;
+    for (after, obstruct, advice) in rows {
+        let (events, original) = record(after, obstruct, "ForeignChangeSeen").await;
         assert!(original.contains(advice), "{original}");
         let row = |history: History| Line::in_history(history.recorded().last().unwrap(), &history).essence;
         for edit in [without_text, without_fields] {

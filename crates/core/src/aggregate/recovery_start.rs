@@ -9,7 +9,7 @@ use crate::update::state::State;
 
 /// This worker's use of one recovery start authorization.
 #[derive(Debug, Default)]
-pub(super) struct RecoveryStart {
+pub struct RecoveryStart {
     /// The revision of the stop intent that grants it.
     intent: Option<Revision>,
     /// When it was last used.

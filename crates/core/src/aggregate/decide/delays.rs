@@ -1,0 +1,64 @@
+//! Decides which waits are recorded as `StepDelayed`.
+
+use std::time::Duration;
+
+use crate::aggregate::codes::STORE_AWAY;
+use crate::aggregate::{Decision, Inputs, Update};
+use crate::domain::time::Moment;
+use crate::update::event::StepDelayed;
+use crate::update::measurement::Measurement;
+use crate::update::react::{Waiting, waiting};
+
+/// An audit violation that lasts this long is reported as a delay. By then the nodes have been polled several times.
+const REPORT_VIOLATION_AFTER: Duration = Duration::from_secs(3);
+
+impl Update {
+    /// Replaces a wait with its record if that is due, and adds the unresponsive nodes to a delay or park.
+    pub(super) fn with_delay_records(&self, decision: Decision, inputs: &Inputs<'_>, now: Moment) -> Decision {
+        let decision = match decision {
+            // A failing append takes seconds, and would delay the start of a stopped node.
+            Decision::Wait(waiting) if inputs.observed.store.away_since.is_none() => {
+                match self.unrecorded_outage(&waiting, inputs, now) {
+                    Some(outage) => Decision::record_event(outage),
+                    None if self.is_unrecorded_delay(&waiting, now) => {
+                        Decision::record_event(StepDelayed::from(waiting))
+                    }
+                    None => Decision::Wait(waiting),
+                }
+            }
+            decision => decision,
+        };
+        let Decision::Record(entries) = decision else { return decision };
+        let complete = |entry| self.with_unresponsive_nodes(entry, inputs.observed.watch);
+        Decision::Record(entries.into_iter().map(complete).collect())
+    }
+
+    fn is_unrecorded_delay(&self, waiting: &Waiting, now: Moment) -> bool {
+        let is_current = |delay: &StepDelayed| delay.reason == waiting.code && delay.node == waiting.node;
+        waiting.delay && !self.state.delayed.as_ref().is_some_and(is_current) && !self.delays.is_recent(waiting, now)
+    }
+
+    /// The record of an event store outage that has ended, unless the stream has it.
+    fn unrecorded_outage(&self, waiting: &Waiting, inputs: &Inputs<'_>, now: Moment) -> Option<StepDelayed> {
+        let (from, to) = inputs.store_outage.filter(|_| inputs.heartbeats_fail_since.is_none())?;
+        if self.delays.outage_seen.is_some_and(|seen| seen >= to) {
+            return None;
+        }
+        let at = |moment| (inputs.observed.wall - now.since(moment)).strftime("%H:%M:%S");
+        Some(StepDelayed {
+            reason: STORE_AWAY.into(),
+            detail: format!("the event store was unavailable for writes from {} to {} UTC", at(from), at(to)),
+            numbers: vec![Measurement::Seconds.of(to.since(from).as_secs_f64())],
+            ..waiting.clone().into()
+        })
+    }
+
+    /// The decision after [`Update::audit`] has blocked `action` because of `violations`. Most violations clear with
+    /// the next observation, so only a lasting one is recorded.
+    pub fn after_failed_audit(&self, action: &str, violations: &str, inputs: &Inputs<'_>, now: Moment) -> Decision {
+        let lasts = inputs.observed.intent.is_some_and(|intent| now.since(intent.first_sent) >= REPORT_VIOLATION_AFTER);
+        let detail = format!("the final safety check blocked the call to {action}: {violations}");
+        let wait = Decision::Wait(waiting(&self.state, "lastLookObjects", detail, vec![], true));
+        if lasts { self.with_delay_records(wait, inputs, now) } else { wait }
+    }
+}

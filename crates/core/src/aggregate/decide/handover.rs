@@ -1,0 +1,20 @@
+//! Decides when a worker that is asked to stop may give up the update's lease.
+
+use crate::aggregate::{Inputs, Update};
+use crate::domain::time::Moment;
+use crate::update::limits::LASTING;
+use crate::update::react::serves_unheard;
+
+impl Update {
+    /// Whether the update is at a safe point: no node needs this worker, and it has nothing left to record that only it
+    /// knows.
+    pub fn is_at_safe_point(&self, inputs: &Inputs<'_>, now: Moment) -> bool {
+        // The worker does not wait for failing appends to succeed, because the event store may have been replaced.
+        let is_back_unrecorded = inputs.observed.ticket_spent && inputs.heartbeats_fail_since.is_some();
+        let can_record = inputs.heartbeats_fail_since.is_none_or(|since| now.since(since) < LASTING);
+        let is_down = self.node_is_out_of_service()
+            && !is_back_unrecorded
+            && !serves_unheard(&self.state, inputs.observed.watch, now);
+        !(is_down || can_record && self.awaits_own_record(inputs.signals, now))
+    }
+}

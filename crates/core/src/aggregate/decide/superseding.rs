@@ -1,0 +1,25 @@
+//! The instance type that a superseding update requests. It is one more fallback if the current node of the superseded
+//! update cannot start for lack of capacity.
+
+use crate::aggregate::Update;
+use crate::domain::ec2::lacks_capacity;
+use crate::domain::ids::{InstanceType, UpdateId};
+use crate::update::plan::check_request_for;
+
+impl Update {
+    /// The superseding update, if the current node is down for lack of capacity, so that its request must be read.
+    pub fn superseding_request_needed(&self) -> Option<UpdateId> {
+        let current = self.state.in_hand.as_ref()?;
+        let is_down_for_capacity = current.step.out_of_service()
+            && current.started_type.is_none()
+            && current.failed_starts.iter().any(|failed| lacks_capacity(&failed.code));
+        self.state.cancelled.as_ref()?.superseded_by.filter(|_| is_down_for_capacity)
+    }
+
+    /// The type that `successor` requests for the current node, if its request is valid.
+    pub fn superseding_type(&self, successor: &Update, allowed_types: &[String]) -> Option<InstanceType> {
+        let request = successor.state.request.as_ref()?;
+        let is_valid = check_request_for(&successor.spec.operation, request, allowed_types).is_empty();
+        request.wanted_type(&self.state.in_hand.as_ref()?.node).filter(|_| is_valid)
+    }
+}

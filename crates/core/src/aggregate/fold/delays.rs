@@ -1,0 +1,47 @@
+//! When delays were last recorded, to limit how often each is repeated.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::Folded;
+use crate::aggregate::codes::STORE_AWAY;
+use crate::domain::ids::NodeName;
+use crate::domain::time::Moment;
+use crate::update::event::Event;
+use crate::update::react::Waiting;
+use crate::update::state::State;
+
+/// The minimum interval between records of the same delay, unless the update has progressed. Without it, two
+/// alternating delays would flood the stream.
+const RECORD_INTERVAL: Duration = Duration::from_secs(60);
+
+#[derive(Clone, Debug, Default)]
+pub(in crate::aggregate) struct RecordedDelays {
+    /// The code and node of the delays since the last progress or takeover, and when each was seen.
+    recent: BTreeMap<(String, Option<NodeName>), Moment>,
+    /// When the record of the last event store outage was seen.
+    pub outage_seen: Option<Moment>,
+}
+
+impl RecordedDelays {
+    /// Folds one event. `state` must already include it.
+    pub fn evolve(&mut self, folded: Folded<'_>, state: &State) {
+        let seen = folded.recorded.seen;
+        // A new lease holder has only just seen the earlier delays, however old they are.
+        if state.delayed.is_none() || matches!(folded.event, Some(Event::WorkerAssigned(_))) {
+            self.recent.clear();
+        }
+        let Some(Event::StepDelayed(delay)) = folded.event else { return };
+        self.recent.retain(|_, at| seen.since(*at) < RECORD_INTERVAL);
+        self.recent.insert((delay.reason.clone(), delay.node.clone()), seen);
+        if delay.reason == STORE_AWAY {
+            self.outage_seen = Some(seen);
+        }
+    }
+
+    /// Whether this wait was recorded so recently that it must not be recorded again yet.
+    pub fn is_recent(&self, waiting: &Waiting, now: Moment) -> bool {
+        let at = self.recent.get(&(waiting.code.to_owned(), waiting.node.clone()));
+        at.is_some_and(|at| now.since(*at) < RECORD_INTERVAL)
+    }
+}

@@ -1,0 +1,43 @@
+//! Decides when any worker starts an instance that an update left stopped, while the event store accepts no writes.
+//! No stream can be read or written then, so the decision rests on the fencing tag, and the start is not recorded.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::domain::ids::InstanceId;
+use crate::domain::instance::{Instance, InstanceState};
+use crate::domain::time::Moment;
+use crate::update::limits::{EC2_CALL_TIMEOUT, TICKET_AFTER_REPLACEMENT};
+
+/// The tagged instances that are stopped, and when EC2 first reported each as stopped.
+#[derive(Debug, Default)]
+pub struct StoppedInstances(BTreeMap<InstanceId, Moment>);
+
+impl StoppedInstances {
+    /// Notes the description of a tagged instance, which was requested at `asked`. Returns whether to start it now.
+    ///
+    /// `is_driven` says that this worker holds the lease of the tag's update, and `writes_fail_for` is how long its
+    /// heartbeats have been failing or late.
+    pub fn should_start(
+        &mut self,
+        instance: &Instance,
+        is_driven: bool,
+        writes_fail_for: Duration,
+        asked: Moment,
+        now: Moment,
+    ) -> bool {
+        // An operator can tag an instance to keep it stopped.
+        if instance.state != InstanceState::Stopped || instance.is_held() || is_driven {
+            self.0.remove(&instance.id);
+            return false;
+        }
+        let stopped_for = now.since(*self.0.entry(instance.id.clone()).or_insert(now));
+        let is_fresh = now.since(asked) <= EC2_CALL_TIMEOUT;
+        let is_due = is_fresh && stopped_for.min(writes_fail_for) >= TICKET_AFTER_REPLACEMENT;
+        if is_due {
+            // If the instance stays stopped, the next attempt follows in a minute.
+            self.0.remove(&instance.id);
+        }
+        is_due
+    }
+}

@@ -1,0 +1,50 @@
+//! Released functions that know only a resize and a restart.
+
+use crate::aggregate::Spec;
+use crate::ports::{Clock, EventLog};
+use crate::survey::survey_for;
+use crate::update::event::UpdateRequested;
+use crate::update::observed::Survey;
+use crate::update::plan::Waiver;
+use crate::{ClusterHandle, Neighbours, Preview, preview_for};
+
+/// Observes the cluster until the checks have all their inputs, or until a worker would time out.
+pub async fn preview(
+    cluster: &ClusterHandle,
+    log: &dyn EventLog,
+    clock: &std::sync::Arc<dyn Clock>,
+    request: &UpdateRequested,
+    waivers: &[Waiver],
+) -> Preview {
+    preview_among(cluster, &Neighbours::new(), log, clock, request, waivers).await
+}
+
+/// Like [`preview`], and also checks for instances shared with the other clusters in `neighbours`.
+pub async fn preview_among(
+    cluster: &ClusterHandle,
+    neighbours: &Neighbours,
+    log: &dyn EventLog,
+    clock: &std::sync::Arc<dyn Clock>,
+    request: &UpdateRequested,
+    waivers: &[Waiver],
+) -> Preview {
+    preview_for(cluster, neighbours, log, clock, &Spec::from(request.strategy).into(), request, waivers).await
+}
+
+/// Surveys a cluster. In the result, `missing` lists failures that a retry may fix, and `reasons` lists permanent ones.
+///
+/// If `for_request` is set, also collects the inputs of that request's preflight checks. `for_request` holds the
+/// request, and the event store with the cluster's past updates.
+pub async fn survey(cluster: &ClusterHandle, for_request: Option<(&UpdateRequested, &dyn EventLog)>) -> Survey {
+    survey_among(cluster, &Neighbours::new(), for_request).await
+}
+
+/// Like [`survey`], and also checks for instances shared with the other clusters in `neighbours`.
+pub async fn survey_among(
+    cluster: &ClusterHandle,
+    neighbours: &Neighbours,
+    for_request: Option<(&UpdateRequested, &dyn EventLog)>,
+) -> Survey {
+    let spec = for_request.map(|(request, _)| Spec::from(request.strategy)).unwrap_or_default();
+    survey_for(cluster, neighbours, for_request.map(|(request, log)| (request, &spec.operation, log))).await
+}
