@@ -79,8 +79,8 @@
     var i32 = whole(-2147483648, 2147483647), u32 = whole(0, 4294967295), i64 = whole(-9007199254740991, 9007199254740991),
         revision = whole(0, 9007199254740991);
     // A whole number written as 1.0 or 1e0 is none to the reader, and looks the same to us once it is parsed.
-    var FRACTION = new RegExp('"(?:acknowledged|answers|attempt|bytesFreed|commit|doubled|elections|epoch|errors|exitCode|leaderCommit|leaderWriter|minutes|missing|nodeCommit|nodeWriter|original|' +
-        'originalPriority|places|port|priority|request|revision|threshold|throttlePercent|voters|writer)"\\s*:\\s*-?[0-9]+[.eE]');
+    var FRACTION = new RegExp('"(?:acknowledged|answers|attempt|availableBytes|bytesFreed|commit|doubled|elections|epoch|errors|exitCode|leaderCommit|leaderWriter|minutes|missing|nodeCommit|nodeWriter|original|' +
+        'originalPriority|places|port|priority|request|revision|threshold|throttlePercent|voters|totalBytes|writer)"\\s*:\\s*-?[0-9]+[.eE]');
 
     var role = one("Leader", "Follower", "ReadOnlyReplica"), gate = one("beforeLeader", "afterFirst", "eachNode", "dataUnknown");
     var reason = obj({ code: str, found: str, wanted: str, remedy: str });

@@ -116,7 +116,8 @@ pub(crate) async fn supersede_status(
     let waits = state.holder.is_none() && state.end.is_none();
     let Some(request) = state.request.as_ref().filter(|r| waits && r.supersedes.is_some()) else { return Ok(None) };
     let active = match admissions(log, &request.cluster).await?.active.filter(|active| *active != update) {
-        Some(active) => Some(Tracked::read(log, clock, active).await?),
+        // The stream of the active update may have been deleted.
+        Some(active) => Some(Tracked::read_if_any(log, clock, active).await?),
         None => None,
     };
     let (active, now) = (active.as_ref().map(|active| (active.update, active.state(), &active.history)), clock.wall());

@@ -30,12 +30,16 @@ impl Tracked {
 
     /// Reads an update that must exist.
     pub async fn read(log: &dyn EventLog, clock: &dyn Clock, update: UpdateId) -> Result<Self, Failure> {
+        let tracked = Self::read_if_any(log, clock, update).await?;
+        if tracked.history.recorded().is_empty() { Err(no_such_update(update)) } else { Ok(tracked) }
+    }
+
+    /// Reads an update whose stream may be empty.
+    pub async fn read_if_any(log: &dyn EventLog, clock: &dyn Clock, update: UpdateId) -> Result<Self, Failure> {
         let mut tracked = Self::empty(update);
         let read = tracked.catch_up(log, clock).await;
-        match read.map_err(|e| Failure::from(e).during(format!("reading update {update}")))? {
-            0 => Err(no_such_update(update)),
-            _ => Ok(tracked),
-        }
+        read.map_err(|e| Failure::from(e).during(format!("reading update {update}")))?;
+        Ok(tracked)
     }
 
     /// Reads the events that have been appended since the last read, and returns their number.

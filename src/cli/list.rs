@@ -1,20 +1,19 @@
 //! `list`: prints the updates of the configured clusters, newest first.
 
-use async_trait::async_trait;
 use clap::Args;
 use futures::StreamExt;
-use serde_json::Value;
 
 use crate::app::admissions::supersede_wait;
 use crate::app::tracked::{Tracked, read_many, skip_unreadable};
 use crate::app::waiting_requests::{rejected_requests, unassigned_requests};
+pub use crate::cli::compat::entry_points::{UpdateStates, run_list as run};
 use crate::cli::failure::{Failure, ignore_broken_pipe};
 use crate::cli::freeze::ActiveFreezes;
 use crate::cli::heard::{note_scheduled_events, of_workers};
 use crate::cli::{Output, cluster_named, note, print};
 use crate::codec::Admissions;
 use crate::config::Config;
-use crate::domain::ids::{ClusterName, Revision, UpdateId};
+use crate::domain::ids::{ClusterName, Revision};
 use crate::domain::words::count;
 use crate::exit::Exit;
 use crate::ports::{Clock, EventLog, ReadError};
@@ -53,20 +52,11 @@ pub struct ListArgs {
     pub output: Output,
 }
 
-/// A source of update states from a projection. It remains for compatibility: `list` accepts one but never calls it.
-#[doc(hidden)]
-#[async_trait]
-pub trait UpdateStates: Send + Sync {
-    /// Returns an update's state, or `None` if the projection has none or is unavailable.
-    async fn state(&self, update: UpdateId) -> Option<Value>;
-}
-
 /// Prints the updates of the clusters, newest first.
-pub async fn run(
+pub(super) async fn execute(
     args: ListArgs,
     config: &Config,
     log: &dyn EventLog,
-    _states: Option<&dyn UpdateStates>,
     clock: &dyn Clock,
 ) -> Result<Exit, Failure> {
     let clusters: Vec<ClusterName> = match &args.cluster {

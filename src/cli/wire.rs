@@ -86,7 +86,7 @@ pub(super) async fn execute(CommandLine { global, mut command, short_id }: Comma
         CliCommand::Status(args) => status::run(args, config, log().await?, &clock).await,
         CliCommand::Watch(args) => watch::run(args, log().await?, &clock).await,
         CliCommand::History(args) => history::run(args, log().await?, &clock).await,
-        CliCommand::List(args) => list::run(args, config, log().await?, None, &clock).await,
+        CliCommand::List(args) => list::execute(args, config, log().await?, &clock).await,
         CliCommand::Projections(args) => projections::run(&args, &store_projections(config)?).await,
         CliCommand::Pause(args) => command::pause(args, log().await?, &clock).await,
         CliCommand::Resume(args) => command::resume(args, log().await?, &clock).await,

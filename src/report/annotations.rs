@@ -19,7 +19,7 @@ use crate::views::overview::Overview;
 use crate::views::short_seconds;
 use crate::views::timeline::Line;
 use crate::views::trouble::STORE_AWAY;
-use crate::views::why::why_in;
+use crate::views::why::blocker;
 
 /// The reason why the update was waiting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -85,10 +85,9 @@ impl Note {
     }
 }
 
-/// If the update is waiting after this history, returns the kind, code and description of the wait.
-fn wait(update: UpdateId, history: &History, at: Timestamp) -> Option<(WaitKind, String, Markup)> {
-    let state = history.state();
-    let why = why_in(update, state, history, at)?;
+/// If an update in this state is waiting, returns the kind, code and description of the wait.
+fn wait(update: UpdateId, state: &State, at: Timestamp) -> Option<(WaitKind, String, Markup)> {
+    let why = blocker(update, state, at)?;
     let is_down = state.in_hand.as_ref().is_some_and(|current| current.step.out_of_service());
     let is_reported = state.delayed.as_ref().is_some_and(|delay| delay.reason == why.code);
     let (kind, description) = match why.code.as_str() {
@@ -135,12 +134,12 @@ fn unresponsive(recorded: &Recorded, state: &State, history: &History) -> Vec<No
 
 /// The periods in which the update was waiting, in order.
 pub fn waits(update: UpdateId, history: &History, now: Timestamp) -> Vec<Wait> {
-    let mut so_far = History::default();
+    let mut state = State::default();
     let mut waits: Vec<Wait> = Vec::new();
-    for (recorded, entry) in history.recorded().iter().zip(history.entries()) {
-        let before = so_far.state().last_at.unwrap_or(recorded.at);
-        so_far.push(entry);
-        let (state, found) = (so_far.state(), wait(update, &so_far, recorded.at));
+    for recorded in history.recorded() {
+        let before = state.last_at.unwrap_or(recorded.at);
+        state.evolve(recorded);
+        let found = wait(update, &state, recorded.at);
         let open = waits.last_mut().filter(|wait| !wait.is_over);
         if let (Some(open), Some((kind, code, _))) = (&open, &found)
             && (open.kind, &open.code) == (*kind, code)
@@ -173,7 +172,7 @@ pub fn waits(update: UpdateId, history: &History, now: Timestamp) -> Vec<Wait> {
             is_over: false,
             code,
             description,
-            silent: unresponsive(recorded, state, history),
+            silent: unresponsive(recorded, &state, history),
         });
     }
     waits

@@ -8,7 +8,7 @@ use esdb_rollout::codec::{CHECKPOINT, CheckpointMoved};
 use esdb_rollout::domain::ids::{CHECKPOINT_STREAM, ClusterName, Revision, StreamName, UpdateId};
 use esdb_rollout::domain::instance::InstanceState;
 use esdb_rollout::ports::{Expected, NewEvent, Position};
-use esdb_rollout::sim::model::Fault;
+use esdb_rollout::sim::model::{ExpectedRevision, Fault, Write};
 use esdb_rollout::update::event::*;
 use esdb_rollout::update::state::{Body, End, Recorded, State, fold};
 use esdb_rollout::views::why::Why;
@@ -642,7 +642,11 @@ async fn a_waiting_request_describes_the_operation_of_its_predecessor() {
     worker.abort();
     let new = another(&old, 2);
     new.append(superseding(old.update).into(), 2).await;
-    let state = fold(&new.history().await);
-    let why = awaited_turn(&*new.log, &*new.clock, new.update, &state).await.unwrap().unwrap();
+    let why = waiting(&new).await.unwrap();
     assert!(why.detail.contains("taskRuns: esdb-4 is rebooting"), "{}", why.detail);
+
+    let leader = old.world.with(|w| w.leader().unwrap());
+    old.world.write(leader, true, old.update.stream().as_str(), ExpectedRevision::Any, Write::Delete).await;
+    let why = waiting(&new).await.unwrap();
+    assert!(why.detail.contains("noRequest"), "{}", why.detail);
 }

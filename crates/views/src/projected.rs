@@ -1,4 +1,5 @@
-//! Reads an update from the state of the `update-state` projection (`projections/update-state.js`).
+//! Reads an update from the state of the `update-state` projection (`projections/update-state.js`). It is for
+//! programs that use the library; `esdb-rollout` itself reads the streams.
 
 use std::collections::BTreeMap;
 

@@ -110,9 +110,7 @@ pub fn why_in(update: UpdateId, state: &State, history: &History, now: jiff::Tim
     if state.end.is_some() {
         return None;
     }
-    let broken = state.broken.as_ref();
-    let broken = broken.map(|why| Why::new("historyIllegal", why.as_str()).remedy(HISTORY_ILLEGAL_REMEDY));
-    let why = broken
+    let why = illegal_history(state)
         .or_else(|| state.parked.as_ref().map(|parked| Why::of_parked(parked).after_rollback_request(state, history)))
         .or_else(|| running_hook(state, history, now))
         .or_else(|| blocking_pause_or_approval(update, state).map(|why| with_unfinished_work(why, state, history)))
@@ -122,6 +120,19 @@ pub fn why_in(update: UpdateId, state: &State, history: &History, now: jiff::Tim
         .or_else(|| current_step(state, now))
         .or_else(|| ending(state, &history.update().spec().operation));
     Some(why.unwrap_or_else(|| Why::new("betweenNodes", "selecting the next node")))
+}
+
+/// The park, pause, approval or delay that blocks the update, whatever it does meanwhile.
+pub fn blocker(update: UpdateId, state: &State, now: jiff::Timestamp) -> Option<Why> {
+    let why = illegal_history(state)
+        .or_else(|| state.parked.as_ref().map(Why::of_parked))
+        .or_else(|| blocking_pause_or_approval(update, state))
+        .or_else(|| delayed(state, now));
+    why.filter(|_| state.end.is_none())
+}
+
+fn illegal_history(state: &State) -> Option<Why> {
+    Some(Why::new("historyIllegal", state.broken.as_deref()?).remedy(HISTORY_ILLEGAL_REMEDY))
 }
 
 fn delayed(state: &State, now: jiff::Timestamp) -> Option<Why> {

@@ -8,6 +8,7 @@ use super::{Cli, today::Today};
 use crate::app::validation::KnownCommands;
 use crate::cli::command::{self, AgainArgs, RollbackArgs};
 use crate::cli::failure::Failure;
+use crate::cli::list::{self, ListArgs};
 use crate::cli::named::{self, ShortId};
 use crate::cli::plan::{self, AddedArgs, PlanArgs, PlanContext};
 use crate::cli::request::{RequestArgs, Wish};
@@ -186,4 +187,23 @@ pub fn about(update: UpdateId, mut command: Command) -> Command {
         _ => {}
     }
     command
+}
+
+/// A source of update states from a projection. `list` accepts one but never calls it.
+#[doc(hidden)]
+#[async_trait::async_trait]
+pub trait UpdateStates: Send + Sync {
+    /// Returns an update's state, or `None` if the projection has none or is unavailable.
+    async fn state(&self, update: UpdateId) -> Option<serde_json::Value>;
+}
+
+/// Prints the updates of the clusters, newest first.
+pub async fn run_list(
+    args: ListArgs,
+    config: &Config,
+    log: &dyn EventLog,
+    _states: Option<&dyn UpdateStates>,
+    clock: &dyn Clock,
+) -> Result<Exit, Failure> {
+    list::execute(args, config, log, clock).await
 }

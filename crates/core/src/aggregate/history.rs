@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Entry, Extension, Refusal, Spec, Update};
+use super::{Entry, Extension, Refusal, Update};
 use crate::domain::ids::{NodeName, Revision};
 use crate::update::event::{Event, ForeignChangeSeen};
 use crate::update::old_streams::refusal_by_text;
@@ -12,26 +12,12 @@ use crate::update::state::{Body, Recorded, State, side_effect};
 /// The events of an update that were read so far, and their fold.
 #[derive(Clone, Debug, Default)]
 pub struct History {
-    update: Update,
+    pub(super) update: Update,
     recorded: Vec<Recorded>,
     extensions: BTreeMap<Revision, Extension>,
 }
 
 impl History {
-    /// A history whose events are not available, and of which only the spec is known.
-    pub fn of_spec(spec: Spec) -> Self {
-        Self { update: Update { spec, ..Update::default() }, ..Self::default() }
-    }
-
-    /// The events with their extensions, from which any prefix of this history can be built.
-    pub fn entries(&self) -> impl Iterator<Item = Entry> {
-        self.recorded.iter().map(|recorded| Entry {
-            recorded: recorded.clone(),
-            extension: self.extension(recorded.revision).cloned(),
-            spec: (recorded.revision == Revision(0)).then(|| self.update.spec.clone()),
-        })
-    }
-
     /// Adds the next event. A duplicate is ignored.
     pub fn push(&mut self, entry: Entry) {
         if entry.recorded.revision < self.next_revision() {

@@ -5,6 +5,7 @@
 //! clock or randomness. Its types are extensible, and `esdb_rollout` does not re-export them.
 
 pub mod codes;
+mod compat;
 mod decide;
 mod decision;
 mod events;

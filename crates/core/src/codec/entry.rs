@@ -30,17 +30,6 @@ impl Entry {
         Self { recorded, extension, spec }
     }
 
-    /// Wraps an event from the released `decode`. The added fields and types are lost, as is every operation other than
-    /// a resize or a restart.
-    pub fn from_recorded(recorded: Recorded) -> Self {
-        let event = if let Body::Event(event) = &recorded.body { Some(&**event) } else { None };
-        let spec = match event {
-            Some(Event::UpdateRequested(request)) if recorded.revision == Revision(0) => Some(request.strategy.into()),
-            _ => None,
-        };
-        Self { recorded, extension: None, spec }
-    }
-
     /// Creates the entry for a fact that this process has just appended.
     pub fn appended(fact: NewEntry, revision: Revision, id: uuid::Uuid, at: jiff::Timestamp, seen: Moment) -> Self {
         let (body, extension) = match fact {

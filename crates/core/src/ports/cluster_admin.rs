@@ -37,21 +37,6 @@ pub const SPEAKS_NO_TLS: &str = "the node does not use TLS";
 /// The prefix of `found` in [`NodeError::Tls`] if the node requires TLS and the client does not use it.
 pub const SPEAKS_TLS_ALONE: &str = "the node requires TLS, but was called without it";
 
-impl NodeError {
-    /// Whether the node expects TLS, if the error is a mismatch of the TLS setting.
-    pub fn wants_tls(&self) -> Option<bool> {
-        match self {
-            NodeError::Tls { found, .. } if found.starts_with(SPEAKS_NO_TLS) => Some(false),
-            NodeError::Tls { found, .. } if found.starts_with(SPEAKS_TLS_ALONE) => Some(true),
-            NodeError::Tls { .. }
-            | NodeError::Refused { .. }
-            | NodeError::TimedOut { .. }
-            | NodeError::Status { .. }
-            | NodeError::Other { .. } => None,
-        }
-    }
-}
-
 /// Queries and controls individual nodes. Read-only calls need no credentials unless stated. Every call returns within
 /// the adapter's timeout (3 s by default).
 #[async_trait]
@@ -123,10 +108,10 @@ pub trait ClusterAdmin: Send + Sync {
     async fn has_license(&self, _node: &Address) -> Result<bool, NodeError> {
         Ok(false)
     }
-    /// Whether the node requires TLS, if that differs from the client's setting. The default implementation derives it
-    /// from the error of [`Self::gossip`].
-    async fn tls_mismatch(&self, node: &Address) -> Option<bool> {
-        self.gossip(node).await.err()?.wants_tls()
+    /// Whether the node requires TLS, if that differs from the client's setting. The default implementation returns
+    /// `None`.
+    async fn tls_mismatch(&self, _node: &Address) -> Option<bool> {
+        None
     }
     /// Sets the node's priority in memory. Success does not prove that it took effect.
     async fn set_priority(&self, node: &Address, priority: i32) -> Result<(), NodeError>;

@@ -3,6 +3,7 @@
 
 mod clock;
 mod cluster_admin;
+mod compat;
 mod event_log;
 mod fleet;
 

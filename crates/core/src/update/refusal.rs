@@ -2,7 +2,9 @@
 
 use std::fmt;
 
-use super::state::{FENCE_NOT_WRITTEN, FENCED_BY_ANOTHER, INSTANCE_NOT_THE_NODES, STOP_NOT_DONE, TURNED_BACK};
+use super::state::{
+    FENCE_NOT_WRITTEN, FENCED_BY_ANOTHER, INSTANCE_NOT_THE_NODES, STOP_NOT_DONE, TAG_REMOVED, TURNED_BACK,
+};
 use crate::domain::ids::InstanceId;
 use crate::domain::stored::stored;
 
@@ -52,7 +54,11 @@ impl Refusal {
 /// Formats as `code: message`, which older workers expect in `ForeignChangeSeen::found`.
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.code)?;
-        self.message.iter().try_for_each(|message| write!(f, ": {message}"))
+        match &self.message {
+            // Older workers recognise this refusal by its message.
+            Some(message) if self.code == TAG_REMOVED => f.write_str(message),
+            Some(message) => write!(f, "{}: {message}", self.code),
+            None => f.write_str(&self.code),
+        }
     }
 }

@@ -94,6 +94,11 @@ impl Operation {
         matches!(self, Self::Restart | Self::Reboot | Self::Run(_))
     }
 
+    /// Whether the operation may put a node's database on another disk on purpose.
+    pub(crate) fn may_move_the_database(&self) -> bool {
+        matches!(self, Self::Run(_))
+    }
+
     /// The node timeout if the request does not set one.
     pub fn default_node_timeout(&self) -> Duration {
         if matches!(self, Self::Scavenge(_)) { SCAVENGE_TIMEOUT } else { NODE_TIMEOUT }

@@ -61,8 +61,9 @@ impl Driver {
                         return Some(self.set_aside("the update's stream is empty").await);
                     }
                     let is_released = |queue: &Queue| queue.is_released(&self.cluster, self.update);
-                    let must_continue = self.current_node_is_down() || self.aggregate.state().end.is_some();
-                    if !must_continue && self.shared.queue.try_lock().is_ok_and(|queue| is_released(&queue)) {
+                    if self.aggregate.may_be_abandoned()
+                        && self.shared.queue.try_lock().is_ok_and(|queue| is_released(&queue))
+                    {
                         tracing::warn!("the cluster was released externally; abandoning the update");
                         return Some(NextIteration::Exit);
                     }

@@ -1,4 +1,4 @@
-//! Decides when a worker that is asked to stop may give up the update's lease.
+//! Decides when a worker may stop running an update that has not ended.
 
 use crate::aggregate::{Inputs, Update};
 use crate::domain::time::Moment;
@@ -6,6 +6,11 @@ use crate::update::limits::LASTING;
 use crate::update::react::serves_unheard;
 
 impl Update {
+    /// Whether the worker leaves the update as it is if an operator has released its cluster.
+    pub fn may_be_abandoned(&self) -> bool {
+        !self.node_is_out_of_service() && self.state.end.is_none()
+    }
+
     /// Whether the update is at a safe point: no node needs this worker, and it has nothing left to record that only it
     /// knows.
     pub fn is_at_safe_point(&self, inputs: &Inputs<'_>, now: Moment) -> bool {

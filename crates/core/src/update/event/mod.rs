@@ -20,6 +20,7 @@ macro_rules! with_requester {
 
 mod admission;
 mod commands;
+mod compat;
 mod facts;
 
 use serde::{Deserialize, Deserializer, Serialize, de};

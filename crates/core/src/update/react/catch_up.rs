@@ -206,10 +206,10 @@ impl NodeContext<'_> {
         if self.current.ran_on() && self.own_entry().map(|own| own.process) == self.current.process_before {
             return DataJudgement { kept: DataKept::Yes, how: "its process did not restart".into() };
         }
-        match self.volume_missing() {
-            Some(how) => DataJudgement { kept: DataKept::No, how },
-            None => judge_data(self.current.baseline.as_ref(), first.as_ref(), track.sent.as_ref(), samples.writer()),
-        }
+        let by_log = judge_data(self.current.baseline.as_ref(), first.as_ref(), track.sent.as_ref(), samples.writer());
+        let Some(how) = self.volume_missing() else { return by_log };
+        let may_be_moved = self.operation.may_move_the_database() && by_log.kept != DataKept::No;
+        DataJudgement { kept: if may_be_moved { DataKept::Unknown } else { DataKept::No }, how }
     }
 
     /// Whether the node has made no progress for [`CATCH_UP_STALL`]: in its log or, if the log has caught up, in its

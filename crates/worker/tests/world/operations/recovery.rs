@@ -220,26 +220,33 @@ async fn ec2s_message_for_a_failed_start_is_a_field_of_the_event() {
     assert!(line.contains("VcpuLimitExceeded: The call StartInstances"), "{line}");
 }
 
-/// The log is so small that the node replicates it again at once. Only the disk shows the loss.
+/// A node either starts without its volume, or its command moves the database to the root disk with all its data.
 #[tokio::test(start_paused = true)]
-async fn a_volume_that_is_missing_after_a_reboot_or_a_command_fails_the_update() {
-    for (spec, crashes) in [(Spec::new(Operation::Reboot), false), (patch(), false), (patch(), true)] {
-        let faults = vec![Fault::ComesBackEmpty { node: 3 }];
-        let rig = Rig::new(WorldConfig { faults, initial_log_bytes: 1_000, ..quick_world(538) });
-        let shell = Shell::with(&rig, Terms::new(super::TIMEOUT, true), |world, n| {
+async fn a_volume_that_is_missing_after_a_reboot_or_a_command_stops_the_update() {
+    let reboot = Spec::new(Operation::Reboot);
+    for (spec, moves, crashes) in
+        [(reboot, false, false), (patch(), false, false), (patch(), true, false), (patch(), true, true)]
+    {
+        let faults = if moves { vec![] } else { vec![Fault::ComesBackEmpty { node: 3 }] };
+        let rig = Rig::new(WorldConfig { faults, ..quick_world(538) });
+        let shell = Shell::with(&rig, Terms::new(super::TIMEOUT, true), move |world, n| {
+            if moves {
+                world.with(|w| w.set_mount_point(n, "/"));
+            }
             world.with(|w| w.restart_from_inside(n, seconds(20)));
             RunResult::default()
         });
         start(&rig, &spec).await;
         let mut _worker = shell.worker(&rig, 0, &[]);
         if crashes {
-            // The command runs a second time, on a node that has already lost its volume.
+            // The command runs a second time, on a node whose database it has already moved.
             shell.until("patch", 1).await;
             _worker = shell.worker(&rig, 1, &[]);
         }
-        let stream = Stream::ended(&rig).await;
-        let Some(End::Failed(end)) = &stream.0.state().end else { panic!("{stream}") };
-        assert!(end.code == "dataLost" && end.remedy.contains("is now on / (8 GB), but was on"), "{stream}");
-        assert_eq!(stream.count("NodeSelected"), 1, "{stream}");
+        let stream = Stream::until(&rig, if moves { "ApprovalAwaited" } else { "UpdateFailed" }).await;
+        let rows = stream.0.recorded().iter().map(|recorded| Line::in_history(recorded, &stream.0));
+        let caught_up: String = rows.filter(|row| row.type_name == "CaughtUp").map(|row| row.essence).collect();
+        assert!(caught_up.contains("but was on /var/lib/kurrentdb"), "{caught_up}\n{stream}");
+        assert_eq!(stream.count("NodeUpdated"), usize::from(moves), "{stream}");
     }
 }

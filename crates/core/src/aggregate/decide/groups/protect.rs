@@ -7,8 +7,8 @@ use super::super::{Deciding, parked_at};
 use crate::aggregate::codes::{GROUP_NOT_SUSPENDED, GROUP_SUSPENSION_LIFTED};
 use crate::aggregate::fold::GroupState;
 use crate::aggregate::{
-    Decision, Disruption, GateName, GroupObserved, GroupSuspendRequested, GroupSuspensionLifted, NewEntry, Query,
-    Update,
+    Decision, Disruption, Extension, GateName, GroupObserved, GroupSuspendRequested, GroupSuspensionLifted, NewEntry,
+    Query, Refusal, Update,
 };
 use crate::domain::auto_scaling::{
     Group, GroupAccess, REPLACING_PROCESSES, REQUIRED_PROCESSES, processes_command, protects_members,
@@ -70,14 +70,18 @@ impl Deciding<'_> {
         if is_first && current.step == Step::Stopping {
             // The previous stop intent had no effect. Record that, so that the node counts as in service while the stop
             // is blocked.
-            return Some(Decision::record_event(ForeignChangeSeen {
+            let aborted = ForeignChangeSeen {
                 node: current.node.clone(),
                 attempt: current.attempt,
                 what: STOP_NOT_DONE.into(),
                 found: TURNED_BACK.into(),
                 expected: "a stopping instance".into(),
                 observed: vec![],
-            }));
+            };
+            return Some(Decision::record(NewEntry::extended(
+                aborted,
+                Extension::Refused(Refusal::new(TURNED_BACK, "")),
+            )));
         }
         // The lifecycle does not process operators' commands while it has an event to record for a node that is down.
         let command = answer(self.state, &self.observed.update).filter(|_| matches!(blocked, Decision::Wait(_)));

@@ -5,11 +5,9 @@ use uuid::Uuid;
 use super::plan::Role;
 use crate::domain::catch_up::{Baseline, DataJudgement};
 use crate::domain::cluster::NodeState;
-use crate::domain::disk::Disk;
 use crate::domain::ids::{InstanceId, InstanceType, NodeName, ProcessId};
 use crate::domain::instance::InstanceState;
 use crate::domain::stored::stored;
-use crate::update::old_streams::disk_by_text;
 
 macro_rules! node_facts {
     ($( $(#[$about:meta])* struct $name:ident { $($fields:tt)* } )*) => { stored! { $(
@@ -350,12 +348,5 @@ stored! {
         Call,
         /// The process restarted with its configured priority.
         Restart,
-    }
-}
-
-impl InstanceStopRequested {
-    /// The disk that held the node's database at the time of the stop, if the node reported it.
-    pub fn disk(&self) -> Option<Disk> {
-        disk_by_text(&self.node, &self.observed)
     }
 }
