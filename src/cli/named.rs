@@ -63,8 +63,10 @@ fn id_prefix(text: &str) -> Option<String> {
 /// Makes a subcommand accept abbreviated and omitted ids.
 pub(super) fn options(subcommand: clap::Command) -> clap::Command {
     let id = Arg::new("id").value_name("ID").value_parser(parse_id);
+    let abbreviated = |option: Arg| option.value_parser(parse_id);
     match subcommand.get_name() {
-        "start" | "plan" | "apply" => subcommand.mut_arg("supersede", |option| option.value_parser(parse_id)),
+        "start" | "plan" => subcommand.mut_arg("supersede", abbreviated),
+        "apply" => subcommand.mut_arg("supersede", abbreviated).mut_arg("update", abbreviated),
         "status" => subcommand.mut_arg("id", |_| {
             let help = "Update id or a unique prefix [default: the cluster's active or latest update]";
             id.conflicts_with("cluster").help(help)
@@ -86,6 +88,7 @@ pub(super) fn options(subcommand: clap::Command) -> clap::Command {
 pub(super) fn read(line: &ArgMatches) -> Option<ShortId> {
     let (name, options) = line.subcommand()?;
     let id = match name {
+        "apply" if options.contains_id("update") => "update",
         "start" | "plan" | "apply" => "supersede",
         "resume" if options.get_flag("after_failures") => return None,
         "status" => "id",
@@ -118,7 +121,7 @@ pub(super) fn resolve(command: &mut CliCommand, update: UpdateId) {
         CliCommand::Start { args, .. } => args.request.supersede = Some(update),
         CliCommand::Plan { args, .. } => args.request.supersede = Some(update),
         #[cfg(all(feature = "esdb", feature = "ec2"))]
-        CliCommand::Apply(args) => args.request.supersede = Some(update),
+        CliCommand::Apply(args) => args.resolve_id(update),
         CliCommand::Status(args) => args.id = Some(update),
         CliCommand::Resume(args) => args.id = Some(update),
         CliCommand::Watch(args) => args.id = update,
@@ -280,6 +283,18 @@ mod tests {
         assert!(named(&["status", "6f1c2a34", "--cluster", "prod"]).is_err());
         for text in ["prod", "6f1", ""] {
             assert!(named(&["cancel", text]).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    #[cfg(all(feature = "esdb", feature = "ec2"))]
+    fn apply_resolves_the_option_that_has_the_abbreviated_id() {
+        let update = UpdateId(Uuid::from_u128(7));
+        for (option, field) in [("--update", "update"), ("--supersede", "supersede")] {
+            let mut line = CommandLine::read_from(["esdb-rollout", "apply", option, "6f1c2a34"]).unwrap();
+            assert_eq!(line.short_id, Some(ShortId::Begins("6f1c2a34".into())));
+            resolve(&mut line.command, update);
+            assert!(format!("{:?}", line.command).contains(&format!(" {field}: Some({update:?})")), "{option}");
         }
     }
 

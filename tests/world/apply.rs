@@ -220,8 +220,9 @@ async fn recover_brings_the_node_back_and_touches_no_other() {
     let killed = fixture.apply(RESIZE);
     fixture.voter_goes_down().await;
     drop(killed);
-    assert_eq!(fixture.apply("--recover").result().await, Ok(Exit::Completed));
+    assert_eq!(fixture.apply("--recover --by ann --why crashed").result().await, Ok(Exit::Completed));
     fixture.assert_paused_cleanly().await;
+    assert!(fixture.state().await.paused.unwrap().why.unwrap().ends_with("(ann: crashed)"));
 
     // Superseding ends the paused update, although that update is not this command's own.
     let superseding = format!("--target-type m6i.2xlarge --yes --supersede {}", fixture.rig.update);

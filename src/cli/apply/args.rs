@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use clap::{Args, Command, Id};
 
+use crate::cli::command::ByAndWhy;
 use crate::cli::request::RequestArgs;
 use crate::cli::start::TaskArgs;
 use crate::cli::worker::instance_id;
@@ -78,4 +79,20 @@ pub struct ApplyArgs {
     /// Output format of the final status
     #[arg(long, value_enum, default_value_t)]
     pub(super) output: Output,
+}
+
+impl ApplyArgs {
+    /// Replaces the abbreviated id of `--update` or `--supersede`, which exclude each other.
+    #[cfg(all(feature = "esdb", feature = "ec2"))]
+    pub(in crate::cli) fn resolve_id(&mut self, update: UpdateId) {
+        let option = if self.update.is_some() { &mut self.update } else { &mut self.request.supersede };
+        *option = Some(update);
+    }
+
+    /// The reason for `--update` or `--recover`, with its author. Without those options, the request records both.
+    pub(super) fn reason(&self) -> Option<String> {
+        let ByAndWhy { by, why } = &self.request.asked;
+        let why = why.as_ref().filter(|_| self.update.is_some() || self.recover)?;
+        Some(by.as_ref().map_or_else(|| why.clone(), |by| format!("{by}: {why}")))
+    }
 }

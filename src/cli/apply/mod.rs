@@ -228,7 +228,7 @@ impl Apply<'_> {
         let (mut how, clock) = (self.follow(tracked.update), self.foreground.clock());
         let (mut follower, started) = (Follower::new(how, tracked), clock.now());
         if standing.is_some() {
-            lift_own_pause(&follower.tracked, self.foreground).await?;
+            lift_own_pause(&follower.tracked, self.foreground, self.args.reason()).await?;
             if let Some(exit) = standing::follow(self.foreground, &cluster, &mut follower, how).await? {
                 return Ok(exit);
             }
@@ -256,7 +256,8 @@ impl Apply<'_> {
         goal: Goal,
         how: Follow,
     ) -> Result<(Follower, Option<Ending>), Failure> {
-        let mut session = Session::start(self.foreground, self.config, (cluster, follower), goal, how);
+        let mut session =
+            Session::start(self.foreground, self.config, (cluster, follower), goal, how, self.args.reason());
         let ending = session.run().await.inspect_err(|_| note(&how_to_continue(how.update)))?;
         Ok((session.follower, ending))
     }
@@ -392,9 +393,9 @@ enum Confirmation {
 }
 
 /// Resumes the update if `apply` paused it.
-async fn lift_own_pause(tracked: &Tracked, foreground: &Foreground) -> Result<(), Failure> {
+async fn lift_own_pause(tracked: &Tracked, foreground: &Foreground, why: Option<String>) -> Result<(), Failure> {
     if is_paused_by_apply(tracked) {
-        let resume = ResumeRequested { by: Some(PAUSED_BY_APPLY.into()), why: None };
+        let resume = ResumeRequested { by: Some(PAUSED_BY_APPLY.into()), why };
         append_command(foreground.log(), foreground.clock(), tracked.update, &resume.into()).await?;
     }
     Ok(())

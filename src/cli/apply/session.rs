@@ -118,6 +118,8 @@ pub(super) struct Session<'a> {
     cluster: ClusterName,
     goal: Goal,
     how: Follow,
+    /// The user's reason, which is recorded with a pause or a resumption.
+    reason: Option<String>,
     pub follower: Follower,
     worker: RunningWorker,
     started: Moment,
@@ -152,6 +154,7 @@ impl<'a> Session<'a> {
         (cluster, mut follower): (ClusterName, Follower),
         goal: Goal,
         how: Follow,
+        reason: Option<String>,
     ) -> Self {
         follower.is_standby = true;
         let (started, state) = (foreground.clock().now(), follower.tracked.state());
@@ -165,6 +168,7 @@ impl<'a> Session<'a> {
             cluster,
             goal,
             how,
+            reason,
             started,
             ending: None,
             must_resume: goal == Goal::Finish,
@@ -373,7 +377,7 @@ impl<'a> Session<'a> {
     /// Lifts the pause of an earlier `apply`, unless this session is itself about to pause.
     async fn request_resume(&mut self) {
         if self.must_resume && self.ending.and_then(Ending::pause_reason).is_none() && self.outage().is_none() {
-            match lift_own_pause(&self.follower.tracked, self.foreground).await {
+            match lift_own_pause(&self.follower.tracked, self.foreground, self.reason.clone()).await {
                 Ok(()) => self.must_resume = false,
                 Err(error) => self.report(format!("cannot resume the update yet: {error}")),
             }
@@ -387,6 +391,7 @@ impl<'a> Session<'a> {
         if !self.must_pause() || self.outage().is_some() {
             return;
         }
+        let why = self.reason.iter().fold(why, |why, reason| format!("{why} ({reason})"));
         let pause = PauseRequested { by: Some(PAUSED_BY_APPLY.into()), why: Some(why) };
         if let Err(error) = append_command(log, clock, tracked.update, &pause.into()).await {
             tracing::debug!(%error, "cannot pause the update");

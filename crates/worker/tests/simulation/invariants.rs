@@ -231,6 +231,8 @@ struct NodeTruth {
     /// The size of its log when the instance last ran, and whether nearly all of it was lost while it was stopped.
     held: u64,
     is_emptied: bool,
+    /// Since when its database has been on the root disk.
+    unmounted_since: Option<Duration>,
     /// Since when its instance has lacked the active update's tag, and since when it has had another update's tag.
     unfenced_since: Option<Duration>,
     other_tag_since: Option<Duration>,
@@ -670,6 +672,7 @@ impl Checker {
             set(&mut truth.lost_since, !serves, now);
             set(&mut truth.off_since, instance != InstanceState::Running, now);
             set(&mut truth.runs_since, instance == InstanceState::Running, now);
+            set(&mut truth.unmounted_since, w.disk(n).is_some_and(|disk| disk.mount == "/"), now);
             if instance == InstanceState::Stopped {
                 truth.is_emptied |= held < truth.held / 10;
             } else {
@@ -966,13 +969,18 @@ impl Checker {
     /// it can have missed while stopped.
     fn check_data_kept(&mut self, w: &World, update: Uuid, n: usize, entry: &Entry) {
         let kept = entry.data.pointer("/dataKept/kept").and_then(Value::as_str);
-        if !self.nodes[n].is_emptied || kept != Some("yes") {
+        if kept != Some("yes") {
             return;
         }
         let is_its_stop = |e: &&Entry| {
             matches!(e.kind.as_str(), "InstanceStopRequested" | "TaskStarted") && e.text("node") == self.names[n]
         };
         let stop = self.histories[&update].iter().rev().find(is_its_stop);
+        let is_emptied = |e: &&Entry| match e.kind.as_str() {
+            "TaskStarted" => self.nodes[n].unmounted_since >= Some(e.at),
+            _ => self.nodes[n].is_emptied,
+        };
+        let stop = stop.filter(is_emptied);
         let had = stop.and_then(|e| e.data.pointer("/baseline/nodeWriter")).and_then(Value::as_i64);
         let leader = w.leader().and_then(|l| w.own_writer(l));
         let (Some(had), Some(leader)) = (had, leader) else { return };
