@@ -200,7 +200,7 @@ impl Observations {
 
     /// Adapts the polling intervals to the current step, and marks the current node, whose restarts are expected.
     pub fn set_cadence(&mut self, state: &State) {
-        self.watch.set_in_hand(state.in_hand.as_ref().map(|h| &h.node));
+        self.watch.set_in_hand(state.restarting_node());
         let Some(observer) = &self.observer else { return };
         let leader = self.watch.samples().leader().and_then(|(process, _)| {
             let own = self.watch.node(self.watch.node_of(process)?)?.last_own()?;

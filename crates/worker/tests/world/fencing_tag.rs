@@ -499,3 +499,18 @@ async fn without_permission_to_tag_an_update_is_rejected_before_any_change() {
         }
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_voter_that_crashes_while_its_tag_is_removed_delays_the_next_stop() {
+    let rig = with_faults(&Rig::new(quick_world(31)), &[], &[CallOutcome::RequestLost]);
+    let leader = rig.world.with(|w| w.leader()).unwrap();
+    let follower = (leader + 1) % 3;
+    let nodes = Some([follower, leader].map(|n| format!("esdb-{}", n + 1).as_str().into()).to_vec());
+    rig.append(UpdateRequested { nodes, ..request("m6i.xlarge") }.into(), 1).await;
+    let _worker = rig.spawn(0);
+    rig.until("CaughtUp", 1).await;
+    rig.world.with(|w| w.kill(follower));
+    let (history, state) = rig.ended(LIMIT).await;
+    let waited = of_type(&history, "StepDelayed").into_iter().any(|r| data_of(r)["reason"] == "voterRestarted");
+    assert_eq!((verdict(&state).as_str(), waited), ("completed", true), "{}", lines(&history));
+}

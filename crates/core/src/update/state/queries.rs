@@ -37,6 +37,11 @@ impl State {
         self.rolls_back() && weakened.is_none_or(|f| self.rollback_at > Some(f.revision))
     }
 
+    /// The node on which a new process is attributed to this update: the current node, until it has caught up.
+    pub fn restarting_node(&self) -> Option<&NodeName> {
+        self.in_hand.as_ref().filter(|current| current.caught_up.is_none()).map(|current| &current.node)
+    }
+
     /// Whether the update has failed and is on hold until an operator decides.
     pub fn held(&self) -> bool {
         self.failure.is_some()
