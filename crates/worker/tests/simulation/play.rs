@@ -247,6 +247,9 @@ impl Play {
             }
             let within = self.scenario.ends_within;
             if tick >= all_at + within {
+                if self.shared.observe(|c, w| c.is_quorum_terminated(w)) {
+                    break;
+                }
                 let now = self.shared.cluster.with(|w| w.now());
                 let what =
                     format!("all faults have been repaired for {} s, and the update has not ended", within.as_secs());
@@ -260,7 +263,9 @@ impl Play {
         sleep(Duration::from_secs(15)).await;
         let update = self.update;
         let calm = calm && self.scenario.planned.is_none();
-        self.shared.observe(|c, w| c.check_final_state(w, update, calm));
+        if !self.shared.observe(|c, w| c.is_quorum_terminated(w)) {
+            self.shared.observe(|c, w| c.check_final_state(w, update, calm));
+        }
         for slot in &mut self.workers {
             if let Some(running) = slot.running.take() {
                 running.task.abort();

@@ -82,6 +82,13 @@ impl Checker {
         }
     }
 
+    /// Whether groups have terminated so many voters that the event store can never record anything again. Each of
+    /// those terminations has been judged.
+    pub fn is_quorum_terminated(&self, w: &World) -> bool {
+        let terminated = w.terminated_by_groups().iter().filter(|n| **n < self.voters).count();
+        2 * terminated >= self.voters
+    }
+
     /// Checks a call that suspends or resumes processes.
     pub fn changes_group(&mut self, now: Duration, me: Incarnation, suspends: bool, group: &str, processes: &[String]) {
         let kind = if suspends { "GroupSuspendRequested" } else { "GroupResumeRequested" };
