@@ -9,10 +9,10 @@ use crate::cli::{
     Global, command, freeze, history, init, list, operation, parsing, plan, start, status, watch, worker,
 };
 #[cfg(feature = "store")]
-use crate::cli::{notify, probe, report};
+use crate::cli::{notify, probe, rehearse, report};
 #[cfg(all(feature = "esdb", feature = "ec2"))]
 use crate::{
-    cli::{apply, completions, doctor, policy, projections, rehearse, setup, sim},
+    cli::{apply, completions, doctor, policy, projections, setup, sim},
     serve,
 };
 
@@ -137,7 +137,7 @@ pub(crate) enum CliCommand {
     /// Initialise the event store
     Init(init::InitArgs),
     /// Rehearse an update on a simulated cluster and EC2
-    #[cfg(all(feature = "esdb", feature = "ec2"))]
+    #[cfg(feature = "store")]
     #[command(mut_arg("strategy", rehearse::with_every_strategy))]
     Rehearse {
         #[command(flatten)]
@@ -196,20 +196,26 @@ impl CommandLine {
         line.map_err(|error| error.format(&mut definition))
     }
 
-    /// Builds the command line from `matches`, including the values that do not fit into the released structs.
     fn from_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let mut line = Self { short_id: named::read(matches), ..Self::from_arg_matches(matches)? };
-        match (&mut line.command, matches.subcommand()) {
-            (CliCommand::Plan { operation, .. } | CliCommand::Start { operation, .. }, Some((_, options))) => {
-                operation.read_strategy(options)?;
-            }
+        line.command.read_strategy(matches)?;
+        Ok(line)
+    }
+}
+
+impl CliCommand {
+    /// Reads the values of `--strategy` that do not fit into the released structs.
+    pub(super) fn read_strategy(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        let Some((_, options)) = matches.subcommand() else { return Ok(()) };
+        match self {
+            Self::Plan { operation, .. } | Self::Start { operation, .. } => operation.read_strategy(options)?,
             #[cfg(all(feature = "esdb", feature = "ec2"))]
-            (CliCommand::Apply(args), Some((_, options))) => args.operation.read_strategy(options)?,
-            #[cfg(all(feature = "esdb", feature = "ec2"))]
-            (CliCommand::Rehearse { extras, .. }, Some((_, options))) => extras.read_strategy(options),
+            Self::Apply(args) => args.operation.read_strategy(options)?,
+            #[cfg(feature = "store")]
+            Self::Rehearse { extras, .. } => extras.read_strategy(options),
             _ => {}
         }
-        Ok(line)
+        Ok(())
     }
 }
 

@@ -170,7 +170,7 @@ async fn run_apply(args: &apply::ApplyArgs, settings: &Settings, clock: SystemCl
         name: None,
         max_concurrent_updates: 1,
         stop_after_failures: None,
-        own_instance: args.own_instance.clone(),
+        own_instance: args.own_instance.0.clone(),
         from_beginning: false,
         log_format: LogFormat::Text,
     };

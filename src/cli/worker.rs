@@ -86,7 +86,7 @@ impl WorkerArgs {
     }
 }
 
-pub(super) fn instance_id(text: &str) -> Result<InstanceId, String> {
+fn instance_id(text: &str) -> Result<InstanceId, String> {
     let id = Some(text).filter(|id| id.len() > 2 && id.starts_with("i-"));
     id.map(InstanceId::from).ok_or_else(|| "expected an instance id, such as i-0123456789abcdef0".to_owned())
 }

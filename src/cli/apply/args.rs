@@ -1,14 +1,14 @@
 //! The options and help text of `apply`.
 
-use std::time::Duration;
-
-use clap::{Args, Command, Id};
+use clap::builder::Resettable;
+use clap::{Arg, ArgMatches, Args, Command, FromArgMatches, Id};
 
 use crate::cli::command::ByAndWhy;
+use crate::cli::plan::AddedArgs;
 use crate::cli::request::RequestArgs;
-use crate::cli::start::TaskArgs;
-use crate::cli::worker::instance_id;
-use crate::cli::{Output, duration, update_id};
+use crate::cli::start::{StartArgs, TaskArgs};
+use crate::cli::update_id;
+use crate::cli::worker::WorkerArgs;
 use crate::domain::ids::{InstanceId, UpdateId};
 use crate::exit;
 
@@ -46,17 +46,17 @@ Examples:
   esdb-rollout apply --target-type m6i.xlarge --yes --timeout 2h --output json
   esdb-rollout apply --recover
   esdb-rollout apply --update ID", exit::APPLY_HELP))]
+#[command(mut_args(for_apply))]
 pub struct ApplyArgs {
     #[command(flatten)]
-    pub(crate) request: RequestArgs,
+    pub(crate) start: StartArgs,
     #[command(flatten)]
     pub(crate) operation: TaskArgs,
+    #[command(flatten)]
+    pub(super) display: AddedArgs,
     /// Do not ask for confirmation
     #[arg(long, short)]
     pub(super) yes: bool,
-    /// Show all checks in the plan, including those that passed
-    #[arg(long)]
-    pub(super) verbose: bool,
     /// Run this existing update instead of a new one, for example after `cancel`, `retry` or `rollback`
     #[arg(long, value_name = "ID", value_parser = update_id, conflicts_with_all = request_options())]
     #[arg(conflicts_with_all = ["cluster", "recover"])]
@@ -64,34 +64,73 @@ pub struct ApplyArgs {
     /// Only bring back the node that the cluster's unfinished update left down, and pause that update
     #[arg(long, conflicts_with_all = request_options(), conflicts_with_all = ["timeout", "stay"])]
     pub(super) recover: bool,
-    /// Pause the update after this duration, such as 90, 15m or 2h
-    #[arg(long, value_parser = duration)]
-    pub(super) timeout: Option<Duration>,
-    /// Keep running when the update needs attention, instead of exiting with code 7
-    #[arg(long)]
-    pub(super) stay: bool,
-    /// Accepted so that the options of `start` can be reused. `apply` always waits
-    #[arg(long = "wait", hide = true)]
-    _wait: bool,
-    /// EC2 instance that this process runs on and must never stop; required in a container [default: detected]
-    #[arg(long, value_name = "ID", value_parser = instance_id, env = "ESDB_ROLLOUT_OWN_INSTANCE")]
-    pub own_instance: Option<InstanceId>,
-    /// Output format of the final status
-    #[arg(long, value_enum, default_value_t)]
-    pub(super) output: Output,
+    #[command(flatten)]
+    pub(crate) own_instance: OwnInstanceOption,
+}
+
+/// Adapts the options of `start`, `plan` and `worker`. `apply` accepts `--wait`, but always waits.
+fn for_apply(option: Arg) -> Arg {
+    let help = match option.get_id().as_str() {
+        "wait" => return option.hide(true),
+        "timeout" => "Pause the update after this duration, such as 90, 15m or 2h",
+        "stay" => "Keep running when the update needs attention, instead of exiting with code 7",
+        "output" => "Output format of the final status",
+        "verbose" => "Show all checks in the plan, including those that passed",
+        "own_instance" => {
+            "EC2 instance that this process runs on and must never stop; required in a container [default: detected]"
+        }
+        _ => return option,
+    };
+    option.help(help).requires(Resettable::Reset)
+}
+
+/// The option `--own-instance`. Its declaration is copied from [`WorkerArgs`] at run time, because flattening that
+/// struct would add the other options of `worker`, and splitting it would change its public fields.
+#[derive(Debug)]
+pub(crate) struct OwnInstanceOption(pub Option<InstanceId>);
+
+impl OwnInstanceOption {
+    const ID: &str = "own_instance";
+}
+
+impl Args for OwnInstanceOption {
+    fn augment_args(command: Command) -> Command {
+        let worker = WorkerArgs::augment_args(Command::new("worker"));
+        command.args(
+            worker
+                .get_arguments()
+                .filter(|option| option.get_id() == Self::ID)
+                .map(|option| option.clone().display_order(None)),
+        )
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        Self::augment_args(command)
+    }
+}
+
+impl FromArgMatches for OwnInstanceOption {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        Ok(Self(matches.get_one(Self::ID).cloned()))
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        self.0 = Self::from_arg_matches(matches)?.0.or(self.0.take());
+        Ok(())
+    }
 }
 
 impl ApplyArgs {
     /// Replaces the abbreviated id of `--update` or `--supersede`, which exclude each other.
     #[cfg(all(feature = "esdb", feature = "ec2"))]
     pub(in crate::cli) fn resolve_id(&mut self, update: UpdateId) {
-        let option = if self.update.is_some() { &mut self.update } else { &mut self.request.supersede };
+        let option = if self.update.is_some() { &mut self.update } else { &mut self.start.request.supersede };
         *option = Some(update);
     }
 
     /// The reason for `--update` or `--recover`, with its author. Without those options, the request records both.
     pub(super) fn reason(&self) -> Option<String> {
-        let ByAndWhy { by, why } = &self.request.asked;
+        let ByAndWhy { by, why } = &self.start.request.asked;
         let why = why.as_ref().filter(|_| self.update.is_some() || self.recover)?;
         Some(by.as_ref().map_or_else(|| why.clone(), |by| format!("{by}: {why}")))
     }

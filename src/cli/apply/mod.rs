@@ -28,6 +28,7 @@ use crate::app::waiting_requests::{holder_is_standing_worker, standing_worker};
 use crate::cli::failure::{Failure, ignore_broken_pipe};
 use crate::cli::follow::{Follow, Follower};
 use crate::cli::init::{initialise, user_may_not_read_all};
+use crate::cli::start::StartArgs;
 use crate::cli::{Output, cluster_or_only, note, plan, print, start};
 use crate::config::Config;
 use crate::domain::ids::{ClusterName, UpdateId, WorkerName};
@@ -52,9 +53,9 @@ pub async fn run(args: &ApplyArgs, config: &Config, foreground: &Foreground) -> 
         return apply.resume(read_even_without_leader(log, clock, update).await?).await;
     }
     if args.recover {
-        return apply.recover(cluster_or_only(args.request.cluster.as_deref(), config)?).await;
+        return apply.recover(cluster_or_only(args.start.request.cluster.as_deref(), config)?).await;
     }
-    let (mut submission, spec) = args.operation.request(&args.request, config)?;
+    let (mut submission, spec) = args.operation.request(&args.start.request, config)?;
     foreground.known_commands.narrow_waivers(&mut submission);
     let request = &submission.request;
     apply.handle(&request.cluster)?;
@@ -136,10 +137,10 @@ impl Apply<'_> {
             planned = &mut planning => planned,
             () = &mut search => planning.await,
         };
-        self.show(&plan::text(&plan, &sizes, request, self.args.verbose, clock.wall()))?;
+        self.show(&plan::text(&plan, &sizes, request, self.args.display.verbose, clock.wall()))?;
         let plan = plan.view().clone();
         if plan.verdict == "refused" || !plan.has_work() {
-            if self.args.output == Output::Json {
+            if self.args.start.output == Output::Json {
                 ignore_broken_pipe(print(&serde_json::to_string(&plan).map_err(Failure::other)?))?;
             }
             return Ok(Confirmation::NotNeeded(if plan.verdict == "refused" {
@@ -333,7 +334,10 @@ impl Apply<'_> {
     /// Whether the command must exit because the update waits for a `resume` that only an operator may send. This is
     /// false for a cancelled update, which ignores the pause, and with `--stay`, which waits for the `resume`.
     fn is_held_by_an_operator(&self, tracked: &Tracked) -> bool {
-        is_paused(tracked) && !is_paused_by_apply(tracked) && tracked.state().cancelled.is_none() && !self.args.stay
+        is_paused(tracked)
+            && !is_paused_by_apply(tracked)
+            && tracked.state().cancelled.is_none()
+            && !self.args.start.stay
     }
 
     /// The refusal of a request that differs from the cluster's unfinished update.
@@ -368,13 +372,13 @@ impl Apply<'_> {
     }
 
     fn follow(&self, update: UpdateId) -> Follow {
-        let ApplyArgs { timeout, stay, output, .. } = *self.args;
+        let StartArgs { timeout, stay, output, .. } = self.args.start;
         Follow { update, timeout, stay, output, events_are_data: false }
     }
 
     /// Prints the plan. With `--output json`, stdout is reserved for the final object.
     fn show(&self, text: &str) -> Result<(), Failure> {
-        match self.args.output {
+        match self.args.start.output {
             Output::Table => ignore_broken_pipe(print(text)),
             Output::Json => {
                 note(text);

@@ -120,6 +120,11 @@ impl Today {
                 added.rehearse = extras;
                 Verb::Released(Command::Rehearse(args))
             }
+            #[cfg(all(feature = "store", not(all(feature = "esdb", feature = "ec2"))))]
+            CliCommand::Rehearse { .. } => {
+                let message = "in this build, `rehearse` is available only through `cli::first_look`";
+                return Err(Self::command().error(clap::error::ErrorKind::InvalidSubcommand, message));
+            }
             #[cfg(all(feature = "esdb", feature = "ec2"))]
             CliCommand::Sim { args, nodes, aws } => {
                 (added.sim, added.aws) = (nodes, aws);

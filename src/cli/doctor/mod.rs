@@ -15,6 +15,7 @@ use futures::{StreamExt, stream};
 
 use self::findings::{FindingStatus, Findings};
 use crate::cli::failure::{Failure, ignore_broken_pipe};
+use crate::cli::projections::OutputArgs;
 use crate::cli::{Global, Output, note, print};
 use crate::config::Settings;
 use crate::domain::words::count;
@@ -42,13 +43,13 @@ Exit codes:
 Examples:
   esdb-rollout doctor
   esdb-rollout doctor --offline --config staging.toml")]
+#[command(mut_arg("output", |output| output.help("Output format")))]
 pub(crate) struct DoctorArgs {
     /// Check only the configuration file, without reading other files or using the network
     #[arg(long)]
     offline: bool,
-    /// Output format
-    #[arg(long, value_enum, default_value_t)]
-    output: Output,
+    #[command(flatten)]
+    format: OutputArgs,
 }
 
 /// Runs the checks and prints their results.
@@ -57,7 +58,7 @@ pub(super) async fn run(args: &DoctorArgs, global: &Global, clock: &dyn Clock) -
     if let Some(settings) = settings.as_ref().filter(|_| !args.offline) {
         findings.extend(check_environment(settings, clock).await);
     }
-    let text = match args.output {
+    let text = match args.format.output {
         Output::Table => findings.table(),
         Output::Json => findings.json_lines().map_err(Failure::other)?,
     };
