@@ -233,7 +233,12 @@ async fn subscription_has_no_gaps_or_duplicates_across_leader_changes() {
         .log
         .subscribe(StartFrom::After(store.log.end_of_log().await.unwrap().unwrap()), &["clusterUpdate-"])
         .await;
-    assert_eq!(timeout(Duration::from_secs(10), tail.recv()).await.unwrap(), Some(Feed::CaughtUp));
+    // The killed leader may still be starting.
+    let mut first = timeout(Duration::from_secs(10), tail.recv()).await.unwrap();
+    while let Some(Feed::Reconnecting(_)) = first {
+        first = timeout(Duration::from_secs(10), tail.recv()).await.unwrap();
+    }
+    assert_eq!(first, Some(Feed::CaughtUp));
     store.persist(&s, after(6), event(7)).await;
     assert_eq!(next_event(&mut tail).await, 7);
     assert_eq!(next_event(&mut feed).await, 7);
