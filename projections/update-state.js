@@ -79,7 +79,7 @@
     var i32 = whole(-2147483648, 2147483647), u32 = whole(0, 4294967295), i64 = whole(-9007199254740991, 9007199254740991),
         revision = whole(0, 9007199254740991);
     // A whole number written as 1.0 or 1e0 is none to the reader, and looks the same to us once it is parsed.
-    var FRACTION = new RegExp('"(?:acknowledged|answers|attempt|availableBytes|bytesFreed|commit|doubled|elections|epoch|errors|exitCode|leaderCommit|leaderWriter|minutes|missing|nodeCommit|nodeWriter|original|' +
+    var FRACTION = new RegExp('"(?:acknowledged|answers|attempt|availableBytes|bytesFreed|commit|doubled|elections|epoch|errors|exitCode|freezeRevision|leaderCommit|leaderWriter|minutes|missing|nodeCommit|nodeWriter|original|' +
         'originalPriority|places|port|priority|request|revision|threshold|throttlePercent|voters|totalBytes|writer)"\\s*:\\s*-?[0-9]+[.eE]');
 
     var role = one("Leader", "Follower", "ReadOnlyReplica"), gate = one("beforeLeader", "afterFirst", "eachNode", "dataUnknown");
@@ -210,7 +210,8 @@
         NodeUpdated: node({ type: str, seconds: seconds }), NodeRolledBack: node({ type: str, seconds: seconds, code: str, remedy: str }),
         NodeFailed: node({ code: str, remedy: str, leftIn: str }),
         StepDelayed: obj({
-            node: opt(str), step: str, reason: str, detail: str, numbers: def(list(obj({ name: str, value: num }))), unresponsive: def(list(str))
+            node: opt(str), step: str, reason: str, detail: str, numbers: def(list(obj({ name: str, value: num }))), unresponsive: def(list(str)),
+            freezeRevision: opt(revision)
         }),
         WritesProbed: both(obj({
             by: str, measuredFrom: def(time), measuredUntil: def(time), limitSeconds: opt(num), writes: obj({

@@ -5,12 +5,12 @@ use futures::{Stream, StreamExt};
 use crate::aggregate::History;
 use crate::app::Warn;
 use crate::app::failure::Failure;
-use crate::domain::ids::{ClusterName, Revision, UpdateId};
+use crate::domain::ids::{ClusterName, UpdateId};
 use crate::ports::{Clock, EventLog, ReadError};
-use crate::update::state::{Recorded, State, fold};
+use crate::update::state::State;
 use crate::views::progress::Progress;
 use crate::views::trouble::{Account, Heard};
-use crate::worker::{read_entries, read_update};
+use crate::worker::read_entries;
 
 /// Maximum number of update streams that one caller reads at a time, because the event store has other clients.
 const CONCURRENT_READS: usize = 16;
@@ -102,17 +102,4 @@ pub(crate) fn skip_unreadable(error: ReadError, what: String, warn: Warn) -> Res
         }
         ReadError::Unavailable { .. } => Err(Failure::from(error).during(format!("reading {what}"))),
     }
-}
-
-/// Reads all events of an update, and returns them with the state that they fold to.
-pub async fn read_state(
-    log: &dyn EventLog,
-    clock: &dyn Clock,
-    update: UpdateId,
-) -> Result<(Vec<Recorded>, State), Failure> {
-    let history = read_update(log, update, Revision(0), clock.now())
-        .await
-        .map_err(|e| Failure::from(e).during(format!("reading update {update}")))?;
-    let state = fold(&history);
-    Ok((history, state))
 }

@@ -1,8 +1,11 @@
 //! Observations that a client adds to an update's history: whether the lease holder is alive, why the update has not
 //! started, and whether the event store is unavailable.
 
+mod compat;
+
 use std::time::Duration;
 
+pub use self::compat::silences;
 use crate::app::admissions::{queue_wait, supersede_wait};
 use crate::app::tracked::Tracked;
 use crate::app::waiting_requests::why_ignored;
@@ -41,11 +44,6 @@ impl Pulse {
     /// Reads the latest heartbeat.
     pub async fn look(&mut self, log: &dyn EventLog, clock: &dyn Clock) {
         listen(&mut self.0, log, clock).await;
-    }
-
-    /// Returns the seconds since the last heartbeat, if that is too long for a healthy worker.
-    pub fn silent(&self, now: Moment) -> Option<f64> {
-        self.0.silent(now)
     }
 
     /// Returns the worker's health: whether it is unresponsive, and whether it is restarting repeatedly.
@@ -161,11 +159,6 @@ pub(super) async fn note_scheduled_events(
 /// Returns how many seconds the lease holder has been unresponsive, if it is. Confirming that takes several seconds.
 pub async fn silence(log: &dyn EventLog, clock: &dyn Clock, state: &State) -> Option<f64> {
     of_worker(log, clock, state).await.silent
-}
-
-/// Like [`silence`], for several updates in one wait.
-pub async fn silences(log: &dyn EventLog, clock: &dyn Clock, states: &[&State]) -> Vec<Option<f64>> {
-    of_workers(log, clock, states).await.into_iter().map(|observed| observed.silent).collect()
 }
 
 /// Like [`of_worker`], for several updates in one wait.

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-use crate::app::tracked::read_state;
+use crate::app::tracked::Tracked;
 use crate::cli::failure::Failure;
 use crate::cli::{fresh_id, note, print};
 use crate::codec::{CHECKPOINT, CheckpointMoved, Writer, encode_record};
@@ -13,6 +13,7 @@ use crate::domain::ids::{CHECKPOINT_STREAM, Incarnation, StreamName, UPDATE_PREF
 use crate::domain::words::count;
 use crate::exit::Exit;
 use crate::ports::{AppendError, Clock, EventLog, Expected, Position, ReadError};
+use crate::views::trouble::Heard;
 use crate::views::{columns, quoted};
 use crate::worker::checkpoint;
 
@@ -221,13 +222,14 @@ async fn list_unprocessed(
     }
     let mut rows = Vec::new();
     for update in updates {
-        let state = match read_state(log, clock, update).await {
-            Ok((_, state)) => state,
+        let tracked = match Tracked::read_if_any(log, clock, update).await {
+            Ok(tracked) => tracked,
             Err(failure) => {
                 note(&failure.to_string());
                 continue;
             }
         };
+        let state = tracked.state();
         if state.holder.is_some() || state.end.is_some() || state.last.is_none() {
             continue;
         }
@@ -236,7 +238,7 @@ async fn list_unprocessed(
             update.to_string(),
             state.requested_at.map(|at| at.strftime("%Y-%m-%d %H:%M:%SZ").to_string()).unwrap_or_default(),
             request.map_or("unreadable".into(), |r| r.cluster.to_string()),
-            request.and_then(|r| r.target_instance_type.clone()).map(|t| t.0).unwrap_or_default(),
+            tracked.account(&Heard::default(), clock).progress.what(),
             request.and_then(|r| r.by.clone()).unwrap_or_default(),
         ]);
     }
@@ -245,7 +247,7 @@ async fn list_unprocessed(
         return Ok(());
     }
     note(&format!("Found {} in the last {}:", count(rows.len(), "unprocessed request"), count(searched, "event")));
-    rows.insert(0, ["UNPROCESSED", "REQUESTED", "CLUSTER", "TARGET", "BY"].map(String::from).to_vec());
+    rows.insert(0, ["UNPROCESSED", "REQUESTED", "CLUSTER", "OPERATION", "BY"].map(String::from).to_vec());
     report(&columns(&rows))?;
     note("Workers ignore these requests. Resubmit any that you still want with `esdb-rollout start`.");
     Ok(())

@@ -2,6 +2,5 @@
 
 pub use crate::app::admissions::{admissions, queue_wait_in as held_back_in, supersede_wait as awaited_turn};
 pub use crate::app::append::{append_command as command, review_failures};
-pub use crate::app::tracked::read_state;
 pub use crate::cli::compat::followed::Followed;
-pub use crate::cli::compat::store::{held_back, request, unreadable};
+pub use crate::cli::compat::store::{held_back, read_state, request, unreadable};

@@ -11,7 +11,9 @@ use super::operator_actions::{gate_position, operator_action};
 use super::text::{capitalize, list, quotation, who};
 use crate::aggregate::{Extension, History, Operation, Outcome, Refusal, describe_foreign_change};
 use crate::domain::ids::{InstanceType, NodeName, Revision, UpdateId};
+use crate::update::event::StepDelayed;
 use crate::update::event::{AssignedBecause, Event, Role};
+use crate::update::measurement::Measurement;
 use crate::update::state::{Body, CANCELLED, DWELLING, FROZEN, ROLLED_BACK, Recorded, State, WINDOW_CLOSED};
 use crate::views::old_streams::{lacks_added_fields, unresponsive_by_text};
 use crate::views::operation::with_arguments;
@@ -101,11 +103,11 @@ fn wait(update: UpdateId, state: &State, at: Timestamp) -> Option<(WaitKind, Str
         }
         WINDOW_CLOSED => (WaitKind::Window, html! { "The maintenance window was closed" }),
         DWELLING => (WaitKind::Delay, html! { "Requested delay between nodes" }),
-        FROZEN => (WaitKind::Frozen, html! { (capitalize(&why.detail)) }),
+        FROZEN => (WaitKind::Frozen, html! { "Change freeze: " (why.detail) }),
         // An event store outage gets its own note when it is over. Delays while a node is down are shown in that node's
         // row.
         STORE_AWAY => return None,
-        _ if is_reported && !is_down => (WaitKind::Blocked, html! { (capitalize(&why.detail)) }),
+        _ if is_reported && !is_down => (WaitKind::Blocked, html! { "The update was delayed: " (why.detail) }),
         _ => return None,
     };
     Some((kind, why.code, description))
@@ -209,6 +211,11 @@ pub fn leads(history: &[Recorded], now: Timestamp) -> Vec<(&NodeName, Timestamp,
     leads
 }
 
+/// The duration of an event store outage, if this delay records one that has ended.
+pub fn store_outage_seconds(delay: &StepDelayed) -> Option<f64> {
+    Measurement::Seconds.find_in(&delay.numbers).filter(|_| delay.reason == STORE_AWAY)
+}
+
 /// The periods in which the cluster may have accepted no writes: leadership transfers, recorded event store outages,
 /// and stops of a voter that the quorum needed.
 pub fn write_outages(state: &State, node_updates: &[NodeUpdate], history: &[Recorded]) -> Vec<(Timestamp, Timestamp)> {
@@ -217,8 +224,7 @@ pub fn write_outages(state: &State, node_updates: &[NodeUpdate], history: &[Reco
         .filter_map(|change| Some((earlier(change.seen, change.within?), change.seen)));
     let outages = events(history).filter_map(|(recorded, event)| {
         let Event::StepDelayed(delay) = event else { return None };
-        let lasted = delay.numbers.first().filter(|_| delay.reason == STORE_AWAY)?.value;
-        Some((earlier(recorded.at, lasted), recorded.at))
+        Some((earlier(recorded.at, store_outage_seconds(delay)?), recorded.at))
     });
     let stopped = voters_out_without_a_quorum(state, node_updates)
         .map(|(node_update, out)| (out.from, out.to.unwrap_or(node_update.until)));
@@ -280,9 +286,7 @@ pub fn notes(progress: &Overview, full_history: &History, waits: &[Wait]) -> Vec
                 let is_external = !Refusal::is_reported_as(&e.what);
                 Some(html! { @if is_external { "External change to " } bdi { (e.node) } ": " (change) })
             }
-            Event::StepDelayed(e) if e.reason == STORE_AWAY && !e.numbers.is_empty() => {
-                Some(html! { (capitalize(&e.detail)) })
-            }
+            Event::StepDelayed(e) if store_outage_seconds(e).is_some() => Some(html! { (capitalize(&e.detail)) }),
             Event::NodeRolledBack(e) if progress.operation().is_some_and(|operation| !operation.is_reversible()) => {
                 Some(html! { "The update of " bdi { (e.node) } " was not completed: " (e.code) })
             }

@@ -5,9 +5,8 @@ use maud::{Markup, html};
 use super::text::{capitalize, list, moment, quotation, who};
 use crate::domain::words::count;
 use crate::update::event::{CheckOutcome, PlannedCheck, Severity};
-use crate::update::plan::find;
 use crate::update::state::State;
-use crate::views::plan::node_label;
+use crate::views::plan::{node_label, passed_parts};
 
 fn has_passed(check: &PlannedCheck) -> bool {
     check.outcome.is_none_or(|outcome| outcome == CheckOutcome::Passed)
@@ -44,9 +43,8 @@ fn finding(check: &PlannedCheck, nodes: &[&str]) -> Markup {
             span.label { (label(check)) }
             div {
                 p {
-                    @if nodes.is_empty() { (capitalize(&format!("{unknown}{}", check.found))) }
-                    @else { bdi { (list(nodes)) } ": " (unknown) (check.found) }
-                    " " code.soft { (check.code) }
+                    @if !nodes.is_empty() { bdi { (list(nodes)) } ": " }
+                    (unknown) (check.found) " " code.soft { (check.code) }
                 }
                 @if let Some(wanted) = &check.wanted { p.soft { "Expected: " (wanted) } }
                 @if check.waived_by.is_some() {
@@ -78,10 +76,10 @@ pub fn checks(state: &State) -> Markup {
                     thead { tr { th scope="col" { "Check" } th scope="col" { "Found" } } }
                     tbody {
                         @for check in passed {
-                            @let holds = find(&check.code).map_or(check.code.as_str(), |known| known.holds);
+                            @let (title, found) = passed_parts(check);
                             tr {
-                                @if check.found == holds { td colspan="2" { (capitalize(holds)) } }
-                                @else { td { (capitalize(holds)) } td { (check.found) } }
+                                @if let Some(found) = found { td { (capitalize(title)) } td { (found) } }
+                                @else { td colspan="2" { (capitalize(title)) } }
                             }
                         }
                     }

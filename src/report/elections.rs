@@ -3,6 +3,7 @@
 use jiff::Timestamp;
 use maud::{Markup, html};
 
+use super::annotations::store_outage_seconds;
 use super::node_updates::{NodeUpdate, Outage};
 use super::text::{capitalize, since};
 use crate::domain::ids::NodeName;
@@ -11,7 +12,6 @@ use crate::update::event::{Event, Role, StepDelayed};
 use crate::update::state::{Body, Recorded, State};
 use crate::views::overview::Overview;
 use crate::views::short_seconds;
-use crate::views::trouble::STORE_AWAY;
 use crate::views::why::numbers;
 
 /// A leadership transfer that the update requested.
@@ -47,7 +47,7 @@ fn outages(history: &[Recorded]) -> impl Iterator<Item = &StepDelayed> {
     history.iter().filter_map(|recorded| {
         let Body::Event(event) = &recorded.body else { return None };
         let Event::StepDelayed(e) = &**event else { return None };
-        (e.reason == STORE_AWAY && !e.numbers.is_empty()).then_some(e)
+        store_outage_seconds(e).map(|_| e)
     })
 }
 

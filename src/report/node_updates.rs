@@ -63,7 +63,7 @@ impl Outage {
         let was_restarted = current.marks.contains_key(&Step::Started) && !current.ran_on();
         let (from, phases) = match current.marks.get(&Step::Stopping) {
             Some(stop) => (*stop, Phase::ALL.as_slice()),
-            None => (*current.marks.get(&Step::Rebooting).filter(|_| was_restarted)?, Phase::TASK_PHASES.as_slice()),
+            None => (current.task_started_at().filter(|_| was_restarted)?, Phase::TASK_PHASES.as_slice()),
         };
         let was_stopped = current.marks.range(Step::Stopped..=Step::CaughtUp).next().is_some();
         // A stop that never took effect left the node in service.
@@ -127,13 +127,12 @@ impl NodeUpdate {
             Some(Event::NodeFailed(e)) => Some((e.code.clone(), e.remedy.clone())),
             Some(_) | None => None,
         };
-        let mark = |step: Step| current.marks.get(&step).copied();
         Self {
             node: current.node.clone(),
             facts,
-            taken: mark(Step::Selected).unwrap_or(until),
+            taken: current.marks.get(&Step::Selected).copied().unwrap_or(until),
             until,
-            task: mark(Step::Rebooting).filter(|_| mark(Step::Stopping).is_none()),
+            task: current.task_started_at(),
             is_rollback: current.rolling_back,
             out: Outage::of(current, until),
             is_over: last.is_some(),

@@ -62,7 +62,10 @@ struct NodesContext<'a> {
 fn node_update(node_update: &NodeUpdate, context: &NodesContext<'_>) -> Markup {
     // A rollback or cancellation by an operator is not a failure.
     let trouble = node_update.trouble.as_ref().filter(|(code, _)| ![ROLLED_BACK, CANCELLED].contains(&code.as_str()));
-    let stands_above = |what: &str| context.state.failure.as_ref().is_some_and(|failure| failure.remedy == what);
+    // The summary has the remedy of the failure that ended the update.
+    let last = node_update.facts.clone().last().and_then(|index| context.history.recorded().get(index));
+    let is_in_summary =
+        context.state.failure.as_ref().zip(last).is_some_and(|(first, last)| first.revision == last.revision);
     html! {
         @if let Some(out) = &node_update.out {
             div.turn {
@@ -88,7 +91,7 @@ fn node_update(node_update: &NodeUpdate, context: &NodesContext<'_>) -> Markup {
             p.turn { "Selected, but not stopped" }
         }
         @if let Some((code, what)) = trouble {
-            p.turn { strong { (code) } @if !stands_above(what) { ": " (remedy(what)) } }
+            p.turn { strong { (code) } @if !is_in_summary { ": " (remedy(what)) } }
         }
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use jiff::Timestamp;
 use maud::{Markup, html};
 
-use super::text::{capitalize, quotation, remedy, since, words};
+use super::text::{quotation, remedy, since, words};
 use crate::domain::ids::Revision;
 use crate::update::event::{Event, Gate, Reason};
 use crate::update::state::{Body, Recorded};
@@ -139,7 +139,7 @@ pub fn operator_actions(history: &[Recorded], started: Timestamp) -> Markup {
                             div {
                                 p { (what) @if let Some(why) = why { ": " (quotation(why)) } }
                                 @for reason in *refused {
-                                    p { strong { "Refused: " } (capitalize(&reason.found)) ". " (remedy(&reason.remedy)) }
+                                    p { strong { "Refused: " } (reason.found) ". " (remedy(&reason.remedy)) }
                                 }
                             }
                         }

@@ -143,7 +143,7 @@ fn follow_up_actions(progress: &Overview, state: &State, history: &History) -> V
         progress.warnings.iter().map(|warning| html! { strong { "Warning: " } (warning.message) }).collect();
     let Some(end) = &state.end else {
         if let Some(why) = &progress.waiting {
-            actions.push(html! { (capitalize(&why.detail)) @if let Some(what) = &why.remedy { ". " (remedy(what)) } });
+            actions.push(html! { "Waiting: " (why.detail) @if let Some(what) = &why.remedy { ". " (remedy(what)) } });
         }
         return actions;
     };
@@ -159,7 +159,7 @@ fn follow_up_actions(progress: &Overview, state: &State, history: &History) -> V
     }
     actions.extend(progress.remedy.as_ref().map(|text| remedy(text)));
     actions.extend(
-        progress.reasons.iter().map(|reason| html! { (capitalize(&reason.found)) ". " (remedy(&reason.remedy)) }),
+        progress.reasons.iter().map(|reason| html! { "Rejected: " (reason.found) ". " (remedy(&reason.remedy)) }),
     );
     for node in progress.nodes.iter().filter(|node| node.result != NodeResult::Failed) {
         let is_done = matches!(node.result, NodeResult::Updated | NodeResult::Skipped);

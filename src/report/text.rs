@@ -40,7 +40,8 @@ pub fn words(type_name: &str) -> String {
     words
 }
 
-/// Capitalises the first letter, unless the text starts with an identifier such as `esdb-2`.
+/// Capitalises the first letter, unless the text starts with an identifier such as `esdb-2`. A name can look like a
+/// word, so do not pass a message that may start with the name of a node or a user.
 pub fn capitalize(text: &str) -> String {
     let word = text.split([' ', ',', ':', ';']).next().unwrap_or_default();
     match text.chars().next() {

@@ -55,6 +55,8 @@ pub(super) struct Summary {
     pub verdict: &'static str,
     /// The verdict as `list` displays it, such as `rolled back` for a `cancelled` verdict after a rollback.
     pub standing: &'static str,
+    /// The request in words, such as `resize to m6i.xlarge`.
+    pub what: String,
     pub strategy: Option<&'static str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub operation: Option<Operation>,
@@ -75,14 +77,15 @@ pub(super) struct Summary {
 impl Summary {
     pub fn of(cluster: &ClusterName, account: Account) -> Self {
         let overview = account.progress;
-        let (standing, strategy, operation) =
-            (overview.standing(), overview.strategy_name(), overview.operation().cloned());
+        let (standing, what, strategy, operation) =
+            (overview.standing(), overview.what(), overview.strategy_name(), overview.operation().cloned());
         let (progress, warnings) = (overview.progress, overview.warnings);
         Self {
             update: progress.update,
             cluster: cluster.clone(),
             verdict: progress.verdict,
             standing,
+            what,
             strategy,
             operation,
             warnings,

@@ -6,6 +6,7 @@ use crate::domain::ids::{InstanceType, NodeName};
 use crate::update::event::{Gate, NodeResult};
 use crate::update::state::{InHand, State, Step};
 use crate::views::gate::Override;
+use crate::views::operation::noun;
 use crate::views::operation::with_arguments;
 
 /// The impact of a leader election, as measured on clusters with three voters.
@@ -61,7 +62,7 @@ fn abandon(current: &InHand, operation: &Operation) -> String {
     match current.step {
         step if step < Step::Stopping => format!("{node} is in service and stays unchanged. "),
         _ if current.has_a_task() && operation.leaves_the_node_serving() => {
-            format!("The scavenge of {node} is stopped. ")
+            format!("The {} of {node} is stopped. ", noun(operation))
         }
         step if step < Step::Starting => format!("{node} is started again as {} first. ", current.old_type),
         _ => format!("{node} is returned to service first. "),
@@ -71,7 +72,7 @@ fn abandon(current: &InHand, operation: &Operation) -> String {
 fn pause_effect(state: &State, context: EffectContext<'_>) -> String {
     let first = match &state.in_hand {
         Some(current) if current.has_a_task() && context.operation.leaves_the_node_serving() => {
-            format!("The scavenge of {} is suspended. ", current.node)
+            format!("The {} of {} is suspended. ", noun(context.operation), current.node)
         }
         Some(current) if current.step >= Step::Stopping => format!("{} is finished first. ", current.node),
         Some(current) => format!("{} is in service and is not stopped. ", current.node),

@@ -19,6 +19,7 @@ use crate::views::current_node::{Condition, down_since};
 use crate::views::gate::Override;
 use crate::views::timeline::Line;
 use crate::views::trouble::Account;
+use crate::views::why::numbers;
 use crate::worker::Freeze;
 
 /// The output of `status --output json`, plus the fields that the page needs.
@@ -27,6 +28,14 @@ use crate::worker::Freeze;
 pub(super) struct UpdateView {
     #[serde(flatten)]
     account: Account,
+    /// The request in words, such as `resize to m6i.xlarge`.
+    what: String,
+    /// The measurements of `waiting` in words, such as `40 s, attempt 3`.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    waiting_numbers: String,
+    /// Why a rollback undid nothing, and which nodes are affected.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    not_undone_message: Option<String>,
     /// The nodes that remain to be updated, in order.
     next: Vec<NodeName>,
     /// The commands that apply now and that the caller may send.
@@ -62,6 +71,9 @@ impl UpdateView {
         let context = EffectContext { leader, operation, skipped: skipped.as_ref() };
         Self {
             does: commands.iter().map(|command| (*command, describe_effect(*command, state, context))).collect(),
+            what: account.progress.what(),
+            waiting_numbers: account.progress.waiting.as_ref().map(|why| numbers(&why.numbers)).unwrap_or_default(),
+            not_undone_message: account.progress.not_undone_in_words(),
             account,
             next: state.remaining().filter(|_| continues).cloned().collect(),
             commands,

@@ -320,6 +320,15 @@ async fn the_report_draws_unresponsive_nodes_from_the_field_and_not_from_the_tex
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn init_lists_an_earlier_request_with_its_operation() {
+    let fixture = Fixture::new().await;
+    let (_, id, _) = fixture.run(&["start", "--strategy", "scavenge", "--throttle", "50"]).await;
+    let listed = fixture.data(&["init"]).await;
+    let row = listed.lines().find(|row| row.starts_with(id.trim()));
+    assert!(row.is_some_and(|row| row.contains("prod     scavenge (throttle 50%)")), "{id}: {listed}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_missing_worker_is_reported() {
     let fixture = Fixture::new().await;
     let (_, early, stderr) = fixture.run(&["start", "--target-type", "m6i.large"]).await;

@@ -137,11 +137,10 @@ impl HttpAdmin {
     async fn transport_error(&self, node: &Address, what: &str, error: reqwest::Error) -> NodeError {
         let response = self.error(node, what, error);
         let is_malformed = matches!(response, NodeError::Tls { .. } | NodeError::Other { .. });
-        if !is_malformed || !self.clients.has_tls_mismatch(node).await {
-            return response;
-        }
-        let is = if self.tls { SPEAKS_NO_TLS } else { SPEAKS_TLS_ALONE };
-        NodeError::Tls { node: node.clone(), found: format!("{is}; {}", self.owner.set_tls(!self.tls)) }
+        let required = if is_malformed { self.required_tls_setting(node).await } else { None };
+        let Some(tls) = required else { return response };
+        let is = if tls { SPEAKS_TLS_ALONE } else { SPEAKS_NO_TLS };
+        NodeError::Tls { node: node.clone(), found: format!("{is}; {}", self.owner.set_tls(tls)) }
     }
 
     /// The TLS setting with which the node responds, if it is the opposite of this client's.

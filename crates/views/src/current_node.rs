@@ -7,7 +7,7 @@ use crate::aggregate::codes::{INSTANCE_STOPPED, NODE_SILENT};
 use crate::aggregate::{Extension, History, Operation, Outcome};
 use crate::domain::ids::NodeName;
 use crate::update::event::Event;
-use crate::update::state::{Body, InHand, NODE_NOT_REACHED, Recorded, State, Step, TLS_FAILED};
+use crate::update::state::{Body, NODE_NOT_REACHED, Recorded, State, Step, TLS_FAILED};
 
 /// The state of the current node's process, according to the update's stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,7 +45,7 @@ impl Condition {
             Self::Unreachable
         } else if current.step >= Step::Rejoined {
             if recorded_down(state, history).is_some() { Self::Down } else { Self::Up }
-        } else if !is_in_task(current) || is_rebooted || recorded_down(state, history).is_some() {
+        } else if !current.is_in_task() || is_rebooted || recorded_down(state, history).is_some() {
             Self::Down
         } else if update.awaited_restart().is_some() {
             Self::AwaitsRestart
@@ -55,12 +55,6 @@ impl Condition {
             Self::Down
         })
     }
-}
-
-/// Whether the node runs a task (a reboot, command or scavenge) instead of being stopped, and has not rejoined since.
-pub(crate) fn is_in_task(current: &InHand) -> bool {
-    let was_stopped = current.marks.range(Step::Stopping..Step::Started).next().is_some();
-    current.has_a_task() || current.step == Step::Started && !was_stopped
 }
 
 /// Whether a delay or park with this code means that the current node is down.

@@ -18,9 +18,9 @@ pub mod operation;
 pub mod overview;
 pub mod plan;
 pub mod progress;
-pub mod projected;
 mod reclaimed;
 mod server_versions;
+mod start_error;
 pub mod task_failure;
 #[cfg(test)]
 mod test_history;
@@ -33,6 +33,7 @@ use std::collections::BTreeMap;
 
 use serde::Deserialize;
 
+pub use self::compat::projected;
 use crate::domain::ids::NodeName;
 use crate::update::event::{Event, PlannedMember};
 use crate::update::state::{Body, Recorded, State, node_of};

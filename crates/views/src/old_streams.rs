@@ -33,10 +33,3 @@ pub(crate) fn ec2_message_by_text<'a>(code: &str, observed: &'a [Evidence]) -> O
 pub(crate) fn estimate_by_text(state: &State) -> Option<f64> {
     foretold(state.plan.as_ref()?)
 }
-
-/// Removes the advice to roll back from a remedy. Older workers did not record a new remedy after a rollback was
-/// requested.
-pub(crate) fn without_rollback_advice(remedy: &str) -> Option<String> {
-    let left: Vec<&str> = remedy.split("; ").filter(|way| !way.contains("esdb-rollout rollback ")).collect();
-    Some(left.join("; ")).filter(|left| !left.is_empty())
-}

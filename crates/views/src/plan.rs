@@ -10,7 +10,7 @@ use super::{columns, plain, short_seconds};
 use crate::aggregate::Operation;
 use crate::domain::ids::{Address, ClusterName, InstanceId, InstanceType, NodeName};
 use crate::update::event::{CheckOutcome, PlannedCheck, Reason, Role, Severity, UpdateRequested};
-use crate::update::plan::{Assessment, find as catalogued};
+use crate::update::plan::{Assessment, Check, find as catalogued};
 use crate::update::state::FROZEN;
 use crate::update::strategy::Strategy;
 use crate::update::window;
@@ -142,13 +142,17 @@ fn steps(found: &Assessment) -> Vec<PlannedStep> {
     found.steps.iter().filter_map(step).collect()
 }
 
-/// The line for a check that passed: its title and the finding.
+/// The title of a check that passed, and its finding if it has one.
+pub fn passed_parts(check: &PlannedCheck) -> (&str, Option<&str>) {
+    let known = catalogued(&check.code);
+    let found = known.is_none_or(Check::pass_has_a_finding).then_some(check.found.as_str());
+    (known.map_or(&check.code, |known| known.holds), found)
+}
+
 fn passed_line(check: &PlannedCheck) -> String {
-    let found = check.found.clone();
-    match catalogued(&check.code) {
-        Some(known) if known.holds == found => found,
-        Some(known) => format!("{}: {found}", known.holds),
-        None => format!("{}: {found}", check.code),
+    match passed_parts(check) {
+        (title, Some(found)) => format!("{title}: {found}"),
+        (title, None) => title.to_owned(),
     }
 }
 
@@ -198,11 +202,11 @@ fn are_alike(a: &&PlannedCheck, b: &&PlannedCheck) -> bool {
     CheckStatus::of(a) != CheckStatus::Passed && key(a) == key(b)
 }
 
-/// The node to show before a finding. It is omitted if the finding has the node's name as a word.
+/// The node to show before a finding, unless the finding names it.
 pub fn node_label(check: &PlannedCheck) -> Option<&str> {
-    let node = check.node.as_ref()?.as_str();
-    let is_named = check.found.split([' ', ',', ':', ';', '(', ')', '\'']).any(|word| word == node);
-    (!is_named).then_some(node)
+    let has_failed = check.outcome == Some(CheckOutcome::Failed);
+    let is_named = has_failed && catalogued(&check.code).is_some_and(Check::failure_names_its_node);
+    check.node.as_ref().filter(|_| !is_named).map(NodeName::as_str)
 }
 
 /// Formats the findings, grouping nodes that have the same text.
@@ -428,10 +432,16 @@ mod tests {
     }
 
     #[test]
-    fn a_finding_is_labelled_unless_it_names_its_node() {
-        for (found, label) in [("i-0a of db-1 is t2", None), ("db-1: t2", None), ("same as db-10", Some("db-1"))] {
-            let check = PlannedCheck { node: Some("db-1".into()), found: found.into(), ..PlannedCheck::default() };
-            assert_eq!(node_label(&check), label, "{found}");
+    fn the_label_of_a_finding_does_not_depend_on_its_text() {
+        for (code, outcome, label) in [
+            ("creditsLost", CheckOutcome::Failed, None),
+            ("creditsLost", CheckOutcome::Unknown, Some("a")),
+            ("burstableType", CheckOutcome::Failed, Some("a")),
+            ("ofANewerRelease", CheckOutcome::Failed, Some("a")),
+        ] {
+            let (node, found) = (Some("a".into()), "t3.large is a burstable type".into());
+            let check = PlannedCheck { node, found, ..check(code, outcome, Severity::Warn) };
+            assert_eq!(node_label(&check), label, "{code}");
         }
     }
 
@@ -444,7 +454,7 @@ mod tests {
         let of = |node: &str, found: &str| PlannedCheck {
             node: Some(node.into()),
             found: found.into(),
-            ..check("creditsLost", CheckOutcome::Failed, Severity::Warn)
+            ..check("memoryShrinks", CheckOutcome::Failed, Severity::Warn)
         };
         let checks = vec![
             check("ownMachine", CheckOutcome::Passed, Severity::Refuse),
@@ -452,9 +462,9 @@ mod tests {
             check("restartPolicy", CheckOutcome::Unknown, Severity::Info),
             waived,
             check("vcpuQuota", CheckOutcome::Unknown, Severity::Warn),
-            of("esdb-1", "t2"),
-            of("esdb-2", "t2"),
-            of("esdb-3", "esdb-3 is t2"),
+            of("esdb-1", "8 MiB to 2 MiB"),
+            of("esdb-2", "8 MiB to 2 MiB"),
+            of("esdb-3", "4 MiB to 2 MiB"),
         ];
         let view = PlanView::of(&request(), &found(checks.clone()), vec![]);
         assert_eq!(
@@ -463,8 +473,8 @@ mod tests {
 READY, with warnings: a resize of prod to m6i.xlarge can start
 warning  vcpuQuota: unknown: x
          fix: repair it
-warning  creditsLost: esdb-1, esdb-2: t2
-         esdb-3 is t2
+warning  memoryShrinks: esdb-1, esdb-2: 8 MiB to 2 MiB
+         esdb-3: 4 MiB to 2 MiB
          fix: repair it
 WAIVED   stopProtection: x
          waived by ada: lifted at noon

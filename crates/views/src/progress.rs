@@ -5,17 +5,16 @@ use std::fmt;
 
 use serde::Serialize;
 
-use super::current_node::{Condition, is_in_task};
-use super::old_streams::ec2_message_by_text;
+use super::current_node::Condition;
 use super::operation::{preposition, with_arguments};
-use super::trouble::ongoing_park_reason;
+use super::start_error::StartError;
 use super::unfinished::Unfinished;
 use super::why::{RESTART_WORKER_REMEDY, Why, why_in};
-use super::{Span, columns, events, members, names, plain, seconds_between, short_seconds, spans};
-use crate::aggregate::{Extension, History, Operation};
+use super::{Span, columns, members, names, plain, seconds_between, short_seconds, spans};
+use crate::aggregate::{History, Operation};
 use crate::domain::ids::{Address, ClusterName, InstanceId, InstanceType, NodeName, UpdateId, WorkerName};
 use crate::domain::words::{count, without_code};
-use crate::update::event::{Event, NodeResult, PhaseSeconds, PlannedMember, Reason, Role};
+use crate::update::event::{NodeResult, PhaseSeconds, PlannedMember, Reason, Role};
 use crate::update::react::verdict_word;
 use crate::update::state::{End, InHand, OTHER_OFF, State, Step};
 use crate::update::strategy::Strategy;
@@ -163,18 +162,7 @@ pub struct Progress {
 impl Progress {
     /// Computes the progress at `now` from an update's history and the `state` that the history folds to.
     pub(super) fn in_history(update: UpdateId, state: &State, history: &History, now: jiff::Timestamp) -> Self {
-        let mut progress = Self::build(update, state, history, &spans(history.recorded()), now);
-        progress.waiting = ongoing_park_reason(state, history).or(progress.waiting);
-        let Some((code, message)) = last_start_error(history) else { return progress };
-        if let Some(remedy) = progress.remedy.as_mut().filter(|_| progress.code.as_deref() == Some(code)) {
-            *remedy = format!("EC2 error: \"{}\"; {remedy}", without_code(message));
-        }
-        let is_not_started =
-            state.in_hand.as_ref().is_some_and(|h| !h.failed_starts.is_empty() && h.step < Step::Started);
-        if let Some(waiting) = progress.waiting.as_mut().filter(|_| is_not_started) {
-            waiting.detail.push_str(&format!("; EC2 error: \"{message}\""));
-        }
-        progress
+        Self::build(update, state, history, &spans(history.recorded()), now)
     }
 
     pub(super) fn build(
@@ -195,11 +183,12 @@ impl Progress {
             None => (running, down(state, history).into_iter().collect()),
         };
         let failure = match &state.end {
-            Some(End::Failed(e)) => Some((e.code.clone(), e.remedy.clone())),
+            Some(End::Failed(e)) => Some((&e.code, &e.remedy)),
             Some(End::Completed(_) | End::Cancelled(_) | End::Superseded(_) | End::Rejected(_)) => None,
-            None => state.failure.as_ref().map(|f| (f.code.clone(), f.remedy.clone())),
+            None => state.failure.as_ref().map(|f| (&f.code, &f.remedy)),
         };
-        let (code, remedy) = failure.unzip();
+        let (code, remedy) =
+            failure.map(|(code, remedy)| (code.clone(), failure_remedy(code, remedy, state, history))).unzip();
         let reasons = if let Some(End::Rejected(e)) = &state.end { e.reasons.clone() } else { Vec::new() };
         Self {
             verdict: verdict_word(state),
@@ -301,18 +290,13 @@ impl Progress {
         counted
     }
 
-    /// The most urgent problem, for a list of updates: an unresponsive worker, or nodes that are not running.
-    pub fn trouble(&self) -> Option<String> {
-        self.silence().or_else(|| self.warns_of_down_nodes().then(|| format!("NOT RUNNING: {}", self.down_names())))
-    }
-
     /// Whether to warn about nodes that are not running. The current node is expected to be down during normal
     /// progress.
-    fn warns_of_down_nodes(&self) -> bool {
+    pub(super) fn warns_of_down_nodes(&self) -> bool {
         !self.not_running.is_empty() && (self.waiting.is_none() || self.verdict == "parked" || self.stuck)
     }
 
-    fn down_names(&self) -> String {
+    pub(super) fn down_names(&self) -> String {
         plain(&names(&self.not_running))
     }
 
@@ -347,16 +331,12 @@ impl NodeProgress {
     }
 }
 
-/// The error code and EC2's message for the last failed start. The folded state keeps only the code.
-fn last_start_error(history: &History) -> Option<(&str, &str)> {
-    let (revision, failure) = events(history.recorded()).rev().find_map(|(recorded, event)| {
-        if let Event::InstanceStartFailed(failure) = event { Some((recorded.revision, failure)) } else { None }
-    })?;
-    let message = match history.extension(revision) {
-        Some(Extension::StartFailed(explanation)) => &explanation.ec2_message,
-        _ => ec2_message_by_text(&failure.code, &failure.observed)?,
-    };
-    Some((&failure.code, message))
+/// What the operator should do about the update's failure, after EC2's message if a failed start caused it.
+fn failure_remedy(code: &str, remedy: &str, state: &State, history: &History) -> String {
+    let failure = state.failure.as_ref().filter(|failure| failure.code == code);
+    let error = failure.and_then(|failure| StartError::causing(failure, history));
+    let cause = error.map(|error| format!("EC2 error: \"{}\"", without_code(error.message)));
+    cause.into_iter().chain([remedy.to_owned()]).collect::<Vec<_>>().join("; ")
 }
 
 fn types(from: &InstanceType, to: &InstanceType) -> String {
@@ -379,10 +359,10 @@ fn current_phase(current: &InHand, state: &State, history: &History) -> String {
         Some(Condition::AwaitsRestart) => "awaiting restart",
         Some(Condition::InTask) if !current.has_a_task() => "rejoining",
         Some(Condition::InTask) => task.unwrap_or(current.doing()),
-        Some(Condition::Down) if is_in_task(current) && history.update().spec().operation == Operation::Reboot => {
+        Some(Condition::Down) if current.is_in_task() && history.update().spec().operation == Operation::Reboot => {
             "rebooting"
         }
-        Some(Condition::Down) if is_in_task(current) || !(Step::Stopping..Step::Rejoined).contains(&current.step) => {
+        Some(Condition::Down) if current.is_in_task() || !(Step::Stopping..Step::Rejoined).contains(&current.step) => {
             "down"
         }
         _ => current.doing(),
@@ -451,11 +431,10 @@ fn phases_so_far(current: &InHand, now: jiff::Timestamp) -> PhaseSeconds {
     let mut since = selected;
     for (end, seconds) in ends {
         // A task replaces the stop, and its time is counted as `start`.
-        let task = current.marks.get(&Step::Rebooting).filter(|_| !current.marks.contains_key(&Step::Stopping));
-        match task.filter(|_| end < Step::Started).or(current.marks.get(&end)) {
+        match current.task_started_at().filter(|_| end < Step::Started).or(current.marks.get(&end).copied()) {
             Some(at) => {
-                *seconds = seconds_between(since, *at);
-                since = *at;
+                *seconds = seconds_between(since, at);
+                since = at;
             }
             // A restart skips the type change.
             None if end == Step::Modified && current.step >= Step::Starting => {}
@@ -523,7 +502,7 @@ mod tests {
     use super::super::test_history::{self, HistoryBuilder, phases};
     use super::*;
     use crate::update::event::*;
-    use crate::update::state::{NODE_NOT_REACHED, fold};
+    use crate::update::state::{FirstFailure, NODE_NOT_REACHED, fold};
 
     fn of(builder: &HistoryBuilder) -> Progress {
         Progress::of(test_history::UPDATE, &fold(&builder.history), &builder.history, builder.now())
@@ -660,6 +639,27 @@ esdb-1  Leader           m6i.large → m6i.xlarge  m6i.xlarge  updated  84.0
         for line in ["failed: running as m6i.large", "failed: nodeTimeout: look at the node", "NOT RUNNING: esdb-2"] {
             assert!(shown.contains(line), "{line} in {shown}");
         }
+    }
+
+    #[test]
+    fn a_failure_quotes_the_start_error_that_caused_it() {
+        let code = "InsufficientInstanceCapacity";
+        let start_failed = |node: &str, message: &str| -> InstanceStartFailed {
+            let observed = [serde_json::json!({ "by": "ec2", "what": format!("{code}: {message}"), "ageSeconds": 0 })];
+            let data = serde_json::json!({
+                "node": node, "attempt": 1, "instance": "i-1", "type": "m6i.xlarge", "code": code, "again": true,
+                "ec2": { "state": "stopped" }, "observed": observed
+            });
+            serde_json::from_value(data).unwrap()
+        };
+        let mut builder = HistoryBuilder::planned();
+        builder.push(start_failed("esdb-2", "none in zone a"));
+        let (failed_at, remedy) = (builder.push(PauseRequested::default()).last(), "try later".to_owned());
+        let mut state = fold(&builder.history);
+        state.failure = Some(FirstFailure { code: code.into(), remedy, revision: failed_at });
+        builder.push(start_failed("esdb-3", "none in zone b"));
+        let progress = Progress::of(test_history::UPDATE, &state, &builder.history, builder.now());
+        assert_eq!(progress.remedy.unwrap(), "EC2 error: \"none in zone a\"; try later");
     }
 
     #[test]

@@ -34,23 +34,28 @@ pub struct Line {
 impl Line {
     /// The row for an event of `history`.
     pub fn in_history(recorded: &Recorded, history: &History) -> Self {
-        let spec = (recorded.revision == Revision(0)).then(|| history.update().spec());
-        let mut line = Self::with(recorded, history.extension(recorded.revision), spec);
-        if added::ended_without_pending_restart(recorded, history) {
-            line.essence.push_str(", no restart pending");
-        }
-        line
+        let extension = history.extension(recorded.revision);
+        Self::with(recorded, extension, |event| match (event, extension) {
+            (Event::UpdateRequested(e), _) if recorded.revision == Revision(0) => request(e, history.update().spec()),
+            // Only the first request has a known operation.
+            (Event::UpdateRequested(e), _) => {
+                join([format!("another request for {}", e.cluster), by_and_why(&e.by, &e.why)])
+            }
+            (Event::TaskEnded(e), Some(Extension::TaskEnded(result))) => {
+                added::task_ended(e, result, added::declares_a_restart(recorded.revision, history))
+            }
+            _ => extended_essence(Some(event), extension),
+        })
     }
 
-    pub(super) fn with(recorded: &Recorded, extension: Option<&Extension>, spec: Option<&Spec>) -> Self {
+    /// The row for an event. `describe` gives the details if the event has a released type.
+    pub(super) fn with(
+        recorded: &Recorded,
+        extension: Option<&Extension>,
+        describe: impl Fn(&Event) -> String,
+    ) -> Self {
         let (type_name, node, essence) = match (&recorded.body, extension) {
-            (Body::Event(event), _) => {
-                let essence = match (&**event, spec) {
-                    (Event::UpdateRequested(e), Some(spec)) => request(e, spec),
-                    _ => extended_essence(Some(event), extension),
-                };
-                (event.type_name().to_owned(), node_of(event).cloned(), essence)
-            }
+            (Body::Event(event), _) => (event.type_name().to_owned(), node_of(event).cloned(), describe(event)),
             (Body::Unreadable { type_name, problem }, _) => (type_name.clone(), None, format!("unreadable: {problem}")),
             (Body::Newer { type_name }, Some(added)) => {
                 (type_name.clone(), added.node().cloned(), added::essence(added))
@@ -195,7 +200,7 @@ fn end(what: String, seconds: f64, elections: u32, not_running: &[NodeName]) -> 
 /// The details of a row, for a released event with its added fields or for an event of an added type.
 pub fn extended_essence(event: Option<&Event>, extension: Option<&Extension>) -> String {
     match (event, extension) {
-        (Some(event), Some(fields)) => added::extended(event, fields, essence(event)),
+        (Some(event), Some(fields)) => added::extended(event, fields),
         (Some(event), None) => essence(event),
         (None, added) => added.map(added::essence).unwrap_or_default(),
     }

@@ -8,7 +8,8 @@ use std::time::Duration;
 use jiff::Timestamp;
 use serde::Serialize;
 
-use super::current_node::{self, Condition, out_since};
+pub use super::compat::down_since;
+use super::current_node::{self, Condition};
 use super::gate::gate_name;
 use super::operation::noun;
 use super::overview::Overview;
@@ -23,7 +24,7 @@ use crate::lease::Elders;
 use crate::update::event::{Event, PlannedMember, Role, UpdateParked};
 use crate::update::limits::TICKET_AFTER;
 use crate::update::react::next_start_after;
-use crate::update::state::{Recorded, State, Step, TLS_FAILED};
+use crate::update::state::{InHand, Recorded, State, Step, TLS_FAILED};
 
 /// The code for an update whose worker is in a crash loop.
 pub const WORKER_KEEPS_ENDING: &str = "workerKeepsEnding";
@@ -299,25 +300,23 @@ fn store_problem(state: &State, heard: &Heard) -> Option<(Why, f64)> {
     if state.end.is_some() || current.is_none() && heard.mute.is_empty() {
         return None;
     }
-    let mut found = format!("the event store has been unavailable for {}", short_seconds(outage));
-    if let Some(current) = current {
-        found.push_str(&format!(" while {} is out of service", current.node));
-    }
-    let mut remedy = match heard.mute.as_slice() {
-        [] => "make sure that a majority of the event store's nodes are running".to_owned(),
+    let out = current.map(|current| format!(" while {} is out of service", current.node)).unwrap_or_default();
+    let unavailable = format!("the event store has been unavailable for {}{out}", short_seconds(outage));
+    let (found, repair) = match heard.mute.as_slice() {
+        [] => (unavailable, "make sure that a majority of the event store's nodes are running"),
         unresponsive => {
             let them = if unresponsive.len() == 1 { "it" } else { "them" };
-            found = format!("{}, although no update stopped {them}; {found}", not_responding(unresponsive));
-            "check that the instance is running, and check the node's log".to_owned()
+            let found = format!("{}, although no update stopped {them}; {unavailable}", not_responding(unresponsive));
+            (found, "check that the instance is running, and check the node's log")
         }
     };
-    if let Some(current) = current {
-        let (node, instance) = (&current.node, &current.instance);
-        remedy.push_str(&format!(
-            ". The worker starts {node} automatically after a minute without a leader; if it is still not running, start it manually: \
-             `aws ec2 start-instances --instance-ids {instance}`"
-        ));
-    }
+    let remedy = match current {
+        Some(InHand { node, instance, .. }) => format!(
+            "{repair}. The worker starts {node} automatically after a minute without a leader; if it is still not \
+             running, start it manually: `aws ec2 start-instances --instance-ids {instance}`"
+        ),
+        None => repair.to_owned(),
+    };
     Some((Why::new(STORE_AWAY, found).remedy(remedy), outage))
 }
 
@@ -367,10 +366,10 @@ fn last_park<'a>(state: &State, history: &'a [Recorded]) -> Option<(&'a UpdatePa
     None
 }
 
-/// The reason for the last park, if it still applies while the worker retries.
-pub(super) fn ongoing_park_reason(state: &State, history: &History) -> Option<Why> {
-    let (parked, is_resolved) = last_park(state, history.recorded()).filter(|_| state.parked.is_none())?;
-    (!is_resolved).then(|| Why::of_parked(parked).after_rollback_request(state, history))
+/// The last park, if its cause still keeps the current node down.
+pub(super) fn ongoing_park<'a>(state: &State, history: &'a History) -> Option<&'a UpdateParked> {
+    let (parked, is_resolved) = last_park(state, history.recorded())?;
+    (!is_resolved).then_some(parked)
 }
 
 /// The node that a problem affects.
@@ -380,11 +379,6 @@ fn node(progress: &Progress, state: &State, why: &Why) -> Option<NodeName> {
     let delayed = || state.delayed.as_ref().filter(|delayed| delayed.reason == why.code)?.node.clone();
     let down = progress.not_running.first().cloned();
     down.or_else(awaited).or_else(foreign).or_else(delayed).or_else(|| progress.in_hand.clone())
-}
-
-/// When a node was last taken out of service.
-pub fn down_since(history: &[Recorded], node: &NodeName) -> Option<Timestamp> {
-    out_since(history, node)
 }
 
 /// When a failed instance start is retried.

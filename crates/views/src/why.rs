@@ -1,13 +1,15 @@
 //! Explains what an update is currently waiting for, using only its own stream.
 
+mod notes;
+
 use serde::Serialize;
 
 pub use super::compat::{awaiting_its_turn, why};
-use super::current_node::{Condition, down_since, is_in_task};
-use super::old_streams::{lacks_added_fields, without_rollback_advice};
+use super::current_node::{Condition, down_since};
 use super::operation::noun;
+use super::trouble::ongoing_park;
 use super::{seconds_between, short_seconds};
-use crate::aggregate::codes::{HOOK_RUNS, INTERRUPTED, NODE_SILENT, RESTART_AWAITED};
+use crate::aggregate::codes::{HOOK_RUNS, NODE_SILENT, RESTART_AWAITED};
 use crate::aggregate::{History, Operation};
 use crate::domain::ids::UpdateId;
 use crate::update::event::{Number, StepDelayed, UpdateParked};
@@ -45,20 +47,6 @@ impl Why {
     /// The reason why the update was parked.
     pub(crate) fn of_parked(parked: &UpdateParked) -> Self {
         Self::new(&parked.code, parked.found.as_str()).remedy(parked.remedy.as_str())
-    }
-
-    /// If a rollback was requested after the update was parked, adjusts the reason so that it does not recommend one.
-    pub(crate) fn after_rollback_request(mut self, state: &State, history: &History) -> Self {
-        if state.rollback_at > state.parked_at {
-            self.detail.push_str("; a rollback has been requested");
-            self.remedy = match self.remedy {
-                Some(remedy) if lacks_added_fields(history) => without_rollback_advice(&remedy),
-                // The remedy of a gate still applies. Any other remedy is outdated: if the update still needs
-                // attention, the worker parks it again with a new remedy.
-                remedy => remedy.filter(|_| history.update().parked_gate().is_some()),
-            };
-        }
-        self
     }
 
     /// The reason for a recorded delay.
@@ -105,44 +93,115 @@ fn format_number(number: &Number) -> Option<String> {
     })
 }
 
+/// The inputs from which a reason is derived.
+#[derive(Clone, Copy)]
+struct Context<'a> {
+    update: UpdateId,
+    state: &'a State,
+    history: &'a History,
+    now: jiff::Timestamp,
+}
+
+/// Where a reason comes from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Source {
+    IllegalHistory,
+    Park,
+    /// A park whose cause still keeps the current node down, while the worker retries.
+    EarlierPark,
+    Hook,
+    /// A pause or an approval gate.
+    Operator,
+    Task,
+    Delay,
+    Request,
+    Step,
+    Ending,
+}
+
+impl Source {
+    /// Most urgent first.
+    const ALL: [Self; 10] = [
+        Self::IllegalHistory,
+        Self::Park,
+        Self::EarlierPark,
+        Self::Hook,
+        Self::Operator,
+        Self::Task,
+        Self::Delay,
+        Self::Request,
+        Self::Step,
+        Self::Ending,
+    ];
+
+    fn blocks(self) -> bool {
+        matches!(self, Self::IllegalHistory | Self::Park | Self::Operator | Self::Delay)
+    }
+
+    fn reason(self, Context { update, state, history, now }: Context<'_>) -> Option<Why> {
+        match self {
+            Self::IllegalHistory => illegal_history(state),
+            Self::Park => Some(parked(state.parked.as_ref()?, state, history)),
+            Self::EarlierPark => Some(parked(ongoing_park(state, history)?, state, history)),
+            Self::Hook => running_hook(state, history, now),
+            Self::Operator => blocking_pause_or_approval(update, state),
+            Self::Task => in_task(state, history, now),
+            Self::Delay => delayed(state, now),
+            Self::Request => not_started(state, now),
+            Self::Step => current_step(state, now),
+            Self::Ending => ending(state, &history.update().spec().operation),
+        }
+    }
+
+    /// The facts from other events that are shown after this source's reason.
+    fn notes(self, state: &State, history: &History) -> Vec<String> {
+        match self {
+            Self::Park | Self::EarlierPark => {
+                notes::rollback_request(state).into_iter().chain(notes::start_error(state, history)).collect()
+            }
+            Self::Operator => notes::unfinished_work(state, history),
+            Self::Delay | Self::Step => notes::start_error(state, history).into_iter().collect(),
+            Self::IllegalHistory | Self::Hook | Self::Task | Self::Request | Self::Ending => Vec::new(),
+        }
+    }
+}
+
 /// The most urgent thing that the update is waiting for, or `None` once it has ended. `history` may have no events.
 pub fn why_in(update: UpdateId, state: &State, history: &History, now: jiff::Timestamp) -> Option<Why> {
     if state.end.is_some() {
         return None;
     }
-    let why = illegal_history(state)
-        .or_else(|| state.parked.as_ref().map(|parked| Why::of_parked(parked).after_rollback_request(state, history)))
-        .or_else(|| running_hook(state, history, now))
-        .or_else(|| blocking_pause_or_approval(update, state).map(|why| with_unfinished_work(why, state, history)))
-        .or_else(|| in_task(state, history, now))
-        .or_else(|| delayed(state, now))
-        .or_else(|| not_started(state, now))
-        .or_else(|| current_step(state, now))
-        .or_else(|| ending(state, &history.update().spec().operation));
-    Some(why.unwrap_or_else(|| Why::new("betweenNodes", "selecting the next node")))
+    let context = Context { update, state, history, now };
+    let found = Source::ALL.into_iter().find_map(|source| Some((source, source.reason(context)?)));
+    let Some((source, why)) = found else { return Some(Why::new("betweenNodes", "selecting the next node")) };
+    let clauses: Vec<String> = [why.detail].into_iter().chain(source.notes(state, history)).collect();
+    Some(Why { detail: clauses.join("; "), ..why })
 }
 
 /// The park, pause, approval or delay that blocks the update, whatever it does meanwhile.
 pub fn blocker(update: UpdateId, state: &State, now: jiff::Timestamp) -> Option<Why> {
-    let why = illegal_history(state)
-        .or_else(|| state.parked.as_ref().map(Why::of_parked))
-        .or_else(|| blocking_pause_or_approval(update, state))
-        .or_else(|| delayed(state, now));
-    why.filter(|_| state.end.is_none())
+    let context = Context { update, state, history: &History::default(), now };
+    let mut blocking = Source::ALL.into_iter().filter(|source| source.blocks() && state.end.is_none());
+    blocking.find_map(|source| source.reason(context))
 }
 
 fn illegal_history(state: &State) -> Option<Why> {
     Some(Why::new("historyIllegal", state.broken.as_deref()?).remedy(HISTORY_ILLEGAL_REMEDY))
 }
 
+/// A rollback request outdates the remedy of an earlier park, except at a gate. If the update still needs attention,
+/// the worker parks it again with a new remedy.
+fn parked(park: &UpdateParked, state: &State, history: &History) -> Why {
+    let is_outdated = state.rollback_at > state.parked_at && history.update().parked_gate().is_none();
+    if is_outdated { Why::new(&park.code, park.found.as_str()) } else { Why::of_parked(park) }
+}
+
 fn delayed(state: &State, now: jiff::Timestamp) -> Option<Why> {
-    let mut why = Why::of_delay(state.delayed.as_ref()?);
-    // The recorded text lacks the time remaining until the window opens.
-    let window = state.request.as_ref().and_then(|r| r.window.as_ref()).filter(|_| why.code == WINDOW_CLOSED);
-    if let Some(closed) = window.and_then(|window| window::closed(window, now)) {
-        why.detail = closed;
-    }
-    Some(why)
+    let delay = state.delayed.as_ref()?;
+    // A closed window is described from the request, because the time until it opens changes.
+    let window = state.request.as_ref().and_then(|r| r.window.as_ref()).filter(|_| delay.reason == WINDOW_CLOSED);
+    let closed = window.and_then(|window| window::closed(window, now));
+    Some(closed.map_or_else(|| Why::of_delay(delay), |closed| Why::new(WINDOW_CLOSED, closed)))
 }
 
 fn not_started(state: &State, now: jiff::Timestamp) -> Option<Why> {
@@ -235,7 +294,7 @@ fn running_hook(state: &State, history: &History, now: jiff::Timestamp) -> Optio
 
 /// Describes the current node from the start of its task until it rejoins, unless a recorded delay is more specific.
 fn in_task(state: &State, history: &History, now: jiff::Timestamp) -> Option<Why> {
-    let current = state.in_hand.as_ref().filter(|current| is_in_task(current))?;
+    let current = state.in_hand.as_ref().filter(|current| current.is_in_task())?;
     let (node, update, condition) = (&current.node, history.update(), Condition::of(state, history)?);
     let operation = &update.spec().operation;
     let since = |at: Option<jiff::Timestamp>| short_seconds(at.map_or(0.0, |at| seconds_between(at, now)));
@@ -313,19 +372,6 @@ fn blocking_pause_or_approval(update: UpdateId, state: &State) -> Option<Why> {
     held_by_a_person(update, state).filter(|_| is_blocked)
 }
 
-/// Adds the current node's unfinished work, such as an interrupted task, to the reason why the update is waiting.
-fn with_unfinished_work(mut why: Why, state: &State, history: &History) -> Why {
-    let (Some(InHand { node, .. }), update) = (&state.in_hand, history.update()) else { return why };
-    if update.last_run(node).is_some_and(|run| run.reason.as_deref() == Some(INTERRUPTED)) {
-        let task = noun(&update.spec().operation);
-        why.detail.push_str(&format!("; the outcome of {task} on {node} is unknown, so it will be run again"));
-    }
-    if update.before_node_ran(node) {
-        why.detail.push_str(&format!("; before_node has run for {node}, so it may be drained"));
-    }
-    why
-}
-
 /// The pause that blocks the update or, if it is not paused, the approval that it is waiting for. Returns `None` if
 /// there is neither, or if the update was cancelled or has ended.
 pub fn held_by_a_person(update: UpdateId, state: &State) -> Option<Why> {
@@ -374,7 +420,6 @@ fn ending(state: &State, operation: &Operation) -> Option<Why> {
 mod tests {
     use super::super::test_history::{self, HistoryBuilder};
     use super::*;
-    use crate::aggregate::{Entry, Extension, Spec};
     use crate::update::event::*;
     use crate::update::state::fold;
 
@@ -523,23 +568,8 @@ mod tests {
         builder.push(UpdateParked { code, found, remedy });
         assert!(of(&builder).line().ends_with("rollback ID"));
         builder.push(RollbackRequested::default());
-        let shown =
-            "nodeSilent: esdb-2 has not answered for 5 minutes; a rollback has been requested; look at the node's log";
+        let shown = "nodeSilent: esdb-2 has not answered for 5 minutes; a rollback has been requested";
         assert_eq!(of(&builder).line(), shown);
-    }
-
-    #[test]
-    fn a_remedy_from_before_the_rollback_is_dropped_regardless_of_its_text() {
-        let mut builder = HistoryBuilder::planned();
-        builder.select("esdb-2", Role::Follower).change("esdb-2");
-        let (code, found) = ("nodeSilent".to_owned(), "esdb-2 has not answered".to_owned());
-        builder.push(UpdateParked { code, found, remedy: "undo the update".into() }).push(RollbackRequested::default());
-        let mut entries: Vec<Entry> = builder.history.iter().cloned().map(Entry::from_recorded).collect();
-        let accepted = serde_json::from_value(serde_json::json!({ "spec": Spec::default() })).unwrap();
-        entries[2].extension = Some(Extension::Accepted(accepted));
-        let history: History = entries.into_iter().collect();
-        let why = why_in(test_history::UPDATE, history.state(), &history, builder.now()).unwrap();
-        assert_eq!(why.line(), "nodeSilent: esdb-2 has not answered; a rollback has been requested");
     }
 
     #[test]

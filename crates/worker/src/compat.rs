@@ -1,12 +1,17 @@
-//! Released functions that know only a resize and a restart.
+//! Released functions whose types cannot hold a reboot, command or scavenge.
+
+use std::time::Duration;
 
 use crate::aggregate::Spec;
+use crate::domain::ids::UpdateId;
 use crate::ports::{Clock, EventLog};
 use crate::survey::survey_for;
 use crate::update::event::UpdateRequested;
 use crate::update::observed::Survey;
 use crate::update::plan::Waiver;
-use crate::{ClusterHandle, Neighbours, Preview, preview_for};
+use crate::update::state::{Recorded, State};
+use crate::views::trouble::Heard;
+use crate::{ClusterHandle, Neighbours, Preview, preview_for, read_without_leader};
 
 /// Observes the cluster until the checks have all their inputs, or until a worker would time out.
 pub async fn preview(
@@ -47,4 +52,15 @@ pub async fn survey_among(
 ) -> Survey {
     let spec = for_request.map(|(request, _)| Spec::from(request.strategy)).unwrap_or_default();
     survey_for(cluster, neighbours, for_request.map(|(request, log)| (request, &spec.operation, log))).await
+}
+
+/// Like [`read_without_leader`], without the update's operation and the added events and fields.
+pub async fn hear_without_leader(
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+    update: UpdateId,
+    away: Duration,
+) -> Option<(Vec<Recorded>, State, Heard)> {
+    let (history, heard) = read_without_leader(log, clock, update, away).await?;
+    Some((history.recorded().to_vec(), history.state().clone(), heard))
 }

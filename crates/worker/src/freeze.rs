@@ -4,7 +4,7 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use serde::{Deserialize, Serialize};
 
-use crate::domain::ids::{ClusterName, StreamName};
+use crate::domain::ids::{ClusterName, Revision, StreamName};
 use crate::ports::{EventLog, ReadError};
 use crate::update::window::date;
 
@@ -73,12 +73,22 @@ pub fn freeze_stream(cluster: &ClusterName) -> StreamName {
 /// # Errors
 /// Fails if the freeze stream cannot be read.
 pub async fn frozen(log: &dyn EventLog, cluster: &ClusterName, now: Timestamp) -> Result<Option<Freeze>, ReadError> {
+    Ok(read_freeze(log, cluster, now).await?.map(|(_, freeze)| freeze))
+}
+
+/// Like [`frozen`], with the revision of the freeze event.
+pub(crate) async fn read_freeze(
+    log: &dyn EventLog,
+    cluster: &ClusterName,
+    now: Timestamp,
+) -> Result<Option<(Revision, Freeze)>, ReadError> {
     let last = log.read_last(&freeze_stream(cluster)).await?.filter(|last| last.event_type == CLUSTER_FROZEN);
     let freeze = last.map(|last| {
-        serde_json::from_value(last.data).unwrap_or_else(|error| {
+        let freeze = serde_json::from_value(last.data).unwrap_or_else(|error| {
             let why = format!("cannot decode the last event of {}: {error}", last.stream);
             Freeze::until(Timestamp::MAX, None, Some(why))
-        })
+        });
+        (last.revision, freeze)
     });
-    Ok(freeze.filter(|freeze| now < freeze.until))
+    Ok(freeze.filter(|(_, freeze)| now < freeze.until))
 }

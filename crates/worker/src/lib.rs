@@ -51,11 +51,11 @@ use crate::scope::Scope;
 use crate::update::observed::Policy;
 
 pub use commands::{AroundNode, Commands, Job, RunResult, Terms, unknown as unknown_command};
-pub use compat::{preview, preview_among, survey, survey_among};
+pub use compat::{hear_without_leader, preview, preview_among, survey, survey_among};
 pub use discovery::{StartPoint, checkpoint};
 pub use freeze::{CLUSTER_FROZEN, CLUSTER_THAWED, Freeze, Thaw, freeze_stream, frozen};
 pub use heartbeat::beat_of;
-pub use liveness::{hear_without_leader, listen, read_without_leader};
+pub use liveness::{listen, read_without_leader};
 pub use preview::{Preview, preview_for};
 pub use probe::Probe;
 pub use probe_reports::{PROBE_REPORTED, ProbeReport, REPORT_EVERY, REPORTS_KEPT, probe_stream};

@@ -8,7 +8,7 @@ use crate::codec::written_at;
 use crate::domain::ids::{Address, UPDATE_PREFIX, UpdateId};
 use crate::lease::{HEARTBEAT_EVERY, LEASE};
 use crate::ports::{Clock, EventLog, StoredEvent};
-use crate::update::state::{Recorded, State};
+use crate::update::state::State;
 use crate::views::hearing::{Hearing, LastBeat};
 use crate::views::trouble::Heard;
 
@@ -57,17 +57,6 @@ async fn all_writes_stopped_with(beat: &StoredEvent, log: &dyn EventLog) -> bool
 
 /// Reads an update from the individual nodes of an event store that has no leader, and reports which nodes responded.
 /// Returns `None` if no responding node has the update. `away` is how long the caller has found no leader.
-pub async fn hear_without_leader(
-    log: &dyn EventLog,
-    clock: &dyn Clock,
-    update: UpdateId,
-    away: Duration,
-) -> Option<(Vec<Recorded>, State, Heard)> {
-    let (history, heard) = read_without_leader(log, clock, update, away).await?;
-    Some((history.recorded().to_vec(), history.state().clone(), heard))
-}
-
-/// Like [`hear_without_leader`], but the history includes the update's operation and extension events.
 pub async fn read_without_leader(
     log: &dyn EventLog,
     clock: &dyn Clock,

@@ -5,6 +5,8 @@
 //! an admission and *then* reads the other admission streams therefore sees every earlier admission. As a result, two
 //! workers that start updates at the same time never exceed the limit, and need no lock.
 
+mod compat;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 use std::sync::Arc;
@@ -206,17 +208,6 @@ impl Queue {
     /// its stream is gone, so that it blocks only its own cluster. Returns whether the queue changed.
     pub fn put_aside(&mut self, update: UpdateId, aside: bool) -> bool {
         if aside { self.set_aside.insert(update) } else { self.set_aside.remove(&update) }
-    }
-
-    /// The updates that are set aside.
-    pub fn set_aside(&self) -> &BTreeSet<UpdateId> {
-        &self.set_aside
-    }
-
-    /// The log position of an unfinished update's admission, if the store reports positions.
-    pub fn admitted_at(&self, update: UpdateId) -> Option<Position> {
-        let mut active = self.clusters.values().filter_map(|known| known.active);
-        active.find(|(_, active)| *active == update).and_then(|(order, _)| order.position)
     }
 
     /// Whether the update has released the cluster.

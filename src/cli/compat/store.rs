@@ -8,10 +8,12 @@ use crate::app::waiting_requests::{is_initialized, rejected_requests, unassigned
 use crate::cli::note;
 use crate::cli::store::Followed;
 use crate::config::Config;
-use crate::domain::ids::{ClusterName, UpdateId};
+use crate::domain::ids::{ClusterName, Revision, UpdateId};
 use crate::ports::{Clock, EventLog, ReadError};
 use crate::update::event::Event;
+use crate::update::state::{Recorded, State, fold};
 use crate::views::why::Why;
+use crate::worker::read_update;
 
 /// Starts an update by writing `commands`, its request and any waivers, to a new stream in one append.
 pub async fn request(
@@ -69,4 +71,17 @@ pub async fn say_if_not_initialised(log: &dyn EventLog) {
 /// Returns the reason why no worker will ever process a request, or `None` if one still can.
 pub async fn never_obeyed(log: &dyn EventLog, followed: &Followed) -> Result<Option<Why>, Failure> {
     why_ignored(log, followed.update, &followed.state).await
+}
+
+/// Reads all events of an update, and returns them with the state that they fold to.
+pub async fn read_state(
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+    update: UpdateId,
+) -> Result<(Vec<Recorded>, State), Failure> {
+    let history = read_update(log, update, Revision(0), clock.now())
+        .await
+        .map_err(|e| Failure::from(e).during(format!("reading update {update}")))?;
+    let state = fold(&history);
+    Ok((history, state))
 }

@@ -95,9 +95,14 @@ async function follow(update, take, signal) {
 
 // Words -----------------------------------------------------------------------------------------------------------------------------------
 
-/** A sentence of its own. Names keep their small letters. */
+/** The names of the nodes, which keep their spelling at the start of a sentence. */
+const nodeNames = new Set();
+
+const capitalize = text => text.replace(/^[a-z]+(?=[\s,:]|$)/, word => nodeNames.has(word) ? word : word.charAt(0).toUpperCase() + word.slice(1));
+
+/** A sentence of its own. */
 function sentence(text) {
-  const trimmed = text.trim().replace(/^[a-z]+(?=[\s,:]|$)/, word => word.charAt(0).toUpperCase() + word.slice(1));
+  const trimmed = capitalize(text.trim());
   return trimmed + (/[.!?]$/.test(trimmed) ? '' : '.');
 }
 
@@ -129,14 +134,10 @@ function clock(at, withDay) {
 const list = words => words.length < 2 ? words.join('') : `${words.slice(0, -1).join(', ')} and ${words.at(-1)}`;
 const plural = (count, word) => `${count} ${word}${count === 1 ? '' : 's'}`;
 const roles = { Leader: 'leader', Follower: 'follower', ReadOnlyReplica: 'read-only replica', ResigningLeader: 'resigning leader' };
-const plain = type => sentence(type.replace(/([a-z])([A-Z])/g, '$1 $2').toLowerCase()).slice(0, -1);
+const plain = type => capitalize(type.replace(/([a-z])([A-Z])/g, '$1 $2').toLowerCase());
 
-function goal(update) {
-  const { name, command, arguments: given, throttlePercent } = update.operation ?? {};
-  if (name === 'command') return `command “${[command, ...Object.entries(given ?? {}).map(pair => pair.join('='))].join(' ')}”`;
-  if (name && name !== 'resize') return `${name}${throttlePercent ? ` (throttle ${throttlePercent}%)` : ''}`;
-  return update.targetInstanceType ? `resize to ${update.targetInstanceType}` : 'unreadable request';
-}
+/** Renders a message. Its only markup is a pair of backticks around code. */
+const withCode = text => text.split(/`([^`]*)`/).map((part, index) => index % 2 === 1 ? el('code', {}, part) : part);
 
 /** A command, ready to be copied. */
 function copyable(command) {
@@ -177,6 +178,7 @@ const silent = new Map();
 
 function hear(cluster) {
   for (const node of cluster.nodes) {
+    nodeNames.add(node.name);
     const key = `${cluster.name} ${node.address}`;
     silent.set(key, node.state === null ? (silent.get(key) ?? 0) + 1 : 0);
   }
@@ -249,8 +251,7 @@ function lead(cluster, update, isPast, said) {
   const waiting = update?.waiting;
   // Who froze the cluster, and until when, stands beside the button that ends it.
   if (waiting && waiting.code !== 'frozen') {
-    const numbers = (waiting.numbers ?? []).map(number => `${number.value} ${number.name}`).join(', ');
-    parts.push(sentence(numbers ? `${waiting.detail} (${numbers})` : waiting.detail));
+    parts.push(sentence(update.waitingNumbers ? `${waiting.detail} (${update.waitingNumbers})` : waiting.detail));
   }
   const away = isPast ? undefined : cluster.outOfService[0];
   if (away?.since) parts.push(`Out of service for ${took((now() - new Date(away.since)) / 1000)}.`);
@@ -284,13 +285,12 @@ const failure = failed => failed ? [el('p', {}, el('strong', {}, sentence(failed
 
 /** What the update continued in spite of, and what a rollback did not undo. */
 function warnings(update) {
-  const changed = update?.notUndone;
   return [
     ...update?.warnings?.map(warning => warning.message) ?? [],
     update?.writesWarning,
     update?.drift && `${update.drift.message} Types: ${update.drift.nodes.map(({ node, type }) => `${node} = ${type}`).join(', ')}`,
     update?.unmeasuredSeconds && `write availability was not measured for ${took(update.unmeasuredSeconds)}`,
-    changed && `nothing was undone because the ${goal(update)} cannot be rolled back; ${changed.length === 0 ? 'no node was' : `${list(changed)} ${changed.length === 1 ? 'remains' : 'remain'}`} changed`,
+    update?.notUndoneMessage,
   ].filter(Boolean);
 }
 
@@ -301,8 +301,7 @@ function about(update, isPast) {
   const end = ended.includes(update.verdict) && `${isPast ? 'This update' : 'The last update'} ${was}${became(update)} after ${took(update.seconds)}. `;
   const why = update.why ? `: “${update.why}”.` : '.';
   const worker = !end && update.worker && ` Running on worker ${update.worker}.`;
-  const what = sentence(goal(update)).slice(0, -1);
-  return [end, `${what}, requested by ${update.by ?? 'an unknown user'}`, update.requestedAt && ' on ', update.requestedAt && clock(update.requestedAt, true), why, worker].filter(Boolean);
+  return [end, ...withCode(capitalize(update.what)), `, requested by ${update.by ?? 'an unknown user'}`, update.requestedAt && ' on ', update.requestedAt && clock(update.requestedAt, true), why, worker].filter(Boolean);
 }
 
 /** The newest request of a cluster, where it was refused: whoever asked may not have heard of it. */
@@ -310,7 +309,7 @@ function refusal([last], current) {
   if (last?.verdict !== 'rejected' || last.update === current) return [];
   const found = (last.reasons ?? []).map(reason => reason.found).join('; ');
   return [
-    el('p', {}, `The last request (${goal(last)}, by ${last.by ?? 'an unknown user'}) was rejected on `,
+    el('p', {}, 'The last request (', withCode(last.what), `, by ${last.by ?? 'an unknown user'}) was rejected on `,
       clock(last.requestedAt, true), `: ${found}. `, el('a', { href: `#${encodeURIComponent(last.cluster)}/${last.update}` }, 'Details')),
     el('p', {}, 'To submit it again:'),
     copyable(`esdb-rollout retry ${last.update.slice(0, 8)}`),
@@ -325,7 +324,7 @@ function nodeTile(node, live, down, isInHand) {
   const state = live?.state;
   const role = !live ? plain(node.roleAtSelection ?? node.plannedRole).toLowerCase() : live.tlsError ? 'TLS error' : state === null ? 'unresponsive' : roles[state] ?? plain(state).toLowerCase();
   const alarm = down?.comesBack === false || (state === null && !down);
-  const type = node.type && el('span', {}, isInHand ? `${plain(node.phase).toLowerCase()}, ${node.type}` : node.type);
+  const type = node.type && el('span', {}, isInHand ? `${node.phase}, ${node.type}` : node.type);
   return el('li', { class: alarm ? 'alarm' : isInHand && 'now' }, el('strong', {}, node.name), el('span', { class: state === 'Leader' && 'leads' }, role), type);
 }
 
@@ -479,7 +478,7 @@ function showPast(cluster, updates, current) {
     return el('li', {}, el('a', { href: `#${encodeURIComponent(cluster.name)}/${update.update}`, 'aria-current': update.update === current && 'true' },
       update.requestedAt ? clock(update.requestedAt, true) : el('span'),
       el('span', { class: isDown && 'alarm' }, isDown ? `${update.standing}, node down` : update.warnings ? `${update.standing}, ${plural(update.warnings.length, 'warning')}` : update.standing),
-      el('span', { class: 'what' }, goal(update), el('span', { class: 'soft' }, [update.by && ` by ${update.by}`, update.why && `: ${update.why}`])),
+      el('span', { class: 'what' }, withCode(update.what), el('span', { class: 'soft' }, [update.by && ` by ${update.by}`, update.why && `: ${update.why}`])),
       el('span', { class: 'took soft' }, took(update.seconds))));
   }));
 }
@@ -552,7 +551,7 @@ function render(seen, cluster, update, isPast) {
   $('cluster').textContent = cluster.name;
   if ($('title').textContent !== said.title) $('title').textContent = said.title;
   show('failure', update?.taskFailure ?? null, failure);
-  show('warnings', warnings(update), texts => texts.map(text => el('p', {}, el('strong', {}, 'Warning: '), `${text}.`)));
+  show('warnings', warnings(update), texts => texts.map(text => el('p', {}, el('strong', {}, 'Warning: '), withCode(`${text}.`))));
   show('lead', lead(cluster, update, isPast, said), text => [text].filter(Boolean));
   show('remedy', remedies(update, said, offered, seen.you), items => items.flatMap(({ text, fix }) => [...text ? [el('p', {}, sentence(text))] : [], ...fix ? remedy(fix) : []]));
   show('about', [update?.update, update?.verdict, update?.worker, isPast], () => about(update, isPast));

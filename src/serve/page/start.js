@@ -34,7 +34,7 @@ export function starter({ ask, post, el, remedy, sentence, took, started }) {
     const told = plan.checks.filter(check => isOpen(check) && !plan.reasons.some(reason => reason.code === check.code));
     // Once something refuses, what could not be asked is of no use yet.
     const warnings = plan.verdict === 'refused' ? told.filter(check => check.outcome === 'failed') : told;
-    const labelled = ({ node, found }) => node && !found.split(/[ ,:;()']/).includes(node) ? `${node}: ${found}` : found;
+    const labelled = ({ message, found }) => message ?? found;
     const seen = new Set();
     return [...plan.reasons, ...warnings].filter(one => !seen.has(labelled(one) + one.remedy) && seen.add(labelled(one) + one.remedy)).map(one =>
       el('li', {}, el('p', {}, sentence(labelled(one))), one.remedy && remedy(one.remedy)));

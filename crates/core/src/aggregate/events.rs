@@ -200,7 +200,18 @@ stored! {
         gate: GateName,
     }
 
-    /// Added to `StepDelayed`, and to an `UpdateParked` without a gate, while nodes are unresponsive.
+    /// Added to `StepDelayed`.
+    #[derive(Default)]
+    #[non_exhaustive]
+    struct DelayedFields {
+        /// The nodes that did not respond to the worker's last poll.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        unresponsive: Vec<NodeName>,
+        /// The change freeze that blocks the update: the revision of its event in the cluster's freeze stream.
+        freeze_revision?: Revision,
+    }
+
+    /// Added to an `UpdateParked` without a gate, while nodes are unresponsive.
     #[non_exhaustive]
     struct UnresponsiveNodes {
         /// The nodes that did not respond to the worker's last poll.
@@ -496,7 +507,7 @@ extensions! {
         TaskStarted(TaskFields): "TaskStarted" if "timeoutSeconds" or "disk",
         TaskEnded(TaskResult): "TaskEnded" if "outcome",
         Parked(ParkedFields): "UpdateParked" if "gate",
-        DelayedWithout(UnresponsiveNodes): "StepDelayed" if "unresponsive",
+        Delayed(DelayedFields): "StepDelayed" if "unresponsive" or "freezeRevision",
         ParkedWithout(UnresponsiveNodes): "UpdateParked" if "unresponsive",
         StartFailed(Ec2Explanation): "InstanceStartFailed" if "ec2Message",
         RebootRefused(Ec2Explanation): "InstanceRebooted" if "ec2Message",
@@ -582,7 +593,8 @@ impl Extension {
     /// The nodes that were unresponsive when this delay or park was recorded.
     pub fn unresponsive(&self) -> &[NodeName] {
         match self {
-            Self::DelayedWithout(nodes) | Self::ParkedWithout(nodes) => &nodes.unresponsive,
+            Self::Delayed(fields) => &fields.unresponsive,
+            Self::ParkedWithout(nodes) => &nodes.unresponsive,
             _ => &[],
         }
     }

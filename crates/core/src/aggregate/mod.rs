@@ -28,8 +28,8 @@ pub use history::{History, describe_foreign_change};
 pub use queries::{LastRun, ProbeResult, Warning};
 pub use recovery_start::RecoveryStart;
 pub use signals::{
-    Attempts, CommandReport, EffectReport, HealthWatch, Inputs, ProbeStatus, ProbeWatch, ReservationWatch,
-    ScavengePoll, Signals, WorkerSetup,
+    ActiveFreeze, Attempts, CommandReport, EffectReport, HealthWatch, Inputs, ProbeStatus, ProbeWatch,
+    ReservationWatch, ScavengePoll, Signals, WorkerSetup,
 };
 
 pub use crate::update::plan::resolved::{Disruption, ResolvedSpec};

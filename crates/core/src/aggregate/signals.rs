@@ -56,14 +56,28 @@ impl<'a> Inputs<'a> {
     }
 }
 
+/// A change freeze that is in effect.
+#[derive(Clone, Debug)]
+pub struct ActiveFreeze {
+    pub(super) revision: Revision,
+    pub(super) description: String,
+}
+
+impl ActiveFreeze {
+    /// The freeze whose event has this revision in the cluster's freeze stream.
+    pub fn new(revision: Revision, description: String) -> Self {
+        Self { revision, description }
+    }
+}
+
 /// The inputs of tasks, gates and cleanups.
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct Signals {
     pub setup: WorkerSetup,
     pub attempts: Attempts,
-    /// A description of the cluster's freeze, or the read error. Read again for each decision that needs it.
-    pub freeze: Option<Result<Option<String>, String>>,
+    /// The cluster's change freeze, or the read error. Read again for each decision that needs it.
+    pub freeze: Option<Result<Option<ActiveFreeze>, String>>,
     pub health: HealthWatch,
     pub probe: ProbeWatch,
     pub reservations: ReservationWatch,

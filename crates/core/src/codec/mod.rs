@@ -1,5 +1,6 @@
 //! Converts between events and their stored form: type, JSON data, JSON metadata and a derived ID.
 
+mod compat;
 mod entry;
 mod lenient;
 #[cfg(test)]
@@ -16,8 +17,8 @@ use crate::ports::{NewEvent, Position, StoredEvent};
 use crate::update::event::{AdmissionEvent, CancelRequested, Event, Kind};
 use crate::update::spec::Spec;
 use crate::update::state::{Body, Recorded};
-use crate::update::task::Task;
 
+pub use compat::task_of;
 pub use lenient::read_meant;
 
 /// The UUIDv5 namespace of derived event IDs.
@@ -216,12 +217,6 @@ pub fn encode_supersession(
 /// cannot be decoded.
 pub fn decode(stored: &StoredEvent, seen: Moment) -> Recorded {
     Recorded { revision: stored.revision, id: stored.id, at: written_at(stored), seen, body: body(stored) }
-}
-
-/// Returns the task of a reboot, command or scavenge request. [`decode`] reads such a request as a restart.
-pub fn task_of(stored: &StoredEvent) -> Option<Task> {
-    let is_request = stored.event_type == "UpdateRequested" && stored.revision == Revision(0);
-    Task::take(&mut stored.data.clone()).ok().flatten().filter(|_| is_request)
 }
 
 /// When an event was written, by the writer's clock if the metadata has it, else by the store's.

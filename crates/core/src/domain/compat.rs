@@ -1,5 +1,7 @@
 //! Released items that the program itself no longer uses.
 
+use super::scavenge::{Scavenged, reclaimed};
+
 /// The nouns that older releases put in the plural even for a count of one.
 const ALWAYS_PLURAL: [&str; 4] = ["voter", "voting member", "core", "thread"];
 
@@ -7,6 +9,13 @@ const ALWAYS_PLURAL: [&str; 4] = ["voter", "voting member", "core", "thread"];
 pub fn counted(text: &str) -> String {
     let singularize = |shown: String, of: &&str| shown.replace(&format!(" 1 {of}s"), &format!(" 1 {of}"));
     ALWAYS_PLURAL.iter().fold(format!(" {text}"), singularize).split_off(1)
+}
+
+impl Scavenged {
+    /// Formats the reclaimed disk space: `reclaimed 0.2 MB`.
+    pub fn won(&self) -> String {
+        reclaimed(self.space_saved)
+    }
 }
 
 #[cfg(test)]

@@ -1,7 +1,6 @@
 //! The disk that holds a node's database, as the node reports it in `/stats`.
 
 use std::fmt;
-use std::str::FromStr;
 
 /// A disk, identified by its mount point.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -19,7 +18,7 @@ pub struct Disk {
 }
 
 /// The prefix of [`Disk::told`]. Older workers parse this text, so it must not change.
-const EVIDENCE_PREFIX: &str = "its database lies on ";
+pub(crate) const EVIDENCE_PREFIX: &str = "its database lies on ";
 
 impl Disk {
     /// Returns `None` if the values show that the server could not determine the disk.
@@ -43,20 +42,9 @@ impl Disk {
         is_parent || now.total < self.total / 2
     }
 
-    /// Serializes the disk for the evidence of a stored event. [`Disk::from_str`] parses it.
+    /// Serializes the disk for the evidence of a stored event. [`str::parse`] reads it back.
     pub fn told(&self) -> String {
         format!("{EVIDENCE_PREFIX}{}, {} of {} bytes free", self.mount, self.available, self.total)
-    }
-}
-
-impl FromStr for Disk {
-    type Err = ();
-
-    fn from_str(told: &str) -> Result<Self, ()> {
-        let (mount, sizes) = told.strip_prefix(EVIDENCE_PREFIX).and_then(|rest| rest.rsplit_once(", ")).ok_or(())?;
-        let (available, total) = sizes.strip_suffix(" bytes free").and_then(|s| s.split_once(" of ")).ok_or(())?;
-        let bytes = |text: &str| text.parse().map_err(|_| ());
-        Disk::new(mount, bytes(total)?, bytes(available)?).ok_or(())
     }
 }
 

@@ -119,11 +119,6 @@ impl Scavenged {
     pub fn read(data: &[u8]) -> Option<Self> {
         serde_json::from_slice(data).ok()
     }
-
-    /// Formats the reclaimed disk space: `reclaimed 0.2 MB`.
-    pub fn won(&self) -> String {
-        reclaimed(self.space_saved)
-    }
 }
 
 #[cfg(test)]

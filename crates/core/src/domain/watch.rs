@@ -4,11 +4,13 @@
 //! A *refresh* is a new version of a node's own gossip entry, recognised by its timestamp. Memory is bounded, because
 //! only a fixed number of refreshes is kept per node.
 
+mod compat;
 mod license;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
+pub use self::compat::Named;
 use self::license::LicensePoll;
 use super::catch_up::{Delay, LeaderSamples};
 use super::cluster::{MemberEntry, NodeState, ReplicaSubscription, View};
@@ -39,17 +41,6 @@ pub enum Answer {
     Silent { why: String },
 }
 
-/// The leader according to a node's view, across all polls during one refresh.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Named {
-    /// The view has no live leader.
-    Nobody,
-    /// Exactly this process.
-    One(ProcessId),
-    /// The view has several leaders, or the leader changed between polls.
-    Several,
-}
-
 /// One refresh of a node's own gossip entry, with the leaders that its view listed meanwhile.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Refresh {
@@ -60,20 +51,6 @@ pub struct Refresh {
     pub looks: Vec<Vec<ProcessId>>,
     /// The lag at that time. `None` for the leader itself, or without recent leader samples.
     pub delay: Option<Delay>,
-}
-
-impl Refresh {
-    /// The leader according to the view during this refresh.
-    pub fn named(&self) -> Named {
-        match self.looks.as_slice() {
-            [polled_leaders] => match polled_leaders.as_slice() {
-                [] => Named::Nobody,
-                [one] => Named::One(*one),
-                [_, _, ..] => Named::Several,
-            },
-            [] | [_, _, ..] => Named::Several,
-        }
-    }
 }
 
 /// The first observed gossip entry of a process, combined with the worst values observed since. Used to determine
@@ -171,18 +148,6 @@ impl NodeTrack {
     /// Whether an update is known to have started the current process.
     pub fn is_begun_by_the_update(&self) -> bool {
         self.age.is_some_and(|age| age.started_by_update)
-    }
-
-    /// When the current process was observed to replace an earlier one, unless an update caused that restart.
-    #[doc(hidden)]
-    pub fn restarts(&self) -> impl DoubleEndedIterator<Item = Moment> {
-        self.age.filter(|age| age.ran_for.is_zero() && !age.started_by_update).map(|age| age.at).into_iter()
-    }
-
-    /// The time of the first response from the oldest process in this record.
-    #[doc(hidden)]
-    pub fn heard_since(&self) -> Option<Moment> {
-        self.firsts.front().map(|first| first.at)
     }
 
     /// The node's priority when it last became the current node, if it had responded by then.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 
-use super::HEARTBEAT_EVERY;
+use super::{HEARTBEAT_EVERY, Silence};
 use crate::domain::time::Moment;
 
 /// The most by which the event store's clock may outrun the local clock between two heartbeats. This allows for
@@ -51,6 +51,13 @@ impl StoreTime {
 
 fn between(earlier: Timestamp, later: Timestamp) -> Duration {
     Duration::try_from(later.duration_since(earlier)).unwrap_or_default()
+}
+
+impl Silence {
+    /// How long the incarnation is known to have gone without a heartbeat.
+    pub fn known(&self) -> Duration {
+        self.silent
+    }
 }
 
 #[cfg(test)]

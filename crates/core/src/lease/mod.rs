@@ -83,11 +83,6 @@ impl Silence {
         self.uncounted = Some((now, own_beats));
     }
 
-    /// How long the incarnation is known to have gone without a heartbeat.
-    pub fn known(&self) -> Duration {
-        self.silent
-    }
-
     /// Whether the lease has expired.
     pub fn expired(&self) -> bool {
         self.silent >= LEASE

@@ -1,6 +1,11 @@
 //! The timeouts, retry limits and backoff intervals of an update, each with the reason for its value.
 
+mod compat;
+
 use std::time::Duration;
+
+#[doc(hidden)]
+pub use self::compat::{RESTART_COUNTS_FOR, RESTARTS_CALL, STARTED_TOGETHER, TICKET_STARTS_MAX};
 
 use sha2::{Digest, Sha256};
 
@@ -62,10 +67,6 @@ pub const PRIORITY_TIMEOUT: Duration = Duration::from_secs(5);
 /// for a node to restart.
 pub const PRIORITY_TRIES_MAX: u32 = 5;
 
-/// Unused: recovery starts are not limited.
-#[doc(hidden)]
-pub const TICKET_STARTS_MAX: u32 = 3;
-
 /// The maximum number of attempts per step for retryable EC2 errors (throttling, internal errors). With backoff they
 /// span a minute and a half, in which a throttled account's token bucket refills several times.
 pub const CALL_TRIES_MAX: u32 = 10;
@@ -101,18 +102,6 @@ pub const SILENT_FOR: Duration = Duration::from_secs(10);
 /// longer than a node's usual downtime. A process that crashes every few minutes therefore crashes before the stop, not
 /// while another voter is down.
 pub const RESTART_REST: Duration = Duration::from_secs(5 * 60);
-
-/// Unused: restarts are not counted.
-#[doc(hidden)]
-pub const RESTART_COUNTS_FOR: Duration = Duration::from_secs(60 * 60);
-
-/// Unused: a cluster that was started all at once is not exempt from [`RESTART_REST`].
-#[doc(hidden)]
-pub const STARTED_TOGETHER: Duration = Duration::from_secs(2 * 60);
-
-/// Unused: any long delay sends an alert, see [`HOLD_CALLS_AFTER`].
-#[doc(hidden)]
-pub const RESTARTS_CALL: usize = 3;
 
 /// How long a delay may last while every node is in service before the update parks and alerts. No transient problem
 /// lasts this long.

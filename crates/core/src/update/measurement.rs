@@ -63,6 +63,11 @@ impl Measurement {
         Self::ALL.into_iter().find(|measurement| measurement.stored_name() == name)
     }
 
+    /// The value of this measurement among `numbers`.
+    pub fn find_in(self, numbers: &[Number]) -> Option<f64> {
+        numbers.iter().find(|number| number.name == self.stored_name()).map(|number| number.value)
+    }
+
     /// A value of this measurement, rounded to three decimals.
     pub fn of(self, value: f64) -> Number {
         Number { name: self.stored_name().to_owned(), value: round_ms(value) }

@@ -3,10 +3,12 @@
 //! This is the only module of this crate that derives facts from the prose of events. The phrases here must keep
 //! matching what those releases wrote, whatever the current wording is.
 
+use std::str::FromStr;
+
 use super::event::{Evidence, UpdateParked, UpdatePlanned};
 use super::refusal::Refusal;
 use super::state::{FENCED_BY_ANOTHER, TAG_REMOVED};
-use crate::domain::disk::Disk;
+use crate::domain::disk::{Disk, EVIDENCE_PREFIX};
 use crate::domain::ids::{InstanceId, NodeName};
 
 /// Parses the `found` of a `ForeignChangeSeen` that has no `code`.
@@ -22,6 +24,18 @@ pub(crate) fn refusal_by_text(found: &str) -> Refusal {
 /// Parses a node's disk from the evidence of an intent that has no `disk`.
 pub(crate) fn disk_by_text(node: &NodeName, observed: &[Evidence]) -> Option<Disk> {
     observed.iter().filter(|e| e.by == node.as_str()).find_map(|e| e.what.parse().ok())
+}
+
+/// Parses the text of [`Disk::told`].
+impl FromStr for Disk {
+    type Err = ();
+
+    fn from_str(told: &str) -> Result<Self, ()> {
+        let (mount, sizes) = told.strip_prefix(EVIDENCE_PREFIX).and_then(|rest| rest.rsplit_once(", ")).ok_or(())?;
+        let (available, total) = sizes.strip_suffix(" bytes free").and_then(|s| s.split_once(" of ")).ok_or(())?;
+        let bytes = |text: &str| text.parse().map_err(|_| ());
+        Disk::new(mount, bytes(total)?, bytes(available)?).ok_or(())
+    }
 }
 
 /// Whether a park for a failed hook is about `while_out`. Older workers used the same code for `before_node`, and

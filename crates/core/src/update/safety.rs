@@ -3,10 +3,13 @@
 //!
 //! `react/pre_stop_checks.rs` acts on the results. `crates/core/tests/rules/audit/pre_stop_checks.rs` tests each check.
 
+mod compat;
+
 use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
+pub use self::compat::restarted_beside;
 use super::event::{Evidence, UpdatePlanned};
 use super::limits::{RESTART_REST, SILENT_FOR};
 use super::state::State;
@@ -317,14 +320,8 @@ pub(crate) fn recent_external_restart(track: &NodeTrack, now: Moment) -> Option<
     track.runs_for(now).filter(|uptime| *uptime < RESTART_REST && !track.is_begun_by_the_update())
 }
 
-/// S3: finds the voter whose recent restart blocks the stop or resignation of `node`, even if that voter is up and has
-/// caught up. If there are several, returns the one that restarted last. Returns `None` if `node` is already down, or
-/// if stopping `node` loses the quorum anyway.
-pub fn restarted_beside(cluster: &Scene<'_>, node: &NodeName) -> Option<Restarted> {
-    restarted_voters(cluster, node).min_by_key(|found| found.runs_for)
-}
-
-/// All voters that [`restarted_beside`] chooses from.
+/// S3: finds the voters whose recent restart blocks the stop or resignation of `node`, even if they are up and have
+/// caught up. Finds none if `node` is already down, or if stopping `node` loses the quorum anyway.
 pub(crate) fn restarted_voters(cluster: &Scene<'_>, node: &NodeName) -> impl Iterator<Item = Restarted> {
     let applies = cluster.plan.voters.0 >= 3 && cluster.is_voter(node) && !cluster.is_down(node);
     cluster.other_voters(node).filter(move |_| applies).filter_map(|n| cluster.restarted(n))

@@ -120,14 +120,14 @@ impl Operation {
         instance: &Instance,
         old_type: &InstanceType,
     ) -> NodeChange {
-        let change = self.lifecycle_strategy().change(request, node, instance, old_type);
-        let already = match self {
-            Self::Resize | Self::Restart => change.already,
-            Self::Reboot | Self::Run(_) => change.already.map(|_| "the previous update already finished it".into()),
+        let is_done = match self {
+            Self::Resize | Self::Restart => return self.lifecycle_strategy().change(request, node, instance, old_type),
+            Self::Reboot | Self::Run(_) => request.resumed(node).is_some_and(|resumed| resumed.done),
             // An earlier scavenge reached only a point that is older than this request.
-            Self::Scavenge(_) => None,
+            Self::Scavenge(_) => false,
         };
-        NodeChange { already, ..change }
+        let already = is_done.then(|| "the previous update already finished it".to_owned());
+        NodeChange { new_type: old_type.clone(), return_types: vec![old_type.clone()], already }
     }
 
     /// Whether a node will be updated: the request selects it, and it is not already running in the desired state.

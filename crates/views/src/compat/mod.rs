@@ -1,20 +1,23 @@
 //! Compatibility wrappers for released functions, which take events in the form that the released `decode` returns.
 
+pub mod projected;
+
 use std::fmt;
 
 use jiff::Timestamp;
 
+use self::projected::Projected;
+use super::current_node::out_since;
 use super::events;
 use super::old_streams::estimate_by_text;
 use super::overview::Overview;
 use super::plan::{PlanView, Wording};
 use super::progress::Progress;
-use super::projected::Projected;
-use super::timeline::Line;
+use super::timeline::{Line, essence};
 use super::trouble::{Account, Heard};
 use super::why::{Why, awaiting_predecessor, why_in};
 use crate::aggregate::{Entry, History, Operation, Spec};
-use crate::domain::ids::UpdateId;
+use crate::domain::ids::{NodeName, UpdateId};
 use crate::domain::scavenge::Scavenge;
 use crate::update::event::Event;
 use crate::update::state::{Recorded, State};
@@ -69,6 +72,11 @@ impl Progress {
         }
     }
 
+    /// The most urgent problem, for a list of updates: an unresponsive worker, or nodes that are not running.
+    pub fn trouble(&self) -> Option<String> {
+        self.silence().or_else(|| self.warns_of_down_nodes().then(|| format!("NOT RUNNING: {}", self.down_names())))
+    }
+
     /// A one-line summary of the update.
     pub fn headline(&self) -> String {
         let operation = self.strategy.map(|strategy| Spec::from(strategy).operation);
@@ -98,7 +106,7 @@ impl Line {
     /// The row for an event from the released `codec::decode`. It omits what [`Recorded`] cannot hold: the full
     /// operation ([`Spec`]) and any added fields ([`Extension`](crate::aggregate::Extension)). [`Line::in_history`] includes both.
     pub fn of(recorded: &Recorded) -> Self {
-        Self::with(recorded, None, None)
+        Self::with(recorded, None, essence)
     }
 }
 
@@ -125,6 +133,11 @@ impl Projected {
 
 fn without_events(state: &State) -> History {
     History::of_spec(state.request.as_ref().map(|request| request.strategy.into()).unwrap_or_default())
+}
+
+/// When a node was last taken out of service.
+pub fn down_since(history: &[Recorded], node: &NodeName) -> Option<Timestamp> {
+    out_since(history, node)
 }
 
 /// The most urgent thing that the update is waiting for, or `None` once it has ended.

@@ -7,9 +7,9 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use uuid::Uuid;
 
-use super::Span;
-use super::current_node::{is_in_task, means_down};
+use crate::Span;
 use crate::aggregate::Spec;
+use crate::current_node::means_down;
 use crate::domain::ids::{NodeName, Revision};
 use crate::domain::time::Moment;
 use crate::update::event::*;
@@ -165,7 +165,7 @@ fn is_down_since_unknown(state: &State) -> bool {
     let Some(current) = &state.in_hand else { return false };
     let mut codes = state.delayed.iter().map(|delay| &delay.reason).chain(state.parked.iter().map(|park| &park.code));
     let is_recorded_down = codes.any(|code| means_down(code));
-    if is_in_task(current) {
+    if current.is_in_task() {
         is_recorded_down || !(current.has_a_task() || current.ran_on())
     } else {
         is_recorded_down && current.step == Step::Rejoined

@@ -4,7 +4,7 @@ use jiff::Timestamp;
 use serde::{Serialize, Serializer};
 use serde_json::json;
 
-use super::{PlanView, Wording};
+use super::{PlanView, Wording, node_label};
 use crate::aggregate::{Disruption, Hook, HookNames, Operation, ResolvedSpec};
 use crate::operation::with_arguments;
 use crate::plain;
@@ -144,11 +144,16 @@ impl OperationPlan {
     }
 }
 
-/// The fields of [`PlanView`], with the operation's own `strategy`.
+/// The fields of [`PlanView`], with the operation's own `strategy`, and a `message` in each check.
 impl Serialize for OperationPlan {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut json = serde_json::to_value(&self.view).map_err(serde::ser::Error::custom)?;
         json["strategy"] = self.spec.operation().strategy_name().into();
+        for (index, check) in self.view.checks.iter().enumerate() {
+            let message =
+                node_label(check).map_or_else(|| check.found.clone(), |node| format!("{node}: {}", check.found));
+            json["checks"][index]["message"] = message.into();
+        }
         json["spec"] = json!(self.spec.spec());
         json["nodeSteps"] = json!(self.node_steps());
         json["serverVersions"] = json!(self.server_versions);

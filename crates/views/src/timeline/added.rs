@@ -5,13 +5,14 @@ use crate::aggregate::codes::INTERRUPTED;
 use crate::aggregate::{
     CapacityReserved, Extension, History, Hook, HookEnded, Operation, Outcome, StopReason, TaskResult,
 };
+use crate::domain::ids::Revision;
 use crate::domain::scavenge::reclaimed;
 use crate::drift::tools;
 use crate::gate::gate_name;
 use crate::operation::{options, run_name, with_arguments};
 use crate::short_seconds;
 use crate::update::event::{Event, TaskEnded};
-use crate::update::state::{OUTCOME_UNKNOWN, Recorded};
+use crate::update::state::OUTCOME_UNKNOWN;
 
 /// The details for an event of an added type.
 pub(super) fn essence(extension: &Extension) -> String {
@@ -63,43 +64,44 @@ pub(super) fn essence(extension: &Extension) -> String {
     }
 }
 
-/// The details for a released event with added fields. `released` is the text without those fields.
-pub(super) fn extended(event: &Event, extension: &Extension, released: String) -> String {
+/// The details for a released event with added fields.
+pub(super) fn extended(event: &Event, extension: &Extension) -> String {
+    let released = || super::essence(event);
     match (event, extension) {
         (_, Extension::Accepted(e)) => {
             let operation = &e.spec.operation;
             let named = (!matches!(operation, Operation::Resize)).then(|| with_arguments(operation));
-            join(named.into_iter().chain(options(&e.spec)).chain([released]))
+            join(named.into_iter().chain(options(&e.spec)).chain([released()]))
         }
         (_, Extension::Planned(e)) => {
             let all = [Hook::BeforeNode, Hook::WhileOut, Hook::AfterNode];
             let hooks = join(all.into_iter().filter_map(|one| Some(hook(one, e.hooks.get(one)?))));
             let hooks = if hooks.is_empty() { hooks } else { format!("; hooks: {hooks}") };
             let tools = tools(&e.managed).map(|tools| format!("; managed by {tools}")).unwrap_or_default();
-            format!("{released}{hooks}{tools}")
+            format!("{}{hooks}{tools}", released())
         }
         (_, Extension::TaskStarted(e)) => {
             let restart = optional(&e.restart, |restart| format!("restarts the {}", restart.kind.name()));
             join([
-                released,
+                released(),
                 optional(&e.timeout_seconds, |limit| format!("timeout {}", short_seconds(*limit))),
                 restart,
             ])
         }
         (Event::ForeignChangeSeen(e), Extension::Refused(_)) => foreign_change(e, Some(extension)),
-        (Event::TaskEnded(e), Extension::TaskEnded(result)) => task_ended(e, result),
+        (Event::TaskEnded(e), Extension::TaskEnded(result)) => task_ended(e, result, false),
         (Event::InstanceStartFailed(e), Extension::StartFailed(why)) => start_failed(e, Some(&why.ec2_message)),
         (Event::InstanceRebooted(e), Extension::RebootRefused(why)) => rebooted(e, Some(&why.ec2_message)),
         (_, Extension::CaughtUp(checked)) => {
             let license = checked.problem().map_or("license valid".to_owned(), |problem| format!("WARNING: {problem}"));
-            join([released, license])
+            join([released(), license])
         }
-        (_, Extension::Parked(e)) => format!("at the {} gate: {released}", gate_name(e.gate)),
+        (_, Extension::Parked(e)) => format!("at the {} gate: {}", gate_name(e.gate), released()),
         (_, Extension::Probed(interval)) => {
             let seconds = interval.measured_until.duration_since(interval.measured_from).as_secs_f64();
-            format!("{released} (measured for {})", short_seconds(seconds))
+            format!("{} (measured for {})", released(), short_seconds(seconds))
         }
-        _ => released,
+        _ => released(),
     }
 }
 
@@ -130,34 +132,34 @@ fn hook_ended(e: &HookEnded) -> String {
     join([format!("{} {}{}", hook(e.hook, &e.command), outcome(e.outcome), because(&e.reason)), last_line])
 }
 
-fn task_ended(e: &TaskEnded, result: &TaskResult) -> String {
+pub(super) fn task_ended(e: &TaskEnded, result: &TaskResult, declares_a_restart: bool) -> String {
     let detail = match (result.outcome, e.code.as_deref()) {
         (Outcome::Failed | Outcome::Unknown, Some(code)) if code != OUTCOME_UNKNOWN => format!(": {code}"),
         _ => String::new(),
     };
     let last = optional(&e.observed.last(), |line| line.what.clone());
-    let restart = optional(&result.restart_pending, |restart| {
-        let what = restart.kind.name();
-        match e.code.as_deref() {
-            // The command is run again without waiting for the restart.
-            Some(INTERRUPTED) => format!("the {what} may still restart"),
-            _ => format!("waiting up to {} for the {what} to restart", short_seconds(restart.wait_seconds)),
+    let restart = match (result.restart_pending, e.code.as_deref()) {
+        // The command is run again without waiting for the restart.
+        (Some(restart), Some(INTERRUPTED)) => format!("the {} may still restart", restart.kind.name()),
+        (Some(restart), _) => {
+            format!("waiting up to {} for the {} to restart", short_seconds(restart.wait_seconds), restart.kind.name())
         }
-    });
+        // Either the command signalled that no restart is needed, or the restart has already happened.
+        (None, _) if declares_a_restart && result.exit_code.is_some() => "no restart pending".to_owned(),
+        (None, _) => String::new(),
+    };
     let left = optional(&result.left_running, |id| format!("WARNING: scavenge {id} is left running"));
     join([format!("{} {}{detail}", e.task, outcome(result.outcome)), last, restart, left])
 }
 
-/// Whether this event ends a command that declares a restart, and leaves no restart to wait for. Either the command
-/// signalled that no restart is needed, or the restart has already happened.
-pub(super) fn ended_without_pending_restart(recorded: &Recorded, history: &History) -> bool {
-    let Some(Extension::TaskEnded(result)) = history.extension(recorded.revision) else { return false };
-    let earlier = history.recorded().iter().rev().skip_while(|other| other.revision >= recorded.revision);
+/// Whether the task that ended at this revision is a command that declares a restart.
+pub(super) fn declares_a_restart(ended: Revision, history: &History) -> bool {
+    let earlier = history.recorded().iter().rev().skip_while(|other| other.revision >= ended);
     let terms = earlier.filter_map(|other| history.extension(other.revision)).find_map(|extension| match extension {
         Extension::TaskStarted(fields) => Some(fields),
         _ => None,
     });
-    result.exit_code.is_some() && result.restart_pending.is_none() && terms.is_some_and(|terms| terms.restart.is_some())
+    terms.is_some_and(|terms| terms.restart.is_some())
 }
 
 fn capacity(e: &CapacityReserved) -> String {

@@ -7,10 +7,11 @@ use tokio::time::timeout;
 
 use super::Driver;
 use super::hooks_and_effects::RunningCommand;
+use crate::aggregate::ActiveFreeze;
 use crate::aggregate::{CommandJob, CommandReport, Polls, Query, ScavengePoll};
 use crate::domain::ids::{Address, NodeName};
 use crate::domain::time::Moment;
-use crate::freeze::frozen;
+use crate::freeze::{Freeze, read_freeze};
 use crate::inspect::has_license;
 use crate::perform::query_node;
 use crate::update::limits::{EC2_CALL_TIMEOUT, NODE_CALL_TIMEOUT};
@@ -32,8 +33,10 @@ impl Driver {
         match query {
             Query::Freeze => {
                 let wall = self.worker.clock.wall();
-                let freeze = frozen(&*self.worker.log, &self.cluster, wall).await.map_err(|error| error.to_string());
-                self.signals.freeze = Some(freeze.map(|freeze| freeze.map(|freeze| freeze.told(&self.cluster, wall))));
+                let active =
+                    |(revision, freeze): (_, Freeze)| ActiveFreeze::new(revision, freeze.told(&self.cluster, wall));
+                let read = read_freeze(&*self.worker.log, &self.cluster, wall).await;
+                self.signals.freeze = Some(read.map(|freeze| freeze.map(active)).map_err(|error| error.to_string()));
             }
             Query::Reservations => {
                 let listed = match timeout(EC2_CALL_TIMEOUT, self.handle.fleet.reserved(self.update)).await {

@@ -515,6 +515,10 @@ fn assert_well_formed(found: &Assessment, what: &str) {
     for check in failed {
         let says = |text: &Option<String>| text.as_ref().is_some_and(|t| !t.is_empty());
         assert!(says(&check.wanted) && says(&check.remedy), "{what}: {check:?}");
+        if let Some(node) = check.node.as_ref().filter(|_| check.outcome == Some(CheckOutcome::Failed)) {
+            let is_labelled = esdb_rollout_views::plan::node_label(check).is_some();
+            assert_ne!(check.found.contains(node.as_str()), is_labelled, "{what}: the node is named once: {check:?}");
+        }
     }
     assert!(found.checks.iter().all(|c| !c.found.is_empty() && c.severity.is_some()), "{what}: {:?}", found.checks);
     for reason in &found.reasons {
@@ -630,7 +634,7 @@ async fn a_healthy_cluster_passes_and_each_check_reports_only_its_own_fault() {
     let silent = Scenario { world: |w| w.hide_disk(3), ..Scenario::healthy() }.assess().await;
     let unreported = silent.checks.iter().find(|c| c.code == "diskUnknown" && c.outcome == Some(Unknown));
     let unreported = unreported.map(|c| (c.severity, c.found.as_str()));
-    assert_eq!(unreported, Some((Some(Severity::Info), "esdb-4 does not report its database disk")));
+    assert_eq!(unreported, Some((Some(Severity::Info), "the server does not report its database disk")));
     assert!(silent.warnings().next().is_none() && silent.reasons.is_empty(), "the finding is only informational");
     let elections: Vec<u32> = found.steps.iter().map(|s| s.elections).collect();
     assert_eq!(elections, [0, 0, 0, 1]);
@@ -936,7 +940,7 @@ async fn every_kms_key_of_a_nodes_volumes_is_listed() {
     };
     let found = scenario.assess().await;
     let [check] = findings(&found)[..] else { panic!("{:?}", findings(&found)) };
-    assert_eq!(check.found, "volumes of esdb-4 are encrypted: vol-2 with key/a, vol-1 and vol-4 with key/b");
+    assert_eq!(check.found, "volumes are encrypted: vol-2 with key/a, vol-1 and vol-4 with key/b");
     let (remedy, page) = (check.remedy.as_deref().unwrap(), include_str!("../../../../docs/install.md"));
     assert!(remedy.contains("docs/install.md"), "{remedy}");
     for right in ["CreateGrant", "Decrypt", "DescribeKey", "GenerateDataKeyWithoutPlaintext", "ReEncrypt*"] {

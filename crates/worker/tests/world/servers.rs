@@ -246,7 +246,7 @@ async fn an_unreadable_license_is_unknown_and_pauses_the_update_until_it_is_resu
     let denies = Arc::new(AtomicBool::new(true));
     rig.admin = Arc::new(DenyingNodes { inner: rig.admin.clone(), denies: denies.clone() });
     let assessment = assess(&rig, Operation::Resize, &request("m6i.xlarge")).await;
-    assert!(findings(&assessment, "licensedMachineChanges")[0].starts_with("cannot read the license of esdb-1: "));
+    assert!(findings(&assessment, "licensedMachineChanges")[0].starts_with("cannot read the license: "));
 
     denies.store(false, Ordering::Relaxed);
     rig.append(request("m6i.xlarge").into(), 1).await;

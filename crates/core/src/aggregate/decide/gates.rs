@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::{Deciding, parked_at};
 use crate::aggregate::codes::STORE_AWAY;
-use crate::aggregate::{Decision, GateName, Query};
+use crate::aggregate::{Decision, DelayedFields, Extension, GateName, NewEntry, Query};
 use crate::domain::catch_up::{NotCaughtUp, level};
 use crate::domain::ids::NodeName;
 use crate::domain::time::Moment;
@@ -99,17 +99,19 @@ impl Deciding<'_> {
         if self.state.goes_back() || self.update.spec.rolls_back.is_some() {
             return None;
         }
-        let detail = match &self.signals.freeze {
+        let freeze = match &self.signals.freeze {
             None => return Some(Decision::Observe(Query::Freeze)),
             Some(Err(error)) => {
                 return Some(self.wait(None, STORE_AWAY, format!("cannot read the cluster's change freeze: {error}")));
             }
-            Some(Ok(freeze)) => freeze.clone()?,
+            Some(Ok(freeze)) => freeze.as_ref()?,
         };
-        // Recorded once for each freeze.
-        let is_recorded = self.state.delayed.as_ref().is_some_and(|d| d.reason == FROZEN && d.detail == detail);
-        let waiting = self.waiting(None, FROZEN, detail, false);
-        Some(if is_recorded { Decision::Wait(waiting) } else { Decision::record_event(StepDelayed::from(waiting)) })
+        let waiting = self.waiting(None, FROZEN, freeze.description.clone(), false);
+        if self.update.delays.freeze == Some(freeze.revision) {
+            return Some(Decision::Wait(waiting));
+        }
+        let fields = DelayedFields { freeze_revision: Some(freeze.revision), ..Default::default() };
+        Some(Decision::record(NewEntry::extended(StepDelayed::from(waiting), Extension::Delayed(fields))))
     }
 
     /// The plan's checks are repeated before each step that touches a serving node.

@@ -2,7 +2,7 @@
 
 use super::Deciding;
 use crate::aggregate::codes::{NODE_SILENT, RESTART_AWAITED};
-use crate::aggregate::{Decision, Extension, NewEntry, Operation, UnresponsiveNodes, Update};
+use crate::aggregate::{Decision, DelayedFields, Extension, NewEntry, Operation, UnresponsiveNodes, Update};
 use crate::domain::ids::NodeName;
 use crate::domain::watch::ClusterWatch;
 use crate::update::event::Event;
@@ -37,15 +37,19 @@ impl Update {
     /// Adds the list of unresponsive nodes to `entry`, if it is a `StepDelayed` or an `UpdateParked` that names no
     /// gate. The list omits the current node.
     pub(super) fn with_unresponsive_nodes(&self, entry: NewEntry, watch: &ClusterWatch) -> NewEntry {
-        let NewEntry::Released(event, None) = entry else { return entry };
-        let extension = match *event {
-            Event::StepDelayed(_) => Extension::DelayedWithout,
-            Event::UpdateParked(_) => Extension::ParkedWithout,
-            _ => return NewEntry::Released(event, None),
-        };
+        let NewEntry::Released(event, extension) = entry else { return entry };
         let current = self.state.in_hand.as_ref().map(|current| &current.node);
         let silent = watch.nodes().filter(|(node, track)| track.silent_since.is_some() && Some(*node) != current);
         let unresponsive: Vec<NodeName> = silent.map(|(node, _)| node.clone()).collect();
-        NewEntry::Released(event, (!unresponsive.is_empty()).then(|| extension(UnresponsiveNodes { unresponsive })))
+        let extension = match (&*event, extension) {
+            (_, extension) if unresponsive.is_empty() => extension,
+            (_, Some(Extension::Delayed(fields))) => Some(Extension::Delayed(DelayedFields { unresponsive, ..fields })),
+            (Event::StepDelayed(_), None) => {
+                Some(Extension::Delayed(DelayedFields { unresponsive, ..Default::default() }))
+            }
+            (Event::UpdateParked(_), None) => Some(Extension::ParkedWithout(UnresponsiveNodes { unresponsive })),
+            (_, extension) => extension,
+        };
+        NewEntry::Released(event, extension)
     }
 }

@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::Folded;
+use crate::aggregate::Extension;
 use crate::aggregate::codes::STORE_AWAY;
-use crate::domain::ids::NodeName;
+use crate::domain::ids::{NodeName, Revision};
 use crate::domain::time::Moment;
 use crate::update::event::Event;
 use crate::update::react::Waiting;
@@ -21,6 +22,8 @@ pub(in crate::aggregate) struct RecordedDelays {
     recent: BTreeMap<(String, Option<NodeName>), Moment>,
     /// When the record of the last event store outage was seen.
     pub outage_seen: Option<Moment>,
+    /// The change freeze that the current delay reports, by its revision in the freeze stream.
+    pub freeze: Option<Revision>,
 }
 
 impl RecordedDelays {
@@ -31,7 +34,10 @@ impl RecordedDelays {
         if state.delayed.is_none() || matches!(folded.event, Some(Event::WorkerAssigned(_))) {
             self.recent.clear();
         }
+        self.freeze = self.freeze.filter(|_| state.delayed.is_some());
         let Some(Event::StepDelayed(delay)) = folded.event else { return };
+        self.freeze =
+            if let Some(Extension::Delayed(fields)) = folded.extension { fields.freeze_revision } else { None };
         self.recent.retain(|_, at| seen.since(*at) < RECORD_INTERVAL);
         self.recent.insert((delay.reason.clone(), delay.node.clone()), seen);
         if delay.reason == STORE_AWAY {

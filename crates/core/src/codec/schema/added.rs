@@ -42,7 +42,7 @@ pub(super) fn extended(mut generator: SchemaGenerator) -> Definitions {
         ("TaskStarted", define::<TaskFields>(g)),
         ("TaskEnded", define::<TaskResult>(g)),
         ("UpdateParked", define::<ParkedFields>(g)),
-        ("StepDelayed", define::<UnresponsiveNodes>(g)),
+        ("StepDelayed", define::<DelayedFields>(g)),
         ("UpdateParked", define::<UnresponsiveNodes>(g)),
         ("InstanceStartFailed", define::<Ec2Explanation>(g)),
         ("InstanceRebooted", define::<Ec2Explanation>(g)),

@@ -138,7 +138,7 @@ pub(super) fn volume(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
         return Finding::NOT_APPLICABLE;
     };
     let response = input.spec.group_survey().get(group).and_then(|found| found.volumes.as_ref());
-    must_be_known(input.with_response(response, &format!("the volumes of {} were", node.name), |volumes| {
+    let finding = input.with_response(response, "they were", |volumes| {
         let attached = volumes.iter().filter(|volume| volume.instance == node.instance.id).collect();
         let disk = input.observed.watch.node(node.name).and_then(|track| track.disk());
         let candidates = database_volumes(attached, disk);
@@ -153,7 +153,9 @@ pub(super) fn volume(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
             // The node may not have been polled for its disk yet.
             None => input.after_grace_period(format!("{found}, and its database disk is unknown"), Finding::failed),
         }
-    }))
+    });
+    let CheckVerdict::Unknown(why) = &finding.verdict else { return finding };
+    Finding::failed(format!("the volumes of {node} are unknown: {why}"))
 }
 
 pub(super) fn refresh(input: &CheckInput<'_>) -> Finding {

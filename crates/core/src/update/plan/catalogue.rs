@@ -23,6 +23,9 @@ const D: u8 = 2;
 /// operators or AWS can change during an update. Properties that are fixed while an instance runs do not need it. Nor
 /// does anything that each step verifies anyway: node health, leadership, the fencing tag and the worker's own machine.
 const A: u8 = 4;
+/// A failure's text does not name its node, so that nodes with the same failure are shown together. Every other failure
+/// of a per-node check must name its node, and an unknown result should not.
+const G: u8 = 8;
 
 /// Builds a row. The three texts are the title shown when the check passes, the requirement and the remedy.
 const fn check(
@@ -34,7 +37,8 @@ const fn check(
     [holds, wanted, remedy]: [&'static str; 3],
 ) -> Check {
     let (waivable, digested, again) = (flags & W != 0, flags & D != 0, flags & A != 0);
-    Check { code, holds, theme, severity, waivable, digested, again, wanted, remedy, find, applies: Always }
+    let grouped = flags & G != 0;
+    Check { code, holds, theme, severity, waivable, digested, again, wanted, remedy, find, applies: Always, grouped }
 }
 
 const MAP_EXPLICITLY: &str = "map the node explicitly: set instance_id and address under [clusters.<name>.nodes.<node>] in the worker's \
@@ -139,7 +143,7 @@ pub const CATALOGUE: &[Check] = &[
         "same server version",
         "the same server version on every node",
         "finish the server upgrade first, unless this update is part of it"]),
-    check(Theme::Cluster, "secondaryIndexes", Warn, W, Node(server::secondary_indexes), [
+    check(Theme::Cluster, "secondaryIndexes", Warn, W | G, Node(server::secondary_indexes), [
         "no secondary indexes are rebuilt",
         "no rebuild of secondary indexes; queries that use them get incomplete results meanwhile, and the update \
          does not wait for the rebuild",
@@ -325,7 +329,7 @@ pub const CATALOGUE: &[Check] = &[
          not in a placement group or on a Dedicated Host",
         "start the update without --hold-capacity, or set the instance's reservation preference to open if that is \
          the cause"]).only(HeldCapacity),
-    check(Theme::Instance, recovery::STOP_UNSAFE, Info, 0, Node(recovery::stop_unsafe), [
+    check(Theme::Instance, recovery::STOP_UNSAFE, Info, G, Node(recovery::stop_unsafe), [
         "recovery by stop and start is safe",
         "an instance that can be stopped and started as a last resort if its node does not rejoin",
         "no action now; the worker never stops this instance, so recover the node manually if it does not rejoin"]).only(Tasks),
@@ -403,15 +407,15 @@ pub const CATALOGUE: &[Check] = &[
         "enough EBS performance",
         "an instance type that sustains the volumes' provisioned performance, or at least that of the current type",
         "choose a larger type, or expect a slower catch-up"]),
-    check(Theme::Type, "burstableType", Warn, W | D, Node(instance_type::burstable), [
+    check(Theme::Type, "burstableType", Warn, W | D | G, Node(instance_type::burstable), [
         "target type is not burstable",
         "an instance type with fixed CPU performance",
         "choose a type without CPU credits, or set the credit mode to unlimited"]),
-    check(Theme::Type, "memoryShrinks", Warn, W | D, Node(instance_type::memory_shrinks), [
+    check(Theme::Type, "memoryShrinks", Warn, W | D | G, Node(instance_type::memory_shrinks), [
         "memory does not shrink",
         "at least as much memory as the current type",
         "make sure that the server's caches and index fit in memory"]),
-    check(Theme::Type, "licensedMachineChanges", Warn, W, Changed(server::licensed_machine_changes), [
+    check(Theme::Type, "licensedMachineChanges", Warn, W | G, Changed(server::licensed_machine_changes), [
         "licensed machines keep their size",
         "the same vCPUs and memory on every node that has a server license",
         "confirm with the vendor that the license allows another machine of this size for each node; without a \

@@ -128,9 +128,20 @@ pub struct Check {
     pub remedy: &'static str,
     pub(super) find: Evaluation,
     pub(super) applies: Applies,
+    pub(super) grouped: bool,
 }
 
 impl Check {
+    /// Whether the text of a failure on a node names that node.
+    pub fn failure_names_its_node(&self) -> bool {
+        !self.grouped
+    }
+
+    /// Whether a pass has a finding of its own. Otherwise its text only repeats [`Check::holds`].
+    pub fn pass_has_a_finding(&self) -> bool {
+        !matches!(self.find, Evaluation::Survey)
+    }
+
     /// Restricts the check to some operations.
     pub(super) const fn only(self, applies: Applies) -> Self {
         Self { applies, ..self }
@@ -218,11 +229,9 @@ impl CheckInput<'_> {
 
     /// Evaluates the volumes attached to a node's instance.
     pub fn volumes_of(&self, node: &NodeInput<'_>, judge: impl FnOnce(&[&Volume]) -> Finding) -> Finding {
-        self.with_response(
-            self.survey.inspection.volumes.as_ref(),
-            &format!("the volumes of {} were", node.name),
-            |all| judge(&all.iter().filter(|v| v.instance == node.instance.id).collect::<Vec<_>>()),
-        )
+        self.with_response(self.survey.inspection.volumes.as_ref(), "the volumes were", |all| {
+            judge(&all.iter().filter(|v| v.instance == node.instance.id).collect::<Vec<_>>())
+        })
     }
 
     /// EC2's response about the instance's current type, if it was queried. `Ok(None)` means that the type is no longer

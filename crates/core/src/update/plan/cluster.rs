@@ -13,6 +13,8 @@ use crate::update::event::Role;
 use crate::update::limits::{RESTART_REST, SILENT_FOR};
 use crate::update::safety::recent_external_restart;
 
+pub(super) const DISK_NOT_REPORTED: &str = "the server does not report its database disk";
+
 enum Health {
     Ready,
     /// The node has not been observed for long enough.
@@ -265,7 +267,7 @@ pub(super) fn disk_unknown(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Find
     let responds = input.observed.watch.node(node.name).is_some_and(|track| track.own(input.now).is_some());
     match disk(input, node) {
         Some(_) => Finding::passed("reported in /stats".into()),
-        None if responds => Finding::unknown(format!("{} does not report its database disk", node.name)),
+        None if responds => Finding::unknown(DISK_NOT_REPORTED.into()),
         None => Finding::NOT_APPLICABLE,
     }
 }

@@ -220,6 +220,6 @@ pub(super) fn encrypted_volumes(input: &CheckInput<'_>, node: &NodeInput<'_>) ->
             return Finding::passed("no encrypted volume".into());
         }
         let by_key = keys.iter().map(|(key, volumes)| format!("{} with {key}", volumes.join(" and ")));
-        Finding::unknown(format!("volumes of {} are encrypted: {}", node.name, by_key.collect::<Vec<_>>().join(", ")))
+        Finding::unknown(format!("volumes are encrypted: {}", by_key.collect::<Vec<_>>().join(", ")))
     })
 }

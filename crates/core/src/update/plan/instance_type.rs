@@ -20,7 +20,7 @@ pub(super) fn unknown_type(input: &CheckInput<'_>) -> Finding {
 /// Whether a type is offered in the zone of a node.
 fn offered(node: &NodeInput<'_>, t: &TypeInfo) -> Finding {
     let Some(zone) = &node.instance.zone else {
-        return not_reported(format!("the Availability Zone of {}", node.name));
+        return not_reported(format!("the Availability Zone of {}", node.instance.id));
     };
     if t.zones.is_empty() {
         not_reported(format!("where {} is offered", t.instance_type))
@@ -40,7 +40,7 @@ pub(super) fn not_offered(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Findi
 pub(super) fn current_not_offered(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
     let present = &node.instance.instance_type;
     match input.current_type_response(node.instance) {
-        None => Finding::unknown(format!("{present} of {} was not queried", node.name)),
+        None => Finding::unknown(format!("{present} was not queried")),
         Some(Err(error)) => input.unanswered(error),
         Some(Ok(None)) => Finding::failed(format!("EC2 no longer offers {present}, which {} uses", node.name))
             .digested_as(format!("EC2 offers no {present} any more, which {} has", node.name)),
@@ -162,9 +162,8 @@ pub(super) fn disk_names(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Findin
             Finding::passed("names can already swap at any boot; mount volumes by UUID or label".into())
         }
         (Some(_), _) => Finding::unknown(format!(
-            "{} has {disks} volumes whose device names may swap at any boot after the update; their mounts cannot \
-             be checked remotely",
-            node.name
+            "the device names of {disks} volumes may swap at any boot after the update; their mounts cannot be checked \
+             remotely"
         )),
         (None, _) => not_reported(format!("how {} names its devices", t.instance_type)),
     };

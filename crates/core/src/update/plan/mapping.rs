@@ -10,7 +10,8 @@ pub(super) fn own_machine(_: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
         }
         Some(false) => Finding::passed("a different instance".into()),
         None => Finding::unknown(format!(
-            "this worker runs on EC2, and it is unknown whether it runs on {node}; set `worker --own-instance`"
+            "this worker runs on EC2, and it is unknown whether it runs on {}; set `worker --own-instance`",
+            node.instance.id
         )),
     }
 }
@@ -28,8 +29,7 @@ pub(super) fn public_address(_: &CheckInput<'_>, node: &NodeInput<'_>) -> Findin
                 .digested_as(format!("{gossips}: a stop takes both away"))
         }
         Some(ip) if node.member.resolved.is_empty() => Finding::unknown(format!(
-            "{} has the public address {ip}, and {host} cannot be resolved from here",
-            node.name
+            "the instance has the public address {ip}, and {host} cannot be resolved from here"
         )),
         Some(ip) => {
             if node.member.resolved.contains(&ip) {

@@ -1,6 +1,7 @@
 //! The preflight checks that apply only to a scavenge.
 
 use super::check::{CheckInput, NodeInput};
+use super::cluster::DISK_NOT_REPORTED;
 use super::finding::Finding;
 use crate::domain::disk::gigabytes;
 use crate::update::spec::Operation;
@@ -20,7 +21,7 @@ pub(super) fn disk_space(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Findin
         None if track.is_none_or(|track| track.own(input.now).is_none()) => {
             input.after_grace_period(format!("{} has not reported its database disk", node.name), Finding::unknown)
         }
-        None => Finding::unknown(format!("{} does not report its database disk", node.name)),
+        None => Finding::unknown(DISK_NOT_REPORTED.into()),
         Some(disk) if disk.available >= needed => Finding::passed(format!("at least {} free", gigabytes(needed))),
         Some(disk) => Finding::failed(format!(
             "{} has {} left on {disk}, and the scavenge needs {}",

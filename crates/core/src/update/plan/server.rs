@@ -32,7 +32,7 @@ pub(super) fn licensed_machine_changes(input: &CheckInput<'_>, node: &NodeInput<
     let current = input.current_type(node.instance).and_then(size);
     node.each_type(input, |target| match (current.zip(size(target)), &poll.is_valid) {
         (Some((before, after)), _) if before == after => Finding::passed(describe(before)),
-        (_, Err(error)) => Finding::unknown(format!("cannot read the license of {}: {error}", node.name)),
+        (_, Err(error)) => Finding::unknown(format!("cannot read the license: {error}")),
         (Some((before, after)), Ok(_)) => Finding::failed(format!(
             "the license counts a change from {} to {} as a new machine",
             describe(before),

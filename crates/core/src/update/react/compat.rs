@@ -6,7 +6,7 @@ use super::{Proposal, Verdict, Waiting, describe_change, disrupts_a_node, held_b
 use crate::domain::ids::{InstanceType, NodeName};
 use crate::domain::time::Moment;
 use crate::update::action::Action;
-use crate::update::event::Event;
+use crate::update::event::{CancelRequested, Event, Reason};
 use crate::update::observed::Observed;
 use crate::update::old_streams::refusal_by_text;
 use crate::update::plan::ResolvedSpec;
@@ -72,4 +72,18 @@ pub fn types_to_start(
 /// Describes the `ForeignChangeSeen` event that has this `what` and `found`.
 pub fn change_in_words(what: &str, found: &str) -> String {
     refusal_by_text(found).describe(what).unwrap_or_else(|| describe_change(what, found))
+}
+
+/// The reason with which earlier releases rejected a request that was cancelled before it had a plan.
+pub fn not_wanted(cancel: &CancelRequested) -> Reason {
+    let (who, wanted) = (cancel.by.as_deref().unwrap_or("somebody"), "a request that nobody has cancelled");
+    match cancel.superseded_by {
+        Some(new) => {
+            let follow = format!("follow that one: `esdb-rollout watch {new}`");
+            Reason::new("superseded", format!("{who} asked for {new} in its place"), wanted, follow)
+        }
+        None => {
+            Reason::new("cancelled", format!("{who} cancelled it before it began"), wanted, "nothing needs to be done")
+        }
+    }
 }

@@ -18,8 +18,7 @@ pub(super) const HELD_AFTER_FAILURE: &str = "heldAfterFailure";
 fn outcomes(state: &State) -> Vec<NodeOutcome> {
     let Some(plan) = &state.plan else { return Vec::new() };
     // An update with an invalid history can end while a node is still selected.
-    let left_in =
-        |node: &NodeName| state.in_hand.as_ref().filter(|h| h.node == *node).map(|h| h.step.name().to_owned());
+    let left_in = |node: &NodeName| state.in_hand.as_ref().filter(|h| h.node == *node).map(|h| h.doing().to_owned());
     let pending =
         |node: &NodeName| NodeOutcome { node: node.clone(), result: NodeResult::Pending, left_in: left_in(node) };
     let done = |outcome: &NodeOutcome| NodeOutcome { left_in: state.left_in(&outcome.node), ..outcome.clone() };

@@ -18,20 +18,6 @@ pub fn cancelled_before_plan(cancel: &CancelRequested) -> Event {
     }
 }
 
-/// The reason with which earlier releases rejected a request that was cancelled before it had a plan.
-pub fn not_wanted(cancel: &CancelRequested) -> Reason {
-    let (who, wanted) = (cancel.by.as_deref().unwrap_or("somebody"), "a request that nobody has cancelled");
-    match cancel.superseded_by {
-        Some(new) => {
-            let follow = format!("follow that one: `esdb-rollout watch {new}`");
-            Reason::new("superseded", format!("{who} asked for {new} in its place"), wanted, follow)
-        }
-        None => {
-            Reason::new("cancelled", format!("{who} cancelled it before it began"), wanted, "nothing needs to be done")
-        }
-    }
-}
-
 pub(super) fn before_plan(state: &State, spec: &ResolvedSpec, observed: &Observed<'_>, now: Moment) -> Proposal {
     let reject = |reasons: Vec<Reason>| record(UpdateRejected { reasons });
     let Some(request) = &state.request else {

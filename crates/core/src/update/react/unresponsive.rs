@@ -110,7 +110,7 @@ impl NodeContext<'_> {
             return waits.unwrap_or_else(restart);
         }
         let tried = match (&self.current.stop_refused, &self.current.reboot_refused) {
-            (Some(code), _) => format!("; EC2 refused to stop it: {code}"),
+            (Some(refusal), _) => format!("; it could not be stopped: {refusal}"),
             // A task replaced the stop, so no recovery was attempted.
             (None, _) if !self.current.marks.contains_key(&Step::Starting) && !self.current.has_stop_intent() => {
                 String::new()

@@ -144,6 +144,17 @@ impl InHand {
         self.step == Step::Rebooting && self.ticket.is_none()
     }
 
+    /// When the node's task was first started, unless the instance has been stopped since the node was selected.
+    pub fn task_started_at(&self) -> Option<jiff::Timestamp> {
+        self.marks.get(&Step::Rebooting).copied().filter(|_| !self.marks.contains_key(&Step::Stopping))
+    }
+
+    /// Whether the node's task is running, or has ended and the node has neither rejoined nor been stopped since.
+    pub fn is_in_task(&self) -> bool {
+        let was_stopped = self.marks.range(Step::Stopping..Step::Started).next().is_some();
+        self.has_a_task() || self.step == Step::Started && !was_stopped
+    }
+
     /// Whether the node's process kept running throughout its task.
     pub fn ran_on(&self) -> bool {
         self.reboot_refused.as_deref() == Some(NOT_RESTARTED)
@@ -151,7 +162,7 @@ impl InHand {
 
     /// The name of the current phase, for display.
     pub fn doing(&self) -> &'static str {
-        if self.has_a_task() { "at work" } else { self.step.name() }
+        if self.has_a_task() { "running a task" } else { self.step.name() }
     }
 
     /// Applies an intent, which starts or retries a step.

@@ -1,22 +1,26 @@
 //! A worker that takes over gets its facts from an event's fields. It reads the text only if an older worker wrote no
 //! fields.
 
+use std::time::Duration;
+
 use esdb_rollout_core::aggregate::{Entry, History};
 use esdb_rollout_core::domain::ids::Revision;
 use esdb_rollout_core::domain::instance::FENCE_TAG;
 use esdb_rollout_core::domain::time::Moment;
-use esdb_rollout_core::ports::StoredEvent;
+use esdb_rollout_core::ports::{Expected, NewEvent, StoredEvent};
 use esdb_rollout_core::update::state::End;
 use esdb_rollout_rig::{Rig, lines, request};
 use esdb_rollout_sim::world::World;
 use esdb_rollout_views::timeline::Line;
-use esdb_rollout_worker::read_all;
+use esdb_rollout_worker::{CLUSTER_FROZEN, freeze_stream, read_all};
 use serde_json::{Value, json};
+use uuid::Uuid;
 
 use super::LIMIT;
 use super::replay::{Scripts, recorded_world, replay};
 
 type Obstruction = fn(&mut World);
+type Edit = fn(&mut Value);
 
 async fn remedy(rig: &Rig) -> String {
     let (history, state) = rig.ended(LIMIT).await;
@@ -38,7 +42,7 @@ async fn record(after: &str, obstruct: Obstruction, until: &str) -> (Vec<StoredE
     (events, remedy)
 }
 
-fn edited(events: &[StoredEvent], edit: fn(&mut Value)) -> Vec<StoredEvent> {
+fn edited(events: &[StoredEvent], edit: Edit) -> Vec<StoredEvent> {
     let mut events = events.to_vec();
     edit(&mut events.last_mut().unwrap().data);
     events
@@ -92,4 +96,31 @@ async fn the_disk_before_a_stop_needs_either_its_field_or_its_text() {
         assert_eq!(mount(&edited(&events, edit)).as_deref(), Some("/var/lib/eventstore"));
     }
     assert_eq!(mount(&edited(&edited(&events, without_text), without_fields)), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_freeze_is_recognised_by_its_revision_and_not_by_its_text() {
+    async fn frozen_world() -> Rig {
+        let rig = recorded_world();
+        let (id, data) = (Uuid::from_u128(1), json!({ "until": "2026-01-02T00:00:00Z" }));
+        let event = NewEvent { id, event_type: CLUSTER_FROZEN.into(), data, metadata: json!({}) };
+        rig.log.append(&freeze_stream(&"prod".into()), Expected::NoStream, vec![event]).await.unwrap();
+        rig
+    }
+    let rig = frozen_world().await;
+    rig.append(request("m6i.xlarge").into(), 1).await;
+    let _worker = rig.spawn(0);
+    rig.until("StepDelayed", 1).await;
+    let events = read_all(&*rig.log, &rig.update.stream(), Revision(0)).await.unwrap();
+    let rows: [(Edit, usize); 2] =
+        [(|delay| delay["detail"] = "reworded".into(), 1), (|delay| delay["freezeRevision"] = 7.into(), 2)];
+    for (edit, delays) in rows {
+        let rig = frozen_world().await;
+        replay(&rig, &Scripts::new(&rig, false), &edited(&events, edit)).await;
+        let _worker = rig.spawn(1);
+        rig.until("WorkerAssigned", 2).await;
+        tokio::time::sleep(Duration::from_secs(300)).await;
+        let history = lines(&rig.history().await);
+        assert_eq!(history.matches("StepDelayed").count(), delays, "{history}");
+    }
 }

@@ -1,0 +1,11 @@
+//! Released items that the program itself no longer uses.
+
+use super::{Restarted, Scene, restarted_voters};
+use crate::domain::ids::NodeName;
+
+/// S3: finds the voter whose recent restart blocks the stop or resignation of `node`, even if that voter is up and has
+/// caught up. If there are several, returns the one that restarted last. Returns `None` if `node` is already down, or
+/// if stopping `node` loses the quorum anyway.
+pub fn restarted_beside(cluster: &Scene<'_>, node: &NodeName) -> Option<Restarted> {
+    restarted_voters(cluster, node).min_by_key(|found| found.runs_for)
+}
