@@ -1,10 +1,12 @@
 //! The command line of a build without the AWS crates. It offers only `rehearse`, so that users can try the program
 //! before they wait for a full build.
 
-use clap::{Command, CommandFactory, FromArgMatches, Parser};
+use clap::error::ErrorKind;
+use clap::{ArgMatches, Command, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::cli::command_line::CliCommand;
 use crate::cli::failure::Failure;
+use crate::cli::rehearse::{RehearsalExtras, RehearseArgs};
 use crate::cli::worker::LogFormat;
 use crate::cli::{log_lines, note, parsing, rehearse};
 use crate::exit::Exit;
@@ -14,38 +16,79 @@ const WITHOUT_AWS_NOTE: &str = "built without the AWS client, so EC2 is simulate
 
 /// Rehearse an update of an EventStoreDB (KurrentDB) cluster, without the AWS client
 #[derive(Debug, Parser)]
-#[command(name = "esdb-rollout", version, max_term_width = 120, mut_subcommands(hide_unless_offered))]
+#[command(name = "esdb-rollout", version, max_term_width = 120)]
 pub struct FirstLook {
     /// The subcommand.
     #[command(subcommand)]
-    command: CliCommand,
+    command: OnlyRehearse,
 }
 
-fn hide_unless_offered(subcommand: Command) -> Command {
-    let is_offered = subcommand.get_name() == "rehearse";
-    subcommand.hide(!is_offered)
+/// The `rehearse` variant of [`CliCommand`].
+#[derive(Debug)]
+struct OnlyRehearse(RehearseArgs, RehearsalExtras);
+
+impl OnlyRehearse {
+    const NAME: &str = "rehearse";
+}
+
+impl Subcommand for OnlyRehearse {
+    fn augment_subcommands(command: Command) -> Command {
+        let all = CliCommand::augment_subcommands(Command::new("all"));
+        command.subcommands(all.find_subcommand(Self::NAME).cloned())
+    }
+
+    fn augment_subcommands_for_update(command: Command) -> Command {
+        Self::augment_subcommands(command)
+    }
+
+    fn has_subcommand(name: &str) -> bool {
+        name == Self::NAME
+    }
+}
+
+impl FromArgMatches for OnlyRehearse {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let mut command = CliCommand::from_arg_matches(matches)?;
+        command.read_strategy(matches)?;
+        match command {
+            CliCommand::Rehearse { args, extras } => Ok(Self(args, extras)),
+            _ => Err(clap::Error::new(ErrorKind::InvalidSubcommand)),
+        }
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        Self::from_arg_matches(matches).map(|parsed| *self = parsed)
+    }
 }
 
 impl FirstLook {
     /// Parses the process's arguments. On `--help` or a usage error, prints the message and exits.
     pub fn read() -> Self {
-        let mut definition = parsing::customise(Self::command());
-        let matches = definition.get_matches_mut();
-        let line =
-            Self::from_arg_matches(&matches).and_then(|mut line| line.command.read_strategy(&matches).map(|()| line));
-        line.unwrap_or_else(|error| error.format(&mut definition).exit())
+        let mut command = parsing::customise(Self::command());
+        let matches = command.get_matches_mut();
+        Self::from_arg_matches(&matches).unwrap_or_else(|error| error.format(&mut command).exit())
     }
 
     /// Runs the rehearsal.
     ///
     /// # Errors
-    /// Fails for any other subcommand, if an option is invalid, or if the rehearsal cannot produce a report.
+    /// Fails if an option is invalid or the rehearsal cannot produce a report.
     pub async fn run(self) -> Result<Exit, Failure> {
-        let CliCommand::Rehearse { args, extras } = self.command else {
-            return Err(Failure::usage("this build offers only `rehearse`; rebuild with the default features"));
-        };
+        let OnlyRehearse(args, extras) = self.command;
         note(WITHOUT_AWS_NOTE);
         log_lines::begin(LogFormat::Text, log_lines::OF_COMMANDS)?;
         rehearse::execute(&args, &extras).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_rehearse_is_offered_and_it_accepts_every_strategy() {
+        let parse = |line: &[&str]| FirstLook::try_parse_from(["x"].iter().chain(line)).map(|line| line.command.1);
+        assert_ne!(parse(&["rehearse", "--strategy", "scavenge"]).unwrap(), parse(&["rehearse"]).unwrap());
+        assert_eq!(parse(&["start", "--help"]).unwrap_err().kind(), ErrorKind::InvalidSubcommand);
     }
 }

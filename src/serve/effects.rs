@@ -6,8 +6,7 @@ use crate::domain::ids::{InstanceType, NodeName};
 use crate::update::event::{Gate, NodeResult};
 use crate::update::state::{InHand, State, Step};
 use crate::views::gate::Override;
-use crate::views::operation::noun;
-use crate::views::operation::with_arguments;
+use crate::views::operation::{noun, with_arguments};
 
 /// The impact of a leader election, as measured on clusters with three voters.
 const ELECTION_IMPACT: &str = "writes pause for 1 to 2 s";

@@ -6,6 +6,7 @@ use serde::Serialize;
 
 pub use super::compat::{awaiting_its_turn, why};
 use super::current_node::{Condition, down_since};
+use super::old_streams::lacks_added_fields;
 use super::operation::noun;
 use super::trouble::ongoing_park;
 use super::{seconds_between, short_seconds};
@@ -190,9 +191,10 @@ fn illegal_history(state: &State) -> Option<Why> {
 }
 
 /// A rollback request outdates the remedy of an earlier park, except at a gate. If the update still needs attention,
-/// the worker parks it again with a new remedy.
+/// the worker parks it again with a new remedy. Older workers do not, so their remedy is kept.
 fn parked(park: &UpdateParked, state: &State, history: &History) -> Why {
-    let is_outdated = state.rollback_at > state.parked_at && history.update().parked_gate().is_none();
+    let is_renewed = history.update().parked_gate().is_none() && !lacks_added_fields(history);
+    let is_outdated = state.rollback_at > state.parked_at && is_renewed;
     if is_outdated { Why::new(&park.code, park.found.as_str()) } else { Why::of_parked(park) }
 }
 
@@ -420,6 +422,7 @@ fn ending(state: &State, operation: &Operation) -> Option<Why> {
 mod tests {
     use super::super::test_history::{self, HistoryBuilder};
     use super::*;
+    use crate::aggregate::{Entry, Extension, Spec};
     use crate::update::event::*;
     use crate::update::state::fold;
 
@@ -559,17 +562,20 @@ mod tests {
     }
 
     #[test]
-    fn a_requested_rollback_is_not_recommended_again() {
+    fn a_rollback_request_drops_the_remedy_unless_an_older_worker_wrote_it() {
         let mut builder = HistoryBuilder::planned();
         builder.select("esdb-2", Role::Follower).change("esdb-2");
-        let (code, found) = ("nodeSilent".to_owned(), "esdb-2 has not answered for 5 minutes".to_owned());
-        let remedy =
-            "look at the node's log; or give it its old type m6i.large back: esdb-rollout rollback ID".to_owned();
-        builder.push(UpdateParked { code, found, remedy });
-        assert!(of(&builder).line().ends_with("rollback ID"));
+        let (code, found) = ("nodeSilent".to_owned(), "esdb-2 has not answered".to_owned());
+        builder.push(UpdateParked { code, found, remedy: "read the log".into() });
+        assert_eq!(of(&builder).line(), "nodeSilent: esdb-2 has not answered; read the log");
         builder.push(RollbackRequested::default());
-        let shown = "nodeSilent: esdb-2 has not answered for 5 minutes; a rollback has been requested";
-        assert_eq!(of(&builder).line(), shown);
+        let noted = "nodeSilent: esdb-2 has not answered; a rollback has been requested";
+        assert_eq!(of(&builder).line(), format!("{noted}; read the log"));
+        let mut entries: Vec<Entry> = builder.history.iter().cloned().map(Entry::from_recorded).collect();
+        let accepted = serde_json::from_value(serde_json::json!({ "spec": Spec::default() })).unwrap();
+        entries[2].extension = Some(Extension::Accepted(accepted));
+        let history: History = entries.into_iter().collect();
+        assert_eq!(why_in(test_history::UPDATE, history.state(), &history, builder.now()).unwrap().line(), noted);
     }
 
     #[test]

@@ -7,8 +7,7 @@ use tokio::time::timeout;
 
 use super::Driver;
 use super::hooks_and_effects::RunningCommand;
-use crate::aggregate::ActiveFreeze;
-use crate::aggregate::{CommandJob, CommandReport, Polls, Query, ScavengePoll};
+use crate::aggregate::{ActiveFreeze, CommandJob, CommandReport, Polls, Query, ScavengePoll};
 use crate::domain::ids::{Address, NodeName};
 use crate::domain::time::Moment;
 use crate::freeze::{Freeze, read_freeze};

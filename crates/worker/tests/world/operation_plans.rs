@@ -216,7 +216,9 @@ async fn a_cancelled_task_stops_an_unresponsive_node_only_if_that_is_safe() {
         rig.world.with(|w| w.freeze(3));
         update.until("UpdateParked", 1).await;
         let checks = fold(&update.history().await).plan.unwrap().checks;
-        assert_eq!(checks.iter().any(|check| check.code == "recoveryStopUnsafe" && check.node.is_some()), is_spot);
+        let finding = checks.iter().find(|check| check.code == "recoveryStopUnsafe" && check.node.is_some());
+        let shown = finding.map(|check| (esdb_rollout_views::plan::node_label(check), check.found.contains("esdb-4")));
+        assert_eq!(shown, is_spot.then_some((None, true)), "{checks:?}");
         // The task counts as the node's one reboot until an operator retries.
         let retry = json!({ "answers": fold(&update.history().await).parked_at });
         update.append(Event::RetryRequested(serde_json::from_value(retry).unwrap()), 8).await;

@@ -515,7 +515,8 @@ fn assert_well_formed(found: &Assessment, what: &str) {
     for check in failed {
         let says = |text: &Option<String>| text.as_ref().is_some_and(|t| !t.is_empty());
         assert!(says(&check.wanted) && says(&check.remedy), "{what}: {check:?}");
-        if let Some(node) = check.node.as_ref().filter(|_| check.outcome == Some(CheckOutcome::Failed)) {
+        // A node that is named after its host also appears as an address.
+        if let Some(node) = check.node.as_ref().filter(|node| node.as_str().starts_with("esdb-")) {
             let is_labelled = esdb_rollout_views::plan::node_label(check).is_some();
             assert_ne!(check.found.contains(node.as_str()), is_labelled, "{what}: the node is named once: {check:?}");
         }

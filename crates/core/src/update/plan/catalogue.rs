@@ -329,7 +329,7 @@ pub const CATALOGUE: &[Check] = &[
          not in a placement group or on a Dedicated Host",
         "start the update without --hold-capacity, or set the instance's reservation preference to open if that is \
          the cause"]).only(HeldCapacity),
-    check(Theme::Instance, recovery::STOP_UNSAFE, Info, G, Node(recovery::stop_unsafe), [
+    check(Theme::Instance, recovery::STOP_UNSAFE, Info, 0, Node(recovery::stop_unsafe), [
         "recovery by stop and start is safe",
         "an instance that can be stopped and started as a last resort if its node does not rejoin",
         "no action now; the worker never stops this instance, so recover the node manually if it does not rejoin"]).only(Tasks),

@@ -71,7 +71,9 @@ pub(super) fn member_down(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Findi
 pub(super) fn not_caught_up(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
     match health(input, node.name) {
         Health::Ready => Finding::passed("in sync with the leader".into()),
-        Health::Unobserved(why) => input.after_grace_period(why, Finding::unknown),
+        Health::Unobserved(why) => {
+            input.after_grace_period(why, |_| Finding::unknown("the replication lag could not be measured".into()))
+        }
         Health::Lagging(why) => input.after_grace_period(why, Finding::failed),
         Health::Down(_) => Finding::NOT_APPLICABLE,
     }

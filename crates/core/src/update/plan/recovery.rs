@@ -16,7 +16,7 @@ pub(super) fn stop_unsafe(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Findi
     let skipped = CATALOGUE.iter().filter(|check| check.severity == Severity::Refuse && !check.applies.to(input.spec));
     let mut findings = skipped.filter(|check| check.applies.to_a_restart()).filter_map(|check| match check.find {
         Evaluation::Node(find) => Some(find(input, node)),
-        Evaluation::Cluster(find) => Some(find(input)),
+        Evaluation::Cluster(find) => Some(naming(node.name, find(input))),
         Evaluation::Changed(_) | Evaluation::Member(_) | Evaluation::Survey | Evaluation::External => None,
     });
     let first = findings.find_map(|finding| match finding.verdict {
@@ -25,6 +25,12 @@ pub(super) fn stop_unsafe(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Findi
         CheckVerdict::NotApplicable | CheckVerdict::Passed(_) | CheckVerdict::Warned(_) => None,
     });
     first.unwrap_or_else(|| Finding::passed("can be stopped and started".into()))
+}
+
+/// Adds the node to a failure of a cluster-wide check.
+fn naming(node: &NodeName, finding: Finding) -> Finding {
+    let CheckVerdict::Failed(found) = &finding.verdict else { return finding };
+    Finding::failed(format!("{node}: {found}"))
 }
 
 /// Whether the plan allows the node's instance to be stopped.

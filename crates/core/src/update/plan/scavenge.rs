@@ -19,7 +19,8 @@ pub(super) fn disk_space(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Findin
     let track = input.observed.watch.node(node.name);
     match track.and_then(|track| track.disk()) {
         None if track.is_none_or(|track| track.own(input.now).is_none()) => {
-            input.after_grace_period(format!("{} has not reported its database disk", node.name), Finding::unknown)
+            let pending = format!("{} has not reported its database disk", node.name);
+            input.after_grace_period(pending, |_| Finding::unknown(DISK_NOT_REPORTED.into()))
         }
         None => Finding::unknown(DISK_NOT_REPORTED.into()),
         Some(disk) if disk.available >= needed => Finding::passed(format!("at least {} free", gigabytes(needed))),
