@@ -118,7 +118,8 @@ async fn show_plan(
     let (submission, spec) = operation.request(&args.request, config)?;
     let cluster = plan::cluster_of(&submission, config)?;
     let fleet = fleet(cluster).await.map_err(|error| Failure::usage(error.message))?;
-    let own = OwnInstance::default().identify(&fleet).await;
+    let own = OwnInstance { configured: worker::own_instance_from_environment()?, ..OwnInstance::default() };
+    let own = own.identify(&fleet).await;
     let cluster = handle(cluster, fleet.running_on(own))?;
     let neighbours = neighbours(config, &submission.request.cluster);
     let typed: Vec<String> = std::env::args_os().map(|word| word.to_string_lossy().into_owned()).collect();

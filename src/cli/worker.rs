@@ -86,9 +86,18 @@ impl WorkerArgs {
     }
 }
 
+/// The value of `--own-instance` from the environment, for `plan`, which does not have that option.
+#[cfg(all(feature = "esdb", feature = "ec2"))]
+pub(super) fn own_instance_from_environment() -> Result<Option<InstanceId>, Failure> {
+    let value = std::env::var("ESDB_ROLLOUT_OWN_INSTANCE").unwrap_or_default();
+    let id = Some(crate::config::text::unquoted(&value)).filter(|id| !id.is_empty()).map(instance_id);
+    id.transpose().map_err(|problem| Failure::usage(format!("ESDB_ROLLOUT_OWN_INSTANCE: {problem}")))
+}
+
+/// EC2's ids are lower case. An id in another case would match no node, which would disable the check.
 fn instance_id(text: &str) -> Result<InstanceId, String> {
-    let id = Some(text).filter(|id| id.len() > 2 && id.starts_with("i-"));
-    id.map(InstanceId::from).ok_or_else(|| "expected an instance id, such as i-0123456789abcdef0".to_owned())
+    let id = Some(text.trim().to_ascii_lowercase()).filter(|id| id.len() > 2 && id.starts_with("i-"));
+    id.as_deref().map(InstanceId::from).ok_or_else(|| "expected an instance id, such as i-0123456789abcdef0".to_owned())
 }
 
 fn at_least_one(text: &str) -> Result<usize, String> {

@@ -96,6 +96,16 @@ fn failed_checks(plan: &Value) -> BTreeSet<(&str, &str, &str)> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_plan_refuses_to_stop_the_instance_that_the_environment_names() {
+    let fixture = Fixture::new().await;
+    let own = fixture.cluster.world.with(|w| w.instance_of(1).to_string()).to_uppercase();
+    let mut plan = fixture.command(&["plan", "--strategy", "restart", "--output", "json"]);
+    let output = plan.env("ESDB_ROLLOUT_OWN_INSTANCE", own).output().await.unwrap();
+    let plan: Value = serde_json::from_slice(&output.stdout).unwrap();
+    assert!(failed_checks(&plan).contains(&("ownMachine", "failed", "refuse")), "{plan}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_plan_is_shown_and_changes_nothing() {
     let mut fixture = Fixture::new().await;
     let (code, plan) = fixture.plan(&["--target-type", "r6i.large", "--strict"]).await;
