@@ -160,6 +160,11 @@ impl NodeTrack {
         self.disk_of(self.firsts.back()?.process)
     }
 
+    /// When the current process was first observed.
+    pub(crate) fn process_seen_at(&self) -> Option<Moment> {
+        self.firsts.back().map(|first| first.at)
+    }
+
     /// The latest query of the node's license.
     pub(crate) fn license(&self) -> Option<&LicensePoll> {
         self.license.as_ref()

@@ -116,6 +116,8 @@ impl ClusterAdmin for AlteredNodes {
         }
     }
     async fn disk(&self, n: &Address) -> Result<Option<Disk>, NodeError> {
+        // The disk arrives after everything else that a plan needs.
+        tokio::time::sleep(std::time::Duration::from_millis(1900)).await;
         self.inner.disk(n).await
     }
     async fn set_priority(&self, n: &Address, _: i32) -> Result<(), NodeError> {
@@ -632,6 +634,7 @@ async fn a_healthy_cluster_passes_and_each_check_reports_only_its_own_fault() {
     let reported: Vec<&str> =
         found.checks.iter().filter(|c| c.severity == Some(Severity::Info)).map(|c| &*c.code).collect();
     assert_eq!(reported, ["diskUnknown", "restartPolicy", "exposure"]);
+    assert!(found.checks.iter().all(|c| c.code != "diskUnknown" || c.node.is_none()), "{:?}", found.checks);
     let silent = Scenario { world: |w| w.hide_disk(3), ..Scenario::healthy() }.assess().await;
     let unreported = silent.checks.iter().find(|c| c.code == "diskUnknown" && c.outcome == Some(Unknown));
     let unreported = unreported.map(|c| (c.severity, c.found.as_str()));

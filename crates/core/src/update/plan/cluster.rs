@@ -1,6 +1,7 @@
 //! Preflight checks of the cluster: health, quorum, server versions and disks.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use super::check::{CheckInput, NodeInput};
 use super::finding::Finding;
@@ -12,6 +13,9 @@ use crate::domain::words::count;
 use crate::update::event::Role;
 use crate::update::limits::{RESTART_REST, SILENT_FOR};
 use crate::update::safety::recent_external_restart;
+
+/// How long a node that responds has to report its disk.
+const DISK_REPORTED_WITHIN: Duration = Duration::from_secs(5);
 
 pub(super) const DISK_NOT_REPORTED: &str = "the server does not report its database disk";
 
@@ -256,6 +260,15 @@ fn disk<'a>(input: &CheckInput<'a>, node: &NodeInput<'_>) -> Option<&'a Disk> {
     input.observed.watch.node(node.name)?.disk()
 }
 
+/// The finding for a node that responds, but has not reported its disk. The query follows its first gossip response.
+pub(super) fn disk_not_reported(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
+    let seen_at = input.observed.watch.node(node.name).and_then(|track| track.process_seen_at());
+    if seen_at.is_some_and(|at| input.now.since(at) <= DISK_REPORTED_WITHIN) {
+        return Finding::pending(format!("{} has not reported its database disk", node.name));
+    }
+    Finding::unknown(DISK_NOT_REPORTED.into())
+}
+
 pub(super) fn disk_nearly_full(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
     let Some(disk) = disk(input, node) else { return Finding::NOT_APPLICABLE };
     if disk.is_nearly_full() {
@@ -269,7 +282,7 @@ pub(super) fn disk_unknown(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Find
     let responds = input.observed.watch.node(node.name).is_some_and(|track| track.own(input.now).is_some());
     match disk(input, node) {
         Some(_) => Finding::passed("reported in /stats".into()),
-        None if responds => Finding::unknown(DISK_NOT_REPORTED.into()),
+        None if responds => disk_not_reported(input, node),
         None => Finding::NOT_APPLICABLE,
     }
 }

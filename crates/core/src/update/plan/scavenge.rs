@@ -1,7 +1,7 @@
 //! The preflight checks that apply only to a scavenge.
 
 use super::check::{CheckInput, NodeInput};
-use super::cluster::DISK_NOT_REPORTED;
+use super::cluster::{DISK_NOT_REPORTED, disk_not_reported};
 use super::finding::Finding;
 use crate::domain::disk::gigabytes;
 use crate::update::spec::Operation;
@@ -22,7 +22,7 @@ pub(super) fn disk_space(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Findin
             let pending = format!("{} has not reported its database disk", node.name);
             input.after_grace_period(pending, |_| Finding::unknown(DISK_NOT_REPORTED.into()))
         }
-        None => Finding::unknown(DISK_NOT_REPORTED.into()),
+        None => disk_not_reported(input, node),
         Some(disk) if disk.available >= needed => Finding::passed(format!("at least {} free", gigabytes(needed))),
         Some(disk) => Finding::failed(format!(
             "{} has {} left on {disk}, and the scavenge needs {}",
