@@ -650,6 +650,8 @@
         if (type === "WritesProbed") { return; }
         var waits = ["StepDelayed", "CommandRefused", "WorkerAssigned", "UpdateParked", "CapacityRequested", "CapacityReleaseRequested"];
         if (waits.indexOf(type) < 0) { s.delayed = null; s.parked = null; }
+        // Capacity for the next node is reserved only after any intentional delay has ended.
+        if (type === "CapacityRequested" && !s.inHand && s.delayed && ["windowClosed", "dwelling", "frozen"].indexOf(s.delayed.reason) >= 0) { s.delayed = null; }
         if (/^Capacity/.test(type)) { return; }
         if (has(WHOLE, type)) { WHOLE[type](s, body, at); return; }
         if (type === "ForeignChangeSeen" && !s.inHand) {

@@ -142,8 +142,11 @@ pub fn waits(update: UpdateId, history: &History, now: Timestamp) -> Vec<Wait> {
         state.evolve(recorded);
         let found = wait(update, &state, recorded.at);
         let open = waits.last_mut().filter(|wait| !wait.is_over);
+        // Each freeze is recorded once, and replaces the previous one.
+        let is_new_freeze = matches!(&recorded.body, Body::Event(event) if matches!(&**event, Event::StepDelayed(e) if e.reason == FROZEN));
         if let (Some(open), Some((kind, code, _))) = (&open, &found)
             && (open.kind, &open.code) == (*kind, code)
+            && !(is_new_freeze && *kind == WaitKind::Frozen)
         {
             continue;
         }

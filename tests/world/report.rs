@@ -179,6 +179,22 @@ fn history_rows_leave_tag_values_and_byte_counts_to_the_json_output() {
 }
 
 #[test]
+fn each_freeze_is_reported_and_ends_when_capacity_is_reserved() {
+    let mut events = recorded("restart-with-capacity");
+    let requested = positions(&events, "CapacityRequested")[0];
+    events.truncate(requested + 1);
+    let delay = |detail: &str| {
+        let data = json!({ "step": "between nodes", "reason": "frozen", "detail": detail });
+        json!({ "type": "StepDelayed", "data": data, "metadata": events[requested]["metadata"] })
+    };
+    let delays = [delay("ann froze prod"), delay("bob froze prod")];
+    events.splice(requested..requested, delays);
+    let text = read(&report(&events));
+    assert!(["ann", "bob"].iter().all(|by| text.contains(&format!("Change freeze: {by} froze prod"))), "{text}");
+    assert!(text.contains("Waiting: selecting the next node"), "{text}");
+}
+
+#[test]
 fn history_shows_whether_a_declared_restart_is_pending() {
     let mut events = recorded("command-with-hooks");
     let ended = positions(&events, "TaskEnded")[0];

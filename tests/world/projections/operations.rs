@@ -78,6 +78,7 @@ pub async fn generate(name: &str) -> Vec<Record> {
     let mut data = match name {
         "command-with-hooks" => json!({ "strategy": "Command", "run": { "command": "patch" } }),
         "scavenge-with-probe" => json!({ "strategy": "ScavengeWithProbe", "scavenge": { "throttlePercent": 25 } }),
+        "restart-with-capacity" => json!({ "strategy": "Ec2InstanceRestartWithCapacity", "dwellSeconds": 30 }),
         _ => json!({ "strategy": "Ec2InstanceRestartWithCapacity" }),
     };
     (data["cluster"], data["nodes"]) = (json!("prod"), json!(["esdb-4", "esdb-1"]));

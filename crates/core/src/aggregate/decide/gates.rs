@@ -89,7 +89,7 @@ impl Deciding<'_> {
         let ready_at = self.signals.next_node_ready_at.map_or(held_since, |at| at.max(held_since));
         let is_stale = !gates.reached(GateName::Capacity) && self.now.since(ready_at) > PREPARED_FOR;
         // `stands_still` counts only if no node is proposed, because the `windowClosed` delay is not cleared when the
-        // window opens. It stays recorded until a node is selected.
+        // window opens. It can stay recorded until a node is selected.
         let is_halted = gates.node.is_none() && self.state.stands_still() || gates.is_frozen();
         is_stale || is_halted || gates.node.is_some_and(|next| next != node)
     }

@@ -1,6 +1,7 @@
 //! Applies the next event to the state of an update.
 
 use super::super::event::*;
+use super::facts::is_intentional;
 use super::{ADDED_TYPES, Body, End, Recorded, State, node_of};
 use crate::domain::ids::Revision;
 use crate::domain::time::Moment;
@@ -140,6 +141,10 @@ impl State {
             Event::UpdateResumed(_) => self.resume()?,
             Event::UpdateParked(e) => (self.parked, self.parked_at) = (Some(e.clone()), Some(recorded.revision)),
             Event::ForeignChangeSeen(e) if self.in_hand.is_none() => self.external_change_between_nodes(e)?,
+            // Capacity for the next node is reserved only after any intentional delay has ended.
+            Event::CapacityRequested(_) if self.in_hand.is_none() => {
+                _ = self.delayed.take_if(|delay| is_intentional(delay))
+            }
             // `aggregate` folds these.
             Event::CapacityRequested(_)
             | Event::CapacityReleaseRequested(_)

@@ -81,7 +81,7 @@ impl State {
     /// Records a delay. Consecutive delays share one start time, even if their reasons differ. A closed window, the
     /// delay between nodes and a change freeze are intentional, so they reset that time.
     pub(super) fn delay(&mut self, e: &StepDelayed, seen: Moment) {
-        let holds_up = |delay: &StepDelayed| ![WINDOW_CLOSED, DWELLING, FROZEN].contains(&delay.reason.as_str());
+        let holds_up = |delay: &StepDelayed| !is_intentional(delay);
         let waited_before = holds_up(e) && self.delayed.as_ref().is_some_and(holds_up);
         self.delayed_seen = self.delayed_seen.filter(|_| waited_before).or(Some(seen));
         self.delayed = Some(e.clone());
@@ -198,4 +198,9 @@ impl State {
         self.acknowledge_by_final_event(&["CancelRequested", "RollbackRequested"]);
         Ok(())
     }
+}
+
+/// Whether an operator asked for this delay: a maintenance window, a delay between nodes or a change freeze.
+pub(super) fn is_intentional(delay: &StepDelayed) -> bool {
+    [WINDOW_CLOSED, DWELLING, FROZEN].contains(&delay.reason.as_str())
 }
