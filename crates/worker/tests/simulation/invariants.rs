@@ -1050,11 +1050,6 @@ impl Checker {
         let Some(n) = target else {
             return self.violation("S5", now, format!("{call}: not a node of this cluster"));
         };
-        if let Call::StopInstance { .. } | Call::RebootInstance { .. } = call
-            && self.runs_on.get(&me) == Some(&n)
-        {
-            self.violation("S9", now, format!("{call}: {} runs on it", who(me)));
-        }
         let Some(update) = self.active else {
             return self.violation("S4", now, format!("{call}: no update is active"));
         };
@@ -1088,6 +1083,11 @@ impl Checker {
         let is_task = history.iter().rev().find(|e| e.is_intent()).is_some_and(|e| e.kind == "TaskStarted");
         if is_task && operation(&history) == "Scavenge" && matches!(call, Call::RebootInstance { .. }) {
             return self.starts_scavenge(now, me, n);
+        }
+        if let Call::StopInstance { .. } | Call::RebootInstance { .. } = call
+            && self.runs_on.get(&me) == Some(&n)
+        {
+            self.violation("S9", now, format!("{call}: {} runs on it", who(me)));
         }
         let stop = match call {
             Call::RebootInstance { instance } if is_task => Some(Call::StopInstance { instance: instance.clone() }),
