@@ -137,7 +137,10 @@ const roles = { Leader: 'leader', Follower: 'follower', ReadOnlyReplica: 'read-o
 const plain = type => capitalize(type.replace(/([a-z])([A-Z])/g, '$1 $2').toLowerCase());
 
 /** Renders a message. Its only markup is a pair of backticks around code. */
-const withCode = text => text.split(/`([^`]*)`/).map((part, index) => index % 2 === 1 ? el('code', {}, part) : part);
+const withCode = (text, code = /`([^`]*)`/) => text.split(code).map((part, index) => index % 2 === 1 ? el('code', {}, part) : part);
+
+/** Renders a request. It has at most one piece of code: a command, whose arguments may contain backticks. */
+const renderRequest = what => withCode(what, /`(.*)`/s);
 
 /** A command, ready to be copied. */
 function copyable(command) {
@@ -301,7 +304,7 @@ function about(update, isPast) {
   const end = ended.includes(update.verdict) && `${isPast ? 'This update' : 'The last update'} ${was}${became(update)} after ${took(update.seconds)}. `;
   const why = update.why ? `: “${update.why}”.` : '.';
   const worker = !end && update.worker && ` Running on worker ${update.worker}.`;
-  return [end, ...withCode(capitalize(update.what)), `, requested by ${update.by ?? 'an unknown user'}`, update.requestedAt && ' on ', update.requestedAt && clock(update.requestedAt, true), why, worker].filter(Boolean);
+  return [end, ...renderRequest(capitalize(update.what)), `, requested by ${update.by ?? 'an unknown user'}`, update.requestedAt && ' on ', update.requestedAt && clock(update.requestedAt, true), why, worker].filter(Boolean);
 }
 
 /** The newest request of a cluster, where it was refused: whoever asked may not have heard of it. */
@@ -309,7 +312,7 @@ function refusal([last], current) {
   if (last?.verdict !== 'rejected' || last.update === current) return [];
   const found = (last.reasons ?? []).map(reason => reason.found).join('; ');
   return [
-    el('p', {}, 'The last request (', withCode(last.what), `, by ${last.by ?? 'an unknown user'}) was rejected on `,
+    el('p', {}, 'The last request (', renderRequest(last.what), `, by ${last.by ?? 'an unknown user'}) was rejected on `,
       clock(last.requestedAt, true), `: ${found}. `, el('a', { href: `#${encodeURIComponent(last.cluster)}/${last.update}` }, 'Details')),
     el('p', {}, 'To submit it again:'),
     copyable(`esdb-rollout retry ${last.update.slice(0, 8)}`),
@@ -478,7 +481,7 @@ function showPast(cluster, updates, current) {
     return el('li', {}, el('a', { href: `#${encodeURIComponent(cluster.name)}/${update.update}`, 'aria-current': update.update === current && 'true' },
       update.requestedAt ? clock(update.requestedAt, true) : el('span'),
       el('span', { class: isDown && 'alarm' }, isDown ? `${update.standing}, node down` : update.warnings ? `${update.standing}, ${plural(update.warnings.length, 'warning')}` : update.standing),
-      el('span', { class: 'what' }, withCode(update.what), el('span', { class: 'soft' }, [update.by && ` by ${update.by}`, update.why && `: ${update.why}`])),
+      el('span', { class: 'what' }, renderRequest(update.what), el('span', { class: 'soft' }, [update.by && ` by ${update.by}`, update.why && `: ${update.why}`])),
       el('span', { class: 'took soft' }, took(update.seconds))));
   }));
 }
