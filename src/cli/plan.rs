@@ -57,8 +57,8 @@ digest, voters, spec (operation, holdCapacity, probe), nodeSteps[], hooks (befor
 steps[] (node, role, instance, address, zone, fromType, toType, elections, outOfServiceSeconds, already),
 elections, exposureSeconds, reasons[] (code, found, wanted, remedy), checks[] (code, found, outcome: passed,
 failed or unknown, severity: refuse, warn or info, node, message: the finding with its node, wanted, remedy, waivedBy,
-why, until) and sizes[] (node, load, memoryBytes, diskFreeBytes, diskBytes, and the current and target types as now and then: type, vcpus,
-memoryBytes, burstable). Unknown values are null or absent.
+why, until) and sizes[] (node, load, memoryBytes, diskFreeBytes, diskBytes, and the current and target types as now and
+then: type, vcpus, memoryBytes, burstable). Unknown values are null or absent.
 
 Exit codes:
   0  ready, with or without warnings

@@ -234,11 +234,15 @@ async fn subscription_has_no_gaps_or_duplicates_across_leader_changes() {
         .subscribe(StartFrom::After(store.log.end_of_log().await.unwrap().unwrap()), &["clusterUpdate-"])
         .await;
     // The killed leader may still be starting.
-    let mut first = timeout(Duration::from_secs(10), tail.recv()).await.unwrap();
-    while let Some(Feed::Reconnecting(_)) = first {
-        first = timeout(Duration::from_secs(10), tail.recv()).await.unwrap();
-    }
-    assert_eq!(first, Some(Feed::CaughtUp));
+    let connected = async {
+        loop {
+            match tail.recv().await {
+                Some(Feed::Reconnecting(_)) => {}
+                other => break other,
+            }
+        }
+    };
+    assert_eq!(timeout(Duration::from_secs(10), connected).await.unwrap(), Some(Feed::CaughtUp));
     store.persist(&s, after(6), event(7)).await;
     assert_eq!(next_event(&mut tail).await, 7);
     assert_eq!(next_event(&mut feed).await, 7);

@@ -136,11 +136,13 @@ const plural = (count, word) => `${count} ${word}${count === 1 ? '' : 's'}`;
 const roles = { Leader: 'leader', Follower: 'follower', ReadOnlyReplica: 'read-only replica', ResigningLeader: 'resigning leader' };
 const plain = type => capitalize(type.replace(/([a-z])([A-Z])/g, '$1 $2').toLowerCase());
 
-/** Renders a message. Its only markup is a pair of backticks around code. */
-const withCode = (text, code = /`([^`]*)`/) => text.split(code).map((part, index) => index % 2 === 1 ? el('code', {}, part) : part);
+/** Splits a message at its only markup, a pair of backticks around code. Odd indexes are code. */
+const splitCode = text => text.split(/`([^`]*)`/);
+
+const withCode = parts => parts.map((part, index) => index % 2 === 1 ? el('code', {}, part) : part);
 
 /** Renders a request. It has at most one piece of code: a command, whose arguments may contain backticks. */
-const renderRequest = what => withCode(what, /`(.*)`/s);
+const renderRequest = what => withCode(what.split(/`(.*)`/s));
 
 /** A command, ready to be copied. */
 function copyable(command) {
@@ -153,14 +155,13 @@ function copyable(command) {
   return el('div', { class: 'command' }, el('code', {}, command), navigator.clipboard && copy);
 }
 
-/** Renders a remedy. Its only markup is a pair of backticks around code. Code with arguments is a command, and the first one can be copied. */
+/** Renders a remedy. Code with arguments is a command, and the first one can be copied. */
 function remedy(text) {
-  // Odd indexes are code.
-  const parts = sentence(text).split(/`([^`]*)`/);
+  const parts = splitCode(sentence(text));
   const at = parts.findIndex((part, index) => index % 2 === 1 && part.includes(' '));
   const isLast = at === parts.length - 2 && parts.at(-1) === '.';
   const shown = isLast ? parts.slice(0, at) : parts;
-  return [el('p', {}, ...shown.map((part, index) => index % 2 === 1 ? el('code', {}, part) : part)), ...at > 0 ? [copyable(parts[at])] : []];
+  return [el('p', {}, withCode(shown)), ...at > 0 ? [copyable(parts[at])] : []];
 }
 
 const ended = ['completed', 'failed', 'cancelled', 'rejected'];
@@ -554,7 +555,7 @@ function render(seen, cluster, update, isPast) {
   $('cluster').textContent = cluster.name;
   if ($('title').textContent !== said.title) $('title').textContent = said.title;
   show('failure', update?.taskFailure ?? null, failure);
-  show('warnings', warnings(update), texts => texts.map(text => el('p', {}, el('strong', {}, 'Warning: '), withCode(`${text}.`))));
+  show('warnings', warnings(update), texts => texts.map(text => el('p', {}, el('strong', {}, 'Warning: '), withCode(splitCode(`${text}.`)))));
   show('lead', lead(cluster, update, isPast, said), text => [text].filter(Boolean));
   show('remedy', remedies(update, said, offered, seen.you), items => items.flatMap(({ text, fix }) => [...text ? [el('p', {}, sentence(text))] : [], ...fix ? remedy(fix) : []]));
   show('about', [update?.update, update?.verdict, update?.worker, isPast], () => about(update, isPast));
