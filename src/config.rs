@@ -18,6 +18,7 @@ use crate::domain::ids::{Address, ClusterName, InstanceId, NodeName, WorkerName}
 pub(crate) mod address;
 mod auto_scaling;
 pub mod capacity;
+pub(crate) mod cluster_dns;
 pub mod commands;
 mod compat;
 mod hooks;
@@ -285,7 +286,7 @@ impl fmt::Debug for Overrides {
     }
 }
 
-fn apply_overrides(config: &mut Config, overrides: &Overrides) -> Result<(), ConfigError> {
+pub(crate) fn apply_overrides(config: &mut Config, overrides: &Overrides) -> Result<(), ConfigError> {
     if let Some(connection) = overrides.store.as_deref().map(text::unquoted).filter(|text| !text.is_empty()) {
         // Keep the configured CA and credentials, because most overrides are another route to the same store.
         let (ca_file, login, max_concurrent_updates) = config
@@ -340,6 +341,7 @@ fn clusters(
     reader: &mut ConfigReader,
     section: Option<Section>,
     group_access: &mut BTreeMap<ClusterName, GroupAccess>,
+    dns_names: &mut BTreeMap<ClusterName, String>,
 ) -> (BTreeMap<ClusterName, Cluster>, BTreeMap<ClusterName, commands::Hooks>, capacity::Places) {
     let (mut clusters, mut hooks, mut places) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
     for (name, mut section) in section.map(|s| s.tables(reader)).unwrap_or_default() {
@@ -354,6 +356,7 @@ fn clusters(
         hooks.insert(ClusterName(name.clone()), hooks::read(reader, &mut section));
         places.insert(ClusterName(name.clone()), capacity::places(reader, &mut section));
         group_access.insert(ClusterName(name.clone()), auto_scaling::group_access(reader, &mut section));
+        dns_names.extend(cluster_dns::read(reader, &mut section).map(|dns| (ClusterName(name.clone()), dns)));
         let cluster = cluster(reader, section);
         clusters.insert(ClusterName(name), cluster);
     }

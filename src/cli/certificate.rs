@@ -2,13 +2,32 @@
 
 use std::net::IpAddr;
 
+use futures::future::join_all;
 use jiff::Timestamp;
 use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
 use x509_parser::pem::Pem;
 
 use crate::domain::ids::Address;
-use crate::esdb::{CertificateRejection, Transport};
+use crate::esdb::{CertificateRejection, ClientConfigError, ConnectionString, StoreConfig, Transport, TransportProbe};
+
+/// The remedy for an event store whose certificates do not cover its addresses.
+pub(super) const STORE_NAME_REMEDY: &str = "the event store's client checks only the address that it calls, so use \
+                                            names that the certificates cover, and make the nodes advertise them \
+                                            (AdvertiseHostToClientAs); or choose another event store; or add \
+                                            tlsVerifyCert=false to the store's connection string";
+
+/// The limit of a cluster whose certificates are valid only through its DNS name.
+pub(super) const PROBE_CANNOT_CONNECT: &str = "the write probe (--probe, --max-write-gap) cannot connect until the \
+                                               nodes advertise names that their certificates cover \
+                                               (AdvertiseHostToClientAs), and `seeds` lists those names";
+
+/// The remedies that depend on which nodes are called, and on where the user specifies their settings.
+#[derive(Clone, Copy)]
+pub(super) struct Remedies<'a> {
+    pub unknown_issuer: &'a str,
+    pub wrong_name: &'a str,
+}
 
 /// The fields of a certificate that messages show.
 #[derive(Clone, Debug)]
@@ -64,21 +83,22 @@ pub(super) fn date(time: Timestamp) -> String {
 }
 
 /// Explains why a node's certificate is rejected, with the remedy. Returns `None` if it is not rejected.
-///
-/// `set_ca` is the remedy for an unknown issuer, which depends on where the user specifies the CA.
-pub(super) fn explain_rejection(node: &Address, transport: &Transport, set_ca: &str) -> Option<(String, String)> {
+pub(super) fn explain_rejection(
+    node: &Address,
+    transport: &Transport,
+    remedies: Remedies<'_>,
+) -> Option<(String, String)> {
     let (problem, remedy) = match (transport.rejection.as_ref()?, Certificate::of_node(transport)) {
         (CertificateRejection::UnknownIssuer, certificate) => {
             let issuer = certificate.map(|found| format!(" (issuer: {})", found.issuer)).unwrap_or_default();
-            (format!("is not signed by a trusted CA{issuer}"), set_ca)
+            (format!("is not signed by a trusted CA{issuer}"), remedies.unknown_issuer)
         }
         (CertificateRejection::WrongName, Some(Certificate { names, .. })) if names.is_empty() => {
             ("has no subject alternative name".to_owned(), "reissue it with the node's host name or IP address")
         }
-        (CertificateRejection::WrongName, Some(Certificate { names, .. })) => (
-            format!("is valid only for {}", names.join(", ")),
-            "address the node by one of those names, or reissue the certificate",
-        ),
+        (CertificateRejection::WrongName, Some(Certificate { names, .. })) => {
+            (format!("is valid only for {}", names.join(", ")), remedies.wrong_name)
+        }
         (CertificateRejection::OutsideValidity, Some(Certificate { not_before, not_after, .. })) => (
             format!("is valid only from {} to {}", date(not_before), date(not_after)),
             "renew the certificate and any intermediate certificate, or correct this machine's clock",
@@ -87,4 +107,23 @@ pub(super) fn explain_rejection(node: &Address, transport: &Transport, set_ca: &
         _ => ("is invalid".to_owned(), "reissue the certificate"),
     };
     Some((format!("the certificate of {node} {problem}"), remedy.to_owned()))
+}
+
+/// Explains why the event store's client would reject a voter at the address that the voter advertises. Returns `None`
+/// if it would reject none of those that respond.
+///
+/// # Errors
+/// Fails if the connection string or the CA file is unusable.
+pub(super) async fn rejected_store_voter(
+    store: &StoreConfig,
+    remedies: Remedies<'_>,
+) -> Result<Option<(String, String)>, ClientConfigError> {
+    let connection = ConnectionString::parse(&store.connection)?;
+    if !(connection.tls() && connection.verifies_certificates()) {
+        return Ok(None);
+    }
+    let probe = TransportProbe::new(store.ca_file.as_deref().or(connection.ca_file()))?;
+    let voters = store.advertised_voters().await?;
+    let responses = join_all(voters.iter().map(|voter| probe.detect(voter))).await;
+    Ok(voters.iter().zip(responses).find_map(|(voter, response)| explain_rejection(voter, &response.ok()?, remedies)))
 }

@@ -125,7 +125,8 @@ pub(super) async fn run(args: &PolicyArgs, settings: &Settings) -> Result<Exit, 
         let mut all = Vec::new();
         for (name, cluster) in clusters {
             let features = args.features(cluster, settings.group_access.get(name).copied().unwrap_or_default());
-            all.push(access(args, name, cluster, features).await.map_err(|e| e.during(format!("cluster {name}")))?);
+            let access = access(args, name, cluster, settings.cluster_dns(name), features).await;
+            all.push(access.map_err(|e| e.during(format!("cluster {name}")))?);
         }
         for role in roles {
             note(&plain(&format!("attach this policy to {role}; `policy --assume-roles` prints the worker's own")));
@@ -157,6 +158,7 @@ async fn access(
     args: &PolicyArgs,
     name: &ClusterName,
     cluster: &Cluster,
+    cluster_dns: Option<&str>,
     features: BTreeSet<Feature>,
 ) -> Result<ClusterAccess, Failure> {
     let fleet = wire::fleet(cluster).await.map_err(|error| Failure::usage(error.message))?;
@@ -170,7 +172,7 @@ async fn access(
         let instance_types = BTreeSet::new();
         return Ok(ClusterAccess { features, region, account, instances, groups, instance_types, keys });
     }
-    let members = discover(name, cluster, &fleet).await?;
+    let members = discover(name, cluster, cluster_dns, &fleet).await?;
     let ids: BTreeSet<InstanceId> = members.iter().map(|instance| instance.id.clone()).collect();
     let first = ids.first().ok_or_else(|| Failure::refused(format!("no instance was found; {WITHOUT_DISCOVERY}")))?;
     let account = fleet.account_of(first).await.map_err(Failure::unreachable)?;
@@ -200,8 +202,13 @@ async fn access(
 }
 
 /// Finds the instances of a cluster's members, as a worker would.
-async fn discover(name: &ClusterName, cluster: &Cluster, fleet: &Ec2Fleet) -> Result<Vec<Instance>, Failure> {
-    let found = survey_members(&wire::handle(cluster, fleet.clone())?, &Neighbours::new()).await;
+async fn discover(
+    name: &ClusterName,
+    cluster: &Cluster,
+    cluster_dns: Option<&str>,
+    fleet: &Ec2Fleet,
+) -> Result<Vec<Instance>, Failure> {
+    let found = survey_members(&wire::handle(cluster, cluster_dns, fleet.clone())?, &Neighbours::new()).await;
     if let Some(reason) = found.reasons.first() {
         return Err(Failure::refused(format!("{}; {}; or, {WITHOUT_DISCOVERY}", reason.found, reason.remedy)));
     }

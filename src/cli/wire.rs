@@ -8,8 +8,9 @@ use tokio::sync::OnceCell;
 
 use crate::app::validation::KnownCommands;
 use crate::cli::apply::notice::Expiry;
+use crate::cli::certificate::PROBE_CANNOT_CONNECT;
 use crate::cli::command_line::{CliCommand, CommandLine};
-pub use crate::cli::compat::entry_points::{run_cli as run, run_today};
+pub use crate::cli::compat::entry_points::{assemble, run_cli as run, run_today};
 use crate::cli::failure::Failure;
 use crate::cli::worker::LogFormat;
 use crate::cli::{
@@ -120,7 +121,11 @@ async fn show_plan(
     let fleet = fleet(cluster).await.map_err(|error| Failure::usage(error.message))?;
     let own = OwnInstance { configured: worker::own_instance_from_environment()?, ..OwnInstance::default() };
     let own = own.identify(&fleet).await;
-    let cluster = handle(cluster, fleet.running_on(own))?;
+    let cluster_dns = settings.cluster_dns(&submission.request.cluster);
+    if cluster.tls && cluster_dns.is_some() && spec.probe.is_some() {
+        note(&format!("warning: if a node's certificate covers only `cluster_dns`, {PROBE_CANNOT_CONNECT}"));
+    }
+    let cluster = handle(cluster, cluster_dns, fleet.running_on(own))?;
     let neighbours = neighbours(config, &submission.request.cluster);
     let typed: Vec<String> = std::env::args_os().map(|word| word.to_string_lossy().into_owned()).collect();
     let context = plan::PlanContext {
@@ -147,7 +152,7 @@ async fn run_worker(
     let config = &settings.config;
     let served = serve.access().map_err(Failure::usage)?;
     let commands = Arc::new(Configured { clients: clients(config)?, ..Configured::of(settings) });
-    let mut worker = assemble(config, args, clock).await?;
+    let mut worker = build_worker(settings, args, clock).await?;
     if let Some((listen, access)) = served {
         worker = crate::serve::beside_with(worker, config, KnownCommands::of_worker(settings), listen, access);
     }
@@ -176,7 +181,7 @@ async fn run_apply(args: &apply::ApplyArgs, settings: &Settings, clock: SystemCl
         log_format: LogFormat::Text,
     };
     let commands = Arc::new(Configured { clients: clients(config)?, ..Configured::of(settings) });
-    let worker = assemble(config, &worker_args, clock).await?;
+    let worker = build_worker(settings, &worker_args, clock).await?;
     // The heartbeat URL monitors standing workers. If `apply` pinged it, the monitor would not notice that those
     // workers are down.
     let template = Notifier { heartbeat: None, ..notifier(settings.notify.clone(), &worker)? };
@@ -228,7 +233,7 @@ pub(super) fn credentials(login: Option<&LoginSource>) -> Result<Option<Credenti
     Ok(login.map(|l| Credentials::new(l.user, l.password)))
 }
 
-fn store_config(config: &Config, connection_name: &str) -> Result<StoreConfig, Failure> {
+pub(super) fn store_config(config: &Config, connection_name: &str) -> Result<StoreConfig, Failure> {
     let Some(store) = &config.store else {
         return Err(Failure::usage(
             "no event store is configured; write a configuration with `esdb-rollout setup ADDRESS`, add [store] with \
@@ -280,7 +285,12 @@ fn store_projections(config: &Config) -> Result<Projections, Failure> {
 }
 
 /// Builds a worker that manages every configured cluster.
-pub async fn assemble(config: &Config, args: &worker::WorkerArgs, clock: SystemClock) -> Result<Worker, Failure> {
+pub(super) async fn build_worker(
+    settings: &Settings,
+    args: &worker::WorkerArgs,
+    clock: SystemClock,
+) -> Result<Worker, Failure> {
+    let config = &settings.config;
     let (name, limits) = (args.worker_name(), args.limits(config));
     if config.clusters.is_empty() {
         return Err(Failure::usage(
@@ -300,7 +310,8 @@ pub async fn assemble(config: &Config, args: &worker::WorkerArgs, clock: SystemC
         // may have left a node down.
         tokio::spawn(warn_if_denied(cluster.clone(), fleet.clone()));
         let own = own.identify(&fleet).await;
-        clusters.insert(cluster.clone(), handle(configured, fleet.running_on(own)).map_err(during)?);
+        let handle = handle(configured, settings.cluster_dns(cluster), fleet.running_on(own));
+        clusters.insert(cluster.clone(), handle.map_err(during)?);
     }
     let writer = Writer { worker: name, incarnation: Incarnation(fresh_id()) };
     let clusters: Arc<BTreeMap<ClusterName, ClusterHandle>> = Arc::new(clusters);
@@ -395,13 +406,10 @@ pub(super) fn neighbours(config: &Config, of: &ClusterName) -> Neighbours {
     others.map(|(name, cluster)| (name.clone(), addresses(cluster))).collect()
 }
 
-pub(super) fn handle(cluster: &Cluster, fleet: Ec2Fleet) -> Result<ClusterHandle, Failure> {
-    let admin = HttpAdmin::new(AdminConfig {
-        tls: cluster.tls,
-        ca_file: cluster.ca_file.clone(),
-        credentials: credentials(cluster.login.as_ref())?,
-    })
-    .map_err(Failure::usage)?;
+pub(super) fn handle(cluster: &Cluster, cluster_dns: Option<&str>, fleet: Ec2Fleet) -> Result<ClusterHandle, Failure> {
+    let credentials = credentials(cluster.login.as_ref())?;
+    let config = AdminConfig { tls: cluster.tls, ca_file: cluster.ca_file.clone(), credentials };
+    let admin = HttpAdmin::with_cluster_dns(config, cluster_dns).map_err(Failure::usage)?;
     let map = |(name, node): (&_, &crate::config::Node)| {
         let (instance, address) = (node.instance.clone(), node.address.clone());
         (Clone::clone(name), NodeMapping { instance, address, address_translated: node.address_translated })

@@ -31,6 +31,12 @@ pub(crate) struct Settings {
     pub places: Places,
     /// `auto_scaling_groups` of each cluster.
     pub group_access: BTreeMap<ClusterName, GroupAccess>,
+    /// `cluster_dns` of each cluster that has one.
+    #[cfg_attr(
+        not(all(feature = "esdb", feature = "ec2")),
+        allow(dead_code, reason = "only the full program reads it")
+    )]
+    pub cluster_dns: BTreeMap<ClusterName, String>,
     /// `standing_worker`: whether a worker is expected to run as a service.
     #[cfg_attr(
         not(all(feature = "esdb", feature = "ec2")),
@@ -48,6 +54,7 @@ impl Default for Settings {
             hooks: BTreeMap::new(),
             places: Places::new(),
             group_access: BTreeMap::new(),
+            cluster_dns: BTreeMap::new(),
             standing_worker: true,
         }
     }
@@ -70,6 +77,12 @@ impl Settings {
         };
         apply_overrides(&mut settings.config, overrides)?;
         Ok(settings)
+    }
+
+    /// The name that the certificates of a cluster's nodes may cover instead of their addresses.
+    #[cfg(all(feature = "esdb", feature = "ec2"))]
+    pub fn cluster_dns(&self, cluster: &ClusterName) -> Option<&str> {
+        self.cluster_dns.get(cluster).map(String::as_str)
     }
 
     /// Parses the bytes of a configuration file, in any supported encoding.
@@ -98,8 +111,8 @@ impl Settings {
         let mut root = reader.section(String::new(), table);
         let store = root.table(&mut reader, "store").and_then(|section| store(&mut reader, section));
         let section = root.table(&mut reader, "clusters");
-        let mut group_access = BTreeMap::new();
-        let (clusters, hooks, places) = clusters(&mut reader, section, &mut group_access);
+        let (mut group_access, mut cluster_dns) = (BTreeMap::new(), BTreeMap::new());
+        let (clusters, hooks, places) = clusters(&mut reader, section, &mut group_access, &mut cluster_dns);
         let names = clusters.keys().cloned().collect();
         let notify = notify::read(&mut reader, &mut root, &names);
         let commands = commands::read(&mut reader, &mut root, &names);
@@ -112,6 +125,6 @@ impl Settings {
             return Err(ConfigError { problems: reader.problems });
         }
         let config = Config { file: Some(file.to_owned()), store, clusters };
-        Ok(Self { config, notify, commands, hooks, places, group_access, standing_worker })
+        Ok(Self { config, notify, commands, hooks, places, group_access, cluster_dns, standing_worker })
     }
 }

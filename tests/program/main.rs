@@ -5,6 +5,7 @@ mod apply;
 mod cli_plan;
 mod cli_secure;
 mod cli_store;
+mod cluster_name;
 mod ec2_api;
 mod fleet;
 mod moto;

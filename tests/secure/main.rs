@@ -281,9 +281,9 @@ async fn an_untrusted_certificate_is_reported_and_no_request_is_sent() {
     CapturedLog::capture();
     let stream = StreamName::from("clusterUpdate-x");
     let other = Secure::start(&["127.0.0.1"]).await;
-    for (names, ca, found) in [
-        (["127.0.0.1"].as_slice(), Some(other.ca()), "invalid peer certificate"),
-        (["127.9.9.9", "esdb.example"].as_slice(), None, "certificate not valid for name"),
+    for (names, ca, found, remedy) in [
+        (["127.0.0.1"].as_slice(), Some(other.ca()), "invalid peer certificate", "ca_file"),
+        (["127.9.9.9", "esdb.example"].as_slice(), None, "certificate not valid for name", "AdvertiseHostToClientAs"),
     ] {
         let secure = Secure::start(names).await;
         let ca = ca.unwrap_or_else(|| secure.ca());
@@ -304,11 +304,11 @@ async fn an_untrusted_certificate_is_reported_and_no_request_is_sent() {
         let log = secure.store(ca, ops);
         let error = log.read_last(&stream).await.unwrap_err();
         assert!(matches!(error, ReadError::Unavailable { .. }), "{error}");
-        assert!(error.to_string().contains(found) && error.to_string().contains("ca_file"), "{error}");
+        assert!(error.to_string().contains(found) && error.to_string().contains(remedy), "{error}");
         let error = log.append(&stream, Expected::NoStream, vec![event(1)]).await.unwrap_err();
         // The client library does not return when the TLS handshake fails, so the outcome may be unknown.
         assert!(matches!(error, AppendError::Unavailable { .. } | AppendError::Unknown { .. }), "{error}");
-        assert!(error.to_string().contains(found) && error.to_string().contains("ca_file"), "{error}");
+        assert!(error.to_string().contains(found) && error.to_string().contains(remedy), "{error}");
         assert_eq!(log.probe().await.answered, 0);
         secure.end().await;
     }

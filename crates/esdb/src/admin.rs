@@ -12,6 +12,7 @@ use super::clients::{ClientPair, HttpSettings, StoreClients};
 use super::config::{ClientConfigError, Credentials, chain};
 use super::gossip;
 use super::unary::{self, Empty, Reply};
+use super::verifier::is_wrong_name;
 use esdb_rollout_core::domain::cluster::View;
 use esdb_rollout_core::domain::ids::Address;
 use esdb_rollout_core::ports::{NodeError, SPEAKS_NO_TLS, SPEAKS_TLS_ALONE};
@@ -44,12 +45,24 @@ pub(super) enum NodeOwner {
 }
 
 impl NodeOwner {
-    /// The remedy for a rejected certificate. It is empty for a managed cluster, where the caller supplies the remedy.
-    fn trust(self) -> &'static str {
-        match self {
-            NodeOwner::Cluster => "",
-            NodeOwner::Store => {
-                "; set ca_file to the CA that signed the nodes' certificates, and address each node by a name in its certificate"
+    /// The remedy for a failed handshake. For a managed cluster, the caller supplies it unless the name is wrong.
+    fn trust(self, error: &rustls::Error, cluster_dns: Option<&str>) -> String {
+        match (self, is_wrong_name(error), cluster_dns) {
+            (NodeOwner::Cluster, false, _) => String::new(),
+            (NodeOwner::Cluster, true, None) => {
+                "; if it covers the cluster's DNS name, set `cluster_dns` to that name in the cluster's configuration"
+                    .to_owned()
+            }
+            (NodeOwner::Cluster, true, Some(name)) => {
+                format!("; nor does it cover {name}, the cluster's `cluster_dns`")
+            }
+            (NodeOwner::Store, false, _) => "; set ca_file to the CA that signed the nodes' certificates".to_owned(),
+            // The write probe uses the event store's client too, and has only the first way out.
+            (NodeOwner::Store, true, _) => {
+                "; this client checks only the address that it calls, so use names that the certificates cover, and \
+                 make the nodes advertise them (AdvertiseHostToClientAs); for the event store, you can instead choose \
+                 another store, or add tlsVerifyCert=false to its connection string"
+                    .to_owned()
             }
         }
     }
@@ -84,8 +97,17 @@ impl HttpAdmin {
     /// # Errors
     /// Fails if the CA file is unusable.
     pub fn new(config: AdminConfig) -> Result<Self, ClientConfigError> {
-        let AdminConfig { tls, ca_file, credentials } = config;
-        let settings = HttpSettings { tls, verify: true, ca_file, time_out: CALL_TIME_OUT, at: None };
+        Self::with_cluster_dns(config, None)
+    }
+
+    /// Like [`HttpAdmin::new`], and also accepts a certificate that covers `cluster_dns` instead of the node's address.
+    ///
+    /// # Errors
+    /// Fails if the CA file is unusable, or if `cluster_dns` is not a DNS name.
+    #[doc(hidden)]
+    pub fn with_cluster_dns(config: AdminConfig, cluster_dns: Option<&str>) -> Result<Self, ClientConfigError> {
+        let (AdminConfig { tls, ca_file, credentials }, cluster_dns) = (config, cluster_dns.map(str::to_owned));
+        let settings = HttpSettings { tls, verify: true, ca_file, cluster_dns, time_out: CALL_TIME_OUT, at: None };
         Self::with(settings, credentials, NodeOwner::Cluster)
     }
 
@@ -155,7 +177,7 @@ impl HttpAdmin {
         } else if is_refused(&error) {
             NodeError::Refused { node }
         } else if let Some(tls) = tls_error(&error) {
-            NodeError::Tls { node, found: format!("{tls}{}", self.owner.trust()) }
+            NodeError::Tls { node, found: format!("{tls}{}", self.owner.trust(tls, self.clients.cluster_dns())) }
         } else {
             NodeError::Other { node, what: what.to_owned(), found: chain(&error.without_url()) }
         }

@@ -9,8 +9,9 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::config::{ClientConfigError, chain};
-use super::tls::Roots;
+use super::config::ClientConfigError;
+use super::tls;
+use super::verifier::{Verification, invalid_settings};
 use esdb_rollout_core::domain::ids::Address;
 
 /// The minimum interval between renewals, so that a certificate that stays invalid does not cause constant file reads.
@@ -24,6 +25,8 @@ pub(super) struct HttpSettings {
     pub(super) tls: bool,
     pub(super) verify: bool,
     pub(super) ca_file: Option<PathBuf>,
+    /// The name that a certificate may cover instead of the called address.
+    pub(super) cluster_dns: Option<String>,
     pub(super) time_out: Duration,
     /// Pins a host name to one of its IP addresses.
     pub(super) at: Option<(String, IpAddr)>,
@@ -60,6 +63,10 @@ impl StoreClients {
 
     fn current(&self) -> MutexGuard<'_, InUse> {
         self.current.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn cluster_dns(&self) -> Option<&str> {
+        self.settings.cluster_dns.as_deref()
     }
 
     pub(super) fn get(&self) -> ClientPair {
@@ -115,22 +122,18 @@ impl HttpSettings {
     }
 
     fn make(&self, number: u64) -> Result<ClientPair, ClientConfigError> {
-        let roots = if self.tls { Roots::load(self.ca_file.as_deref())? } else { Roots::Native };
-        let builder = || {
-            let builder = self.builder(self.time_out).danger_accept_invalid_certs(!self.verify).https_only(self.tls);
-            roots.apply(builder)
+        let builder = || self.builder(self.time_out).https_only(self.tls).tls_built_in_root_certs(false);
+        let (http, grpc) = match (self.tls, self.verify) {
+            (true, true) => {
+                let verification =
+                    Verification::new(tls::roots(self.ca_file.as_deref())?, self.cluster_dns.as_deref())?;
+                (verification.http1(builder()), verification.http2(builder()))
+            }
+            (true, false) => (builder().danger_accept_invalid_certs(true), builder().danger_accept_invalid_certs(true)),
+            (false, _) => (builder(), builder().http2_prior_knowledge()),
         };
-        let bad = |e: reqwest::Error| {
-            ClientConfigError::new(
-                "the HTTP client",
-                "a valid TLS configuration",
-                chain(&e),
-                "check the CA file and the system's certificates",
-            )
-        };
-        let http = builder().http1_only().build().map_err(bad)?;
-        let grpc = if self.tls { builder() } else { builder().http2_prior_knowledge() };
-        Ok(ClientPair { http, grpc: grpc.build().map_err(bad)?, number })
+        let build = |builder: reqwest::ClientBuilder| builder.build().map_err(|error| invalid_settings(&error));
+        Ok(ClientPair { http: build(http.http1_only())?, grpc: build(grpc)?, number })
     }
 }
 

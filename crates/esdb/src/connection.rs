@@ -81,7 +81,7 @@ impl Target {
         if target.tls {
             match &target.ca_file {
                 Some(path) => {
-                    tls::Roots::load(Some(path))?;
+                    tls::roots(Some(path))?;
                 }
                 None if target.verify => tls::check_native()?,
                 None => {}
@@ -445,7 +445,7 @@ mod tests {
         let pem = include_str!("../../../tests/fixtures/recorded/test-ca.pem");
         let load = |bytes: Vec<u8>| {
             std::fs::write(&marked, bytes).unwrap();
-            tls::Roots::load(Some(&marked)).map(drop).map_err(|e| e.to_string())
+            tls::roots(Some(&marked)).map(drop).map_err(|e| e.to_string())
         };
         assert_eq!(load(pem.replace('\n', "\r\n").into_bytes()), Ok(()));
         let utf16 = pem.encode_utf16().flat_map(u16::to_le_bytes).collect();

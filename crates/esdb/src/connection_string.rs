@@ -43,6 +43,12 @@ impl ConnectionString {
         &self.0.hosts
     }
 
+    /// Whether the scheme has `+discover`, which applies only to a single host.
+    #[doc(hidden)]
+    pub fn discovers(&self) -> bool {
+        self.0.discover
+    }
+
     /// The value of `tls`, which defaults to true.
     pub fn tls(&self) -> bool {
         self.0.tls

@@ -31,6 +31,7 @@ mod tls;
 mod transport;
 mod unary;
 mod users;
+mod verifier;
 
 pub use admin::{AdminConfig, HttpAdmin};
 pub use config::{ClientConfigError, Credentials};

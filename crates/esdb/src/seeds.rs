@@ -174,7 +174,8 @@ pub(super) fn nodes_of(
 ) -> Result<HttpAdmin, ClientConfigError> {
     let Target { tls, verify, ca_file, credentials, .. } = target;
     let at = at.map(|(name, ip)| (name.to_owned(), ip));
-    let settings = HttpSettings { tls: *tls, verify: *verify, ca_file: ca_file.clone(), time_out, at };
+    let settings =
+        HttpSettings { tls: *tls, verify: *verify, ca_file: ca_file.clone(), cluster_dns: None, time_out, at };
     HttpAdmin::with(settings, credentials.clone(), NodeOwner::Store)
 }
 

@@ -140,8 +140,8 @@ impl LeaderCalls {
             if verdict.renew {
                 waits = 0;
                 if diagnosis.is_empty() {
-                    let (nodes, hosts) = (self.clients.seeds().nodes().clone(), self.target.hosts.clone());
-                    diagnosis.spawn(async move { diagnosis::of(&nodes, &hosts).await });
+                    let clients = self.clients.clone();
+                    diagnosis.spawn(async move { diagnosis::of_connection(clients.seeds()).await });
                 }
                 self.clients.retire(generation.number, &verdict.text).await;
             }

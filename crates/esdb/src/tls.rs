@@ -5,39 +5,32 @@ use std::fs::File;
 use std::io::Read;
 use std::path::Path;
 
+use tokio_rustls::rustls::RootCertStore;
+use tokio_rustls::rustls::pki_types::CertificateDer;
+use tokio_rustls::rustls::pki_types::pem::PemObject;
+
 use super::config::{ClientConfigError, chain};
 
 /// The size limit for a CA file. A bundle of all public CAs is about 250 kB.
 const MAX_CA_FILE_BYTES: u64 = 4 << 20;
 
-/// The root certificates against which a server's certificate is verified.
-#[derive(Clone, Debug)]
-pub(super) enum Roots {
-    /// Only the certificates from a CA file.
-    File(Vec<reqwest::Certificate>),
-    /// The system's certificates.
-    Native,
+/// Loads the root certificates against which a server's certificate is verified: only those in `ca_file`, or else the
+/// system's and the well-known public ones.
+pub(super) fn roots(ca_file: Option<&Path>) -> Result<RootCertStore, ClientConfigError> {
+    if let Some(path) = ca_file {
+        return read(path);
+    }
+    let mut roots = RootCertStore { roots: webpki_roots::TLS_SERVER_ROOTS.to_vec() };
+    // A system often has a few unusable certificates, which must not prevent the use of the others.
+    let system = rustls_native_certs::load_native_certs();
+    let (_, invalid) = roots.add_parsable_certificates(system.certs);
+    if invalid > 0 || !system.errors.is_empty() {
+        tracing::debug!(invalid, errors = ?system.errors, "skipping some of the system's certificates");
+    }
+    Ok(roots)
 }
 
-impl Roots {
-    /// The file's certificates if one is given, else the system's.
-    pub(super) fn load(ca_file: Option<&Path>) -> Result<Self, ClientConfigError> {
-        ca_file.map_or(Ok(Roots::Native), |path| read(path).map(Roots::File))
-    }
-
-    /// Configures a client builder to trust these roots.
-    pub(super) fn apply(&self, builder: reqwest::ClientBuilder) -> reqwest::ClientBuilder {
-        match self {
-            Roots::File(certificates) => certificates
-                .iter()
-                .cloned()
-                .fold(builder.tls_built_in_root_certs(false), reqwest::ClientBuilder::add_root_certificate),
-            Roots::Native => builder,
-        }
-    }
-}
-
-fn read(path: &Path) -> Result<Vec<reqwest::Certificate>, ClientConfigError> {
+fn read(path: &Path) -> Result<RootCertStore, ClientConfigError> {
     let shown = path.display().to_string();
     let bad = |found: String, remedy: &str| {
         ClientConfigError::new(format!("the CA file {shown}"), "a readable file of PEM certificates", found, remedy)
@@ -57,22 +50,26 @@ fn read(path: &Path) -> Result<Vec<reqwest::Certificate>, ClientConfigError> {
     if let [0xef, 0xbb, 0xbf, ..] | [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [_, 0, ..] | [0, ..] = bytes.as_slice() {
         return Err(bad("UTF-16, or a byte-order mark".into(), "save it as plain ASCII, or as UTF-8 without a mark"));
     }
-    let certificates = reqwest::Certificate::from_pem_bundle(&bytes)
-        .map_err(|e| bad(chain(&e), "provide the CA's certificate in PEM form (-----BEGIN CERTIFICATE-----)"))?;
+    let certificates = CertificateDer::pem_slice_iter(&bytes).collect::<Result<Vec<_>, _>>().map_err(|_| {
+        bad(
+            "invalid certificate encoding".into(),
+            "provide the CA's certificate in PEM form (-----BEGIN CERTIFICATE-----)",
+        )
+    })?;
     if certificates.is_empty() {
         return Err(bad(
             format!("{} bytes without a certificate", bytes.len()),
             "provide the CA's certificate in PEM form (-----BEGIN CERTIFICATE-----), not its key or DER",
         ));
     }
-    check(&certificates).map_err(|found| bad(found, "provide the CA's X.509 certificates"))?;
-    Ok(certificates)
+    root_store(certificates).map_err(|found| bad(found, "provide the CA's X.509 certificates"))
 }
 
-/// Checks that these are valid root certificates by building a client with them.
-fn check(certificates: &[reqwest::Certificate]) -> Result<(), String> {
-    let roots = Roots::File(certificates.to_vec());
-    roots.apply(reqwest::Client::builder()).build().map(drop).map_err(|e| chain(&e))
+/// Fails unless every certificate is valid as a root.
+fn root_store(certificates: Vec<CertificateDer<'_>>) -> Result<RootCertStore, String> {
+    let mut roots = RootCertStore::empty();
+    certificates.into_iter().try_for_each(|certificate| roots.add(certificate)).map_err(|e| chain(&e))?;
+    Ok(roots)
 }
 
 /// Checks that the `eventstore` crate can load the system's certificates. It panics in a background task on any file
@@ -90,13 +87,7 @@ pub(super) fn check_native() -> Result<(), ClientConfigError> {
     if let Some(error) = loaded.errors.first() {
         return Err(bad(chain(error)));
     }
-    let certificates = loaded
-        .certs
-        .iter()
-        .map(|der| reqwest::Certificate::from_der(der))
-        .collect::<Result<Vec<_>, _>>()
-        .map_err(|e| bad(chain(&e)))?;
-    check(&certificates).map_err(bad)
+    root_store(loaded.certs).map(drop).map_err(bad)
 }
 
 #[cfg(test)]

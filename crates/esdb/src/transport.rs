@@ -9,8 +9,9 @@ use reqwest::tls::TlsInfo;
 use reqwest::{Client, ClientBuilder};
 use tokio_rustls::rustls::{self, CertificateError};
 
-use super::config::{ClientConfigError, chain};
-use super::tls::Roots;
+use super::config::ClientConfigError;
+use super::tls;
+use super::verifier::{Verification, invalid_settings};
 use esdb_rollout_core::domain::ids::Address;
 use esdb_rollout_core::ports::NodeError;
 
@@ -25,6 +26,9 @@ pub struct Transport {
     pub certificate: Option<Vec<u8>>,
     /// Why the certificate is rejected, if it is.
     pub rejection: Option<CertificateRejection>,
+    /// Whether the certificate is accepted only because it covers the cluster's DNS name.
+    #[doc(hidden)]
+    pub needs_cluster_dns: bool,
 }
 
 /// The reason why a node's certificate is rejected.
@@ -45,6 +49,8 @@ pub enum CertificateRejection {
 #[derive(Clone, Debug)]
 pub struct TransportProbe {
     verifying: Client,
+    /// Also accepts the cluster's DNS name, if there is one.
+    verifying_cluster_dns: Option<Client>,
     /// Accepts any certificate, so that a rejected one can be described.
     unverifying: Client,
 }
@@ -55,16 +61,26 @@ impl TransportProbe {
     /// # Errors
     /// Fails if the CA file is unusable.
     pub fn new(ca_file: Option<&Path>) -> Result<Self, ClientConfigError> {
+        Self::with_cluster_dns(ca_file, None)
+    }
+
+    /// Like [`TransportProbe::new`], and also accepts a certificate that covers `cluster_dns` instead of the node's
+    /// address.
+    ///
+    /// # Errors
+    /// Fails if the CA file is unusable, or if `cluster_dns` is not a DNS name.
+    #[doc(hidden)]
+    pub fn with_cluster_dns(ca_file: Option<&Path>, cluster_dns: Option<&str>) -> Result<Self, ClientConfigError> {
         let build = |builder: ClientBuilder| {
             let builder = builder.timeout(Duration::from_millis(REQUEST_TIMEOUT_MS)).http1_only().tls_info(true);
             let builder = builder.no_proxy().redirect(reqwest::redirect::Policy::none()).pool_max_idle_per_host(0);
-            builder.build().map_err(|error| {
-                let remedy = "check the CA file and the system's certificates";
-                ClientConfigError::new("the HTTP client", "a valid TLS configuration", chain(&error), remedy)
-            })
+            builder.build().map_err(|error| invalid_settings(&error))
         };
+        let roots = tls::roots(ca_file)?;
+        let verifying = |name| build(Verification::new(roots.clone(), name)?.http1(Client::builder()));
         Ok(Self {
-            verifying: build(Roots::load(ca_file)?.apply(Client::builder()))?,
+            verifying: verifying(None)?,
+            verifying_cluster_dns: cluster_dns.map(|name| verifying(Some(name))).transpose()?,
             unverifying: build(Client::builder().danger_accept_invalid_certs(true).tls_built_in_root_certs(false))?,
         })
     }
@@ -74,13 +90,12 @@ impl TransportProbe {
     /// # Errors
     /// Fails if the node responds to neither.
     pub async fn detect(&self, node: &Address) -> Result<Transport, NodeError> {
-        let get = |client: &Client, scheme: &str| client.get(format!("{scheme}://{node}/health/live")).send();
-        let response = match get(&self.unverifying, "https").await {
+        let response = match get(&self.unverifying, "https", node).await {
             Ok(response) => response,
             Err(error) if error.is_timeout() || is_refused(&error) => return Err(node_error(node, error)),
             Err(error) => {
-                return match get(&self.unverifying, "http").await {
-                    Ok(_) => Ok(Transport { certificate: None, rejection: None }),
+                return match get(&self.unverifying, "http", node).await {
+                    Ok(_) => Ok(Transport { certificate: None, rejection: None, needs_cluster_dns: false }),
                     Err(_) => Err(node_error(node, error)),
                 };
             }
@@ -90,16 +105,29 @@ impl TransportProbe {
         let certificate = Some(certificate.ok_or_else(no_certificate)?.to_vec());
         // Close the first connection before opening the second.
         drop(response);
-        let Err(error) = get(&self.verifying, "https").await else {
-            return Ok(Transport { certificate, rejection: None });
-        };
-        let tls_error = causes(&error).find_map(|cause| cause.downcast_ref::<rustls::Error>());
-        match tls_error {
-            Some(rustls::Error::InvalidCertificate(reason)) => {
-                Ok(Transport { certificate, rejection: Some(rejection(reason)) })
+        let (rejection, needs_cluster_dns) = match (verify(&self.verifying, node).await?, &self.verifying_cluster_dns) {
+            (Some(CertificateRejection::WrongName), Some(client)) => {
+                let rejection = verify(client, node).await?;
+                let is_accepted = rejection.is_none();
+                (rejection, is_accepted)
             }
-            _ => Err(node_error(node, error)),
-        }
+            (rejection, _) => (rejection, false),
+        };
+        Ok(Transport { certificate, rejection, needs_cluster_dns })
+    }
+}
+
+async fn get(client: &Client, scheme: &str, node: &Address) -> reqwest::Result<reqwest::Response> {
+    client.get(format!("{scheme}://{node}/health/live")).send().await
+}
+
+/// Returns why `client` rejects the node's certificate, if it does.
+async fn verify(client: &Client, node: &Address) -> Result<Option<CertificateRejection>, NodeError> {
+    let Err(error) = get(client, "https", node).await else { return Ok(None) };
+    let tls_error = causes(&error).find_map(|cause| cause.downcast_ref::<rustls::Error>());
+    match tls_error {
+        Some(rustls::Error::InvalidCertificate(reason)) => Ok(Some(rejection(reason))),
+        _ => Err(node_error(node, error)),
     }
 }
 

@@ -39,6 +39,17 @@ pub async fn run_today(today: Today) -> Result<Exit, Failure> {
     wire::execute(today.into_command_line()).await
 }
 
+/// Builds a worker that manages every configured cluster. [`Config`] has no field for `cluster_dns`, so that key is
+/// read from `config.file`, if the file exists.
+#[cfg(all(feature = "esdb", feature = "ec2"))]
+pub async fn assemble(config: &Config, args: &WorkerArgs, clock: crate::ports::SystemClock) -> Result<Worker, Failure> {
+    let written = match config.file.clone().filter(|file| file.is_file()) {
+        None => Settings::default(),
+        file => Settings::load(&crate::config::Overrides { file, ..Default::default() })?,
+    };
+    wire::build_worker(&Settings { config: config.clone(), ..written }, args, clock).await
+}
+
 impl RequestArgs {
     /// Builds the request from the options and the `--from` document.
     ///

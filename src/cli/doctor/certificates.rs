@@ -8,22 +8,31 @@ use jiff::{SignedDuration, Timestamp};
 use super::file::without_remedy;
 use super::findings::{Findings, list};
 use super::machine::Reported;
-use crate::cli::certificate::{Certificate, date, explain_rejection};
+use crate::cli::certificate::{
+    Certificate, PROBE_CANNOT_CONNECT, Remedies, STORE_NAME_REMEDY, date, explain_rejection, rejected_store_voter,
+};
 use crate::cli::membership::CHECK_ROUTE;
 use crate::config::text;
 use crate::domain::ids::Address;
-use crate::esdb::TransportProbe;
+use crate::esdb::{StoreConfig, TransportProbe};
 
 /// How long before its expiry a certificate gets a warning. Renewing it takes a rolling restart, which needs planning.
 const EXPIRY_NOTICE: SignedDuration = SignedDuration::from_hours(30 * 24);
 
 const SET_CA: &str = "set `ca_file` to the certificate of the CA that signed it";
+const SET_CLUSTER_DNS: &str = "set `cluster_dns` to the cluster's DNS name if the certificate covers it, or reissue \
+                               the certificate with the node's address";
+
+pub(super) const CLUSTER_REMEDIES: Remedies<'static> = Remedies { unknown_issuer: SET_CA, wrong_name: SET_CLUSTER_DNS };
+pub(super) const STORE_REMEDIES: Remedies<'static> = Remedies { unknown_issuer: SET_CA, wrong_name: STORE_NAME_REMEDY };
 
 /// The TLS settings with which nodes are called.
 pub(super) struct TlsSettings<'a> {
     pub enabled: bool,
     pub verified: bool,
     pub ca_file: Option<&'a Path>,
+    pub cluster_dns: Option<&'a str>,
+    pub remedies: Remedies<'a>,
 }
 
 /// Connects to each node, and returns those that accept the settings.
@@ -37,11 +46,11 @@ pub(super) async fn check_nodes(
     findings: &mut Findings,
 ) -> Result<Vec<Address>, Reported> {
     let ca_file = tls.ca_file.filter(|_| tls.enabled);
-    let probe = TransportProbe::new(ca_file).map_err(|error| {
+    let probe = TransportProbe::with_cluster_dns(ca_file, tls.cluster_dns).map_err(|error| {
         findings.fail("certificates", without_remedy(&error), error.remedy);
         Reported
     })?;
-    let (mut usable, mut certificates) = (Vec::new(), Vec::new());
+    let (mut usable, mut by_name, mut certificates) = (Vec::new(), Vec::new(), Vec::new());
     for (node, response) in nodes.iter().zip(join_all(nodes.iter().map(|node| probe.detect(node))).await) {
         match response {
             Err(error) => {
@@ -52,10 +61,11 @@ pub(super) async fn check_nodes(
                 let uses = if tls.enabled { "does not use" } else { "uses" };
                 findings.fail("connection", format!("{node} {uses} TLS"), format!("set `tls` to {}", !tls.enabled));
             }
-            Ok(transport) => match explain_rejection(node, &transport, SET_CA).filter(|_| tls.verified) {
+            Ok(transport) => match explain_rejection(node, &transport, tls.remedies).filter(|_| tls.verified) {
                 Some((problem, fix)) => findings.fail("certificates", problem, fix),
                 None => {
                     usable.push(node.clone());
+                    by_name.extend(transport.needs_cluster_dns.then_some(node));
                     certificates.push((format!("the certificate of {node}"), Certificate::of_node(&transport)));
                 }
             },
@@ -65,6 +75,9 @@ pub(super) async fn check_nodes(
         return Err(Reported);
     }
     findings.ok("connection", format!("{} {} TLS", list(&usable), if tls.enabled { "with" } else { "without" }));
+    if !by_name.is_empty() {
+        findings.ok("certificates", format!("`cluster_dns` verifies {}; {PROBE_CANNOT_CONNECT}", list(by_name)));
+    }
     if tls.enabled {
         let issuers: Vec<String> = certificates.iter().flat_map(|(_, found)| found).map(|c| c.issuer.clone()).collect();
         let authorities = ca_file.and_then(|file| text::read(file).ok()).map(|pem| Certificate::all_in(&pem));
@@ -73,6 +86,19 @@ pub(super) async fn check_nodes(
         check_expiry(&certificates, now, findings);
     }
     Ok(usable)
+}
+
+/// Checks the addresses that the event store's voters advertise, because its client calls those too.
+///
+/// # Errors
+/// Fails if the client would reject a certificate there.
+pub(super) async fn check_store_voters(store: &StoreConfig, findings: &mut Findings) -> Result<(), Reported> {
+    match rejected_store_voter(store, STORE_REMEDIES).await {
+        Ok(None) => return Ok(()),
+        Ok(Some((problem, fix))) => findings.fail("certificates", problem, fix),
+        Err(error) => findings.fail("certificates", without_remedy(&error), error.remedy),
+    }
+    Err(Reported)
 }
 
 /// Selects the CAs whose expiry matters: those that issued a node's certificate. If the file has only one CA, that CA

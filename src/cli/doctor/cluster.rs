@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use futures::future::{join_all, select_ok};
 use jiff::Timestamp;
 
-use super::certificates::{TlsSettings, check_nodes};
+use super::certificates::{CLUSTER_REMEDIES, TlsSettings, check_nodes};
 use super::ec2;
 use super::file::without_remedy;
 use super::findings::{Findings, list};
@@ -19,13 +19,19 @@ use crate::ports::{ClusterAdmin, NodeError};
 /// Checks a configured cluster in the database and in AWS.
 pub(super) async fn check(name: &ClusterName, settings: &Settings, now: Timestamp) -> Findings {
     let mut findings = Findings::of(format!("clusters.{name}"));
-    let responsive = check_database(&settings.config.clusters[name], now, &mut findings).await.ok();
+    let responsive =
+        check_database(&settings.config.clusters[name], settings.cluster_dns(name), now, &mut findings).await.ok();
     ec2::check(name, settings, responsive, &mut findings).await;
     findings
 }
 
 /// Returns the nodes that respond, or an error if the user cannot list or manage them.
-async fn check_database(cluster: &Cluster, now: Timestamp, findings: &mut Findings) -> Result<Vec<Address>, Reported> {
+async fn check_database(
+    cluster: &Cluster,
+    cluster_dns: Option<&str>,
+    now: Timestamp,
+    findings: &mut Findings,
+) -> Result<Vec<Address>, Reported> {
     let credentials = load_credentials(cluster.login.as_ref(), findings);
     let config = AdminConfig {
         tls: cluster.tls,
@@ -33,7 +39,7 @@ async fn check_database(cluster: &Cluster, now: Timestamp, findings: &mut Findin
         credentials: credentials.as_ref().ok().cloned().flatten(),
     };
     let user = config.credentials.as_ref().map(|credentials| credentials.user.clone());
-    let admin = HttpAdmin::new(config).map_err(|error| {
+    let admin = HttpAdmin::with_cluster_dns(config, cluster_dns).map_err(|error| {
         findings.fail("certificates", without_remedy(&error), error.remedy);
         Reported
     })?;
@@ -42,7 +48,13 @@ async fn check_database(cluster: &Cluster, now: Timestamp, findings: &mut Findin
     let members = gossip.map(|(view, _)| Members::of(view));
     let nodes: BTreeSet<Address> =
         members.iter().flat_map(Members::addresses).chain(cluster.seeds.iter().cloned()).collect();
-    let tls = TlsSettings { enabled: cluster.tls, verified: true, ca_file: cluster.ca_file.as_deref() };
+    let tls = TlsSettings {
+        enabled: cluster.tls,
+        verified: true,
+        ca_file: cluster.ca_file.as_deref(),
+        cluster_dns,
+        remedies: CLUSTER_REMEDIES,
+    };
     let responsive = check_nodes(&Vec::from_iter(nodes), &tls, now, findings).await?;
     credentials?;
     let allowed = check_user(&admin, &responsive, user.as_deref(), findings).await;

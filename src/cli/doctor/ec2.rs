@@ -48,7 +48,7 @@ pub(super) async fn check(
             "correct the failures above first",
         );
     };
-    let mut handle = match handle(cluster, fleet) {
+    let mut handle = match handle(cluster, settings.cluster_dns(name), fleet) {
         Ok(handle) => handle,
         Err(error) => return findings.fail("instances", error, "correct the cluster's section"),
     };

@@ -59,7 +59,9 @@ fn check_store(store: Option<&Store>) -> Findings {
         findings.warn(CHECK, "the connection string contains a password", fix);
     }
     if connection.tls() && !connection.verifies_certificates() {
-        findings.warn(CHECK, "certificates are not verified", "remove tlsVerifyCert=false, and set `ca_file`");
+        let fix = "remove tlsVerifyCert=false and set `ca_file`; the certificates must cover the addresses that the \
+                   nodes advertise to clients (AdvertiseHostToClientAs)";
+        findings.warn(CHECK, "certificates are not verified", fix);
     }
     if !connection.tls() && (store.login.is_some() || connection.credentials().is_some()) {
         findings.warn(CHECK, UNENCRYPTED, "set tls=true in the connection string, or remove the credentials");

@@ -1,6 +1,6 @@
 //! Checks the event store: its nodes, the user's read permissions and its initialisation.
 
-use super::certificates::{TlsSettings, check_nodes};
+use super::certificates::{STORE_REMEDIES, TlsSettings, check_nodes, check_store_voters};
 use super::findings::Findings;
 use super::machine::{Reported, load_credentials};
 use crate::cli::init::grant_command;
@@ -26,14 +26,18 @@ async fn run_checks(settings: &Settings, clock: &dyn Clock, findings: &mut Findi
         enabled: connection.tls(),
         verified: connection.verifies_certificates(),
         ca_file: store.ca_file.as_deref().or(connection.ca_file()),
+        cluster_dns: None,
+        remedies: STORE_REMEDIES,
     };
     check_nodes(connection.hosts(), &tls, clock.wall(), findings).await?;
     let credentials = credentials?;
     let user = credentials.as_ref().or(connection.credentials()).map(|credentials| credentials.user.as_str());
-    let log = wire::store(&settings.config, "esdb-rollout doctor").map_err(|error| {
+    let mut invalid = |error| {
         findings.fail("connection", error, "correct the [store] section");
         Reported
-    })?;
+    };
+    let log = wire::store(&settings.config, "esdb-rollout doctor").map_err(&mut invalid)?;
+    check_store_voters(&wire::store_config(&settings.config, "").map_err(invalid)?, findings).await?;
 
     let (_, position) = checkpoint(&log).await.map_err(|error| {
         match error {

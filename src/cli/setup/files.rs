@@ -1,5 +1,6 @@
-//! Writes the configuration file and the credentials file. Neither ever replaces an existing file.
+//! Writes the configuration file and the credentials files, and never replaces an existing file.
 
+use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
 use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::OpenOptionsExt;
@@ -9,6 +10,7 @@ use toml::Value;
 
 use super::instances::Instances;
 use super::nodes::Nodes;
+use super::store::ChosenStore;
 use crate::cli::failure::Failure;
 use crate::config::{Login, LoginSource};
 use crate::domain::ids::{Address, ClusterName};
@@ -32,22 +34,38 @@ impl Destination {
     }
 
     /// Writes the files, and returns their paths. On failure, removes the files that it has already written.
-    pub fn write(&self, name: &ClusterName, nodes: &Nodes, instances: &Instances) -> Result<Vec<PathBuf>, Failure> {
-        let (credentials_file, secret) = match &nodes.login {
-            None => (None, None),
-            Some(LoginSource::File(path)) => (Some(path.clone()), None),
-            Some(LoginSource::Given(login)) => (Some(self.config.with_extension("cred")), Some(secret_line(login)?)),
-        };
-        let mut access = String::new();
-        for (key, path) in [("ca_file", &nodes.ca_file), ("credentials_file", &credentials_file)] {
-            if let Some(path) = path {
-                access += &format!("{key} = {}\n", self.path_value(path)?);
+    pub fn write(
+        &self,
+        name: &ClusterName,
+        nodes: &Nodes,
+        store: &ChosenStore,
+        instances: &Instances,
+    ) -> Result<Vec<PathBuf>, Failure> {
+        let mut secrets = BTreeMap::new();
+        let mut access = |ca_file: &Option<PathBuf>, login: &Option<LoginSource>| {
+            let credentials_file = match login {
+                None => None,
+                Some(LoginSource::File(path)) => Some(path.clone()),
+                Some(LoginSource::Given(given)) => {
+                    let path = self.config.with_extension(if *login == nodes.login { "cred" } else { "store.cred" });
+                    secrets.insert(path.clone(), secret_line(given)?);
+                    Some(path)
+                }
+            };
+            let mut lines = String::new();
+            for (key, path) in [("ca_file", ca_file), ("credentials_file", &credentials_file)] {
+                if let Some(path) = path {
+                    lines += &format!("{key} = {}\n", self.path_value(path)?);
+                }
             }
-        }
+            Ok::<_, Failure>(lines)
+        };
+        let text = preamble(store, &access(&store.ca_file, &store.login)?)
+            + &cluster_section(name, nodes, instances, &access(&nodes.ca_file, &nodes.login)?);
+        create(&self.config, &text, 0o666)?;
         let mut written = vec![self.config.clone()];
-        create(&self.config, &configuration(name, nodes, instances, &access), 0o666)?;
-        if let Some((path, secret)) = credentials_file.zip(secret) {
-            create(&path, &secret, 0o600).inspect_err(|_| remove(&self.config))?;
+        for (path, secret) in secrets {
+            create(&path, &secret, 0o600).inspect_err(|_| written.iter().for_each(|path| remove(path)))?;
             written.push(path);
         }
         Ok(written)
@@ -98,16 +116,11 @@ fn write_failure(path: &Path, error: &io::Error) -> Failure {
     })
 }
 
-/// Formats the configuration. `access` holds the lines for the CA and the credentials, which both sections need.
-fn configuration(name: &ClusterName, nodes: &Nodes, instances: &Instances, access: &str) -> String {
-    let (addresses, tls, voters) = (nodes.members.addresses(), nodes.tls, instances.voters);
-    let connection = Value::from(connection_string(&addresses, tls));
-    let seeds = Value::from(addresses.iter().map(ToString::to_string).collect::<Vec<_>>());
-    let mut aws = format!("region = {}", Value::from(instances.region.as_str()));
-    for (key, value) in [("profile", &instances.profile), ("role_arn", &instances.role_arn)] {
-        aws.extend(value.as_deref().map(|value| format!(", {key} = {}", Value::from(value))));
-    }
-    let mut text = format!(
+/// Formats the start of the configuration, with the event store. `access` holds the lines for its CA and credentials.
+fn preamble(store: &ChosenStore, access: &str) -> String {
+    let connection = Value::from(store.connection.as_str());
+    let location = if store.is_cluster { ": in the cluster itself" } else { "" };
+    format!(
         "\
 # Written by `esdb-rollout setup`. Check it with `esdb-rollout doctor`. All keys: docs/configuration.md
 
@@ -115,17 +128,34 @@ fn configuration(name: &ClusterName, nodes: &Nodes, instances: &Instances, acces
 # Remove this line once you run `esdb-rollout worker` as a service.
 standing_worker = false
 
-# Where the history of updates is stored: in the cluster itself.
+# Where the history of updates is stored{location}.
 [store]
 connection = {connection}
 {access}
+"
+    )
+}
+
+/// Formats the cluster's section. `access` holds the lines for its CA and credentials.
+fn cluster_section(name: &ClusterName, nodes: &Nodes, instances: &Instances, access: &str) -> String {
+    let (addresses, tls, voters) = (nodes.members.addresses(), nodes.tls, instances.voters);
+    let cluster_dns = nodes.cluster_dns.as_deref().map(Value::from).map_or_else(String::new, |name| {
+        format!("# A certificate may cover this name instead of the node's address.\ncluster_dns = {name}\n")
+    });
+    let seeds = Value::from(addresses.iter().map(ToString::to_string).collect::<Vec<_>>());
+    let mut aws = format!("region = {}", Value::from(instances.region.as_str()));
+    for (key, value) in [("profile", &instances.profile), ("role_arn", &instances.role_arn)] {
+        aws.extend(value.as_deref().map(|value| format!(", {key} = {}", Value::from(value))));
+    }
+    let mut text = format!(
+        "\
 [clusters.{name}]
 # Every node, so that a missing one is detected.
 seeds = {seeds}
 # The number of nodes, excluding read-only replicas.
 voters = {voters}
 tls = {tls}
-{access}aws = {{ {aws} }}
+{cluster_dns}{access}aws = {{ {aws} }}
 "
     );
     if !instances.groups().is_empty() {
@@ -141,12 +171,4 @@ tls = {tls}
         );
     }
     text
-}
-
-fn connection_string(nodes: &[Address], tls: bool) -> String {
-    // The client library cannot parse several IPv6 hosts, so the other nodes are discovered from the first.
-    match nodes {
-        [first, ..] if nodes.iter().any(|node| node.host.contains(':')) => format!("esdb+discover://{first}?tls={tls}"),
-        _ => format!("esdb://{}?tls={tls}", nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")),
-    }
 }

@@ -49,7 +49,8 @@ pub(super) async fn discover(args: &SetupArgs, nodes: &Nodes) -> Result<Instance
             Ok(fleet) => {
                 let region = fleet.region().unwrap_or_default().to_owned();
                 fleet.check_credentials().await.map_err(|error| ec2_failure(&error, &region))?;
-                let survey = survey_members(&handle(&cluster, fleet)?, &Neighbours::new()).await;
+                let handle = handle(&cluster, nodes.cluster_dns.as_deref(), fleet)?;
+                let survey = survey_members(&handle, &Neighbours::new()).await;
                 if !survey.members.is_empty() {
                     return Ok(Instances::of(survey, region, cluster.aws, nodes));
                 }
@@ -95,7 +96,7 @@ impl Instances {
 
 /// Returns the region in an EC2 private DNS name, such as `ip-10-0-1-11.eu-west-1.compute.internal`.
 fn region_in_host_name(node: &Address) -> Option<String> {
-    match node.host.to_ascii_lowercase().split('.').collect::<Vec<_>>()[..] {
+    match node.host.to_ascii_lowercase().split_terminator('.').collect::<Vec<_>>()[..] {
         [_, region, "compute", "internal"] => Some(region.to_owned()),
         [_, "ec2", "internal"] => Some("us-east-1".to_owned()),
         _ => None,
@@ -131,7 +132,7 @@ mod tests {
     fn a_private_dns_name_reveals_the_region() {
         let region = |host: &str| region_in_host_name(&Address::new(host, 2113));
         assert_eq!(region("ip-10-0-1-11.eu-west-3.compute.internal").as_deref(), Some("eu-west-3"));
-        assert_eq!(region("i-0abc.EC2.internal").as_deref(), Some("us-east-1"));
+        assert_eq!(region("i-0abc.EC2.internal.").as_deref(), Some("us-east-1"));
         assert_eq!((region("10.0.1.11"), region("node1.db.example.internal")), (None, None));
     }
 }

@@ -4,6 +4,7 @@ mod files;
 mod instances;
 mod nodes;
 mod prompt;
+mod store;
 mod target;
 
 use std::collections::BTreeSet;
@@ -14,6 +15,7 @@ use clap::{Args, ValueHint};
 use self::files::Destination;
 use self::instances::Instances;
 use self::nodes::Nodes;
+use self::store::GivenStore;
 use self::target::GivenCluster;
 use crate::cli::failure::{Failure, ignore_broken_pipe};
 use crate::cli::{Global, note, print, read_all, wire};
@@ -36,7 +38,10 @@ Writes ./esdb-rollout.toml, or the file named by --config, and never overwrites 
 in a file of mode 0600.
 
 Asks for a CA, a user or a region if it needs one. Without a terminal, it exits and names the option to add. A password
-is sent only over TLS, to nodes with a trusted certificate.
+is sent only over TLS. A certificate must cover the node's address, or the name in ADDRESS if that has only one host.
+
+The cluster becomes its own event store, unless --store names another. tlsVerifyCert=false never applies to anything but
+the event store.
 
 Exit codes:
   0 written                         2 invalid or missing input, or file exists
@@ -81,15 +86,17 @@ fn cluster_name(text: &str) -> Result<ClusterName, String> {
 pub(super) async fn run(args: &SetupArgs, global: &Global) -> Result<Exit, Failure> {
     let file = global.config.clone().unwrap_or_else(|| DEFAULT_FILE.into());
     let destination = Destination::new(file.clone())?;
-    let nodes = nodes::discover(GivenCluster::of(args)?).await?;
+    let (cluster, given_store) = (GivenCluster::of(args)?, GivenStore::of(global)?);
+    let nodes = nodes::discover(&cluster).await?;
+    let store = store::choose(given_store, &cluster, &nodes).await?;
     let instances = instances::discover(args, &nodes).await?;
     let name = args.cluster.clone().unwrap_or_else(|| suggested_name(&instances));
-    let written = destination.write(&name, &nodes, &instances)?;
+    let written = destination.write(&name, &nodes, &store, &instances)?;
 
     let tls = if nodes.tls { "TLS" } else { "no TLS" };
     let heading = format!("Cluster {name} in {} (voters: {}, {tls})", instances.region, instances.voters);
     ignore_broken_pipe(print(&format!("{}\n\n{}", plain(&heading), table(&nodes, &instances))))?;
-    for warning in nodes.warnings.iter().chain(&instances.warnings) {
+    for warning in nodes.warnings.iter().chain(&store.warnings).chain(&instances.warnings) {
         note(&plain(&format!("warning: {warning}")));
     }
     for group in instances.groups() {
@@ -98,8 +105,8 @@ pub(super) async fn run(args: &SetupArgs, global: &Global) -> Result<Exit, Failu
              `auto_scaling_groups` in the configuration (docs/auto-scaling.md)"
         )));
     }
-    // A cluster without TLS has no users, and therefore no permissions.
-    if nodes.tls
+    // An event store without TLS has no users, and therefore no permissions.
+    if store.tls
         && let Some(warning) = permission_warning(file).await
     {
         note(&warning);

@@ -6,7 +6,7 @@ use futures::future::{join_all, select_ok};
 
 use super::prompt;
 use super::target::GivenCluster;
-use crate::cli::certificate::explain_rejection;
+use crate::cli::certificate::{PROBE_CANNOT_CONNECT, Remedies, explain_rejection};
 use crate::cli::failure::Failure;
 use crate::cli::membership::{CHECK_ROUTE, Members, NodeAccess, access};
 use crate::cli::wire::credentials;
@@ -17,6 +17,12 @@ use crate::ports::{ClusterAdmin, NodeError};
 use crate::views::plain;
 
 const SET_CA: &str = "pass the certificate of the cluster's CA with --ca-file FILE";
+const REMEDIES: Remedies<'static> = Remedies {
+    unknown_issuer: SET_CA,
+    wrong_name: "if it covers the cluster's DNS name (the servers' ClusterDns), run setup with that name as the only \
+                 host; otherwise use names that the certificates cover, and make the nodes advertise them \
+                 (AdvertiseHostToClientAs), or reissue the certificates",
+};
 const SET_USER: &str = "pass --credentials-file FILE, with `user:password` of a user in $ops or $admins";
 
 /// A cluster's members, and the settings with which they were reached.
@@ -24,24 +30,32 @@ pub(super) struct Nodes {
     pub members: Members,
     pub tls: bool,
     pub ca_file: Option<PathBuf>,
+    /// The name that the user gave, if a member's certificate covers it and not the member's address.
+    pub cluster_dns: Option<String>,
     pub login: Option<LoginSource>,
     pub warnings: Vec<String>,
 }
 
 /// Connects to the first host that responds, and reads the members from its gossip.
-pub(super) async fn discover(target: GivenCluster) -> Result<Nodes, Failure> {
-    let (seed, transport, probe, ca_file) = connect(&target).await?;
+pub(super) async fn discover(target: &GivenCluster) -> Result<Nodes, Failure> {
+    let (seed, transport, probe, ca_file) = connect(target).await?;
     let tls = transport.certificate.is_some();
     let mut warnings = Vec::new();
     if !tls && target.login.is_some() {
         warnings.push("the cluster does not use TLS, so the credentials were neither sent nor saved".to_owned());
     }
-    let (ca_file, login) = if tls { (ca_file, target.login) } else { (None, None) };
+    let (ca_file, login) = if tls { (ca_file, target.login.clone()) } else { (None, None) };
     let (admin, login) = log_in(&seed, AdminConfig { tls, ca_file: ca_file.clone(), credentials: None }, login).await?;
     let members = Members::of(admin.gossip(&seed).await.map_err(not_a_node)?);
-    warnings.extend(check_members(&members, &probe).await?);
+    let needs_name = check_members(&members, &probe, &mut warnings).await?;
+    let cluster_dns = target.dns_name().filter(|_| needs_name);
+    warnings.extend(
+        cluster_dns.iter().map(|name| {
+            format!("the certificates cover {name} and not the nodes' addresses, so {PROBE_CANNOT_CONNECT}")
+        }),
+    );
     warnings.extend(members.version_warning().map(|(problem, remedy)| format!("{problem}; {remedy}")));
-    Ok(Nodes { members, tls, ca_file, login, warnings })
+    Ok(Nodes { members, tls, ca_file, cluster_dns, login, warnings })
 }
 
 /// Finds a host that responds, and asks for a CA until the host's certificate is trusted. Returns the host, its
@@ -50,7 +64,7 @@ async fn connect(target: &GivenCluster) -> Result<(Address, Transport, Transport
     let ask_for_ca = |problem: &str| prompt::ask_path(problem, "CA certificate file", SET_CA).map(Some);
     let mut ca_file = target.ca_file.clone();
     loop {
-        let probe = match TransportProbe::new(ca_file.as_deref()) {
+        let probe = match TransportProbe::with_cluster_dns(ca_file.as_deref(), target.dns_name().as_deref()) {
             Ok(probe) => probe,
             Err(error) => {
                 ca_file = ask_for_ca(&format!("{}: expected {}, found {}", error.what, error.expected, error.found))?;
@@ -72,7 +86,7 @@ async fn connect(target: &GivenCluster) -> Result<(Address, Transport, Transport
             }
             _ => {}
         }
-        let Some((problem, remedy)) = explain_rejection(&seed, &transport, SET_CA) else {
+        let Some((problem, remedy)) = explain_rejection(&seed, &transport, REMEDIES) else {
             return Ok((seed, transport, probe, ca_file));
         };
         if transport.rejection != Some(CertificateRejection::UnknownIssuer) {
@@ -132,18 +146,20 @@ fn not_a_node(error: NodeError) -> Failure {
     }))
 }
 
-/// Connects to each member at the address that it advertises, as an update does. Returns a warning for each member
-/// that does not respond.
+/// Connects to each member at the address that it advertises, as an update does. Adds a warning for each member
+/// that does not respond. Returns whether any certificate is accepted only for the cluster's DNS name.
 ///
 /// # Errors
 /// Fails if a certificate is rejected, or if no member responds.
-async fn check_members(members: &Members, probe: &TransportProbe) -> Result<Vec<String>, Failure> {
+async fn check_members(members: &Members, probe: &TransportProbe, warnings: &mut Vec<String>) -> Result<bool, Failure> {
     let addresses = members.addresses();
-    let mut unreachable = Vec::new();
+    let (mut unreachable, mut needs_name) = (Vec::new(), false);
     for (node, response) in addresses.iter().zip(join_all(addresses.iter().map(|node| probe.detect(node))).await) {
-        match response.map(|transport| explain_rejection(node, &transport, SET_CA)) {
-            Ok(None) => {}
-            Ok(Some((problem, remedy))) => return Err(Failure::usage(plain(&format!("{problem}; {remedy}")))),
+        match response {
+            Ok(transport) => match explain_rejection(node, &transport, REMEDIES) {
+                Some((problem, remedy)) => return Err(Failure::usage(plain(&format!("{problem}; {remedy}")))),
+                None => needs_name |= transport.needs_cluster_dns,
+            },
             Err(error) => unreachable.push(error.to_string()),
         }
     }
@@ -154,5 +170,6 @@ async fn check_members(members: &Members, probe: &TransportProbe) -> Result<Vec<
             unreachable.join(", ")
         ))));
     }
-    Ok(unreachable.into_iter().map(|error| format!("{error}; {CHECK_ROUTE}")).collect())
+    warnings.extend(unreachable.into_iter().map(|error| format!("{error}; {CHECK_ROUTE}")));
+    Ok(needs_name)
 }

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use super::SetupArgs;
 use crate::cli::failure::Failure;
-use crate::config::{Login, LoginSource, address, text};
+use crate::config::{Login, LoginSource, address, cluster_dns, text};
 use crate::domain::ids::Address;
 use crate::esdb::ConnectionString;
 
@@ -14,6 +14,8 @@ pub(super) struct GivenCluster {
     pub hosts: Vec<Address>,
     /// The TLS setting that a URL or connection string states. A bare address states none.
     pub tls: Option<bool>,
+    /// False if a connection string has `tlsVerifyCert=false`, which can apply only to the event store.
+    pub verifies_store: bool,
     pub ca_file: Option<PathBuf>,
     pub login: Option<LoginSource>,
 }
@@ -38,6 +40,14 @@ impl GivenCluster {
         Ok(target)
     }
 
+    /// The name that the user gave for the whole cluster. Of several hosts, each names only one node.
+    pub fn dns_name(&self) -> Option<String> {
+        match self.hosts.as_slice() {
+            [only] => cluster_dns::of_host(&only.host),
+            _ => None,
+        }
+    }
+
     fn parse(text: &str) -> Result<Self, Failure> {
         let scheme = text.split_once("://").map(|(scheme, _)| scheme.to_ascii_lowercase());
         let is_url = matches!(scheme.as_deref(), Some("http" | "https"));
@@ -53,6 +63,7 @@ impl GivenCluster {
             return Ok(Self {
                 hosts: parsed.hosts().to_vec(),
                 tls: Some(parsed.tls()),
+                verifies_store: parsed.verifies_certificates(),
                 ca_file: parsed.ca_file().map(PathBuf::from),
                 login: login.map(LoginSource::Given),
             });
@@ -68,7 +79,8 @@ impl GivenCluster {
             return Err(invalid("no host"));
         }
         let tls = parsed.iter().filter_map(|host| host.tls).max();
-        Ok(Self { hosts: parsed.into_iter().map(|host| host.address).collect(), tls, ca_file: None, login: None })
+        let hosts = parsed.into_iter().map(|host| host.address).collect();
+        Ok(Self { hosts, tls, verifies_store: true, ca_file: None, login: None })
     }
 }
 
