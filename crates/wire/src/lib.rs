@@ -21,6 +21,7 @@ mod read;
 mod scavenge;
 mod security;
 mod status;
+mod stream_access;
 mod streams;
 mod tls;
 mod users;

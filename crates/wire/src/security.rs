@@ -53,6 +53,7 @@ pub struct Security {
     pub(super) certificates: Certificates,
     pub(super) users: Vec<Arc<User>>,
     pub(super) hardening: Hardening,
+    pub(super) policies_by_default: bool,
 }
 
 /// Restrictions beyond the defaults of a secure server.
@@ -70,11 +71,17 @@ impl Security {
     /// Creates a configuration with one certificate per node and these users.
     pub fn new(certificates: Certificates, users: Vec<User>) -> Security {
         let users = users.into_iter().map(Arc::new).collect();
-        Security { certificates, users, hardening: Hardening::default() }
+        Security { certificates, users, hardening: Hardening::default(), policies_by_default: false }
     }
 
     /// Sets the hardening options.
     pub fn hardened(self, hardening: Hardening) -> Security {
         Security { hardening, ..self }
+    }
+
+    /// Uses stream policies unless an event selects ACLs (`Authorization:DefaultPolicyType` is `streampolicy`).
+    #[doc(hidden)]
+    pub fn with_policies_by_default(self) -> Security {
+        Security { policies_by_default: true, ..self }
     }
 }

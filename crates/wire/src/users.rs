@@ -1,5 +1,5 @@
 //! Authentication and authorization in a secure cluster. The behaviour follows recordings of 23.10.5 and, where there
-//! are none, the server's policy (`LegacyAuthorizationProviderFactory`, `LegacyStreamPermissionAssertion`).
+//! are none, the server's policy (`LegacyAuthorizationProviderFactory`).
 
 use std::sync::Arc;
 
@@ -11,17 +11,13 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use serde_json::Value;
 use tonic::{Code, Status};
 
 use super::headers::not_found;
 use super::node::{self, Node, Version};
 use super::security::{Hardening, User};
 use super::status;
-use esdb_rollout_sim::model::{Direction, ReadOutcome, StreamStart};
 
-/// The role that includes every user. It excludes anonymous callers, because `AllowAnonymousStreamAccess` is off.
-const EVERYBODY: &str = "$all";
 /// The name of the stream that contains the whole log.
 pub(super) const ALL: &str = "$all";
 
@@ -101,43 +97,10 @@ impl Node {
 
     /// Returns whether the caller has this permission on the stream.
     pub(super) fn may(&self, caller: &Caller, permission: Permission, stream: &str) -> bool {
-        let user = match caller {
-            Caller::System => return true,
-            Caller::Anonymous => return false,
-            Caller::User(user) => user,
-        };
-        if user.is_admin() {
-            return true;
-        }
-        // Access to a metadata stream is governed by the metadata permissions of the stream that it describes.
-        let (subject, key) = match (stream.strip_prefix("$$"), permission) {
-            (Some(subject), Permission::Read) => (subject, "$mr"),
-            (Some(subject), Permission::Write | Permission::Delete) => (subject, "$mw"),
-            (None, Permission::Read) => (stream, "$r"),
-            (None, Permission::Write) => (stream, "$w"),
-            (None, Permission::Delete) => (stream, "$d"),
-        };
-        match self.roles(subject, key) {
-            Some(roles) => roles.iter().any(|role| role == EVERYBODY || user.is(role)),
-            None => !subject.starts_with('$'),
-        }
-    }
-
-    /// Returns the roles that have a permission according to this node's copy of the stream's ACL.
-    fn roles(&self, stream: &str, key: &str) -> Option<Vec<String>> {
-        let metadata = format!("$${stream}");
-        let read =
-            self.world.with(|w| w.read_stream(self.n, false, &metadata, StreamStart::End, Direction::Backwards, 1));
-        let record = match read {
-            ReadOutcome::Found(page) => page.records.into_iter().next()?,
-            // A node that cannot read the ACL uses the default, so it may deny a request that it allows later.
-            ReadOutcome::NoStream | ReadOutcome::StreamDeleted | ReadOutcome::NotHandled(_) => return None,
-        };
-        let metadata: Value = serde_json::from_slice(&record.data).ok()?;
-        match metadata.get("$acl")?.get(key)? {
-            Value::String(role) => Some(vec![role.clone()]),
-            Value::Array(roles) => Some(roles.iter().filter_map(Value::as_str).map(str::to_owned).collect()),
-            Value::Null | Value::Bool(_) | Value::Number(_) | Value::Object(_) => None,
+        match caller {
+            Caller::System => true,
+            Caller::Anonymous => false,
+            Caller::User(user) => user.is_admin() || self.allows(user, permission, stream),
         }
     }
 

@@ -1,0 +1,157 @@
+//! Decides who can access a stream: by ACLs, or from 24.10 by stream policies. The rules follow the server's source
+//! (`LegacyStreamPermissionAssertion`, `StreamBasedAuthorizationPolicyRegistry`, `StreamPolicyAssertion`).
+
+use std::collections::BTreeMap;
+
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::node::Node;
+use super::security::{OPS, User};
+use super::users::Permission;
+use esdb_rollout_sim::model::{Direction, ReadOutcome, StreamStart};
+
+/// The role that includes every user. It excludes anonymous callers, because `AllowAnonymousStreamAccess` is off.
+const EVERYBODY: &str = "$all";
+
+/// The keys that every stream policy must have.
+const KEYS: [&str; 5] = ["$r", "$w", "$d", "$mr", "$mw"];
+
+/// How many events are searched for the latest valid settings or policy.
+const HISTORY: usize = 100;
+
+/// The roles that have each permission.
+type Acl = BTreeMap<String, Roles>;
+
+#[derive(Deserialize)]
+#[serde(untagged)]
+enum Roles {
+    One(String),
+    Several(Vec<String>),
+}
+
+/// The data of a `$policy-updated` event.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Policies {
+    stream_policies: BTreeMap<String, BTreeMap<String, Vec<String>>>,
+    stream_rules: Vec<Rule>,
+    default_stream_rules: DefaultRules,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Rule {
+    starts_with: String,
+    policy: String,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct DefaultRules {
+    user_streams: String,
+    system_streams: String,
+}
+
+impl Policies {
+    fn is_valid(&self) -> bool {
+        let defaults = [&self.default_stream_rules.user_streams, &self.default_stream_rules.system_streams];
+        let mut used = self.stream_rules.iter().map(|rule| &rule.policy).chain(defaults);
+        used.all(|name| self.stream_policies.contains_key(name))
+            && self.stream_rules.iter().all(|rule| !rule.starts_with.is_empty())
+            && self.stream_policies.values().all(|policy| KEYS.iter().all(|key| policy.contains_key(*key)))
+    }
+
+    fn allow(&self, user: &User, stream: &str, key: &str) -> bool {
+        let name = match self.stream_rules.iter().find(|rule| stream.starts_with(&rule.starts_with)) {
+            Some(rule) => &rule.policy,
+            None if stream.starts_with('$') => &self.default_stream_rules.system_streams,
+            None => &self.default_stream_rules.user_streams,
+        };
+        // Unlike in an ACL, the role `$all` excludes a user whose only group is `$ops`.
+        let is_only_operator = !user.groups.is_empty() && user.groups.iter().all(|group| group == OPS);
+        self.stream_policies[name][key].iter().any(|role| user.is(role) || (role == EVERYBODY && !is_only_operator))
+    }
+}
+
+/// What decides access to streams.
+enum Mechanism {
+    Acls,
+    Policies,
+    /// The server's fallback: only admins have access.
+    AdminsOnly,
+}
+
+impl Node {
+    /// Returns whether a user who is not an admin has this permission, according to this node's copy of the log.
+    pub(super) fn allows(&self, user: &User, permission: Permission, stream: &str) -> bool {
+        // Access to a metadata stream is governed by the metadata permissions of the stream that it describes.
+        let (stream, key) = match (stream.strip_prefix("$$"), permission) {
+            (Some(subject), Permission::Read) => (subject, "$mr"),
+            (Some(subject), Permission::Write | Permission::Delete) => (subject, "$mw"),
+            (None, Permission::Read) => (stream, "$r"),
+            (None, Permission::Write) => (stream, "$w"),
+            (None, Permission::Delete) => (stream, "$d"),
+        };
+        match self.mechanism() {
+            Mechanism::Acls => self.acls_allow(user, stream, key),
+            Mechanism::Policies => self.policies().is_some_and(|policies| policies.allow(user, stream, key)),
+            Mechanism::AdminsOnly => false,
+        }
+    }
+
+    fn mechanism(&self) -> Mechanism {
+        if !self.version.at_least(24, 10) {
+            return Mechanism::Acls;
+        }
+        let events = self.newest("$authorization-policy-settings", HISTORY);
+        let mut changes = events.iter().filter(|(event_type, _)| event_type == "$authorization-policy-changed");
+        let selected = changes.find_map(|(_, data)| match data["streamAccessPolicyType"].as_str()? {
+            "acl" => Some(Mechanism::Acls),
+            "streampolicy" => Some(Mechanism::Policies),
+            "system-fallback" => Some(Mechanism::AdminsOnly),
+            _ => None,
+        });
+        match selected {
+            Some(mechanism) => mechanism,
+            None if !events.is_empty() => Mechanism::AdminsOnly,
+            None if self.security.as_ref().is_some_and(|security| security.policies_by_default) => Mechanism::Policies,
+            None => Mechanism::Acls,
+        }
+    }
+
+    /// Returns the latest valid policies. The server skips invalid ones.
+    fn policies(&self) -> Option<Policies> {
+        let events = self.newest("$policies", HISTORY).into_iter();
+        let updates = events.filter(|(event_type, _)| event_type == "$policy-updated");
+        updates.filter_map(|(_, data)| Policies::deserialize(data).ok()).find(Policies::is_valid)
+    }
+
+    /// Each permission comes from the first that defines it: the stream's ACL, the default ACL, the built-in default.
+    fn acls_allow(&self, user: &User, stream: &str, key: &str) -> bool {
+        let roles = |source: &str, field: &str| {
+            let (_, data) = self.newest(source, 1).pop()?;
+            Acl::deserialize(data.get(field)?).ok()?.remove(key)
+        };
+        let is_system = stream.starts_with('$');
+        let default = || roles("$settings", if is_system { "$systemStreamAcl" } else { "$userStreamAcl" });
+        let includes_user = |role: &String| role == EVERYBODY || user.is(role);
+        match roles(&format!("$${stream}"), "$acl").or_else(default) {
+            Some(Roles::One(role)) => includes_user(&role),
+            Some(Roles::Several(roles)) => roles.iter().any(includes_user),
+            None => !is_system,
+        }
+    }
+
+    /// Returns the type and data of a stream's last events, newest first. The server ignores their content type.
+    fn newest(&self, stream: &str, count: usize) -> Vec<(String, Value)> {
+        match self.world.with(|w| w.read_stream(self.n, false, stream, StreamStart::End, Direction::Backwards, count)) {
+            ReadOutcome::Found(page) => {
+                let records = page.records.into_iter();
+                records.map(|r| (r.event_type, serde_json::from_slice(&r.data).unwrap_or(Value::Null))).collect()
+            }
+            // A node that cannot read yet uses the built-in default, so it may deny a request that it allows later.
+            ReadOutcome::NoStream | ReadOutcome::StreamDeleted | ReadOutcome::NotHandled(_) => Vec::new(),
+        }
+    }
+}
