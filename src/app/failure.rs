@@ -31,6 +31,9 @@ struct WithRemedy {
 const STORE_REMEDY: &str = "check the connection string (--store, or `connection` in the configuration), the network, \
                             and that the event store has a leader; then try again";
 
+const DENIED_REMEDY: &str =
+    "check the permissions of the event store user: `esdb-rollout doctor` names any that updates need, and the fix";
+
 impl Failure {
     /// Creates an error for invalid arguments or an invalid configuration.
     pub fn usage(text: impl fmt::Display) -> Self {
@@ -103,9 +106,7 @@ impl From<ReadError> for Failure {
     fn from(error: ReadError) -> Self {
         match error {
             ReadError::Unavailable { .. } => Self::unreachable(format!("{error}; {STORE_REMEDY}")),
-            ReadError::Denied { .. } => {
-                Self::other(anyhow::anyhow!("{error}; check the permissions of the event store user"))
-            }
+            ReadError::Denied { .. } => Self::other(anyhow::anyhow!("{error}; {DENIED_REMEDY}")),
             ReadError::Refused { .. } => Self::other(error),
         }
     }
@@ -119,9 +120,7 @@ impl From<AppendError> for Failure {
                 "{error}; before you try again, check with `esdb-rollout list` or `history` whether the write \
                  succeeded"
             )),
-            AppendError::Denied { .. } => {
-                Self::other(anyhow::anyhow!("{error}; check the permissions of the event store user"))
-            }
+            AppendError::Denied { .. } => Self::other(anyhow::anyhow!("{error}; {DENIED_REMEDY}")),
             AppendError::Refused { .. } => Self::other(error),
             AppendError::Conflict { .. } => {
                 Self::other(anyhow::anyhow!("{error}, because another client is writing to the same stream; try again"))

@@ -4,6 +4,7 @@
 //! reads them from the event store. It uses neither front end, parses no arguments and prints nothing:
 //! `tests/world/architecture.rs` enforces that.
 
+pub(crate) mod access;
 pub(crate) mod admissions;
 pub(crate) mod append;
 pub(crate) mod failure;

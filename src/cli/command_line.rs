@@ -136,6 +136,9 @@ pub(crate) enum CliCommand {
     },
     /// Initialise the event store
     Init(init::InitArgs),
+    /// Allow a database user to run updates, changing the default ACL if necessary
+    #[cfg(all(feature = "esdb", feature = "ec2"))]
+    Grant(super::admin_commands::GrantArgs),
     /// Rehearse an update on a simulated cluster and EC2
     #[cfg(feature = "store")]
     #[command(mut_arg("strategy", rehearse::with_every_strategy))]

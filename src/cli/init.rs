@@ -5,16 +5,18 @@ use std::path::PathBuf;
 use clap::Args;
 
 use crate::app::tracked::Tracked;
+use crate::cli::advice::init_command;
+pub use crate::cli::compat::entry_points::run_init as run;
 use crate::cli::failure::Failure;
 use crate::cli::{fresh_id, note, print};
 use crate::codec::{CHECKPOINT, CheckpointMoved, Writer, encode_record};
-use crate::config::default_worker_name;
+use crate::config::{Config, default_worker_name};
 use crate::domain::ids::{CHECKPOINT_STREAM, Incarnation, StreamName, UPDATE_PREFIX, UpdateId};
 use crate::domain::words::count;
 use crate::exit::Exit;
 use crate::ports::{AppendError, Clock, EventLog, Expected, Position, ReadError};
+use crate::views::columns;
 use crate::views::trouble::Heard;
-use crate::views::{columns, quoted};
 use crate::worker::checkpoint;
 
 /// How many write conflicts `init` retries. A conflict means that another `init` or a worker wrote a checkpoint.
@@ -30,8 +32,10 @@ Workers process only the requests that are made after `init`. Earlier requests a
 `start` again the ones that you still want. Running `init` again is safe.
 
 If the event store requires authentication, the worker's user needs permission to read $all, which by default only
-$admins have. --worker-user grants it. That requires admin credentials (--credentials-file) for this command only; the
-configuration does not need them.
+$admins have. --worker-user grants it, and extends the stream policies if the server uses them. That requires admin
+credentials (--credentials-file) for this command only; the configuration does not need them.
+
+This command never changes the default ACL. If that denies the user, it exits with code 3 and names the `grant` command.
 
 Examples:
   esdb-rollout init --dry-run
@@ -44,7 +48,7 @@ pub struct InitArgs {
     /// Number of recent events to search for unprocessed requests
     #[arg(long, value_name = "EVENTS", default_value_t = DEFAULT_LOOK_BACK)]
     pub look_back: usize,
-    /// Allow this event store user to read $all (adds it to `$r` in the `$acl` of $all)
+    /// Allow this event store user to run updates: add it to the ACL of $all, or to the stream policies
     #[arg(long, value_name = "USER")]
     pub worker_user: Option<String>,
     /// File with `user:password` to use for this command instead of the configured credentials
@@ -52,11 +56,8 @@ pub struct InitArgs {
     pub credentials_file: Option<PathBuf>,
 }
 
-/// Initialises the event store, unless it already has a checkpoint.
-pub async fn run(args: InitArgs, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
-    if let Some(user) = &args.worker_user {
-        let_read_all(user, args.dry_run, log).await?;
-    }
+/// Initialises the event store, unless it already has a checkpoint. Does not handle `--worker-user`.
+pub(super) async fn execute(args: &InitArgs, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
     set_checkpoint(args.dry_run, args.look_back, print, log, clock).await?;
     Ok(Exit::Completed)
 }
@@ -124,48 +125,9 @@ async fn set_checkpoint(
     Ok(())
 }
 
-/// Grants the worker's user permission to read `$all`.
-async fn let_read_all(user: &str, dry_run: bool, log: &dyn EventLog) -> Result<(), Failure> {
-    let plain = |c: char| !c.is_whitespace() && !c.is_control();
-    if user.is_empty() || user.starts_with('$') || !user.chars().all(plain) {
-        let found = user.escape_default();
-        return Err(Failure::usage(format!(
-            "--worker-user: `{found}` is not a valid login name; specify a single user"
-        )));
-    }
-    let known = log.has_user(user).await;
-    if known == Some(false) {
-        return Err(Failure::refused(format!(
-            "--worker-user: the event store has no user {user}; correct the name, or create the user first \
-             (docs/install.md)"
-        )));
-    }
-    if dry_run {
-        return print(&format!("Would add user {user} to the readers of $all, if it is not among them."));
-    }
-    let done = log.let_read_all(user).await;
-    if done.is_ok() && known.is_none() {
-        note(&format!("cannot verify that user {user} exists in the event store; check the name"));
-    }
-    match done {
-        Ok(true) => print(&format!("User {user} can now read $all.")),
-        Ok(false) => print(&format!("User {user} can already read $all.")),
-        Err(error @ AppendError::Denied { .. }) => Err(Failure::other(anyhow::anyhow!(
-            "{error}; only $admins can grant this permission, so pass admin credentials with --credentials-file"
-        ))
-        .during(format!("allowing user {user} to read $all"))),
-        Err(error) => Err(Failure::from(error).during(format!("allowing user {user} to read $all"))),
-    }
-}
-
 /// Converts an error from reading `$all`. If access was denied, adds the command that grants it to the worker's user.
 pub(super) fn may_not_read_all(error: ReadError) -> Failure {
     user_may_not_read_all(error, None)
-}
-
-/// The command with which an admin lets a user read `$all`. It has a placeholder if the user's name is unknown.
-pub(super) fn grant_command(user: Option<&str>) -> String {
-    format!("esdb-rollout init --worker-user {} --credentials-file ADMIN.cred", quoted(user.unwrap_or("USER")))
 }
 
 /// Like [`may_not_read_all`], with the user's name in the command.
@@ -173,7 +135,7 @@ pub(super) fn user_may_not_read_all(error: ReadError, user: Option<&str>) -> Fai
     match error {
         ReadError::Denied { .. } => Failure::other(anyhow::anyhow!(
             "{error}; an admin must grant the worker's user permission to read $all: `{}`",
-            grant_command(user)
+            init_command(user.unwrap_or("USER"), &Config::default())
         )),
         ReadError::Unavailable { .. } | ReadError::Refused { .. } => Failure::from(error),
     }
@@ -189,11 +151,19 @@ async fn limit_checkpoint_stream(
     if dry_run {
         return report(&format!("Would set $maxCount 1 on {stream}."));
     }
-    let wrote = log
-        .set_max_count(stream, 1)
-        .await
-        .map_err(|e| Failure::from(e).during(format!("setting $maxCount of {stream}")))?;
-    if wrote { report(&format!("Set $maxCount 1 on {stream}.")) } else { Ok(()) }
+    match log.set_max_count(stream, 1).await {
+        Ok(true) => report(&format!("Set $maxCount 1 on {stream}.")),
+        Ok(false) => Ok(()),
+        // Updates do not depend on this limit.
+        Err(AppendError::Denied { .. }) => {
+            note(&format!(
+                "warning: this user cannot set $maxCount on {stream}, so old checkpoints accumulate; an admin can run \
+                 `esdb-rollout init --credentials-file ADMIN.cred`"
+            ));
+            Ok(())
+        }
+        Err(error) => Err(Failure::from(error).during(format!("setting $maxCount of {stream}"))),
+    }
 }
 
 /// Lists the requests that no worker will process because they precede the checkpoint.

@@ -3,6 +3,9 @@
 //! Data goes to stdout, and everything else to stderr. Most subcommands are clients that need only the event store.
 //! `worker`, `plan` and `apply` also call the nodes and EC2, and `probe` writes to the cluster.
 
+#[cfg(all(feature = "esdb", feature = "ec2"))]
+mod admin_commands;
+mod advice;
 pub mod apply;
 #[cfg(all(feature = "esdb", feature = "ec2"))]
 mod certificate;
@@ -18,6 +21,7 @@ pub mod failure;
 pub mod first_look;
 pub mod follow;
 pub mod freeze;
+mod grant;
 pub mod heard;
 pub mod history;
 pub mod init;

@@ -81,7 +81,7 @@ const SUBCOMMAND_HINTS: &[(&[&str], &str)] = &[
         "`start --strategy scavenge` scavenges the nodes one at a time, the leader last",
     ),
     (&["continue", "unpause", "proceed"], "`resume` continues a paused update; `retry` continues a failed one"),
-    (&["confirm", "accept", "grant"], "`approve` lets an update pass an approval gate"),
+    (&["confirm", "accept"], "`approve` lets an update pass an approval gate"),
     (&["show", "info", "state"], "`status` shows the status of an update"),
     (&["ls", "updates"], "`list` shows the updates"),
     (&["log", "logs", "events"], "`history` shows every event of an update"),

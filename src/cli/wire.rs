@@ -14,9 +14,9 @@ pub use crate::cli::compat::entry_points::{assemble, run_cli as run, run_today};
 use crate::cli::failure::Failure;
 use crate::cli::worker::LogFormat;
 use crate::cli::{
-    apply, cluster_or_only, command, completions, doctor, freeze, fresh_id, history, init, list, log_lines, named,
-    note, notify, plan, policy, probe, projections, read_all, rehearse, report, settings, setup, sim, start, status,
-    watch, worker,
+    admin_commands, apply, cluster_or_only, command, completions, doctor, freeze, fresh_id, history, list, log_lines,
+    named, note, notify, plan, policy, probe, projections, read_all, rehearse, report, settings, setup, sim, start,
+    status, watch, worker,
 };
 use crate::codec::Writer;
 use crate::config::notify::Notify;
@@ -51,7 +51,7 @@ pub(super) async fn execute(CommandLine { global, mut command, short_id }: Comma
         CliCommand::Sim { .. } => log_lines::begin(LogFormat::Text, "warn")?,
         _ => log_lines::begin(LogFormat::Text, log_lines::OF_COMMANDS)?,
     }
-    let mut settings = match command {
+    let settings = match command {
         // These subcommands must run even if the configuration is missing or invalid.
         CliCommand::Rehearse { .. }
         | CliCommand::Sim { .. }
@@ -60,11 +60,6 @@ pub(super) async fn execute(CommandLine { global, mut command, short_id }: Comma
         | CliCommand::Completions(_) => Settings::default(),
         _ => settings(&global)?,
     };
-    if let CliCommand::Init(init::InitArgs { credentials_file: Some(path), .. }) = &command
-        && let Some(store) = &mut settings.config.store
-    {
-        store.login = Some(LoginSource::File(path.clone()));
-    }
     let (config, clock) = (&settings.config, SystemClock::start());
     // The connection is opened lazily, because some subcommands do not need it.
     let connection = OnceCell::new();
@@ -96,7 +91,8 @@ pub(super) async fn execute(CommandLine { global, mut command, short_id }: Comma
         CliCommand::Rollback { args, when } => command::rollback_when(args, when, log().await?, &clock).await,
         CliCommand::Approve(args) => command::approve(args, log().await?, &clock).await,
         CliCommand::Worker { args, serve } => run_worker(&args, &serve, &settings, clock).await,
-        CliCommand::Init(args) => init::run(args, log().await?, &clock).await,
+        CliCommand::Init(args) => admin_commands::init(&args, config, &clock).await,
+        CliCommand::Grant(args) => admin_commands::grant(&args, config).await,
         CliCommand::Rehearse { args, extras } => rehearse::execute(&args, &extras).await,
         CliCommand::Sim { args, nodes, aws } => sim::execute(&args, nodes, aws).await,
         CliCommand::Freeze(args) => freeze::freeze(args, config, log().await?, &clock).await,
@@ -112,7 +108,7 @@ async fn show_plan(
     display: &plan::AddedArgs,
     operation: &start::TaskArgs,
     settings: &Settings,
-    log: &dyn EventLog,
+    log: &EventStoreLog,
     clock: SystemClock,
 ) -> Result<Exit, Failure> {
     let config = &settings.config;
@@ -136,8 +132,7 @@ async fn show_plan(
         standing_worker: settings.standing_worker,
     };
     let shown = plan::show(&args, context, submission, (&cluster, &neighbours), log, Arc::new(clock));
-    // A standing worker has its own user, so only `apply` needs this permission.
-    let permission = async { if settings.standing_worker { None } else { read_all::warning(config, log).await } };
+    let permission = read_all::plan_warning(settings, log);
     let (exit, warning) = tokio::join!(shown, permission);
     warning.iter().for_each(|warning| note(warning));
     exit

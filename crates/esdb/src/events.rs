@@ -89,7 +89,8 @@ pub(super) fn stored(event: ResolvedEvent) -> Option<StoredEvent> {
         position,
         created,
     } = event.link.or(event.event)?;
-    let value = if is_json { json(&data) } else { None };
+    // The server parses its settings, policies and stream metadata as JSON, whatever their content type.
+    let value = if is_json || stream_id.starts_with('$') { json(&data) } else { None };
     // The `eventstore` crate drops fractional seconds, so use the server's 100 ns ticks.
     let ticks = metadata.get("created").and_then(|ticks| ticks.parse::<i128>().ok());
     let created = ticks

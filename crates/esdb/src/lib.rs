@@ -41,6 +41,8 @@ pub use probe::{PROBE_EVENT, ProbeError, ProbeEvent, Seen, WriteProbe, probe_id}
 pub use projections::{ProjectionStatus, ProjectionText, Projections, ProjectionsError, ProjectionsLeader};
 pub use store::EventStoreLog;
 pub use transport::{CertificateRejection, Transport, TransportProbe};
+#[doc(hidden)]
+pub use users::Account;
 
 // The name under which this type was first released.
 #[doc(hidden)]

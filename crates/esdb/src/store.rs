@@ -72,6 +72,24 @@ impl EventStoreLog {
             calls: Arc::new(LeaderCalls { clients: Arc::new(RenewableClient::new(seeds)), node_reader, target }),
         })
     }
+
+    /// Reads a user's account. Requires admin credentials. `None` if the event store does not reveal it.
+    #[doc(hidden)]
+    pub async fn account(&self, name: &str) -> Option<users::Account> {
+        users::account(self.calls.clients.seeds().nodes(), &self.calls.target.hosts, name).await
+    }
+
+    /// False only if the server is known to be too old for stream policies.
+    #[doc(hidden)]
+    pub async fn supports_policies(&self) -> bool {
+        users::supports_policies(self.calls.clients.seeds().nodes(), &self.calls.target.hosts).await
+    }
+
+    /// Whether the user name or password is wrong. Reads and appends report that like a missing permission.
+    #[doc(hidden)]
+    pub async fn rejects_credentials(&self) -> bool {
+        users::rejects_credentials(self.calls.clients.seeds().nodes(), &self.calls.target.hosts).await
+    }
 }
 
 /// Makes calls to the leader, retrying each until its deadline.

@@ -5,9 +5,12 @@ use std::sync::Arc;
 use super::Command;
 #[cfg(all(feature = "esdb", feature = "ec2"))]
 use super::{Cli, today::Today};
+use crate::app::access::Grantee;
 use crate::app::validation::KnownCommands;
 use crate::cli::command::{self, AgainArgs, RollbackArgs};
 use crate::cli::failure::Failure;
+use crate::cli::grant::Grant;
+use crate::cli::init::{self, InitArgs};
 use crate::cli::list::{self, ListArgs};
 use crate::cli::named::{self, ShortId};
 use crate::cli::plan::{self, AddedArgs, PlanArgs, PlanContext};
@@ -116,6 +119,16 @@ pub async fn run_plan_among(
     let (spec, commands) = (wish.request.strategy.into(), KnownCommands::default());
     let shown = PlanContext { standing_worker: true, verbose: added.verbose, typed, spec, commands };
     plan::show(args, shown, wish, (cluster, neighbours), log, clock).await
+}
+
+/// Initialises the event store, unless it already has a checkpoint.
+pub async fn run_init(args: InitArgs, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
+    if let Some(name) = &args.worker_user {
+        let user = Grantee { name, groups: None };
+        let grant = Grant { user, as_user: None, supports_policies: true, default_acl: false, dry_run: args.dry_run };
+        grant.execute(log, &Config::default()).await?;
+    }
+    init::execute(&args, log, clock).await
 }
 
 /// Rolls back an update. If it has ended, requests a new update that restores the previous instance types.

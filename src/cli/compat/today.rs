@@ -154,6 +154,7 @@ impl Today {
             CliCommand::Setup(_)
             | CliCommand::Apply(_)
             | CliCommand::Doctor(_)
+            | CliCommand::Grant(_)
             | CliCommand::Policy(_)
             | CliCommand::Completions(_) => {
                 let message = "this subcommand is available only through `cli::wire::program`";

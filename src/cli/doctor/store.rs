@@ -1,13 +1,13 @@
-//! Checks the event store: its nodes, the user's read permissions and its initialisation.
+//! Checks the event store: its nodes, the user's permissions and its initialisation.
 
 use super::certificates::{STORE_REMEDIES, TlsSettings, check_nodes, check_store_voters};
 use super::findings::Findings;
 use super::machine::{Reported, load_credentials};
-use crate::cli::init::grant_command;
+use crate::cli::read_all::{Access, WRONG_CREDENTIALS, access};
 use crate::cli::wire;
-use crate::config::Settings;
-use crate::esdb::ConnectionString;
-use crate::ports::{Clock, EventLog, ReadError};
+use crate::config::{Config, Settings};
+use crate::esdb::{ConnectionString, EventStoreLog};
+use crate::ports::{Clock, ReadError};
 use crate::worker::checkpoint;
 
 /// Runs the checks in order, and stops at a failure that makes the later ones impossible.
@@ -39,18 +39,19 @@ async fn run_checks(settings: &Settings, clock: &dyn Clock, findings: &mut Findi
     let log = wire::store(&settings.config, "esdb-rollout doctor").map_err(&mut invalid)?;
     check_store_voters(&wire::store_config(&settings.config, "").map_err(invalid)?, findings).await?;
 
-    let (_, position) = checkpoint(&log).await.map_err(|error| {
-        match error {
-            ReadError::Denied { .. } => findings.fail(
-                "permissions",
-                error,
-                "set `credentials_file` to a valid user that can read this program's streams",
-            ),
-            _ => findings.fail("connection", error, "check that the event store has a leader"),
+    let position = match checkpoint(&log).await {
+        Ok((_, position)) => position,
+        Err(ReadError::Denied { .. }) => {
+            check_permissions(&settings.config, user, &log, findings).await;
+            findings.warn("initialisation", "not checked: the checkpoint is unreadable", "fix the permissions first");
+            return Err(Reported);
         }
-        Reported
-    })?;
-    check_read_all(&log, user, findings).await;
+        Err(error) => {
+            findings.fail("connection", error, "check that the event store has a leader");
+            return Err(Reported);
+        }
+    };
+    check_permissions(&settings.config, user, &log, findings).await;
     match (position, settings.standing_worker) {
         (Some(_), _) => findings.ok("initialisation", "the event store is initialised"),
         (None, false) => findings.ok("initialisation", "not needed yet: the first `apply` initialises the event store"),
@@ -59,18 +60,17 @@ async fn run_checks(settings: &Settings, clock: &dyn Clock, findings: &mut Findi
     Ok(())
 }
 
-/// Checks that the user can read `$all`, where a worker finds requests.
-async fn check_read_all(log: &dyn EventLog, user: Option<&str>, findings: &mut Findings) {
-    let Err(error) = log.end_of_log().await else {
-        return findings.ok("permissions", "can read the checkpoint and $all");
-    };
-    match (&error, user) {
-        (ReadError::Denied { .. }, Some(user)) => findings.fail(
-            "permissions",
-            format!("user `{user}` cannot read $all, which running an update requires"),
-            grant_command(Some(user)),
-        ),
-        (ReadError::Denied { .. }, None) => findings.fail("permissions", error, "set `credentials_file`"),
-        _ => findings.fail("permissions", error, "check that the event store has a leader"),
+/// Checks that the user has every permission that running an update requires.
+async fn check_permissions(config: &Config, user: Option<&str>, log: &EventStoreLog, findings: &mut Findings) {
+    const CHECK: &str = "permissions";
+    match access(config, user, log).await {
+        Ok(Access::Allowed) => findings.ok(CHECK, "can read $all, and read and write the streams of updates"),
+        Ok(Access::Denied(denial)) if denial.blocks_updates() => {
+            findings.fail(CHECK, denial.summary(), denial.command(config));
+        }
+        Ok(Access::Denied(denial)) => findings.warn(CHECK, denial.summary(), denial.command(config)),
+        Ok(Access::NeedsUser) => findings.fail(CHECK, "an anonymous user cannot run updates", "set `credentials_file`"),
+        Ok(Access::WrongCredentials) => findings.fail(CHECK, WRONG_CREDENTIALS, "correct `credentials_file`"),
+        Err(failure) => findings.fail(CHECK, failure, "correct that, and run `doctor` again"),
     }
 }

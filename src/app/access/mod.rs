@@ -1,0 +1,180 @@
+//! The event store permissions that running updates requires: which they are, which a user lacks, and how an admin
+//! grants them.
+
+mod acl;
+pub(crate) mod check;
+pub(crate) mod grant;
+mod policy;
+
+use std::fmt;
+
+use crate::config::Config;
+use crate::domain::ids::{CHECKPOINT_STREAM, ClusterName, StreamName, UPDATE_PREFIX, WORKER_PREFIX};
+use crate::worker::{REVIEW_STREAM, freeze_stream, probe_stream};
+
+/// The name under which ACLs and policies refer to the whole log. In a list of roles, it means every user.
+const ALL: &str = "$all";
+
+/// A permission on a stream.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Permission {
+    Read,
+    Write,
+    ReadMetadata,
+    WriteMetadata,
+}
+
+impl Permission {
+    /// The permission's key in an ACL or a policy.
+    fn key(self) -> &'static str {
+        match self {
+            Self::Read => "$r",
+            Self::Write => "$w",
+            Self::ReadMetadata => "$mr",
+            Self::WriteMetadata => "$mw",
+        }
+    }
+
+    fn verb(self) -> &'static str {
+        match self {
+            Self::Read => "read",
+            Self::Write => "write",
+            Self::ReadMetadata => "read the metadata of",
+            Self::WriteMetadata => "write the metadata of",
+        }
+    }
+
+    fn holders(self) -> &'static str {
+        match self {
+            Self::Read => "readers",
+            Self::Write => "writers",
+            Self::ReadMetadata => "metadata readers",
+            Self::WriteMetadata => "metadata writers",
+        }
+    }
+}
+
+/// One stream, or all streams with a prefix.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Streams {
+    Named(String),
+    /// Streams whose names are not known in advance, so they cannot have ACLs of their own.
+    Prefixed(String),
+}
+
+impl Streams {
+    /// The text with which the name of each of these streams starts.
+    fn prefix(&self) -> &str {
+        let (Self::Named(text) | Self::Prefixed(text)) = self;
+        text
+    }
+}
+
+impl fmt::Display for Streams {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Named(name) => f.write_str(name),
+            Self::Prefixed(prefix) => write!(f, "{prefix}*"),
+        }
+    }
+}
+
+/// A permission that the user of a worker needs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Need {
+    pub streams: Streams,
+    pub permission: Permission,
+}
+
+impl Need {
+    /// Whether updates cannot run without it. Without access to metadata, old heartbeats only accumulate.
+    pub fn is_essential(&self) -> bool {
+        matches!(self.permission, Permission::Read | Permission::Write)
+    }
+
+    /// Whether planning alone requires it: `plan` reads ordinary streams.
+    #[cfg(all(feature = "esdb", feature = "ec2"))]
+    pub fn is_used_by_plan(&self) -> bool {
+        self.permission == Permission::Read && self.streams.prefix() != ALL
+    }
+}
+
+const READ: &[Permission] = &[Permission::Read];
+const APPEND: &[Permission] = &[Permission::Read, Permission::Write];
+/// For streams on which a worker also sets `$maxCount`.
+const APPEND_AND_LIMIT: &[Permission] =
+    &[Permission::Read, Permission::Write, Permission::ReadMetadata, Permission::WriteMetadata];
+
+fn needs(table: impl IntoIterator<Item = (Streams, &'static [Permission])>) -> Vec<Need> {
+    let expand = |(streams, permissions): (Streams, &'static [Permission])| {
+        permissions.iter().map(move |&permission| Need { streams: streams.clone(), permission })
+    };
+    table.into_iter().flat_map(expand).collect()
+}
+
+/// The stream of each configured cluster, or of any cluster if none is configured.
+fn per_cluster(config: &Config, stream: fn(&ClusterName) -> StreamName) -> Vec<Streams> {
+    if config.clusters.is_empty() {
+        return vec![Streams::Prefixed(stream(&ClusterName::from("")).0)];
+    }
+    config.clusters.keys().map(|cluster| Streams::Named(stream(cluster).0)).collect()
+}
+
+/// The permissions that every update uses.
+fn needs_of_updates(config: &Config) -> Vec<Need> {
+    let shared = [
+        (Streams::Named(ALL.into()), READ),
+        (Streams::Prefixed(UPDATE_PREFIX.into()), APPEND),
+        (Streams::Prefixed(WORKER_PREFIX.into()), APPEND_AND_LIMIT),
+        (Streams::Named(CHECKPOINT_STREAM.into()), APPEND),
+    ];
+    let admissions = per_cluster(config, ClusterName::admission_stream).into_iter().map(|streams| (streams, APPEND));
+    let freezes = per_cluster(config, freeze_stream).into_iter().map(|streams| (streams, READ));
+    needs(shared.into_iter().chain(admissions).chain(freezes))
+}
+
+/// The permissions that optional features use. With ACLs, whoever can run updates has them too.
+fn needs_of_features(config: &Config) -> Vec<Need> {
+    let shared = [
+        // Notifications and scheduled AWS events.
+        (Streams::Prefixed("updateWorker".into()), APPEND_AND_LIMIT),
+        (Streams::Named(REVIEW_STREAM.into()), APPEND),
+        (Streams::Prefixed("probeWrites-".into()), APPEND_AND_LIMIT),
+        (Streams::Prefixed("$scavenges-".into()), READ),
+    ];
+    let freezes = per_cluster(config, freeze_stream).into_iter().map(|streams| (streams, APPEND));
+    let probes = per_cluster(config, probe_stream).into_iter().map(|streams| (streams, APPEND_AND_LIMIT));
+    needs(shared.into_iter().chain(freezes).chain(probes))
+}
+
+/// Describes needs as in "read $all or write clusterUpdate-*, updateWorker-*". Long lists are abbreviated.
+pub(crate) fn describe(needs: &[Need]) -> String {
+    const SHOWN: usize = 2;
+    let describe_one = |&permission: &Permission| {
+        let needs = needs.iter().filter(|need| need.permission == permission);
+        let streams: Vec<String> = needs.map(|need| need.streams.to_string()).collect();
+        let more = if streams.len() > SHOWN { format!(" and {} more", streams.len() - SHOWN) } else { String::new() };
+        let shown = streams[..streams.len().min(SHOWN)].join(", ");
+        (!streams.is_empty()).then(|| format!("{} {shown}{more}", permission.verb()))
+    };
+    APPEND_AND_LIMIT.iter().filter_map(describe_one).collect::<Vec<_>>().join(", or ")
+}
+
+/// The user who is to get permissions.
+pub(crate) struct Grantee<'a> {
+    pub name: &'a str,
+    /// `None` if the event store does not reveal them, as with external authentication.
+    pub groups: Option<&'a [String]>,
+}
+
+impl Grantee<'_> {
+    /// Whether the user is known to have this role, as its name or as one of its groups.
+    fn has_role(&self, role: &str) -> bool {
+        self.name == role || self.groups.is_some_and(|groups| groups.iter().any(|group| group == role))
+    }
+
+    /// Admins bypass ACLs and policies.
+    fn is_admin(&self) -> bool {
+        self.name == "admin" || self.has_role("$admins")
+    }
+}
