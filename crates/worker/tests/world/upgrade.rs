@@ -1,4 +1,4 @@
-//! Streams written by an earlier release (`tests/fixtures/streams/`) decode completely, and the current worker finishes
+//! Streams written by earlier releases (`tests/fixtures/streams/`) decode completely, and the current worker finishes
 //! them.
 
 #[path = "upgrade/replay.rs"]
@@ -30,7 +30,12 @@ use replay::{Scripts, recorded_world, replay};
 
 const LIMIT: Duration = Duration::from_secs(3600);
 
-/// Each recorded stream, with its spec.
+const RELEASES: [&str; 2] = ["725c8da", "bd844a1f"];
+
+/// The stream that only the last release has.
+const IN_GROUP: &str = "bd844a1f/resize-in-group";
+
+/// Each stream that every release has, with its spec.
 fn streams() -> [(&'static str, Value); 10] {
     let plain = |name: &str| json!({ "operation": { "name": name } });
     let command = |name: &str| json!({ "operation": { "name": "command", "command": name } });
@@ -53,7 +58,7 @@ fn streams() -> [(&'static str, Value); 10] {
 
 /// Returns the events of a recorded stream, and a summary of the state that its release folded after each event.
 fn recorded(name: &str) -> (Vec<StoredEvent>, Vec<String>) {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../../tests/fixtures/streams/725c8da/{name}.jsonl"));
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../../tests/fixtures/streams/{name}.jsonl"));
     let read = |(line, revision): (&str, u64)| {
         let line: Value = serde_json::from_str(line).unwrap();
         let text = |value: &Value| value.as_str().unwrap().to_owned();
@@ -92,14 +97,18 @@ fn summary(state: &State) -> String {
 
 #[test]
 fn every_prefix_folds_as_it_did_in_its_release() {
-    for (name, spec) in streams() {
-        let (events, folded) = recorded(name);
+    let of = |release| streams().map(|(name, spec)| (format!("{release}/{name}"), spec));
+    let in_group = (IN_GROUP.to_owned(), json!({ "operation": { "name": "resize" } }));
+    for (name, spec) in RELEASES.into_iter().flat_map(of).chain([in_group]) {
+        let (events, folded) = recorded(&name);
         let (history, mut update) = (decoded(&events), Update::default());
         for (at, then) in folded.iter().enumerate() {
-            assert!(matches!(history[at].body, Body::Event(_)), "{name} {at}: {:?}", history[at].body);
+            let entry = Entry::decode(&events[at], Moment::default());
+            let is_read = matches!(history[at].body, Body::Event(_)) || entry.extension.is_some();
+            assert!(is_read, "{name} {at}: {:?}", history[at].body);
             let state = fold(&history[..=at]);
             assert_eq!(&summary(&state), then, "{name} {at}");
-            update.evolve(&Entry::decode(&events[at], Moment::default()));
+            update.evolve(&entry);
             assert_eq!((update.state(), json!(update.spec())), (&state, spec.clone()), "{name} {at}");
         }
         assert_eq!(update.warnings(), [], "{name}");
@@ -122,9 +131,15 @@ const REBOOT: Effect = Effect { restarts: true, ..NOTHING };
 const RESTART: Effect = Effect { stops: 1, ..REBOOT };
 const RESIZE: Effect = Effect { instance_type: "m6i.xlarge", ..RESTART };
 
+async fn is_finished_from_anywhere(name: &str, effect: Effect) {
+    for release in RELEASES {
+        is_finished_from_each_append(&format!("{release}/{name}"), effect).await;
+    }
+}
+
 /// Kills the recorded worker after each of its appends, and has the current worker take over. The second follower is
 /// skipped, because its events mirror the first one's.
-async fn is_finished_from_anywhere(name: &str, effect: Effect) {
+async fn is_finished_from_each_append(name: &str, effect: Effect) {
     let (events, _) = recorded(name);
     let is_last_of_append = |at: &usize| written_at(&events[at - 1]) != written_at(&events[*at]);
     let cuts = (1..events.len()).filter(is_last_of_append).filter(|at| events[at - 1].data["node"] != "esdb-2");
@@ -137,6 +152,9 @@ async fn is_finished_from_anywhere(name: &str, effect: Effect) {
 
 async fn is_finished(name: &str, events: &[StoredEvent], cut: usize, effect: Effect) {
     let rig = recorded_world();
+    if name == IN_GROUP {
+        rig.world.with(|w| _ = w.add_to_group("esdb-prod", 0..3));
+    }
     let (truth, scripts) = (rig.watch_truth(), Scripts::new(&rig, name.ends_with("hooks")));
     let processes = |w: &mut World| [0, 1, 2].map(|n| w.process_id(n));
     let before = rig.world.with(processes);
@@ -152,9 +170,10 @@ async fn is_finished(name: &str, events: &[StoredEvent], cut: usize, effect: Eff
 
     let shown = format!("{name}, taken over after {cut} events\n{}", lines(&history));
     let kind = |end: Option<End>| end.as_ref().map(discriminant);
-    // The recorded release did not verify that a scavenged node had reached a new scavenge point.
+    // `725c8da` did not verify that a scavenged node had reached a new scavenge point.
     let is_scavenged = |event: &&StoredEvent| event.event_type == "TaskEnded" && event.data["code"].is_null();
-    let unverified = events[..cut].iter().filter(is_scavenged).filter(|_| effect.scavenges);
+    let did_not_verify = effect.scavenges && name.starts_with("725c8da");
+    let unverified = events[..cut].iter().filter(is_scavenged).filter(|_| did_not_verify);
     let unverified: Vec<&str> = unverified.map(|event| event.data["node"].as_str().unwrap()).collect();
     assert_eq!(state.broken, None, "{shown}");
     if unverified.is_empty() {
@@ -181,6 +200,7 @@ async fn is_finished(name: &str, events: &[StoredEvent], cut: usize, effect: Eff
             );
         }
         assert!(w.reservations().is_empty() && w.facts().scavenges.is_empty(), "{shown}");
+        assert!(w.groups().values().all(|group| group.suspended.is_empty()), "{shown}");
     });
     assert_eq!(*scripts.drained.lock().unwrap(), BTreeSet::new(), "{shown}");
     // A command that runs again keeps its id.
@@ -230,6 +250,11 @@ async fn an_update_with_hooks_is_finished_and_leaves_no_node_drained() {
     is_finished_from_anywhere("restart-with-hooks", RESTART).await;
 }
 
+#[tokio::test(start_paused = true)]
+async fn an_update_in_an_auto_scaling_group_is_finished_and_resumes_the_group() {
+    is_finished_from_each_append(IN_GROUP, RESIZE).await;
+}
+
 /// Fields that the release reads as enumerations.
 const ENUMERATIONS: [&str; 9] =
     ["strategy", "role", "reason", "state", "kept", "result", "outcome", "severity", "instanceState"];
@@ -258,8 +283,13 @@ fn assert_readable(now: &Value, then: &Value, path: &str) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_plain_resize_writes_only_what_the_last_release_reads() {
-    let (then, _) = recorded("resize");
+async fn a_plain_resize_writes_only_what_earlier_releases_read() {
+    for release in RELEASES {
+        assert_written_as(&recorded(&format!("{release}/resize")).0).await;
+    }
+}
+
+async fn assert_written_as(then: &[StoredEvent]) {
     let rig = recorded_world();
     let (history, _) = rig.run(serde_json::from_value(then[0].data.clone()).unwrap(), LIMIT).await;
     assert!(history.iter().all(|event| matches!(event.body, Body::Event(_))), "{}", lines(&history));
@@ -267,8 +297,8 @@ async fn a_plain_resize_writes_only_what_the_last_release_reads() {
     // These depend on timing.
     now.retain(|event| event.event_type != "StepDelayed");
     let types = |events: &[StoredEvent]| json!(events.iter().map(|event| &event.event_type).collect::<Vec<_>>());
-    assert_eq!(types(&now), types(&then));
-    for (now, then) in now.iter().zip(&then) {
+    assert_eq!(types(&now), types(then));
+    for (now, then) in now.iter().zip(then) {
         assert_readable(&now.data, &then.data, &now.event_type);
     }
 }

@@ -7,9 +7,11 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use esdb_rollout_core::codec::{encode_admission, written_at};
+use esdb_rollout_core::domain::auto_scaling::GroupAccess;
 use esdb_rollout_core::domain::capacity::tag_of;
 use esdb_rollout_core::domain::ids::{ClusterName, InstanceId, InstanceType, NodeName};
 use esdb_rollout_core::domain::instance::FENCE_TAG;
+use esdb_rollout_core::domain::scavenge::Scavenge;
 use esdb_rollout_core::ports::{Expected, NewEvent, StoredEvent};
 use esdb_rollout_core::update::event::{Admission, AdmissionEvent, Reason};
 use esdb_rollout_core::update::task::Run;
@@ -37,11 +39,14 @@ pub struct Scripts {
     /// The node and id of each run of a command.
     pub runs: Mutex<BTreeSet<(NodeName, Uuid)>>,
     pub drained: Mutex<BTreeSet<NodeName>>,
+    /// The id of the scavenge that was started last.
+    scavenge: Mutex<Option<String>>,
 }
 
 impl Scripts {
     pub fn new(rig: &Rig, has_hooks: bool) -> Arc<Self> {
-        Arc::new(Self { world: rig.world.clone(), has_hooks, runs: Mutex::default(), drained: Mutex::default() })
+        let (runs, drained, scavenge) = Default::default();
+        Arc::new(Self { world: rig.world.clone(), has_hooks, runs, drained, scavenge })
     }
 
     /// Returns whether the command succeeded.
@@ -75,6 +80,10 @@ impl Commands for Scripts {
         self.has_hooks.then(|| Run::of(hook))
     }
 
+    fn group_access(&self, _: &ClusterName) -> GroupAccess {
+        if self.world.with(|w| w.groups().is_empty()) { GroupAccess::Refuse } else { GroupAccess::Suspend }
+    }
+
     async fn run(&self, job: Job) -> RunResult {
         let succeeded = self.execute(&job.run.command, job.node, job.instance, job.id).await;
         RunResult::new((!succeeded).then(|| "exit code 3".to_owned()), vec![])
@@ -83,7 +92,7 @@ impl Commands for Scripts {
 
 /// Recreates the state of the event store and the world after the worker had written `events` and made their calls.
 pub async fn replay(rig: &Rig, scripts: &Arc<Scripts>, events: &[StoredEvent]) {
-    let mut last = None;
+    let (mut last, records_hooks) = (None, events.iter().any(|event| event.event_type == "HookStarted"));
     for batch in events.chunk_by(|a, b| written_at(a) == written_at(b)) {
         sleep(written_at(&batch[0]).duration_since(rig.clock.wall()).try_into().unwrap_or_default()).await;
         if batch[0].event_type == "WorkerAssigned" && batch[0].data["reason"] == "admitted" {
@@ -91,7 +100,10 @@ pub async fn replay(rig: &Rig, scripts: &Arc<Scripts>, events: &[StoredEvent]) {
         }
         let mut new = Vec::new();
         for event in batch {
-            let data = in_this_world(rig, event).await;
+            let mut data = in_this_world(rig, event).await;
+            if let Some(id) = data.get_mut("scavengeId") {
+                *id = json!(*scripts.scavenge.lock().unwrap());
+            }
             new.push(NewEvent {
                 id: event.id,
                 event_type: event.event_type.clone(),
@@ -103,7 +115,7 @@ pub async fn replay(rig: &Rig, scripts: &Arc<Scripts>, events: &[StoredEvent]) {
         eventually("an append", async || rig.log.append(&stream, Expected::after(last), new.clone()).await.ok()).await;
         last = batch.last().map(|event| event.revision);
         for event in batch {
-            perform(rig, scripts, event).await;
+            perform(rig, scripts, event, records_hooks).await;
         }
     }
 }
@@ -138,7 +150,8 @@ async fn in_this_world(rig: &Rig, event: &StoredEvent) -> Value {
     let is_true = |w: &mut World| match event.event_type.as_str() {
         "InstanceStopped" | "InstanceStarted" => json!(w.instance_state(n)) == event.data["ec2"]["state"],
         "LeadershipTransferred" => w.leader().is_some_and(|leader| leader != n),
-        "NodeRejoined" | "CaughtUp" => w.own_writer(n).is_some(),
+        "RestartSeen" | "NodeRejoined" | "CaughtUp" => w.own_writer(n).is_some(),
+        "ScavengeEnded" => w.facts().scavenges.is_empty(),
         _ => true,
     };
     eventually(&event.event_type, async || rig.world.with(is_true).then_some(())).await;
@@ -150,17 +163,24 @@ async fn in_this_world(rig: &Rig, event: &StoredEvent) -> Value {
     data
 }
 
-/// Makes the call that the event announces. The recorded release ran hooks without recording events, just before a
-/// node's first and last event.
-async fn perform(rig: &Rig, scripts: &Arc<Scripts>, event: &StoredEvent) {
+/// Makes the call that the event announces. `725c8da` ran hooks without recording events, just before a node's first
+/// and last event, and a scavenge was one call.
+async fn perform(rig: &Rig, scripts: &Arc<Scripts>, event: &StoredEvent, records_hooks: bool) {
     let data = &event.data;
-    let Some(n) = rig.world.with(|w| index_of(w, &data["node"])) else { return };
     let text = |field: &str| data[field].as_str().unwrap().to_owned();
+    let processes = || serde_json::from_value::<Vec<String>>(data["processes"].clone()).unwrap();
+    rig.world.with(|w| match event.event_type.as_str() {
+        "GroupSuspendRequested" => w.suspend_processes(&text("group"), &processes()).unwrap(),
+        "GroupResumeRequested" => w.resume_processes(&text("group"), &processes()).unwrap(),
+        _ => {}
+    });
+    let Some(n) = rig.world.with(|w| index_of(w, &data["node"])) else { return };
+    let is_single_run = data.get("disk").is_none();
     let (node, instance) = (NodeName(text("node")), rig.world.with(|w| w.instance_of(n).clone()));
     let instances = std::slice::from_ref(&instance);
     rig.world.with(|w| match event.event_type.as_str() {
         "NodeSelected" if scripts.has_hooks => _ = scripts.drained.lock().unwrap().insert(node),
-        "NodeUpdated" => _ = scripts.drained.lock().unwrap().remove(&node),
+        "NodeUpdated" if !records_hooks => _ = scripts.drained.lock().unwrap().remove(&node),
         "TagRequested" if data["remove"] == true => w.delete_tags(instances, &[(FENCE_TAG.into(), None)]).unwrap(),
         "TagRequested" => w.create_tags(instances, &[(FENCE_TAG.into(), text("value"))]).unwrap(),
         "PriorityLoweringRequested" | "PriorityRestorationRequested" => {
@@ -176,11 +196,19 @@ async fn perform(rig: &Rig, scripts: &Arc<Scripts>, event: &StoredEvent) {
         }
         "CapacityReleaseRequested" => w.reservations().iter().for_each(|r| w.cancel_reservation(&r.id).unwrap()),
         "TaskStarted" if data["task"] == "reboot" => w.reboot_instance(&instance).unwrap(),
-        "TaskStarted" if data["task"] == "scavenge" => _ = w.start_scavenge(n, 25).unwrap(),
-        "TaskEnded" if data["code"] == "putOff" => assert!(w.stop_scavenge(n, "current")),
-        "TaskStarted" => {
+        "TaskStarted" if data["task"] == "scavenge" && is_single_run => _ = w.start_scavenge(n, 25).unwrap(),
+        "TaskStarted" if data["task"] == "scavenge" => {}
+        "ScavengeRequested" => {
+            let options: Scavenge = serde_json::from_value(json!({ "throttlePercent": 25 })).unwrap();
+            let id = w.start_scavenge_with(n, &options, data["step"] != "createPoint").unwrap();
+            *scripts.scavenge.lock().unwrap() = Some(id);
+        }
+        "TaskStopRequested" => assert!(w.stop_scavenge(n, "current")),
+        "TaskEnded" if data["code"] == "putOff" && data["outcome"].is_null() => assert!(w.stop_scavenge(n, "current")),
+        "TaskStarted" | "HookStarted" => {
             // A command outlives the worker that started it.
-            let (scripts, instance, command, id) = (scripts.clone(), instance.clone(), text("task"), text("run"));
+            let command = text(if event.event_type == "TaskStarted" { "task" } else { "command" });
+            let (scripts, instance, id) = (scripts.clone(), instance.clone(), text("run"));
             tokio::spawn(async move { scripts.execute(&command, node, instance, id.parse().unwrap()).await });
         }
         _ => {}
