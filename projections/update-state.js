@@ -464,6 +464,8 @@
         Object.keys(s.spans).forEach(function (n) { if (s.spans[n].to === null) { s.spans[n].to = at; } });
         s.inHand = null;
         s.end = take(s, { type: type, data: body });
+        var leader = type !== "UpdateSuperseded" && body.lowPriorityLeader;
+        if (leader && typeof leader.node === "string") { warn(s, "lowPriorityLeader", leader.node); }
         s.unanswered = s.unanswered.filter(function (u) { return u.type !== "CancelRequested" && u.type !== "RollbackRequested"; });
     }
 

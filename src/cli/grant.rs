@@ -105,8 +105,8 @@ impl Grant<'_> {
             _ => "",
         };
         Err(Failure::refused(format!(
-            "{}. Nothing was changed.{doubt}\nThe default ACL also governs the streams of applications, so `init` never \
-             changes it. Use a separate event store, or run this command first, which gives the user access to every \
+            "{}. Nothing was changed.{doubt}\nThe default ACL also governs the streams of applications, so `init` \
+             never changes it. Use a separate event store, or run this command first, which gives the user access to every \
              stream without its own ACL: {}",
             denial.cause(),
             grant_command(self.user.name, config)
@@ -119,8 +119,8 @@ impl Grant<'_> {
         loop {
             let Some(mut denied) = self.denied(config).await? else {
                 note(
-                    "The result follows from the event store's ACLs and policies. To test it, run `esdb-rollout doctor` \
-                     with this user's credentials.",
+                    "The result follows from the event store's ACLs and policies. To test it, run \
+                     `esdb-rollout doctor` with this user's credentials.",
                 );
                 return Ok(());
             };

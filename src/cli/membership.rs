@@ -1,45 +1,75 @@
 //! Read-only questions about a cluster's nodes that both `setup` and `doctor` ask.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use crate::domain::cluster::{MemberEntry, NodeState, ServerVersion, View};
+use crate::domain::cluster::{MemberEntry, ServerVersion};
 use crate::domain::ids::Address;
+use crate::domain::membership::{Membership, StaleEntry, WithoutDeadVoters};
+use crate::domain::quorum::Voters;
 use crate::esdb::HttpAdmin;
 use crate::ports::{ClusterAdmin, NodeError};
+use crate::worker::read_membership;
 
 /// The remedy for a node that does not respond.
 pub(super) const CHECK_ROUTE: &str = "check the host and the HTTP port (usually 2113), that the node is running, and \
                                       that this machine has a route to it (VPN, security groups)";
 
-/// The members of a cluster, according to one node's gossip.
-pub(super) struct Members(Vec<MemberEntry>);
+/// The members of a cluster, according to its gossip.
+pub(super) struct Members {
+    membership: Membership,
+    /// The dead entries that are no longer members.
+    former: Vec<Address>,
+}
 
 impl Members {
-    /// Takes the members from a view, in address order. Seeds that the node has never reached are not members.
-    pub fn of(view: View) -> Self {
-        let members = view.members.into_iter().filter(|member| member.state != NodeState::Manager);
-        // A restarted node can be listed twice. The entry of its live process is inserted last, and so is kept.
-        let (alive, dead): (Vec<_>, Vec<_>) = members.partition(|member| member.is_alive);
-        let by_address: BTreeMap<_, _> = dead.into_iter().chain(alive).map(|m| (m.address.clone(), m)).collect();
-        Self(by_address.into_values().collect())
+    /// Reads the members from a node, and asks each of them for itself.
+    pub async fn read(admin: &HttpAdmin, seed: &Address) -> Result<Self, NodeError> {
+        let (membership, mut unresponsive) = read_membership(admin, std::slice::from_ref(seed)).await;
+        unresponsive.remove(seed).map_or(Ok(Self { membership, former: Vec::new() }), Err)
     }
 
-    pub fn all(&self) -> &[MemberEntry] {
-        &self.0
+    pub fn membership(&self) -> &Membership {
+        &self.membership
+    }
+
+    /// Leaves out the dead voters if the cluster has all its `voters` without them, as a plan does.
+    pub fn leave_out_replaced_voters(&mut self, voters: u32) {
+        if self.membership.without_dead_voters(Voters(voters)) == WithoutDeadVoters::Complete {
+            self.former.extend(self.membership.dead_voters().cloned());
+        }
+    }
+
+    /// Leaves out the former members that a survey has found.
+    pub fn leave_out(&mut self, stale: &[StaleEntry]) {
+        self.former.extend(stale.iter().filter_map(StaleEntry::former_member).cloned());
+    }
+
+    /// The members, in address order.
+    pub fn all(&self) -> impl Iterator<Item = &MemberEntry> {
+        self.membership.members().filter(|member| !self.former.contains(&member.address))
+    }
+
+    /// The members without dead read-only replicas, which may have been removed. Only EC2 can tell.
+    pub fn certain(&self) -> impl Iterator<Item = &MemberEntry> {
+        self.all().filter(|member| !(member.is_read_only_replica && self.membership.is_dead(member)))
     }
 
     pub fn addresses(&self) -> Vec<Address> {
-        self.0.iter().map(|member| member.address.clone()).collect()
+        self.all().map(|member| member.address.clone()).collect()
+    }
+
+    pub fn certain_addresses(&self) -> Vec<Address> {
+        self.certain().map(|member| member.address.clone()).collect()
     }
 
     /// The number of members that are not read-only replicas.
     pub fn voters(&self) -> u32 {
-        self.0.iter().map(|member| u32::from(!member.is_read_only_replica)).sum()
+        self.all().map(|member| u32::from(!member.is_read_only_replica)).sum()
     }
 
     /// The distinct server versions. Servers before 23.10 do not report theirs in gossip.
     pub fn versions(&self) -> BTreeSet<&str> {
-        self.0.iter().map(|member| member.version.as_deref().unwrap_or("a version before 23.10")).collect()
+        self.certain().map(|member| member.version.as_deref().unwrap_or("a version before 23.10")).collect()
     }
 
     /// Returns a warning and its remedy if the server versions are untested or differ.

@@ -1,7 +1,7 @@
 //! Measures calls to the event store, EC2 and the nodes, by wrapping each port.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
 use async_trait::async_trait;
@@ -20,6 +20,7 @@ use crate::domain::disk::Disk;
 use crate::domain::ids::{Address, InstanceId, InstanceType, Revision, StreamName, UpdateId};
 use crate::domain::inspection::Inspection;
 use crate::domain::instance::{Instance, TypeInfo};
+use crate::domain::membership::Gossip;
 use crate::domain::scavenge::{AutoScavenge, LastScavenge, Scavenge, Scavenged};
 use crate::domain::time::Moment;
 use crate::domain::usage::Usage;
@@ -213,6 +214,12 @@ impl ClusterAdmin for Instrumented<dyn ClusterAdmin> {
     async fn gossip(&self, n: &Address) -> Result<View, NodeError> {
         self.measure("gossip", node, self.inner.gossip(n)).await
     }
+    async fn gossip_with_placeholders(&self, n: &Address) -> Result<Gossip, NodeError> {
+        self.measure("gossip", node, self.inner.gossip_with_placeholders(n)).await
+    }
+    fn uses_tls(&self) -> bool {
+        self.inner.uses_tls()
+    }
     async fn live(&self, n: &Address) -> Result<bool, NodeError> {
         self.measure("live", node, self.inner.live(n)).await
     }
@@ -289,6 +296,9 @@ impl Fleet for Instrumented<dyn Fleet> {
     }
     async fn find(&self, wanted: &Wanted) -> Result<Vec<Instance>, FleetError> {
         self.measure("find", ec2, self.inner.find(wanted)).await
+    }
+    async fn find_by_public_ip(&self, ip: Ipv4Addr) -> Result<Vec<Instance>, FleetError> {
+        self.measure("find", ec2, self.inner.find_by_public_ip(ip)).await
     }
     async fn type_info(&self, instance_type: &InstanceType) -> Result<Option<TypeInfo>, FleetError> {
         self.measure("type_info", ec2, self.inner.type_info(instance_type)).await

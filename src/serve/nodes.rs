@@ -72,8 +72,7 @@ pub(super) fn watch(
                 let entry = seen.entry(own.get(&polled).unwrap_or(&polled).clone()).or_default();
                 *entry = (entry.0.or(state), entry.1.take().or(tls_error));
                 let members = view.into_iter().flat_map(|view| view.members);
-                gossiped
-                    .extend(members.filter(|m| m.state != NodeState::Manager).map(|m| m.address).take(MAX_DISCOVERED));
+                gossiped.extend(members.map(|m| m.address).take(MAX_DISCOVERED));
             }
             if !gossiped.is_empty() {
                 discovered = gossiped.into_iter().take(MAX_DISCOVERED).collect();

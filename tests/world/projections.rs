@@ -202,7 +202,8 @@ async fn the_projection_handles_every_added_event_type() {
     }
     assert!(Extension::TYPES.iter().all(|added| types.contains(*added)), "{types:?}");
     assert!(phases.contains("awaiting the restart") && phases.contains("scavenging"), "{phases:?}");
-    assert_eq!(warnings, ["hookSkipped", "restartNotSeen", "groupSuspensionLifted", "groupNotResumed"]);
+    let expected = ["hookSkipped", "restartNotSeen", "groupSuspensionLifted", "groupNotResumed", "lowPriorityLeader"];
+    assert_eq!(warnings, expected);
 }
 
 #[tokio::test(start_paused = true)]

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::error::Error;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -312,6 +312,24 @@ fn credentials_problem(error: &(dyn Error + 'static)) -> Option<&'static str> {
     })
 }
 
+impl Ec2Fleet {
+    /// The instances that match any of these filters, except those that are being terminated.
+    async fn matching_any(&self, filters: Vec<Filter>) -> Result<Vec<Instance>, FleetError> {
+        let lasting = filter("instance-state-name", LIVE_INSTANCE_STATES);
+        let mut found: Vec<Instance> = Vec::new();
+        // EC2 combines the filters of one call with AND. These are alternatives, so each needs its own call.
+        for one in filters {
+            for instance in self.matching(&[], vec![one, lasting.clone()]).await? {
+                if !found.iter().any(|f| f.id == instance.id) {
+                    found.push(instance);
+                }
+            }
+        }
+        found.retain(|i| !matches!(i.state, InstanceState::ShuttingDown | InstanceState::Terminated));
+        Ok(found)
+    }
+}
+
 #[async_trait]
 impl Fleet for Ec2Fleet {
     fn own_instance(&self) -> Option<&InstanceId> {
@@ -342,7 +360,6 @@ impl Fleet for Ec2Fleet {
     }
 
     async fn find(&self, wanted: &Wanted) -> Result<Vec<Instance>, FleetError> {
-        let lasting = filter("instance-state-name", LIVE_INSTANCE_STATES);
         let filters: Vec<Filter> = match wanted {
             Wanted::PrivateIps(ips) => {
                 let of = |name: &str, v4: bool| {
@@ -359,17 +376,13 @@ impl Fleet for Ec2Fleet {
             Wanted::Tag { key, values } if *values == ["*"] => vec![filter("tag-key", [key])],
             Wanted::Tag { key, values } => vec![filter(&format!("tag:{key}"), values)],
         };
-        let mut found: Vec<Instance> = Vec::new();
-        // EC2 combines the filters of one call with AND. These are alternatives, so each needs its own call.
-        for one in filters {
-            for instance in self.matching(&[], vec![one, lasting.clone()]).await? {
-                if !found.iter().any(|f| f.id == instance.id) {
-                    found.push(instance);
-                }
-            }
-        }
-        found.retain(|i| !matches!(i.state, InstanceState::ShuttingDown | InstanceState::Terminated));
-        Ok(found)
+        self.matching_any(filters).await
+    }
+
+    async fn find_by_public_ip(&self, ip: Ipv4Addr) -> Result<Vec<Instance>, FleetError> {
+        // The first filter covers only the primary interface, and the second only Elastic IP addresses.
+        let names = ["ip-address", "network-interface.association.public-ip"];
+        self.matching_any(names.map(|name| filter(name, [ip.to_string()])).to_vec()).await
     }
 
     async fn client_tokens(&self, ids: &[InstanceId]) -> Result<BTreeMap<InstanceId, String>, FleetError> {

@@ -13,8 +13,8 @@ use super::config::{ClientConfigError, Credentials, chain};
 use super::gossip;
 use super::unary::{self, Empty, Reply};
 use super::verifier::is_wrong_name;
-use esdb_rollout_core::domain::cluster::View;
 use esdb_rollout_core::domain::ids::Address;
+use esdb_rollout_core::domain::membership::Gossip;
 use esdb_rollout_core::ports::{NodeError, SPEAKS_NO_TLS, SPEAKS_TLS_ALONE};
 
 /// The timeout for one call, including connecting. A healthy node responds in milliseconds, and a booting one may hang
@@ -86,7 +86,7 @@ impl NodeOwner {
 pub struct HttpAdmin {
     clients: Arc<StoreClients>,
     pub(super) owner: NodeOwner,
-    tls: bool,
+    pub(super) tls: bool,
     pub(super) credentials: Option<Credentials>,
     pub(super) time_out: Duration,
 }
@@ -285,7 +285,7 @@ impl HttpAdmin {
 
     /// Reads a node's gossip, anonymously if `credentials` is `None`. For event store nodes it falls back to gRPC,
     /// whose reduced gossip is enough to find the members and the leader.
-    pub(super) async fn view(&self, node: &Address, credentials: Option<&Credentials>) -> Result<View, NodeError> {
+    pub(super) async fn view(&self, node: &Address, credentials: Option<&Credentials>) -> Result<Gossip, NodeError> {
         match (self.get(node, "/gossip", credentials).await, self.owner) {
             (Ok(body), _) => gossip::parse_view(&body).map_err(|e| unreadable(node, "GET /gossip", e)),
             (Err(NodeError::Status { status: 404, .. }), NodeOwner::Store) => {

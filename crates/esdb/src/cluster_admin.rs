@@ -12,6 +12,7 @@ use super::{gossip, projections};
 use esdb_rollout_core::domain::cluster::{ReplicaSubscription, ServerVersion, View};
 use esdb_rollout_core::domain::disk::Disk;
 use esdb_rollout_core::domain::ids::Address;
+use esdb_rollout_core::domain::membership::Gossip;
 use esdb_rollout_core::domain::scavenge::{AutoScavenge, LastScavenge, Scavenge, Scavenged};
 use esdb_rollout_core::domain::usage::Usage;
 use esdb_rollout_core::ports::{ClusterAdmin, NodeError};
@@ -30,6 +31,14 @@ impl HttpAdmin {
 #[async_trait]
 impl ClusterAdmin for HttpAdmin {
     async fn gossip(&self, node: &Address) -> Result<View, NodeError> {
+        Ok(self.gossip_with_placeholders(node).await?.view)
+    }
+
+    fn uses_tls(&self) -> bool {
+        self.tls
+    }
+
+    async fn gossip_with_placeholders(&self, node: &Address) -> Result<Gossip, NodeError> {
         // Try anonymously first, because a node that cannot verify credentials responds with 401 or 503.
         match self.view(node, None).await {
             Err(NodeError::Status { status: 401 | 403, .. }) if self.credentials.is_some() => {

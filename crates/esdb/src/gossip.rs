@@ -10,6 +10,7 @@ use uuid::Uuid;
 use esdb_rollout_core::domain::cluster::{MemberEntry, NodeState, ReplicaSubscription, ServerVersion, View};
 use esdb_rollout_core::domain::disk::Disk;
 use esdb_rollout_core::domain::ids::{Address, ProcessId};
+use esdb_rollout_core::domain::membership::Gossip;
 use esdb_rollout_core::domain::usage::Usage;
 
 #[derive(Deserialize)]
@@ -83,7 +84,7 @@ fn state(name: &str) -> NodeState {
 }
 
 /// Parses the response to `GET /gossip`.
-pub(super) fn parse_view(json: &[u8]) -> Result<View, serde_json::Error> {
+pub(super) fn parse_view(json: &[u8]) -> Result<Gossip, serde_json::Error> {
     let response: GossipBody = serde_json::from_slice(json)?;
     let members = response
         .members
@@ -111,7 +112,7 @@ pub(super) fn parse_view(json: &[u8]) -> Result<View, serde_json::Error> {
             }
         })
         .collect();
-    Ok(View { server: Address::new(response.server_ip, response.server_port), members })
+    Ok(View { server: Address::new(response.server_ip, response.server_port), members }.into())
 }
 
 /// `event_store.client.gossip.ClusterInfo`.
@@ -124,6 +125,8 @@ struct ClusterInfo {
 /// The required subset of `event_store.client.gossip.MemberInfo`.
 #[derive(Clone, PartialEq, Message)]
 struct MemberInfo {
+    #[prost(message, optional, tag = "1")]
+    instance_id: Option<Id>,
     #[prost(int64, tag = "2")]
     time_stamp: i64,
     #[prost(int32, tag = "3")]
@@ -132,6 +135,34 @@ struct MemberInfo {
     is_alive: bool,
     #[prost(message, optional, tag = "5")]
     http_end_point: Option<EndPoint>,
+}
+
+/// `event_store.client.UUID`, which has one of its two fields.
+#[derive(Clone, PartialEq, Message)]
+struct Id {
+    #[prost(message, optional, tag = "1")]
+    structured: Option<StructuredId>,
+    #[prost(string, optional, tag = "2")]
+    string: Option<String>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct StructuredId {
+    #[prost(int64, tag = "1")]
+    most_significant_bits: i64,
+    #[prost(int64, tag = "2")]
+    least_significant_bits: i64,
+}
+
+impl Id {
+    fn parse(self) -> Result<Uuid, String> {
+        match self.structured {
+            Some(StructuredId { most_significant_bits: high, least_significant_bits: low }) => {
+                Ok(Uuid::from_u64_pair(high.cast_unsigned(), low.cast_unsigned()))
+            }
+            None => self.string.unwrap_or_default().parse().map_err(|error| format!("a member's id: {error}")),
+        }
+    }
 }
 
 /// `event_store.client.gossip.EndPoint`.
@@ -165,7 +196,7 @@ const STATES: [NodeState; 16] = [
 
 /// Parses the response to `Gossip/Read`, which lists the members and their states. It omits log positions, priorities
 /// and epochs, so an update cannot be based on it.
-pub(super) fn parse_members(node: &Address, messages: &[Vec<u8>]) -> Result<View, String> {
+pub(super) fn parse_members(node: &Address, messages: &[Vec<u8>]) -> Result<Gossip, String> {
     let message = messages.first().ok_or("no message")?;
     let info = ClusterInfo::decode(message.as_slice()).map_err(|e| e.to_string())?;
     let members = info.members.into_iter().map(|m| {
@@ -182,7 +213,7 @@ pub(super) fn parse_members(node: &Address, messages: &[Vec<u8>]) -> Result<View
                 | NodeState::ReadOnlyReplica
         );
         Ok(MemberEntry {
-            process: ProcessId(Uuid::nil()),
+            process: ProcessId(m.instance_id.ok_or("a member without an id")?.parse()?),
             time_stamp: m.time_stamp.to_string(),
             state,
             is_alive: m.is_alive,
@@ -199,7 +230,7 @@ pub(super) fn parse_members(node: &Address, messages: &[Vec<u8>]) -> Result<View
             version: None,
         })
     });
-    Ok(View { server: node.clone(), members: members.collect::<Result<_, String>>()? })
+    Ok(View { server: node.clone(), members: members.collect::<Result<_, String>>()? }.into())
 }
 
 #[derive(Deserialize)]
@@ -319,7 +350,7 @@ mod tests {
     fn recorded_views() {
         // The recordings were truncated near the end, so their last lines are reconstructed.
         for (json, host, version, members) in [(V23, "127.0.1.2", "23.10.5.0", 4), (V26, "127.0.2.3", "26.1.0", 3)] {
-            let view = parse_view(json.as_bytes()).unwrap();
+            let view = parse_view(json.as_bytes()).unwrap().view;
             assert_eq!(view.server, Address::new(host, 2113));
             assert_eq!(view.members.len(), members);
             let own = view.own().unwrap();
@@ -333,6 +364,54 @@ mod tests {
         }
     }
 
+    /// Re-encodes gossip as `Gossip/Read` returns it.
+    fn over_grpc(body: GossipBody) -> Vec<u8> {
+        let member = |m: Member| {
+            let (high, low) = m.instance_id.as_u64_pair();
+            let id = StructuredId { most_significant_bits: high as i64, least_significant_bits: low as i64 };
+            MemberInfo {
+                instance_id: Some(Id { structured: Some(id), string: None }),
+                time_stamp: 0,
+                state: STATES.iter().position(|known| *known == state(&m.state)).unwrap() as i32,
+                is_alive: m.is_alive,
+                http_end_point: Some(EndPoint { address: m.http_end_point_ip, port: m.http_end_point_port.into() }),
+            }
+        };
+        ClusterInfo { members: body.members.into_iter().map(member).collect() }.encode_to_vec()
+    }
+
+    #[test]
+    fn every_recorded_kind_of_discovery_has_three_live_or_stopped_voters_and_a_replica() {
+        let recordings = [
+            include_str!("../../../tests/fixtures/recorded/23.10.5/gossip-by-discovery.jsonl"),
+            include_str!("../../../tests/fixtures/recorded/26.0.3/gossip-by-discovery.jsonl"),
+        ];
+        let mut with_placeholders = 0;
+        for line in recordings.iter().flat_map(|recording| recording.lines()) {
+            let mut case: serde_json::Value = serde_json::from_str(line).unwrap();
+            let body = case["gossip"].take();
+            let http = parse_view(body.to_string().as_bytes()).unwrap();
+            let grpc =
+                parse_members(&http.view.server, &[over_grpc(Deserialize::deserialize(&body).unwrap())]).unwrap();
+            let moment = case["moment"].as_str().unwrap();
+            let (alive, dead) = match moment {
+                _ if moment.contains("down") => (3, 1),
+                _ if moment.contains("replaced") => (4, 1),
+                _ => (4, 0),
+            };
+            for Gossip { view, placeholders, .. } in [&http, &grpc] {
+                let count = |is_alive| view.members.iter().filter(|m| m.is_alive == is_alive).count();
+                assert_eq!((count(true), count(false)), (alive, dead), "{case}");
+                assert_eq!(view.members.iter().filter(|m| m.is_read_only_replica).count(), 1, "{case}");
+                let serves = [NodeState::Leader, NodeState::Follower, NodeState::ReadOnlyReplica];
+                assert!(view.own().is_some_and(|own| own.is_alive && serves.contains(&own.state)), "{case}");
+                assert_eq!(view.members.len() + placeholders.len(), body["members"].as_array().unwrap().len());
+            }
+            with_placeholders += usize::from(!http.placeholders.is_empty());
+        }
+        assert_eq!(with_placeholders, 46);
+    }
+
     #[test]
     fn versions_before_and_after() {
         // 22.10 reports no version, a future state is unrecognized, and with TLS only the secure port is set.
@@ -341,7 +420,7 @@ mod tests {
             .replace("\"Follower\"", "\"Archivist\"")
             .replace("\"internalTcpPort\": 1112", "\"internalTcpPort\": 0")
             .replace("\"internalSecureTcpPort\": 0", "\"internalSecureTcpPort\": 1112");
-        let view = parse_view(edited.as_bytes()).unwrap();
+        let view = parse_view(edited.as_bytes()).unwrap().view;
         let own = view.own().unwrap();
         assert_eq!((own.state, &own.version), (NodeState::Unrecognized, &None));
         assert_eq!(own.replication.port, 1112);

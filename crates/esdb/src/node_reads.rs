@@ -162,8 +162,7 @@ impl NodeReader {
 
 impl Known {
     fn learn(&mut self, view: &View) {
-        // A `Manager` entry is an unreached seed, which may be stale or an alias of a member.
-        let members = view.members.iter().filter(|m| m.state != NodeState::Manager);
+        let members = view.members.iter();
         self.members.extend(members.clone().map(|m| (m.address.clone(), !m.is_read_only_replica)));
         self.most_voters = self.most_voters.max(members.filter(|m| !m.is_read_only_replica).count());
     }

@@ -181,7 +181,7 @@ pub(super) fn nodes_of(
 
 /// The live members of a view, except IPv6 addresses, which the `eventstore` crate cannot parse in a list of hosts.
 fn live_members(view: &View) -> BTreeSet<Address> {
-    let members = view.members.iter().filter(|m| m.is_alive && m.state != NodeState::Manager);
+    let members = view.members.iter().filter(|m| m.is_alive);
     members.map(|m| m.address.clone()).filter(|address| !address.host.contains(':')).collect()
 }
 
@@ -207,7 +207,8 @@ mod tests {
     async fn serve(listener: tokio::net::TcpListener, turn: Turn, members: &[(u16, &str)]) {
         let of = |(port, state): &(u16, &str)| {
             json!({
-                "instanceId": Uuid::nil(), "timeStamp": "now", "state": state.trim_matches(['(', ')']),
+                "instanceId": Uuid::from_u128(if state.contains("Manager") { 0 } else { u128::from(*port) }),
+                "timeStamp": "now", "state": state.trim_matches(['(', ')']),
                 "isAlive": !state.starts_with('('), "httpEndPointIp": "127.0.0.1", "httpEndPointPort": port,
                 "nodePriority": 0, "isReadOnlyReplica": false
             })

@@ -1,7 +1,7 @@
 //! Port wrappers that let a test intercept each call before it is sent and after its response arrives.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -16,6 +16,7 @@ use esdb_rollout_core::domain::disk::Disk;
 use esdb_rollout_core::domain::ids::{Address, InstanceId, InstanceType, Revision, StreamName, UpdateId};
 use esdb_rollout_core::domain::inspection::Inspection;
 use esdb_rollout_core::domain::instance::{Instance, TypeInfo};
+use esdb_rollout_core::domain::membership::Gossip;
 use esdb_rollout_core::domain::scavenge::{AutoScavenge, LastScavenge, Scavenge, Scavenged};
 use esdb_rollout_core::domain::usage::Usage;
 use esdb_rollout_core::ports::*;
@@ -170,6 +171,9 @@ impl ClusterAdmin for Tapped<dyn ClusterAdmin> {
     async fn gossip(&self, n: &Address) -> Result<View, NodeError> {
         self.intercept(Kind::Node, &n.host, self.inner.gossip(n)).await
     }
+    async fn gossip_with_placeholders(&self, n: &Address) -> Result<Gossip, NodeError> {
+        self.intercept(Kind::Node, &n.host, self.inner.gossip_with_placeholders(n)).await
+    }
     async fn live(&self, n: &Address) -> Result<bool, NodeError> {
         self.intercept(Kind::Node, &n.host, self.inner.live(n)).await
     }
@@ -237,6 +241,9 @@ impl Fleet for Tapped<dyn Fleet> {
     }
     async fn find(&self, w: &Wanted) -> Result<Vec<Instance>, FleetError> {
         self.intercept(Kind::Ec2, "", self.inner.find(w)).await
+    }
+    async fn find_by_public_ip(&self, ip: Ipv4Addr) -> Result<Vec<Instance>, FleetError> {
+        self.intercept(Kind::Ec2, "", self.inner.find_by_public_ip(ip)).await
     }
     async fn client_tokens(&self, ids: &[InstanceId]) -> Result<BTreeMap<InstanceId, String>, FleetError> {
         self.intercept(Kind::Ec2, "", self.inner.client_tokens(ids)).await

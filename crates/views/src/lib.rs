@@ -104,12 +104,7 @@ pub fn plain(text: &str) -> String {
 
 /// Quotes a word for a POSIX shell, if it needs quoting.
 pub fn quoted(word: &str) -> String {
-    let is_plain = |c: char| c.is_alphanumeric() || "-_./:,=@+%".contains(c);
-    if !word.is_empty() && word.chars().all(is_plain) {
-        word.to_owned()
-    } else {
-        format!("'{}'", word.replace('\'', r"'\''"))
-    }
+    domain::words::shell_word(word)
 }
 
 /// Formats rows as aligned columns that are two spaces apart, without trailing whitespace.

@@ -108,8 +108,8 @@ async fn mechanisms(log: &dyn EventLog) -> Result<(bool, Option<(Revision, Polic
             ))),
         },
         _ => Err(Failure::refused(format!(
-            "the last event of {POLICY_SETTINGS} selects neither `acl` nor `streampolicy`, so the server may allow only \
-             admins; append an event that selects one, or use a member of $admins"
+            "the last event of {POLICY_SETTINGS} selects neither `acl` nor `streampolicy`, so the server may allow \
+             only admins; append an event that selects one, or use a member of $admins"
         ))),
     }
 }

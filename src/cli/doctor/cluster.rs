@@ -43,11 +43,9 @@ async fn check_database(
         findings.fail("certificates", without_remedy(&error), error.remedy);
         Reported
     })?;
-    // The configuration has at least one seed.
-    let gossip = select_ok(cluster.seeds.iter().map(|seed| admin.gossip(seed))).await;
-    let members = gossip.map(|(view, _)| Members::of(view));
+    let members = read_members(&admin, cluster).await;
     let nodes: BTreeSet<Address> =
-        members.iter().flat_map(Members::addresses).chain(cluster.seeds.iter().cloned()).collect();
+        members.iter().flat_map(Members::certain_addresses).chain(cluster.seeds.iter().cloned()).collect();
     let tls = TlsSettings {
         enabled: cluster.tls,
         verified: true,
@@ -74,6 +72,19 @@ async fn check_database(
             Err(Reported)
         }
     }
+}
+
+/// Reads the members from the first seed that responds.
+async fn read_members(admin: &HttpAdmin, cluster: &Cluster) -> Result<Members, NodeError> {
+    let attempts = cluster.seeds.iter().map(|seed| Box::pin(async move { admin.gossip(seed).await.map(|_| seed) }));
+    // The configuration has at least one seed.
+    let (seed, _) = select_ok(attempts).await?;
+    let mut members = Members::read(admin, seed).await?;
+    // A failure of this request is reported by the checks of the user and the instances.
+    if let Some(voters) = admin.cluster_size(seed).await.ok().flatten().or(cluster.voters) {
+        members.leave_out_replaced_voters(voters);
+    }
+    Ok(members)
 }
 
 async fn check_user(
@@ -106,16 +117,20 @@ async fn check_user(
 
 fn check_members(members: &Members, configured: Option<u32>, findings: &mut Findings) {
     let voters = members.voters();
-    let down: Vec<&Address> = members.all().iter().filter(|m| !m.is_alive).map(|m| &m.address).collect();
+    let down: Vec<_> = members.all().filter(|member| !member.is_alive).collect();
     if !down.is_empty() {
-        for node in down {
-            findings.warn("members", format!("gossip reports {node} as down"), "start the server there");
-            findings.mark_unresponsive(node);
+        for member in down {
+            let fix = match member.is_read_only_replica {
+                true => "start the server there; updates ignore a replica that has no instance and is not in `seeds`",
+                false => "start the server there",
+            };
+            findings.warn("members", format!("gossip reports {} as down", member.address), fix);
+            findings.mark_unresponsive(&member.address);
         }
     } else if let Some(configured) = configured.filter(|configured| *configured != voters) {
         let detail = format!("`voters` is {configured}, but gossip lists {voters}");
-        findings.fail("members", detail, "start the missing nodes, or correct `voters`");
+        findings.fail("members", detail, "start the missing nodes; `voters` must equal the servers' ClusterSize");
     } else {
-        findings.ok("members", format!("{} alive, of which {voters} voting", members.all().len()));
+        findings.ok("members", format!("{} alive, of which {voters} voting", members.all().count()));
     }
 }

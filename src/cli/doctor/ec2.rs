@@ -10,7 +10,7 @@ use crate::domain::ids::{Address, ClusterName};
 use crate::domain::inspection::{IamAction, Inspection, Right, Unanswered};
 use crate::domain::instance::Instance;
 use crate::ports::{CallClass, Fleet};
-use crate::worker::survey_members;
+use crate::worker::survey_with_stale_entries;
 
 const APPLY_POLICY: &str = "attach the policy that `esdb-rollout policy` prints";
 
@@ -54,7 +54,7 @@ pub(super) async fn check(
     };
     // Unresponsive seeds are already reported, and each would delay the survey.
     handle.seeds = seeds;
-    let survey = survey_members(&handle, &neighbours(config, name)).await;
+    let (survey, stale) = survey_with_stale_entries(&handle, &neighbours(config, name)).await;
     for reason in &survey.reasons {
         findings.fail("instances", &reason.found, &reason.remedy);
     }
@@ -63,6 +63,9 @@ pub(super) async fn check(
     }
     for absent in &survey.absent {
         findings.warn("instances", absent, "start the node, or remove it from the configuration");
+    }
+    for entry in stale {
+        findings.ok("members", format!("{entry}; updates ignore it"));
     }
     let instances: Vec<&Instance> = survey.members.values().map(|member| &member.instance).collect();
     if instances.is_empty() {

@@ -138,7 +138,7 @@ connection = {connection}
 
 /// Formats the cluster's section. `access` holds the lines for its CA and credentials.
 fn cluster_section(name: &ClusterName, nodes: &Nodes, instances: &Instances, access: &str) -> String {
-    let (addresses, tls, voters) = (nodes.members.addresses(), nodes.tls, instances.voters);
+    let (addresses, tls, voters) = (nodes.members.addresses(), nodes.tls, nodes.voters);
     let cluster_dns = nodes.cluster_dns.as_deref().map(Value::from).map_or_else(String::new, |name| {
         format!("# A certificate may cover this name instead of the node's address.\ncluster_dns = {name}\n")
     });

@@ -8,11 +8,12 @@ use crate::cli::failure::Failure;
 use crate::cli::wire::{fleet, handle};
 use crate::config::{Aws, Cluster, DEFAULT_MAX_REPLICATION_DELAY};
 use crate::domain::ids::{Address, NodeName};
+use crate::domain::membership::StaleEntry;
 use crate::ports::{CallClass, Fleet, FleetError};
 use crate::update::event::Reason;
 use crate::update::observed::{Survey, SurveyedMember};
 use crate::views::plain;
-use crate::worker::{Neighbours, survey_members};
+use crate::worker::{Neighbours, survey_with_stale_entries};
 
 const SET_REGION: &str = "pass the instances' region with --region, such as eu-west-1";
 
@@ -21,19 +22,20 @@ pub(super) struct Instances {
     pub region: String,
     pub profile: Option<String>,
     pub role_arn: Option<String>,
-    pub voters: u32,
-    /// The members that match exactly one instance. There is at least one.
+    /// The members that match exactly one instance.
     pub matched: BTreeMap<NodeName, SurveyedMember>,
+    /// The gossip entries that are not members.
+    pub stale: Vec<StaleEntry>,
     pub warnings: Vec<String>,
 }
 
-/// Asks for a region until EC2 has an instance for at least one member.
+/// Asks for a region until EC2 has an instance with an address of at least one member.
 pub(super) async fn discover(args: &SetupArgs, nodes: &Nodes) -> Result<Instances, Failure> {
-    let seeds = nodes.members.addresses();
+    let seeds = nodes.members.certain_addresses();
     let region = args.region.clone().or_else(|| seeds.iter().find_map(region_in_host_name));
     let mut cluster = Cluster {
         seeds,
-        voters: None,
+        voters: Some(nodes.voters),
         tls: nodes.tls,
         ca_file: nodes.ca_file.clone(),
         login: nodes.login.clone(),
@@ -50,9 +52,11 @@ pub(super) async fn discover(args: &SetupArgs, nodes: &Nodes) -> Result<Instance
                 let region = fleet.region().unwrap_or_default().to_owned();
                 fleet.check_credentials().await.map_err(|error| ec2_failure(&error, &region))?;
                 let handle = handle(&cluster, nodes.cluster_dns.as_deref(), fleet)?;
-                let survey = survey_members(&handle, &Neighbours::new()).await;
-                if !survey.members.is_empty() {
-                    return Ok(Instances::of(survey, region, cluster.aws, nodes));
+                let (survey, stale) = survey_with_stale_entries(&handle, &Neighbours::new()).await;
+                // A wrong region gives one reason in all. If EC2 knows the peers' addresses, each node has its own.
+                let unmatched = survey.reasons.iter().filter(|reason| reason.code == "noInstance").count();
+                if !survey.members.is_empty() || unmatched > 1 {
+                    return Ok(Instances::of(survey, stale, region, cluster.aws));
                 }
                 check_only_instances_are_missing(&survey)?;
                 (
@@ -77,20 +81,10 @@ impl Instances {
         self.matched.values().filter_map(|member| member.instance.auto_scaling_group.as_deref()).collect()
     }
 
-    fn of(survey: Survey, region: String, Aws { profile, role_arn, .. }: Aws, nodes: &Nodes) -> Self {
-        let warning = |reason: &Reason| match reason.code.as_str() {
-            "votersUnknown" => "the nodes do not report their ClusterSize, so `voters` was counted from gossip; \
-                                correct it if a voter is missing above"
-                .to_owned(),
-            "noInstance" => format!(
-                "{}; if the node belongs to the cluster, complete its commented mapping in the configuration",
-                reason.found
-            ),
-            _ => format!("{}; {}", reason.found, reason.remedy),
-        };
+    fn of(survey: Survey, stale: Vec<StaleEntry>, region: String, Aws { profile, role_arn, .. }: Aws) -> Self {
+        let warning = |reason: &Reason| format!("{}; {}", reason.found, reason.remedy);
         let warnings = survey.reasons.iter().map(warning).chain(survey.missing).collect();
-        let voters = survey.voters.map_or_else(|| nodes.members.voters(), |voters| voters.0);
-        Self { region, profile, role_arn, voters, matched: survey.members, warnings }
+        Self { region, profile, role_arn, matched: survey.members, stale, warnings }
     }
 }
 
@@ -118,7 +112,7 @@ fn check_only_instances_are_missing(survey: &Survey) -> Result<(), Failure> {
     if !survey.missing.is_empty() {
         return Err(Failure::unreachable(plain(&survey.missing.join("; "))));
     }
-    match survey.reasons.iter().find(|reason| !["noInstance", "votersUnknown"].contains(&reason.code.as_str())) {
+    match survey.reasons.iter().find(|reason| reason.code != "noInstance") {
         Some(reason) => Err(Failure::usage(plain(&reason.to_string()))),
         None => Ok(()),
     }

@@ -6,6 +6,7 @@ mod nodes;
 mod prompt;
 mod store;
 mod target;
+mod voters;
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -37,8 +38,9 @@ in the cluster or in AWS.
 Writes ./esdb-rollout.toml, or the file named by --config, and never overwrites a file. A password is saved next to it,
 in a file of mode 0600.
 
-Asks for a CA, a user or a region if it needs one. Without a terminal, it exits and names the option to add. A password
-is sent only over TLS. A certificate must cover the node's address, or the name in ADDRESS if that has only one host.
+Asks for a CA, a user, the number of voters or a region if it needs one. Without a terminal, it exits and names the
+option to add. A password is sent only over TLS. A certificate must cover the node's address, or the name in ADDRESS if
+that has only one host.
 
 The cluster becomes its own event store, unless --store names another. tlsVerifyCert=false never applies to anything but
 the event store.
@@ -65,6 +67,9 @@ pub(crate) struct SetupArgs {
     /// File with `user:password` of a user in $ops or $admins
     #[arg(long, value_name = "FILE")]
     credentials_file: Option<PathBuf>,
+    /// The servers' ClusterSize, if they do not report it
+    #[arg(long, value_name = "N")]
+    voters: Option<u32>,
     /// AWS region of the instances [default: from the nodes' host names, AWS_REGION or the profile]
     #[arg(long, value_name = "REGION")]
     region: Option<String>,
@@ -87,17 +92,21 @@ pub(super) async fn run(args: &SetupArgs, global: &Global) -> Result<Exit, Failu
     let file = global.config.clone().unwrap_or_else(|| DEFAULT_FILE.into());
     let destination = Destination::new(file.clone())?;
     let (cluster, given_store) = (GivenCluster::of(args)?, GivenStore::of(global)?);
-    let nodes = nodes::discover(&cluster).await?;
+    let mut nodes = nodes::discover(&cluster, args.voters).await?;
     let store = store::choose(given_store, &cluster, &nodes).await?;
     let instances = instances::discover(args, &nodes).await?;
+    nodes.members.leave_out(&instances.stale);
     let name = args.cluster.clone().unwrap_or_else(|| suggested_name(&instances));
     let written = destination.write(&name, &nodes, &store, &instances)?;
 
     let tls = if nodes.tls { "TLS" } else { "no TLS" };
-    let heading = format!("Cluster {name} in {} (voters: {}, {tls})", instances.region, instances.voters);
+    let heading = format!("Cluster {name} in {} (voters: {}, {tls})", instances.region, nodes.voters);
     ignore_broken_pipe(print(&format!("{}\n\n{}", plain(&heading), table(&nodes, &instances))))?;
     for warning in nodes.warnings.iter().chain(&store.warnings).chain(&instances.warnings) {
         note(&plain(&format!("warning: {warning}")));
+    }
+    for entry in &instances.stale {
+        note(&plain(&format!("note: {entry}; updates ignore it")));
     }
     for group in instances.groups() {
         note(&plain(&format!(

@@ -4,14 +4,15 @@ use std::path::PathBuf;
 
 use futures::future::{join_all, select_ok};
 
-use super::prompt;
 use super::target::GivenCluster;
+use super::{prompt, voters};
 use crate::cli::certificate::{PROBE_CANNOT_CONNECT, Remedies, explain_rejection};
 use crate::cli::failure::Failure;
 use crate::cli::membership::{CHECK_ROUTE, Members, NodeAccess, access};
 use crate::cli::wire::credentials;
 use crate::config::LoginSource;
 use crate::domain::ids::Address;
+use crate::domain::membership::unreachable_clients_address;
 use crate::esdb::{AdminConfig, CertificateRejection, HttpAdmin, Transport, TransportProbe};
 use crate::ports::{ClusterAdmin, NodeError};
 use crate::views::plain;
@@ -28,6 +29,7 @@ const SET_USER: &str = "pass --credentials-file FILE, with `user:password` of a 
 /// A cluster's members, and the settings with which they were reached.
 pub(super) struct Nodes {
     pub members: Members,
+    pub voters: u32,
     pub tls: bool,
     pub ca_file: Option<PathBuf>,
     /// The name that the user gave, if a member's certificate covers it and not the member's address.
@@ -37,7 +39,7 @@ pub(super) struct Nodes {
 }
 
 /// Connects to the first host that responds, and reads the members from its gossip.
-pub(super) async fn discover(target: &GivenCluster) -> Result<Nodes, Failure> {
+pub(super) async fn discover(target: &GivenCluster, given_voters: Option<u32>) -> Result<Nodes, Failure> {
     let (seed, transport, probe, ca_file) = connect(target).await?;
     let tls = transport.certificate.is_some();
     let mut warnings = Vec::new();
@@ -46,7 +48,16 @@ pub(super) async fn discover(target: &GivenCluster) -> Result<Nodes, Failure> {
     }
     let (ca_file, login) = if tls { (ca_file, target.login.clone()) } else { (None, None) };
     let (admin, login) = log_in(&seed, AdminConfig { tls, ca_file: ca_file.clone(), credentials: None }, login).await?;
-    let members = Members::of(admin.gossip(&seed).await.map_err(not_a_node)?);
+    let mut members = Members::read(&admin, &seed).await.map_err(not_a_node)?;
+    let reported = admin.cluster_size(&seed).await.map_err(not_a_node)?;
+    let voters = voters::determine(&members, reported, given_voters, &mut warnings)?;
+    members.leave_out_replaced_voters(voters);
+    if members.voters() < voters {
+        warnings.push(format!(
+            "gossip lists only {} of {voters} voters; start the others, and add them to `seeds`",
+            members.voters()
+        ));
+    }
     let needs_name = check_members(&members, &probe, &mut warnings).await?;
     let cluster_dns = target.dns_name().filter(|_| needs_name);
     warnings.extend(
@@ -55,7 +66,7 @@ pub(super) async fn discover(target: &GivenCluster) -> Result<Nodes, Failure> {
         }),
     );
     warnings.extend(members.version_warning().map(|(problem, remedy)| format!("{problem}; {remedy}")));
-    Ok(Nodes { members, tls, ca_file, cluster_dns, login, warnings })
+    Ok(Nodes { members, voters, tls, ca_file, cluster_dns, login, warnings })
 }
 
 /// Finds a host that responds, and asks for a CA until the host's certificate is trusted. Returns the host, its
@@ -152,7 +163,7 @@ fn not_a_node(error: NodeError) -> Failure {
 /// # Errors
 /// Fails if a certificate is rejected, or if no member responds.
 async fn check_members(members: &Members, probe: &TransportProbe, warnings: &mut Vec<String>) -> Result<bool, Failure> {
-    let addresses = members.addresses();
+    let addresses = members.certain_addresses();
     let (mut unreachable, mut needs_name) = (Vec::new(), false);
     for (node, response) in addresses.iter().zip(join_all(addresses.iter().map(|node| probe.detect(node))).await) {
         match response {
@@ -163,12 +174,10 @@ async fn check_members(members: &Members, probe: &TransportProbe, warnings: &mut
             Err(error) => unreachable.push(error.to_string()),
         }
     }
-    if unreachable.len() == addresses.len() {
-        return Err(Failure::unreachable(plain(&format!(
-            "no member responds at the address that it advertises ({}); an update calls each node directly, so a \
-             tunnel or a load balancer is not enough",
-            unreachable.join(", ")
-        ))));
+    if unreachable.len() == addresses.len()
+        && let Some((found, remedy)) = unreachable_clients_address(members.membership())
+    {
+        return Err(Failure::unreachable(plain(&format!("{found}: {}; {remedy}", unreachable.join(", ")))));
     }
     warnings.extend(unreachable.into_iter().map(|error| format!("{error}; {CHECK_ROUTE}")));
     Ok(needs_name)

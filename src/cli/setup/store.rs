@@ -71,7 +71,7 @@ pub(super) async fn choose(
 
 /// Makes the cluster its own event store. The user's `tlsVerifyCert=false` is kept only if the store needs it.
 fn own_store(cluster: &GivenCluster, nodes: &Nodes) -> Result<ChosenStore, Failure> {
-    let addresses = nodes.members.addresses();
+    let addresses = nodes.members.certain_addresses();
     let verify = match &nodes.cluster_dns {
         Some(name) if cluster.verifies_store => return Err(ways_out(name, cluster)),
         name => name.is_none(),
@@ -111,9 +111,8 @@ async fn given_store(given: GivenStore, cluster: &GivenCluster, nodes: &Nodes) -
     let (hosts, tls, verify) = (connection.hosts(), connection.tls(), connection.verifies_certificates());
     let mut ca_file = connection.ca_file().map(PathBuf::from);
     // The cluster's password is never sent to another store.
-    let undotted = |node: &Address| Address::new(node.host.trim_end_matches('.'), node.port);
-    let own: Vec<Address> = nodes.members.addresses().iter().chain(&cluster.hosts).map(undotted).collect();
-    let is_cluster = hosts.iter().all(|host| own.contains(&undotted(host)));
+    let own = nodes.members.addresses();
+    let is_cluster = hosts.iter().all(|host| own.contains(host) || cluster.hosts.contains(host));
     if is_cluster {
         (ca_file, login) = (ca_file.or(nodes.ca_file.clone()), login.or(nodes.login.clone()));
     }

@@ -9,7 +9,7 @@ use esdb_rollout::domain::auto_scaling::GroupAccess;
 use esdb_rollout::domain::ids::ClusterName;
 use esdb_rollout::ports::{Expected, NewEvent};
 use esdb_rollout::sim::model::Record;
-use esdb_rollout::sim::world::SimWorld;
+use esdb_rollout::sim::world::{Shape, SimWorld, World};
 use esdb_rollout::update::event::{PauseRequested, Reason, ResumeRequested, RetryRequested};
 use esdb_rollout::update::state::fold;
 use esdb_rollout::update::task::Run;
@@ -19,12 +19,13 @@ use serde_json::json;
 use tokio::time::sleep;
 use uuid::Uuid;
 
-pub const OPERATIONS: [&str; 5] = [
+pub const OPERATIONS: [&str; 6] = [
     "command-with-hooks",
     "scavenge-with-probe",
     "restart-with-capacity",
     "restart-in-group",
     "restart-in-lifted-group",
+    "restart-with-priorities",
 ];
 
 /// Fake commands. `patch` schedules a reboot of the first node only, `undrain` fails on it, and `alarm` fails once.
@@ -73,7 +74,7 @@ impl Commands for Scripts {
     }
 }
 
-/// Runs the named scenario on two nodes and returns the update's stream.
+/// Runs the named scenario on one or two nodes, and returns the update's stream.
 pub async fn generate(name: &str) -> Vec<Record> {
     let mut data = match name {
         "command-with-hooks" => json!({ "strategy": "Command", "run": { "command": "patch" } }),
@@ -82,7 +83,13 @@ pub async fn generate(name: &str) -> Vec<Record> {
         _ => json!({ "strategy": "Ec2InstanceRestartWithCapacity" }),
     };
     (data["cluster"], data["nodes"]) = (json!("prod"), json!(["esdb-4", "esdb-1"]));
-    let rig = Rig::new(quick_world(11));
+    let mut shape = Shape::default();
+    if name == "restart-with-priorities" {
+        let leader = World::new(quick_world(11)).leader().unwrap();
+        shape.priorities = (0..3).map(|n| i32::from(n == leader)).collect();
+        data["nodes"] = json!([format!("esdb-{}", leader + 1)]);
+    }
+    let rig = Rig::shaped(quick_world(11), shape);
     if name.ends_with("group") {
         rig.world.with(|w| _ = w.add_to_group("esdb", 0..4));
     }

@@ -38,3 +38,5 @@ pub const GROUP_NOT_SUSPENDED: &str = "groupNotSuspended";
 pub const GROUP_SUSPENSION_LIFTED: &str = "groupSuspensionLifted";
 /// The update suspended processes of an Auto Scaling group, and they have not been resumed.
 pub const GROUP_NOT_RESUMED: &str = "groupNotResumed";
+/// The update ended with a leader whose priority is lower than another voter's.
+pub(crate) const LOW_PRIORITY_LEADER: &str = "lowPriorityLeader";

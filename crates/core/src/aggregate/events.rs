@@ -156,6 +156,28 @@ stored! {
         license_error?: String,
     }
 
+    /// A leader that this update left in place of one with a higher priority.
+    #[non_exhaustive]
+    struct LowPriorityLeader {
+        /// The leader.
+        node: NodeName,
+        /// Its priority.
+        priority: i32,
+        /// The voter with the highest priority.
+        preferred: NodeName,
+        /// That voter's priority.
+        preferred_priority: i32,
+        /// The URL to which a POST makes the leader resign.
+        resign_url: String,
+    }
+
+    /// Added to a final event if the leader has changed to one with a lower priority than another voter's.
+    #[non_exhaustive]
+    struct EndFields {
+        /// The leader at the end of the update.
+        low_priority_leader: LowPriorityLeader,
+    }
+
     /// Added to `InstanceStopRequested` if the node has reported its disk.
     #[non_exhaustive]
     struct StopFields {
@@ -513,6 +535,9 @@ extensions! {
         RebootRefused(Ec2Explanation): "InstanceRebooted" if "ec2Message",
         CaughtUp(CheckedLicense): "CaughtUp" if "license",
         Probed(ProbeInterval): "WritesProbed" if "measuredFrom",
+        Completed(EndFields): "UpdateCompleted" if "lowPriorityLeader",
+        Failed(EndFields): "UpdateFailed" if "lowPriorityLeader",
+        Cancelled(EndFields): "UpdateCancelled" if "lowPriorityLeader",
     }
     types {
         HookStarted HookEnded HookSkipped HealthChanged

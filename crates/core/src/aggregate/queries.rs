@@ -1,13 +1,18 @@
 //! Read-only queries on an update, for the views.
 
-use super::codes::{GROUP_NOT_RESUMED, GROUP_SUSPENSION_LIFTED, HOOK_SKIPPED, RESTART_NOT_SEEN, SCAVENGE_LEFT_RUNNING};
+use super::codes::{
+    GROUP_NOT_RESUMED, GROUP_SUSPENSION_LIFTED, HOOK_SKIPPED, LOW_PRIORITY_LEADER, RESTART_NOT_SEEN,
+    SCAVENGE_LEFT_RUNNING,
+};
 use super::fold::Folded;
 use super::{
-    DeclaredRestart, Extension, GateName, Hook, HookNames, HookStarted, ManagedNode, Outcome, TaskResult, Update,
+    DeclaredRestart, Extension, GateName, Hook, HookNames, HookStarted, LowPriorityLeader, ManagedNode, Outcome,
+    TaskResult, Update,
 };
 use crate::domain::auto_scaling::processes_command;
 use crate::domain::ids::NodeName;
 use crate::domain::time::lasting;
+use crate::domain::words::shell_word;
 use crate::domain::writes::ProbedWrites;
 use crate::update::event::{Event, NodeResult};
 use crate::update::state::{End, OUTCOME_UNKNOWN, SERVER_LICENSE, Step};
@@ -224,6 +229,17 @@ impl Update {
                     e.node
                 );
                 (SCAVENGE_LEFT_RUNNING, &e.node, message)
+            }
+            (_, Some(Extension::Completed(end) | Extension::Failed(end) | Extension::Cancelled(end))) => {
+                let LowPriorityLeader { node, priority, preferred, preferred_priority, resign_url } =
+                    &end.low_priority_leader;
+                let login = if resign_url.starts_with("https:") { "--user admin " } else { "" };
+                let message = format!(
+                    "{node} became the leader with priority {priority}, although {preferred} has priority \
+                     {preferred_priority}; to make it resign: `curl {login}-X POST -d '' {}`",
+                    shell_word(resign_url)
+                );
+                (LOW_PRIORITY_LEADER, node, message)
             }
             _ => return,
         };

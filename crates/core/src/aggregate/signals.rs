@@ -40,6 +40,9 @@ pub struct Inputs<'a> {
     pub heartbeats_fail_since: Option<Moment>,
     /// The start and end of the last outage of the event store, if it ended while this worker was following the update.
     pub store_outage: Option<(Moment, Moment)>,
+    /// Whether the nodes use TLS, for URLs in recorded advice.
+    #[doc(hidden)]
+    pub nodes_use_tls: bool,
 }
 
 impl<'a> Inputs<'a> {
@@ -52,6 +55,7 @@ impl<'a> Inputs<'a> {
             survey_unanswered_for: Duration::ZERO,
             heartbeats_fail_since: None,
             store_outage: None,
+            nodes_use_tls: false,
         }
     }
 }

@@ -284,8 +284,8 @@ fn event_fixtures_match_their_schemas() {
 #[test]
 fn stream_fixtures_match_the_schema() {
     let definitions = definitions();
-    let streams =
-        [files("tests/fixtures/projections", ".jsonl"), files("tests/fixtures/streams/725c8da", ".jsonl")].concat();
+    let directories = ["projections", "streams/725c8da", "streams/bd844a1f"];
+    let streams = directories.map(|directory| files(&format!("tests/fixtures/{directory}"), ".jsonl")).concat();
     assert!(streams.len() > 20, "{} streams", streams.len());
     for (name, text) in streams {
         for line in text.lines() {

@@ -98,6 +98,8 @@ struct Sample {
     /// When the position was first observed. `until` is when it was last observed.
     at: Moment,
     until: Moment,
+    /// When the leader last refreshed its entry with this position.
+    refreshed: Moment,
     value: i64,
 }
 
@@ -105,6 +107,8 @@ struct Sample {
 #[derive(Clone, Debug, Default)]
 pub struct LeaderSamples {
     of: Option<(ProcessId, i32)>,
+    /// The timestamp of the leader's last entry.
+    time_stamp: String,
     writer: VecDeque<Sample>,
     commit: VecDeque<Sample>,
 }
@@ -142,15 +146,26 @@ impl LeaderSamples {
             if let Some(last_seen) = last_seen.filter(|_| before.of.is_some_and(|(_, epoch)| epoch < own.epoch)) {
                 // When the previous leader was last observed, no log extended beyond the start of the new epoch.
                 if (0..=own.writer).contains(&own.epoch_position) {
-                    push(&mut self.writer, own.epoch_position, last_seen);
+                    push(&mut self.writer, own.epoch_position, last_seen, true);
                 }
                 // Committed positions survive an election, so the previous leader's samples still measure index lag.
                 self.commit = before.commit;
             }
         }
-        push(&mut self.writer, own.writer, at);
-        push(&mut self.commit, own.last_commit, at);
+        let is_refresh = self.time_stamp != own.time_stamp;
+        self.time_stamp.clone_from(&own.time_stamp);
+        push(&mut self.writer, own.writer, at, is_refresh);
+        push(&mut self.commit, own.last_commit, at, is_refresh);
         reset
+    }
+
+    /// Whether an entry has everything that the leader reported in some refresh of the last `within`.
+    fn is_reached_by(&self, own: &MemberEntry, within: Duration, now: Moment) -> bool {
+        let is_reached = |samples: &VecDeque<Sample>, value: i64| {
+            let mut recent = samples.iter().rev().take_while(|sample| now.since(sample.refreshed) <= within);
+            recent.any(|sample| sample.value <= value)
+        };
+        is_reached(&self.writer, own.writer) && is_reached(&self.commit, own.last_commit)
     }
 
     /// The lag of an entry that was refreshed at `at`. Returns `None` without recent leader samples, because every node
@@ -166,10 +181,13 @@ impl LeaderSamples {
     }
 }
 
-fn push(samples: &mut VecDeque<Sample>, value: i64, at: Moment) {
+fn push(samples: &mut VecDeque<Sample>, value: i64, at: Moment, is_refresh: bool) {
     match samples.back_mut() {
-        Some(last) if value <= last.value => last.until = last.until.max(at),
-        Some(_) | None => keep(samples, Sample { at, until: at, value }, SAMPLES_KEPT),
+        Some(last) if value <= last.value => {
+            last.until = last.until.max(at);
+            last.refreshed = if is_refresh { last.until } else { last.refreshed };
+        }
+        Some(_) | None => keep(samples, Sample { at, until: at, refreshed: at, value }, SAMPLES_KEPT),
     }
 }
 
@@ -224,9 +242,13 @@ impl fmt::Display for NotCaughtUp {
     }
 }
 
-/// The longest gap between refreshes that still count as consecutive. A node refreshes its entry at least every 2 s, so
-/// a longer gap means that it was not polled, and the earlier measurements are stale.
+/// The longest gap between refreshes that still count as consecutive, if the node was not polled throughout. Otherwise
+/// any gap counts, because it is the server's gossip interval (`GossipIntervalMs`).
 const REFRESH_GAP_MAX: Duration = Duration::from_secs(8);
+
+/// How far a node's true lag may exceed the measured one. At the default gossip interval, its entry and the leader's
+/// are each up to 2.5 s old. Older entries can hide more lag, so a longer interval means waiting for recent ones.
+const UNMEASURED_LAG_MAX: Duration = Duration::from_secs(5);
 
 /// Checks whether a node's log and index have caught up with the leader. The node must be in the right state and in the
 /// leader's epoch. It also needs [`REFRESHES_NEEDED`] consecutive refreshes in which it replicates from the leader and
@@ -261,18 +283,21 @@ pub fn level(track: &NodeTrack, samples: &LeaderSamples, max: Duration, now: Mom
         // A clone has all the data and is only waiting for its role.
         let is_replicating = r.own.state == wanted || matches!(r.own.state, NodeState::CatchingUp | NodeState::Clone);
         let counts = is_replicating && (r.own.epoch == epoch || before);
-        if !(counts && r.delay.as_ref().is_some_and(good))
-            || streak.last().is_some_and(|later| later.since(r.at) > REFRESH_GAP_MAX)
-        {
+        let was_polled = track.polled_since.is_some_and(|since| since <= r.at);
+        let is_consecutive = was_polled || streak.last().is_none_or(|later| later.since(r.at) <= REFRESH_GAP_MAX);
+        if !(counts && is_consecutive && r.delay.as_ref().is_some_and(good)) {
             break;
         }
         streak.push(r.at);
     }
     let span = streak.first().zip(streak.last()).map_or(Duration::ZERO, |(newest, oldest)| newest.since(*oldest));
-    if streak.len() >= REFRESHES_NEEDED && span >= SPAN_NEEDED {
-        Ok(())
-    } else {
+    if streak.len() < REFRESHES_NEEDED || span < SPAN_NEEDED {
         Err(NotCaughtUp::Confirming { refreshes: streak.len(), span })
+    } else if !samples.is_reached_by(own, max.saturating_add(UNMEASURED_LAG_MAX), now) {
+        // The last confirmation must be recent.
+        Err(NotCaughtUp::Confirming { refreshes: REFRESHES_NEEDED - 1, span })
+    } else {
+        Ok(())
     }
 }
 
@@ -535,18 +560,18 @@ mod tests {
         let mut samples = VecDeque::new();
         let at = |second: usize| Moment(Duration::from_secs(second as u64));
         for second in 0..SAMPLES_KEPT {
-            push(&mut samples, second as i64, at(second));
+            push(&mut samples, second as i64, at(second), true);
         }
         let now = at(SAMPLES_KEPT);
         let since = |second: usize| now.since(at(second));
         assert_eq!(behind(&samples, 0, now), Some(Behind::By(since(1))));
-        push(&mut samples, SAMPLES_KEPT as i64, now);
+        push(&mut samples, SAMPLES_KEPT as i64, now, true);
         assert_eq!(behind(&samples, 0, now), Some(Behind::AtLeast(since(1))));
         // After a gap longer than `ANSWER_MAX_AGE`, the leader may have advanced right after its last response.
         for (apart, known) in [(ANSWER_MAX_AGE, ANSWER_MAX_AGE), (ANSWER_MAX_AGE * 2, Duration::ZERO)] {
             let mut samples = VecDeque::new();
-            push(&mut samples, 1, Moment::default());
-            push(&mut samples, 2, Moment(apart));
+            push(&mut samples, 1, Moment::default(), true);
+            push(&mut samples, 2, Moment(apart), true);
             let late = Moment(Duration::from_secs(60));
             assert_eq!(behind(&samples, 1, late), Some(Behind::By(late.since(Moment(known)))));
         }
@@ -571,7 +596,7 @@ mod tests {
     }
 
     #[test]
-    fn refreshes_are_consecutive_if_at_most_three_are_missing() {
+    fn refreshes_around_a_gap_in_the_polls_are_consecutive_if_at_most_three_are_missing() {
         let (watch, node, now) = watched(NodeState::Follower, 4, 0);
         let found = |apart: Duration| {
             let mut track = watch.node(&node).unwrap().clone();
@@ -579,11 +604,42 @@ mod tests {
             for (back, refresh) in track.refreshes.iter_mut().rev().enumerate() {
                 refresh.at = now.after(apart * u32::try_from(count - back).unwrap());
             }
+            track.polled_since = track.refreshes.back().map(|newest| newest.at);
             level(&track, watch.samples(), Duration::from_secs(5), now)
         };
         assert_eq!(found(REFRESH_GAP_MAX), Ok(()));
         let confirming = NotCaughtUp::Confirming { refreshes: 1, span: Duration::ZERO };
         assert_eq!(found(REFRESH_GAP_MAX + Duration::from_millis(1)), Err(confirming));
+    }
+
+    /// The first second in which a follower counts as caught up. It refreshes its entry `phase` seconds after the
+    /// leader, and has the leader's log of `lag` seconds ago.
+    fn caught_up_after(interval: u64, phase: u64, lag: u64) -> Option<u64> {
+        let (leader, follower) = (NodeName::from("leader"), NodeName::from("follower"));
+        let mut watch = ClusterWatch::new([leader.clone(), follower.clone()]);
+        (0..300).find(|elapsed| {
+            let second = 600 + elapsed;
+            let now = Moment(Duration::from_secs(second));
+            let refreshed = |phase: u64| second - (second - phase) % interval;
+            let leads = entry(1, NodeState::Leader, 4, 1000 * refreshed(0) as i64, refreshed(0));
+            let follows = entry(2, NodeState::Follower, 4, 1000 * (refreshed(phase) - lag) as i64, refreshed(phase));
+            for (name, own) in [(&leader, leads), (&follower, follows)] {
+                let view = View { server: own.address.clone(), members: vec![own] };
+                watch.absorb(name, now, Answer::View { view, live: Some(true) });
+            }
+            level(watch.node(&follower).unwrap(), watch.samples(), Duration::from_secs(5), now).is_ok()
+        })
+    }
+
+    #[test]
+    fn a_longer_gossip_interval_lengthens_the_wait_and_hides_no_lag() {
+        let by_default = caught_up_after(2, 1, 0).unwrap();
+        for phase in 0..10 {
+            let waited = caught_up_after(10, phase, 0).unwrap();
+            assert!((by_default..=30).contains(&waited), "phase {phase}: {waited} s");
+            assert_eq!(caught_up_after(10, phase, 11), None, "phase {phase}");
+            assert_eq!(caught_up_after(30, 3 * phase, 11), None, "phase {phase}");
+        }
     }
 
     #[test]

@@ -32,7 +32,7 @@ pub enum NodeState {
     PreLeader,
     /// The node is the leader.
     Leader,
-    /// A placeholder for a seed that has not been reached yet.
+    /// A placeholder for a gossip seed. An election changes its state to `Unknown`.
     Manager,
     /// The node is shutting down.
     ShuttingDown,
@@ -56,14 +56,14 @@ shown_as_stored!(NodeState);
 /// One entry of a gossip view: the responding node's information about one member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberEntry {
-    /// The ID of the member's process. Nil for a seed that has not been reached yet.
+    /// The ID of the member's process. Nil in the placeholder for a gossip seed.
     pub process: ProcessId,
     /// When the entry was last refreshed, by the member's own clock. Compared for inequality only.
     pub time_stamp: String,
     pub state: NodeState,
     /// Whether the responding node considers the member alive. A dead member keeps its last state.
     pub is_alive: bool,
-    /// HTTP and gRPC address, as advertised.
+    /// The HTTP and gRPC address, as advertised to clients.
     pub address: Address,
     /// The replication endpoint (`internalTcpIp`), which identifies the node in the leader's replication statistics.
     pub replication: Address,
@@ -90,7 +90,7 @@ pub struct MemberEntry {
 pub struct View {
     /// The responding node's advertised address, which identifies its own entry.
     pub server: Address,
-    /// All members that the node knows, including dead ones and unreached seeds.
+    /// All members that the node knows, including dead ones.
     pub members: Vec<MemberEntry>,
 }
 

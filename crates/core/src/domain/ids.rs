@@ -146,16 +146,28 @@ impl Address {
         Self { host: host.into(), port }
     }
 
+    /// The host without the trailing dot of an absolute name.
+    #[doc(hidden)]
+    pub fn bare_host(&self) -> &str {
+        self.host.strip_suffix('.').unwrap_or(&self.host)
+    }
+
+    /// Whether `name` is this host, in any letter case, and with or without a trailing dot.
+    #[doc(hidden)]
+    pub fn has_host(&self, name: &str) -> bool {
+        self.bare_host().eq_ignore_ascii_case(name.strip_suffix('.').unwrap_or(name))
+    }
+
     /// The key for ordering and hashing.
     fn key(&self) -> (String, u16) {
-        (self.host.to_ascii_lowercase(), self.port)
+        (self.bare_host().to_ascii_lowercase(), self.port)
     }
 }
 
-/// Host names are compared case-insensitively, because the configuration and gossip may differ in case.
+/// Letter case and a trailing dot are ignored, because the configuration and gossip may differ in them.
 impl PartialEq for Address {
     fn eq(&self, other: &Self) -> bool {
-        self.port == other.port && self.host.eq_ignore_ascii_case(&other.host)
+        self.port == other.port && self.has_host(&other.host)
     }
 }
 
@@ -212,9 +224,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn host_names_are_case_insensitive() {
+    fn host_names_ignore_case_and_a_trailing_dot() {
         let typed: Address = "ESDB-1.Example.com:2113".parse().unwrap();
-        let gossiped = Address::new("esdb-1.example.com", 2113);
+        let gossiped = Address::new("esdb-1.example.com.", 2113);
         assert_eq!(typed, gossiped);
         assert_eq!(BTreeSet::from([typed.clone(), gossiped.clone()]).len(), 1);
         let hash = |address: &Address| BuildHasherDefault::<DefaultHasher>::default().hash_one(address);

@@ -16,6 +16,8 @@ pub mod ec2;
 pub mod ids;
 pub mod inspection;
 pub mod instance;
+#[doc(hidden)]
+pub mod membership;
 pub mod quorum;
 pub mod scavenge;
 pub(crate) mod stored;

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use super::capacity::ReservationInspection;
 use super::ids::{InstanceId, NodeName};
 use super::inspection::Asked;
+use super::membership::StaleEntry;
 use super::scavenge::AutoScavenge;
 use super::stored::stored;
 
@@ -34,4 +35,7 @@ pub struct SurveyDetails {
     pub in_memory: BTreeMap<NodeName, Asked<bool>>,
     /// The status of auto-scavenge, if it was queried. `Ok(None)` means that the feature is not enabled.
     pub auto_scavenge: Option<Asked<Option<AutoScavenge>>>,
+    /// The gossip entries that are not members.
+    #[doc(hidden)]
+    pub stale_entries: Vec<StaleEntry>,
 }

@@ -16,6 +16,7 @@ use super::catch_up::{Delay, LeaderSamples};
 use super::cluster::{MemberEntry, NodeState, ReplicaSubscription, View};
 use super::disk::Disk;
 use super::ids::{Address, NodeName, ProcessId};
+use super::membership::Gossip;
 use super::survey_details::SurveyDetails;
 use super::time::Moment;
 
@@ -87,6 +88,8 @@ pub struct NodeTrack {
     pub last_view: Option<(Moment, View)>,
     /// When the request for `last_view` was sent. The view is at least this recent.
     pub(crate) view_requested_at: Option<Moment>,
+    /// Since when the node has responded without a gap, so that none of its refreshes was missed.
+    pub(super) polled_since: Option<Moment>,
     /// The last `/health/live` result of the current process, and its time.
     pub live: Option<(Moment, bool)>,
     /// The recent refreshes, oldest first.
@@ -330,8 +333,7 @@ impl ClusterWatch {
 
     /// Finds a live member that is not in `expected`. Returns the node that reports it, and the member's address.
     pub fn stranger(&self, expected: &BTreeSet<&Address>, now: Moment) -> Option<(&NodeName, &Address)> {
-        let is_unexpected =
-            |m: &&MemberEntry| m.is_alive && m.state != NodeState::Manager && !expected.contains(&m.address);
+        let is_unexpected = |m: &&MemberEntry| m.is_alive && !expected.contains(&m.address);
         self.nodes.iter().find_map(|(name, track)| {
             let stranger = track.fresh_view(now)?.members.iter().find(is_unexpected)?;
             Some((name, &stranger.address))
@@ -374,7 +376,12 @@ impl ClusterWatch {
                 track.silent_why = Some(why);
             }
             Answer::View { view, live } => {
+                // Other implementations of the port may still list placeholders.
+                let view = Gossip::from(view).view;
                 (track.silent_since, track.silent_why) = (None, None);
+                if track.last_view.as_ref().is_none_or(|(last, _)| at.since(*last) > ANSWER_MAX_AGE) {
+                    track.polled_since = Some(at);
+                }
                 self.responsive = match self.responsive {
                     Some((since, last)) if at.since(last) <= ANSWER_MAX_AGE => Some((since, last.max(at))),
                     Some(_) | None => Some((at, at)),

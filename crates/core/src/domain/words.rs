@@ -12,6 +12,17 @@ pub fn without_code(text: &str) -> String {
     text.replace('`', "'")
 }
 
+/// Quotes a word for a POSIX shell, if it needs quoting.
+#[doc(hidden)]
+pub fn shell_word(word: &str) -> String {
+    let is_plain = |c: char| c.is_alphanumeric() || "-_./:,=@+%".contains(c);
+    if !word.is_empty() && word.chars().all(is_plain) {
+        word.to_owned()
+    } else {
+        format!("'{}'", word.replace('\'', r"'\''"))
+    }
+}
+
 /// Formats an amount of data in decimal units: `512 B`, `1.5 kB`, `11.2 MB`, `2.0 GB`.
 pub(crate) fn size(bytes: i64) -> String {
     match bytes {

@@ -8,6 +8,7 @@ use async_trait::async_trait;
 use crate::domain::cluster::{ReplicaSubscription, View};
 use crate::domain::disk::Disk;
 use crate::domain::ids::Address;
+use crate::domain::membership::Gossip;
 use crate::domain::scavenge::{AutoScavenge, LastScavenge, Scavenge, Scavenged};
 use crate::domain::usage::Usage;
 
@@ -41,8 +42,18 @@ pub const SPEAKS_TLS_ALONE: &str = "the node requires TLS, but was called withou
 /// the adapter's timeout (3 s by default).
 #[async_trait]
 pub trait ClusterAdmin: Send + Sync {
-    /// `GET /gossip`, without credentials.
+    /// The members in `GET /gossip`, without credentials. Placeholders for gossip seeds are omitted.
     async fn gossip(&self, node: &Address) -> Result<View, NodeError>;
+    /// Like [`Self::gossip`], and also returns the placeholders.
+    #[doc(hidden)]
+    async fn gossip_with_placeholders(&self, node: &Address) -> Result<Gossip, NodeError> {
+        self.gossip(node).await.map(Gossip::from)
+    }
+    /// Whether the nodes are called with TLS.
+    #[doc(hidden)]
+    fn uses_tls(&self) -> bool {
+        false
+    }
     /// `GET /health/live`: whether the node reports that it is ready. Once true, the result stays true, so it does not
     /// prove that the node has caught up.
     async fn live(&self, node: &Address) -> Result<bool, NodeError>;

@@ -1,7 +1,7 @@
 //! The EC2 port: instances, instance types, capacity reservations and Auto Scaling groups.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use async_trait::async_trait;
 
@@ -79,6 +79,11 @@ pub trait Fleet: Send + Sync {
     async fn describe(&self, ids: &[InstanceId]) -> Result<Vec<Instance>, FleetError>;
     /// Finds the instances that match a filter.
     async fn find(&self, wanted: &Wanted) -> Result<Vec<Instance>, FleetError>;
+    /// Finds the instances that have this public IPv4 address, on any interface.
+    #[doc(hidden)]
+    async fn find_by_public_ip(&self, _ip: Ipv4Addr) -> Result<Vec<Instance>, FleetError> {
+        Ok(Vec::new())
+    }
     /// The idempotency token (`ClientToken`) with which each of these instances was launched. Instances without a token
     /// are omitted. The default implementation returns an empty map.
     async fn client_tokens(&self, _ids: &[InstanceId]) -> Result<BTreeMap<InstanceId, String>, FleetError> {

@@ -60,7 +60,7 @@ pub const RESIGNATION_TIMEOUT: Duration = Duration::from_secs(15);
 /// The maximum number of resignations. In measurements, 0 of 120 leaders with a lowered priority were re-elected.
 pub const RESIGNATIONS_MAX: u32 = 5;
 
-/// The timeout of one priority change. The priority is held in memory, and gossiped within 2 s.
+/// The timeout of one priority change. The priority is held in memory, and by default gossiped within 2 s.
 pub const PRIORITY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The maximum number of attempts to change a priority. With their timeouts they span half a minute, which is enough

@@ -101,6 +101,11 @@ pub(super) fn extended(event: &Event, extension: &Extension) -> String {
             let seconds = interval.measured_until.duration_since(interval.measured_from).as_secs_f64();
             format!("{} (measured for {})", released(), short_seconds(seconds))
         }
+        (_, Extension::Completed(end) | Extension::Failed(end) | Extension::Cancelled(end)) => {
+            let leader = &end.low_priority_leader;
+            let warning = format!("WARNING: leader {} has a lower priority than {}", leader.node, leader.preferred);
+            join([released(), warning])
+        }
         _ => released(),
     }
 }

@@ -260,6 +260,7 @@ impl Driver {
         let beats = self.shared.beats.borrow();
         inputs.heartbeats_fail_since = beats.failing_since;
         inputs.store_outage = beats.outage.filter(|(_, to)| *to > self.started);
+        inputs.nodes_use_tls = self.handle.admin.uses_tls();
         inputs
     }
 

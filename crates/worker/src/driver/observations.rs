@@ -302,7 +302,7 @@ impl Observations {
         if self.survey.as_ref().is_some_and(is_fresh) {
             return;
         }
-        let mut found = survey_for(handle, neighbours, request).await;
+        let (mut found, stale_entries) = survey_for(handle, neighbours, request).await;
         let details = match request {
             Some((request, ..)) => survey_details(handle, (request, spec.spec()), clock.wall(), &mut found).await,
             None => None,
@@ -319,7 +319,8 @@ impl Observations {
                 self.watch.absorb_license(node, clock.now(), is_valid);
             }
         }
-        if let Some(details) = details {
+        if let Some(mut details) = details {
+            details.stale_entries = stale_entries;
             self.watch.set_survey_details(details);
         }
         let found = found.or_before(self.survey.take().map(|(_, before)| before));

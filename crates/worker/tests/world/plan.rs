@@ -59,6 +59,8 @@ struct Scenario {
     handle: fn(&mut ClusterHandle),
     view: fn(View) -> View,
     scavenge: Option<NodeError>,
+    /// The `ClusterSize` that the nodes report, if it is not the number of voters.
+    cluster_size: Option<u32>,
 }
 
 impl Scenario {
@@ -72,6 +74,7 @@ impl Scenario {
             handle: |_| {},
             view: |v| v,
             scavenge: None,
+            cluster_size: None,
         }
     }
 
@@ -79,7 +82,8 @@ impl Scenario {
         let rig = Rig::new(self.config);
         rig.world.with(self.world);
         let mut handle = rig.worker(0).clusters.values().next().unwrap().clone();
-        handle.admin = Arc::new(AlteredNodes { inner: handle.admin.clone(), view: self.view, scavenge: self.scavenge });
+        let (view, scavenge, cluster_size) = (self.view, self.scavenge, self.cluster_size);
+        handle.admin = Arc::new(AlteredNodes { inner: handle.admin.clone(), view, scavenge, cluster_size });
         (self.handle)(&mut handle);
         preview(&handle, &*rig.log, &rig.clock, &self.request, &self.waivers).await.assessment
     }
@@ -90,6 +94,7 @@ struct AlteredNodes {
     inner: Arc<dyn ClusterAdmin>,
     view: fn(View) -> View,
     scavenge: Option<NodeError>,
+    cluster_size: Option<u32>,
 }
 
 #[async_trait]
@@ -101,7 +106,7 @@ impl ClusterAdmin for AlteredNodes {
         self.inner.live(n).await
     }
     async fn cluster_size(&self, n: &Address) -> Result<Option<u32>, NodeError> {
-        self.inner.cluster_size(n).await
+        self.inner.cluster_size(n).await.map(|size| self.cluster_size.or(size))
     }
     async fn is_in_memory(&self, n: &Address) -> Result<Option<bool>, NodeError> {
         self.inner.is_in_memory(n).await
@@ -258,7 +263,10 @@ const TABLE: &[Row] = &[
         s.request.resumes = serde_json::from_value(resumes).unwrap();
     }),
     ("planDigestDiffers", Failed, Refuse, |s| s.request.plan_digest = Some("another".into())),
-    ("votersDiffer", Failed, Refuse, |s| s.handle = |h| h.voters = Some(Voters(5))),
+    ("votersDiffer", Failed, Refuse, |s| {
+        s.cluster_size = Some(5);
+        s.handle = |h| h.voters = Some(Voters(5));
+    }),
     ("tooFewVoters", Failed, Refuse, |s| (s.config.voters, s.config.replicas) = (1, 3)),
     ("evenVoters", Failed, Warn, |s| (s.config.voters, s.config.replicas) = (4, 0)),
     ("unknownMember", Failed, Refuse, |s| s.view = a_newcomer),
@@ -553,6 +561,7 @@ const ELSEWHERE: &[(&str, &str)] = &[
     ("voterRestarted", "crates/worker/tests/world/voter_restart.rs"),
     ("licensedMachineChanges", "crates/worker/tests/world/servers.rs"),
     ("secondaryIndexes", "crates/worker/tests/world/servers.rs"),
+    ("staleGossipEntry", "crates/worker/tests/world/shapes.rs"),
     ("kontrolPlane", "crates/worker/tests/world/servers.rs"),
     ("gossipOff", "tests/secure/main.rs"),
     ("nodeNotTrusted", "tests/secure/main.rs"),
@@ -1001,6 +1010,7 @@ async fn an_extra_voter_is_reported_and_not_accepted() {
     let mut scenario = Scenario::healthy();
     (scenario.config.voters, scenario.config.replicas) = (4, 0);
     scenario.handle = |h| h.voters = Some(Voters(3));
+    scenario.cluster_size = Some(3);
     let found = scenario.assess().await;
     let refused = found.reasons.iter().find(|r| r.code == "votersDiffer").expect("the check fails");
     assert!(

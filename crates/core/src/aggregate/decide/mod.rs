@@ -12,6 +12,7 @@ mod handover;
 mod health;
 mod hooks;
 mod intent;
+mod leader_priority;
 mod license;
 mod operation;
 mod probe;

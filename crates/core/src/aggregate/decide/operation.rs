@@ -62,7 +62,7 @@ impl Deciding<'_> {
             };
             let is_end = entry.event().is_some_and(Event::ends_the_update);
             let license_lost = self.license_lost(&entry);
-            entries.push(entry);
+            entries.push(self.noting_leader_priority(entry));
             entries.extend(license_lost);
             if is_end {
                 break;

@@ -48,6 +48,9 @@ pub(super) fn extended(mut generator: SchemaGenerator) -> Definitions {
         ("InstanceRebooted", define::<Ec2Explanation>(g)),
         ("CaughtUp", define::<CheckedLicense>(g)),
         ("WritesProbed", define::<ProbeInterval>(g)),
+        ("UpdateCompleted", define::<EndFields>(g)),
+        ("UpdateFailed", define::<EndFields>(g)),
+        ("UpdateCancelled", define::<EndFields>(g)),
     ];
     let types = [
         define::<HookStarted>(g),

@@ -251,8 +251,8 @@ fn gossip_entry<'a>(
     let track = observed.watch.node(node)?;
     let second_hand = || {
         let silent = track.silent_since.is_some_and(|since| now.since(since) > SILENT_FOR);
-        let views = observed.watch.nodes().filter_map(|(_, t)| t.fresh_view(now));
-        silent.then(|| views.filter_map(|v| v.member(address)).find(|e| e.state != NodeState::Manager)).flatten()
+        let mut views = observed.watch.nodes().filter_map(|(_, t)| t.fresh_view(now));
+        silent.then(|| views.find_map(|view| view.member(address))).flatten()
     };
     track.own(now).or_else(second_hand)
 }

@@ -83,9 +83,9 @@ pub const CATALOGUE: &[Check] = &[
         "set DisableGossipOnHttp to false on each node, restart the nodes one at a time, and try again"]),
     check(Theme::Cluster, "nodeNotTrusted", Refuse, 0, Survey, [
         "node certificates are trusted",
-        "TLS on every node, with a certificate for the node's address from the configured CA",
-        "correct the cluster's `ca_file` or `tls` in the worker's configuration, or the nodes' certificates, and \
-         try again"]),
+        "TLS on every node, with a certificate from the configured CA for the node's address or for `cluster_dns`",
+        "correct the cluster's `ca_file`, `tls` or `cluster_dns` in the worker's configuration, or the nodes' \
+         certificates, and try again"]),
     check(Theme::Cluster, "nodeUserDenied", Refuse, 0, Survey, [
         "database user can manage nodes",
         "a user in $ops or $admins, which is needed to set priorities and resign the leader",
@@ -97,8 +97,8 @@ pub const CATALOGUE: &[Check] = &[
         "set the cluster's `voters` in the worker's configuration"]),
     check(Theme::Cluster, "votersDiffer", Refuse, D, Cluster(cluster::voters_differ), [
         "number of voters matches the configuration",
-        "as many voting members as configured",
-        "restore the missing voters, or correct the cluster's `voters` in the configuration"]),
+        "as many voting members as configured, and as the nodes' ClusterSize",
+        "start the missing voters; the cluster's `voters` in the configuration must equal ClusterSize"]),
     check(Theme::Cluster, "tooFewVoters", Refuse, D, Cluster(cluster::too_few_voters), [
         "enough voters",
         "at least three voters; a smaller cluster loses its quorum when one stops",
@@ -117,6 +117,11 @@ pub const CATALOGUE: &[Check] = &[
         "every configured seed and node in the member list",
         "start the node and try again, or the update skips it; if it was decommissioned, remove it from the \
          worker's configuration"]),
+    check(Theme::Cluster, "staleGossipEntry", Info, 0, Cluster(cluster::stale_gossip_entry), [
+        "no stale gossip entries",
+        "a member for every gossip entry; the update ignores other entries",
+        "if the node was retired, remove it from `seeds` and from the servers' GossipSeed or DNS record; otherwise \
+         start it and plan again"]),
     check(Theme::Cluster, "memberDown", Warn, W, Member(cluster::member_down), [
         "members are up",
         "every member up",

@@ -7,8 +7,10 @@ use super::check::{CheckInput, NodeInput};
 use super::finding::Finding;
 use crate::domain::agreement::{self, Agreement};
 use crate::domain::catch_up::{NotCaughtUp, level};
+use crate::domain::cluster::MemberEntry;
 use crate::domain::disk::{Disk, gigabytes};
-use crate::domain::ids::NodeName;
+use crate::domain::ids::{Address, NodeName};
+use crate::domain::membership::unreachable_from_here;
 use crate::domain::words::count;
 use crate::update::event::Role;
 use crate::update::limits::{RESTART_REST, SILENT_FOR};
@@ -68,8 +70,17 @@ pub(super) fn member_down(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Findi
         Health::Ready | Health::Lagging(_) => Finding::passed("responding".into()),
         // No plan can be built until every member has been observed.
         Health::Unobserved(why) => Finding::pending(why),
-        Health::Down(why) => Finding::failed(why),
+        Health::Down(why) => Finding::failed(match entry_of_a_peer(input, &node.member.address) {
+            Some(entry) => format!("{why}, although its peers report it as alive: {}", unreachable_from_here(entry)),
+            None => why,
+        }),
     }
+}
+
+/// The entry of a node that reports the member at `address` as alive.
+fn entry_of_a_peer<'a>(input: &CheckInput<'a>, address: &Address) -> Option<&'a MemberEntry> {
+    let views = input.observed.watch.nodes().filter_map(|(_, track)| track.fresh_view(input.now));
+    views.filter_map(|view| view.member(address)).find(|entry| entry.is_alive)
 }
 
 pub(super) fn not_caught_up(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
@@ -211,6 +222,13 @@ pub(super) fn missing_member(input: &CheckInput<'_>) -> Finding {
     match input.survey.absent.as_slice() {
         [] => Finding::passed("every configured seed and node is a member".into()),
         absent => Finding::failed(absent.join("; ")),
+    }
+}
+
+pub(super) fn stale_gossip_entry(input: &CheckInput<'_>) -> Finding {
+    match input.observed.watch.survey_details().stale_entries.as_slice() {
+        [] => Finding::NOT_APPLICABLE,
+        stale => Finding::failed(stale.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")),
     }
 }
 

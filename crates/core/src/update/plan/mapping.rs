@@ -23,7 +23,9 @@ pub(super) fn public_address(_: &CheckInput<'_>, node: &NodeInput<'_>) -> Findin
         None => Finding::passed("no public address".into()),
         Some(ip) if node.instance.details.elastic_ip => Finding::passed(format!("{ip} is an Elastic IP")),
         // Inside the VPC the name resolves to the private address, so the name itself is compared.
-        Some(ip) if node.instance.details.public_dns.as_deref().is_some_and(|name| name.eq_ignore_ascii_case(host)) => {
+        Some(ip)
+            if node.instance.details.public_dns.as_deref().is_some_and(|name| node.member.address.has_host(name)) =>
+        {
             let gossips = format!("{} gossips {host}, the name of the public address {ip}", node.name);
             Finding::failed(format!("{gossips}: a stop releases both"))
                 .digested_as(format!("{gossips}: a stop takes both away"))

@@ -81,7 +81,8 @@ fn too_many_voters(input: &CheckInput<'_>) -> Option<String> {
     (addresses.len() > input.voters?.0 as usize).then(|| {
         format!(
             "identify which of these voters does not belong to the cluster before you restart any node: {}; only if \
-             all of them belong, correct the cluster's `voters` in the worker's configuration",
+             all of them belong, correct the cluster's `voters` in the worker's configuration; a dead voter that was \
+             replaced is ignored once all other voters are up",
             addresses.join(", ")
         )
     })

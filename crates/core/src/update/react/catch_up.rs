@@ -212,8 +212,8 @@ impl NodeContext<'_> {
         DataJudgement { kept: if may_be_moved { DataKept::Unknown } else { DataKept::No }, how }
     }
 
-    /// Whether the node has made no progress for [`CATCH_UP_STALL`]: in its log or, if the log has caught up, in its
-    /// index.
+    /// Whether the node has made no progress for [`CATCH_UP_STALL`]. A node that rebuilds its index makes progress
+    /// without replicating. Once its log has caught up, only its index counts.
     fn stalled(&self, why: &NotCaughtUp) -> bool {
         if self.now.since(self.current.step_seen) < CATCH_UP_STALL {
             return false;
@@ -227,7 +227,7 @@ impl NodeContext<'_> {
             | NotCaughtUp::Confirming { .. }
             | NotCaughtUp::Silent => false,
         };
-        let moved_at = if lacks_index { track.indexed_at } else { track.moved_at };
+        let moved_at = if lacks_index { track.indexed_at } else { track.moved_at.max(track.indexed_at) };
         moved_at.is_none_or(|at| self.now.since(at) > CATCH_UP_STALL)
     }
 }

@@ -3,7 +3,7 @@
 
 use super::super::action::Call;
 use super::super::event::*;
-use super::super::limits::{PERSON_AFTER, PRIORITY_TRIES_MAX, RESIGNATIONS_MAX};
+use super::super::limits::{LASTING, PERSON_AFTER, PRIORITY_TRIES_MAX, RESIGNATIONS_MAX};
 use super::super::measurement::Measurement;
 use super::super::observed::InstanceSeen;
 use super::super::safety;
@@ -121,6 +121,12 @@ impl NodeContext<'_> {
     pub(super) fn priority_awaited(&self) -> Proposal {
         let found = self.own_entry().map(|own| format!("the node's priority is still {}", own.priority));
         self.wait("priorityAwaited", found.unwrap_or_else(|| "the node is not responding".into()), vec![])
+    }
+
+    /// Waits for a node with a long gossip interval to refresh its entry, which cannot show a new priority before that.
+    pub(super) fn priority_not_gossiped(&self) -> Option<Proposal> {
+        let is_pending = self.accepted() && self.own_entry().is_some() && !self.refreshed_since_intent();
+        (is_pending && self.intent_age() < LASTING).then(|| self.priority_awaited())
     }
 
     /// Records the transfer once another node reports that it is the leader and this node is a follower.

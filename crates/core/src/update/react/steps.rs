@@ -65,7 +65,7 @@ pub(super) const CALL_STEPS: [CallStep; 9] = [
         call: |node| node.lowering_call(),
         visible_within: PRIORITY_TIMEOUT,
         awaited: |node| node.priority_awaited(),
-        outcome_unknown: |_| None,
+        outcome_unknown: |node| node.priority_not_gossiped(),
         max_attempts: PRIORITY_TRIES_MAX,
         retry: |node| node.in_service(),
         refused: |node, _, _| node.in_service(),
@@ -138,7 +138,7 @@ pub(super) const CALL_STEPS: [CallStep; 9] = [
         call: |node| node.restoration_call(),
         visible_within: PRIORITY_TIMEOUT,
         awaited: |node| node.priority_awaited(),
-        outcome_unknown: |_| None,
+        outcome_unknown: |node| node.priority_not_gossiped(),
         // Unlimited, because a node left at the lowest priority would lose every future election.
         max_attempts: u32::MAX,
         retry: |node| node.restore_again(),

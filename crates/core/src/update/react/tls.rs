@@ -8,7 +8,7 @@ use super::{NodeContext, Proposal, UpdateContext};
 use crate::domain::ids::NodeName;
 
 const REMEDY: &str = "add the CA that signed the node's certificate to the cluster's ca_file, or give the node a \
-    certificate from a CA in that file";
+    certificate from a CA in that file that covers its address or the cluster's cluster_dns";
 
 impl UpdateContext<'_> {
     fn tls_error(&self, node: &NodeName) -> Option<&str> {

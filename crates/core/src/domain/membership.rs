@@ -1,0 +1,222 @@
+//! Decides which gossip entries are members of a cluster.
+//!
+//! A starting node adds each of its gossip seeds as a *placeholder*, with a zero process id. A member replaces it only
+//! if it advertises exactly the seed's address, so in many healthy clusters placeholders stay. Their state and liveness
+//! say nothing about any node. A node that was removed also stays in gossip, as a dead entry.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::cluster::{MemberEntry, NodeState, View};
+use super::ids::Address;
+use super::quorum::Voters;
+
+/// One node's gossip, separated into members and placeholders.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Gossip {
+    /// The members, alive or dead.
+    pub view: View,
+    /// The addresses of the placeholders. Each is an alias of a member, a retired node, or a node that is down.
+    pub placeholders: BTreeSet<Address>,
+}
+
+impl From<View> for Gossip {
+    fn from(mut view: View) -> Self {
+        let is_placeholder = |entry: &mut MemberEntry| entry.process.0.is_nil() || entry.state == NodeState::Manager;
+        let placeholders = view.members.extract_if(.., is_placeholder).map(|entry| entry.address).collect();
+        // A replacement can take over the address for clients, while its peers still list the node that it replaced.
+        if view.members.iter().any(|entry| !entry.is_alive) {
+            let alive: Vec<Address> = view.members.iter().filter(|m| m.is_alive).map(|m| m.address.clone()).collect();
+            view.members.retain(|entry| entry.is_alive || !alive.contains(&entry.address));
+        }
+        Self { view, placeholders }
+    }
+}
+
+/// What the nodes of a cluster report about its members, before an update is planned.
+#[derive(Clone, Debug, Default)]
+pub struct Membership {
+    /// An entry for each member: a live one, if any node reports one.
+    listed: BTreeMap<Address, MemberEntry>,
+    /// The own entry of each member that responded at its address.
+    own: BTreeMap<Address, MemberEntry>,
+    placeholders: BTreeSet<Address>,
+}
+
+/// Whether the cluster has all its voters without those that are dead.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WithoutDeadVoters {
+    /// All voters respond and agree on the leader, so the dead ones are no longer members.
+    Complete,
+    /// Enough voters are alive, but they do not all respond or agree yet.
+    Unconfirmed,
+    /// The dead voters are members.
+    Incomplete,
+}
+
+impl Membership {
+    /// Adds the gossip of a configured seed, which determines the members.
+    pub fn add_seed(&mut self, seed: &Address, gossip: Gossip) {
+        for entry in &gossip.view.members {
+            self.listed.entry(entry.address.clone()).or_insert_with(|| entry.clone());
+        }
+        self.add_member(seed, gossip);
+    }
+
+    /// Adds the gossip with which a node responded at `asked`.
+    pub fn add_member(&mut self, asked: &Address, gossip: Gossip) {
+        for alive in gossip.view.members.iter().filter(|entry| entry.is_alive) {
+            self.listed.entry(alive.address.clone()).and_modify(|known| known.clone_from(alive));
+        }
+        if let Some(own) = gossip.view.own().filter(|own| own.address == *asked) {
+            self.own.insert(asked.clone(), own.clone());
+        }
+        self.placeholders.extend(gossip.placeholders);
+    }
+
+    /// The members, in address order.
+    pub fn members(&self) -> impl Iterator<Item = &MemberEntry> {
+        self.listed.values()
+    }
+
+    pub fn member(&self, address: &Address) -> Option<&MemberEntry> {
+        self.listed.get(address)
+    }
+
+    pub fn placeholders(&self) -> &BTreeSet<Address> {
+        &self.placeholders
+    }
+
+    /// Whether a member does not respond, and no node reports it as alive.
+    pub fn is_dead(&self, member: &MemberEntry) -> bool {
+        !member.is_alive && !self.own.contains_key(&member.address)
+    }
+
+    pub fn dead_voters(&self) -> impl Iterator<Item = &Address> {
+        self.members().filter(|m| !m.is_read_only_replica && self.is_dead(m)).map(|member| &member.address)
+    }
+
+    /// Decides whether the dead voters still belong to a cluster of `voters`.
+    pub fn without_dead_voters(&self, voters: Voters) -> WithoutDeadVoters {
+        let votes = |entry: &&MemberEntry| !entry.is_read_only_replica;
+        let (listed, dead) = (self.members().filter(votes).count(), self.dead_voters().count());
+        if dead == 0 || listed - dead != voters.0 as usize {
+            return WithoutDeadVoters::Incomplete;
+        }
+        let own: Vec<&MemberEntry> = self.own.values().filter(votes).collect();
+        let Some(leader) = own.iter().find(|own| own.state == NodeState::Leader && own.is_alive) else {
+            return WithoutDeadVoters::Unconfirmed;
+        };
+        let follows =
+            |own: &&&MemberEntry| own.state == NodeState::Follower && own.is_alive && own.epoch == leader.epoch;
+        if own.iter().filter(follows).count() + 1 == voters.0 as usize {
+            WithoutDeadVoters::Complete
+        } else {
+            WithoutDeadVoters::Unconfirmed
+        }
+    }
+}
+
+/// The server option that sets a member's address for clients. Peers get the same host, unless
+/// `AdvertiseHostToClientAs` is set.
+fn client_address_option(member: &MemberEntry) -> &'static str {
+    if member.address.has_host(&member.replication.host) { "NodeHostAdvertiseAs" } else { "AdvertiseHostToClientAs" }
+}
+
+/// Describes a live member that does not respond to this machine.
+pub(crate) fn unreachable_from_here(member: &MemberEntry) -> String {
+    let (address, option) = (&member.address, client_address_option(member));
+    format!("this machine cannot reach {address}, the address that the node gives to clients ({option})")
+}
+
+/// The finding and the remedy for a cluster that responds at some address, but at none that it gives to clients.
+/// `None` if no member is known.
+pub fn unreachable_clients_address(membership: &Membership) -> Option<(String, String)> {
+    let option = client_address_option(membership.members().next()?);
+    let found = format!("this machine cannot reach any node at the address that it gives to clients ({option})");
+    let remedy = format!(
+        "an update calls each node at that address, so a tunnel or a load balancer is not enough; run it from a \
+         machine that can resolve and reach those addresses, or set {option} on each node to one that this machine \
+         reaches"
+    );
+    Some((found, remedy))
+}
+
+/// A gossip entry that an update leaves out.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum StaleEntry {
+    /// A dead voter, in a cluster that is complete without it.
+    Voter(Address),
+    /// A dead read-only replica that has no instance and is not in the configuration.
+    Replica(Address),
+    /// A placeholder that is no alias of a member.
+    Seed(Address),
+}
+
+impl StaleEntry {
+    /// The address of the node, if the entry is of a former member.
+    pub fn former_member(&self) -> Option<&Address> {
+        match self {
+            Self::Voter(address) | Self::Replica(address) => Some(address),
+            Self::Seed(_) => None,
+        }
+    }
+}
+
+impl std::fmt::Display for StaleEntry {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Voter(at) => write!(f, "gossip lists a dead voter at {at}, and the cluster is complete without it"),
+            Self::Replica(at) => write!(f, "gossip lists a dead read-only replica at {at}, which has no instance"),
+            Self::Seed(at) => write!(f, "the nodes have the gossip seed {at}, which matches no member"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::domain::cluster::tests::entry;
+
+    use NodeState::{Follower, Leader, PreReplica};
+    use WithoutDeadVoters::{Complete, Incomplete, Unconfirmed};
+
+    fn dead(n: u16) -> MemberEntry {
+        MemberEntry { is_alive: false, ..entry(n, Follower, 3, 0, 1) }
+    }
+
+    #[test]
+    fn a_dead_entry_does_not_hide_the_member_that_took_over_its_address() {
+        let own = entry(1, Follower, 4, 0, 1);
+        let replaced = MemberEntry { address: own.address.clone(), ..dead(9) };
+        let view = View { server: own.address.clone(), members: vec![replaced, own.clone(), dead(2)] };
+        assert_eq!(Gossip::from(view).view.members, [own, dead(2)]);
+    }
+
+    #[test]
+    fn a_dead_voter_is_a_member_until_all_voters_respond_and_agree() {
+        // The state and epoch of each of three live voters, which of them respond, and the number of voters.
+        let agreed = [(Leader, 4), (Follower, 4), (Follower, 4)];
+        let table = [
+            (agreed, 3, 3, Complete),
+            (agreed, 3, 4, Incomplete),
+            (agreed, 3, 5, Incomplete),
+            (agreed, 3, 2, Incomplete),
+            (agreed, 2, 3, Unconfirmed),
+            ([(Leader, 4), (Follower, 4), (Follower, 3)], 3, 3, Unconfirmed),
+            ([(Leader, 4), (Follower, 4), (PreReplica, 4)], 3, 3, Unconfirmed),
+            ([(Leader, 4), (Leader, 4), (Follower, 4)], 3, 3, Unconfirmed),
+            ([(Follower, 4), (Follower, 4), (Follower, 4)], 3, 3, Unconfirmed),
+        ];
+        for (states, responding, voters, expected) in table {
+            let alive = (1..).zip(states).map(|(n, (state, epoch))| entry(n, state, epoch, 0, 1));
+            let members: Vec<MemberEntry> = alive.chain([dead(8), dead(9)]).collect();
+            let mut membership = Membership::default();
+            for own in &members[..responding] {
+                membership
+                    .add_seed(&own.address, View { server: own.address.clone(), members: members.clone() }.into());
+            }
+            assert_eq!(membership.without_dead_voters(Voters(voters)), expected, "{states:?} {responding} {voters}");
+        }
+    }
+}

@@ -1,0 +1,179 @@
+//! Asks the nodes for the cluster's members and its number of voters.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{is_former, list};
+use crate::ClusterHandle;
+use crate::domain::ids::Address;
+use crate::domain::membership::{Membership, StaleEntry, WithoutDeadVoters, unreachable_clients_address};
+use crate::domain::quorum::Voters;
+use crate::ports::{ClusterAdmin, NodeError};
+use crate::update::event::Reason;
+use crate::update::observed::Survey;
+use crate::update::plan::reason;
+
+/// The error of each seed and member whose gossip could not be read.
+pub(super) type Unresponsive = BTreeMap<Address, NodeError>;
+
+/// Reads the gossip of the seeds, and then of every other member that they list.
+#[doc(hidden)]
+pub async fn read_membership(admin: &dyn ClusterAdmin, seeds: &[Address]) -> (Membership, Unresponsive) {
+    let (mut membership, mut unresponsive) = (Membership::default(), Unresponsive::new());
+    for seed in seeds {
+        match admin.gossip_with_placeholders(seed).await {
+            Ok(gossip) => membership.add_seed(seed, gossip),
+            Err(error) => _ = unresponsive.insert(seed.clone(), error),
+        }
+    }
+    let others = membership.members().map(|member| member.address.clone()).filter(|address| !seeds.contains(address));
+    for member in others.collect::<Vec<_>>() {
+        match admin.gossip_with_placeholders(&member).await {
+            Ok(gossip) => membership.add_member(&member, gossip),
+            Err(error) => _ = unresponsive.insert(member, error),
+        }
+    }
+    (membership, unresponsive)
+}
+
+/// Returns what the nodes report, and the dead voters that are no longer members. Also sets the number of voters in
+/// `survey`. Returns `None` if the members are not known, for a reason that `survey` then has.
+pub(super) async fn discover(
+    cluster: &ClusterHandle,
+    survey: &mut Survey,
+) -> Option<(Membership, Unresponsive, Vec<StaleEntry>)> {
+    let (membership, unresponsive) = read_membership(&*cluster.admin, &cluster.seeds).await;
+    let addresses = membership.members().map(|member| &member.address);
+    let responsive: Vec<&Address> = addresses.filter(|address| !unresponsive.contains_key(address)).collect();
+    if responsive.is_empty() {
+        match (misconfigured(cluster, &membership, &unresponsive, &[]).await, unreachable_clients_address(&membership))
+        {
+            (Some(reason), _) => survey.reasons.push(reason),
+            (None, Some((found, remedy))) => {
+                let found = format!("{found}: {}", list(unresponsive.values()));
+                survey.reasons.push(Reason { remedy, ..reason("clusterNotObservable", found) });
+            }
+            (None, None) => survey.missing.push(format!("no seed responded: {}", list(unresponsive.values()))),
+        }
+        return None;
+    }
+    let sizes = check_operator_access(cluster, &responsive, survey).await;
+    set_voters(cluster.voters, &sizes, survey);
+    // Nothing is left out unless the number of voters is beyond doubt.
+    let voters = survey.voters.filter(|_| survey.reasons.is_empty() && survey.missing.is_empty());
+    let verdict = voters.map_or(WithoutDeadVoters::Incomplete, |voters| membership.without_dead_voters(voters));
+    let former = membership.dead_voters().filter(|_| verdict != WithoutDeadVoters::Incomplete);
+    let former: Vec<StaleEntry> = former.cloned().map(StaleEntry::Voter).collect();
+    if let Some(reason) = misconfigured(cluster, &membership, &unresponsive, &former).await {
+        survey.reasons.push(reason);
+        return None;
+    }
+    if verdict == WithoutDeadVoters::Unconfirmed {
+        survey.missing.push(format!(
+            "gossip lists a dead voter at {}, which is a member until the other voters all respond and agree on their \
+             leader",
+            list(membership.dead_voters())
+        ));
+        return None;
+    }
+    Some((membership, unresponsive, former))
+}
+
+/// The reason to reject a request, if nodes fail in a way that a retry cannot fix. Another machine may have the address
+/// of a `former` member.
+async fn misconfigured(
+    cluster: &ClusterHandle,
+    membership: &Membership,
+    unresponsive: &Unresponsive,
+    former: &[StaleEntry],
+) -> Option<Reason> {
+    let errors = || unresponsive.iter().filter(|(node, _)| !is_former(former, node));
+    // A seed may be an alias that the member's certificate does not cover. Only a member's own address must verify.
+    let is_member = |node: &Address| membership.members().next().is_none() || membership.member(node).is_some();
+    let untrusted = errors().filter(|(node, error)| matches!(error, NodeError::Tls { .. }) && is_member(node));
+    let untrusted: BTreeMap<&Address, &NodeError> = untrusted.collect();
+    // A 404 means that HTTP gossip is disabled.
+    let off = errors().filter(|(_, error)| matches!(error, NodeError::Status { status: 404, .. }));
+    let off: Vec<&Address> = off.map(|(node, _)| node).collect();
+    if !untrusted.is_empty() {
+        return Some(not_trusted(cluster, &untrusted).await);
+    }
+    (!off.is_empty())
+        .then(|| reason("gossipOff", format!("gossip over HTTP is disabled (404) at {}", list(off.iter()))))
+}
+
+/// Sets the number of voters from the nodes' `sizes`, or checks the `configured` number against them. A cluster with
+/// more voters than it is taken to have could lose its quorum, because gossip may not show the voters that are down.
+fn set_voters(configured: Option<Voters>, sizes: &BTreeSet<u32>, survey: &mut Survey) {
+    match (configured, Vec::from_iter(sizes).as_slice()) {
+        (None, [size]) => survey.voters = Some(Voters(**size)),
+        (Some(voters), [size]) if voters.0 != **size => survey.reasons.push(Reason {
+            remedy: format!("set `voters = {size}` for the cluster in the worker's configuration"),
+            ..reason("votersDiffer", format!("`voters` is {}, but the nodes' ClusterSize is {size}", voters.0))
+        }),
+        (Some(_), [] | [_]) => {}
+        // The user was denied access, and `survey.reasons` already reports that.
+        (None, []) if !survey.reasons.is_empty() => {}
+        (None, []) => {
+            let found = "no node reported its ClusterSize (this requires an admin or ops user)";
+            survey.reasons.push(reason("votersUnknown", found.into()));
+        }
+        (_, [_, _, ..]) => survey.reasons.push(Reason {
+            code: "votersDiffer".into(),
+            found: format!("nodes report different ClusterSize values: {sizes:?}"),
+            wanted: "the same on every node".into(),
+            remedy: "correct the nodes' configuration".into(),
+        }),
+    }
+}
+
+/// The rejection reason for TLS failures. If a wrong `tls` setting caused all of them, the reason names that setting.
+async fn not_trusted(cluster: &ClusterHandle, untrusted: &BTreeMap<&Address, &NodeError>) -> Reason {
+    let mut wanted: BTreeSet<Option<bool>> = BTreeSet::new();
+    for node in untrusted.keys() {
+        wanted.insert(cluster.admin.tls_mismatch(node).await);
+    }
+    let (1, Some(Some(tls))) = (wanted.len(), wanted.first()) else {
+        return reason("nodeNotTrusted", list(untrusted.values()));
+    };
+    let found =
+        if *tls { "require TLS, but were called without it" } else { "do not use TLS, but were called with it" };
+    Reason {
+        remedy: format!("set `tls = {tls}` for the cluster in the worker's configuration, then try again"),
+        ..reason("nodeNotTrusted", format!("the nodes {found}: {}", list(untrusted.keys())))
+    }
+}
+
+/// Checks that the user has operator permissions, with a read-only request to each node. Returns the cluster sizes
+/// that the members report.
+///
+/// The permissions are needed only to set the leader's priority and make it resign. The leader is updated last, so
+/// without this check the update would fail after changing all other nodes.
+async fn check_operator_access(cluster: &ClusterHandle, members: &[&Address], survey: &mut Survey) -> BTreeSet<u32> {
+    let mut sizes = BTreeSet::new();
+    let (mut answered, mut errors) = (false, Vec::new());
+    for member in members {
+        let response = match cluster.admin.cluster_size(member).await {
+            // A node may lack the options endpoint but have the scavenge endpoint.
+            Ok(None) => cluster.admin.scavenge(member).await.map(|_| None),
+            response => response,
+        };
+        match response {
+            Ok(size) => {
+                answered = true;
+                sizes.extend(size);
+            }
+            Err(error @ NodeError::Status { status: 401 | 403, .. }) => {
+                survey.reasons.push(reason("nodeUserDenied", error.to_string()));
+                return sizes;
+            }
+            Err(NodeError::Status { status: 404, .. }) => answered = true,
+            Err(error) => errors.push(error.to_string()),
+        }
+    }
+    if !answered {
+        survey
+            .missing
+            .push(format!("cannot verify the user's operator permissions on any node: {}", errors.join(", ")));
+    }
+    sizes
+}
