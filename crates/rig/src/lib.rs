@@ -21,8 +21,7 @@ use esdb_rollout_core::update::observed::Policy;
 use esdb_rollout_core::update::state::{Body, Recorded, State, fold};
 use esdb_rollout_sim::model::{ExpectedRevision, Fault, WorldConfig, Write, WriteOutcome};
 use esdb_rollout_sim::ports::SimPorts;
-use esdb_rollout_sim::world::SimWorld;
-use esdb_rollout_sim::world::World;
+use esdb_rollout_sim::world::{Shape, SimWorld, World};
 use esdb_rollout_worker::{ClusterHandle, Limits, StartPoint, Stop, Worker, WorkerError, read_update};
 use serde_json::json;
 use tokio::sync::watch;
@@ -76,8 +75,12 @@ pub struct Rig {
 
 impl Rig {
     pub fn new(config: WorldConfig) -> Self {
+        Self::shaped(config, Shape::default())
+    }
+
+    pub fn shaped(config: WorldConfig, shape: Shape) -> Self {
         let seed = config.seed;
-        let world = SimWorld::new(World::new(config));
+        let world = SimWorld::new(World::shaped(config, shape));
         let ports = SimPorts::new(world.clone(), seed);
         let start: jiff::Timestamp = "2026-01-01T00:00:00Z".parse().unwrap();
         Rig {

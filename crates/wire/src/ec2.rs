@@ -200,6 +200,10 @@ fn matches_all(instance: &Instance, filters: &[(String, Vec<String>)]) -> Result
                 continue;
             }
             "private-dns-name" | "network-interface.private-dns-name" => instance.private_dns.clone(),
+            "ip-address" => instance.details.public_ip.map(|ip| ip.to_string()),
+            "network-interface.association.public-ip" => {
+                instance.details.public_ip.filter(|_| instance.details.elastic_ip).map(|ip| ip.to_string())
+            }
             "availability-zone" => instance.zone.clone(),
             "tag-key" => {
                 if !tags(instance).iter().any(|(key, _)| wanted.iter().any(|w| like(w, key))) {

@@ -5,7 +5,7 @@ use axum::body::Body;
 use axum::extract::{Path, Query, State};
 use axum::http::header::{ACCEPT, CACHE_CONTROL, CONTENT_TYPE, VARY};
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, Uri};
-use axum::response::Response;
+use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use serde::{Deserialize, Serialize};
 use tonic::Status;
@@ -175,13 +175,13 @@ impl Member {
             time_stamp: entry.time_stamp,
             state: entry.state,
             is_alive: entry.is_alive,
+            internal_http_end_point_ip: newer.then(|| entry.replication.host.clone()),
             internal_tcp_ip: entry.replication.host,
             internal_tcp_port,
             internal_secure_tcp_port,
             external_tcp_ip: host.clone(),
             external_tcp_port,
             external_secure_tcp_port,
-            internal_http_end_point_ip: newer.then(|| host.clone()),
             internal_http_end_point_port: newer.then_some(port),
             http_end_point_ip: host,
             http_end_point_port: port,
@@ -321,9 +321,12 @@ struct ServerOption {
 }
 
 async fn options(State(node): State<Node>) -> Response {
+    if node.world.with(|w| w.shape().hides_options) {
+        return StatusCode::NOT_FOUND.into_response();
+    }
     let (voters, replica, address) = node.world.with(|w| {
         let voters = w.config().voters;
-        (voters, node.n >= voters, w.address(node.n).clone())
+        (voters, node.n >= voters, w.config().addresses[node.n].clone())
     });
     let option = |name, group, description, value: String| ServerOption {
         name,

@@ -132,9 +132,10 @@ pub async fn serve_nodes(world: SimWorld, options: impl Into<Options>) -> io::Re
 
     let mut nodes = Vec::new();
     for n in 0..world.with(|w| w.node_count()) {
-        let address = world.with(|w| w.address(n).clone());
-        let at = listens_at(&address).await?;
-        nodes.push((n, at, listener::bind(at)?));
+        for address in world.with(|w| w.listens_at(n)) {
+            let at = listens_at(&address).await?;
+            nodes.push((n, at, listener::bind(at)?));
+        }
     }
 
     #[cfg(feature = "projections")]

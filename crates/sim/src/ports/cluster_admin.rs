@@ -11,13 +11,14 @@ use crate::world::World;
 use esdb_rollout_core::domain::cluster::{ReplicaSubscription, View};
 use esdb_rollout_core::domain::disk::Disk;
 use esdb_rollout_core::domain::ids::Address;
+use esdb_rollout_core::domain::membership::Gossip;
 use esdb_rollout_core::domain::scavenge::{AutoScavenge, LastScavenge, Scavenge, Scavenged};
 use esdb_rollout_core::domain::usage::Usage;
 use esdb_rollout_core::ports::{ClusterAdmin, NodeError};
 
 impl SimPorts {
     fn index(&self, node: &Address, what: &str) -> Result<NodeIx, NodeError> {
-        self.world.with(|w| (0..w.node_count()).find(|&n| w.address(n) == node)).ok_or_else(|| NodeError::Other {
+        self.world.with(|w| w.node_at(node)).ok_or_else(|| NodeError::Other {
             node: node.clone(),
             what: what.to_owned(),
             found: "no such node".to_owned(),
@@ -57,7 +58,11 @@ fn node_error(node: &Address, why: &Unreachable) -> NodeError {
 #[async_trait]
 impl ClusterAdmin for SimPorts {
     async fn gossip(&self, node: &Address) -> Result<View, NodeError> {
-        self.call_node(node, "GET /gossip", |w, n| w.view(n)).await
+        Ok(self.gossip_with_placeholders(node).await?.view)
+    }
+
+    async fn gossip_with_placeholders(&self, node: &Address) -> Result<Gossip, NodeError> {
+        self.call_node(node, "GET /gossip", |w, n| w.view(n).into()).await
     }
 
     async fn live(&self, node: &Address) -> Result<bool, NodeError> {
@@ -65,7 +70,10 @@ impl ClusterAdmin for SimPorts {
     }
 
     async fn cluster_size(&self, node: &Address) -> Result<Option<u32>, NodeError> {
-        self.call_node(node, "GET /info/options", |w, _| u32::try_from(w.config().voters).ok()).await
+        self.call_node(node, "GET /info/options", |w, _| {
+            u32::try_from(w.config().voters).ok().filter(|_| !w.shape().hides_options)
+        })
+        .await
     }
 
     async fn is_in_memory(&self, node: &Address) -> Result<Option<bool>, NodeError> {
@@ -156,13 +164,10 @@ impl ClusterAdmin for SimPorts {
 
     async fn resolve(&self, host: &str) -> Result<Vec<IpAddr>, NodeError> {
         self.simulate_latency().await;
-        if let Ok(ip) = host.parse() {
-            return Ok(vec![ip]);
-        }
-        Err(NodeError::Other {
+        self.world.with(|w| w.resolve(host)).map(|ip| vec![ip]).ok_or_else(|| NodeError::Other {
             node: Address::new(host, 0),
             what: "resolving the name".to_owned(),
-            found: "the simulator has no DNS; use an IP address".to_owned(),
+            found: "the simulator's DNS has no such name".to_owned(),
         })
     }
 }

@@ -15,9 +15,10 @@ use crate::model::{
     StreamPage, StreamStart, Write, WriteOutcome,
 };
 use crate::world::{AllPage, CompiledFilter, World};
-use esdb_rollout_core::domain::cluster::{NodeState, View};
+use esdb_rollout_core::domain::cluster::NodeState;
 use esdb_rollout_core::domain::ids::{Revision, StreamName};
 use esdb_rollout_core::domain::instance::InstanceState;
+use esdb_rollout_core::domain::membership::Gossip;
 use esdb_rollout_core::ports::{
     AppendError, Appended, EventLog, Expected, Feed, LocalRead, NewEvent, Position, ReadError, StartFrom, StoreProbe,
     StoredEvent,
@@ -46,7 +47,7 @@ impl SimPorts {
         let count = self.world.with(|w| w.node_count());
         for n in 0..count {
             if self.reach(n, GOSSIP_TIMEOUT).await.is_ok()
-                && let Some(leader) = self.world.with(|w| leader_in(w, &w.view(n)))
+                && let Some(leader) = self.world.with(|w| leader_in(w, n))
             {
                 return Some(leader);
             }
@@ -279,8 +280,9 @@ fn describe_unreachable(why: &Unreachable) -> &'static str {
     }
 }
 
-/// Returns the live leader in a gossip view, preferring the reporting node's own entry.
-fn leader_in(world: &World, view: &View) -> Option<NodeIx> {
+/// Returns the live leader in a node's gossip, preferring the node's own entry.
+fn leader_in(world: &World, n: NodeIx) -> Option<NodeIx> {
+    let view = Gossip::from(world.view(n)).view;
     let leads = |state| state == NodeState::Leader;
     let own = view.own().filter(|e| leads(e.state));
     let named = own.or_else(|| view.members.iter().find(|e| e.is_alive && leads(e.state)))?;
@@ -428,7 +430,7 @@ impl EventLog for SimPorts {
             StoreProbe {
                 voters: u32::try_from(voters).unwrap_or(u32::MAX),
                 answered: responding_nodes.iter().map(|n| u32::from(*n < voters)).sum(),
-                leader_reported: responding_nodes.iter().any(|n| leader_in(w, &w.view(*n)).is_some()),
+                leader_reported: responding_nodes.iter().any(|n| leader_in(w, *n).is_some()),
             }
         })
     }

@@ -1,6 +1,7 @@
 //! The `Fleet` port, implemented on the simulated EC2.
 
 use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
 
 use async_trait::async_trait;
 
@@ -76,6 +77,11 @@ impl Fleet for SimPorts {
             }
         };
         Ok(all.into_iter().filter(fits).collect())
+    }
+
+    async fn find_by_public_ip(&self, ip: Ipv4Addr) -> Result<Vec<Instance>, FleetError> {
+        let (all, _) = self.ec2("DescribeInstances", |w| w.describe_instances(&[])).await?;
+        Ok(all.into_iter().filter(|instance| instance.details.public_ip == Some(ip.into())).collect())
     }
 
     async fn client_tokens(&self, ids: &[InstanceId]) -> Result<BTreeMap<InstanceId, String>, FleetError> {

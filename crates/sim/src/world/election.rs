@@ -216,9 +216,14 @@ impl World {
             state,
             NodeState::Initializing | NodeState::DiscoverLeader | NodeState::ShuttingDown | NodeState::Shutdown
         );
+        let (count, now) = (self.nodes.len(), self.now);
         let Some(p) = self.nodes[n].process.as_mut().filter(|_| takes_part) else { return };
-        // Keep the timestamps, so that any newer gossip replaces these assumed states.
+        // Keep the nodes' timestamps, so that any newer gossip replaces these assumed states. Nothing else refreshes
+        // the other entries, and each election extends their retention.
         for (m, entry) in &mut p.view {
+            if *m >= count {
+                entry.at = now;
+            }
             if *m != n {
                 entry.state = if *m == leader.0 { NodeState::Leader } else { NodeState::Unknown };
             }

@@ -14,7 +14,7 @@ use esdb_rollout_core::domain::ids::ProcessId;
 /// The number of fast gossip rounds after a process starts (`GossipServiceBase`).
 pub(super) const STARTUP_ROUNDS: u32 = 20;
 const STARTUP_INTERVAL: Duration = Duration::from_millis(100);
-/// `GossipIntervalMs`.
+/// The default of `GossipIntervalMs`.
 const INTERVAL: Duration = Duration::from_secs(2);
 /// `GossipTimeoutMs`.
 pub(super) const TIMEOUT: Duration = Duration::from_millis(2500);
@@ -62,24 +62,31 @@ impl World {
         }
     }
 
-    /// Runs a gossip round with one random member, which may be a dead member or a seed.
+    pub(super) fn gossip_interval(&self) -> Duration {
+        self.shape.gossip_interval.unwrap_or(INTERVAL)
+    }
+
+    /// Runs a gossip round with one random entry, which may be a dead member or a placeholder.
     pub(super) fn gossip(&mut self, n: NodeIx, generation: u64) {
+        let configured = self.gossip_interval();
         let Some(p) = &mut self.nodes[n].process else { return };
         p.gossip_rounds = p.gossip_rounds.saturating_add(1);
-        let interval = if p.gossip_rounds < STARTUP_ROUNDS { STARTUP_INTERVAL } else { INTERVAL };
+        let interval = if p.gossip_rounds < STARTUP_ROUNDS { STARTUP_INTERVAL } else { configured };
         let others: Vec<NodeIx> = p.view.keys().copied().filter(|m| *m != n).collect();
         let delay = interval + self.random.gossip.millis(0, 10);
         self.schedule(delay, Event::Gossip { n, generation });
         let Some(peer) = self.random.gossip.pick(&others) else { return };
         self.refresh(n);
         let failed = Event::GossipFailed { n, generation, peer, asked: self.now };
-        match self.reachability(peer) {
-            Reachability::Answers => self.exchange(n, peer),
-            Reachability::Refused => {
+        match self.node_behind(peer).map(|node| (node, self.reachability(node))) {
+            // A placeholder can be an alias of the sender.
+            Some((node, Reachability::Answers)) if node == n => {}
+            Some((node, Reachability::Answers)) => self.exchange(n, node),
+            Some((_, Reachability::Refused)) => {
                 let delay = self.random.gossip.millis(2, 20);
                 self.schedule(delay, failed);
             }
-            Reachability::Silent => self.schedule(TIMEOUT, failed),
+            Some((_, Reachability::Silent)) | None => self.schedule(TIMEOUT, failed),
         }
     }
 

@@ -17,13 +17,13 @@ const DISCOVERY: Duration = Duration::from_secs(3);
 impl World {
     /// Creates a process in its initial state.
     pub(super) fn new_process(&mut self, n: NodeIx) -> Process {
-        let seeds = (0..self.config.voters).filter(|m| *m != n).map(|m| (m, Entry::seed(self.now)));
+        let seeds = self.seeds.iter().filter(|key| **key != n).map(|key| (*key, Entry::seed(self.now)));
         let view: BTreeMap<NodeIx, Entry> = seeds.collect();
         Process {
             id: ProcessId(self.random.ids.uuid()),
             version: self.nodes[n].installed.clone(),
             state: NodeState::Initializing,
-            priority: 0,
+            priority: self.configured_priority(n),
             live: false,
             view,
             gossip_rounds: 0,
@@ -101,6 +101,7 @@ impl World {
         let ready = self.random.lifecycle.millis(100, 600);
         let from = self.random.lifecycle.below(self.nodes[n].committed as u64 + 1);
         let from = usize::try_from(from).unwrap_or(usize::MAX);
+        let (from, ready) = self.nodes[n].index_rebuild.take().map_or((from, ready), |takes| (0, takes));
         process.indexing = Some(Indexing { from, began: self.now, ends: self.now + ready });
         let node = &mut self.nodes[n];
         node.phase = Phase::Up;
@@ -235,6 +236,12 @@ impl World {
     /// same.
     pub fn install(&mut self, n: NodeIx, version: &str) {
         self.nodes[n].installed = version.to_owned();
+    }
+
+    /// Makes a node's next process rebuild its whole index before it joins the cluster.
+    #[doc(hidden)]
+    pub fn rebuild_index(&mut self, n: NodeIx, takes: Duration) {
+        self.nodes[n].index_rebuild = Some(takes);
     }
 
     /// Freezes a node's process (SIGSTOP). It stops responding, but its connections stay open.

@@ -23,6 +23,7 @@ mod node;
 mod random;
 mod replication;
 mod scavenge;
+mod shape;
 mod state;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -30,6 +31,7 @@ mod types;
 mod usage;
 mod write;
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -41,6 +43,8 @@ pub use filter::CompiledFilter;
 pub use handle::SimWorld;
 pub use log::{AllPage, DELETED};
 pub use random::Random;
+#[doc(hidden)]
+pub use shape::{Shape, Spelling};
 pub use state::{Readable, World};
 pub use types::{StateChange, WriteId, WriteStart};
 
@@ -66,6 +70,11 @@ impl World {
     /// # Panics
     /// If the configuration has no voter, or lacks an address or a name for a node.
     pub fn new(config: WorldConfig) -> World {
+        World::shaped(config, Shape::default())
+    }
+
+    /// Creates the nodes, without processes.
+    fn unsettled(config: WorldConfig, shape: Shape) -> World {
         let count = config.voters + config.replicas;
         assert!(config.voters > 0, "a simulated cluster needs at least one voter");
         assert!(
@@ -89,6 +98,9 @@ impl World {
                 lifecycle: Random::named(seed, "lifecycle"),
             },
             nodes: Vec::new(),
+            shape,
+            seeds: Vec::new(),
+            strays: Vec::new(),
             connections: BTreeMap::new(),
             connected: 0,
             election: Election::default(),
@@ -115,6 +127,7 @@ impl World {
             let replication = Address::new(address.host.clone(), REPLICATION_PORT);
             let machine = Machine::new(n, &world.config);
             world.nodes.push(Node {
+                peer_address: address.clone(),
                 address,
                 replication,
                 installed: world.config.version.clone(),
@@ -133,10 +146,10 @@ impl World {
                 volume: Volume::default(),
                 volume_hangs: false,
                 unwritten: Vec::new(),
+                index_rebuild: None,
                 deferred: Vec::new(),
             });
         }
-        world.settle();
         world
     }
 
@@ -183,7 +196,7 @@ impl World {
             if let Some(p) = &mut self.nodes[n].process {
                 p.view.clone_from(&entries);
             }
-            let first = self.random.gossip.millis(0, 2000);
+            let first = self.random.gossip.millis(0, self.gossip_interval().as_millis() as u64);
             self.schedule(first, Event::Gossip { n, generation: 1 });
         }
         self.start_ticks(leader);
@@ -365,7 +378,7 @@ impl World {
         self.nodes.len()
     }
 
-    /// HTTP and gRPC address of a node.
+    /// The HTTP and gRPC address that a node gives to clients.
     pub fn address(&self, n: NodeIx) -> &Address {
         &self.nodes[n].address
     }
@@ -391,14 +404,21 @@ impl World {
         self.nodes[n].process.as_ref().map_or(ProcessId(Uuid::nil()), |p| p.id)
     }
 
-    /// Returns a node's `/gossip` response, with members in descending order of address. It is empty if no process
-    /// runs.
+    /// Returns a node's `/gossip` response with its placeholders, in descending order of the addresses that peers use.
+    /// It is empty if no process runs.
     pub fn view(&self, n: NodeIx) -> View {
         let node = &self.nodes[n];
-        let mut members: Vec<MemberEntry> =
-            node.up().map_or_else(Vec::new, |p| p.view.iter().map(|(&m, entry)| self.member(m, entry)).collect());
-        members.sort_by(|a, b| b.address.cmp(&a.address));
+        let mut entries: Vec<(&NodeIx, &Entry)> = node.up().into_iter().flat_map(|p| &p.view).collect();
+        entries.sort_by_key(|(key, _)| {
+            let Address { host, port } = self.peer_address(**key);
+            Reverse((host, port))
+        });
+        let members = entries.into_iter().map(|(key, entry)| self.member(*key, entry)).collect();
         View { server: node.address.clone(), members }
+    }
+
+    fn peer_address(&self, key: NodeIx) -> &Address {
+        self.stray(key).map_or_else(|| &self.nodes[key].peer_address, |stray| &stray.peer_address)
     }
 
     /// Returns the writer position in a node's own gossip entry, without building the whole view.
@@ -406,16 +426,27 @@ impl World {
         self.nodes[n].up().and_then(|p| p.view.get(&n)).map(|entry| entry.writer)
     }
 
-    fn member(&self, m: NodeIx, entry: &Entry) -> MemberEntry {
-        let node = &self.nodes[m];
-        let seed = entry.state == NodeState::Manager;
+    fn member(&self, key: NodeIx, entry: &Entry) -> MemberEntry {
+        let peer = self.peer_address(key);
+        let node = self.nodes.get(key);
+        let version = node.map_or(&self.config.version, |n| n.process.as_ref().map_or(&n.installed, |p| &p.version));
+        let (address, replication, is_read_only_replica, reported) = match (self.stray(key), node) {
+            (Some(former), _) if !entry.process.0.is_nil() => {
+                let replication = Address::new(peer.host.clone(), REPLICATION_PORT);
+                (&former.address, replication, former.is_replica, version.as_str())
+            }
+            (_, Some(node)) if !entry.process.0.is_nil() => {
+                (&node.address, node.replication.clone(), !node.voter, version.as_str())
+            }
+            _ => (peer, peer.clone(), false, "unknown_version"),
+        };
         MemberEntry {
             process: entry.process,
             time_stamp: time_stamp(self.epoch_seconds, entry.at),
             state: entry.state,
             is_alive: entry.alive,
-            address: node.address.clone(),
-            replication: node.replication.clone(),
+            address: address.clone(),
+            replication,
             last_commit: entry.last_commit,
             writer: entry.writer,
             chaser: entry.chaser,
@@ -423,11 +454,8 @@ impl World {
             epoch: entry.epoch,
             epoch_id: entry.epoch_id,
             priority: entry.priority,
-            is_read_only_replica: !seed && !node.voter,
-            version: {
-                let version = node.process.as_ref().map_or(&node.installed, |p| &p.version);
-                (!version.starts_with("22.")).then(|| if seed { "old_version".to_owned() } else { version.clone() })
-            },
+            is_read_only_replica,
+            version: (!version.starts_with("22.")).then(|| reported.to_owned()),
         }
     }
 
@@ -446,9 +474,9 @@ impl World {
         self.wall() - self.process_age(n)
     }
 
-    /// Returns a node's election priority, or the default priority if the node is down.
+    /// Returns a node's election priority, or its configured one if the node is down.
     pub fn priority(&self, n: NodeIx) -> i32 {
-        self.nodes[n].up().map_or(0, |p| p.priority)
+        self.nodes[n].up().map_or(self.configured_priority(n), |p| p.priority)
     }
 
     /// Returns whether a node's `/health/live` responds with 204. As on a server with projections enabled, it starts to

@@ -26,7 +26,10 @@ pub(super) enum Phase {
 
 #[derive(Debug)]
 pub(super) struct Node {
+    /// The HTTP address for clients.
     pub address: Address,
+    /// The HTTP address for the other nodes.
+    pub peer_address: Address,
     pub replication: Address,
     /// The server version that the next process will run.
     pub installed: String,
@@ -55,6 +58,8 @@ pub(super) struct Node {
     pub volume_hangs: bool,
     /// Events that are blocked on the hanging volume.
     pub unwritten: Vec<Event>,
+    /// How long the next process takes to rebuild its whole index, if it has to.
+    pub index_rebuild: Option<Duration>,
 }
 
 /// The in-memory state of a process.
@@ -66,6 +71,7 @@ pub(super) struct Process {
     pub state: NodeState,
     pub priority: i32,
     pub live: bool,
+    /// The entries of the nodes, and under higher keys those that belong to no node.
     pub view: BTreeMap<NodeIx, Entry>,
     pub gossip_rounds: u32,
     /// The leader known to this process.

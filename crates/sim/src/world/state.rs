@@ -10,6 +10,7 @@ use super::facts::Facts;
 use super::log::Stored;
 use super::node::Node;
 use super::random::Random;
+use super::shape::{Shape, Stray};
 use super::types::{Connection, Election, Event, PendingWrite, WriteId};
 use crate::model::{NodeIx, Reachability, WorldConfig};
 use esdb_rollout_core::domain::cluster::NodeState;
@@ -53,6 +54,10 @@ pub struct World {
     pub(super) version: u64,
     pub(super) random: Randoms,
     pub(super) nodes: Vec<Node>,
+    pub(super) shape: Shape,
+    /// The keys of the entries that a starting process adds to its view.
+    pub(super) seeds: Vec<NodeIx>,
+    pub(super) strays: Vec<Stray>,
     pub(super) connections: BTreeMap<u64, Connection>,
     pub(super) connected: u64,
     pub(super) election: Election,
