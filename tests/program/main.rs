@@ -15,6 +15,8 @@ mod policy;
 mod processes;
 mod projections;
 mod setup;
+mod shapes;
+mod site;
 mod store_lost;
 #[path = "../support/mod.rs"]
 mod support;

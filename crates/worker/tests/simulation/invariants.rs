@@ -7,6 +7,7 @@ mod gates;
 mod groups;
 mod hooks;
 mod license;
+mod members;
 mod remedies;
 mod restarts;
 mod runs;
@@ -221,6 +222,8 @@ struct NodeTruth {
     process: Option<ProcessId>,
     /// The last process that resulted from a restart that the update did not cause.
     restarted: Option<ProcessId>,
+    /// Its `NodePriority`.
+    configured_priority: i32,
     /// Its initial priority, or the last one that an operator set.
     priority: i32,
     /// When an operator last set the priority, and when the product changed it. If both did so at about the same time,
@@ -243,7 +246,7 @@ impl NodeTruth {
     /// Records the node's current process. A new process starts with the configured priority.
     fn begins(&mut self, process: ProcessId) {
         if self.process != Some(process) {
-            (self.priority, self.lowered_at, self.priority_disputed) = (0, None, false);
+            (self.priority, self.lowered_at, self.priority_disputed) = (self.configured_priority, None, false);
             self.process = Some(process);
         }
     }
@@ -370,7 +373,10 @@ impl Checker {
             reserved: BTreeSet::new(),
             noticed_within: NOTICED_WITHIN,
             lag_noticed_within: LAG_NOTICED_WITHIN,
-            nodes: vec![NodeTruth::default(); count],
+            nodes: (0..count)
+                .map(|n| world.configured_priority(n))
+                .map(|priority| NodeTruth { priority, configured_priority: priority, ..NodeTruth::default() })
+                .collect(),
             names: world.config().names.clone(),
             instances: (0..count).map(|n| world.instance_of(n).0.clone()).collect(),
             addresses: (0..count).map(|n| world.address(n).to_string()).collect(),
@@ -894,6 +900,7 @@ impl Checker {
         self.check_gates(&entry);
         self.check_license(w, update, &entry);
         self.check_drift(w, update, &entry);
+        self.check_members(w, &entry);
         self.check_remedies(w.now(), &entry);
     }
 
@@ -1500,10 +1507,10 @@ impl Checker {
                 self.violation("S8", now, what);
             }
         }
-        let completed = history.iter().any(|e| e.kind == "UpdateCompleted");
         if calm {
-            if !completed {
-                self.violation("L1", now, "nothing went wrong, and the update did not complete".into());
+            match history.iter().find(|e| e.kind == "UpdateCompleted") {
+                Some(end) => self.check_leader_priority(w, end),
+                None => self.violation("L1", now, "nothing went wrong, and the update did not complete".into()),
             }
             if w.elections() > 1 {
                 self.violation("S10", now, format!("nothing went wrong, and {} elections were held", w.elections()));

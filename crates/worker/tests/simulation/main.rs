@@ -17,6 +17,7 @@ mod ports;
 mod rare;
 mod scavenges;
 mod scenario;
+mod shapes;
 mod status;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -120,6 +121,14 @@ fn one_seed() {
     println!("{}", played.trace);
     println!("{} after {} s, {} calls", played.verdict, played.lasted.as_secs(), played.calls);
     assert!(played.violations.is_empty(), "{}", report(seed, &played));
+}
+
+#[test]
+fn a_cluster_with_every_kind_of_stale_gossip_entry_is_updated() {
+    on_all_processors(0, 6, |seed| {
+        let played = play(&Scenario { shape: shapes::hardest(), ..Scenario::calm(seed) }, None);
+        assert!(played.violations.is_empty(), "{}", played.excerpt());
+    });
 }
 
 /// A cluster of fewer than three voters. The request accepts downtime, and the event store is separate.

@@ -112,7 +112,7 @@ struct Play {
 impl Play {
     fn new(scenario: Scenario, bug: Option<Bug>) -> Self {
         let seed = scenario.seed;
-        let cluster = SimWorld::new(World::new(scenario.world.clone()));
+        let cluster = SimWorld::new(World::shaped(scenario.world.clone(), scenario.shape.clone()));
         cluster.with(|w| w.has_run_for(scenario.ran_before));
         if let Some(limit) = scenario.licensed_vcpus {
             cluster.with(|w| w.install_license(limit));
@@ -396,11 +396,11 @@ impl Play {
             views: Arc::default(),
             own_ids: Arc::default(),
         });
-        let config = &self.scenario.world;
+        let voters = self.scenario.configured_voters.unwrap_or(self.scenario.world.voters);
         let handle = ClusterHandle {
-            seeds: config.addresses.iter().take(SEEDS).cloned().collect(),
+            seeds: self.shared.cluster.with(|w| (0..w.node_count().min(SEEDS)).map(|n| w.address(n).clone()).collect()),
             voters: (!self.scenario.ask_voters)
-                .then(|| Voters(u32::try_from(config.voters).expect("the voter count is small"))),
+                .then(|| Voters(u32::try_from(voters).expect("the voter count is small"))),
             nodes: BTreeMap::new(),
             policy: Policy {
                 allowed_types: vec![],
@@ -474,6 +474,7 @@ impl Play {
             Act::Thaw(n) => self.shared.cluster.with(|w| w.unfreeze(n)),
             Act::Kill(n) => self.shared.cluster.with(|w| w.kill(n)),
             Act::Exit(n) => self.shared.cluster.with(|w| w.shutdown(n)),
+            Act::NeverJoined(n) => self.shared.cluster.with(|w| w.never_joined(n)),
             Act::KillLeader => self.shared.cluster.with(|w| w.leader().into_iter().for_each(|l| w.kill(l))),
             Act::FreezeLeader => self.shared.cluster.with(|w| w.leader().into_iter().for_each(|l| w.freeze(l))),
             Act::OperatorResumesGroups => self.shared.observe(|c, w| c.lift_suspensions(w)),

@@ -2,7 +2,7 @@
 //! reports appends and calls to the checker.
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -19,6 +19,7 @@ use esdb_rollout_core::domain::ec2::classify;
 use esdb_rollout_core::domain::ids::{Address, Incarnation, InstanceId, InstanceType, Revision, StreamName, UpdateId};
 use esdb_rollout_core::domain::inspection::Inspection;
 use esdb_rollout_core::domain::instance::{Instance, TypeInfo};
+use esdb_rollout_core::domain::membership::Gossip;
 use esdb_rollout_core::domain::scavenge::{AutoScavenge, LastScavenge, Scavenge, Scavenged};
 use esdb_rollout_core::domain::time::Moment;
 use esdb_rollout_core::ports::*;
@@ -851,7 +852,12 @@ impl EventLog for FaultyPorts {
 #[async_trait]
 impl ClusterAdmin for FaultyPorts {
     async fn gossip(&self, n: &Address) -> Result<View, NodeError> {
-        let answer = self.node_request(n, self.admin.gossip(n)).await;
+        Ok(self.gossip_with_placeholders(n).await?.view)
+    }
+
+    async fn gossip_with_placeholders(&self, n: &Address) -> Result<Gossip, NodeError> {
+        let gossip = self.node_request(n, self.admin.gossip_with_placeholders(n)).await;
+        let answer = gossip.clone().map(|gossip| gossip.view);
         let mut answer = match self.shared.bug {
             Some(bug) => bug.gossip(self, n, answer).await,
             None => answer,
@@ -863,7 +869,9 @@ impl ClusterAdmin for FaultyPorts {
         {
             view.members[at].state = NodeState::Leader;
         }
-        answer
+        let mut altered = Gossip::from(answer?);
+        altered.placeholders = gossip.map(|gossip| gossip.placeholders).unwrap_or_default();
+        Ok(altered)
     }
 
     async fn live(&self, n: &Address) -> Result<bool, NodeError> {
@@ -1051,6 +1059,10 @@ impl Fleet for FaultyPorts {
             bug.describe(self, found);
         }
         self.deliver(answer).await
+    }
+
+    async fn find_by_public_ip(&self, ip: Ipv4Addr) -> Result<Vec<Instance>, FleetError> {
+        self.deliver(self.fleet.find_by_public_ip(ip).await).await
     }
 
     async fn client_tokens(&self, ids: &[InstanceId]) -> Result<BTreeMap<InstanceId, String>, FleetError> {

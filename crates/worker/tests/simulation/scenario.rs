@@ -6,13 +6,14 @@ use std::time::Duration;
 use esdb_rollout_core::domain::ids::Address;
 use esdb_rollout_core::update::limits::FIRST_ANSWER_TIMEOUT;
 use esdb_rollout_sim::model::{Fault, WorldConfig};
-use esdb_rollout_sim::world::Random;
+use esdb_rollout_sim::world::{Random, Shape};
 
 use crate::groups::{self, Groups};
 use crate::maintenance::{self, Hooks, Script};
 use crate::operator::{self, Operator};
 use crate::rare;
 use crate::scavenges::{self, ScavengeHistory};
+use crate::shapes;
 
 /// A fault of the cluster or of a worker, or an operator's action.
 #[derive(Clone, Debug, PartialEq)]
@@ -22,6 +23,8 @@ pub enum Act {
     Kill(usize),
     /// The process exits with code 0, and its supervisor does not restart it.
     Exit(usize),
+    /// The process has never run, so gossip has only a placeholder for the node.
+    NeverJoined(usize),
     /// Kills the current leader, which causes an unplanned election.
     KillLeader,
     FreezeLeader,
@@ -228,6 +231,7 @@ pub enum FaultKind {
 pub struct Scenario {
     pub seed: u64,
     pub world: WorldConfig,
+    pub shape: Shape,
     /// The cluster's uptime at the start of the run.
     pub ran_before: Duration,
     /// Whether the update streams live on another cluster.
@@ -241,6 +245,8 @@ pub struct Scenario {
     pub on_a_node: Option<(usize, usize)>,
     /// Whether the worker asks the nodes how many voters there are.
     pub ask_voters: bool,
+    /// The `voters` in the configuration, if it is wrong.
+    pub configured_voters: Option<usize>,
     pub request: serde_json::Value,
     /// The checks that are waived in the same append as the request.
     pub waivers: Vec<&'static str>,
@@ -311,6 +317,7 @@ impl Scenario {
                 initial_log_bytes: 2_000_000,
                 faults: vec![],
             },
+            shape: Shape::default(),
             ran_before: Duration::from_secs(24 * 3600),
             store_elsewhere: false,
             workers: 1,
@@ -318,6 +325,7 @@ impl Scenario {
             scoped_workers: 0,
             on_a_node: None,
             ask_voters: false,
+            configured_voters: None,
             request: serde_json::json!({ "cluster": "prod", "targetInstanceType": TARGET, "by": "ann" }),
             waivers: vec![],
             operator: None,
@@ -353,6 +361,7 @@ impl Scenario {
         let mut s = Self::calm(seed);
         if r.percent(4) {
             groups::draw(&mut s);
+            shapes::draw(&mut s);
             return s;
         }
         s.world.replicas = usize::try_from(r.below(3)).unwrap_or(0);
@@ -397,6 +406,7 @@ impl Scenario {
         draw_server(&mut s);
         s.launched_by_terraform = Random::named(s.seed, "terraform").percent(50);
         scope_workers(&mut s);
+        shapes::draw(&mut s);
         s
     }
 }

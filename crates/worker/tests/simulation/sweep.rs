@@ -20,6 +20,7 @@ mod ports;
 mod rare;
 mod scavenges;
 mod scenario;
+mod shapes;
 mod status;
 
 use std::collections::BTreeMap;
@@ -81,6 +82,8 @@ struct Setup {
     group: bool,
     /// Whether the worker is scoped to the update, as in `apply`.
     scoped: bool,
+    /// Whether gossip has placeholders and former members, and the voters have priorities.
+    shaped: bool,
 }
 
 /// An operator's command and its cue. The command is sent either while the worker is dead or during the second node
@@ -118,9 +121,11 @@ fn setups() -> Vec<Setup> {
             pending: false,
             group: false,
             scoped: false,
+            shaped: false,
         };
         all.extend((0..combinations).map(setup));
         all.extend(matches!(operation, Resize).then(|| Setup { pending: true, ..setup(4) }));
+        all.extend(matches!(operation, Resize | Scavenge | Upgrade).then(|| Setup { shaped: true, ..setup(0) }));
         // A group matters only to operations that take a node down. Test the group once with no other option, and once
         // with all of them.
         if !matches!(operation, Scavenge | Inspect) {
@@ -135,7 +140,7 @@ fn setups() -> Vec<Setup> {
 impl Case {
     /// The name of the case, such as `Patch+hooks+probe/Cancel@Crash/Call-17-CrashDuring`.
     fn name(&self) -> String {
-        let Setup { operation, hooks, probe, capacity, pending, group, scoped } = self.setup;
+        let Setup { operation, hooks, probe, capacity, pending, group, scoped, shaped } = self.setup;
         let options = [
             (hooks, "+hooks"),
             (probe, "+probe"),
@@ -143,6 +148,7 @@ impl Case {
             (pending, "+pending"),
             (group, "+group"),
             (scoped, "+scoped"),
+            (shaped, "+shaped"),
         ];
         let options: String = options.iter().filter(|(is_on, _)| *is_on).map(|(_, name)| *name).collect();
         let steering = self.steering.map_or("alone".into(), |(command, cue)| format!("{command:?}@{cue:?}"));
@@ -187,6 +193,9 @@ impl Case {
         }
         s.scoped_workers = usize::from(self.setup.scoped);
         s.groups = self.setup.group.then_some(Groups::ONE);
+        if self.setup.shaped {
+            s.shape = shapes::hardest();
+        }
         if self.setup.hooks {
             s.hooks = Hooks::ALL;
         }

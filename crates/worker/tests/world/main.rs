@@ -23,6 +23,7 @@ mod pace;
 mod plan;
 mod recovery_start;
 mod servers;
+mod shapes;
 mod store_restore;
 mod tasks;
 mod update;

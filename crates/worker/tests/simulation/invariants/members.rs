@@ -1,0 +1,41 @@
+//! The `members` and `leader` rules: a plan lists the real nodes, and the result names a leader of low priority.
+
+use esdb_rollout_sim::world::World;
+
+use super::{Checker, Entry};
+
+impl Checker {
+    pub(super) fn check_members(&mut self, w: &World, entry: &Entry) {
+        if entry.kind == "UpdatePlanned" {
+            let address = |member: &serde_json::Value| {
+                format!("{}:{}", member["address"]["host"].as_str().unwrap_or_default(), member["address"]["port"])
+            };
+            let planned: Vec<String> = entry.list("members").map(address).collect();
+            let has_every_voter = self.addresses[..self.voters].iter().all(|voter| planned.contains(voter));
+            let are_real = planned.iter().all(|member| self.addresses.contains(member));
+            if !has_every_voter || !are_real || entry.data["voters"] != self.voters {
+                let what = format!("the plan has {} voters, and the members {planned:?}", entry.data["voters"]);
+                self.violation("members", w.now(), what);
+            }
+        }
+        // In every scenario, each node has an instance of its own, and a dead replica without one is not configured.
+        let removed_replica = w.spelt(98, w.shape().clients.unwrap_or(w.shape().peers)).to_string();
+        for reason in entry.list("reasons").filter(|_| entry.kind == "UpdateRejected") {
+            let names_the_replica = reason["found"].as_str().is_some_and(|found| found.contains(&removed_replica));
+            if reason["code"] == "oneInstanceTwoNodes" || reason["code"] == "severalInstances" || names_the_replica {
+                self.violation("members", w.now(), format!("an entry that is no member was refused: {reason}"));
+            }
+        }
+    }
+
+    /// Checks the final event of an update after which the leader has not changed.
+    pub(super) fn check_leader_priority(&mut self, w: &World, end: &Entry) {
+        let highest = (0..self.voters).map(|n| w.priority(n)).max();
+        let low = w.leader().filter(|leader| w.elections() > 0 && Some(w.priority(*leader)) < highest);
+        let (actual, reported) = (low.map(|n| self.names[n].as_str()), end.data["lowPriorityLeader"]["node"].as_str());
+        if actual != reported {
+            let what = format!("the new leader of low priority is {actual:?}, and the result says {reported:?}");
+            self.violation("leader", w.now(), what);
+        }
+    }
+}
