@@ -176,10 +176,11 @@ fn address_mismatch(instance: &Instance, address: &Address, resolved: &[IpAddr])
 fn wrong_region_or_account(cluster: &ClusterHandle, nodes: usize) -> Reason {
     let region = cluster.fleet.region().map(|region| format!(" in {region}")).unwrap_or_default();
     Reason {
-        remedy: "correct the cluster's `aws.region`, profile or role in the worker's configuration, which may point to \
+        remedy:
+            "correct the cluster's `aws.region`, profile or role in the worker's configuration, which may point to \
                  the wrong region or account; if the nodes' addresses differ from their instances' (NAT), map each \
                  node: [clusters.<name>.nodes.<node>] with instance_id and address"
-            .into(),
+                .into(),
         ..reason("noInstance", format!("EC2{region} has none of the {nodes} nodes"))
     }
 }

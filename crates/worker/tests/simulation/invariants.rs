@@ -1078,7 +1078,8 @@ impl Checker {
             let turn = history.iter().rev().filter(|e| e.text("node") == self.names[n]);
             let lowered = turn.take_while(|e| e.kind != "NodeSelected").any(|e| e.kind == "PriorityLowered");
             // An operator may have lowered it.
-            let priority = |m: usize| w.view(m).own().map(|e| e.priority);
+            let is_own = |m: usize, process: ProcessId| process == w.process_id(m) && !process.0.is_nil();
+            let priority = |m: usize| w.view(m).members.iter().find(|e| is_own(m, e.process)).map(|e| e.priority);
             let lowest =
                 (0..self.voters).filter(|m| *m != n).all(|m| priority(m).is_none_or(|p| Some(p) > priority(n)));
             if !lowered && !lowest {
