@@ -12,7 +12,7 @@ use esdb_rollout_core::domain::instance::{FENCE_TAG, Instance, InstanceState};
 use esdb_rollout_core::ports::*;
 use esdb_rollout_core::update::action::Call;
 use esdb_rollout_sim::model::Fault;
-use esdb_rollout_sim::world::World;
+use esdb_rollout_sim::world::{Shape, Spelling, World};
 use esdb_rollout_worker::RunResult;
 use serde_json::json;
 use tokio::time::sleep;
@@ -130,6 +130,10 @@ pub enum Bug {
     ForgetsTheResume,
     /// Trusts a suspension without reading it back.
     OverlooksALift,
+    /// Takes a gossip seed that is an alias of a node for another member.
+    TakesAnAliasForAMember,
+    /// Treats every voter as having the default priority.
+    OverlooksPriorities,
 }
 
 /// A fault-free scenario whose request has the additional fields in `more`.
@@ -205,12 +209,17 @@ impl Bug {
         (Bug::SkipsTheSuspension, "terminated"),
         (Bug::ForgetsTheResume, "resumed"),
         (Bug::OverlooksALift, "lifted"),
+        (Bug::TakesAnAliasForAMember, "members"),
+        (Bug::OverlooksPriorities, "leader"),
     ];
 
     /// The scenario that exposes this bug: the seed's random one, unless the bug needs a rare condition.
     pub fn scenario(self, seed: u64) -> Scenario {
         match self {
-            Bug::ResignsWithoutPriority => Scenario::calm(seed),
+            Bug::ResignsWithoutPriority | Bug::TakesAnAliasForAMember => Scenario::calm(seed),
+            Bug::OverlooksPriorities => {
+                Scenario { shape: Shape::default().with(|shape| shape.priorities = vec![10]), ..Scenario::calm(seed) }
+            }
             Bug::SkipsTheSuspension | Bug::ForgetsTheResume => {
                 Scenario { groups: Some(Groups::ONE), ..Scenario::calm(seed) }
             }
@@ -653,6 +662,17 @@ impl Bug {
                 view.members.iter_mut().filter(|m| is_hidden(&m.address)).for_each(|m| m.is_alive = false);
                 Ok(view)
             }
+            Bug::TakesAnAliasForAMember => answer.map(|mut view| {
+                let mut alias = view.members[0].clone();
+                (alias.address, alias.process) =
+                    (ports.shared.cluster.with(|w| w.spelt(0, Spelling::Name)), ProcessId(Uuid::from_u128(1)));
+                view.members.push(alias);
+                view
+            }),
+            Bug::OverlooksPriorities => answer.map(|mut view| {
+                view.members.iter_mut().for_each(|member| member.priority = member.priority.min(0));
+                view
+            }),
             // Hide the node until it has been refilled.
             Bug::OverlooksLostData => {
                 let mut views = ports.views.lock().unwrap();
