@@ -62,6 +62,9 @@ impl Grant<'_> {
 
     async fn check_name(&self, admin: &dyn EventLog) -> Result<(), Failure> {
         let name = self.user.name;
+        if name.contains(':') {
+            return Err(Failure::usage("a login name cannot contain a colon; specify the user without its password"));
+        }
         // Spaces usually separate several names, but a user that exists can have them too.
         let is_valid = |c: char| !c.is_control() && (!c.is_whitespace() || self.user.groups.is_some());
         if name.is_empty() || name.starts_with('$') || !name.chars().all(is_valid) {
@@ -106,8 +109,8 @@ impl Grant<'_> {
         };
         Err(Failure::refused(format!(
             "{}. Nothing was changed.{doubt}\nThe default ACL also governs the streams of applications, so `init` \
-             never changes it. Use a separate event store, or run this command first, which gives the user access to every \
-             stream without its own ACL: {}",
+             never changes it. Use a separate event store, or run this command first, which gives the user access to \
+             every stream without its own ACL: {}",
             denial.cause(),
             grant_command(self.user.name, config)
         )))
@@ -132,7 +135,8 @@ impl Grant<'_> {
             if attempts == VERIFY_ATTEMPTS {
                 return Err(Failure::other(anyhow::anyhow!(plain(&format!(
                     "user `{}` still cannot {}, although the ACLs and policies allow it. A server that cannot load its \
-                     stream policies allows only admins: check its license and log, or use a member of $admins",
+                     stream policies allows only admins: check its license and log, or run updates as a member of \
+                     $admins",
                     self.user.name,
                     describe(&denied)
                 )))));

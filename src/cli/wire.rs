@@ -118,9 +118,7 @@ async fn show_plan(
     let own = OwnInstance { configured: worker::own_instance_from_environment()?, ..OwnInstance::default() };
     let own = own.identify(&fleet).await;
     let cluster_dns = settings.cluster_dns(&submission.request.cluster);
-    if cluster.tls && cluster_dns.is_some() && spec.probe.is_some() {
-        note(&format!("warning: if a node's certificate covers only `cluster_dns`, {PROBE_CANNOT_CONNECT}"));
-    }
+    probe_warning(settings, &submission.request.cluster).filter(|_| spec.probe.is_some()).iter().for_each(|w| note(w));
     let cluster = handle(cluster, cluster_dns, fleet.running_on(own))?;
     let neighbours = neighbours(config, &submission.request.cluster);
     let typed: Vec<String> = std::env::args_os().map(|word| word.to_string_lossy().into_owned()).collect();
@@ -136,6 +134,15 @@ async fn show_plan(
     let (exit, warning) = tokio::join!(shown, permission);
     warning.iter().for_each(|warning| note(warning));
     exit
+}
+
+/// The warning for an update with a write probe, if the probe may be unable to verify the cluster's certificates.
+fn probe_warning(settings: &Settings, cluster: &ClusterName) -> Option<String> {
+    settings.cluster_dns(cluster).filter(|_| settings.config.clusters.get(cluster).is_some_and(|c| c.tls))?;
+    Some(format!(
+        "warning: if a node's certificate covers only `cluster_dns`, {PROBE_CANNOT_CONNECT}. Its result would look \
+         like a write outage"
+    ))
 }
 
 async fn run_worker(
@@ -183,6 +190,8 @@ async fn run_apply(args: &apply::ApplyArgs, settings: &Settings, clock: SystemCl
     let mut foreground = apply::Foreground::new(worker, commands, apply::listen_for_interrupts()?);
     foreground.known_commands = KnownCommands::of_client(settings);
     foreground.store_user = read_all::store_user(config);
+    let warning = |name: &ClusterName| Some((name.clone(), probe_warning(settings, name)?));
+    foreground.probe_warnings = config.clusters.keys().filter_map(warning).collect();
     let clusters = config.clusters.clone();
     foreground.credentials_expiry = Box::new(move |name| credentials_expiry(clusters.get(&name).cloned()).boxed());
     let notifying = Arc::new(Mutex::new(None));

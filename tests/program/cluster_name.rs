@@ -45,6 +45,8 @@ fn a_resize_completes_if_the_user_disables_verification_for_the_store() {
     assert_outcome(site.run(&["doctor"]), 0, &["certificates are not verified", "`cluster_dns` verifies"]);
     assert_outcome(site.run(&["policy"]), 0, &["ec2:StopInstances"]);
     assert_outcome(site.run(&[&PLAN[..], &["--probe"]].concat()), 0, &["READY", "write probe (--probe"]);
+    let (_, unconfirmed) = site.run(&[&["apply"], &PLAN[1..], &["--probe"]].concat());
+    assert!(unconfirmed.contains("write probe (--probe"), "{unconfirmed}");
 
     // The nodes are still verified, whatever the store's connection string says.
     let key = format!("cluster_dns = \"{NAME}\"");
@@ -127,7 +129,7 @@ fn a_name_from_gossip_or_from_a_certificate_does_not_count() {
     let rejected = format!("is valid only for esdb1.lab.test, {NAME}");
     for hosts in [&first, &second, &format!("esdb1.lab.test:{PORT},{NAME}:{PORT}")] {
         let address = format!("esdb://{hosts}?tlsVerifyCert=false");
-        assert_outcome(site.setup(&[&address]), 2, &[&rejected, "run setup with that name as the only host"]);
+        assert_outcome(site.setup(&[&address]), 2, &[&rejected, "the servers' ClusterDns) as the only host"]);
     }
     assert_outcome(site.setup(&[&format!("esdb://{NAME}:{PORT}?tlsVerifyCert=false")]), 0, &[]);
     assert_outcome(site.run(&PLAN), 0, &["READY"]);

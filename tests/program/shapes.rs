@@ -19,7 +19,8 @@ fn assert_ready(site: &Site, notes: &[&str]) {
     let text = site.written();
     let expected = [format!("seeds = {nodes:?}\n"), format!("esdb://{}?", nodes.join(",")), "voters = 3\n".into()];
     assert!(expected.iter().all(|part| text.contains(part)), "{text}");
-    assert_outcome(site.run(&["doctor"]), 0, &["0 checks failed"]);
+    let (code, findings) = site.run(&["doctor"]);
+    assert!(code == 0 && !findings.contains("as down"), "{findings}");
     let (code, plan) = site.run(&PLAN);
     assert_eq!(plan.contains("gossip"), !notes.is_empty(), "{plan}");
     assert_outcome((code, plan), 0, &[&["READY"], notes].concat());

@@ -119,11 +119,19 @@ async fn check_admission(
 }
 
 fn not_read(error: &ReadError) -> Reason {
+    let remedy = match error {
+        ReadError::Denied { .. } => {
+            "check the user and its password; if they are right, `esdb-rollout doctor` prints the `grant` command that \
+             an admin must run"
+        }
+        ReadError::Refused { .. } | ReadError::Unavailable { .. } => {
+            "check the connection string, the network and that the event store has a leader, then try again"
+        }
+    };
     Reason {
         code: "storeNotRead".into(),
         found: error.to_string(),
         wanted: "access to the cluster's updates: a worker admits no request until it can read them".into(),
-        remedy: "check the connection string, the network, the user's permissions and that the event store has a leader, then try again"
-            .into(),
+        remedy: remedy.into(),
     }
 }

@@ -104,12 +104,12 @@ async fn mechanisms(log: &dyn EventLog) -> Result<(bool, Option<(Revision, Polic
             Some(policies) => Ok((false, Some(policies))),
             None => Err(Failure::refused(format!(
                 "{POLICY_SETTINGS} selects stream policies, but {POLICIES} has no valid policy; check the server's \
-                 license and log, or use a member of $admins"
+                 license and log, or run updates as a member of $admins"
             ))),
         },
         _ => Err(Failure::refused(format!(
             "the last event of {POLICY_SETTINGS} selects neither `acl` nor `streampolicy`, so the server may allow \
-             only admins; append an event that selects one, or use a member of $admins"
+             only admins; append an event that selects one, or run updates as a member of $admins"
         ))),
     }
 }

@@ -1,5 +1,6 @@
 //! The adapters and signals with which `apply` runs.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures::FutureExt;
@@ -29,6 +30,8 @@ pub struct Foreground {
     pub(crate) known_commands: KnownCommands,
     /// The event store's user, for the command that grants it a missing permission.
     pub(crate) store_user: Option<String>,
+    /// The warning for each cluster to which the write probe may be unable to connect.
+    pub(crate) probe_warnings: BTreeMap<ClusterName, String>,
     pub(crate) credentials_expiry: ExpiryLookup,
     pub(crate) on_worker_start: WorkerStartHook,
 }
@@ -42,6 +45,7 @@ impl Foreground {
             interrupts,
             known_commands: KnownCommands::default(),
             store_user: None,
+            probe_warnings: BTreeMap::new(),
             credentials_expiry: Box::new(|_| async { None }.boxed()),
             on_worker_start: Box::new(|_, _| ()),
         }

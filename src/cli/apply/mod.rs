@@ -149,6 +149,9 @@ impl Apply<'_> {
                 Exit::Completed
             }));
         }
+        if let Some(warning) = self.foreground.probe_warnings.get(&request.cluster).filter(|_| spec.probe.is_some()) {
+            note(warning);
+        }
         // Permission to read `$all` is needed both to detect a standing worker and to initialise the event store.
         let user = self.foreground.store_user.as_deref();
         log.end_of_log().await.map_err(|error| user_may_not_read_all(error, user).during(NOTHING_STARTED))?;

@@ -120,11 +120,7 @@ fn check_members(members: &Members, configured: Option<u32>, findings: &mut Find
     let down: Vec<_> = members.all().filter(|member| !member.is_alive).collect();
     if !down.is_empty() {
         for member in down {
-            let fix = match member.is_read_only_replica {
-                true => "start the server there; updates ignore a replica that has no instance and is not in `seeds`",
-                false => "start the server there",
-            };
-            findings.warn("members", format!("gossip reports {} as down", member.address), fix);
+            findings.warn("members", format!("gossip reports {} as down", member.address), "start the server there");
             findings.mark_unresponsive(&member.address);
         }
     } else if let Some(configured) = configured.filter(|configured| *configured != voters) {

@@ -65,7 +65,8 @@ pub(super) async fn check(
         findings.warn("instances", absent, "start the node, or remove it from the configuration");
     }
     for entry in stale {
-        findings.ok("members", format!("{entry}; updates ignore it"));
+        entry.former_member().into_iter().for_each(|address| findings.withdraw_unresponsive("members", address));
+        findings.ok("members", entry.note());
     }
     let instances: Vec<&Instance> = survey.members.values().map(|member| &member.instance).collect();
     if instances.is_empty() {

@@ -67,6 +67,11 @@ impl Findings {
         }
     }
 
+    /// Removes a check's finding that `node` does not respond.
+    pub fn withdraw_unresponsive(&mut self, check: &str, node: &Address) {
+        self.all.retain(|finding| finding.check != check || finding.unresponsive.as_ref() != Some(node));
+    }
+
     pub fn has_unresponsive_node(&self) -> bool {
         self.all.iter().any(|finding| finding.unresponsive.is_some())
     }

@@ -166,7 +166,8 @@ tls = {tls}
     for (number, address) in (1..).zip(&addresses).filter(|(_, address)| !is_matched(address)) {
         text += &format!(
             "\n# This node matches no single instance. Fill in the instance id and uncomment the section.\n\
-             #[clusters.{name}.nodes.node-{number}]\n#address = \"{}\"\n#instance_id = \"i-\"\n",
+             #[clusters.{name}.nodes.node-{number}]\n#address = \"{}\"\n#instance_id = \"i-\"\n\
+             # Behind NAT, also set address_translated = true.\n",
             address.to_string().escape_default()
         );
     }

@@ -106,7 +106,7 @@ pub(super) async fn run(args: &SetupArgs, global: &Global) -> Result<Exit, Failu
         note(&plain(&format!("warning: {warning}")));
     }
     for entry in &instances.stale {
-        note(&plain(&format!("note: {entry}; updates ignore it")));
+        note(&plain(&format!("note: {}", entry.note())));
     }
     for group in instances.groups() {
         note(&plain(&format!(

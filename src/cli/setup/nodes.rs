@@ -20,9 +20,9 @@ use crate::views::plain;
 const SET_CA: &str = "pass the certificate of the cluster's CA with --ca-file FILE";
 const REMEDIES: Remedies<'static> = Remedies {
     unknown_issuer: SET_CA,
-    wrong_name: "if it covers the cluster's DNS name (the servers' ClusterDns), run setup with that name as the only \
-                 host; otherwise use names that the certificates cover, and make the nodes advertise them \
-                 (AdvertiseHostToClientAs), or reissue the certificates",
+    wrong_name: "run setup with an address that it covers, or with the cluster's DNS name (the servers' ClusterDns) as \
+                 the only host if it covers that; otherwise make the nodes advertise names that the certificates \
+                 cover (AdvertiseHostToClientAs), or reissue the certificates",
 };
 const SET_USER: &str = "pass --credentials-file FILE, with `user:password` of a user in $ops or $admins";
 

@@ -233,10 +233,13 @@ impl Update {
             (_, Some(Extension::Completed(end) | Extension::Failed(end) | Extension::Cancelled(end))) => {
                 let LowPriorityLeader { node, priority, preferred, preferred_priority, resign_url } =
                     &end.low_priority_leader;
-                let login = if resign_url.starts_with("https:") { "--user admin " } else { "" };
+                let (login, ca) = match resign_url.starts_with("https:") {
+                    true => ("--user admin ", "; add `--cacert FILE` for a private CA"),
+                    false => ("", ""),
+                };
                 let message = format!(
                     "{node} became the leader with priority {priority}, although {preferred} has priority \
-                     {preferred_priority}; to make it resign: `curl {login}-X POST -d '' {}`",
+                     {preferred_priority}; to make it resign: `curl {login}-X POST -d '' {}`{ca}",
                     shell_word(resign_url)
                 );
                 (LOW_PRIORITY_LEADER, node, message)

@@ -161,6 +161,14 @@ impl StaleEntry {
             Self::Seed(_) => None,
         }
     }
+
+    /// Describes the entry and what follows from it.
+    pub fn note(&self) -> String {
+        match self {
+            Self::Voter(_) | Self::Replica(_) => format!("{self}; updates ignore it"),
+            Self::Seed(_) => format!("{self}; updates ignore it only while no voter is missing"),
+        }
+    }
 }
 
 impl std::fmt::Display for StaleEntry {
@@ -168,7 +176,7 @@ impl std::fmt::Display for StaleEntry {
         match self {
             Self::Voter(at) => write!(f, "gossip lists a dead voter at {at}, and the cluster is complete without it"),
             Self::Replica(at) => write!(f, "gossip lists a dead read-only replica at {at}, which has no instance"),
-            Self::Seed(at) => write!(f, "the nodes have the gossip seed {at}, which matches no member"),
+            Self::Seed(at) => write!(f, "the nodes' gossip seed {at} is no member: it was retired, or it is down"),
         }
     }
 }

@@ -120,8 +120,8 @@ pub const CATALOGUE: &[Check] = &[
     check(Theme::Cluster, "staleGossipEntry", Info, 0, Cluster(cluster::stale_gossip_entry), [
         "no stale gossip entries",
         "a member for every gossip entry; the update ignores other entries",
-        "if the node was retired, remove it from `seeds` and from the servers' GossipSeed or DNS record; otherwise \
-         start it and plan again"]),
+        "if the node is down, start it and plan again; if it was retired, remove it from `seeds` and from the \
+         servers' GossipSeed or DNS record"]),
     check(Theme::Cluster, "memberDown", Warn, W, Member(cluster::member_down), [
         "members are up",
         "every member up",
