@@ -160,7 +160,7 @@
         UpdateRejected: obj({ reasons: list(reason) }),
         UpdatePlanned: obj({
             hooks: def(obj({ beforeNode: opt(str), afterNode: opt(str), whileOut: opt(str) })), secondsPerNode: opt(num),
-            licensed: def(list(str)),
+            licensed: def(list(str)), dataLosses: def(list(obj({ node: str, update: uuid, at: time }))),
             managed: def(list(obj({ node: str, tool: opt(str), autoScalingGroup: opt(str) }))),
             voters: u32, order: list(name), digest: str, checks: list(obj({
                 code: str, found: str, outcome: opt(one("passed", "failed", "unknown")), severity: opt(one("refuse", "warn", "info")),
@@ -222,7 +222,7 @@
         UpdateParked: obj({
             code: str, found: str, remedy: str, unresponsive: def(list(str)),
             gate: def(one("freeze", "checks", "hooksMissing", "writeGap", "whileOut", "capacity", "beforeNode", "afterNode", "restart",
-                "groupSuspension", "groupLifted", "groupResume"))
+                "groupSuspension", "groupLifted", "groupResume", "dataLoss"))
         }),
         UpdateCompleted: end({}), UpdateFailed: end({ code: str, remedy: str }),
         UpdateCancelled: end({ by: opt(str), why: opt(str) }), UpdateSuperseded: end({ supersededBy: uuid })

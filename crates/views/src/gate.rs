@@ -18,6 +18,7 @@ pub fn gate_name(gate: GateName) -> &'static str {
         GateName::GroupSuspension => "group suspension",
         GateName::GroupLifted => "lifted suspension",
         GateName::GroupResume => "group resume",
+        GateName::DataLoss => "earlier data loss",
         _ => "unnamed",
     }
 }
@@ -56,6 +57,10 @@ impl Override {
             GateName::GroupResume => {
                 ("the resume", "the update ends, and the Auto Scaling group stays suspended".to_owned())
             }
+            GateName::DataLoss => (
+                "the stop after a data loss",
+                "this update and later ones stop voters, although a node has lost its data".to_owned(),
+            ),
             _ => return None,
         };
         Some(Self { skips, effect: format!("Skips {skips} once: {effect}.") })

@@ -11,6 +11,7 @@ mod auto_scaling;
 mod backoff;
 mod commands;
 mod compat;
+mod data_losses;
 mod discovery;
 mod driver;
 mod freeze;

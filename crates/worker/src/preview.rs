@@ -8,6 +8,7 @@ use super::supersede::{AdmissionDecision, decide_admission};
 use super::{ClusterHandle, Neighbours};
 use crate::aggregate::{ResolvedSpec, Update};
 use crate::codec::Admissions;
+use crate::data_losses::load_data_losses;
 use crate::domain::ids::{Incarnation, Revision, UpdateId};
 use crate::ports::{Clock, EventLog, ReadError};
 use crate::update::event::{Reason, UpdateRequested};
@@ -17,6 +18,8 @@ use crate::update::plan::{Assessment, Waiver};
 
 /// The interval at which the observations are evaluated.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+const STORE_NOT_READ: &str = "storeNotRead";
 
 /// A placeholder id for the previewed update, which does not exist.
 const PLACEHOLDER_ID: UpdateId = UpdateId(uuid::Uuid::nil());
@@ -44,11 +47,16 @@ pub async fn preview_for(
     waivers: &[Waiver],
 ) -> Preview {
     let mut observations = Observations::default();
-    let ((refused, ahead), ()) = tokio::join!(
-        check_admission(cluster, log, &**clock, spec, request),
-        observations.load_known_restarts(&request.cluster, log)
+    let (requested, mut spec) = (spec, spec.clone());
+    let ((refused, ahead), (), ()) = tokio::join!(
+        check_admission(cluster, log, &**clock, requested, request),
+        observations.load_known_restarts(&request.cluster, log),
+        load_data_losses(&mut spec, &request.cluster, log)
     );
-    let mut spec = spec.clone();
+    if refused.iter().any(|reason| reason.code == STORE_NOT_READ) {
+        // One finding is enough for an event store that cannot be read.
+        spec = requested.clone();
+    }
     let (update, since) = (Update::default(), clock.now());
     loop {
         observations.survey_unplanned(cluster, neighbours, clock, Some((request, spec.operation(), log)), &spec).await;
@@ -129,7 +137,7 @@ fn not_read(error: &ReadError) -> Reason {
         }
     };
     Reason {
-        code: "storeNotRead".into(),
+        code: STORE_NOT_READ.into(),
         found: error.to_string(),
         wanted: "access to the cluster's updates: a worker admits no request until it can read them".into(),
         remedy: remedy.into(),

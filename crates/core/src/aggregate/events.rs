@@ -6,6 +6,7 @@ use serde_json::Value;
 use uuid::Uuid;
 
 use super::group_events::*;
+use crate::domain::data_loss::DataLoss;
 use crate::domain::disk::Disk;
 use crate::domain::ids::{InstanceType, NodeName, ProcessId, Revision};
 use crate::domain::stored::stored;
@@ -69,6 +70,8 @@ stored! {
         GroupLifted,
         /// An Auto Scaling group cannot be resumed safely.
         GroupResume,
+        /// A node lost its data in an earlier update.
+        DataLoss,
     }
 
     /// What a command restarts.
@@ -134,6 +137,9 @@ stored! {
         /// The nodes whose server license is checked after their update.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         licensed: Vec<NodeName>,
+        /// The data losses of earlier updates that no operator has reviewed.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        data_losses: Vec<DataLoss>,
     }
 
     /// What a node reports about its server license.

@@ -49,6 +49,7 @@ pub struct Update {
     probe: fold::ProbeState,
     overrides: fold::Overrides,
     license: fold::LicenseState,
+    data_losses: fold::DataLosses,
     versions: fold::ChangedVersions,
     processes: fold::StartedProcesses,
     delays: fold::RecordedDelays,
@@ -70,9 +71,12 @@ impl Update {
         }
         let event = if let Body::Event(event) = &recorded.body { Some(&**event) } else { None };
         let folded = fold::Folded { recorded, event, extension: extension.as_ref() };
-        // Capacity must be released, groups resumed and measurements recorded even if the history is illegal.
+        // Capacity must be released, groups resumed, and measurements and data losses kept even if the history is
+        // illegal.
+        let retried = self.overrides.retried_gate(folded, &self.state);
         self.capacity.evolve(folded);
-        self.groups.evolve(folded, self.overrides.retried_gate(folded, &self.state));
+        self.groups.evolve(folded, retried);
+        self.data_losses.evolve(folded, &self.state, retried);
         self.probe.evolve(folded);
         self.processes.evolve(folded);
         self.delays.evolve(folded, &self.state);

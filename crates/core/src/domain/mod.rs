@@ -11,6 +11,8 @@ pub mod capacity;
 pub mod catch_up;
 pub mod cluster;
 mod compat;
+#[doc(hidden)]
+pub mod data_loss;
 pub mod disk;
 pub mod ec2;
 pub mod ids;

@@ -25,6 +25,7 @@ pub(super) use self::observations::Observations;
 use super::observer::PollResult;
 use super::{ClusterHandle, Shared, Stop, Worker, neighbours, stop_changed};
 use crate::aggregate::{Decision, Inputs, Signals, Update};
+use crate::data_losses::load_data_losses;
 use crate::domain::ids::{ClusterName, Revision, UpdateId};
 use crate::domain::time::Moment;
 use crate::update::observed::Observed;
@@ -194,6 +195,7 @@ impl Driver {
             // Do not survey before the scheduled start, because the results would be stale by then.
             if self.time_until_start().is_none() {
                 self.load_known_restarts().await;
+                load_data_losses(&mut self.signals.setup.spec, &self.cluster, &*self.worker.log).await;
                 let (request, operation) = (self.aggregate.state().request.as_ref(), &self.aggregate.spec().operation);
                 let survey_request = request.map(|request| (request, operation, &*self.worker.log));
                 let other_clusters = neighbours(&self.worker.clusters, &self.cluster);

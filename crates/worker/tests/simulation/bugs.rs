@@ -134,6 +134,8 @@ pub enum Bug {
     TakesAnAliasForAMember,
     /// Treats every voter as having the default priority.
     OverlooksPriorities,
+    /// Plans an update without reading whether an earlier one found lost data.
+    ForgetsTheDataLoss,
 }
 
 /// A fault-free scenario whose request has the additional fields in `more`.
@@ -187,6 +189,7 @@ impl Bug {
         (Bug::ForgetsTheEnd, "L1"),
         (Bug::IgnoresTheDwellTime, "dwell"),
         (Bug::OverlooksLostData, "data"),
+        (Bug::ForgetsTheDataLoss, "data"),
         (Bug::OverlooksARestart, "restart"),
         (Bug::CountsReservations, "capacity"),
         (Bug::ForgetsTheReservation, "reserved"),
@@ -318,6 +321,9 @@ impl Bug {
                 s.heal_at = Duration::from_secs(600);
                 s
             }
+            Bug::ForgetsTheDataLoss => {
+                Scenario { heal_at: Duration::from_secs(600), ..Scenario::calm(seed) }.with_update_after_data_loss()
+            }
             Bug::OverlooksARestart => {
                 let mut s = Scenario::calm(seed);
                 s.acts = vec![(Duration::ZERO, Act::Kill(1))];
@@ -426,6 +432,8 @@ impl Bug {
             Bug::DoesNotWaitForTheApproval => leave_out("gates"),
             Bug::BeginsOutsideTheWindow => leave_out("window"),
             Bug::ActsWhilePaused if kind == "PauseRequested" => event.data = json!("not understood"),
+            // A worker does not read back the events that it has appended to its own update.
+            Bug::ForgetsTheDataLoss if kind == "CaughtUp" => event.data["dataKept"]["kept"] = json!("yes"),
             Bug::DoesNotHold => leave_out("onFailure"),
             Bug::IgnoresTheDwellTime => leave_out("dwellSeconds"),
             Bug::IgnoresTheWriteGap => leave_out("probe"),

@@ -2,6 +2,7 @@
 //! that were made, the events that a quorum of the event store acknowledged, the nodes that are serving) and the raw
 //! JSON of the events. It shares no code with the product's decisions or call audit.
 
+mod data_loss;
 mod drift;
 mod gates;
 mod groups;
@@ -294,6 +295,8 @@ pub struct Checker {
     pub command_leaves_nodes_serving: bool,
     /// Nodes whose `after_node` is recorded as skipped since they were last drained.
     skipped: BTreeSet<usize>,
+    /// Each update in which a node lost its data, and that node, until an operator retries.
+    pub unreviewed_losses: Vec<(Uuid, usize)>,
     /// When each freeze or thaw was committed, with the end of the freeze.
     freezes: Vec<(Duration, Option<jiff::Timestamp>)>,
     /// When the cluster accepted each probe write, and how far its log has been searched for them.
@@ -367,6 +370,7 @@ impl Checker {
             groups: groups::GroupTruth::new(world),
             command_leaves_nodes_serving: false,
             skipped: BTreeSet::new(),
+            unreviewed_losses: Vec::new(),
             freezes: Vec::new(),
             probe_writes: Vec::new(),
             probed_to: 0,
@@ -898,6 +902,7 @@ impl Checker {
         self.check_pending_restarts(&entry);
         self.check_hooks(update, &entry);
         self.check_gates(&entry);
+        self.check_earlier_losses(update, &entry);
         self.check_license(w, update, &entry);
         self.check_drift(w, update, &entry);
         self.check_members(w, &entry);

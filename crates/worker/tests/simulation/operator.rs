@@ -223,7 +223,8 @@ pub fn unblocking_command(history: &[Entry]) -> Option<(&'static str, Value)> {
     }
     // Only an operator can open these gates.
     let parked = newest(&["UpdateParked", "NodeSelected", "RestartSeen", "RestartNotSeen"]);
-    let parked = parked.filter(|e| ["writeGap", "restart", "groupLifted", "groupResume"].contains(&e.text("gate")));
+    let parked =
+        parked.filter(|e| ["writeGap", "restart", "groupLifted", "groupResume", "dataLoss"].contains(&e.text("gate")));
     // A retry that refers to another event is refused, and leaves the gate closed.
     if let Some(parked) = parked.filter(|parked| !is_answered(parked, "RetryRequested")) {
         return Some(("RetryRequested", json!({ "answers": parked.revision, "by": APPROVER })));

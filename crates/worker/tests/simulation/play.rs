@@ -292,6 +292,7 @@ impl Play {
                 Cue::Suspension => {
                     self.shared.checker(|c| c.histories.values().flatten().any(|e| e.kind == "GroupSuspended"))
                 }
+                Cue::DataLoss => self.shared.checker(|c| !c.unreviewed_losses.is_empty()),
                 Cue::SecondNode => self.shared.checker(|c| {
                     let history = c.histories.get(&self.update).into_iter().flatten();
                     let begun = history.filter(|e| matches!(e.kind.as_str(), "InstanceStopRequested" | "TaskStarted"));

@@ -83,6 +83,8 @@ pub enum Cue {
     SecondNode,
     /// The suspension of an Auto Scaling group is recorded.
     Suspension,
+    /// A node has caught up without its data.
+    DataLoss,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -407,7 +409,18 @@ impl Scenario {
         s.launched_by_terraform = Random::named(s.seed, "terraform").percent(50);
         scope_workers(&mut s);
         shapes::draw(&mut s);
+        let mut r = Random::named(seed, "follow-up");
+        if r.percent(70) {
+            s.cued.push((Cue::DataLoss, r.millis(0, 2_000), Act::Command(Command::Supersede)));
+        }
         s
+    }
+
+    /// Makes the first node lose its data, and supersedes the update at that moment.
+    pub fn with_update_after_data_loss(mut self) -> Self {
+        self.world.faults.push(Fault::ComesBackEmpty { node: 0 });
+        self.cued.push((Cue::DataLoss, Duration::ZERO, Act::Command(Command::Supersede)));
+        self
     }
 }
 

@@ -32,6 +32,7 @@ use serde_json::json;
 
 use groups::Groups;
 use maintenance::{Hooks, Script, add_option};
+use operator::Operator;
 use parallel::on_all_processors;
 use play::{Played, play};
 use scavenges::Ending;
@@ -84,6 +85,8 @@ struct Setup {
     scoped: bool,
     /// Whether gossip has placeholders and former members, and the voters have priorities.
     shaped: bool,
+    /// Whether a voter loses its data, and a second update follows.
+    lost: bool,
 }
 
 /// An operator's command and its cue. The command is sent either while the worker is dead or during the second node
@@ -122,10 +125,12 @@ fn setups() -> Vec<Setup> {
             group: false,
             scoped: false,
             shaped: false,
+            lost: false,
         };
         all.extend((0..combinations).map(setup));
         all.extend(matches!(operation, Resize).then(|| Setup { pending: true, ..setup(4) }));
         all.extend(matches!(operation, Resize | Scavenge | Upgrade).then(|| Setup { shaped: true, ..setup(0) }));
+        all.extend(matches!(operation, Resize).then(|| Setup { lost: true, ..setup(0) }));
         // A group matters only to operations that take a node down. Test the group once with no other option, and once
         // with all of them.
         if !matches!(operation, Scavenge | Inspect) {
@@ -140,7 +145,7 @@ fn setups() -> Vec<Setup> {
 impl Case {
     /// The name of the case, such as `Patch+hooks+probe/Cancel@Crash/Call-17-CrashDuring`.
     fn name(&self) -> String {
-        let Setup { operation, hooks, probe, capacity, pending, group, scoped, shaped } = self.setup;
+        let Setup { operation, hooks, probe, capacity, pending, group, scoped, shaped, lost } = self.setup;
         let options = [
             (hooks, "+hooks"),
             (probe, "+probe"),
@@ -149,6 +154,7 @@ impl Case {
             (group, "+group"),
             (scoped, "+scoped"),
             (shaped, "+shaped"),
+            (lost, "+lost"),
         ];
         let options: String = options.iter().filter(|(is_on, _)| *is_on).map(|(_, name)| *name).collect();
         let steering = self.steering.map_or("alone".into(), |(command, cue)| format!("{command:?}@{cue:?}"));
@@ -196,6 +202,10 @@ impl Case {
         if self.setup.shaped {
             s.shape = shapes::hardest();
         }
+        if self.setup.lost {
+            s = s.with_update_after_data_loss();
+            s.operator = Some(Operator { after: (30_000, 40_000), twice: 0, old: 0, silent: 0 });
+        }
         if self.setup.hooks {
             s.hooks = Hooks::ALL;
         }
@@ -207,7 +217,8 @@ impl Case {
             }
         }
         (s.heal_at, s.ends_within, s.respawn) = (ENDS_WITHIN, Duration::ZERO, Duration::from_secs(3));
-        (s.planned, s.steered, s.checks_status) = (self.crash, true, true);
+        // The status check knows only the first update.
+        (s.planned, s.steered, s.checks_status) = (self.crash, true, !self.setup.lost);
         s
     }
 
@@ -218,11 +229,18 @@ impl Case {
             return Some(format!("{}: {}", violation.rule, violation.what));
         }
         let command = self.steering.map(|(command, _)| command);
+        if self.setup.lost {
+            // The second update changes the other two voters, once the operator has retried it.
+            let was_parked = played.trace.contains("gate=dataLoss");
+            let is_right = played.verdict == "UpdateFailed dataLost" && was_parked && played.stops == [1, 1, 1];
+            let found = format!("ended as {}, with {:?} stops", played.verdict, played.stops);
+            return (command.is_none() && !is_right).then_some(found);
+        }
         let ends: &[&str] = match self.steering {
             None | Some((Command::Pause, _)) => &["UpdateCompleted"],
             Some((_, Cue::SecondNode)) => &["UpdateCancelled"],
             // The command may come after the end, or before there is anything to roll back.
-            Some((_, Cue::Crash | Cue::Suspension)) => &["UpdateCancelled", "UpdateCompleted"],
+            Some((_, Cue::Crash | Cue::Suspension | Cue::DataLoss)) => &["UpdateCancelled", "UpdateCompleted"],
         };
         // A start that was lost in a crash is retried, unless the update was cancelled or rolled back. In that case the
         // node gets its previous type, and the final event reports the lost start.

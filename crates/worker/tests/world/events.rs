@@ -433,6 +433,7 @@ fn enumerated_values_are_frozen() {
         ("groupSuspension", GateName::GroupSuspension),
         ("groupLifted", GateName::GroupLifted),
         ("groupResume", GateName::GroupResume),
+        ("dataLoss", GateName::DataLoss),
     ]);
     check(&[("process", RestartKind::Process), ("machine", RestartKind::Machine)]);
     check(&[("continue", OnRestartTimeout::Continue), ("park", OnRestartTimeout::Park)]);

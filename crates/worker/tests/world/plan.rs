@@ -562,6 +562,7 @@ const ELSEWHERE: &[(&str, &str)] = &[
     ("licensedMachineChanges", "crates/worker/tests/world/servers.rs"),
     ("secondaryIndexes", "crates/worker/tests/world/servers.rs"),
     ("staleGossipEntry", "crates/worker/tests/world/shapes.rs"),
+    ("earlierDataLoss", "crates/worker/tests/world/operations/data_loss.rs"),
     ("kontrolPlane", "crates/worker/tests/world/servers.rs"),
     ("gossipOff", "tests/secure/main.rs"),
     ("nodeNotTrusted", "tests/secure/main.rs"),

@@ -18,9 +18,10 @@ use crate::update::state::{FROZEN, Step};
 type GateCheck = fn(&Deciding<'_>, &NodeName) -> Option<Decision>;
 
 /// Read-only gates come first, because a reservation costs money and a drain takes the node out of use.
-const GATES: [(GateName, GateCheck); 8] = [
+const GATES: [(GateName, GateCheck); 9] = [
     (GateName::Freeze, |d, _| d.freeze()),
     (GateName::Checks, |d, _| d.checks()),
+    (GateName::DataLoss, |d, node| d.data_loss(node)),
     (GateName::HooksMissing, |d, node| d.command_is_configured(node).or_else(|| d.hooks_are_configured(node))),
     (GateName::WriteGap, |d, _| d.write_gap()),
     (GateName::WhileOut, |d, node| d.health(node)),

@@ -5,6 +5,7 @@
 
 mod capacity;
 mod command;
+mod data_loss;
 mod delays;
 mod gates;
 mod groups;

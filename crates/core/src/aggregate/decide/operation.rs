@@ -28,7 +28,10 @@ impl Deciding<'_> {
         if !self.proposed().iter().any(|event| matches!(event, Event::UpdatePlanned(_))) {
             return self.proposal.clone().into();
         }
-        let hooks = self.configured_hooks();
+        let (hooks, data_losses) = match self.earlier_data_losses() {
+            Ok(losses) => (self.configured_hooks(), losses),
+            Err(wait) => return *wait,
+        };
         let extension = |event: &Event| match event {
             Event::UpdateAccepted(_) => Some(Extension::Accepted(AcceptedFields { spec: self.update.spec.clone() })),
             Event::UpdatePlanned(plan) => {
@@ -37,7 +40,8 @@ impl Deciding<'_> {
                 let survey = self.observed.survey.filter(|_| self.update.spec.operation.stops_the_instance());
                 let details = self.observed.watch.survey_details();
                 let managed = survey.map(|survey| managed_nodes(survey, details)).unwrap_or_default();
-                let fields = PlannedFields { hooks: hooks.clone(), seconds_per_node, managed, licensed };
+                let (hooks, data_losses) = (hooks.clone(), data_losses.clone());
+                let fields = PlannedFields { hooks, seconds_per_node, managed, licensed, data_losses };
                 (fields != PlannedFields::default()).then_some(Extension::Planned(fields))
             }
             _ => None,

@@ -2,6 +2,7 @@
 
 mod capacity;
 mod current_node;
+mod data_loss;
 mod delays;
 mod groups;
 mod hooks;
@@ -15,6 +16,7 @@ use std::time::Duration;
 
 pub(super) use capacity::*;
 pub(super) use current_node::*;
+pub(super) use data_loss::*;
 pub(super) use delays::*;
 pub(super) use groups::*;
 pub(super) use hooks::*;

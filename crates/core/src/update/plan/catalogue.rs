@@ -12,7 +12,7 @@ use super::{
 use crate::domain::inspection::IamAction;
 use crate::update::event::Reason;
 use crate::update::event::Severity::{self, Info, Refuse, Warn};
-use crate::update::state::{CAPACITY_NOT_HELD, VOTER_RESTARTED};
+use crate::update::state::{CAPACITY_NOT_HELD, EARLIER_DATA_LOSS, VOTER_RESTARTED};
 
 /// The check can be waived.
 const W: u8 = 1;
@@ -135,6 +135,11 @@ pub const CATALOGUE: &[Check] = &[
         "five minutes of uptime on a voter before another voter is stopped",
         "let the update wait; or, if the restart was intended, as on a new cluster, add \
          `--waive voterRestarted --why REASON`"]),
+    check(Theme::Cluster, EARLIER_DATA_LOSS, Warn, 0, Cluster(cluster::earlier_data_loss), [
+        "no unreviewed data loss",
+        "an operator's decision before another voter is stopped",
+        "check that every node has its volume mounted (findmnt, /etc/fstab); the update parks before it stops another \
+         voter, until you retry it"]).only(Restarts),
     check(Theme::Cluster, "leaderNotAgreed", Refuse, 0, Cluster(cluster::leader_not_agreed), [
         "single leader",
         "one leader that all members agree on",

@@ -25,6 +25,8 @@ pub const NODE_ANSWERS: &str = "nodeAnswers";
 pub const TLS_FAILED: &str = "tlsFailed";
 /// Node failure: the node rejoined without its data.
 pub const DATA_LOST: &str = "dataLost";
+/// A node lost its data in an earlier update, and no operator has reviewed that.
+pub(crate) const EARLIER_DATA_LOSS: &str = "earlierDataLoss";
 /// `ForeignChangeSeen::what`: a requested stop did not happen and will not.
 pub const STOP_NOT_DONE: &str = "stopNotDone";
 /// Node failure: the stopped instance is not the node's machine. Also the `code` of the [`STOP_NOT_DONE`] event.

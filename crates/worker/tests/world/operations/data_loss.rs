@@ -1,0 +1,140 @@
+//! The updates that follow one in which a node lost its data.
+
+use esdb_rollout_core::aggregate::{Operation, Spec};
+use esdb_rollout_core::domain::ids::UpdateId;
+use esdb_rollout_core::domain::scavenge::Scavenge;
+use esdb_rollout_core::ports::Expected;
+use esdb_rollout_core::update::event::{CancelRequested, CheckOutcome};
+use esdb_rollout_core::update::state::{End, State, fold};
+use esdb_rollout_rig::{Rig, lines, quick_world};
+use esdb_rollout_sim::model::{Fault, WorldConfig, Write};
+use serde_json::{Value, json};
+use tokio::time::sleep;
+use uuid::Uuid;
+
+use super::{LIMIT, Process, Shell, append, seconds};
+
+/// The voter that loses its data. It is the first to be updated after the read-only replica.
+const LOST: usize = 0;
+
+/// Starts a worker and a resize, in which [`LOST`] comes back empty.
+async fn resize(options: Value) -> (Rig, Process) {
+    let rig = Rig::new(WorldConfig { faults: vec![Fault::ComesBackEmpty { node: LOST }], ..quick_world(600) });
+    assert_eq!(rig.world.with(|w| w.leader()), Some(1));
+    let worker = Shell::new(&rig).worker(&rig, 0, &[]);
+    (request(&rig, 1, &Spec::new(Operation::Resize), options).await, worker)
+}
+
+/// Appends the request of another update. A resize is to `m6i.xlarge`, unless `options` has another type.
+async fn request(rig: &Rig, number: u128, spec: &Spec, options: Value) -> Rig {
+    let rig = Rig { update: UpdateId(Uuid::from_u128(number)), ..rig.share() };
+    let target = (spec.operation == Operation::Resize).then_some("m6i.xlarge");
+    let mut data = json!({ "cluster": "prod", "targetInstanceType": target, "why": number.to_string() });
+    data.as_object_mut().unwrap().extend(options.as_object().unwrap().clone());
+    spec.put(&mut data);
+    append(&rig, rig.update.stream().as_str(), Expected::NoStream, "UpdateRequested", data).await;
+    rig
+}
+
+async fn restart(rig: &Rig, number: u128, options: Value) -> Rig {
+    request(rig, number, &Spec::new(Operation::Restart), options).await
+}
+
+/// Waits for the end and the release of the cluster, and returns `completed` or the code of the failure.
+async fn result(rig: &Rig) -> String {
+    let (history, state) = rig.ended(LIMIT).await;
+    rig.world.with(|w| w.cease_faults());
+    sleep(seconds(10)).await;
+    match state.end {
+        Some(End::Completed(_)) => "completed".into(),
+        Some(End::Failed(end)) => end.code,
+        Some(End::Rejected(_)) => "rejected".into(),
+        Some(End::Cancelled(_) | End::Superseded(_)) => "cancelled".into(),
+        None => panic!("{}", lines(&history)),
+    }
+}
+
+/// Waits for a park, and checks that it lasts and that no voter but [`LOST`] was selected.
+async fn parked(rig: &Rig, code: &str) -> State {
+    rig.until("UpdateParked", 1).await;
+    sleep(seconds(600)).await;
+    let history = rig.history().await;
+    let state = fold(&history);
+    let is_parked = state.parked.as_ref().is_some_and(|parked| parked.code == code);
+    let are_spared = state.order.iter().all(|node| ["esdb-1", "esdb-4"].contains(&node.as_str()));
+    assert!(is_parked && are_spared, "{}", lines(&history));
+    state
+}
+
+async fn retry(rig: &Rig, state: &State) {
+    let data = json!({ "answers": state.parked_at });
+    append(rig, rig.update.stream().as_str(), Expected::after(state.last_revision()), "RetryRequested", data).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_waiting_request_stops_no_other_voter_until_it_is_retried() {
+    let (first, _worker) = resize(json!({})).await;
+    first.until("InstanceStarted", 2).await;
+    let options = json!({ "supersedes": first.update, "nodes": ["esdb-2", "esdb-3"] });
+    let second = request(&first, 2, &Spec::new(Operation::Resize), options).await;
+    assert_eq!(result(&first).await, "dataLost");
+
+    let state = parked(&second, "earlierDataLoss").await;
+    let loss = format!("esdb-1 lost its data in update {}", first.update);
+    let warning = state.plan.iter().flat_map(|plan| &plan.checks).find(|check| check.code == "earlierDataLoss");
+    assert!(warning.is_some_and(|check| check.outcome == Some(CheckOutcome::Failed) && check.found == loss));
+    assert!(state.parked.as_ref().unwrap().found.starts_with(&loss), "{:?}", state.parked);
+    retry(&second, &state).await;
+    assert_eq!(result(&second).await, "completed");
+    assert_eq!(result(&restart(&first, 3, json!({ "nodes": ["esdb-3"] })).await).await, "completed");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_loss_outlasts_updates_that_no_operator_has_retried() {
+    let (rig, _worker) = resize(json!({})).await;
+    assert_eq!(result(&rig).await, "dataLost");
+    let spared = restart(&rig, 2, json!({ "nodes": ["esdb-1", "esdb-4"] })).await;
+    assert_eq!(result(&spared).await, "completed");
+    let scavenge = request(&rig, 3, &Spec::new(Operation::Scavenge(Scavenge::default())), json!({})).await;
+    assert_eq!(result(&scavenge).await, "completed");
+    let cancelled = restart(&rig, 4, json!({})).await;
+    parked(&cancelled, "earlierDataLoss").await;
+    cancelled.append(CancelRequested::default().into(), 9).await;
+    assert_eq!(result(&cancelled).await, "cancelled");
+    assert_eq!(result(&restart(&rig, 5, json!({ "nodes": ["esdb-9"] })).await).await, "rejected");
+    for deleted in [&rig, &cancelled] {
+        rig.delete(deleted.update.stream().as_str(), Write::Tombstone).await;
+    }
+    parked(&request(&rig, 6, &Spec::new(Operation::Reboot), json!({})).await, "earlierDataLoss").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_retry_of_the_update_on_hold_counts_as_the_review() {
+    let (rig, _worker) = resize(json!({ "onFailure": "hold" })).await;
+    let state = parked(&rig, "heldAfterFailure").await;
+    rig.world.with(|w| w.cease_faults());
+    retry(&rig, &state).await;
+    assert_eq!(result(&rig).await, "completed");
+    assert_eq!(result(&restart(&rig, 2, json!({ "nodes": ["esdb-3"] })).await).await, "completed");
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_rollback_that_was_requested_after_the_loss_passes() {
+    for is_after in [true, false] {
+        let (rig, _worker) = resize(json!({})).await;
+        rig.until("InstanceStarted", 2).await;
+        if is_after {
+            result(&rig).await;
+        }
+        let mut spec = Spec::new(Operation::Resize);
+        spec.rolls_back = Some(rig.update);
+        let options = json!({ "targetInstanceType": "m6i.2xlarge", "supersedes": (!is_after).then_some(rig.update) });
+        let rollback = request(&rig, 2, &spec, options).await;
+        assert_eq!(result(&rig).await, "dataLost");
+        if is_after {
+            assert_eq!(result(&rollback).await, "completed");
+        } else {
+            parked(&rollback, "earlierDataLoss").await;
+        }
+    }
+}
