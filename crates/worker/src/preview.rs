@@ -61,7 +61,7 @@ pub async fn preview_for(
     loop {
         observations.survey_unplanned(cluster, neighbours, clock, Some((request, spec.operation(), log)), &spec).await;
         spec.set_group_survey(&observations.groups);
-        observations.set_cadence(update.state());
+        observations.set_cadence(&update);
         while let Some(result) = observations.waiting() {
             observations.absorb(result, &update, &*cluster.fleet);
         }

@@ -78,7 +78,9 @@ impl Update {
         self.groups.evolve(folded, retried);
         self.data_losses.evolve(folded, &self.state, retried);
         self.probe.evolve(folded);
-        self.processes.evolve(folded);
+        if !self.spec.operation.leaves_the_node_serving() {
+            self.processes.evolve(folded);
+        }
         self.delays.evolve(folded, &self.state);
         if counts {
             if let Some(Extension::Planned(planned)) = extension {

@@ -275,6 +275,8 @@ pub struct ClusterWatch {
     responsive: Option<(Moment, Moment)>,
     /// The node that is being updated.
     current_node: Option<NodeName>,
+    /// Whether that node's operation leaves it serving, so that its restarts are external too.
+    keeps_serving: bool,
     projections: ProjectionsSeen,
     survey_details: SurveyDetails,
 }
@@ -304,6 +306,12 @@ impl ClusterWatch {
         if let Some(track) = node.and_then(|node| self.nodes.get_mut(node)) {
             track.priority_when_taken = track.last_own().map(|own| own.priority);
         }
+    }
+
+    /// Sets whether the operation leaves its node serving. If so, no restart is attributed to the update.
+    #[doc(hidden)]
+    pub fn set_keeps_serving(&mut self, keeps_serving: bool) {
+        self.keeps_serving = keeps_serving;
     }
 
     pub fn node(&self, name: &NodeName) -> Option<&NodeTrack> {
@@ -391,7 +399,7 @@ impl ClusterWatch {
                     let new_process = track.firsts.back().is_none_or(|f| f.process != own.process);
                     if new_process {
                         // The age of a process that was already running at the first poll is unknown.
-                        let started_by_update = self.current_node.as_ref() == Some(name);
+                        let started_by_update = self.current_node.as_ref() == Some(name) && !self.keeps_serving;
                         track.age = (!track.firsts.is_empty()).then_some(Uptime {
                             at,
                             ran_for: Duration::ZERO,

@@ -25,7 +25,7 @@ use crate::update::action::Call;
 use crate::update::event::{PlannedMember, UpdatePlanned, UpdateRequested};
 use crate::update::limits::SURVEY_TIMEOUT;
 use crate::update::observed::{FleetTrouble, InstanceSeen, Survey, SurveyedMember};
-use crate::update::state::{State, Step};
+use crate::update::state::Step;
 use crate::{ClusterHandle, Neighbours};
 
 /// The interval between surveys, which matches how often a node's gossip changes. Missing data either appears on its
@@ -120,7 +120,7 @@ impl Observations {
                 let is_rejoining = state.in_hand.as_ref().is_some_and(|current| {
                     current.node == node && current.step.out_of_service() && current.process_before != Some(process)
                 });
-                let is_ours = is_rejoining
+                let is_ours = is_rejoining && !update.spec().operation.leaves_the_node_serving()
                     || update.started_processes().contains(&process)
                     || self.earlier_processes.as_ref().is_some_and(|earlier| earlier.contains(&process));
                 self.watch.absorb_age(&node, process, at, ran_for, is_ours);
@@ -199,8 +199,10 @@ impl Observations {
     }
 
     /// Adapts the polling intervals to the current step, and marks the current node, whose restarts are expected.
-    pub fn set_cadence(&mut self, state: &State) {
+    pub fn set_cadence(&mut self, update: &Update) {
+        let state = update.state();
         self.watch.set_in_hand(state.restarting_node());
+        self.watch.set_keeps_serving(update.spec().operation.leaves_the_node_serving());
         let Some(observer) = &self.observer else { return };
         let leader = self.watch.samples().leader().and_then(|(process, _)| {
             let own = self.watch.node(self.watch.node_of(process)?)?.last_own()?;

@@ -661,7 +661,7 @@ impl Checker {
                 self.leader_writer.remove(0);
             }
         }
-        let current_node = self.current_node();
+        let current_node = self.current_node().filter(|_| operation(self.history()) != "Scavenge");
         for n in 0..self.nodes.len() {
             let answers = w.reachability(n) == Reachability::Answers;
             let state = w.own_state(n);

@@ -1,10 +1,11 @@
 //! Scavenges, judged by whether a secret that was deleted before the request is still on each node's disk.
 
 use esdb_rollout_core::aggregate::{Extension, Operation, Outcome, ScavengeEnded, ScavengeStep, Spec};
+use esdb_rollout_core::domain::ids::UpdateId;
 use esdb_rollout_core::domain::scavenge::Scavenge;
 use esdb_rollout_core::ports::Expected;
 use esdb_rollout_core::update::event::CancelRequested;
-use esdb_rollout_rig::{Rig, quick_world};
+use esdb_rollout_rig::{Rig, lines, quick_world};
 use esdb_rollout_sim::model::{ExpectedRevision, ProposedEvent, WorldConfig, Write};
 use esdb_rollout_views::trouble::{Account, Heard};
 use serde_json::json;
@@ -246,4 +247,28 @@ async fn a_node_that_is_upgraded_during_its_scavenge_pauses_the_update() {
     let stream = Stream::until(&rig, "UpdatePaused").await;
     assert!(status_text(&rig, &stream).contains("rejoined with server version 24.10.14.0"), "{stream}");
     assert_eq!(stream.count("NodeSelected"), 1, "{stream}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_crash_during_a_scavenge_is_an_external_restart_for_this_update_and_the_next() {
+    for is_next in [false, true] {
+        let rig = cluster("26.0.3");
+        let nodes = if is_next { json!(["esdb-2"]) } else { json!(["esdb-2", "esdb-3"]) };
+        let request = json!({ "cluster": "prod", "strategy": "Scavenge", "nodes": nodes });
+        append(&rig, rig.update.stream().as_str(), Expected::NoStream, "UpdateRequested", request).await;
+        let _worker = Shell::new(&rig).worker(&rig, 0, &[]);
+        Stream::until(&rig, "ScavengeStarted").await;
+        rig.world.with(|w| w.kill(1));
+        let mut waits = rig.share();
+        if is_next {
+            Stream::ended(&rig).await;
+            sleep(seconds(5)).await;
+            waits.update = UpdateId(Uuid::from_u128(2));
+            let request = json!({ "cluster": "prod", "strategy": "Ec2InstanceRestart", "nodes": ["esdb-3"] });
+            append(&rig, waits.update.stream().as_str(), Expected::NoStream, "UpdateRequested", request).await;
+        }
+        waits.until("NodeSelected", if is_next { 1 } else { 2 }).await;
+        let uptime = rig.world.with(|w| w.process_age(1));
+        assert!(uptime > seconds(295), "{uptime:?}\n{}", lines(&waits.history().await));
+    }
 }
