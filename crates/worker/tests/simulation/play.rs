@@ -386,6 +386,7 @@ impl Play {
         let ports = Arc::new(FaultyPorts {
             shared: self.shared.clone(),
             life: life.clone(),
+            may_start: self.scenario.may_not_start != Some(i),
             log: self.store.event_log(),
             admin: self.cluster.cluster_admin(),
             fleet: self.cluster.fleet(),

@@ -196,6 +196,7 @@ type Reserved = Vec<(Instant, Vec<Reservation>)>;
 pub struct FaultyPorts {
     pub shared: Arc<Shared>,
     pub life: Arc<WorkerProcess>,
+    pub may_start: bool,
     pub log: Arc<dyn EventLog>,
     pub admin: Arc<dyn ClusterAdmin>,
     pub fleet: Arc<dyn Fleet>,
@@ -527,9 +528,13 @@ impl FaultyPorts {
             };
             error(code, classify(code))
         };
+        let is_start = matches!(call, Call::StartInstance { .. });
         let fault = |ports: &Self| {
             if ports.life.is_cut(Side::Ec2) {
                 return CallFault::Refused(error("Unreachable", CallClass::Unknown));
+            }
+            if is_start && !ports.may_start && ports.shared.faulty.load(Ordering::SeqCst) {
+                return CallFault::Refused(error("UnauthorizedOperation", CallClass::Denied));
             }
             if ports.chance(|w| w.ec2_refused) {
                 let code = ports.draw(|r| r.pick(EC2_CODES)).expect("the list is not empty");

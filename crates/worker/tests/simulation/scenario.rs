@@ -245,6 +245,8 @@ pub struct Scenario {
     pub scoped_workers: usize,
     /// A worker that runs on the machine of a node, and that node.
     pub on_a_node: Option<(usize, usize)>,
+    /// The worker whose role lacks the permission to start instances, until the faults are repaired.
+    pub may_not_start: Option<usize>,
     /// Whether the worker asks the nodes how many voters there are.
     pub ask_voters: bool,
     /// The `voters` in the configuration, if it is wrong.
@@ -326,6 +328,7 @@ impl Scenario {
             worker_starts: vec![Duration::ZERO],
             scoped_workers: 0,
             on_a_node: None,
+            may_not_start: None,
             ask_voters: false,
             configured_voters: None,
             request: serde_json::json!({ "cluster": "prod", "targetInstanceType": TARGET, "by": "ann" }),
@@ -409,6 +412,8 @@ impl Scenario {
         s.launched_by_terraform = Random::named(s.seed, "terraform").percent(50);
         scope_workers(&mut s);
         shapes::draw(&mut s);
+        s.may_not_start = Some(0).filter(|_| s.workers > 1 && Random::named(seed, "permissions").percent(10));
+        s.steered |= s.may_not_start.is_some();
         let mut r = Random::named(seed, "follow-up");
         if r.percent(70) {
             s.cued.push((Cue::DataLoss, r.millis(0, 2_000), Act::Command(Command::Supersede)));

@@ -87,6 +87,8 @@ struct Setup {
     shaped: bool,
     /// Whether a voter loses its data, and a second update follows.
     lost: bool,
+    /// Whether the first of two workers may not start instances.
+    denied: bool,
 }
 
 /// An operator's command and its cue. The command is sent either while the worker is dead or during the second node
@@ -126,11 +128,13 @@ fn setups() -> Vec<Setup> {
             scoped: false,
             shaped: false,
             lost: false,
+            denied: false,
         };
         all.extend((0..combinations).map(setup));
         all.extend(matches!(operation, Resize).then(|| Setup { pending: true, ..setup(4) }));
         all.extend(matches!(operation, Resize | Scavenge | Upgrade).then(|| Setup { shaped: true, ..setup(0) }));
         all.extend(matches!(operation, Resize).then(|| Setup { lost: true, ..setup(0) }));
+        all.extend(matches!(operation, Restart).then(|| Setup { denied: true, ..setup(0) }));
         // A group matters only to operations that take a node down. Test the group once with no other option, and once
         // with all of them.
         if !matches!(operation, Scavenge | Inspect) {
@@ -145,7 +149,7 @@ fn setups() -> Vec<Setup> {
 impl Case {
     /// The name of the case, such as `Patch+hooks+probe/Cancel@Crash/Call-17-CrashDuring`.
     fn name(&self) -> String {
-        let Setup { operation, hooks, probe, capacity, pending, group, scoped, shaped, lost } = self.setup;
+        let Setup { operation, hooks, probe, capacity, pending, group, scoped, shaped, lost, denied } = self.setup;
         let options = [
             (hooks, "+hooks"),
             (probe, "+probe"),
@@ -155,6 +159,7 @@ impl Case {
             (scoped, "+scoped"),
             (shaped, "+shaped"),
             (lost, "+lost"),
+            (denied, "+denied"),
         ];
         let options: String = options.iter().filter(|(is_on, _)| *is_on).map(|(_, name)| *name).collect();
         let steering = self.steering.map_or("alone".into(), |(command, cue)| format!("{command:?}@{cue:?}"));
@@ -201,6 +206,9 @@ impl Case {
         s.groups = self.setup.group.then_some(Groups::ONE);
         if self.setup.shaped {
             s.shape = shapes::hardest();
+        }
+        if self.setup.denied {
+            (s.workers, s.worker_starts, s.may_not_start) = (2, vec![Duration::ZERO, Duration::from_secs(5)], Some(0));
         }
         if self.setup.lost {
             s = s.with_update_after_data_loss();

@@ -45,6 +45,8 @@ impl Update {
         let (decision, polls) = self.next_step(inputs, now);
         let needs_another_worker = match &decision {
             Decision::Wait(Waiting { for_another: true, node, .. }) => node.clone(),
+            // The offer stands between the retries too.
+            _ if self.state.is_holder_refused() == Some(true) => self.state.in_hand.as_ref().map(|h| h.node.clone()),
             _ => None,
         };
         Directive { decision: self.with_delay_records(decision, inputs, now), polls, needs_another_worker }

@@ -152,7 +152,8 @@ impl NodeContext<'_> {
     }
 
     pub(super) fn wait_after_failed_start(&self, last: &FailedStart, wanted: &InstanceType) -> Option<Proposal> {
-        if &last.instance_type != wanted {
+        // A new lease holder may have the permissions that its predecessor lacked.
+        if &last.instance_type != wanted || self.state.is_holder_refused() == Some(false) {
             return None;
         }
         let fails = self.failed_as(wanted).count();

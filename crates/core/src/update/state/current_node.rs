@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::{NOT_RESTARTED, Recorded, Step};
 use crate::domain::catch_up::Baseline;
+use crate::domain::ec2::{CallClass, classify};
 use crate::domain::ids::{InstanceId, InstanceType, NodeName, ProcessId, Revision};
 use crate::domain::time::Moment;
 use crate::update::event::{CaughtUp, NodeRejoined, PhaseSeconds, PlannedMember, Role};
@@ -119,6 +120,15 @@ impl InHand {
     /// Whether a stop of the instance has been requested since the node was selected.
     pub(crate) fn has_stop_intent(&self) -> bool {
         !self.return_types.is_empty()
+    }
+
+    /// The last failed start, if EC2 refused it for the caller's permissions or credentials, and only another caller or
+    /// a repair can help. A denied type change does not count while another type is left to try.
+    pub(crate) fn refused_caller(&self) -> Option<&FailedStart> {
+        let last = self.failed_starts.last().filter(|_| (Step::Stopped..Step::Started).contains(&self.step))?;
+        let is_last_type = last.instance_type == *self.return_types.last().unwrap_or(&self.old_type);
+        let class = classify(&last.code);
+        (class == CallClass::Unauthenticated || class == CallClass::Denied && is_last_type).then_some(last)
     }
 
     /// The state of a newly selected node whose instance has the type `has`.

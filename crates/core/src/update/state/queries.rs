@@ -42,6 +42,13 @@ impl State {
         self.in_hand.as_ref().filter(|current| current.caught_up.is_none()).map(|current| &current.node)
     }
 
+    /// Whether the last start was refused for the permissions or credentials of the present lease holder. `Some(false)`
+    /// means those of an earlier one.
+    pub(crate) fn is_holder_refused(&self) -> Option<bool> {
+        let (refusal, holder) = self.in_hand.as_ref()?.refused_caller().zip(self.holder.as_ref())?;
+        Some(refusal.seen > holder.seen)
+    }
+
     /// Whether the update has failed and is on hold until an operator decides.
     pub fn held(&self) -> bool {
         self.failure.is_some()

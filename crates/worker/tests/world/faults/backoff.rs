@@ -95,3 +95,34 @@ async fn an_instance_whose_old_type_cannot_be_restored_is_started_with_the_new_t
     // attempts to restore the old type. The next start succeeds.
     assert_eq!((count("InstanceStartFailed", TARGET), count("InstanceStartFailed", "m6i.large")), (5, 5), "{shown}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn each_process_gets_one_turn_to_start_a_node() {
+    for code in ["UnauthorizedOperation", "ExpiredToken"] {
+        let rig = Rig::new(quick_world(71));
+        let spawn = |number: u128, refusal| {
+            let mut own = rig.share();
+            *FaultyEc2::put(&mut own, &[]).starts.lock().unwrap() = refusal;
+            let mut worker = own.worker(number);
+            worker.writer.worker = format!("w{number}").as_str().into();
+            let (stop, stopped) = watch::channel(Stop::No);
+            (tokio::spawn(worker.run(StartPoint::CheckpointOrBeginning, stopped)), stop)
+        };
+        let count = async |fact| outline(&rig.history().await).matches(fact).count();
+        rig.append(request_with(json!({ "nodes": ["esdb-2"] })).into(), 1).await;
+        let _refused = [spawn(1, Some(code)), spawn(2, Some(code))];
+        tokio::time::sleep(seconds(1200)).await;
+        let starts = count("InstanceStartRequested").await;
+        tokio::time::sleep(seconds(400)).await;
+        let is_retried = count("InstanceStartRequested").await > starts;
+        assert!(is_retried && count("WorkerAssigned").await == 2, "{code}: {}", lines(&rig.history().await));
+
+        rig.until("InstanceStartFailed", count("InstanceStartFailed").await + 1).await;
+        let _permitted = spawn(3, None);
+        tokio::time::sleep(seconds(20)).await;
+        let state = rig.world.with(|w| w.instance_state(1));
+        assert_eq!(state, InstanceState::Running, "{code}: {}", lines(&rig.history().await));
+        rig.ended(LIMIT).await;
+        assert_eq!(count("WorkerAssigned").await, 3);
+    }
+}

@@ -46,6 +46,8 @@ struct FaultyEc2 {
     inner: Arc<dyn Fleet>,
     /// The error codes of the next stops, and whether each stop takes effect anyway.
     stops: Mutex<Vec<(&'static str, bool)>>,
+    /// The error code of every start.
+    starts: Mutex<Option<&'static str>>,
     /// The error codes of the next reboots.
     reboots: Mutex<Vec<&'static str>>,
     /// A terminated instance that EC2 no longer lists.
@@ -59,8 +61,9 @@ struct FaultyEc2 {
 impl FaultyEc2 {
     fn put(rig: &mut Rig, stops: &[(&'static str, bool)]) -> Arc<FaultyEc2> {
         let stops = Mutex::new(stops.iter().rev().copied().collect());
-        let (reboots, forgotten, stuck, denied_type) = Default::default();
-        let faulty = Arc::new(FaultyEc2 { inner: rig.fleet.clone(), stops, reboots, forgotten, stuck, denied_type });
+        let (starts, reboots, forgotten, stuck, denied_type) = Default::default();
+        let faulty =
+            Arc::new(FaultyEc2 { inner: rig.fleet.clone(), stops, starts, reboots, forgotten, stuck, denied_type });
         rig.fleet = faulty.clone();
         faulty
     }
@@ -111,7 +114,11 @@ impl Fleet for FaultyEc2 {
     }
 
     async fn start(&self, id: &InstanceId) -> Result<Done, FleetError> {
-        self.inner.start(id).await
+        let refused = *self.starts.lock().unwrap();
+        match refused {
+            Some(code) => Err(fails("StartInstances", code)),
+            None => self.inner.start(id).await,
+        }
     }
 
     async fn reboot(&self, id: &InstanceId) -> Result<Done, FleetError> {
