@@ -33,7 +33,8 @@ pub fn draw(s: &mut Scenario) {
     if r.percent(20) {
         s.shape.priorities = (0..s.world.voters).map(|_| r.below(21) as i32 - 10).collect();
     }
-    if s.world.voters == 5 && r.percent(50) {
+    // An Auto Scaling group would terminate nodes that are down before the update has suspended it.
+    if s.world.voters == 5 && s.groups.is_none() && r.percent(50) {
         two_of_five_down(s, &mut r);
     }
 }
