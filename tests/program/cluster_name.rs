@@ -76,7 +76,7 @@ fn a_store_elsewhere_has_its_own_ca_and_credentials() {
     assert_outcome(with_store(&format!("esdb://{NAME}:{PORT}")), 2, &["valid only for *.lab.test", "tlsVerifyCert"]);
 
     // The other store would accept the cluster's password, but is not given it.
-    assert_outcome(with_store(&format!("esdb://{host}?tlsCaFile={ca}")), 0, &["an anonymous user cannot read $all"]);
+    assert_outcome(with_store(&format!("esdb://{host}?tlsCaFile={ca}")), 0, &["an anonymous user cannot run updates"]);
     fs::remove_file(site.path(FILE)).unwrap();
 
     assert_outcome(with_store(&format!("esdb+discover://admin:changeit@{host}?tlsCaFile={ca}")), 0, &[]);

@@ -293,9 +293,12 @@ fn added_types_and_fields_are_trusted_only_if_they_decode() {
     let mut tried = 0;
     for file in std::fs::read_dir(file("../events/added")).unwrap().map(|entry| entry.unwrap().path()) {
         let name = file.file_name().unwrap().to_str().unwrap().split('.').next().unwrap();
-        // The example replaces the first event of its type. If there is none, it replaces the outcome of a start or task.
-        let needs_a_stop = ["InstanceStopRequested", "InstanceStartFailed"].contains(&name);
-        let (lines, outcome) = if needs_a_stop { (&restart, "InstanceStarted") } else { (&command, "TaskEnded") };
+        // The example replaces the first event of its type. If there is none, it replaces a comparable outcome.
+        let (lines, outcome) = match name {
+            "InstanceStopRequested" | "InstanceStartFailed" => (&restart, "InstanceStarted"),
+            "UpdateCancelled" | "UpdateFailed" => (&command, "UpdateCompleted"),
+            _ => (&command, "TaskEnded"),
+        };
         let position = |name: &str| lines.iter().position(|line| line.event_type == name);
         let at = position(name).or(position(outcome)).unwrap();
         let mut records = records(&lines[..=at]);

@@ -415,7 +415,7 @@ impl Scenario {
         s.may_not_start = Some(0).filter(|_| s.workers > 1 && Random::named(seed, "permissions").percent(10));
         s.steered |= s.may_not_start.is_some();
         let mut r = Random::named(seed, "follow-up");
-        if r.percent(70) {
+        if r.percent(70) && s.scoped_workers == 0 {
             s.cued.push((Cue::DataLoss, r.millis(0, 2_000), Act::Command(Command::Supersede)));
         }
         s
