@@ -23,6 +23,10 @@ use crate::domain::watch::{FirstSeen, NodeTrack, Refresh};
 /// its disk, because it cannot authenticate any user yet.
 const DISK_REPORT_TIMEOUT: Duration = Duration::from_secs(20);
 
+/// How long to wait for the leader to report how much it sent to the node. That is the only sign of a data loss if the
+/// node was refilled before it was first polled. The leader is asked at every poll.
+const SENT_REPORT_TIMEOUT: Duration = Duration::from_secs(5);
+
 impl NodeContext<'_> {
     /// Detects that the instance was stopped or terminated externally after its start.
     pub(super) fn external_stop_or_termination(&self, seen: &InstanceSeen) -> Option<Proposal> {
@@ -103,6 +107,9 @@ impl NodeContext<'_> {
         let Some(own) = self.own_entry() else { return self.wait(NODE_SILENT, "the node is not responding", vec![]) };
         if track.disk_before().is_some() && track.disk().is_none() && since < DISK_REPORT_TIMEOUT {
             return self.wait("diskAwaited", "waiting for the node to report which disk holds its database", numbers);
+        }
+        if track.sent.is_none() && own.state != NodeState::Leader && since < SENT_REPORT_TIMEOUT {
+            return self.wait("catchingUp", "waiting for the leader to report how much it sent to the node", numbers);
         }
         let samples = self.samples_of(track);
         let newest = samples.first();
