@@ -140,6 +140,7 @@
         for (var key in more) { fields[key] = more[key]; }
         return obj(fields);
     }
+    var lowPriorityLeader = def(obj({ node: str, priority: i32, preferred: str, preferredPriority: i32, resignUrl: str }));
     function end(more) {
         var fields = {
             seconds: num, elections: u32, notRunning: list(str),
@@ -224,8 +225,8 @@
             gate: def(one("freeze", "checks", "hooksMissing", "writeGap", "whileOut", "capacity", "beforeNode", "afterNode", "restart",
                 "groupSuspension", "groupLifted", "groupResume", "dataLoss"))
         }),
-        UpdateCompleted: end({}), UpdateFailed: end({ code: str, remedy: str }),
-        UpdateCancelled: end({ by: opt(str), why: opt(str) }), UpdateSuperseded: end({ supersededBy: uuid })
+        UpdateCompleted: end({ lowPriorityLeader: lowPriorityLeader }), UpdateFailed: end({ code: str, remedy: str, lowPriorityLeader: lowPriorityLeader }),
+        UpdateCancelled: end({ by: opt(str), why: opt(str), lowPriorityLeader: lowPriorityLeader }), UpdateSuperseded: end({ supersededBy: uuid })
     };
     // Facts that do not change the lifecycle of a node.
     var ADDED = {
@@ -237,6 +238,8 @@
         GroupResumed: obj({ group: str, outcome: outcome, processes: list(str), reason: opt(str) }),
         GroupSuspensionLifted: obj({ group: str, processes: list(str) }),
         GroupLeftSuspended: obj({ group: str, node: str, processes: list(str), reason: str }),
+        MemberDown: obj({ node: str, since: time, instanceState: opt(instanceState), flapping: def(bool) }), MemberUp: obj({ node: str, until: time }),
+        QuorumLost: obj({ nodes: list(str), since: time, flapping: def(bool) }), QuorumRestored: obj({ until: time }),
         HookSkipped: obj({ node: str, hook: hook, reason: str }),
         HealthChanged: obj({ node: str, command: str, healthy: bool, reason: opt(str) }),
         RestartAwaited: obj({ node: str, process: uuid }), RestartSeen: obj({ node: str, process: uuid }),
@@ -651,7 +654,9 @@
         if (s.end) { legal(type === "CommandRefused"); answer(s, body.command.revision); return; }
         if (type === "WritesProbed") { return; }
         var waits = ["StepDelayed", "CommandRefused", "WorkerAssigned", "UpdateParked", "CapacityRequested", "CapacityReleaseRequested"];
-        if (waits.indexOf(type) < 0) { s.delayed = null; s.parked = null; }
+        var retries = ["TypeModificationRequested", "TypeModified", "InstanceStartRequested", "InstanceStartFailed"];
+        var staysParked = s.parked && s.parked.code === "instanceWillNotStart" && retries.indexOf(type) >= 0;
+        if (waits.indexOf(type) < 0) { s.delayed = null; s.parked = staysParked ? s.parked : null; }
         // Capacity for the next node is reserved only after any intentional delay has ended.
         if (type === "CapacityRequested" && !s.inHand && s.delayed && ["windowClosed", "dwelling", "frozen"].indexOf(s.delayed.reason) >= 0) { s.delayed = null; }
         if (/^Capacity/.test(type)) { return; }

@@ -25,6 +25,16 @@ groups:
             The node will not recover automatically. To see the node and the next step, run:
             esdb-rollout status --cluster {{ $labels.cluster }}
 
+      - alert: EsdbRolloutVoterDown
+        expr: max by (cluster, node) (esdb_rollout_trouble{code=~"voterDown|quorumLost"}) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.cluster }} has lost {{ with $labels.node }}{{ . }}{{ else }}its quorum{{ end }} during an update"
+          description: >-
+            The update does not start voters that it did not stop. To see the next step, run:
+            esdb-rollout status --cluster {{ $labels.cluster }}
+
       - alert: EsdbRolloutNeedsPerson
         expr: >-
           max by (cluster, node) (esdb_rollout_trouble) > 0

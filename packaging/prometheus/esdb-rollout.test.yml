@@ -75,6 +75,24 @@ tests:
               description: >-
                 To see the problem and the next step, run: esdb-rollout status --cluster waits
 
+  - name: a voter goes down while an update is paused
+    interval: 1m
+    input_series:
+      - series: esdb_rollout_updates{cluster="prod", state="paused"}
+        values: 1x5
+      - series: esdb_rollout_trouble{cluster="prod", node="esdb-2", code="voterDown"}
+        values: 1x5
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: EsdbRolloutVoterDown
+        exp_alerts:
+          - exp_labels: {severity: critical, cluster: prod, node: esdb-2}
+            exp_annotations:
+              summary: prod has lost esdb-2 during an update
+              description: >-
+                The update does not start voters that it did not stop. To see the next step, run:
+                esdb-rollout status --cluster prod
+
   - name: no worker is running or reading the event store
     interval: 1m
     input_series:

@@ -20,6 +20,32 @@ pub async fn admissions(log: &dyn EventLog, cluster: &ClusterName) -> Result<Adm
         .map_err(|e| Failure::from(e).during(format!("reading the updates of {cluster}")))
 }
 
+/// Like [`admissions`], but reads only as much as is needed for the active update and this many of the latest.
+pub(crate) async fn recent_admissions(
+    log: &dyn EventLog,
+    cluster: &ClusterName,
+    updates: usize,
+) -> Result<Admissions, Failure> {
+    let read = read_recent_admissions(log, cluster, updates).await;
+    read.map_err(|e| Failure::from(e).during(format!("reading the updates of {cluster}")))
+}
+
+pub(crate) async fn read_recent_admissions(
+    log: &dyn EventLog,
+    cluster: &ClusterName,
+    updates: usize,
+) -> Result<Admissions, ReadError> {
+    let stream = cluster.admission_stream();
+    let Some(last) = log.read_last(&stream).await? else { return Ok(Admissions::default()) };
+    // An update has an admission and a release. With other events in between, the whole stream is read.
+    let from = Revision(last.revision.0.saturating_sub((updates as u64).saturating_mul(2)));
+    let recent = Admissions::fold(&read_all(log, &stream, from).await?);
+    if from == Revision(0) || recent.ever.len() >= updates.max(1) {
+        return Ok(recent);
+    }
+    Ok(Admissions::fold(&read_all(log, &stream, Revision(0)).await?))
+}
+
 /// Reads a cluster's admissions while the event store has no leader, from the node with the longest copy.
 pub(crate) async fn admissions_without_leader(log: &dyn EventLog, cluster: &ClusterName) -> Admissions {
     let copies = log.read_everywhere(&cluster.admission_stream()).await;
@@ -115,7 +141,7 @@ pub(crate) async fn supersede_status(
 ) -> Result<Option<SupersedeStatus>, Failure> {
     let waits = state.holder.is_none() && state.end.is_none();
     let Some(request) = state.request.as_ref().filter(|r| waits && r.supersedes.is_some()) else { return Ok(None) };
-    let active = match admissions(log, &request.cluster).await?.active.filter(|active| *active != update) {
+    let active = match recent_admissions(log, &request.cluster, 1).await?.active.filter(|active| *active != update) {
         // The stream of the active update may have been deleted.
         Some(active) => Some(Tracked::read_if_any(log, clock, active).await?),
         None => None,

@@ -12,6 +12,7 @@ pub(crate) mod follow_up;
 pub(crate) mod freeze;
 pub(crate) mod names;
 pub(crate) mod plan;
+pub(crate) mod poll;
 pub(crate) mod request;
 pub(crate) mod sizes;
 pub(crate) mod start;

@@ -5,8 +5,10 @@ use futures::{Stream, StreamExt};
 use crate::aggregate::History;
 use crate::app::Warn;
 use crate::app::failure::Failure;
+use crate::domain::availability::ClusterPoll;
 use crate::domain::ids::{ClusterName, UpdateId};
 use crate::ports::{Clock, EventLog, ReadError};
+use crate::update::event::PlannedMember;
 use crate::update::state::State;
 use crate::views::progress::Progress;
 use crate::views::trouble::{Account, Heard};
@@ -67,6 +69,16 @@ impl Tracked {
     /// Builds the current status. `heard` holds observations from outside the update's stream, such as heartbeats.
     pub fn account(&self, heard: &Heard, clock: &dyn Clock) -> Account {
         Account::in_history(self.update, &self.history, heard, clock.wall())
+    }
+
+    /// Like [`Self::account`], with a poll of the cluster. The update must be the cluster's latest.
+    pub fn account_with(&self, heard: &Heard, poll: Option<&ClusterPoll>, clock: &dyn Clock) -> Account {
+        self.account(&heard.clone().with_poll(self.state(), poll), clock)
+    }
+
+    /// The planned members.
+    pub fn members(&self) -> &[PlannedMember] {
+        self.state().plan.as_ref().map_or(&[], |plan| &plan.members)
     }
 }
 

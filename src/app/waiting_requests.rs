@@ -18,6 +18,9 @@ use crate::lease::HEARTBEAT_EVERY;
 use crate::ports::{Clock, EventLog, Feed, ReadError, StartFrom};
 use crate::update::event::Reason;
 use crate::update::state::State;
+use crate::views::notice::Notice;
+use crate::views::trouble::Heard;
+use crate::views::update_notices::queued;
 use crate::views::why::Why;
 use crate::worker::checkpoint;
 
@@ -234,6 +237,9 @@ pub(crate) async fn unassigned_requests(
                 // Only the first event of a stream is a request.
                 let update = UpdateId::from_stream(&event.stream).filter(|_| event.revision == Revision(0));
                 requested.extend(update);
+                if event.event_type == "WorkerAssigned" || can_end_unassigned(&event.event_type) {
+                    requested.retain(|update| update.stream() != event.stream);
+                }
                 if requested.len() > MAX_WAITING {
                     requested.remove(0);
                 }
@@ -266,6 +272,35 @@ pub(crate) async fn unassigned_requests(
     Ok(found)
 }
 
+/// The notices about these unassigned requests, except those that were withdrawn.
+pub(crate) fn queued_notices(unassigned: &[Tracked], clock: &dyn Clock) -> Vec<Notice> {
+    let waiting = unassigned.iter().filter(|request| request.state().cancelled.is_none());
+    let notice =
+        |request: &Tracked| queued(&request.account(&Heard::default(), clock).progress, &request.history, clock.wall());
+    waiting.map(notice).collect()
+}
+
+/// The notices about a cluster's waiting requests, for a command that has another purpose. It reports an unreadable
+/// event store itself.
+pub(crate) async fn queued_requests(
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+    cluster: &ClusterName,
+    warn: Warn,
+) -> Vec<Notice> {
+    if let Err(error) = log.end_of_log().await {
+        tracing::debug!(%error, "cannot search for {WAITING}");
+        return Vec::new();
+    }
+    match unassigned_requests(log, clock, std::slice::from_ref(cluster), warn).await {
+        Ok(unassigned) => queued_notices(&unassigned, clock),
+        Err(error) => {
+            warn(&format!("{WAITING} may be missing: {error}"));
+            Vec::new()
+        }
+    }
+}
+
 /// Returns whether `init` has been run on the event store, and warns if not. Returns `true` if the read fails.
 pub(crate) async fn is_initialized(log: &dyn EventLog, warn: Warn) -> bool {
     match checkpoint(log).await {
@@ -289,6 +324,12 @@ pub(crate) async fn why_ignored(log: &dyn EventLog, update: UpdateId, state: &St
         return Ok(None);
     }
     let why = |code: &str, detail: &str, remedy: &str| Ok(Some(Why::new(code, detail).remedy(remedy)));
+    if state.cancelled.is_some() {
+        return Ok(Some(Why::new(
+            "cancelling",
+            "the request was cancelled before a worker picked it up, and will never run",
+        )));
+    }
     let checkpoint = match checkpoint(log).await {
         Ok((_, checkpoint)) => checkpoint,
         Err(error @ (ReadError::Denied { .. } | ReadError::Refused { .. })) => {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 
-use crate::aggregate::{Operation, Update};
+use crate::aggregate::{Activity, Operation, Update};
 use crate::app::append::{already_ended, append_command, review_failures};
 use crate::app::failure::Failure;
 use crate::app::follow_up::{FollowUp, irreversibility_notice, rollback_request_in_window};
@@ -446,7 +446,7 @@ fn confirmation(update: UpdateId, folded: &Update, command: &Event) -> String {
 
 /// Describes when a cancelled update ends. The worker never interrupts a running command.
 fn when_cancelled(update: &Update) -> String {
-    let current = update.state().in_hand.as_ref().filter(|current| current.has_a_task());
+    let current = update.current_node().filter(|current| current.activity == Activity::Task);
     match (&update.spec().operation, current) {
         (Operation::Run(run), Some(current)) => {
             format!("once command `{}` has finished on {} and every node is running", run.command, current.node)

@@ -20,6 +20,7 @@ use crate::lease::HEARTBEAT_EVERY;
 use crate::ports::{Clock, EventLog, ReadError};
 use crate::update::event::NodeResult;
 use crate::update::state::Holder;
+use crate::views::notice::Severity;
 use crate::views::plain;
 use crate::views::timeline::Line;
 use crate::views::trouble::{Account, Heard, STORE_AWAY, Trouble};
@@ -213,7 +214,7 @@ impl Follower {
         if let Some(message) = self.monitor.status_change(&account, self.tracked.state().holder.as_ref()) {
             self.display.note(&message);
         }
-        self.display.account(&account);
+        self.display.account(&account, clock.wall());
     }
 }
 
@@ -409,12 +410,15 @@ impl UpdateDisplay {
         }
     }
 
-    fn account(&mut self, Account { progress, trouble, .. }: &Account) {
+    fn account(&mut self, Account { progress, trouble, status, .. }: &Account, now: jiff::Timestamp) {
         let Self::Live { area, headline, waiting, nodes } = self else { return };
         headline.set_message(progress.headline());
         let waits = trouble.as_ref().map(Trouble::line).or_else(|| progress.waiting.as_ref().map(Why::line));
         let failure = progress.task_failure.iter().map(|failure| failure.message.clone());
-        let warnings = progress.warnings.iter().map(|warning| format!("WARNING: {}", warning.message));
+        let shown = trouble.as_ref().map(|trouble| &trouble.key);
+        let warnings =
+            status.notices.iter().filter(|notice| notice.severity != Severity::Info && Some(&notice.key) != shown);
+        let warnings = warnings.map(|notice| notice.advice(now));
         let lines: Vec<String> = failure.chain(waits).chain(warnings).map(|line| plain(&line)).collect();
         waiting.set_message(lines.join("\n  "));
         waiting.tick();

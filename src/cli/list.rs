@@ -3,7 +3,7 @@
 use clap::Args;
 use futures::StreamExt;
 
-use crate::app::admissions::supersede_wait;
+use crate::app::admissions::{read_recent_admissions, supersede_wait};
 use crate::app::tracked::{Tracked, read_many, skip_unreadable};
 use crate::app::waiting_requests::{rejected_requests, unassigned_requests};
 pub use crate::cli::compat::entry_points::{UpdateStates, run_list as run};
@@ -13,7 +13,7 @@ use crate::cli::heard::{note_scheduled_events, of_workers};
 use crate::cli::{Output, cluster_named, note, print};
 use crate::codec::Admissions;
 use crate::config::Config;
-use crate::domain::ids::{ClusterName, Revision};
+use crate::domain::ids::ClusterName;
 use crate::domain::words::count;
 use crate::exit::Exit;
 use crate::ports::{Clock, EventLog, ReadError};
@@ -21,7 +21,7 @@ use crate::update::state::State;
 use crate::views::overview::Overview;
 use crate::views::trouble::{Account, Heard, Trouble};
 use crate::views::{columns, plain, short_seconds};
-use crate::worker::{heir, read_all};
+use crate::worker::heir;
 
 /// Options of `list`.
 #[derive(Args, Debug)]
@@ -132,8 +132,8 @@ impl UpdateList {
         log: &dyn EventLog,
         clock: &dyn Clock,
     ) -> Result<(), Failure> {
-        let Admissions { active, ever, .. } = match read_all(log, &cluster.admission_stream(), Revision(0)).await {
-            Ok(events) => Admissions::fold(&events),
+        let Admissions { active, ever, .. } = match read_recent_admissions(log, cluster, limit).await {
+            Ok(admissions) => admissions,
             Err(error) => return self.skip(error, format!("the updates of {cluster}")),
         };
         let superseding = match active {

@@ -6,7 +6,7 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches};
 use uuid::Uuid;
 
-use crate::app::admissions::admissions;
+use crate::app::admissions::{admissions, recent_admissions};
 use crate::app::tracked::Tracked;
 use crate::app::waiting_requests::{recent_updates, unassigned_requests};
 #[cfg(any(test, all(feature = "esdb", feature = "ec2")))]
@@ -191,7 +191,7 @@ impl ShortId {
             }
             ShortId::TheOnly => {
                 for cluster in clusters {
-                    ids.extend(admissions(log, cluster).await?.active);
+                    ids.extend(recent_admissions(log, cluster, 1).await?.active);
                 }
                 let mut found = read_each(ids.clone(), log, clock).await?;
                 let unassigned = unassigned_requests(log, clock, clusters, note).await?;
@@ -209,8 +209,7 @@ impl ShortId {
     }
 }
 
-/// Returns each cluster's default update: its active update, its newest unassigned request or its last admitted update,
-/// in that order. A cluster without updates has no entry.
+/// Returns each cluster's default update. A cluster without updates has no entry.
 pub(super) async fn default_updates(
     clusters: &[ClusterName],
     log: &dyn EventLog,
@@ -218,7 +217,7 @@ pub(super) async fn default_updates(
 ) -> Result<Vec<UpdateId>, Failure> {
     let (mut updates, mut idle) = (Vec::new(), Vec::new());
     for cluster in clusters {
-        match admissions(log, cluster).await?.active {
+        match recent_admissions(log, cluster, 1).await?.active {
             Some(active) => updates.push(active),
             None => idle.push(cluster.clone()),
         }
@@ -228,12 +227,25 @@ pub(super) async fn default_updates(
     }
     let unassigned = unassigned_requests(log, clock, &idle, note).await?;
     for cluster in &idle {
-        // Read the admissions again: a worker may have admitted a request while the log was being searched.
-        let admitted = admissions(log, cluster).await?;
-        let request = unassigned.iter().rfind(|request| request.is_for(cluster)).map(|request| request.update);
-        updates.extend(admitted.active.or(request).or(admitted.ever.last().copied()));
+        updates.extend(default_update(cluster, &unassigned, log).await?);
     }
     Ok(updates)
+}
+
+/// A cluster's active update, its newest waiting request, its last admitted update or its newest withdrawn request, in
+/// that order. `unassigned` must be read first, because a worker may admit a request while the log is searched.
+pub(super) async fn default_update(
+    cluster: &ClusterName,
+    unassigned: &[Tracked],
+    log: &dyn EventLog,
+) -> Result<Option<UpdateId>, Failure> {
+    let admitted = recent_admissions(log, cluster, 1).await?;
+    let request = |is_withdrawn: bool| {
+        let is_wanted =
+            |request: &&Tracked| request.is_for(cluster) && request.state().cancelled.is_some() == is_withdrawn;
+        unassigned.iter().rfind(is_wanted).map(|request| request.update)
+    };
+    Ok(admitted.active.or(request(false)).or(admitted.ever.last().copied()).or(request(true)))
 }
 
 async fn read_each(

@@ -12,6 +12,7 @@ use crate::app::plan::make_plan;
 use crate::app::request::Submission;
 use crate::app::sizes;
 use crate::app::validation::KnownCommands;
+use crate::app::waiting_requests::queued_requests;
 pub use crate::cli::compat::entry_points::{run_plan as run, run_plan_among as run_among};
 use crate::cli::failure::ignore_broken_pipe;
 use crate::cli::request::{FROM_HELP, RequestArgs};
@@ -123,7 +124,8 @@ pub(crate) async fn show(
     let no_worker = async { if standing_worker { unattended(log, &*clock, &request.cluster).await } else { None } };
     let planning =
         std::pin::pin!(make_plan(&submission, &spec, &commands, (cluster, neighbours), log, &clock, no_worker));
-    let (plan, sizes) = with_progress(planning, &request.cluster).await;
+    let ((plan, sizes), ()) =
+        tokio::join!(with_progress(planning, &request.cluster), note_queued(&request.cluster, log, &*clock));
     let view = plan.view();
     let text = match args.output {
         Output::Table => {
@@ -143,6 +145,11 @@ pub(crate) async fn show(
         "readyWithWarnings" if !args.strict => Exit::Completed,
         _ => Exit::Refused,
     })
+}
+
+/// Warns of the cluster's waiting requests, which would run besides the planned update.
+pub(super) async fn note_queued(cluster: &ClusterName, log: &dyn EventLog, clock: &dyn Clock) {
+    queued_requests(log, clock, cluster, note).await.iter().for_each(|notice| note(&notice.advice(clock.wall())));
 }
 
 /// Formats a plan with the nodes' sizes and the start time.

@@ -1,21 +1,44 @@
-//! `status`: prints the current status of an update.
+//! `status`: prints the state of a cluster as it is now, and then the status of an update.
 
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
 use clap::{Args, ValueEnum};
+use tokio::time::timeout;
 
-use crate::app::admissions::admissions_without_leader;
+use crate::aggregate::History;
+use crate::app::admissions::{admissions_without_leader, recent_admissions};
+use crate::app::poll::ClusterPoller;
+use crate::app::tracked::Tracked;
+use crate::app::waiting_requests::{queued_notices, unassigned_requests};
 use crate::cli::failure::{Failure, ignore_broken_pipe};
 use crate::cli::follow::show_account;
 use crate::cli::freeze::ActiveFreezes;
-use crate::cli::heard::{note_scheduled_events, observe};
-use crate::cli::named::default_updates;
+use crate::cli::heard::{ObservedUpdate, note_scheduled_events, observe, of_worker};
+use crate::cli::named::default_update;
 use crate::cli::watch::JSON_HELP;
 use crate::cli::{Output, cluster_or_only, note, print, update_id};
-use crate::config::Config;
-use crate::domain::ids::UpdateId;
+use crate::config::{Cluster, Config};
+use crate::domain::availability::ClusterPoll;
+use crate::domain::ids::{ClusterName, UpdateId};
 use crate::exit::{self, Exit};
-use crate::ports::{Clock, EventLog};
+use crate::ports::{Clock, ClusterAdmin, EventLog, Fleet};
+use crate::update::event::PlannedMember;
 use crate::update::state::FROZEN;
 use crate::views::article::status_document;
+use crate::views::notice::Notice;
+use crate::views::status::Status;
+use crate::views::trouble::Account;
+
+/// The time limit for asking the nodes and EC2.
+const POLL_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// If the event store has not responded by then, the cluster's state is shown in advance.
+const SLOW_STORE: Duration = Duration::from_secs(1);
+
+/// How many updates are searched for the latest plan, which has the names and instances of the nodes.
+const RECENT_UPDATES: usize = 4;
 
 /// The output format of `status`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
@@ -32,6 +55,9 @@ pub enum StatusOutput {
 /// Options of `status`.
 #[derive(Args, Debug)]
 #[command(after_help = format!("\
+The first lines show the cluster as it is now, and the next command. They come from the nodes, and from EC2 if a node is
+silent. Requests that wait for a worker are listed unless you give an ID.
+
 {JSON_HELP}
 While the cluster is frozen, the object also has frozen {{until, by, why}}.
 
@@ -61,11 +87,50 @@ pub struct StatusArgs {
     pub exit_code: bool,
 }
 
-/// Prints the status of an update.
+/// Creates the clients with which a configured cluster is polled.
+#[async_trait]
+pub(super) trait ClusterClients: Sync {
+    fn admin(&self, name: &ClusterName, cluster: &Cluster) -> Result<Arc<dyn ClusterAdmin>, Failure>;
+
+    /// `None` if EC2 cannot be asked without a prompt.
+    async fn fleet(&self, cluster: &Cluster) -> Option<Box<dyn Fleet>>;
+}
+
+/// Prints the status of an update, from the event store alone.
 pub async fn run(args: StatusArgs, config: &Config, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
-    let observed = observe(log, clock, config, select_update(&args, config, log, clock).await?).await?;
-    let state = observed.tracked.state();
-    let account = observed.account(clock);
+    execute(args, config, None, log, clock).await
+}
+
+pub(super) async fn execute(
+    args: StatusArgs,
+    config: &Config,
+    clients: Option<&dyn ClusterClients>,
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+) -> Result<Exit, Failure> {
+    let sources = Sources { config, clients: clients.filter(|_| args.output != StatusOutput::Article), log, clock };
+    let named = cluster_or_only(args.cluster.as_deref(), config);
+    let (named, selection) = match args.id {
+        Some(id) => (named.ok(), Selection::Id(id)),
+        None => named.map(|name| (Some(name.clone()), Selection::DefaultOf(name)))?,
+    };
+    let mut queued = Vec::new();
+    let read = tokio::select! {
+        read = sources.read(&selection, &mut queued) => read,
+        never = sources.show_in_advance(named.as_ref()) => match never {},
+    };
+    let observed = match read {
+        Ok(observed) => observed,
+        Err(failure) => {
+            // An unknown id says nothing about which cluster was meant.
+            if let Some(name) = named.filter(|_| args.id.is_none() || failure.exit() == Exit::Unreachable) {
+                sources.show_cluster(&name, args.output).await?;
+            }
+            return Err(failure);
+        }
+    };
+    let (state, mut account) = (observed.tracked.state(), sources.account(&observed).await);
+    account.status.add(queued);
     // The cluster's other streams can be read only from a leader.
     let cluster = state.request.as_ref().filter(|_| observed.is_led).map(|request| &request.cluster);
     match args.output {
@@ -91,31 +156,138 @@ pub async fn run(args: StatusArgs, config: &Config, log: &dyn EventLog, clock: &
     Ok(if args.exit_code { Exit::of(state).unwrap_or(Exit::Other) } else { Exit::Completed })
 }
 
-/// Returns the given id, or else the cluster's default update.
-async fn select_update(
-    args: &StatusArgs,
-    config: &Config,
-    log: &dyn EventLog,
-    clock: &dyn Clock,
-) -> Result<UpdateId, Failure> {
-    if let Some(id) = args.id {
-        return Ok(id);
+/// Which update to show.
+enum Selection {
+    Id(UpdateId),
+    DefaultOf(ClusterName),
+}
+
+struct Sources<'a> {
+    config: &'a Config,
+    clients: Option<&'a dyn ClusterClients>,
+    log: &'a dyn EventLog,
+    clock: &'a dyn Clock,
+}
+
+impl Sources<'_> {
+    /// Reads the update, and adds the notices about the cluster's waiting requests to `queued`.
+    async fn read(&self, selection: &Selection, queued: &mut Vec<Notice>) -> Result<ObservedUpdate, Failure> {
+        let Self { config, log, clock, .. } = *self;
+        let cluster = match selection {
+            Selection::Id(id) => return observe(log, clock, config, *id).await,
+            Selection::DefaultOf(cluster) => cluster,
+        };
+        let search = async {
+            let unassigned = unassigned_requests(log, clock, std::slice::from_ref(cluster), note).await?;
+            queued.extend(queued_notices(&unassigned, clock));
+            default_update(cluster, &unassigned, log).await
+        };
+        let update = match search.await {
+            Err(failure) if failure.exit() == Exit::Unreachable => {
+                let admissions = admissions_without_leader(log, cluster).await;
+                Some(admissions.active.or(admissions.ever.last().copied()).ok_or(failure)?)
+            }
+            found => found?,
+        };
+        let Some(update) = update else {
+            ActiveFreezes::read([cluster], log, clock).await.lines(clock.wall()).for_each(|line| note(&line));
+            return Err(Failure::other(anyhow::anyhow!(
+                "cluster {cluster} has no updates in this event store; check the cluster name and the event store, or \
+                 start an update with `esdb-rollout apply` (or `start`, if a standing worker runs)"
+            )));
+        };
+        observe(log, clock, config, update).await
     }
-    let cluster = cluster_or_only(args.cluster.as_deref(), config)?;
-    let mut found = match default_updates(std::slice::from_ref(&cluster), log, clock).await {
-        Err(failure) if failure.exit() == Exit::Unreachable => {
-            let admissions = admissions_without_leader(log, &cluster).await;
-            return admissions.active.or(admissions.ever.last().copied()).ok_or(failure);
+
+    /// Prints the cluster's headline if it has no leader, because the event store may then take long to respond.
+    async fn show_in_advance(&self, cluster: Option<&ClusterName>) -> std::convert::Infallible {
+        tokio::time::sleep(SLOW_STORE).await;
+        if let Some((name, Ok(mut poller))) = cluster.and_then(|name| Some((name, self.poller(name)?))) {
+            let status =
+                Status::of(name, Some(poller.poll(&[], self.clock).await), &History::default(), self.clock.wall());
+            if let Some(headline) = status.headline.filter(|_| status.leader.is_none()) {
+                note(&format!("{headline}; waiting for the event store"));
+            }
         }
-        found => found?,
-    };
-    if found.is_empty() {
-        ActiveFreezes::read([&cluster], log, clock).await.lines(clock.wall()).for_each(|line| note(&line));
+        std::future::pending().await
     }
-    found.pop().ok_or_else(|| {
-        Failure::other(anyhow::anyhow!(
-            "cluster {cluster} has no updates in this event store; check the cluster name and the event store, or \
-             start an update with `esdb-rollout apply` (or `start`, if a standing worker runs)"
-        ))
-    })
+
+    /// Prints the state of a cluster for which no update can be shown.
+    async fn show_cluster(&self, name: &ClusterName, output: StatusOutput) -> Result<(), Failure> {
+        let Some(poll) = self.poll(name, &[]).await else { return Ok(()) };
+        let status = Status::of(name, Some(&poll), &History::default(), self.clock.wall());
+        ignore_broken_pipe(print(&match output {
+            StatusOutput::Json => {
+                serde_json::to_string(&ClusterOnly { cluster: name, status }).map_err(Failure::other)?
+            }
+            _ if poll.has_a_response() => format!("{status}{}", status.table()),
+            _ => status.to_string(),
+        }))
+    }
+
+    /// The update's status, after the state of its cluster. Only the cluster's latest plan explains that state.
+    async fn account(&self, observed: &ObservedUpdate) -> Account {
+        let (ObservedUpdate { tracked, heard, .. }, clock) = (observed, self.clock);
+        let request = tracked.state().request.as_ref().filter(|_| self.clients.is_some());
+        let Some(cluster) = request.map(|request| &request.cluster) else { return observed.account(clock) };
+        let Some(latest) = self.other_latest_plan(cluster, observed).await else {
+            return tracked.account_with(heard, self.poll(cluster, tracked.members()).await.as_ref(), clock);
+        };
+        let (poll, heard) =
+            tokio::join!(self.poll(cluster, latest.members()), of_worker(self.log, clock, latest.state()));
+        let mut account = observed.account(clock);
+        account.set_cluster(latest.account_with(&heard, poll.as_ref(), clock).status);
+        account
+    }
+
+    /// The cluster's latest planned update, unless it is the one that is shown or cannot be read.
+    async fn other_latest_plan(&self, cluster: &ClusterName, shown: &ObservedUpdate) -> Option<Tracked> {
+        let state = shown.tracked.state();
+        if !shown.is_led || state.plan.is_some() && state.end.is_none() {
+            return None;
+        }
+        let unreadable = |error: &Failure| tracing::debug!(%error, "cannot read the cluster's latest update");
+        let admitted = recent_admissions(self.log, cluster, RECENT_UPDATES).await.inspect_err(unreadable).ok()?;
+        for update in admitted.ever.into_iter().rev() {
+            if update == shown.tracked.update && state.plan.is_some() {
+                return None;
+            }
+            let tracked = Tracked::read_if_any(self.log, self.clock, update).await.inspect_err(unreadable).ok()?;
+            if tracked.state().plan.is_some() {
+                return Some(tracked);
+            }
+        }
+        None
+    }
+
+    /// `None` if the cluster is not configured on this machine.
+    fn poller(&self, name: &ClusterName) -> Option<Result<ClusterPoller, Failure>> {
+        let cluster = self.config.clusters.get(name)?;
+        Some(self.clients?.admin(name, cluster).map(|admin| ClusterPoller::new(cluster, admin)))
+    }
+
+    /// Asks the nodes, and EC2 about those that are silent.
+    async fn poll(&self, name: &ClusterName, planned: &[PlannedMember]) -> Option<ClusterPoll> {
+        let deadline = self.clock.now().after(POLL_TIMEOUT);
+        let mut poller =
+            self.poller(name)?.inspect_err(|error| note(&format!("cannot ask the nodes of {name}: {error}"))).ok()?;
+        if poller.poll(planned, self.clock).await.nodes.iter().any(|node| node.state.is_none()) {
+            let describe = async {
+                let fleet = self.clients?.fleet(self.config.clusters.get(name)?).await?;
+                poller.describe_silent(planned, &*fleet).await.err()
+            };
+            if let result @ (Err(_) | Ok(Some(_))) = timeout(deadline.since(self.clock.now()), describe).await {
+                tracing::debug!(?result, "cannot describe the instances of silent nodes");
+            }
+        }
+        Some(poller.latest().clone())
+    }
+}
+
+/// The JSON output if no update can be shown.
+#[derive(serde::Serialize)]
+struct ClusterOnly<'a> {
+    cluster: &'a ClusterName,
+    #[serde(flatten)]
+    status: Status,
 }

@@ -27,7 +27,7 @@ use crate::ec2::{AwsConfig, CredentialsExpiry, Ec2Fleet, OwnMachine, own_machine
 use crate::esdb::{AdminConfig, Credentials, EventStoreLog, HttpAdmin, Projections, StoreConfig};
 use crate::exit::Exit;
 use crate::notify::{Notifier, addressees, look_out_for_aws};
-use crate::ports::{CallClass, EventLog, FleetError, SystemClock};
+use crate::ports::{CallClass, ClusterAdmin, EventLog, Fleet, FleetError, SystemClock};
 use crate::runner::Configured;
 use crate::serve::ServeArgs;
 use crate::update::limits::FIRST_ANSWER_TIMEOUT;
@@ -79,7 +79,7 @@ pub(super) async fn execute(CommandLine { global, mut command, short_id }: Comma
             start::execute(args, &operation, &settings, log().await?, &clock).await
         }
         CliCommand::Apply(args) => run_apply(&args, &settings, clock).await,
-        CliCommand::Status(args) => status::run(args, config, log().await?, &clock).await,
+        CliCommand::Status(args) => status::execute(args, config, Some(&settings), log().await?, &clock).await,
         CliCommand::Watch(args) => watch::run(args, log().await?, &clock).await,
         CliCommand::History(args) => history::run(args, log().await?, &clock).await,
         CliCommand::List(args) => list::execute(args, config, log().await?, &clock).await,
@@ -162,7 +162,7 @@ async fn run_worker(
     let (end, ending) = tokio::sync::watch::channel(false);
     let notifier = notifier(settings.notify.clone(), &worker)?;
     tokio::spawn(look_out_for_aws(worker.clone(), notifier.addressees.clone()));
-    let notifying = tokio::spawn(notifier.run(ending));
+    let notifying = tokio::spawn(notifier.run_with(worker.clusters.clone(), ending));
     let ended = worker::execute(args, worker, commands).await;
     end.send_replace(true);
     if let Ok(Exit::Completed) = ended {
@@ -200,7 +200,8 @@ async fn run_apply(args: &apply::ApplyArgs, settings: &Settings, clock: SystemCl
         let notifier = Notifier { writer: worker.writer.clone(), clusters: vec![cluster.clone()], ..template.clone() };
         let (end, ending) = tokio::sync::watch::channel(false);
         // Dropping the previous sender ends the notifier of the previous worker.
-        *current.lock().unwrap_or_else(PoisonError::into_inner) = Some((end, tokio::spawn(notifier.run(ending))));
+        *current.lock().unwrap_or_else(PoisonError::into_inner) =
+            Some((end, tokio::spawn(notifier.run_with(worker.clusters.clone(), ending))));
     });
     let ended = apply::run(args, config, &foreground).await;
     let notifying = notifying.lock().unwrap_or_else(PoisonError::into_inner).take();
@@ -410,10 +411,29 @@ pub(super) fn neighbours(config: &Config, of: &ClusterName) -> Neighbours {
     others.map(|(name, cluster)| (name.clone(), addresses(cluster))).collect()
 }
 
-pub(super) fn handle(cluster: &Cluster, cluster_dns: Option<&str>, fleet: Ec2Fleet) -> Result<ClusterHandle, Failure> {
+fn admin(cluster: &Cluster, cluster_dns: Option<&str>) -> Result<HttpAdmin, Failure> {
     let credentials = credentials(cluster.login.as_ref())?;
     let config = AdminConfig { tls: cluster.tls, ca_file: cluster.ca_file.clone(), credentials };
-    let admin = HttpAdmin::with_cluster_dns(config, cluster_dns).map_err(Failure::usage)?;
+    HttpAdmin::with_cluster_dns(config, cluster_dns).map_err(Failure::usage)
+}
+
+#[async_trait::async_trait]
+impl status::ClusterClients for Settings {
+    fn admin(&self, name: &ClusterName, cluster: &Cluster) -> Result<Arc<dyn ClusterAdmin>, Failure> {
+        Ok(Arc::new(admin(cluster, self.cluster_dns(name))?))
+    }
+
+    async fn fleet(&self, cluster: &Cluster) -> Option<Box<dyn Fleet>> {
+        if crate::ec2::may_prompt(&aws_settings(cluster)).await {
+            return None;
+        }
+        let fleet = fleet(cluster).await.inspect_err(|error| tracing::debug!(%error, "cannot create the EC2 client"));
+        Some(Box::new(fleet.ok()?))
+    }
+}
+
+pub(super) fn handle(cluster: &Cluster, cluster_dns: Option<&str>, fleet: Ec2Fleet) -> Result<ClusterHandle, Failure> {
+    let admin = admin(cluster, cluster_dns)?;
     let map = |(name, node): (&_, &crate::config::Node)| {
         let (instance, address) = (node.instance.clone(), node.address.clone());
         (Clone::clone(name), NodeMapping { instance, address, address_translated: node.address_translated })

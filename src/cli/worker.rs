@@ -7,6 +7,7 @@ use clap::{Args, ValueEnum};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
+use crate::aggregate::Activity;
 use crate::app::admissions::admissions;
 pub use crate::cli::compat::entry_points::{run_worker as run, run_worker_with as run_with};
 use crate::cli::failure::Failure;
@@ -244,7 +245,7 @@ impl ShutdownReporter {
                 let (update, state) = (history.update(), history.state());
                 let is_only_unreached = state.parked.as_ref().is_some_and(|parked| parked.code == NODE_NOT_REACHED);
                 if let (Some(holder), Some(current)) = (&state.holder, &state.in_hand)
-                    && (current.step.out_of_service() || update.awaited_restart().is_some())
+                    && (Activity::of(current).is_under_way() || update.awaited_restart().is_some())
                     && !is_only_unreached
                 {
                     let step = match update.spec().operation.task_name() {

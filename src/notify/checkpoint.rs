@@ -8,12 +8,9 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::snapshot::{Snapshot, WorkerProcess};
-use crate::aggregate::codes::GROUP_SUSPENSION_LIFTED;
 use crate::config::notify::Occasion;
 use crate::domain::ids::{Incarnation, NodeName, Revision, UpdateId, WorkerName};
-
-/// A problem that clears within this time raises no alert.
-pub(super) const ALERT_DELAY: Duration = Duration::from_secs(10);
+use crate::views::status::is_of_the_cluster;
 
 /// An update must run for this long without a problem before it is reported as recovered.
 pub(super) const RECOVERY_DELAY: Duration = Duration::from_secs(30);
@@ -159,23 +156,33 @@ impl Checkpoint {
             return Some(Due::Started);
         }
         let due = match (&snapshot.problem, &self.trouble) {
-            (Some(problem), trouble) => {
-                // If a worker crashed while sending the alert, it may not have been delivered.
-                let is_confirmed = self.sending.as_ref().is_none_or(|sending| sending.what != Due::NeedsPerson);
-                let is_sent =
-                    is_confirmed && trouble.as_ref().is_some_and(|trouble| trouble.is_delivered(&problem.key));
-                // A lifted suspension never clears by itself, and the group may be about to terminate a node.
-                let is_urgent = problem.why.code == GROUP_SUSPENSION_LIFTED;
-                (!is_sent && (is_urgent || duration >= ALERT_DELAY)).then_some(Due::NeedsPerson)
+            (Some(problem), _) => {
+                (!self.has_sent(&problem.key) && duration >= problem.delay).then_some(Due::NeedsPerson)
             }
-            (None, Some(trouble)) => {
-                let still_down = snapshot.down.iter().any(|down| trouble.down.contains(&down.node));
-                (!still_down && duration >= RECOVERY_DELAY).then_some(Due::GoesOn)
-            }
+            (None, Some(_)) => (self.is_all_clear(snapshot) && duration >= RECOVERY_DELAY).then_some(Due::GoesOn),
             (None, None) => None,
         };
         let took_over = snapshot.took_over.as_ref().map(|by| by.revision);
         due.or((took_over > self.took_over).then_some(Due::TookOver))
+    }
+
+    /// Whether the alert about a problem was delivered. If a worker crashed while sending one, it may not have been.
+    pub fn has_sent(&self, key: &str) -> bool {
+        let is_confirmed = self.sending.as_ref().is_none_or(|sending| sending.what != Due::NeedsPerson);
+        is_confirmed && self.trouble.as_ref().is_some_and(|trouble| trouble.is_delivered(key))
+    }
+
+    /// Whether no problem is left, and the nodes that were down with one are back.
+    pub fn is_all_clear(&self, snapshot: &Snapshot) -> bool {
+        let mut were_down = self.trouble.iter().flat_map(|trouble| &trouble.down);
+        snapshot.problem.is_none() && !were_down.any(|node| snapshot.down.iter().any(|down| down.node == *node))
+    }
+
+    /// The keys of the alerts about outages that are over. They are resolved even if other problems remain.
+    pub fn ended_outages<'a>(&'a self, snapshot: &'a Snapshot) -> impl Iterator<Item = &'a str> {
+        let keys = self.trouble.iter().flat_map(|trouble| &trouble.keys).map(String::as_str);
+        let outages = keys.filter(|key| key.split(' ').next().is_some_and(is_of_the_cluster));
+        outages.filter(|key| snapshot.problems().all(|problem| problem.key != *key))
     }
 
     /// The checkpoint to write before sending, which claims the message for `by`.
@@ -221,7 +228,13 @@ impl Checkpoint {
                     trouble.unsure.retain(|unsure| *unsure != problem.key);
                 }
             }
-            Due::GoesOn => (next.trouble, next.troubles_over) = (None, next.troubles_over + 1),
+            Due::GoesOn => {
+                next.troubles_over += 1;
+                if let Some(trouble) = &mut next.trouble {
+                    trouble.keys.retain(|key| self.ended_outages(snapshot).all(|ended| ended != key));
+                }
+                next.trouble.take_if(|trouble| trouble.keys.is_empty() || self.is_all_clear(snapshot));
+            }
             Due::TookOver => next.took_over = snapshot.took_over.as_ref().map(|by| by.revision),
             Due::Ended => (next.ended, next.trouble) = (true, None),
         }

@@ -10,9 +10,10 @@ use crate::domain::ids::{ClusterName, NodeName, UpdateId, WorkerName};
 use crate::domain::words::count;
 use crate::update::state::round_ms;
 use crate::views::drift::Drift;
+use crate::views::notice::{Notice, Severity};
+use crate::views::status::is_of_the_cluster;
 use crate::views::task_failure::TaskFailure;
 use crate::views::trouble::STORE_AWAY;
-use crate::views::why::Why;
 use crate::views::{plain, short_seconds};
 use crate::worker::AwsEvent;
 
@@ -24,6 +25,9 @@ const LINE_MAX: usize = 600;
 
 /// The number of lines of a failed task's output that a message's text includes.
 const OUTPUT_LINES: usize = 3;
+
+/// The most notices without an action that a message's text includes.
+const NOTES_MAX: usize = 5;
 
 /// The action for an incident management tool, which has one incident per problem.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -70,6 +74,10 @@ pub struct Message {
     /// Problems that did not stop the update.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<Warning>,
+    /// Everything that `status` reports about the cluster and the update, most urgent first.
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub notices: Vec<Notice>,
     /// What to change in infrastructure code or a launch template. Only an `ended` message has it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub drift: Option<Drift>,
@@ -120,7 +128,7 @@ struct Wording {
 impl Message {
     /// Builds the message that is due for a channel with this checkpoint.
     pub(super) fn of(due: Due, snapshot: &Snapshot, checkpoint: &Checkpoint, at: jiff::Timestamp) -> Self {
-        let Wording { subject, lines, code, found, remedy, command } = wording(due, snapshot, at);
+        let Wording { subject, lines, code, found, remedy, command } = wording(due, snapshot, checkpoint, at);
         let by = snapshot.progress.by.as_ref().map(|by| format!(", requested by {by}")).unwrap_or_default();
         let why = snapshot.progress.why.as_ref().map(|why| format!(": {why}")).unwrap_or_default();
         let worker = snapshot.progress.worker.as_ref().map(|worker| format!("; worker {worker}")).unwrap_or_default();
@@ -154,6 +162,7 @@ impl Message {
             operation: snapshot.progress.operation().cloned(),
             task_failure,
             warnings: snapshot.progress.warnings.clone(),
+            notices: snapshot.notices.clone(),
             drift: snapshot.progress.drift.clone().filter(|_| due == Due::Ended),
             verdict: snapshot.progress.verdict,
             code,
@@ -188,6 +197,7 @@ impl Message {
             operation: None,
             task_failure: None,
             warnings: Vec::new(),
+            notices: Vec::new(),
             drift: None,
             verdict: "running",
             code,
@@ -272,7 +282,8 @@ fn incidents(due: Due, snapshot: &Snapshot, checkpoint: &Checkpoint) -> (Option<
         Due::NeedsPerson => (snapshot.problem.as_ref().map(|problem| of(&problem.key)), Vec::new()),
         // Ending with an unresolved problem opens a new incident, because no worker is handling it any more.
         Due::Ended => (snapshot.final_alert_key().map(of), over()),
-        Due::GoesOn => (None, over()),
+        Due::GoesOn if checkpoint.is_all_clear(snapshot) => (None, over()),
+        Due::GoesOn => (None, checkpoint.ended_outages(snapshot).map(of).collect()),
         Due::Started | Due::TookOver => (None, Vec::new()),
     }
 }
@@ -313,7 +324,7 @@ fn down_line(down: &Down, at: jiff::Timestamp) -> String {
     }
 }
 
-fn wording(due: Due, snapshot: &Snapshot, at: jiff::Timestamp) -> Wording {
+fn wording(due: Due, snapshot: &Snapshot, checkpoint: &Checkpoint, at: jiff::Timestamp) -> Wording {
     let Snapshot { update, cluster, what, progress, .. } = snapshot;
     let status = format!("esdb-rollout status {update}");
     let down = snapshot.down.iter().map(|down| down_line(down, at));
@@ -332,27 +343,44 @@ fn wording(due: Due, snapshot: &Snapshot, at: jiff::Timestamp) -> Wording {
             informational(format!("{cluster}: {what} has started"), vec![nodes])
         }
         (Due::NeedsPerson, Some(problem)) => {
-            let subject = if snapshot.down.is_empty() && problem.why.code != STORE_AWAY {
-                format!("{cluster}: {what} needs attention: {}", problem.why.code)
-            } else {
-                format!("{cluster}: {}; {what} needs attention", problem.title)
+            let Notice { code, message, remedy, .. } = problem;
+            let is_outage = code == STORE_AWAY
+                || is_of_the_cluster(code)
+                || snapshot.down.iter().any(|down| Some(&down.node) == problem.node.as_ref());
+            let subject = match problem.title.as_ref().filter(|_| is_outage) {
+                Some(title) => format!("{cluster}: {title}; {what} needs attention"),
+                None => format!("{cluster}: {what} needs attention: {code}"),
             };
-            let Why { code, detail, remedy, .. } = &problem.why;
-            let why = format!("Cause: {code}: {detail}");
             let what_to_do = remedy.as_ref().map(|remedy| format!("What to do: {remedy}"));
             Wording {
                 subject,
-                lines: down.chain([why]).chain(what_to_do).collect(),
+                lines: down
+                    .chain([format!("Cause: {code}: {message}")])
+                    .chain(what_to_do)
+                    .chain(notes(snapshot))
+                    .collect(),
                 code: Some(code.clone()),
-                found: Some(detail.clone()),
+                found: Some(message.clone()),
                 remedy: remedy.clone(),
-                command: snapshot.command.clone(),
+                command: problem.command.clone().unwrap_or_else(|| status.clone()),
             }
         }
-        (Due::GoesOn | Due::NeedsPerson, _) => informational(
-            format!("{cluster}: {what} is running again"),
-            vec!["No further action is required.".to_owned()],
-        ),
+        (Due::GoesOn | Due::NeedsPerson, problem) => {
+            let back = |key: &str| key.split_once(' ').map_or("the quorum".to_owned(), |(_, node)| node.to_owned());
+            let back: Vec<String> = checkpoint.ended_outages(snapshot).map(back).collect();
+            let only_outages = checkpoint.trouble.as_ref().is_some_and(|trouble| trouble.keys.len() == back.len());
+            let subject = match checkpoint.is_all_clear(snapshot) && !only_outages {
+                true => format!("{cluster}: {what} is running again"),
+                false => {
+                    format!("{cluster}: {} {} back", back.join(" and "), if back.len() == 1 { "is" } else { "are" })
+                }
+            };
+            let rest = match problem {
+                Some(problem) => format!("The update still needs attention: {}: {}", problem.code, problem.message),
+                None => "No further action is required.".to_owned(),
+            };
+            informational(subject, std::iter::once(rest).chain(notes(snapshot)).collect())
+        }
         (Due::TookOver, _) => {
             let from = snapshot.took_over.as_ref().map_or("(unknown)", |by| by.from.as_str());
             let by = progress.worker.as_ref().map_or("(unknown)", |worker| worker.as_str());
@@ -367,6 +395,12 @@ fn wording(due: Due, snapshot: &Snapshot, at: jiff::Timestamp) -> Wording {
         }
         (Due::Ended, _) => ended(snapshot, down.collect(), status),
     }
+}
+
+/// The lines for the notices that need no action, such as a past outage or a suspended group.
+fn notes(snapshot: &Snapshot) -> Vec<String> {
+    let all: Vec<&Notice> = snapshot.notices.iter().filter(|notice| notice.severity == Severity::Info).collect();
+    all[all.len().saturating_sub(NOTES_MAX)..].iter().map(|notice| format!("Note: {}.", notice.message)).collect()
 }
 
 fn ended(snapshot: &Snapshot, mut lines: Vec<String>, status: String) -> Wording {
@@ -400,6 +434,7 @@ fn ended(snapshot: &Snapshot, mut lines: Vec<String>, status: String) -> Wording
         lines.push("Restore the node first: the update has ended, so no worker will start it.".to_owned());
     }
     lines.extend(remedy.as_ref().map(|remedy| format!("What to do: {remedy}")));
+    lines.extend(notes(snapshot));
     if let Some(drift) = &progress.drift {
         lines.push(format!("Drift: {}", drift.message));
         lines.extend(drift.nodes.iter().map(ToString::to_string));

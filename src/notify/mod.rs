@@ -3,8 +3,8 @@
 //! The next notification is derived from the update's state and the channel's checkpoint, which is kept in the event
 //! store. Any worker can therefore continue after another one crashes.
 //!
-//! For each cluster, a `watcher` publishes a `snapshot` of the active update. For each channel, a `sender` compares the
-//! snapshot with the `checkpoint`, builds a `message`, and delivers it with the backoff in `retry`.
+//! For each cluster, a `watcher` reads the active update, and the `publisher` adds a poll of the nodes to make a
+//! `snapshot`. For each channel, a `sender` compares the snapshot with the `checkpoint`, builds a `message`, and delivers it with the backoff in `retry`.
 
 mod change_feed;
 mod channel_test;
@@ -16,6 +16,7 @@ mod http;
 mod liveness;
 mod message;
 mod payloads;
+mod publisher;
 mod receiver;
 mod retry;
 mod scheduled_events;
@@ -23,7 +24,7 @@ mod sender;
 mod snapshot;
 mod watcher;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -40,14 +41,16 @@ use crate::codec::Writer;
 use crate::config::notify::{self as configured, Notify, Occasion, Way};
 use crate::domain::ids::ClusterName;
 use crate::ports::{Clock, EventLog};
+use crate::worker::ClusterHandle;
 use change_feed::ChangeFeed;
 use channel_test::TestResponder;
 use checkpoint_store::CheckpointStore;
 use heartbeat::HeartbeatUrl;
 use http::{HttpReceiver, Service};
+use publisher::{ClusterView, Publisher};
 use sender::ChannelSender;
 use snapshot::WorkerProcess;
-use watcher::{ClusterView, Watcher};
+use watcher::Watcher;
 
 /// The channel name under which `notify test` reports the heartbeat URL.
 pub const HEARTBEAT: &str = "heartbeat";
@@ -113,13 +116,21 @@ pub struct Notifier {
 impl Notifier {
     /// Sends notifications until `ending` becomes true, then sends those that are still due. Each cluster and channel
     /// has its own task, so one that hangs does not block the others. A cluster's tasks are restarted after a panic.
-    pub async fn run(self, mut ending: watch::Receiver<bool>) {
+    pub async fn run(self, ending: watch::Receiver<bool>) {
+        self.run_with(Arc::default(), ending).await;
+    }
+
+    /// Like [`Self::run`], and also polls the nodes of these clusters, so that an outage is alerted without the event
+    /// store.
+    #[doc(hidden)]
+    pub async fn run_with(self, handles: Arc<BTreeMap<ClusterName, ClusterHandle>>, mut ending: watch::Receiver<bool>) {
         let changes = ChangeFeed::new();
         let mut tasks = JoinSet::new();
         for position in 0..self.clusters.len() {
             let (notifier, ending, changes) = (self.clone(), ending.clone(), changes.clone());
+            let handle = handles.get(&self.clusters[position]).cloned();
             tasks.spawn(async move {
-                while let Err(panic) = notifier.run_cluster(position, &changes, ending.clone()).await {
+                while let Err(panic) = notifier.run_cluster(position, handle.clone(), &changes, ending.clone()).await {
                     let cluster = &notifier.clusters[position];
                     tracing::error!(%cluster, error = %panic, "the notification task panicked; restarting it");
                     tokio::time::sleep(RESTART_DELAY).await;
@@ -171,6 +182,7 @@ impl Notifier {
     async fn run_cluster(
         &self,
         position: usize,
+        handle: Option<ClusterHandle>,
         changes: &ChangeFeed,
         ending: watch::Receiver<bool>,
     ) -> Result<(), JoinError> {
@@ -203,11 +215,19 @@ impl Notifier {
             clock: self.clock.clone(),
             me: self.me(),
             position: (position, self.clusters.len()),
-            view,
             changes: changes.subscribe(),
             ending,
         };
-        tasks.spawn(watcher.run());
+        let publisher = Publisher::new(cluster.clone(), self.clock.clone(), view);
+        tasks.spawn(async move {
+            match &handle {
+                Some(handle) => tokio::select! {
+                    () = watcher.run(&publisher) => {}
+                    () = publisher.poll_nodes(handle) => {}
+                },
+                None => watcher.run(&publisher).await,
+            }
+        });
         while let Some(ended) = tasks.join_next().await {
             ended?;
         }

@@ -11,20 +11,22 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-use super::checkpoint::{Checkpoint, Due};
+use super::checkpoint::{Checkpoint, Due, RECOVERY_DELAY};
 use super::checkpoint_store::CheckpointStore;
 use super::liveness::LivenessCheck;
 use super::message::Message;
+use super::publisher::{ClusterView, UpdateView};
 use super::receiver::{NotTaken, Receiver};
 use super::retry;
 use super::snapshot::{Snapshot, WorkerProcess};
-use super::watcher::{ClusterView, UpdateView};
 use crate::config::notify::Occasion;
 use crate::domain::ids::{ClusterName, UpdateId};
 use crate::domain::time::Moment;
 use crate::lease::{HEARTBEAT_EVERY, LEASE};
 use crate::ports::{AppendError, Clock, EventLog, ReadError};
-use crate::views::trouble::Heard;
+use crate::views::notice::Notice;
+use crate::views::status::{QUORUM_LOST, VOTER_DOWN};
+use crate::views::trouble::{Heard, STORE_AWAY};
 use crate::worker::read_history;
 
 /// The interval between checks for a due notification. A notification can become due without a new event.
@@ -47,6 +49,9 @@ const CLAIM_TIMEOUT: Duration = Duration::from_secs(300);
 /// An update that ended longer ago than this is not reported, unless it is the cluster's latest update and its end
 /// raises an alert.
 const MAX_REPORT_AGE: Duration = Duration::from_secs(24 * 3600);
+
+/// A channel that has missed updates is notified only about this many of the latest.
+const MAX_BACKLOG: usize = 5;
 
 /// The delivery loop for one channel and one cluster.
 pub(super) struct ChannelSender {
@@ -117,20 +122,20 @@ impl ChannelSender {
                 holder = current_holder;
                 continue;
             }
-            match seen.as_ref().and_then(|seen| Some((seen, self.due(seen)?))) {
-                Some((seen, due)) => {
+            match seen.as_ref().and_then(|seen| self.due(seen)) {
+                Some((snapshot, due)) => {
                     let now = self.clock.now();
                     let mut current = match delivery.take() {
-                        Some(delivery) if delivery.is(&seen.snapshot, due) => delivery,
+                        Some(delivery) if delivery.is(&snapshot, due) => delivery,
                         // The problem has changed, but the timers keep running because the alert is still outstanding.
                         Some(Delivery { update, due: before, since, claim_failing, liveness, .. })
-                            if (update, before) == (seen.snapshot.update, due) =>
+                            if (update, before) == (snapshot.update, due) =>
                         {
-                            Delivery { since, claim_failing, liveness, ..Delivery::new(&seen.snapshot, due, now) }
+                            Delivery { since, claim_failing, liveness, ..Delivery::new(&snapshot, due, now) }
                         }
-                        Some(_) | None => Delivery::new(&seen.snapshot, due, now),
+                        Some(_) | None => Delivery::new(&snapshot, due, now),
                     };
-                    if self.deliver(&mut current, &seen.snapshot).await {
+                    if self.deliver(&mut current, &snapshot).await {
                         continue;
                     }
                     delivery = Some(current);
@@ -150,8 +155,26 @@ impl ChannelSender {
         }
     }
 
-    fn due(&self, seen: &UpdateView) -> Option<Due> {
-        self.store.checkpoint.as_ref()?.due(&seen.snapshot, self.clock.now().since(seen.since))
+    /// The next notification, and the snapshot with the problem that it is about.
+    fn due(&self, seen: &UpdateView) -> Option<(Snapshot, Due)> {
+        let (checkpoint, now) = (self.store.checkpoint.as_ref()?, self.clock.now());
+        let lasted = |problem: &Notice| now.since(seen.since.get(&problem.key).copied().unwrap_or(now));
+        // The alert about the quorum names the voters that are down, and the event store recovers later than the quorum.
+        let is_covered = |problem: &Notice| match problem.code.as_str() {
+            VOTER_DOWN => seen.snapshot.problems().any(|other| other.code == QUORUM_LOST),
+            STORE_AWAY => checkpoint.has_sent(QUORUM_LOST),
+            _ => false,
+        };
+        let mut problems = seen.snapshot.problems().filter(|problem| !is_covered(problem));
+        let first = seen.snapshot.problem.as_ref();
+        let problem = problems.find(|p| !checkpoint.has_sent(&p.key) && lasted(p) >= p.delay).or(first);
+        let snapshot = Snapshot { problem: problem.cloned(), ..seen.snapshot.clone() };
+        let unchanged = now.since(seen.changed);
+        let has_recovered = unchanged >= RECOVERY_DELAY && checkpoint.ended_outages(&snapshot).next().is_some();
+        let due = checkpoint.due(&snapshot, problem.map_or(unchanged, lasted));
+        let due = due.filter(|due| *due != Due::NeedsPerson || !problem.is_some_and(is_covered));
+        let due = due.or(has_recovered.then_some(Due::GoesOn))?;
+        Some((snapshot, due))
     }
 
     /// The update to report on: the checkpoint's update until its end has been sent, then the next admitted one.
@@ -166,11 +189,13 @@ impl ChannelSender {
             let at = checkpoint.update.and_then(|update| admitted.iter().position(|other| *other == update));
             let update = match (at, checkpoint.ended) {
                 (Some(at), false) => admitted[at],
-                (Some(at), true) => *admitted.get(at + 1)?,
+                (Some(at), true) => *admitted.get((at + 1).max(admitted.len().saturating_sub(MAX_BACKLOG)))?,
                 // There has been no update yet, or the log was restored and no longer has the checkpoint's update.
-                (None, _) => {
-                    *admitted.get(if checkpoint.update.is_none() { 0 } else { admitted.len().saturating_sub(1) })?
-                }
+                (None, _) => *admitted.get(admitted.len().saturating_sub(if checkpoint.update.is_none() {
+                    MAX_BACKLOG
+                } else {
+                    1
+                }))?,
             };
             if checkpoint.update != Some(update) {
                 self.store.checkpoint = Some(Checkpoint::start_of(update));
@@ -223,7 +248,7 @@ impl ChannelSender {
         let now = self.clock.now();
         let history = read_history(&*self.log, update, now).await?;
         let snapshot = Snapshot::of(update, &self.cluster, &history, &Heard::default(), self.clock.wall());
-        Ok(UpdateView { snapshot, since: now })
+        Ok(UpdateView { snapshot, since: Default::default(), changed: now })
     }
 
     /// Makes a delivery attempt if one is due. Returns whether the message is finished: sent, skipped or dropped.
@@ -327,7 +352,12 @@ impl ChannelSender {
             Err(error) => {
                 tracing::debug!(receiver = self.name, %error, "cannot claim the notification in its checkpoint");
                 let claim_failing = self.clock.now().since(*delivery.claim_failing.get_or_insert(started));
-                let timeout = if is_responsible { UNRECORDED_SEND_DELAY } else { STANDBY_DELAY };
+                // Without a quorum the claim cannot succeed, unless the event store is another cluster.
+                let timeout = match snapshot.problem.as_ref().filter(|problem| problem.code == QUORUM_LOST) {
+                    _ if !is_responsible => STANDBY_DELAY,
+                    Some(_) => Duration::ZERO,
+                    None => UNRECORDED_SEND_DELAY,
+                };
                 if claim_failing >= timeout {
                     self.store.claim_in_memory(delivery.due, snapshot);
                     delivery.claimed = true;

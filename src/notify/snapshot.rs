@@ -7,10 +7,11 @@ use crate::domain::ids::{ClusterName, Incarnation, InstanceId, NodeName, Revisio
 use crate::update::event::{AssignedBecause, Event, NodeResult};
 use crate::update::state::{Body, DATA_LOST, Recorded};
 use crate::views::current_node::down_since;
-use crate::views::gate::Override;
+use crate::views::notice::{Notice, Severity};
 use crate::views::operation::with_arguments;
 use crate::views::overview::Overview;
-use crate::views::trouble::{Account, Heard, STORE_AWAY, Trouble};
+use crate::views::status::is_of_the_cluster;
+use crate::views::trouble::{Account, Heard};
 
 /// The incident key for an update that ended with a node down.
 const LEFT_DOWN: &str = "leftDown";
@@ -57,10 +58,10 @@ pub(super) struct Snapshot {
     pub holder: Option<WorkerProcess>,
     /// Whether a node has been selected. A planned update can wait days for its maintenance window or an approval.
     pub begun: bool,
-    /// The problem that needs an operator's attention.
-    pub problem: Option<Trouble>,
-    /// The command that an alert suggests running.
-    pub command: String,
+    /// Everything that an operator should know, most urgent first.
+    pub notices: Vec<Notice>,
+    /// The one of [`Self::problems`] that the next alert is about.
+    pub problem: Option<Notice>,
     pub took_over: Option<Takeover>,
     pub down: Vec<Down>,
     /// When the update ended.
@@ -73,6 +74,11 @@ pub(super) struct Snapshot {
 }
 
 impl Snapshot {
+    /// The problems that need an operator's attention. Those of a finished update are reported with its end.
+    pub fn problems(&self) -> impl Iterator<Item = &Notice> {
+        self.notices.iter().filter(|notice| notice.severity == Severity::Alert && self.ended.is_none())
+    }
+
     /// The incident key if the update ended with a node down, with data lost, or with a group suspended. Ending
     /// this way raises a separate alert, because the update may have raised none while it was running.
     pub fn final_alert_key(&self) -> Option<&'static str> {
@@ -91,7 +97,7 @@ impl Snapshot {
     /// Builds the snapshot at `now` from the update's history and live observations.
     pub fn of(update: UpdateId, cluster: &ClusterName, history: &History, heard: &Heard, now: jiff::Timestamp) -> Self {
         let state = history.state();
-        let Account { progress, trouble, .. } = Account::in_history(update, history, heard, now);
+        let Account { progress, status, .. } = Account::in_history(update, history, heard, now);
         let is_updated = |node: &NodeName| {
             let is_current = state.in_hand.as_ref().is_some_and(|current| current.node == *node);
             !is_current && state.results.get(node).is_some_and(|outcome| outcome.result == NodeResult::Updated)
@@ -99,14 +105,23 @@ impl Snapshot {
         let down = progress.not_running.iter().map(|node| Down {
             node: node.clone(),
             instance: state.member(node).map(|member| member.instance.clone()),
-            // A node that had been updated went down later, at an unknown time.
-            since: down_since(history, node).filter(|_| !is_updated(node)),
+            // A node that had been updated went down later, at a time that only its outage shows.
+            since: match status.notices.iter().find(|n| is_of_the_cluster(&n.code) && n.node.as_ref() == Some(node)) {
+                Some(outage) => outage.since,
+                None => history
+                    .update()
+                    .open_outage(Some(node))
+                    .map(|outage| outage.since)
+                    .or_else(|| down_since(history, node).filter(|_| !is_updated(node))),
+            },
         });
+        let down = down.collect();
         let what = match (progress.operation(), &progress.target_instance_type) {
             (Some(Operation::Resize), Some(target)) => format!("the resize to {target}"),
             (Some(Operation::Resize) | None, _) => "the update".to_owned(),
             (Some(operation), _) => format!("the {}", with_arguments(operation)),
         };
+        let problem = status.alerts().next().filter(|_| state.end.is_none()).cloned();
         Self {
             update,
             cluster: cluster.clone(),
@@ -115,35 +130,15 @@ impl Snapshot {
                 .as_ref()
                 .map(|h| WorkerProcess { worker: h.worker.clone(), incarnation: h.incarnation }),
             begun: state.in_hand.is_some() || state.results.values().any(|of| of.result != NodeResult::Skipped),
-            command: next_command(update, history, trouble.as_ref()),
-            // A node that was left down is reported by the `ended` notification instead.
-            problem: trouble.filter(|_| state.end.is_none()),
+            problem,
             took_over: took_over(history.recorded()),
-            down: down.collect(),
+            down,
             ended: state.end.as_ref().and(state.last_at),
             abandoned_a_group: history.update().abandoned_a_group(),
             what,
             progress,
+            notices: status.notices,
         }
-    }
-}
-
-/// The command that an alert suggests. If a single command resolves the problem without ending the update, returns that
-/// command. Otherwise returns `status`, which shows the whole remedy.
-fn next_command(update: UpdateId, history: &History, problem: Option<&Trouble>) -> String {
-    let state = history.state();
-    let code = problem.map(|problem| problem.why.code.as_str());
-    let out_of_service = state.in_hand.as_ref().filter(|current| current.step.out_of_service());
-    let is_parked = state.parked.as_ref().is_some_and(|parked| code == Some(parked.code.as_str()));
-    let can_override = history.update().parked_gate().is_some_and(|gate| Override::of(gate, None).is_some());
-    match (code, out_of_service, &state.awaited) {
-        (Some(STORE_AWAY), Some(current), _) => format!("aws ec2 start-instances --instance-ids {}", current.instance),
-        (Some("paused"), ..) => format!("esdb-rollout resume {update}"),
-        (Some("approvalAwaited"), _, Some(awaited)) => {
-            format!("esdb-rollout approve {update} --answers {}", awaited.revision)
-        }
-        _ if is_parked && can_override && state.cancelled.is_none() => format!("esdb-rollout retry {update}"),
-        _ => format!("esdb-rollout status {update}"),
     }
 }
 
@@ -201,7 +196,8 @@ mod tests {
             }
         }
         assert_eq!(Line::of(history.recorded().last().unwrap()).type_name, last);
-        Snapshot::of(UPDATE, &"prod".into(), &history, &Heard::default(), now).command
+        let snapshot = Snapshot::of(UPDATE, &"prod".into(), &history, &Heard::default(), now);
+        snapshot.notices[0].command.clone().unwrap_or_else(|| format!("esdb-rollout status {UPDATE}"))
     }
 
     #[test]

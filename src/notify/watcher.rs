@@ -1,4 +1,4 @@
-//! Watches the updates of one cluster and publishes snapshots to the senders.
+//! Reads the updates of one cluster for the publisher.
 //!
 //! The history is kept in memory, so that an alert can be sent even while the event store is unavailable.
 
@@ -8,7 +8,8 @@ use std::time::Duration;
 use tokio::sync::{broadcast, watch};
 
 use super::change_feed::{Change, wait_for_change};
-use super::snapshot::{Snapshot, WorkerProcess};
+use super::publisher::{Publisher, ReadUpdate};
+use super::snapshot::WorkerProcess;
 use crate::aggregate::History;
 use crate::codec::Admissions;
 use crate::domain::ids::{ClusterName, Revision, StreamName, UpdateId};
@@ -36,25 +37,6 @@ const HEARTBEAT_POLL_INTERVAL: Duration = Duration::from_secs(15);
 /// How long an outage must last before it is reported. This rules out a leader election, and leaves time for a
 /// takeover.
 const OUTAGE_THRESHOLD: Duration = Duration::from_secs(60);
-
-/// The watcher's latest view of a cluster's updates.
-#[derive(Clone, Debug, Default)]
-pub(super) struct ClusterView {
-    /// The admitted updates in order, or `None` until they have been read.
-    pub admitted: Option<Arc<Vec<UpdateId>>>,
-    /// The active update's snapshot.
-    pub active: Option<Arc<UpdateView>>,
-    /// The active update's id, which is known before its stream has been read.
-    pub active_id: Option<UpdateId>,
-}
-
-/// The latest snapshot of an update.
-#[derive(Clone, Debug)]
-pub(super) struct UpdateView {
-    pub snapshot: Snapshot,
-    /// When the update's problem last changed: it appeared, cleared, or was replaced by another.
-    pub since: Moment,
-}
 
 /// The updates that the cluster's admission stream lists.
 #[derive(Default)]
@@ -88,7 +70,6 @@ pub(super) struct Watcher {
     pub me: WorkerProcess,
     /// The index of this cluster, and the number of clusters.
     pub position: (usize, usize),
-    pub view: watch::Sender<ClusterView>,
     /// Signals that a stream has changed.
     pub changes: broadcast::Receiver<Change>,
     /// Becomes true when the worker stops.
@@ -102,7 +83,7 @@ impl Watcher {
     }
 
     /// Watches the cluster until the worker stops, then polls once more.
-    pub async fn run(mut self) {
+    pub async fn run(mut self, publisher: &Publisher) {
         let admissions = self.cluster.admission_stream();
         // Stagger the polls of different clusters.
         let offset = self.idle_interval().mul_f64(self.position.0 as f64 / self.position.1.max(1) as f64);
@@ -132,14 +113,14 @@ impl Watcher {
             let outage = unavailable_since
                 .map(|since| self.clock.now().since(since))
                 .filter(|outage| *outage >= OUTAGE_THRESHOLD);
-            let snapshot = match &mut followed {
+            let read = match &mut followed {
                 Some(followed) if !followed.history.recorded().is_empty() => {
-                    Some(self.take_snapshot(followed, outage).await)
+                    Some(self.observe(followed, responded, outage).await)
                 }
                 Some(_) | None => None,
             };
-            let is_busy = snapshot.as_ref().is_some_and(|snapshot| !snapshot.progress.nodes.is_empty());
-            self.publish(snapshot, &queue);
+            let is_busy = read.as_ref().is_some_and(|read| read.history.state().plan.is_some());
+            publisher.publish_read(read, queue.read.map(|_| queue.admitted.clone()), queue.admissions.active);
             if is_last {
                 return;
             }
@@ -198,7 +179,7 @@ impl Watcher {
         }
     }
 
-    async fn take_snapshot(&self, followed: &mut FollowedUpdate, outage: Option<Duration>) -> Snapshot {
+    async fn observe(&self, followed: &mut FollowedUpdate, responded: bool, outage: Option<Duration>) -> ReadUpdate {
         let heard = match outage {
             Some(outage) => {
                 let heard = read_without_leader(&*self.log, &*self.clock, followed.update, outage).await;
@@ -206,7 +187,13 @@ impl Watcher {
             }
             None => self.listen(followed).await,
         };
-        Snapshot::of(followed.update, &self.cluster, &followed.history, &heard, self.clock.wall())
+        let is_holder = followed.history.state().holder.as_ref().is_some_and(|h| h.incarnation == self.me.incarnation);
+        ReadUpdate {
+            update: followed.update,
+            history: followed.history.clone(),
+            heard,
+            may_be_stale: !responded && !is_holder,
+        }
     }
 
     /// Checks the lease holder's heartbeats. An outage is reported only after another worker could have taken over.
@@ -233,26 +220,6 @@ impl Watcher {
             }
             Some(_) | None => heard,
         }
-    }
-
-    fn publish(&self, snapshot: Option<Snapshot>, queue: &AdmittedUpdates) {
-        let now = self.clock.now();
-        let key = |snapshot: &Snapshot| snapshot.problem.as_ref().map(|problem| problem.key.clone());
-        self.view.send_if_modified(|view| {
-            let was = view.active.take();
-            let active = snapshot.map(|snapshot| {
-                let same = was
-                    .as_ref()
-                    .filter(|was| was.snapshot.update == snapshot.update && key(&was.snapshot) == key(&snapshot));
-                let lasted = snapshot.problem.as_ref().map_or(Duration::ZERO, |problem| problem.lasted);
-                let since = same.map_or(Moment(now.0.saturating_sub(lasted)), |same| same.since);
-                Arc::new(UpdateView { since, snapshot })
-            });
-            let admitted = queue.read.map(|_| queue.admitted.clone());
-            let has_changed = active.is_some() || was.is_some() || view.admitted != admitted;
-            *view = ClusterView { admitted, active, active_id: queue.admissions.active };
-            has_changed
-        });
     }
 }
 

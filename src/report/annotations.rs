@@ -9,7 +9,7 @@ use super::elections::{leader_transfers, voters_out_without_a_quorum};
 use super::node_updates::NodeUpdate;
 use super::operator_actions::{gate_position, operator_action};
 use super::text::{capitalize, list, quotation, who};
-use crate::aggregate::{Extension, History, Operation, Outcome, Refusal, describe_foreign_change};
+use crate::aggregate::{Activity, Extension, History, Operation, Outcome, Refusal, describe_foreign_change};
 use crate::domain::ids::{InstanceType, NodeName, Revision, UpdateId};
 use crate::update::event::{AssignedBecause, Event, Role, StepDelayed};
 use crate::update::measurement::Measurement;
@@ -20,6 +20,7 @@ use crate::views::overview::Overview;
 use crate::views::short_seconds;
 use crate::views::timeline::Line;
 use crate::views::trouble::STORE_AWAY;
+use crate::views::update_notices::describe_outage;
 use crate::views::why::blocker;
 
 /// The reason why the update was waiting.
@@ -89,7 +90,7 @@ impl Note {
 /// If an update in this state is waiting, returns the kind, code and description of the wait.
 fn wait(update: UpdateId, state: &State, at: Timestamp) -> Option<(WaitKind, String, Markup)> {
     let why = blocker(update, state, at)?;
-    let is_down = state.in_hand.as_ref().is_some_and(|current| current.step.out_of_service());
+    let is_down = state.in_hand.as_ref().is_some_and(|current| Activity::of(current).is_under_way());
     let is_reported = state.delayed.as_ref().is_some_and(|delay| delay.reason == why.code);
     let (kind, description) = match why.code.as_str() {
         _ if state.parked.is_some() || state.broken.is_some() => {
@@ -312,6 +313,11 @@ pub fn notes(progress: &Overview, full_history: &History, waits: &[Wait]) -> Vec
         notes.extend(description.map(|description| Note::new(recorded.at, description)));
     }
     notes.extend(history.iter().filter_map(|recorded| note_of_added(recorded, full_history)));
+    notes.extend(full_history.update().outages().iter().map(|outage| Note {
+        at: outage.since,
+        description: html! { bdi { (describe_outage(outage, full_history.state())) } },
+        is_trouble: true,
+    }));
     notes.sort_by_key(|note| note.at);
     notes
 }

@@ -13,11 +13,14 @@ use crate::domain::ids::{ClusterName, InstanceId, NodeName};
 use crate::domain::words::count;
 use crate::update::event::{Event, Gate, NodeResult};
 use crate::update::state::{Body, End, INSTANCE_TERMINATED, OTHER_TERMINATED, Recorded, State};
+use crate::views::notice::{Notice, Severity};
 use crate::views::operation::{noun, options, with_arguments};
 use crate::views::overview::Overview;
 use crate::views::progress::Progress;
 use crate::views::short_seconds;
+use crate::views::status::is_of_the_cluster;
 use crate::views::trouble::{Account, Trouble};
+use crate::views::update_notices::SPACE_RECLAIMED;
 
 /// The code for an update that is waiting at an approval gate.
 const APPROVAL_AWAITED: &str = "approvalAwaited";
@@ -204,7 +207,7 @@ fn follow_up_actions(progress: &Overview, state: &State, history: &History) -> V
 
 pub fn summary(
     title: &str,
-    Account { progress, trouble, .. }: &Account,
+    Account { progress, trouble, status, .. }: &Account,
     state: &State,
     history: &History,
     at: Timestamp,
@@ -218,6 +221,12 @@ pub fn summary(
         .zip(began)
         .filter(|(asked, began)| began.duration_since(*asked).as_secs_f64() > LATE_START_SECONDS);
     let actions = follow_up_actions(progress, state, history);
+    // Warnings, the update's own problem and the reclaimed space have rows of their own.
+    let notices = status.notices.iter().filter(|notice| match notice.severity {
+        Severity::Info => notice.code != SPACE_RECLAIMED,
+        _ => is_of_the_cluster(&notice.code),
+    });
+    let notices: Vec<&Notice> = notices.collect();
     // A requested approval gate is expected, so it is not styled as an alarm.
     let is_gate = state.awaited.as_ref().is_some_and(|awaited| awaited.gate != Gate::DataUnknown);
     let asks = is_gate && trouble.as_ref().is_some_and(|trouble| trouble.why.code == APPROVAL_AWAITED);
@@ -259,6 +268,10 @@ pub fn summary(
                             p.soft { (span(began, ended, zone)) " in " (zone.iana_name().unwrap_or("your time zone")) }
                         }
                     }
+                }
+                @if !notices.is_empty() {
+                    dt { "Notices" }
+                    dd { ul { @for notice in notices { li { (remedy(&notice.advice(at))) } } } }
                 }
                 @if let Some(totals) = progress.reclaimed_in_words() {
                     dt { "Disk space" }

@@ -1,7 +1,7 @@
 //! Describes the effect that each steering command would have now, for the page's confirmation dialogs.
 
 use super::steer::SteeringCommand;
-use crate::aggregate::Operation;
+use crate::aggregate::{Activity, Operation};
 use crate::domain::ids::{InstanceType, NodeName};
 use crate::update::event::{Gate, NodeResult};
 use crate::update::state::{InHand, State, Step};
@@ -60,7 +60,7 @@ fn abandon(current: &InHand, operation: &Operation) -> String {
     let node = &current.node;
     match current.step {
         step if step < Step::Stopping => format!("{node} is in service and stays unchanged. "),
-        _ if current.has_a_task() && operation.leaves_the_node_serving() => {
+        _ if Activity::of(current) == Activity::Task && operation.leaves_the_node_serving() => {
             format!("The {} of {node} is stopped. ", noun(operation))
         }
         step if step < Step::Starting => format!("{node} is started again as {} first. ", current.old_type),
@@ -70,7 +70,7 @@ fn abandon(current: &InHand, operation: &Operation) -> String {
 
 fn pause_effect(state: &State, context: EffectContext<'_>) -> String {
     let first = match &state.in_hand {
-        Some(current) if current.has_a_task() && context.operation.leaves_the_node_serving() => {
+        Some(current) if Activity::of(current) == Activity::Task && context.operation.leaves_the_node_serving() => {
             format!("The {} of {} is suspended. ", noun(context.operation), current.node)
         }
         Some(current) if current.step >= Step::Stopping => format!("{} is finished first. ", current.node),

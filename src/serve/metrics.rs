@@ -16,11 +16,12 @@ use prometheus_client::registry::Registry;
 
 use super::cache::{ClusterUpdates, Summary, UpdateCache};
 use super::call_metrics::CallMetrics;
-use super::nodes::NodeStatus;
 use super::view::{account, out_of_service};
+use crate::domain::availability::ClusterPoll;
 use crate::domain::ids::{ClusterName, NodeName};
 use crate::ports::Clock;
-use crate::views::trouble::{Account, Trouble};
+use crate::views::status::{QUORUM_LOST, VOTER_DOWN, is_of_the_cluster};
+use crate::views::trouble::Account;
 
 type Seconds = Gauge<f64, AtomicU64>;
 
@@ -104,7 +105,7 @@ fn seconds(at: jiff::Timestamp) -> f64 {
 pub(super) fn text<'a>(
     cache: &UpdateCache,
     read: Option<jiff::Timestamp>,
-    nodes: impl Fn(&ClusterName) -> &'a [NodeStatus],
+    nodes: impl Fn(&ClusterName) -> Option<&'a ClusterPoll>,
     rejected: &[Summary],
     calls: &CallMetrics,
     clock: &dyn Clock,
@@ -200,7 +201,7 @@ impl ClusterMetrics {
         );
     }
 
-    fn cluster(&self, name: &ClusterName, updates: &ClusterUpdates, nodes: &[NodeStatus], clock: &dyn Clock) {
+    fn cluster(&self, name: &ClusterName, updates: &ClusterUpdates, nodes: Option<&ClusterPoll>, clock: &dyn Clock) {
         let cluster = name.to_string();
         let labels = ClusterLabel { cluster: cluster.clone() };
         let freeze = updates.frozen.as_ref().filter(|freeze| freeze.until > clock.wall());
@@ -236,7 +237,7 @@ impl ClusterMetrics {
             }
         }
         let Some(loaded) = active_or_latest else { return };
-        let Account { progress, trouble, .. } = account(loaded, nodes, clock);
+        let Account { progress, trouble, status, .. } = account(loaded, nodes, clock);
         if let Some(operation) = progress.operation() {
             self.operations
                 .get_or_create(&OperationLabels { cluster: cluster.clone(), operation: operation.name() })
@@ -247,12 +248,22 @@ impl ClusterMetrics {
             let node = node.map(|node| node.to_string()).unwrap_or_default();
             self.troubles.get_or_create_owned(&TroubleLabels { cluster: cluster.clone(), node, code })
         };
-        // A zero is exported if nothing needs attention, so that queries always return a series.
-        match trouble {
-            Some(Trouble { node, why, .. }) => trouble_gauge(node, why.code).set(1),
-            None => trouble_gauge(None, String::new()).set(0),
-        };
         let state = loaded.tracked.state();
+        // The poll is from the previous scrape, so a member's outage counts only once it is recorded. A lost quorum
+        // cannot be recorded while it lasts. The cluster is not monitored between updates.
+        let recorded = loaded.account(clock).status;
+        let outages = recorded.alerts().filter(|alert| alert.code == VOTER_DOWN);
+        let outages = outages.chain(status.alerts().filter(|alert| alert.code == QUORUM_LOST));
+        let mut problems: Vec<(Option<NodeName>, String)> =
+            outages.filter(|_| state.end.is_none()).map(|alert| (alert.node.clone(), alert.code.clone())).collect();
+        problems.extend(trouble.filter(|own| !is_of_the_cluster(&own.why.code)).map(|own| (own.node, own.why.code)));
+        // A zero is exported if nothing needs attention, so that queries always return a series.
+        if problems.is_empty() {
+            trouble_gauge(None, String::new()).set(0);
+        }
+        for (node, code) in problems {
+            trouble_gauge(node, code).set(1);
+        }
         if state.end.is_none() {
             if let Some(at) = state.accepted_at {
                 self.started.get_or_create(&labels).set(seconds(at));
@@ -281,7 +292,7 @@ impl ClusterMetrics {
 
 /// Returns the `state` label of an update. Any update that waits for an operator counts as `parked`.
 fn state_label(Account { progress, trouble, .. }: &Account) -> &'static str {
-    match (progress.waiting.is_some(), trouble) {
+    match (progress.waiting.is_some(), trouble.as_ref().filter(|trouble| !is_of_the_cluster(&trouble.why.code))) {
         (false, _) => progress.verdict,
         (true, Some(_)) => "parked",
         (true, None) if progress.paused => "paused",

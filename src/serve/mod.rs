@@ -39,13 +39,14 @@ pub use compat::beside;
 
 use self::cache::{LoadedUpdate, Summary, UpdateCache};
 use self::call_metrics::CallMetrics;
-use self::nodes::NodeStatus;
 use self::on_demand::OnDemand;
 use self::problem::ApiProblem;
+use crate::app::poll::ClusterPoller;
 use crate::app::tracked::Tracked;
 use crate::app::validation::KnownCommands;
 use crate::config::Config;
-use crate::domain::ids::{Address, ClusterName, NodeName, UpdateId, WorkerName};
+use crate::domain::availability::ClusterPoll;
+use crate::domain::ids::{ClusterName, UpdateId, WorkerName};
 use crate::ports::{Clock, ClusterAdmin, EventLog};
 use crate::worker::{ClusterHandle, Worker};
 
@@ -149,16 +150,11 @@ struct ServerState {
     cache: OnDemand<UpdateCache>,
     /// Requests that were rejected before a worker was assigned.
     rejected: OnDemand<Option<Vec<Summary>>>,
-    clusters: BTreeMap<ClusterName, ServedCluster>,
+    /// The latest poll of each cluster's nodes.
+    clusters: BTreeMap<ClusterName, OnDemand<ClusterPoll>>,
     /// Clients for each cluster's nodes and EC2. Empty if this server cannot make plans.
     handles: Arc<BTreeMap<ClusterName, ClusterHandle>>,
     commands: KnownCommands,
-}
-
-struct ServedCluster {
-    nodes: OnDemand<Vec<NodeStatus>>,
-    /// The configured node names, by address.
-    names: BTreeMap<Address, NodeName>,
 }
 
 impl ServerState {
@@ -171,9 +167,8 @@ impl ServerState {
     ) -> Arc<Self> {
         let Sights { worker: me, config, log, admins, clock } = sights;
         let clusters = config.clusters.iter().filter_map(|(name, configured)| {
-            let nodes = nodes::watch(configured.seeds.clone(), admins.get(name)?.clone(), clock.clone());
-            let named = configured.nodes.iter().filter_map(|(node, at)| Some((at.address.clone()?, node.clone())));
-            Some((name.clone(), ServedCluster { nodes, names: named.collect() }))
+            let poller = ClusterPoller::new(configured, admins.get(name)?.clone());
+            Some((name.clone(), nodes::watch(poller, clock.clone())))
         });
         let clusters = clusters.collect();
         let cache = cache::spawn(config.clone(), me.clone(), log.clone(), clock.clone());

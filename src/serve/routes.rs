@@ -22,7 +22,6 @@ use serde_json::{Value, json};
 
 use super::access::{authenticate, check_host};
 use super::cache::{ClusterUpdates, Summary, UpdateCache};
-use super::nodes::NodeStatus;
 use super::permissions::{Caller, Permission};
 use super::problem::{ApiProblem, MAX_BODY_KIB};
 use super::start::StartBody;
@@ -32,6 +31,7 @@ use super::{ServerState, events, freeze, links, metrics, nodes, page, plan, star
 use crate::app::append::append_command;
 use crate::app::names::{fresh_id, update_id};
 use crate::app::steer::SteeringAction;
+use crate::domain::availability::ClusterPoll;
 use crate::domain::ids::{ClusterName, UpdateId};
 
 /// Default number of updates in a list.
@@ -119,7 +119,7 @@ async fn scrape(State(server): State<Arc<ServerState>>) -> Result<Response, ApiP
     // after an update left it down.
     let reads = (server.cache(), poll_all_nodes(&server, Duration::ZERO), server.rejected.get(Duration::ZERO));
     let ((cache, read), seen, rejected) = tokio::join!(reads.0, reads.1, reads.2);
-    let nodes = |name: &ClusterName| seen.iter().find(|(n, _)| *n == name).map_or(&[][..], |(_, nodes)| nodes);
+    let nodes = |name: &ClusterName| seen.iter().find(|(n, _)| *n == name).and_then(|(_, nodes)| nodes.as_deref());
     let rejected = rejected.map(|snapshot| snapshot.seen).unwrap_or_default();
     let text =
         metrics::text(&cache, read, nodes, rejected.as_deref().unwrap_or_default(), &server.calls, &*server.clock);
@@ -134,11 +134,11 @@ async fn scrape(State(server): State<Arc<ServerState>>) -> Result<Response, ApiP
 }
 
 /// Polls the nodes of every cluster. If that takes longer than `max_wait`, the previous results are used.
-async fn poll_all_nodes(server: &ServerState, max_wait: Duration) -> Vec<(&ClusterName, Vec<NodeStatus>)> {
-    let polls = server.clusters.iter().map(|(name, cluster)| async move {
-        let seen = cluster.nodes.get(max_wait).await;
-        (name, seen.map(|snapshot| Vec::clone(&snapshot.seen)).unwrap_or_default())
-    });
+async fn poll_all_nodes(server: &ServerState, max_wait: Duration) -> Vec<(&ClusterName, Option<Arc<ClusterPoll>>)> {
+    let polls = server
+        .clusters
+        .iter()
+        .map(|(name, cluster)| async move { (name, cluster.get(max_wait).await.map(|snapshot| snapshot.seen)) });
     join_all(polls).await
 }
 
@@ -147,8 +147,7 @@ async fn clusters(State(server): State<Arc<ServerState>>, Extension(caller): Ext
     let unread = ClusterUpdates::default();
     let views = seen.iter().map(|(name, nodes)| {
         let updates = cache.clusters.get(name).unwrap_or(&unread);
-        let names = server.clusters.get(name).map(|cluster| &cluster.names);
-        ClusterView::of(name, updates, nodes, |address| names?.get(address).cloned(), &caller, &*server.clock)
+        ClusterView::of(name, updates, nodes.as_deref(), &caller, &*server.clock)
     });
     Json(json!({
         "at": server.clock.wall(),
@@ -217,7 +216,7 @@ async fn update(
     path: Id,
 ) -> Result<Json<UpdateView>, ApiProblem> {
     let loaded = server.update(id(path)?).await?;
-    Ok(Json(UpdateView::of(&loaded, &[], &caller, &*server.clock)))
+    Ok(Json(UpdateView::of(&loaded, None, &caller, &*server.clock)))
 }
 
 async fn history(State(server): State<Arc<ServerState>>, path: Id) -> Result<Json<Vec<EventView>>, ApiProblem> {

@@ -6,17 +6,20 @@ use serde::Serialize;
 
 use super::cache::{ClusterUpdates, LoadedUpdate};
 use super::effects::{EffectContext, describe_effect};
-use super::nodes::NodeStatus;
 use super::permissions::Caller;
 use super::steer::{SteeringCommand, awaited, offered};
-use crate::aggregate::{History, NewEntry};
+use crate::aggregate::{History, NewEntry, Service};
+use crate::domain::availability::{ClusterPoll, PolledNode};
 use crate::domain::cluster::NodeState;
-use crate::domain::ids::{Address, ClusterName, NodeName, Revision};
+use crate::domain::ids::{ClusterName, NodeName, Revision};
 use crate::ports::Clock;
 use crate::update::event::Gate;
-use crate::update::state::{Body, End, Recorded, State};
-use crate::views::current_node::{Condition, down_since};
+use crate::update::state::{Body, End, InHand, Recorded, State};
+use crate::views::current_node::down_since;
 use crate::views::gate::Override;
+use crate::views::members::Member;
+use crate::views::notice::Notice;
+use crate::views::status::{Status, is_of_the_cluster};
 use crate::views::timeline::Line;
 use crate::views::trouble::Account;
 use crate::views::why::numbers;
@@ -53,7 +56,7 @@ pub(super) struct UpdateView {
 
 impl UpdateView {
     /// `nodes` is the latest poll of the update's cluster.
-    pub fn of(loaded: &LoadedUpdate, nodes: &[NodeStatus], caller: &Caller, clock: &dyn Clock) -> Self {
+    pub fn of(loaded: &LoadedUpdate, nodes: Option<&ClusterPoll>, caller: &Caller, clock: &dyn Clock) -> Self {
         let state = loaded.tracked.state();
         let update = loaded.tracked.history.update();
         let operation = &update.spec().operation;
@@ -62,13 +65,11 @@ impl UpdateView {
         let commands: Vec<SteeringCommand> =
             offered.filter(|command| caller.authorize(*command, state).is_ok()).collect();
         let account = account(loaded, nodes, clock);
-        let leader = nodes.iter().find(|node| node.state == Some(NodeState::Leader)).map(|node| &node.address);
-        let mut members = state.plan.iter().flat_map(|plan| &plan.members);
-        let leader = members.find(|member| Some(&member.address) == leader).map(|member| &member.node);
+        let leader = account.status.leader.clone();
         let current = state.in_hand.as_ref().map(|current| &current.node);
         let gate = update.parked_gate().filter(|_| state.end.is_none());
         let skipped = gate.and_then(|gate| Override::of(gate, update.hook_node().or(current)));
-        let context = EffectContext { leader, operation, skipped: skipped.as_ref() };
+        let context = EffectContext { leader: leader.as_ref(), operation, skipped: skipped.as_ref() };
         Self {
             does: commands.iter().map(|command| (*command, describe_effect(*command, state, context))).collect(),
             what: account.progress.what(),
@@ -84,22 +85,14 @@ impl UpdateView {
     }
 }
 
-/// Builds an update's status, corrected by the latest poll. A node that the update left down may be back in service.
-pub(super) fn account(loaded: &LoadedUpdate, nodes: &[NodeStatus], clock: &dyn Clock) -> Account {
-    let mut heard = loaded.heard.clone();
-    let current = current_node(loaded.tracked.state(), nodes);
-    heard.current_node_unresponsive = current.is_some_and(|node| node.state.is_none() && node.tls_error.is_none());
-    let mut account = loaded.tracked.account(&heard, clock);
-    if loaded.tracked.state().end.is_some() && !nodes.is_empty() && out_of_service(loaded, nodes, clock).is_empty() {
-        account.trouble = None;
-    }
-    account
+/// Builds an update's status, with the latest poll of its cluster.
+pub(super) fn account(loaded: &LoadedUpdate, nodes: Option<&ClusterPoll>, clock: &dyn Clock) -> Account {
+    loaded.tracked.account_with(&loaded.heard, nodes, clock)
 }
 
-/// The result of the latest poll for the update's current node.
-fn current_node<'a>(state: &State, nodes: &'a [NodeStatus]) -> Option<&'a NodeStatus> {
-    let member = state.member(&state.in_hand.as_ref()?.node)?;
-    nodes.iter().find(|node| node.address == member.address)
+/// The result of the latest poll for a planned node.
+fn polled<'a>(state: &State, node: &NodeName, nodes: Option<&'a ClusterPoll>) -> Option<&'a PolledNode> {
+    nodes?.node(&state.member(node)?.address)
 }
 
 /// An event of an update.
@@ -150,21 +143,30 @@ pub(super) struct OutOfService {
 /// The current node counts from its stop until it has caught up. If an update has ended and left a node down, that node
 /// counts until it serves again. During a command or scavenge, a node counts only while it is not serving, or while the
 /// update is waiting for the restart that the command declares.
-pub(super) fn out_of_service(loaded: &LoadedUpdate, nodes: &[NodeStatus], clock: &dyn Clock) -> Vec<OutOfService> {
-    let state = loaded.tracked.state();
+pub(super) fn out_of_service(
+    loaded: &LoadedUpdate,
+    nodes: Option<&ClusterPoll>,
+    clock: &dyn Clock,
+) -> Vec<OutOfService> {
+    let (state, history) = (loaded.tracked.state(), &loaded.tracked.history);
     let Some(end) = &state.end else {
-        let history = &loaded.tracked.history;
-        let awaits_restart = history.update().awaited_restart().is_some();
-        let current = state.in_hand.as_ref().filter(|current| current.step.out_of_service() || awaits_restart);
-        let Some(current) = current else { return Vec::new() };
-        let mut since = down_since(history, &current.node);
-        let condition = Condition::of(state, history);
-        if condition == Some(Condition::InTask) || condition == Some(Condition::Up) && current.ran_on() {
-            let polled = current_node(state, nodes).filter(|node| !node.state.is_some_and(is_in_service));
-            let Some(polled) = polled else { return Vec::new() };
-            since = since.max(polled.unresponsive_since.or(Some(clock.wall())));
+        let current = history.update().current_node();
+        let Some(current) = current.filter(|current| current.activity.is_under_way() || current.is_restart_expected)
+        else {
+            return Vec::new();
+        };
+        let mut since = down_since(history, current.node);
+        let has_served = current.service == Service::Up && state.in_hand.as_ref().is_some_and(InHand::ran_on);
+        if current.service == Service::InTask || has_served {
+            let Some(polled) = polled(state, current.node, nodes).filter(|node| !node.serves()) else {
+                return Vec::new();
+            };
+            since = since.max(polled.silent_since.or(Some(clock.wall())));
         }
-        let comes_back = loaded.account(clock).trouble.is_none();
+        let comes_back = loaded
+            .account(clock)
+            .trouble
+            .is_none_or(|trouble| is_of_the_cluster(&trouble.why.code) && trouble.node.as_ref() != Some(current.node));
         return vec![OutOfService { node: current.node.clone(), since, comes_back }];
     };
     let left = match end {
@@ -174,18 +176,9 @@ pub(super) fn out_of_service(loaded: &LoadedUpdate, nodes: &[NodeStatus], clock:
         End::Superseded(e) => &e.not_running,
         End::Rejected(_) => return Vec::new(),
     };
-    let serves = |name: &&NodeName| {
-        let address = state.member(name).map(|member| &member.address);
-        let node = nodes.iter().find(|node| Some(&node.address) == address);
-        node.and_then(|node| node.state).is_some_and(is_in_service)
-    };
-    let left = left.iter().filter(|name| !serves(name));
+    let left = left.iter().filter(|name| !polled(state, name, nodes).is_some_and(PolledNode::serves));
     let since = |node| down_since(&loaded.tracked.history, node).or(state.last_at);
     left.map(|node| OutOfService { node: node.clone(), since: since(node), comes_back: false }).collect()
-}
-
-fn is_in_service(state: NodeState) -> bool {
-    matches!(state, NodeState::Leader | NodeState::Follower | NodeState::ReadOnlyReplica)
 }
 
 /// A node as of the latest poll.
@@ -222,6 +215,10 @@ pub(super) struct ClusterView {
     /// AWS scheduled events, each with the command that pre-empts it.
     #[serde(rename = "awsEvents", skip_serializing_if = "Vec::is_empty")]
     scheduled_events: Vec<AwsNotice>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    headline: Option<String>,
+    /// The notices about the cluster and its update.
+    notices: Vec<Notice>,
     nodes: Vec<NodeView>,
     out_of_service: Vec<OutOfService>,
     /// The active update, or else the latest.
@@ -229,45 +226,26 @@ pub(super) struct ClusterView {
 }
 
 impl ClusterView {
-    /// `names` gives the configured name of an address.
     pub fn of(
         name: &ClusterName,
         updates: &ClusterUpdates,
-        nodes: &[NodeStatus],
-        names: impl Fn(&Address) -> Option<NodeName>,
+        nodes: Option<&ClusterPoll>,
         caller: &Caller,
         clock: &dyn Clock,
     ) -> Self {
         let loaded = updates.active_or_latest();
-        let state = loaded.map(|loaded| loaded.tracked.state());
-        let members = || state.and_then(|state| state.plan.as_ref()).into_iter().flat_map(|plan| &plan.members);
-        let named = |address: &Address| {
-            let planned = members().find(|member| member.address == *address).map(|member| member.node.clone());
-            planned.or_else(|| names(address)).unwrap_or_else(|| NodeName(address.to_string()))
+        let update = loaded.map(|loaded| UpdateView::of(loaded, nodes, caller, clock));
+        let Status { headline, members, notices, .. } = match &update {
+            Some(update) => update.account.status.clone(),
+            None => Status::of(name, nodes, &History::default(), clock.wall()),
         };
-        // The other nodes can drop a stopped node from their gossip, so the plan's members are added back.
-        let forgotten = members()
-            .filter(|_| state.is_some_and(|state| state.end.is_none()))
-            .filter(|member| nodes.iter().all(|node| node.address != member.address))
-            .map(|member| NodeStatus {
-                address: member.address.clone(),
-                state: None,
-                tls_error: None,
-                unresponsive_since: None,
-            });
-        let mut nodes_seen: Vec<NodeView> = nodes
-            .iter()
-            .cloned()
-            .chain(forgotten)
-            .map(|node| NodeView {
-                name: named(&node.address),
-                address: node.address.to_string(),
-                state: node.state,
-                serves: node.state.is_some_and(is_in_service),
-                tls_error: node.tls_error,
-            })
-            .collect();
-        nodes_seen.sort_by(|a, b| a.name.cmp(&b.name));
+        let node = |member: Member| NodeView {
+            name: member.name,
+            address: member.address.to_string(),
+            state: member.state,
+            serves: member.serves,
+            tls_error: member.tls_error,
+        };
         Self {
             name: name.clone(),
             trouble: updates.read_error.clone(),
@@ -277,9 +255,11 @@ impl ClusterView {
                 .iter()
                 .map(|event| AwsNotice { what: event.what(clock.wall()), command: event.command(name) })
                 .collect(),
-            nodes: nodes_seen,
+            headline,
+            notices,
+            nodes: members.into_iter().map(node).collect(),
             out_of_service: loaded.map(|loaded| out_of_service(loaded, nodes, clock)).unwrap_or_default(),
-            update: loaded.map(|loaded| UpdateView::of(loaded, nodes, caller, clock)),
+            update,
         }
     }
 }

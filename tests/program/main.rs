@@ -9,6 +9,7 @@ mod cli_store;
 mod cluster_name;
 mod ec2_api;
 mod fleet;
+mod long_history;
 mod moto;
 mod notify;
 mod policy;
@@ -17,6 +18,7 @@ mod projections;
 mod setup;
 mod shapes;
 mod site;
+mod status;
 mod store_lost;
 #[path = "../support/mod.rs"]
 mod support;

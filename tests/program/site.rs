@@ -90,12 +90,22 @@ impl Site {
     }
 
     pub fn run(&self, line: &[&str]) -> Outcome {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_esdb-rollout"));
+        outcome(&mut self.command(line))
+    }
+
+    pub fn command(&self, line: &[&str]) -> Command {
+        self.program(env!("CARGO_BIN_EXE_esdb-rollout"), line)
+    }
+
+    /// Any program, in the user's directory and environment.
+    pub fn program(&self, program: &str, line: &[&str]) -> Command {
+        let mut command = Command::new(program);
         command.args(line).current_dir(self.dir.path()).env_clear().stdin(Stdio::null());
         command.env("HOME", self.dir.path()).env("LD_PRELOAD", RESOLVER).env("NSS_WRAPPER_HOSTS", self.path("hosts"));
         command.env("AWS_EC2_METADATA_DISABLED", "true").env("AWS_ENDPOINT_URL", self.ec2());
         command.env("AWS_ACCESS_KEY_ID", "simulated").env("AWS_SECRET_ACCESS_KEY", "simulated");
-        outcome(command.env("AWS_REGION", "eu-west-1"))
+        command.env("AWS_REGION", "eu-west-1");
+        command
     }
 
     pub fn setup(&self, arguments: &[&str]) -> Outcome {
@@ -120,7 +130,7 @@ impl Site {
     }
 }
 
-fn outcome(command: &mut Command) -> Outcome {
+pub fn outcome(command: &mut Command) -> Outcome {
     let output = command.output().unwrap();
     (output.status.code().unwrap(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
 }

@@ -125,7 +125,11 @@ async fn an_update_survives_certificate_renewal_while_a_node_is_down() {
             renewal = Some((secrets.renewal(), secrets.ca_file()));
         }
         RehearsalProgress::Looked(look) => {
-            if look.state.in_hand.as_ref().is_some_and(|hand| hand.step.out_of_service())
+            if look
+                .state
+                .in_hand
+                .as_ref()
+                .is_some_and(|hand| esdb_rollout_core::aggregate::Activity::of(hand).is_under_way())
                 && let Some((renewal, ca_file)) = renewal.take()
             {
                 let both = std::fs::read_to_string(&ca_file).expect("the CA") + &renewal.renew().expect("another CA");

@@ -171,15 +171,17 @@ impl Page {
         let metrics = self.get("/metrics").await;
         let is_parked = metrics.contains("esdb_rollout_updates{cluster=\"prod\",state=\"parked\"} 1\n");
         let is_told = |line: &&str| line.starts_with("esdb_rollout_trouble{") && line.ends_with(" 1");
-        let series: Vec<&str> = metrics.lines().filter(is_told).collect();
-        let wanted = diagnosis.iter().map(|Diagnosis { node, code, .. }| {
-            let node = node.as_deref().unwrap_or_default();
+        // This status has no poll of the nodes, which alone shows a lost quorum while it lasts.
+        let series = metrics.lines().filter(is_told).filter(|line| !line.contains("quorumLost"));
+        let series: BTreeSet<String> = series.map(str::to_owned).collect();
+        let alerts = account.status.alerts().map(|alert| (alert.node.as_ref().map(|node| node.as_str()), &alert.code));
+        let own = diagnosis.iter().map(|Diagnosis { node, code, .. }| (node.as_deref(), code));
+        let wanted = alerts.chain(own).map(|(node, code)| {
+            let node = node.unwrap_or_default();
             format!("esdb_rollout_trouble{{cluster=\"prod\",node=\"{node}\",code=\"{code}\"}} 1")
         });
-        check(
-            is_parked == diagnosis.is_some() && series == wanted.collect::<Vec<_>>(),
-            &format!("the metrics: {series:?}"),
-        );
+        let is_blocked = diagnosis.as_ref().is_some_and(|diagnosis| diagnosis.code != "voterDown");
+        check(is_parked == is_blocked && series == wanted.collect(), &format!("the metrics: {series:?}"));
         if let Some(trouble) = &account.trouble {
             let report = read(&self.get(&format!("/api/updates/{}/report", rig.update)).await);
             for part in [Some(&trouble.title), trouble.why.remedy.as_ref()].into_iter().flatten() {

@@ -9,7 +9,7 @@ use esdb_rollout::cli::apply::{self, ApplyArgs, Foreground, Interrupt};
 use esdb_rollout::cli::store::admissions;
 use esdb_rollout::config::Config;
 use esdb_rollout::domain::auto_scaling::GroupAccess;
-use esdb_rollout::domain::ids::{ClusterName, UpdateId};
+use esdb_rollout::domain::ids::{ClusterName, Revision, UpdateId};
 use esdb_rollout::domain::instance::InstanceState;
 use esdb_rollout::exit::Exit;
 use esdb_rollout::sim::model::{Fault, WorldConfig};
@@ -364,16 +364,17 @@ async fn supersede_brings_the_node_back_even_if_its_own_request_is_refused() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn other_requests_and_the_checkpoint_are_left_to_a_standing_worker() {
+async fn other_requests_are_left_to_a_standing_worker() {
     let mut fixture = Fixture::new(vec![]).await;
     let process = fixture.apply(RESIZE);
     fixture.voter_goes_down().await;
-    let initialised = checkpoint(&*fixture.rig.log).await.unwrap();
     let other = Rig { update: UpdateId(Uuid::from_u128(7)), ..fixture.rig.share() };
     other.append(request("m6i.2xlarge").into(), 1).await;
     assert_eq!(process.result().await, Ok(Exit::Completed));
     assert_eq!(outline(&other.history().await), "UpdateRequested\n");
-    assert!(initialised.1.is_some() && checkpoint(&*fixture.rig.log).await.unwrap() == initialised);
+    let first = fixture.rig.log.read(&fixture.rig.update.stream(), Revision(0), 1).await.unwrap()[0].position;
+    let (advanced, requested) = (checkpoint(&*fixture.rig.log).await.unwrap().1, other.update.stream());
+    assert!(first < advanced && advanced < fixture.rig.log.read_last(&requested).await.unwrap().unwrap().position);
 
     let (_worker, _stop) = fixture.rig.spawn(1);
     other.ended(PATIENCE).await;

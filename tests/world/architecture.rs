@@ -40,7 +40,7 @@ const LAYERS: &[Layer] = &[
     pure("iam", &["domain"]),
     layer("runner", &["domain", "update", "aggregate", "views", "ports", "worker", "config"]),
     layer("report", &["domain", "update", "aggregate", "views"]),
-    layer("notify", &["domain", "update", "aggregate", "lease", "views", "codec", "ports", "worker", "config"]),
+    layer("notify", &["domain", "update", "aggregate", "lease", "views", "codec", "ports", "worker", "config", "app"]),
     layer(
         "app",
         &["domain", "update", "aggregate", "lease", "views", "codec", "ports", "worker", "exit", "config", "runner"],

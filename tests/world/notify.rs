@@ -2,6 +2,8 @@
 //! around each delivery.
 #![cfg(feature = "esdb")]
 
+mod outages;
+
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -231,7 +233,9 @@ impl Process {
         let (stop, stopped) = watch::channel(Stop::No);
         let (end, ending) = watch::channel(false);
         let mut parts = JoinSet::new();
-        parts.spawn(notifier(rig, &worker.writer, addressees(&worker.writer.worker)).run(ending));
+        parts.spawn(
+            notifier(rig, &worker.writer, addressees(&worker.writer.worker)).run_with(worker.clusters.clone(), ending),
+        );
         parts.spawn(async move { worker.run(StartPoint::CheckpointOrBeginning, stopped).await.unwrap() });
         Self { parts, _stop: stop, _end: end }
     }
@@ -264,8 +268,8 @@ async fn an_alert_names_the_node_the_time_the_cause_and_the_remedy() {
     let (history, _) = rig.ended(LIMIT).await;
     tokio::time::sleep(QUIET).await;
     println!("{}", mailbox.shown());
-    // The worker keeps retrying, and parks after each attempt.
-    assert!(outline(&history).matches("UpdateParked").count() > 2);
+    let count = |event_type| outline(&history).matches(event_type).count();
+    assert!(count("InstanceStartFailed") > 4 && count("UpdateParked") == 1, "{}", lines(&history));
     assert_eq!(mailbox.moments(), ["started", "needsPerson", "ended"], "{}", lines(&history));
     let incidents: Vec<_> = mailbox.messages().iter().map(|message| message.incident).collect();
     assert!(mailbox.open_incidents().is_empty(), "{}", mailbox.shown());
@@ -359,11 +363,12 @@ async fn a_node_that_goes_down_after_its_update_is_not_dated_by_its_planned_stop
     let _worker = healthy(&rig, "w1", 0, &mailbox);
     rig.append(UpdateRequested { dwell_seconds: Some(600.0), ..request("m6i.xlarge") }.into(), 1).await;
     rig.until("NodeUpdated", 1).await;
+    let stopped = rig.clock.wall();
     rig.fleet.stop(&rig.world.with(|w| w.instance_of(3).clone())).await.unwrap();
     tokio::time::sleep(QUIET).await;
     rig.append(CancelRequested::default().into(), 2).await;
     let down = mailbox.until("ended").await.down;
-    assert_eq!(Vec::from_iter(down.iter().map(|down| (down.node.as_str(), down.since))), [("esdb-4", None)]);
+    assert!(down.len() == 1 && down[0].node.as_str() == "esdb-4" && down[0].since >= Some(stopped), "{down:?}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -514,7 +514,8 @@ async fn plan_predicts_admission_while_another_update_is_active() {
     let (_worker, _stop) = rig.spawn(0);
     rig.until("Tagged", 1).await;
     let (codes, fences) = previewed(&rig, &request_with(json!({}))).await;
-    assert_eq!((codes, fences.contains(&failed)), (vec!["clusterBusy".to_owned()], true));
+    assert_eq!(codes, ["clusterBusy"]);
+    assert!(!fences.contains(&failed), "its remedy would be to delete the active update's tag");
     rig.until("Tagged", 2).await;
     let (codes, fences) = previewed(&rig, &superseding(rig.update)).await;
     assert_eq!(codes, nothing);

@@ -12,7 +12,7 @@ const DOC: &str = include_str!("../../docs/troubleshooting.md");
 const CHECKS: &str = include_str!("../../docs/checks.md");
 
 /// Sources that report on a planned update. Every code in them needs an entry.
-const UPDATES: [&str; 7] = [
+const UPDATES: [&str; 10] = [
     "crates/core/src/aggregate/codes.rs",
     "crates/core/src/aggregate/decide",
     "crates/core/src/update/react",
@@ -20,6 +20,9 @@ const UPDATES: [&str; 7] = [
     "crates/core/src/update/safety.rs",
     "crates/views/src/why.rs",
     "crates/views/src/trouble.rs",
+    "crates/views/src/account.rs",
+    "crates/views/src/status.rs",
+    "crates/views/src/update_notices.rs",
 ];
 
 /// Sources that report on requests. Their codes need an entry unless `docs/checks.md` documents them.

@@ -53,6 +53,8 @@ pub struct Hearing {
     restarts: Option<Restarts>,
     /// Whether all other writers to the event store stopped at the same time.
     all_writers_stopped: bool,
+    /// Whether the worker is an `apply`, which nothing restarts.
+    is_foreground: bool,
 }
 
 impl Hearing {
@@ -64,7 +66,17 @@ impl Hearing {
     /// Starts monitoring one incarnation of a worker.
     pub fn of_process(worker: WorkerName, incarnation: Incarnation, now: Moment) -> Self {
         let (last, before, reported_silence, restarts) = (None, Duration::ZERO, None, None);
-        Self { worker, incarnation, last, since: now, before, reported_silence, restarts, all_writers_stopped: false }
+        Self {
+            worker,
+            incarnation,
+            last,
+            since: now,
+            before,
+            reported_silence,
+            restarts,
+            all_writers_stopped: false,
+            is_foreground: false,
+        }
     }
 
     /// The monitored worker.
@@ -109,6 +121,12 @@ impl Hearing {
         self.all_writers_stopped = did;
     }
 
+    /// Records whether the last heartbeat was that of an `apply`.
+    #[doc(hidden)]
+    pub fn set_foreground(&mut self, is_foreground: bool) {
+        self.is_foreground = is_foreground;
+    }
+
     /// Records a failed poll. This resets the timer, because no heartbeat is visible while the event store is
     /// unavailable.
     pub fn read_failed(&mut self, now: Moment) {
@@ -142,7 +160,8 @@ impl Hearing {
         if self.all_writers_stopped {
             return Heard { store_away: silent, ..Heard::default() };
         }
-        Heard { silent, restarts: self.restarts, ..Heard::default() }
+        let (is_foreground, is_overdue) = (self.is_foreground, self.before >= CONFIRMED_AFTER);
+        Heard { silent, restarts: self.restarts, is_foreground, is_overdue, ..Heard::default() }
     }
 }
 

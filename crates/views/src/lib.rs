@@ -5,6 +5,7 @@
 
 use esdb_rollout_core::{aggregate, domain, lease, update};
 
+mod account;
 mod ansi;
 pub mod article;
 #[doc(hidden)]
@@ -13,6 +14,10 @@ pub mod current_node;
 pub mod drift;
 pub mod gate;
 pub mod hearing;
+#[doc(hidden)]
+pub mod members;
+#[doc(hidden)]
+pub mod notice;
 pub mod old_streams;
 pub mod operation;
 pub mod overview;
@@ -21,12 +26,16 @@ pub mod progress;
 mod reclaimed;
 mod server_versions;
 mod start_error;
+#[doc(hidden)]
+pub mod status;
 pub mod task_failure;
 #[cfg(test)]
 mod test_history;
 pub mod timeline;
 pub mod trouble;
 pub mod unfinished;
+#[doc(hidden)]
+pub mod update_notices;
 pub mod why;
 
 use std::collections::BTreeMap;

@@ -9,6 +9,7 @@ use std::time::Duration;
 use serde::{Serialize, Serializer};
 
 use super::drift::Drift;
+use super::members::Member;
 use super::old_streams::{estimate_by_text, lacks_added_fields};
 use super::operation::{options, possibly_changed, rollback_limits, with_arguments};
 use super::progress::Progress;
@@ -16,7 +17,7 @@ use super::server_versions::ServerVersions;
 use super::task_failure::TaskFailure;
 use super::trouble::WORKER_KEEPS_ENDING;
 use super::why::NO_WORKER;
-use super::{events, plain, reclaimed, short_seconds};
+use super::{events, plain, reclaimed, short_seconds, update_notices};
 use crate::aggregate::{History, Operation, Spec, Warning};
 use crate::domain::ids::{InstanceType, NodeName};
 use crate::domain::time::lasting;
@@ -101,6 +102,12 @@ pub struct Overview {
     /// The estimated seconds left, based on the finished nodes or on past updates.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub seconds_left: Option<f64>,
+    /// When the update ended. Absent without the update's history.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ended_at: Option<jiff::Timestamp>,
+    /// The disk space that a scavenge has reclaimed on all nodes, if every run reported it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reclaimed_bytes: Option<i64>,
     /// The last recorded server version of each member. Empty before the plan, and without the update's history.
     #[serde(skip_serializing_if = "ServerVersions::is_empty")]
     server_versions: ServerVersions,
@@ -174,6 +181,8 @@ impl Overview {
             unmeasured_seconds: None,
             seconds_left: seconds_left(&progress, state, estimate),
             server_versions: ServerVersions::default(),
+            ended_at: None,
+            reclaimed_bytes: None,
             reclaimed: None,
             all_running: progress.not_running.is_empty(),
             possibly_changed: Vec::new(),
@@ -194,7 +203,12 @@ impl Overview {
             overview.possibly_changed = possibly_changed(update);
         }
         overview.server_versions = ServerVersions::of(state.plan.as_ref(), |node| update.changed_version(node));
-        overview.reclaimed = reclaimed::totals(history);
+        let reclaimed = reclaimed::totals(history);
+        overview.reclaimed_bytes = reclaimed.as_ref().and_then(|(_, bytes)| *bytes);
+        overview.reclaimed = reclaimed.map(|(totals, _)| totals);
+        let is_end = |event: &Event| event.ends_the_update() || matches!(event, Event::UpdateRejected(_));
+        let end = events(history.recorded()).find(|(_, event)| is_end(event)).filter(|_| state.end.is_some());
+        overview.ended_at = end.map(|(recorded, _)| recorded.at);
         overview.drift = Drift::of(update);
         overview.task_failure = TaskFailure::of(update);
         overview.suspended_groups = update.suspended_groups().map(str::to_owned).collect();
@@ -309,23 +323,30 @@ impl DerefMut for Overview {
     }
 }
 
-impl fmt::Display for Overview {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if let Some(failure) = &self.task_failure {
-            write!(f, "{failure}")?;
-        }
+impl Overview {
+    /// Writes the status with these notices. `members` are the nodes as they are now, if they were polled.
+    pub(crate) fn write_with(
+        &self,
+        f: &mut fmt::Formatter<'_>,
+        members: (&[Member], jiff::Timestamp),
+        notices: impl Iterator<Item = String>,
+    ) -> fmt::Result {
         let options = self.spec.as_ref().map(options).unwrap_or_default();
         let options = if options.is_empty() { String::new() } else { format!("\noptions: {}", options.join(", ")) };
+        let ended = self.ended_at.map(|at| at.strftime("\nended: %F %T UTC").to_string()).unwrap_or_default();
         let versions = self.server_versions.line().map(|line| format!("\n{line}")).unwrap_or_default();
-        self.write(f, &(self.headline() + &options + &versions))?;
-        let suspended = |group| format!("Auto Scaling group {group} is suspended until the update ends");
-        self.suspended_groups.iter().try_for_each(|group| writeln!(f, "{}", plain(&suspended(group))))?;
-        let warnings = self.warnings.iter().map(|warning| format!("WARNING: {}: {}", warning.code, warning.message));
-        let space = self.reclaimed_in_words().map(|totals| format!("disk space: {totals}"));
-        let mut lines =
-            space.into_iter().chain(self.not_undone_in_words()).chain(warnings).chain(self.writes_in_words());
+        self.write(f, &(self.headline() + &ended + &options + &versions), members)?;
+        let mut lines = notices.chain(self.not_undone_in_words()).chain(self.writes_in_words());
         lines.try_for_each(|line| writeln!(f, "{}", plain(&line)))?;
         self.drift.iter().try_for_each(|drift| write!(f, "{drift}"))
+    }
+}
+
+impl fmt::Display for Overview {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.task_failure.iter().try_for_each(|failure| write!(f, "{failure}"))?;
+        let notices = update_notices::of_overview(self).map(|notice| notice.line(jiff::Timestamp::default()));
+        self.write_with(f, Default::default(), notices)
     }
 }
 

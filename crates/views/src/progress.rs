@@ -5,13 +5,13 @@ use std::fmt;
 
 use serde::Serialize;
 
-use super::current_node::Condition;
+use super::members::Member;
 use super::operation::{preposition, with_arguments};
 use super::start_error::StartError;
 use super::unfinished::Unfinished;
 use super::why::{RESTART_WORKER_REMEDY, Why, why_in};
 use super::{Span, columns, members, names, plain, seconds_between, short_seconds, spans};
-use crate::aggregate::{History, Operation};
+use crate::aggregate::{Activity, CurrentNode, History, Operation, Service};
 use crate::domain::ids::{Address, ClusterName, InstanceId, InstanceType, NodeName, UpdateId, WorkerName};
 use crate::domain::words::{count, without_code};
 use crate::update::event::{NodeResult, PhaseSeconds, PlannedMember, Reason, Role};
@@ -346,25 +346,47 @@ fn types(from: &InstanceType, to: &InstanceType) -> String {
 /// The node that is down, if any. The current node counts as down from its stop until it responds to the worker or to
 /// other nodes. If the current node is up, returns a node that was last reported as stopped outside the update.
 fn down(state: &State, history: &History) -> Option<NodeName> {
-    let is_down = Condition::of(state, history) == Some(Condition::Down);
+    let is_down = CurrentNode::of(state, history.update()).is_some_and(|current| current.service == Service::Down);
     let current = state.in_hand.as_ref().filter(|_| is_down).map(|h| h.node.clone());
     current.or_else(|| state.delayed.as_ref().filter(|d| d.reason == OTHER_OFF)?.node.clone())
 }
 
+/// The phases of one word, for which a command with the same name must not be mistaken.
+const RESERVED_PHASES: [&str; 18] = [
+    "pending",
+    "updated",
+    "skipped",
+    "rolledBack",
+    "failed",
+    "down",
+    "unreachable",
+    "rejoining",
+    "selected",
+    "resigning",
+    "follows",
+    "tagging",
+    "tagged",
+    "stopping",
+    "stopped",
+    "starting",
+    "booting",
+    "rebooting",
+];
+
 /// The phase of the current node.
 fn current_phase(current: &InHand, state: &State, history: &History) -> String {
-    let task = history.update().spec().operation.task_name();
-    let phase = match Condition::of(state, history) {
-        Some(Condition::Unreachable) => "unreachable",
-        Some(Condition::AwaitsRestart) => "awaiting restart",
-        Some(Condition::InTask) if !current.has_a_task() => "rejoining",
-        Some(Condition::InTask) => task.unwrap_or(current.doing()),
-        Some(Condition::Down) if current.is_in_task() && history.update().spec().operation == Operation::Reboot => {
-            "rebooting"
-        }
-        Some(Condition::Down) if current.is_in_task() || !(Step::Stopping..Step::Rejoined).contains(&current.step) => {
-            "down"
-        }
+    let operation = &history.update().spec().operation;
+    let Some(CurrentNode { activity, service, .. }) = CurrentNode::of(state, history.update()) else {
+        return String::new();
+    };
+    let phase = match (service, operation.task_name()) {
+        (Service::Unreachable, _) => "unreachable",
+        (Service::AwaitsRestart, _) => "awaiting restart",
+        (Service::InTask, _) if activity == Activity::AfterTask => "rejoining",
+        (Service::InTask, Some(task)) if RESERVED_PHASES.contains(&task) => return format!("running {task}"),
+        (Service::InTask, Some(task)) => task,
+        (Service::Down, _) if activity.is_of_a_task() && *operation == Operation::Reboot => "rebooting",
+        (Service::Down, _) if activity != Activity::Restarting => "down",
         _ => current.doing(),
     };
     phase.to_owned()
@@ -448,7 +470,13 @@ fn phases_so_far(current: &InHand, now: jiff::Timestamp) -> PhaseSeconds {
 }
 
 impl Progress {
-    pub(super) fn write(&self, f: &mut fmt::Formatter<'_>, headline: &str) -> fmt::Result {
+    /// `members` are the nodes as they are at `now`, if they were polled. Their states then replace the recorded roles.
+    pub(super) fn write(
+        &self,
+        f: &mut fmt::Formatter<'_>,
+        headline: &str,
+        (members, now): (&[Member], jiff::Timestamp),
+    ) -> fmt::Result {
         writeln!(f, "update {}", self.update)?;
         writeln!(f, "{headline}")?;
         let fields = [("by", &self.by), ("why", &self.why)];
@@ -461,11 +489,16 @@ impl Progress {
             (None, None) => {}
         }
         if !self.nodes.is_empty() {
-            let mut rows = vec![["NODE", "ROLE", "TYPE", "CURRENT", "PHASE", "SECONDS"].map(String::from).to_vec()];
+            let role = if members.is_empty() { "ROLE" } else { "NOW" };
+            let mut rows = vec![["NODE", role, "TYPE", "CURRENT", "PHASE", "SECONDS"].map(String::from).to_vec()];
             for node in &self.nodes {
                 rows.push(vec![
                     node.name.to_string(),
-                    node.role_at_selection.unwrap_or(node.planned_role).to_string(),
+                    match members.iter().find(|member| member.address == node.address) {
+                        Some(member) => member.summary(now),
+                        None if members.is_empty() => node.role_at_selection.unwrap_or(node.planned_role).to_string(),
+                        None => "no member".to_owned(),
+                    },
                     types(&node.from_type, &node.to_type),
                     node.instance_type.to_string(),
                     node.left_in.as_ref().map_or(node.standing().to_owned(), |left| format!("{}: {left}", node.phase)),

@@ -1,30 +1,31 @@
 //! Diagnoses whether an update needs an operator's attention, and why.
 //!
-//! The command line, the web page, reports, metrics and alerts all show this one diagnosis.
+//! The diagnosis becomes a notice of the update's [`Status`].
 
-use std::fmt;
 use std::time::Duration;
 
 use jiff::Timestamp;
 use serde::Serialize;
 
+pub use super::account::Account;
 pub use super::compat::down_since;
-use super::current_node::{self, Condition};
-use super::gate::gate_name;
-use super::operation::noun;
-use super::overview::Overview;
+use super::current_node;
+use super::gate::{Override, gate_name};
+use super::notice::{ALERT_DELAY, Notice, Severity};
 use super::progress::Progress;
-use super::why::{NO_WORKER, RESTART_WORKER_REMEDY, Why, held_by_a_person};
-use super::{events, names, plain, seconds_between, short_seconds};
-use crate::aggregate::History;
+use super::status::{QUORUM_LOST, Status, VOTER_DOWN, is_of_the_cluster};
+use super::why::{NO_WORKER, Why, held_by_a_person, resume_command};
+use super::{events, names, plain, quoted, seconds_between, short_seconds};
 use crate::aggregate::codes::{GROUP_NOT_RESUMED, GROUP_NOT_SUSPENDED, GROUP_SUSPENSION_LIFTED};
-use crate::aggregate::codes::{HOOK_FAILED, HOOKS_MISSING, NODE_SILENT, RESTART_NOT_SEEN};
-use crate::domain::ids::{Address, NodeName, UpdateId};
+use crate::aggregate::codes::{HOOK_FAILED, HOOKS_MISSING, RESTART_NOT_SEEN};
+use crate::aggregate::{Activity, CurrentNode, History, Service};
+use crate::domain::availability::{Availability, ClusterPoll};
+use crate::domain::ids::{Address, NodeName};
 use crate::lease::Elders;
 use crate::update::event::{Event, PlannedMember, Role, UpdateParked};
 use crate::update::limits::TICKET_AFTER;
 use crate::update::react::next_start_after;
-use crate::update::state::{InHand, Recorded, State, Step, TLS_FAILED};
+use crate::update::state::{OTHER_OFF, Recorded, State, Step, TLS_FAILED};
 
 /// The code for an update whose worker is in a crash loop.
 pub const WORKER_KEEPS_ENDING: &str = "workerKeepsEnding";
@@ -51,6 +52,11 @@ pub struct Heard {
     pub mute: Vec<NodeName>,
     /// Whether the caller has just polled the current node and got no response.
     pub current_node_unresponsive: bool,
+    pub(crate) poll: Option<ClusterPoll>,
+    /// Whether the lease holder is an `apply`.
+    pub(crate) is_foreground: bool,
+    /// Whether the lease holder has missed a heartbeat, so that it may be dead.
+    pub(crate) is_overdue: bool,
 }
 
 impl Heard {
@@ -59,13 +65,21 @@ impl Heard {
         Self { store_away: Some(duration.as_secs_f64()), ..Self::default() }
     }
 
+    /// Adds a poll of the cluster's nodes. Only the cluster's latest update may be given one.
+    #[doc(hidden)]
+    pub fn with_poll(mut self, state: &State, poll: Option<&ClusterPoll>) -> Self {
+        let current = state.in_hand.as_ref().and_then(|current| poll?.node(&state.member(&current.node)?.address));
+        self.current_node_unresponsive |= current.is_some_and(|node| node.availability() == Availability::Down);
+        Self { poll: poll.cloned(), ..self }
+    }
+
     /// Records which nodes of the event store respond. If none of them is a member of the updated cluster, the store
     /// runs on another cluster or is unreachable, so no node is marked as unresponsive.
     pub fn answered_by(mut self, state: &State, answering: &[Address]) -> Self {
         let members = || state.plan.iter().flat_map(|plan| &plan.members);
         let responds = |member: &&PlannedMember| answering.contains(&member.address);
         let out_of_service =
-            state.in_hand.as_ref().filter(|current| current.step.out_of_service()).map(|current| &current.node);
+            state.in_hand.as_ref().filter(|current| Activity::of(current).is_under_way()).map(|current| &current.node);
         if members().any(|member| responds(&member)) {
             // Read-only replicas are ignored: they do not serve without a leader, and cannot restore the quorum.
             let votes = |member: &&PlannedMember| member.role != Role::ReadOnlyReplica;
@@ -151,87 +165,75 @@ pub struct Trouble {
     at: Timestamp,
 }
 
-/// The full status of an update: its progress and its problem, if any.
-#[derive(Clone, Debug, PartialEq, Serialize)]
-#[non_exhaustive]
-pub struct Account {
-    /// The update's progress.
-    #[serde(flatten)]
-    pub progress: Overview,
-    /// The problem, or `None` if the update needs no attention.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub trouble: Option<Trouble>,
-}
-
-impl Account {
-    /// Builds the status from an update's full history, including the operation and the added events.
-    pub fn in_history(update: UpdateId, history: &History, heard: &Heard, now: Timestamp) -> Self {
-        let state = history.state();
-        Self::build(Progress::in_history(update, state, history, now), state, history, heard, now)
-    }
-
-    pub(super) fn build(
-        mut progress: Progress,
-        state: &State,
-        history: &History,
-        heard: &Heard,
-        now: Timestamp,
-    ) -> Self {
-        if heard.current_node_unresponsive {
-            report_unresponsive(&mut progress, state, history);
+/// The one command that resolves the problem without ending the update, if there is one.
+pub(crate) fn next_command(
+    progress: &Progress,
+    state: &State,
+    history: &History,
+    heard: &Heard,
+    trouble: &Trouble,
+) -> Option<String> {
+    let (update, code) = (progress.update, trouble.why.code.as_str());
+    let current = CurrentNode::of(state, history.update());
+    let is_parked = state.parked.as_ref().is_some_and(|parked| parked.code == code) && state.cancelled.is_none();
+    let can_override = history.update().parked_gate().is_some_and(|gate| Override::of(gate, None).is_some());
+    match (code, &state.awaited) {
+        _ if state.end.is_some() => None,
+        (NO_WORKER, _) => Some(restart_command(progress, current, heard)),
+        (STORE_AWAY, _) => current.filter(is_stopped).map(|current| start_command(&current)),
+        ("paused", _) => Some(resume_command(update, state)),
+        ("approvalAwaited", Some(awaited)) => {
+            Some(format!("esdb-rollout approve {update} --answers {}", awaited.revision))
         }
-        progress.worker_silent_seconds = heard.silent;
-        progress.waiting = heard.held_back.clone().or(progress.waiting);
-        let trouble = Trouble::of(&progress, state, history, heard, now);
-        if let Some(trouble) = trouble.as_ref().filter(|_| state.end.is_none()) {
-            progress.waiting = Some(trouble.why.clone());
-        }
-        Self { progress: Overview::in_history(progress, state, history), trouble }
+        _ => (is_parked && can_override).then(|| format!("esdb-rollout retry {update}")),
     }
 }
 
-/// Marks the current node as down when it has not responded to the caller's own poll during its task. The stream may
-/// not have recorded the outage yet.
-fn report_unresponsive(progress: &mut Progress, state: &State, history: &History) {
-    let may_serve = matches!(Condition::of(state, history), Some(Condition::InTask | Condition::AwaitsRestart));
-    let Some(current) = state.in_hand.as_ref().filter(|_| may_serve) else { return };
-    progress.not_running = vec![current.node.clone()];
-    progress.nodes.iter_mut().filter(|node| node.name == current.node).for_each(|node| node.phase = "down".to_owned());
-    if state.parked.is_none() {
-        let (code, when) = if current.has_a_task() { (NODE_SILENT, "during") } else { ("answerAwaited", "after") };
-        let task = noun(&history.update().spec().operation);
-        progress.waiting = Some(Why::new(code, format!("{} is not responding {when} {task}", current.node)));
+/// The command that replaces a dead lease holder.
+fn restart_command(progress: &Progress, current: Option<CurrentNode<'_>>, heard: &Heard) -> String {
+    match &progress.cluster {
+        _ if !heard.is_foreground => "esdb-rollout worker".to_owned(),
+        Some(cluster) if current.is_some_and(|current| current.is_restart_expected) => {
+            format!("esdb-rollout apply --recover --cluster {}", quoted(cluster.as_str()))
+        }
+        _ => format!("esdb-rollout apply --update {}", progress.update),
     }
 }
 
-impl fmt::Display for Account {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut progress = self.progress.clone();
-        if let Some(failure) = progress.task_failure.take() {
-            write!(f, "{failure}")?;
-        }
-        if let Some(trouble) = &self.trouble {
-            writeln!(f, "{}", trouble.headline())?;
-        }
-        // The problem's headline and the `waiting` line already report down nodes and an unresponsive worker.
-        progress.worker_silent_seconds = None;
-        if self.trouble.is_some() {
-            progress.not_running.clear();
-        }
-        write!(f, "{progress}")
-    }
+/// Whether the update may have stopped the node's instance. A task leaves it running.
+fn is_stopped(current: &CurrentNode<'_>) -> bool {
+    current.activity == Activity::Restarting
+}
+
+fn start_command(current: &CurrentNode<'_>) -> String {
+    format!("aws ec2 start-instances --instance-ids {}", current.instance)
 }
 
 impl Trouble {
     /// Diagnoses an update. Returns `None` if it needs no attention.
-    fn of(progress: &Progress, state: &State, history: &History, heard: &Heard, now: Timestamp) -> Option<Self> {
-        let (why, lasted) = match worker_problem(progress, state, heard).or_else(|| store_problem(state, heard)) {
+    pub(crate) fn of(
+        progress: &Progress,
+        state: &State,
+        history: &History,
+        heard: &Heard,
+        status: &Status,
+        now: Timestamp,
+    ) -> Option<Self> {
+        let current = CurrentNode::of(state, history.update());
+        // A node that the update left down may be back in service.
+        let serves = |node: &NodeName| status.members.iter().any(|member| member.name == *node && member.serves);
+        if state.end.is_some() && progress.not_running.iter().all(serves) {
+            return None;
+        }
+        let observed = worker_problem(progress, state, current, heard).or_else(|| store_problem(state, current, heard));
+        let (why, lasted) = match observed {
             Some((why, seconds)) => (why, Duration::try_from_secs_f64(seconds).ok()),
             None => (update_problem(progress, state)?, None),
         };
         let unresponsive = heard.mute.first().filter(|_| why.code == STORE_AWAY).cloned();
         let hooked = history.update().hook_node().filter(|_| why.code == HOOK_FAILED).cloned();
-        let node = unresponsive.or(hooked).or_else(|| node(progress, state, &why));
+        let stopped = status.down.first().filter(|_| why.code == OTHER_OFF).cloned();
+        let node = unresponsive.or(hooked).or(stopped.clone()).or_else(|| node(progress, state, &why));
         let park = last_park(state, history.recorded()).filter(|_| lasted.is_none());
         let code = park.map_or(why.code.as_str(), |(parked, _)| parked.code.as_str());
         let of = match &state.awaited {
@@ -246,8 +248,43 @@ impl Trouble {
         // After the update has ended, an operator may have started the node.
         let down = progress.not_running.first().filter(|_| state.end.is_none());
         let since = down.and_then(|down| current_node::down_since(history, down));
+        if let Some(outage) = stopped.and_then(|node| status.outage_of(&node)) {
+            return Some(Self { why, key, ..Self::of_outage(outage, now) });
+        }
         let (title, lasted) = (title(progress, history, &heard.mute, node.as_ref(), &why), lasted.unwrap_or_default());
         Some(Self { title, node, since, next_try, why, key, lasted, at: now })
+    }
+
+    /// The released form of an alert about the cluster.
+    pub(crate) fn of_outage(alert: &Notice, at: Timestamp) -> Self {
+        let Notice { code, node, title, message, remedy, since, key, lasted, .. } = alert.clone();
+        let why = Why { remedy, ..Why::new(&code, message) };
+        Self { title: title.unwrap_or_default(), node, since, next_try: None, why, key, lasted, at }
+    }
+
+    /// The problem as the reason why the update waits.
+    pub(crate) fn reason(&self) -> Why {
+        match is_of_the_cluster(&self.why.code) {
+            true => Why { detail: format!("{}: {}", self.title, self.why.detail), ..self.why.clone() },
+            false => self.why.clone(),
+        }
+    }
+
+    /// Whether a notice about the cluster reports the same problem.
+    pub(crate) fn is_covered_by(&self, status: &Status) -> bool {
+        status.alerts().any(|alert| match self.why.code.as_str() {
+            STORE_AWAY => alert.code == QUORUM_LOST,
+            OTHER_OFF | LEFT_DOWN => alert.code == VOTER_DOWN && alert.node == self.node,
+            _ => false,
+        })
+    }
+
+    pub(crate) fn notice(&self, command: Option<String>) -> Notice {
+        let Self { title, node, since, why, key, lasted, .. } = self.clone();
+        // A lifted suspension never clears by itself, and the group may be about to terminate a node.
+        let delay = if why.code == GROUP_SUSPENSION_LIFTED { Duration::ZERO } else { ALERT_DELAY };
+        let notice = Notice::new(Severity::Alert, &why.code, node.as_ref(), why.detail);
+        Notice { title: Some(title), remedy: why.remedy, command, since, key, lasted, delay, ..notice }
     }
 
     /// The first line of the status, such as `esdb-4 is DOWN (1m20s); next attempt at 20:26:10 UTC`.
@@ -278,7 +315,12 @@ impl Trouble {
 }
 
 /// A problem with the lease holder, and its duration in seconds.
-fn worker_problem(progress: &Progress, state: &State, heard: &Heard) -> Option<(Why, f64)> {
+fn worker_problem(
+    progress: &Progress,
+    state: &State,
+    current: Option<CurrentNode<'_>>,
+    heard: &Heard,
+) -> Option<(Why, f64)> {
     let worker = progress.worker.as_ref().filter(|_| state.end.is_none())?;
     if let Some(Restarts { times, within, lived }) = heard.restarts {
         let (in_all, each) = (short_seconds(within), short_seconds(lived));
@@ -289,18 +331,29 @@ fn worker_problem(progress: &Progress, state: &State, heard: &Heard) -> Option<(
     }
     let silent = heard.silent?;
     let found = format!("worker {worker} holds the lease but has sent no heartbeat for {}", short_seconds(silent));
-    Some((Why::new(NO_WORKER, found).remedy(RESTART_WORKER_REMEDY), silent))
+    let remedy = match heard.is_foreground {
+        false => "restart it, or start another worker that is configured for this cluster",
+        true if current.is_some_and(|current| current.is_restart_expected) => {
+            "its `apply` has ended; bring the node back"
+        }
+        true => "its `apply` has ended; continue the update",
+    };
+    let remedy = format!("{remedy}: `{}`", restart_command(progress, current, heard));
+    Some((Why::new(NO_WORKER, found).remedy(remedy), silent))
 }
 
-/// An outage of the event store, and its duration in seconds. It is reported only while the current node is out of
-/// service or other voters are unresponsive.
-fn store_problem(state: &State, heard: &Heard) -> Option<(Why, f64)> {
+/// An outage of the event store, and its duration in seconds. It is reported only while the operation is under way on
+/// the current node, or other voters are unresponsive.
+fn store_problem(state: &State, current: Option<CurrentNode<'_>>, heard: &Heard) -> Option<(Why, f64)> {
     let outage = heard.store_away.filter(|outage| *outage >= STORE_AWAY_AFTER.as_secs_f64())?;
-    let current = state.in_hand.as_ref().filter(|current| current.step.out_of_service());
+    let current = current.filter(|current| current.activity.is_under_way() || current.is_restart_expected);
     if state.end.is_some() || current.is_none() && heard.mute.is_empty() {
         return None;
     }
-    let out = current.map(|current| format!(" while {} is out of service", current.node)).unwrap_or_default();
+    let out = current.map_or_else(String::new, |CurrentNode { node, service, is_restart_expected, .. }| {
+        let is_out = is_restart_expected && service != Service::InTask;
+        if is_out { format!(" while {node} is out of service") } else { format!(" during the task on {node}") }
+    });
     let unavailable = format!("the event store has been unavailable for {}{out}", short_seconds(outage));
     let (found, repair) = match heard.mute.as_slice() {
         [] => (unavailable, "make sure that a majority of the event store's nodes are running"),
@@ -310,10 +363,12 @@ fn store_problem(state: &State, heard: &Heard) -> Option<(Why, f64)> {
             (found, "check that the instance is running, and check the node's log")
         }
     };
-    let remedy = match current {
-        Some(InHand { node, instance, .. }) => format!(
-            "{repair}. The worker starts {node} automatically after a minute without a leader; if it is still not \
-             running, start it manually: `aws ec2 start-instances --instance-ids {instance}`"
+    let remedy = match current.filter(is_stopped) {
+        Some(current) => format!(
+            "{repair}. The worker starts {} automatically after a minute without a leader; if it is still not \
+             running, start it manually: `{}`",
+            current.node,
+            start_command(&current)
         ),
         None => repair.to_owned(),
     };

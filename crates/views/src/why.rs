@@ -5,13 +5,13 @@ mod notes;
 use serde::Serialize;
 
 pub use super::compat::{awaiting_its_turn, why};
-use super::current_node::{Condition, down_since};
+use super::current_node::down_since;
 use super::old_streams::lacks_added_fields;
 use super::operation::noun;
 use super::trouble::ongoing_park;
 use super::{seconds_between, short_seconds};
 use crate::aggregate::codes::{HOOK_RUNS, NODE_SILENT, RESTART_AWAITED};
-use crate::aggregate::{History, Operation};
+use crate::aggregate::{Activity, CurrentNode, History, Operation, Service};
 use crate::domain::ids::UpdateId;
 use crate::update::event::{Number, StepDelayed, UpdateParked};
 use crate::update::measurement::Measurement;
@@ -296,8 +296,10 @@ fn running_hook(state: &State, history: &History, now: jiff::Timestamp) -> Optio
 
 /// Describes the current node from the start of its task until it rejoins, unless a recorded delay is more specific.
 fn in_task(state: &State, history: &History, now: jiff::Timestamp) -> Option<Why> {
-    let current = state.in_hand.as_ref().filter(|current| current.is_in_task())?;
-    let (node, update, condition) = (&current.node, history.update(), Condition::of(state, history)?);
+    let (current, update) = (state.in_hand.as_ref()?, history.update());
+    let CurrentNode { node, activity, service, .. } =
+        CurrentNode::of(state, update).filter(|c| c.activity.is_of_a_task())?;
+    let is_running = activity == Activity::Task;
     let operation = &update.spec().operation;
     let since = |at: Option<jiff::Timestamp>| short_seconds(at.map_or(0.0, |at| seconds_between(at, now)));
     let elapsed = since(current.marks.get(&current.step).copied());
@@ -307,24 +309,24 @@ fn in_task(state: &State, history: &History, now: jiff::Timestamp) -> Option<Why
     if state.delayed.as_ref().is_some_and(|delay| !is_implied(&delay.reason)) {
         return None;
     }
-    let (code, detail) = match (condition, update.awaited_restart()) {
-        (Condition::AwaitsRestart, Some(restart)) => {
+    let (code, detail) = match (service, update.awaited_restart()) {
+        (Service::AwaitsRestart, Some(restart)) => {
             let what = restart.kind.name();
             let limit = short_seconds(restart.wait_seconds);
             let detail =
                 format!("waiting for the {what} of {node} to restart after {task} ({elapsed} of up to {limit})");
             (RESTART_AWAITED, detail)
         }
-        (Condition::InTask, _) if current.has_a_task() => (TASK_RUNS, format!("running {task} on {node} ({elapsed})")),
-        (Condition::InTask, _) => {
+        (Service::InTask, _) if is_running => (TASK_RUNS, format!("running {task} on {node} ({elapsed})")),
+        (Service::InTask, _) => {
             ("answerAwaited", format!("{task} has finished; checking that {node} responds ({elapsed})"))
         }
-        (Condition::Down, _) if *operation == Operation::Reboot => {
-            let code = if current.has_a_task() { TASK_RUNS } else { "answerAwaited" };
+        (Service::Down, _) if *operation == Operation::Reboot => {
+            let code = if is_running { TASK_RUNS } else { "answerAwaited" };
             (code, format!("{node} is rebooting ({})", since(down_since(history, node))))
         }
-        (Condition::Down, _) => {
-            let (code, when) = if current.has_a_task() { (NODE_SILENT, "during") } else { ("answerAwaited", "after") };
+        (Service::Down, _) => {
+            let (code, when) = if is_running { (NODE_SILENT, "during") } else { ("answerAwaited", "after") };
             (code, format!("{node} is not responding {when} {task} ({})", since(down_since(history, node))))
         }
         _ => return None,
@@ -393,9 +395,16 @@ fn paused(update: UpdateId, state: &State) -> Option<Why> {
             format!("paused by {}{why}", by.as_deref().unwrap_or("an unknown user"))
         }
     };
-    let is_interrupted_apply = paused.by.as_deref() == Some(PAUSED_BY_APPLY) && state.foreign.is_none();
-    let command = if is_interrupted_apply { "apply --update" } else { "resume" };
-    Some(Why::new("paused", detail).remedy(format!("to continue: `esdb-rollout {command} {update}`")))
+    Some(Why::new("paused", detail).remedy(format!("to continue: `{}`", resume_command(update, state))))
+}
+
+/// The command that continues a paused update.
+pub(crate) fn resume_command(update: UpdateId, state: &State) -> String {
+    let is_by_apply = state.paused.as_ref().is_some_and(|paused| paused.by.as_deref() == Some(PAUSED_BY_APPLY));
+    format!(
+        "esdb-rollout {} {update}",
+        if is_by_apply && state.foreign.is_none() { "apply --update" } else { "resume" }
+    )
 }
 
 fn awaited(update: UpdateId, state: &State) -> Option<Why> {

@@ -53,7 +53,7 @@ use crate::update::observed::Policy;
 
 pub use commands::{AroundNode, Commands, Job, RunResult, Terms, unknown as unknown_command};
 pub use compat::{hear_without_leader, preview, preview_among, survey, survey_among};
-pub use discovery::{StartPoint, checkpoint};
+pub use discovery::{StartPoint, advance_checkpoint, checkpoint};
 pub use freeze::{CLUSTER_FROZEN, CLUSTER_THAWED, Freeze, Thaw, freeze_stream, frozen};
 pub use heartbeat::beat_of;
 pub use liveness::{listen, read_without_leader};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::heartbeat::{beat_of, previous_incarnations};
+use super::heartbeat::{beat_of, heartbeat_of, previous_incarnations};
 use crate::aggregate::{Entry, History};
 use crate::codec::written_at;
 use crate::domain::ids::{Address, UPDATE_PREFIX, UpdateId};
@@ -27,6 +27,7 @@ pub async fn listen(to: &mut Hearing, log: &dyn EventLog, clock: &dyn Clock) {
             let beat = beat_of(found.as_ref());
             let beat = beat.map(|(who, revision)| LastBeat::new(who, revision, previous_incarnations(found.as_ref())));
             to.read(beat, age, clock.now());
+            to.set_foreground(heartbeat_of(found.as_ref()).is_some_and(|beat| beat.clusters.is_empty()));
             let all_writes_stopped = match found.filter(|_| age >= LEASE) {
                 Some(last) => all_writes_stopped_with(&last, log).await,
                 None => false,

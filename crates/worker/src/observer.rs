@@ -70,6 +70,16 @@ pub(super) enum PollResult {
     Disk(NodeName, ProcessId, Disk),
 }
 
+impl PollResult {
+    /// When a node or EC2 was observed, if the result shows whether a node is running.
+    pub fn observed_at(&self) -> Option<Moment> {
+        match self {
+            Self::Node { at, .. } | Self::TlsError(_, at, _) | Self::Instances(at, _) => Some(*at),
+            Self::Replication(..) | Self::Projections(..) | Self::Age(..) | Self::Disk(..) => None,
+        }
+    }
+}
+
 /// The interval for polling the leader's projections. A projection that fails to start after a leader change stays
 /// stopped.
 const PROJECTIONS_INTERVAL: Duration = Duration::from_secs(15);

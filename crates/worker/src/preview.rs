@@ -108,16 +108,18 @@ async fn check_admission(
 ) -> (Vec<Reason>, Option<UpdateId>) {
     let mut refused = spec.validate(request, &cluster.policy.allowed_types);
     let found = async {
-        let admissions = read_all(log, &request.cluster.admission_stream(), Revision(0)).await?;
-        decide_admission(log, clock, PLACEHOLDER_ID, request, &refused, &Admissions::fold(&admissions)).await
+        let admissions = Admissions::fold(&read_all(log, &request.cluster.admission_stream(), Revision(0)).await?);
+        let decision = decide_admission(log, clock, PLACEHOLDER_ID, request, &refused, &admissions).await?;
+        Ok((decision, admissions.active))
     };
     let ahead = match found.await {
-        Ok(AdmissionDecision::Admit | AdmissionDecision::AfterRelease(_)) => None,
-        Ok(AdmissionDecision::Reject(reasons)) => {
+        Ok((AdmissionDecision::Admit | AdmissionDecision::AfterRelease(_), _)) => None,
+        Ok((AdmissionDecision::Reject(reasons), active)) => {
+            let is_busy = reasons.iter().any(|reason| reason.code == "clusterBusy");
             refused.extend(reasons.into_iter().filter(|r| !refused.contains(r)).collect::<Vec<_>>());
-            None
+            active.filter(|_| is_busy)
         }
-        Ok(AdmissionDecision::Wait(active) | AdmissionDecision::Claim { active, .. }) => Some(active),
+        Ok((AdmissionDecision::Wait(active) | AdmissionDecision::Claim { active, .. }, _)) => Some(active),
         Err(error) => {
             refused.push(not_read(&error));
             None

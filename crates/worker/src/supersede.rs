@@ -4,6 +4,7 @@
 //! the request, so no state is kept in memory. Only one request can wait in this way; others are rejected.
 
 use super::store::read_update;
+use crate::aggregate::Activity;
 use crate::codec::Admissions;
 use crate::domain::ids::{ClusterName, NodeName, Revision, UpdateId};
 use crate::ports::{Clock, EventLog, ReadError};
@@ -173,7 +174,7 @@ pub fn rollback_dropped(old: UpdateId, previous: &State, request: &UpdateRequest
     let current = previous
         .in_hand
         .iter()
-        .filter(|current| !current.rolling_back && current.step.out_of_service())
+        .filter(|current| !current.rolling_back && Activity::of(current).is_under_way())
         .map(|current| &current.node);
     let named = |node: &NodeName| request.nodes.as_ref().is_none_or(|nodes| nodes.contains(node));
     let left: Vec<&str> = previous.to_roll_back().chain(current).filter(|n| !named(n)).map(NodeName::as_str).collect();
@@ -196,8 +197,8 @@ fn busy(cluster: &ClusterName, active: UpdateId, superseding: Option<UpdateId>) 
         None => (
             format!("update {active} of cluster {cluster} has not finished"),
             format!(
-                "wait for it, cancel it, or replace it with `start --supersede {active}` (the request field \
-                 `supersedes`); to check it: `esdb-rollout status {active}`"
+                "check it first, which names the next command: `esdb-rollout status {active}`; then wait for it, \
+                 cancel it, or replace it with `start --supersede {active}` (the request field `supersedes`)"
             ),
         ),
     };

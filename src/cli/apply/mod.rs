@@ -8,6 +8,7 @@ mod prompt;
 mod session;
 mod standing;
 
+use futures::FutureExt;
 use futures::future::maybe_done;
 
 pub use self::args::ApplyArgs;
@@ -38,7 +39,7 @@ use crate::views::plain;
 use crate::views::plan::PlanView;
 use crate::views::trouble::Heard;
 use crate::views::why::PAUSED_BY_APPLY;
-use crate::worker::{ClusterHandle, checkpoint, neighbours};
+use crate::worker::{ClusterHandle, advance_checkpoint, checkpoint, neighbours};
 
 const NOTHING_STARTED: &str = "nothing was started";
 
@@ -128,7 +129,8 @@ impl Apply<'_> {
         let (log, clock, request) = (self.foreground.log(), self.foreground.clock(), &submission.request);
         start::refuse_if_invalid(submission, spec, known_commands, log, clock).await?;
         let cluster = (self.handle(&request.cluster)?, &neighbours(&worker.clusters, &request.cluster));
-        let planning = make_plan(submission, spec, known_commands, cluster, log, &worker.clock, async { None });
+        let queued = plan::note_queued(&request.cluster, log, clock).map(|()| None);
+        let planning = make_plan(submission, spec, known_commands, cluster, log, &worker.clock, queued);
         let planning = std::pin::pin!(planning);
         let mut planning = std::pin::pin!(plan::with_progress(planning, &request.cluster));
         // Confirming that no worker is running takes longer than planning, so do both concurrently.
@@ -262,7 +264,12 @@ impl Apply<'_> {
     ) -> Result<(Follower, Option<Ending>), Failure> {
         let mut session =
             Session::start(self.foreground, self.config, (cluster, follower), goal, how, self.args.reason());
-        let ending = session.run().await.inspect_err(|_| note(&how_to_continue(how.update)))?;
+        let advancing = advance_checkpoint(&self.foreground.worker).then(|()| std::future::pending());
+        let ending = tokio::select! {
+            ending = session.run() => ending,
+            never = advancing => never,
+        };
+        let ending = ending.inspect_err(|_| note(&how_to_continue(how.update)))?;
         Ok((session.follower, ending))
     }
 

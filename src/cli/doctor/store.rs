@@ -3,8 +3,9 @@
 use super::certificates::{STORE_REMEDIES, TlsSettings, check_nodes, check_store_voters};
 use super::findings::Findings;
 use super::machine::{Reported, load_credentials};
+use crate::app::waiting_requests::queued_requests;
 use crate::cli::read_all::{Access, WRONG_CREDENTIALS, access};
-use crate::cli::wire;
+use crate::cli::{note, wire};
 use crate::config::{Config, Settings};
 use crate::esdb::{ConnectionString, EventStoreLog};
 use crate::ports::{Clock, ReadError};
@@ -56,6 +57,15 @@ async fn run_checks(settings: &Settings, clock: &dyn Clock, findings: &mut Findi
         (Some(_), _) => findings.ok("initialisation", "the event store is initialised"),
         (None, false) => findings.ok("initialisation", "not needed yet: the first `apply` initialises the event store"),
         (None, true) => findings.fail("initialisation", "the event store is not initialised", "esdb-rollout init"),
+    }
+    for cluster in settings.config.clusters.keys() {
+        for notice in queued_requests(&log, clock, cluster, note).await {
+            findings.warn(
+                "queued request",
+                format!("{cluster}: {}", notice.message),
+                notice.remedy.unwrap_or_default(),
+            );
+        }
     }
     Ok(())
 }

@@ -172,6 +172,9 @@ const steps = ['stopAwaited', 'typeAwaited', 'startAwaited', 'answerAwaited', 'c
 /** Approval gates that a request can set. Any other gate, such as `dataUnknown`, indicates a problem. */
 const requestedGates = ['beforeLeader', 'afterFirst', 'eachNode'];
 
+/** The codes of notices about nodes that are down, although no update stopped them. */
+const outages = ['quorumLost', 'voterDown', 'replicaDown'];
+
 /** For each waiting code, the command that its remedy recommends. */
 const continuesWith = { paused: 'resume', approvalAwaited: 'approve' };
 
@@ -195,11 +198,13 @@ function verdict(cluster) {
   const mute = nodes.filter(node => silent.get(`${cluster.name} ${node.address}`) >= 3 && !ours.includes(node.name)).map(node => node.name);
   const under = update && !ended.includes(update.verdict);
   const trouble = update?.trouble;
-  if (trouble?.code === 'approvalAwaited' && requestedGates.includes(update.awaitedGate)) {
+  if (trouble?.code === 'approvalAwaited' && requestedGates.includes(update.awaitedGate) && update.notRunning.length === 0) {
     return { asks: true, short: 'needs approval', title: `${sentence(trouble.title)} All nodes are running.` };
   }
   if (trouble) {
     const isDown = update.notRunning.length > 0;
+    const outage = cluster.notices.find(notice => notice.severity === 'alert' && outages.includes(notice.code));
+    if (outage) return { alarm: true, short: outage.node ? `${outage.node} down` : 'nodes down', title: sentence(outage.title) };
     const rest = isDown || outOfService.length > 0 ? '' : ' All nodes are running.';
     return { alarm: true, short: isDown ? `${trouble.node} down` : 'needs attention', title: sentence(trouble.title) + rest };
   }
@@ -258,7 +263,8 @@ function lead(cluster, update, isPast, said) {
     parts.push(sentence(update.waitingNumbers ? `${waiting.detail} (${update.waitingNumbers})` : waiting.detail));
   }
   const away = isPast ? undefined : cluster.outOfService[0];
-  if (away?.since) parts.push(`Out of service for ${took((now() - new Date(away.since)) / 1000)}.`);
+  const subject = update?.notRunning.some(node => node !== away?.node) ? `${away?.node} has been out` : 'Out';
+  if (away?.since) parts.push(`${subject} of service for ${took((now() - new Date(away.since)) / 1000)}.`);
   const next = isPast ? undefined : update?.trouble?.nextTry;
   if (next) parts.push(new Date(next) > now() ? `Next retry at ${new Date(next).toLocaleTimeString('en-GB')}.` : 'Retrying the instance start.');
   if (update?.code) parts.push(`Failure code: ${update.code}.`);
@@ -296,6 +302,12 @@ function warnings(update) {
     update?.unmeasuredSeconds && `write availability was not measured for ${took(update.unmeasuredSeconds)}`,
     update?.notUndoneMessage,
   ].filter(Boolean);
+}
+
+/** The notices that the title, the lead and the warnings do not show. */
+function notices(all, update) {
+  const isShown = ({ code, node }) => update?.waiting?.code === code && (update.trouble?.node ?? node) === node;
+  return all.filter(notice => (outages.includes(notice.code) || notice.severity === 'info') && !isShown(notice));
 }
 
 /** Who asked for what, and when. */
@@ -556,6 +568,8 @@ function render(seen, cluster, update, isPast) {
   if ($('title').textContent !== said.title) $('title').textContent = said.title;
   show('failure', update?.taskFailure ?? null, failure);
   show('warnings', warnings(update), texts => texts.map(text => el('p', {}, el('strong', {}, 'Warning: '), withCode(splitCode(`${text}.`)))));
+  show('notices', notices(isPast ? update.notices : cluster.notices, update), items => items.flatMap(({ title, message, remedy: fix }) =>
+    [el('p', {}, title && el('strong', {}, `${capitalize(title)}: `), title ? `${message}.` : sentence(message)), ...fix ? remedy(fix) : []]));
   show('lead', lead(cluster, update, isPast, said), text => [text].filter(Boolean));
   show('remedy', remedies(update, said, offered, seen.you), items => items.flatMap(({ text, fix }) => [...text ? [el('p', {}, sentence(text))] : [], ...fix ? remedy(fix) : []]));
   show('about', [update?.update, update?.verdict, update?.worker, isPast], () => about(update, isPast));

@@ -1,6 +1,8 @@
 //! Checks how `status`, notifications, the API, the metrics and the report describe each operation, with a real worker
 //! on the simulated cluster.
 
+mod outputs;
+
 use std::net::IpAddr;
 use std::sync::Mutex;
 
@@ -111,7 +113,7 @@ impl Running {
         let ((stop, stopped), (end, ending)) = (watch::channel(Stop::No), watch::channel(false));
         let scripts = Arc::new(Scripts { world: rig.world.clone(), before_node });
         let mut tasks = JoinSet::new();
-        tasks.spawn(notifier.run(ending));
+        tasks.spawn(notifier.run_with(worker.clusters.clone(), ending));
         tasks.spawn(async { worker.run_with(scripts, StartPoint::CheckpointOrBeginning, stopped).await.unwrap() });
         Self { rig, served, inbox, tasks, _signals: (stop, end) }
     }
@@ -232,7 +234,10 @@ async fn a_node_that_dies_during_its_scavenge_is_out_of_service() {
         let status = running.status_at("taskRuns").await;
         assert_contains(&status.to_string(), &["Scavenge (throttle 1%) of prod", "running scavenge on esdb-4"]);
         if dies {
+            running.tasks.shutdown().await;
             running.rig.world.with(|w| w.restart_from_inside(FIRST.1, HOUR));
+            // Until its peers report it dead, it is only unreachable.
+            sleep(Duration::from_secs(5)).await;
         }
         let cluster = running.open_page().await;
         let down = if dies { json!([FIRST.0]) } else { json!([]) };

@@ -19,13 +19,14 @@ use serde_json::json;
 use tokio::time::sleep;
 use uuid::Uuid;
 
-pub const OPERATIONS: [&str; 6] = [
+pub const OPERATIONS: [&str; 7] = [
     "command-with-hooks",
     "scavenge-with-probe",
     "restart-with-capacity",
     "restart-in-group",
     "restart-in-lifted-group",
     "restart-with-priorities",
+    "restart-with-outage",
 ];
 
 /// Fake commands. `patch` schedules a reboot of the first node only, `undrain` fails on it, and `alarm` fails once.
@@ -110,6 +111,12 @@ pub async fn generate(name: &str) -> Vec<Record> {
         // The first retry acknowledges the lift, and the second leaves the group suspended.
         retry(&rig, 1).await;
         retry(&rig, 2).await;
+    }
+    if name == "restart-with-outage" {
+        rig.until("InstanceStopRequested", 1).await;
+        rig.world.with(|w| [1, 2].map(|n| w.freeze(n)));
+        sleep(Duration::from_secs(25)).await;
+        rig.world.with(|w| [1, 2].map(|n| w.unfreeze(n)));
     }
     if name == "scavenge-with-probe" {
         rig.until("TaskStarted", 1).await;

@@ -6,6 +6,7 @@ use serde_json::Value;
 use uuid::Uuid;
 
 use super::group_events::*;
+use super::outage_events::*;
 use crate::domain::data_loss::DataLoss;
 use crate::domain::disk::Disk;
 use crate::domain::ids::{InstanceType, NodeName, ProcessId, Revision};
@@ -452,6 +453,8 @@ macro_rules! extensions {
         fields { $($variant:ident($fields:ident): $stored:literal if $($key:literal)or+,)* }
         types { $($name:ident)* }
         groups { $($of_group:ident)* }
+        members { $($of_member:ident)* }
+        cluster { $($of_cluster:ident)* }
     ) => {
         /// The part of an event that the released [`Event`] cannot hold: added fields, or a whole added event type.
         #[derive(Clone, Debug, PartialEq)]
@@ -460,11 +463,15 @@ macro_rules! extensions {
             $($variant($fields),)*
             $($name($name),)*
             $($of_group($of_group),)*
+            $($of_member($of_member),)*
+            $($of_cluster($of_cluster),)*
         }
 
         impl Extension {
             /// The added event types.
-            pub const TYPES: &'static [&'static str] = &[$(stringify!($name),)* $(stringify!($of_group),)*];
+            pub const TYPES: &'static [&'static str] = &[
+                $(stringify!($name),)* $(stringify!($of_group),)* $(stringify!($of_member),)* $(stringify!($of_cluster),)*
+            ];
 
             /// The stored event type.
             pub fn type_name(&self) -> &'static str {
@@ -472,6 +479,8 @@ macro_rules! extensions {
                     $(Self::$variant(_) => $stored,)*
                     $(Self::$name(_) => stringify!($name),)*
                     $(Self::$of_group(_) => stringify!($of_group),)*
+                    $(Self::$of_member(_) => stringify!($of_member),)*
+                    $(Self::$of_cluster(_) => stringify!($of_cluster),)*
                 }
             }
 
@@ -480,7 +489,8 @@ macro_rules! extensions {
                 match self {
                     $(Self::$variant(_))|* => None,
                     $(Self::$name(event) => Some(&event.node),)*
-                    $(Self::$of_group(_))|* => None,
+                    $(Self::$of_member(event) => Some(&event.node),)*
+                    $(Self::$of_group(_))|* | $(Self::$of_cluster(_))|* => None,
                 }
             }
 
@@ -498,6 +508,8 @@ macro_rules! extensions {
                     $($stored if $(data.get($key).is_some())||+ => Self::$variant(serde::Deserialize::deserialize(data)?),)*
                     $(stringify!($name) => Self::$name(serde::Deserialize::deserialize(data)?),)*
                     $(stringify!($of_group) => Self::$of_group(serde::Deserialize::deserialize(data)?),)*
+                    $(stringify!($of_member) => Self::$of_member(serde::Deserialize::deserialize(data)?),)*
+                    $(stringify!($of_cluster) => Self::$of_cluster(serde::Deserialize::deserialize(data)?),)*
                     _ => return Ok(None),
                 }))
             }
@@ -508,19 +520,21 @@ macro_rules! extensions {
                     $(Self::$variant(fields) => serde_json::to_value(fields),)*
                     $(Self::$name(event) => serde_json::to_value(event),)*
                     $(Self::$of_group(event) => serde_json::to_value(event),)*
+                    $(Self::$of_member(event) => serde_json::to_value(event),)*
+                    $(Self::$of_cluster(event) => serde_json::to_value(event),)*
                 }
             }
         }
 
+        new_entries!($($name)* $($of_group)* $($of_member)* $($of_cluster)*);
+    };
+}
+
+macro_rules! new_entries {
+    ($($name:ident)*) => {
         $(impl From<$name> for NewEntry {
             fn from(event: $name) -> Self {
                 Self::Added(Extension::$name(event))
-            }
-        })*
-
-        $(impl From<$of_group> for NewEntry {
-            fn from(event: $of_group) -> Self {
-                Self::Added(Extension::$of_group(event))
             }
         })*
     };
@@ -554,6 +568,8 @@ extensions! {
         GroupObserved GroupSuspendRequested GroupSuspended GroupSuspensionLifted GroupResumeRequested
         GroupResumed GroupLeftSuspended
     }
+    members { MemberDown MemberUp }
+    cluster { QuorumLost QuorumRestored }
 }
 
 /// An event that a worker is about to append.

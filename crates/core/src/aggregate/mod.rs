@@ -6,6 +6,7 @@
 
 pub mod codes;
 mod compat;
+mod current_node;
 mod decide;
 mod decision;
 mod events;
@@ -15,16 +16,25 @@ mod group_events;
 mod group_watch;
 mod guard;
 mod history;
+mod outage_events;
+mod outage_watch;
 mod queries;
 mod recovery_start;
 mod signals;
 
+#[doc(hidden)]
+pub use current_node::{Activity, CurrentNode, Service, means_down};
 pub use decision::*;
 pub use events::*;
+#[doc(hidden)]
+pub use fold::Outage;
 pub use group_events::*;
 pub use group_watch::GroupWatch;
 pub use guard::StoppedInstances;
 pub use history::{History, describe_foreign_change};
+pub use outage_events::*;
+#[doc(hidden)]
+pub use outage_watch::OutageWatch;
 pub use queries::{LastRun, ProbeResult, Warning};
 pub use recovery_start::RecoveryStart;
 pub use signals::{
@@ -53,6 +63,8 @@ pub struct Update {
     versions: fold::ChangedVersions,
     processes: fold::StartedProcesses,
     delays: fold::RecordedDelays,
+    silence: fold::RecordedSilence,
+    outages: fold::Outages,
     warnings: Vec<Warning>,
     seconds_per_node: Option<f64>,
     managed: Vec<ManagedNode>,
@@ -82,14 +94,16 @@ impl Update {
             self.processes.evolve(folded);
         }
         self.delays.evolve(folded, &self.state);
+        self.silence.evolve(folded);
+        self.outages.evolve(folded, &self.state);
         if counts {
             if let Some(Extension::Planned(planned)) = extension {
                 self.seconds_per_node = planned.seconds_per_node;
                 self.managed.clone_from(&planned.managed);
             }
-            self.current.evolve(folded);
+            self.current.evolve(folded, &self.state);
             self.task.evolve(folded);
-            self.hooks.evolve(folded);
+            self.hooks.evolve(folded, &self.state);
             self.overrides.evolve(folded, &self.state);
             self.license.evolve(folded);
             self.versions.evolve(folded);

@@ -1,5 +1,7 @@
 //! Read-only queries on an update, for the views.
 
+use std::collections::BTreeSet;
+
 use super::codes::{
     GROUP_NOT_RESUMED, GROUP_SUSPENSION_LIFTED, HOOK_SKIPPED, LOW_PRIORITY_LEADER, RESTART_NOT_SEEN,
     SCAVENGE_LEFT_RUNNING,
@@ -10,7 +12,7 @@ use super::{
     TaskResult, Update,
 };
 use crate::domain::auto_scaling::processes_command;
-use crate::domain::ids::NodeName;
+use crate::domain::ids::{InstanceType, NodeName};
 use crate::domain::time::lasting;
 use crate::domain::words::shell_word;
 use crate::domain::writes::ProbedWrites;
@@ -86,8 +88,8 @@ impl Update {
     }
 
     /// Whether a worker has something to finish or undo for a node that is in service: a running task or hook, a
-    /// lowered priority, the fencing tag, `after_node` or a capacity reservation. The drain and the reservation of the
-    /// next node count only while the update is paused, because a running update still needs them.
+    /// lowered priority, the fencing tag, `after_node` or a capacity reservation. The drain and the reservation of a
+    /// node that is not done yet count only while the update is paused, because a running update still needs them.
     pub fn has_pending_cleanup(&self) -> bool {
         if self.state.end.is_some() {
             return false;
@@ -95,13 +97,27 @@ impl Update {
         if self.task_is_running() || self.running_hook().is_some() {
             return true;
         }
-        if let Some(current) = &self.state.in_hand {
-            return current.step >= Step::CaughtUp;
-        }
         let is_paused = self.state.paused.is_some();
         let cycle = self.hooks.cycle.as_ref().filter(|_| self.hooks().after_node.is_some());
-        cycle.is_some_and(|cycle| cycle.selected || is_paused)
-            || self.capacity.node.is_some() && (self.capacity.node_finished || is_paused)
+        match &self.state.in_hand {
+            Some(current) if current.step < Step::Stopping => {
+                is_paused && (cycle.is_some() || self.capacity.node.is_some())
+            }
+            Some(current) => current.step >= Step::CaughtUp,
+            None => {
+                cycle.is_some_and(|cycle| cycle.selected || is_paused)
+                    || self.capacity.node.is_some() && (self.capacity.node_finished || is_paused)
+            }
+        }
+    }
+
+    /// The node for which capacity is reserved, and the reserved instance types.
+    #[doc(hidden)]
+    pub fn reservations(&self) -> Option<(&NodeName, BTreeSet<&InstanceType>)> {
+        let results = self.capacity.requests.iter().filter_map(|request| request.result.as_ref());
+        let held = results.filter(|(_, result)| result.outcome == Outcome::Succeeded);
+        let types: BTreeSet<&InstanceType> = held.map(|(_, result)| &result.instance_type).collect();
+        self.capacity.node.as_ref().zip((!types.is_empty()).then_some(types))
     }
 
     /// Whether the current node has a `TaskStarted` without a `TaskEnded`.

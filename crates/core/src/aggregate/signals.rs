@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::{CommandTerms, GroupWatch, Hook, ProbeInterval, RecoveryStart, ResolvedSpec, Update};
+use super::{CommandTerms, GroupWatch, Hook, OutageWatch, ProbeInterval, RecoveryStart, ResolvedSpec, Update};
 use crate::domain::capacity::Reservation;
 use crate::domain::ids::{InstanceType, NodeName, Revision};
 use crate::domain::scavenge::Scavenged;
@@ -86,6 +86,8 @@ pub struct Signals {
     pub probe: ProbeWatch,
     pub reservations: ReservationWatch,
     pub groups: GroupWatch,
+    #[doc(hidden)]
+    pub outages: OutageWatch,
     pub scavenge: Option<ScavengePoll>,
     pub recovery_start: RecoveryStart,
     /// When the next node last passed all gates that precede the capacity gate. If one of those gates blocks the node

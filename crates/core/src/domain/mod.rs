@@ -7,6 +7,8 @@
 
 pub mod agreement;
 pub mod auto_scaling;
+#[doc(hidden)]
+pub mod availability;
 pub mod capacity;
 pub mod catch_up;
 pub mod cluster;

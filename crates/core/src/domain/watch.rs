@@ -309,8 +309,7 @@ impl ClusterWatch {
     }
 
     /// Sets whether the operation leaves its node serving. If so, no restart is attributed to the update.
-    #[doc(hidden)]
-    pub fn set_keeps_serving(&mut self, keeps_serving: bool) {
+    pub(crate) fn set_keeps_serving(&mut self, keeps_serving: bool) {
         self.keeps_serving = keeps_serving;
     }
 

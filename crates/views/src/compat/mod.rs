@@ -1,5 +1,6 @@
 //! Compatibility wrappers for released functions, which take events in the form that the released `decode` returns.
 
+pub(crate) mod condition;
 pub mod projected;
 
 use std::fmt;
@@ -86,7 +87,7 @@ impl Progress {
 
 impl fmt::Display for Progress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.write(f, &self.headline())
+        self.write(f, &self.headline(), Default::default())
     }
 }
 

@@ -8,8 +8,7 @@ use serde_json::Value;
 use uuid::Uuid;
 
 use crate::Span;
-use crate::aggregate::Spec;
-use crate::current_node::means_down;
+use crate::aggregate::{Activity, Spec, means_down};
 use crate::domain::ids::{NodeName, Revision};
 use crate::domain::time::Moment;
 use crate::update::event::*;
@@ -165,8 +164,8 @@ fn is_down_since_unknown(state: &State) -> bool {
     let Some(current) = &state.in_hand else { return false };
     let mut codes = state.delayed.iter().map(|delay| &delay.reason).chain(state.parked.iter().map(|park| &park.code));
     let is_recorded_down = codes.any(|code| means_down(code));
-    if current.is_in_task() {
-        is_recorded_down || !(current.has_a_task() || current.ran_on())
+    if Activity::of(current).is_of_a_task() {
+        is_recorded_down || !(Activity::of(current) == Activity::Task || current.ran_on())
     } else {
         is_recorded_down && current.step == Step::Rejoined
     }

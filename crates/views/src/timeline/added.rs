@@ -59,6 +59,16 @@ pub(super) fn essence(extension: &Extension) -> String {
         Extension::GroupLeftSuspended(e) => {
             format!("WARNING: {}: {}", group(&e.group, "left suspended:", &e.processes), e.reason)
         }
+        Extension::MemberDown(e) => {
+            let instance = optional(&e.instance_state, |state| format!("its instance is {state}"));
+            let how = if e.flapping { "keeps going DOWN" } else { "DOWN" };
+            join([format!("WARNING: {how} since {}, not by this update", e.since.strftime("%T")), instance])
+        }
+        Extension::MemberUp(e) => format!("up since {}", e.until.strftime("%T")),
+        Extension::QuorumLost(e) => {
+            format!("WARNING: NO QUORUM since {}; down: {}", e.since.strftime("%T"), crate::names(&e.nodes))
+        }
+        Extension::QuorumRestored(e) => format!("a majority has had a leader since {}", e.until.strftime("%T")),
         // The other variants are fields added to released types, which `extended` handles.
         _ => String::new(),
     }

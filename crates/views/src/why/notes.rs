@@ -23,6 +23,7 @@ pub(super) fn unfinished_work(state: &State, history: &History) -> Vec<String> {
     let is_interrupted = update.last_run(node).is_some_and(|run| run.reason.as_deref() == Some(INTERRUPTED));
     let task = noun(&update.spec().operation);
     let task = is_interrupted.then(|| format!("the outcome of {task} on {node} is unknown, so it will be run again"));
-    let drain = update.before_node_ran(node).then(|| format!("before_node has run for {node}, so it may be drained"));
+    let is_drained = update.before_node_ran(node) && !update.before_node_is_undone(node);
+    let drain = is_drained.then(|| format!("before_node has run for {node}, so it may be drained"));
     task.into_iter().chain(drain).collect()
 }

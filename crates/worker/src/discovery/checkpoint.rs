@@ -14,7 +14,7 @@ use crate::ports::{EventLog, Expected, Position, ReadError, StartFrom};
 use crate::{HeartbeatStatus, Worker, WorkerError};
 
 /// The minimum interval between checkpoint writes. A stale checkpoint only costs a longer read after a restart.
-const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(10);
+pub(super) const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The minimum interval between checkpoint writes while only unrelated events arrive, however fast the log grows.
 const IDLE_CHECKPOINT_INTERVAL: Duration = Duration::from_secs(60);
@@ -118,7 +118,7 @@ impl Checkpoint {
 
 /// Moves the checkpoint to `to` if that advances it by at least `least` bytes. Returns the checkpoint's position, if
 /// known.
-async fn move_checkpoint(worker: &Worker, to: Position, least: u64) -> Option<Position> {
+pub(super) async fn move_checkpoint(worker: &Worker, to: Position, least: u64) -> Option<Position> {
     let stream = StreamName::from(CHECKPOINT_STREAM);
     let (last, at) = checkpoint(&*worker.log).await.ok()?;
     // Another worker may have moved it.

@@ -7,6 +7,7 @@ mod checkpoint;
 mod commands;
 mod single_update;
 mod store_failure;
+mod unattended;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,6 +28,7 @@ pub(super) use self::checkpoint::start_position;
 pub use self::checkpoint::{StartPoint, checkpoint};
 pub(super) use self::single_update::poll_commands;
 pub(super) use self::store_failure::{GracePeriod, StoreFailure};
+pub use self::unattended::advance_checkpoint;
 
 /// The interval between polls of the admission streams. Each poll costs one small read per cluster.
 const ADMISSION_POLL_INTERVAL: Duration = Duration::from_secs(5);

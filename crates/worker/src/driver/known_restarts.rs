@@ -75,7 +75,7 @@ impl Driver {
     /// out of service, so that it never delays the node's return.
     pub(super) async fn load_known_restarts(&mut self) {
         let state = self.aggregate.state();
-        let is_out = state.in_hand.as_ref().is_some_and(|current| current.step.out_of_service());
+        let is_out = self.aggregate.current_node().is_some_and(|current| current.activity.is_under_way());
         if is_out || state.end.is_some() || self.store_health.seen.away_since.is_some() {
             return;
         }

@@ -163,7 +163,12 @@ impl Driver {
     }
 
     fn absorb(&mut self, result: PollResult) {
+        let at = result.observed_at();
         self.observations.absorb(result, &self.aggregate, &*self.handle.fleet);
+        if let Some(at) = at {
+            let Observations { watch, instances, .. } = &self.observations;
+            self.signals.outages.observe(&self.aggregate, watch, instances, at);
+        }
         let current_instance = self
             .aggregate
             .state()
@@ -183,6 +188,7 @@ impl Driver {
             None => return self.acquire_new_lease().await,
             Some(holder) if holder.incarnation != self.worker.writer.incarnation => {
                 self.observations.forget();
+                self.signals.outages = Default::default();
                 self.run_probe(None);
                 if self.aggregate.state().end.is_some() {
                     return self.finish().await;

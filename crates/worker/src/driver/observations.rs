@@ -117,10 +117,8 @@ impl Observations {
             PollResult::Projections(leader, status) => self.watch.absorb_projections(leader, status),
             PollResult::Disk(node, process, disk) => self.watch.absorb_disk(&node, process, disk),
             PollResult::Age(node, process, at, ran_for) => {
-                let is_rejoining = state.in_hand.as_ref().is_some_and(|current| {
-                    current.node == node && current.step.out_of_service() && current.process_before != Some(process)
-                });
-                let is_ours = is_rejoining && !update.spec().operation.leaves_the_node_serving()
+                let is_restarted = update.current_node().is_some_and(|c| *c.node == node && c.is_restart_expected);
+                let is_ours = is_restarted && state.in_hand.as_ref().is_some_and(|c| c.process_before != Some(process))
                     || update.started_processes().contains(&process)
                     || self.earlier_processes.as_ref().is_some_and(|earlier| earlier.contains(&process));
                 self.watch.absorb_age(&node, process, at, ran_for, is_ours);
@@ -201,8 +199,7 @@ impl Observations {
     /// Adapts the polling intervals to the current step, and marks the current node, whose restarts are expected.
     pub fn set_cadence(&mut self, update: &Update) {
         let state = update.state();
-        self.watch.set_in_hand(state.restarting_node());
-        self.watch.set_keeps_serving(update.spec().operation.leaves_the_node_serving());
+        update.mark_current_node(&mut self.watch);
         let Some(observer) = &self.observer else { return };
         let leader = self.watch.samples().leader().and_then(|(process, _)| {
             let own = self.watch.node(self.watch.node_of(process)?)?.last_own()?;
@@ -211,14 +208,15 @@ impl Observations {
         observer.set_leader(leader);
         // If EC2 cannot describe all instances together, describe the current node's instance alone, but only while
         // that node is out of service. Any other work waits until EC2 describes all instances.
-        observer.set_current_instance(state.in_hand.as_ref().filter(|h| h.step.out_of_service()).map(|h| &h.instance));
+        let under_way = update.current_node().filter(|current| current.activity.is_under_way());
+        observer.set_current_instance(under_way.map(|current| current.instance));
         observer.set_cadence(match state.in_hand.as_ref().map(|h| h.step) {
             // The update is waiting for an operator.
             None if state.stands_still() || state.parked.is_some() => Cadence::IDLE,
             // A recorded delay can last for hours, so poll EC2 less often.
             None if state.delayed.is_some() => Cadence::BUSY,
             Some(Step::Started | Step::Rejoined) => Cadence::RETURNING,
-            Some(step) if step.out_of_service() || matches!(step, Step::Tagging | Step::Untagging) => Cadence::TAKING,
+            Some(step) if under_way.is_some() || matches!(step, Step::Tagging | Step::Untagging) => Cadence::TAKING,
             Some(_) if state.stands_still() => Cadence::IDLE,
             Some(Step::LoweringPriority | Step::Resigning | Step::RestoringPriority) => Cadence::BUSY,
             None | Some(_) => Cadence::TAKING,

@@ -105,6 +105,7 @@ impl Driver {
                 self.signals.setup = self.setup();
             }
             self.note_recorded_writes(recorded);
+            entry.extension.iter().for_each(|added| self.signals.outages.note_recorded(added, &self.aggregate));
             if let Some(first_sent) = self.intent.folded(recorded, self.aggregate.state()) {
                 self.signals.attempts.appended(recorded.revision, first_sent);
             }

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use esdb_rollout_core::aggregate::Activity;
 use esdb_rollout_core::codec::decode;
 use esdb_rollout_core::domain::ids::{ClusterName, Revision, StreamName, UpdateId};
 use esdb_rollout_core::domain::instance::InstanceState;
@@ -115,7 +116,7 @@ proptest! {
         // Only events in a legal order can mark a node as out of service or as updated.
         if let Some(current) = &whole.in_hand {
             prop_assert!(whole.plan.as_ref().is_some_and(|p| p.members.iter().any(|m| m.node == current.node)));
-            prop_assert!(!current.step.out_of_service() || !current.return_types.is_empty());
+            prop_assert!(!Activity::of(current).is_under_way() || !current.return_types.is_empty());
         }
         if let Some(answer) = answer_command(&whole) {
             prop_assert_eq!(answer.kind(), Kind::Fact);
@@ -377,7 +378,7 @@ async fn forged_facts_park_their_update_with_all_nodes_running_and_other_updates
         let state = fold(&history);
         let parked = state.parked.as_ref().map(|p| p.code.as_str());
         assert_eq!(parked, Some("historyIllegal"), "{fact}: {}", lines(&history));
-        assert!(state.in_hand.is_none_or(|h| !h.step.out_of_service()), "{fact}: {}", lines(&history));
+        assert!(state.in_hand.is_none_or(|h| !Activity::of(&h).is_under_way()), "{fact}: {}", lines(&history));
         let other_request = json!({ "cluster": "other", "targetInstanceType": "m6i.xlarge" });
         other.append(Event::UpdateRequested(serde_json::from_value(other_request).unwrap()), 2).await;
         let (history, state) = other.ended(Duration::from_secs(7200)).await;

@@ -342,7 +342,8 @@ impl Deciding<'_> {
         let node = capacity.node.as_ref()?;
         let is_over = capacity.node_finished || capacity.release.is_some();
         let is_unneeded = is_over || self.before_node_fails(node) || self.is_abandoned(node, gates);
-        if !(self.ends_the_update() || self.state.in_hand.is_none() && is_unneeded) {
+        let is_before_gates = self.state.in_hand.is_none() || self.update.current.is_unprepared;
+        if !(self.ends_the_update() || self.waits_with_a_serving_node() || is_before_gates && is_unneeded) {
             return None;
         }
         let waits =

@@ -30,6 +30,9 @@ const GATES: [(GateName, GateCheck); 9] = [
     (GateName::BeforeNode, |d, node| d.before_node(node)),
 ];
 
+/// The gates that the current node passes again if its drain or reservation was undone while the update waited.
+const REPEATED: [GateName; 4] = [GateName::Checks, GateName::HooksMissing, GateName::Capacity, GateName::BeforeNode];
+
 /// A survey is stale after this time.
 const SURVEY_MAX_AGE: Duration = Duration::from_secs(60);
 
@@ -41,7 +44,7 @@ pub(super) const PREPARED_FOR: Duration = Duration::from_secs(60);
 
 /// How far the proposed node got through the gates.
 pub(super) struct Gates<'a> {
-    /// `None`: the lifecycle proposes no selection.
+    /// `None`: the lifecycle proposes neither to select a node, nor to resume one that must pass gates again.
     pub node: Option<&'a NodeName>,
     blocked: Option<(GateName, Decision)>,
 }
@@ -75,8 +78,9 @@ impl Gates<'_> {
 
 impl Deciding<'_> {
     pub(super) fn gates(&self) -> Gates<'_> {
-        let node = self.selected_node();
-        let blocked = node.and_then(|node| GATES.iter().find_map(|(gate, check)| Some((*gate, check(self, node)?))));
+        let node = self.selected_node().or(self.resumed_node());
+        let mut gates = GATES.iter().filter(|(gate, _)| self.state.in_hand.is_none() || REPEATED.contains(gate));
+        let blocked = node.and_then(|node| gates.find_map(|(gate, check)| Some((*gate, check(self, node)?))));
         Gates { node, blocked }
     }
 

@@ -48,7 +48,7 @@ impl Deciding<'_> {
             return Some(self.delay(Some(node), HOOK_FAILED, found));
         }
         let remedy = format!(
-            "no node is down; fix the cause, and the update continues automatically; to select {node} anyway: `esdb-rollout retry {}`",
+            "fix the cause, and the update continues automatically; to select {node} anyway: `esdb-rollout retry {}`",
             self.observed.update
         );
         Some(self.park(Some(GateName::WhileOut), HOOK_FAILED, found, remedy))

@@ -206,7 +206,7 @@ impl Deciding<'_> {
             && (!self.is_parked(gate, HOOK_FAILED) || self.now.since(at) < backoff(Hook::BeforeNode, before.failures))
         {
             let remedy = format!(
-                "no node is down; fix the cause, and the update continues automatically; to select {node} without before_node: `esdb-rollout retry {}`",
+                "fix the cause, and the update continues automatically; to select {node} without before_node: `esdb-rollout retry {}`",
                 self.observed.update
             );
             return Some(self.park(gate, HOOK_FAILED, found, remedy));
@@ -216,7 +216,7 @@ impl Deciding<'_> {
 
     /// The hooks that an operator has overridden for the node that is being selected.
     pub(super) fn skipped_hooks(&self) -> Vec<NewEntry> {
-        let Some(node) = self.selected_node() else { return Vec::new() };
+        let Some(node) = self.selected_node().or(self.resumed_node()) else { return Vec::new() };
         let succeeded = self.cycle_before(node).is_some_and(|cycle| cycle.before.succeeded_at().is_some());
         let failed = [(Hook::BeforeNode, GateName::BeforeNode), (Hook::WhileOut, GateName::WhileOut)];
         let failed = failed.into_iter().filter(|(_, gate)| self.is_overridden(*gate));
@@ -226,13 +226,15 @@ impl Deciding<'_> {
         skipped.map(|(hook, reason)| HookSkipped { node: node.clone(), hook, reason: reason.into() }.into()).collect()
     }
 
-    /// Whether the cycle is over: its node's update has ended, or the node will not be selected after all.
+    /// Whether the cycle is over: its node's update has ended or is waiting, or the node will not be selected after all.
     fn is_over(&self, cycle: &HookCycle, gates: &Gates<'_>) -> bool {
         if self.ends_the_update() || cycle.after.started > 0 {
             return true;
         }
         if cycle.selected {
-            return self.state.in_hand.is_none();
+            return self.state.in_hand.is_none()
+                || self.update.current.is_unprepared
+                || self.waits_with_a_serving_node();
         }
         let is_stale = cycle.before.succeeded_at().is_some_and(|at| self.now.since(at) > PREPARED_FOR);
         is_stale && !gates.are_open() || self.is_abandoned(&cycle.node, gates)

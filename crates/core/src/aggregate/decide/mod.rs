@@ -16,6 +16,7 @@ mod intent;
 mod leader_priority;
 mod license;
 mod operation;
+mod outages;
 mod probe;
 mod reboot;
 mod restart;
@@ -26,7 +27,7 @@ mod unresponsive;
 
 use std::time::Duration;
 
-use super::fold::ends_a_node_update;
+use super::fold::{advances_the_node, ends_a_node_update};
 use super::{Decision, Directive, Extension, GateName, Inputs, NewEntry, ParkedFields, Polls, Signals, Update};
 use crate::domain::cluster::MemberEntry;
 use crate::domain::ids::NodeName;
@@ -36,7 +37,10 @@ use crate::update::event::{Event, UpdateParked};
 use crate::update::limits::TAKE_OVER_QUIET;
 use crate::update::observed::Observed;
 use crate::update::react::{Proposal, Waiting, answer, propose, waiting};
-use crate::update::state::State;
+use crate::update::state::{State, Step, WINDOW_CLOSED};
+
+/// The lifecycle's waits for an operator.
+const HALTED: [&str; 2] = ["paused", "approvalAwaited"];
 
 impl Update {
     /// Decides the next step. The result depends only on the stream and on `inputs`, so crash recovery needs no
@@ -49,7 +53,8 @@ impl Update {
             _ if self.state.is_holder_refused() == Some(true) => self.state.in_hand.as_ref().map(|h| h.node.clone()),
             _ => None,
         };
-        Directive { decision: self.with_delay_records(decision, inputs, now), polls, needs_another_worker }
+        let decision = self.with_outage_records(self.with_delay_records(decision, inputs, now), inputs, now);
+        Directive { decision, polls, needs_another_worker }
     }
 
     fn next_step(&self, inputs: &Inputs<'_>, now: Moment) -> (Decision, Polls) {
@@ -123,7 +128,7 @@ impl Deciding<'_> {
             Some(step) => return step,
             None => {}
         }
-        let needs_cleanups = self.selected_node().is_some() || self.ends_the_update();
+        let needs_cleanups = gates.node.is_some() || self.ends_the_update();
         if records && !needs_cleanups {
             return self.lifecycle_step();
         }
@@ -162,6 +167,22 @@ impl Deciding<'_> {
     /// The node that the lifecycle proposes to select.
     fn selected_node(&self) -> Option<&NodeName> {
         self.proposed().iter().find_map(|event| if let Event::NodeSelected(e) = event { Some(&e.node) } else { None })
+    }
+
+    /// The current node, if the lifecycle proposes to continue with it after its drain or reservation was undone.
+    fn resumed_node(&self) -> Option<&NodeName> {
+        let resumes = self.update.current.is_unprepared && self.proposed().iter().any(advances_the_node);
+        self.state.in_hand.as_ref().filter(|_| resumes).map(|current| &current.node)
+    }
+
+    /// Whether the update is paused or outside its window, while the current node is in service with nothing
+    /// outstanding. That may last for days.
+    fn waits_with_a_serving_node(&self) -> bool {
+        // With one of these codes the lifecycle has no call in flight, and makes none.
+        let is_halted = |code| code == WINDOW_CLOSED || self.state.paused.is_some() && HALTED.contains(&code);
+        self.state.in_hand.as_ref().is_some_and(|current| current.step < Step::Stopping)
+            && self.update.awaited_restart().is_none()
+            && matches!(self.proposal, Proposal::Wait(waiting) if is_halted(waiting.code))
     }
 
     fn ends_the_node_update(&self) -> bool {

@@ -83,7 +83,7 @@ impl Deciding<'_> {
         };
         let id = self.observed.update;
         let remedy = format!(
-            "no node is down; find out why, then continue with the next node: `esdb-rollout retry {id}`; or end the update: `esdb-rollout cancel {id}`"
+            "find out why, then continue with the next node: `esdb-rollout retry {id}`; or end the update: `esdb-rollout cancel {id}`"
         );
         Some(self.park(Some(GateName::WriteGap), WRITE_GAP, found, remedy))
     }

@@ -1,17 +1,21 @@
 //! The facts about the current node that the released `State` has no fields for.
 
 use super::Folded;
-use crate::aggregate::{Extension, Refusal, StopFields, TaskFields, Update};
+use crate::aggregate::{Extension, Hook, Refusal, StopFields, TaskFields, Update};
 use crate::domain::disk::Disk;
 use crate::domain::ids::NodeName;
 use crate::update::event::{Event, InstanceStopRequested, TaskStarted};
 use crate::update::old_streams::disk_by_text;
+use crate::update::state::{State, Step};
 
 #[derive(Clone, Debug, Default)]
 pub(in crate::aggregate) struct CurrentNodeFacts {
     /// Why the instance was last not stopped or not tagged, unless an older worker recorded it.
     pub refusal: Option<Refusal>,
     disk_before: Option<(NodeName, Disk)>,
+    /// Whether the node's drain or reservation was undone while the update waited, so that it must pass those gates
+    /// again.
+    pub is_unprepared: bool,
 }
 
 impl Update {
@@ -22,7 +26,13 @@ impl Update {
 }
 
 impl CurrentNodeFacts {
-    pub fn evolve(&mut self, folded: Folded<'_>) {
+    /// Folds one event. `state` must already include it.
+    pub fn evolve(&mut self, folded: Folded<'_>, state: &State) {
+        let undoes = matches!(folded.event, Some(Event::CapacityReleaseRequested(_) | Event::CapacityReleased(_)))
+            || matches!(folded.extension, Some(Extension::HookStarted(e)) if e.hook == Hook::AfterNode);
+        self.is_unprepared = (self.is_unprepared || undoes)
+            && state.in_hand.as_ref().is_some_and(|current| current.step < Step::Stopping)
+            && !folded.event.is_some_and(super::advances_the_node);
         match (folded.event, folded.extension) {
             (Some(Event::NodeSelected(_)), _) => *self = Self::default(),
             (_, Some(Extension::Refused(refusal))) => self.refusal = Some(refusal.clone()),

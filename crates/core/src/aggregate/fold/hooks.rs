@@ -7,6 +7,7 @@ use crate::aggregate::{Extension, Hook, HookEnded, HookNames, HookStarted, Outco
 use crate::domain::ids::NodeName;
 use crate::domain::time::Moment;
 use crate::update::event::Event;
+use crate::update::state::State;
 
 #[derive(Clone, Debug, Default)]
 pub(in crate::aggregate) struct HookState {
@@ -23,7 +24,7 @@ pub(in crate::aggregate) struct HookState {
 }
 
 /// The hook runs that belong to one update of a node. A cycle opens when `before_node` starts or, without that hook,
-/// when the node is selected.
+/// when the node is selected. If the update waits with the node selected, the cycle is closed, and a new one follows.
 #[derive(Clone, Debug)]
 pub(in crate::aggregate) struct HookCycle {
     pub node: NodeName,
@@ -57,10 +58,17 @@ impl HookCycle {
 }
 
 impl HookState {
-    pub fn evolve(&mut self, folded: Folded<'_>) {
+    /// Folds one event. `state` must already include it.
+    pub fn evolve(&mut self, folded: Folded<'_>, state: &State) {
         match (folded.event, folded.extension) {
             (_, Some(Extension::Planned(planned))) => self.required = planned.hooks.clone(),
             (Some(Event::NodeSelected(e)), _) => self.open(&e.node).selected = true,
+            // The node continues after a wait in which its cycle was closed.
+            (Some(event), _) if super::advances_the_node(event) && !self.cycle.as_ref().is_some_and(|c| c.selected) => {
+                if let Some(current) = &state.in_hand {
+                    self.open(&current.node).selected = true;
+                }
+            }
             (_, Some(Extension::HookStarted(e))) => {
                 if e.hook == Hook::BeforeNode {
                     self.open(&e.node);

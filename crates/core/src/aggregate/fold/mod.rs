@@ -6,10 +6,12 @@ mod data_loss;
 mod delays;
 mod groups;
 mod hooks;
+mod outages;
 mod overrides;
 mod probe;
 mod scavenge;
 mod server;
+mod silence;
 mod task;
 
 use std::time::Duration;
@@ -20,16 +22,19 @@ pub(super) use data_loss::*;
 pub(super) use delays::*;
 pub(super) use groups::*;
 pub(super) use hooks::*;
+pub use outages::Outage;
+pub(super) use outages::Outages;
 pub(super) use overrides::*;
 pub(super) use probe::*;
 pub(super) use scavenge::*;
 pub(super) use server::*;
+pub(super) use silence::*;
 pub(super) use task::*;
 
 use super::Extension;
 use crate::domain::ids::Revision;
 use crate::domain::time::Moment;
-use crate::update::event::Event;
+use crate::update::event::{Event, TagRequested};
 use crate::update::state::Recorded;
 
 /// Upper limit for stored durations, so that a forged number cannot overflow a sum of times.
@@ -63,6 +68,18 @@ impl Folded<'_> {
 /// Whether an event ends the update of a node.
 pub(super) fn ends_a_node_update(event: &Event) -> bool {
     matches!(event, Event::NodeUpdated(_) | Event::NodeRolledBack(_) | Event::NodeFailed(_))
+}
+
+/// Whether an event is an intent that leads to the current node's stop or task.
+pub(super) fn advances_the_node(event: &Event) -> bool {
+    matches!(
+        event,
+        Event::TagRequested(TagRequested { remove: false, .. })
+            | Event::PriorityLoweringRequested(_)
+            | Event::ResignationRequested(_)
+            | Event::InstanceStopRequested(_)
+            | Event::TaskStarted(_)
+    )
 }
 
 /// Converts stored seconds to a duration between zero and [`DURATION_MAX`].

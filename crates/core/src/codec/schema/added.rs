@@ -72,6 +72,10 @@ pub(super) fn extended(mut generator: SchemaGenerator) -> Definitions {
         define::<GroupResumeRequested>(g),
         define::<GroupResumed>(g),
         define::<GroupLeftSuspended>(g),
+        define::<MemberDown>(g),
+        define::<MemberUp>(g),
+        define::<QuorumLost>(g),
+        define::<QuorumRestored>(g),
     ];
     let mut all = Value::Object(generator.take_definitions(true));
     for (event, added) in &fields {

@@ -156,8 +156,11 @@ impl NodeContext<'_> {
         } else if self.state.foreign.as_ref().is_some_and(|change| change.node == self.current.node) {
             (FOREIGN_CHANGE, self.external_change_remedy(has))
         } else if self.current.started_by_ticket {
-            let found = "the node was started with its original type, either because the event store was not accepting \
-                 writes or from outside this update";
+            // Only the process that made a recovery start knows that nobody else started the instance.
+            let or = if self.observed.ticket_called.is_some() { "" } else { ", or from outside this update" };
+            let found = format!(
+                "the node was started with its original type because the event store was not accepting writes{or}"
+            );
             ("storeLost", format!("{found}; check that every node of the event store is up, then {again}"))
         } else {
             let found = "another voter stopped responding, so the node was started with its original type";

@@ -10,7 +10,7 @@ use super::super::limits::{
 };
 use super::super::measurement::Measurement;
 use super::super::observed::InstanceSeen;
-use super::super::state::{FOREIGN_START, FOREIGN_TYPE, FailedStart, Step};
+use super::super::state::{FOREIGN_START, FOREIGN_TYPE, FailedStart, Step, WILL_NOT_START};
 use super::backoff::next_start_after;
 use super::external_changes::cloudtrail_hint;
 use super::intent::{IntentStatus, UNANSWERED};
@@ -171,7 +171,7 @@ impl NodeContext<'_> {
         let should_park = is_last && (!last.again || out_of_capacity || self.now.since(first) > PERSON_AFTER);
         let id = &self.current.instance;
         let found = format!("{id} cannot start as {wanted}: {}", why_no_start(&last.code));
-        if should_park && self.state.parked.as_ref().is_none_or(|p| p.code != "instanceWillNotStart") {
+        if should_park {
             let cause = match repair_of_start(&last.code) {
                 Some(repair) => format!("{repair}; changing the type will not help"),
                 None => format!(
@@ -180,13 +180,17 @@ impl NodeContext<'_> {
                 ),
             };
             let remedy = format!("the update keeps retrying, and continues once the instance is running; {cause}");
-            return Some(park("instanceWillNotStart", found, &remedy));
+            let is_current = self.state.rollback_at < self.state.parked_at;
+            if !self.state.parked.as_ref().is_some_and(|p| p.code == WILL_NOT_START && p.remedy == remedy && is_current)
+            {
+                return Some(park(WILL_NOT_START, found, &remedy));
+            }
         }
         if self.now.since(last.seen) >= next_start_after(self.current)? {
             return None;
         }
         Some(if should_park {
-            self.wait("instanceWillNotStart", found, numbers)
+            self.wait(WILL_NOT_START, found, numbers)
         } else {
             let detail = format!("{id} failed to start as {wanted}: {}", why_no_start(&last.code));
             self.delayed("startFailed", detail, numbers)

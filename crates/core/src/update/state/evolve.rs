@@ -2,7 +2,7 @@
 
 use super::super::event::*;
 use super::facts::is_intentional;
-use super::{ADDED_TYPES, Body, End, Recorded, State, node_of};
+use super::{ADDED_TYPES, Body, End, Recorded, State, WILL_NOT_START, node_of};
 use crate::domain::ids::Revision;
 use crate::domain::time::Moment;
 
@@ -124,7 +124,8 @@ impl State {
             return self.acknowledge(refused.command.revision);
         }
         if is_progress(event) {
-            (self.delayed, self.parked) = (None, None);
+            self.delayed = None;
+            self.parked.take_if(|parked| !(parked.code == WILL_NOT_START && retries_a_start(event)));
         }
         match event {
             _ if event.kind() == Kind::Command => self.command(recorded, event),
@@ -177,4 +178,15 @@ fn is_progress(event: &Event) -> bool {
             | Event::WritesProbed(_)
     );
     event.kind() == Kind::Fact && !waits
+}
+
+/// Whether the event belongs to an attempt to start the instance, and does not show that it runs.
+fn retries_a_start(event: &Event) -> bool {
+    matches!(
+        event,
+        Event::TypeModificationRequested(_)
+            | Event::TypeModified(_)
+            | Event::InstanceStartRequested(_)
+            | Event::InstanceStartFailed(_)
+    )
 }

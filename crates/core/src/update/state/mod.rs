@@ -50,6 +50,9 @@ pub const HISTORY_ILLEGAL_REMEDY: &str = "inspect that event with `esdb-rollout 
 /// Park code: other members report the current node in service, but the worker cannot reach it.
 pub const NODE_NOT_REACHED: &str = "nodeNotReached";
 
+/// Park code: the instance cannot be started with any type. The park lasts through the retries.
+pub(crate) const WILL_NOT_START: &str = "instanceWillNotStart";
+
 /// The lease holder.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Holder {

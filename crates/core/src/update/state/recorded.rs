@@ -27,6 +27,10 @@ pub(crate) const ADDED_TYPES: &[&str] = &[
     "GroupResumeRequested",
     "GroupResumed",
     "GroupLeftSuspended",
+    "MemberDown",
+    "MemberUp",
+    "QuorumLost",
+    "QuorumRestored",
 ];
 
 /// An event of the stream, as it was read.

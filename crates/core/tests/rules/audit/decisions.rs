@@ -229,7 +229,9 @@ fn record_due_events(
             }
             Next::Record(facts) => match &facts[..] {
                 [Event::UpdateParked(p)] => {
-                    Some(UpdateParked { code: p.code.clone(), found: String::new(), remedy: String::new() }.into())
+                    // A start that fails for another cause parks again, with another remedy.
+                    let remedy = if p.code == "instanceWillNotStart" { p.remedy.clone() } else { String::new() };
+                    Some(UpdateParked { code: p.code.clone(), found: String::new(), remedy }.into())
                 }
                 _ => None,
             },

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt::Write;
 
+use esdb_rollout_core::aggregate::Activity;
 use esdb_rollout_core::codec::decode;
 use esdb_rollout_core::domain::time::Moment;
 use esdb_rollout_core::update::event::{Event, Kind};
@@ -101,7 +102,9 @@ fn node_transitions() -> String {
                 leads.insert(here, to.to_owned());
                 // A node cannot be out of service unless a stop or a task was requested.
                 let is_possible = |current: &InHand| {
-                    current.ticket.is_some() || !current.step.out_of_service() || current.has_a_task()
+                    current.ticket.is_some()
+                        || !Activity::of(current).is_under_way()
+                        || Activity::of(current) == Activity::Task
                 };
                 next.extend(Some(after).filter(|after| after.in_hand.as_ref().is_some_and(is_possible)));
             }

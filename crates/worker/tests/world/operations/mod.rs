@@ -3,9 +3,11 @@
 
 mod data_loss;
 mod hooks;
+mod outages;
 mod recovery;
 mod restarts;
 mod scavenges;
+mod waiting;
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};

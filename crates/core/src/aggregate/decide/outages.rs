@@ -1,0 +1,107 @@
+//! Records the outages that the update did not cause. They are only reported: no step depends on them.
+
+use std::time::Duration;
+
+use jiff::Timestamp;
+
+use crate::aggregate::outage_watch::Observations;
+use crate::aggregate::{Decision, Inputs, MemberDown, MemberUp, NewEntry, QuorumLost, QuorumRestored, Update};
+use crate::domain::ids::NodeName;
+use crate::domain::instance::InstanceState;
+use crate::domain::time::Moment;
+use crate::update::event::Event;
+
+/// A member is flapping if it goes down after this many outages have ended within [`FLAPS_WITHIN`].
+const FLAPS: usize = 2;
+const FLAPS_WITHIN: Duration = Duration::from_secs(15 * 60);
+
+/// The outage of a flapping member ends after it has been up for this long.
+const STABLE_AFTER: Duration = Duration::from_secs(5 * 60);
+
+/// Orders instance states by their distance from running, so that each is recorded at most once in an outage.
+fn rank(state: Option<InstanceState>) -> u8 {
+    match state {
+        Some(InstanceState::Stopping) => 1,
+        Some(InstanceState::Stopped) => 2,
+        Some(InstanceState::ShuttingDown) => 3,
+        Some(InstanceState::Terminated) => 4,
+        _ => 0,
+    }
+}
+
+impl Update {
+    /// Replaces a wait, or the end of the update, with the start or end of an outage that the stream lacks.
+    pub(super) fn with_outage_records(&self, decision: Decision, inputs: &Inputs<'_>, now: Moment) -> Decision {
+        let is_due = match &decision {
+            // A failing append takes seconds, and would delay the start of a stopped node.
+            Decision::Wait(_) => inputs.observed.store.away_since.is_none() && inputs.heartbeats_fail_since.is_none(),
+            Decision::Record(entries) => entries.iter().filter_map(NewEntry::event).any(Event::ends_the_update),
+            _ => false,
+        };
+        if !is_due || self.state.end.is_some() {
+            return decision;
+        }
+        let is_ending = matches!(decision, Decision::Record(_));
+        let wall = |moment: Moment| in_milliseconds(inputs.observed.wall - now.since(moment));
+        let unrecorded = inputs.signals.outages.subjects().filter_map(|(node, observed)| {
+            self.outage_end(node, observed, |up_since| is_ending || now.since(up_since) >= STABLE_AFTER)
+                .map(|until| match node {
+                    Some(node) => MemberUp { node: node.clone(), until: wall(until) }.into(),
+                    None => QuorumRestored { until: wall(until) }.into(),
+                })
+                .or_else(|| self.outage_start(node, observed, wall))
+        });
+        let unrecorded: Vec<NewEntry> = unrecorded.collect();
+        if unrecorded.is_empty() { decision } else { Decision::Record(unrecorded) }
+    }
+
+    /// When the recorded outage ended, if it has.
+    fn outage_end(
+        &self,
+        node: Option<&NodeName>,
+        observed: &Observations,
+        is_stable: impl Fn(Moment) -> bool,
+    ) -> Option<Moment> {
+        if self.open_outage(node)?.is_flapping {
+            return observed.up_since.filter(|since| is_stable(*since));
+        }
+        // Without a period, another worker saw the start.
+        observed.periods.front().map_or(observed.up_since, |period| period.until)
+    }
+
+    /// The start of the oldest observed outage, unless it is recorded with all that is known about it.
+    fn outage_start(
+        &self,
+        node: Option<&NodeName>,
+        observed: &Observations,
+        wall: impl Fn(Moment) -> Timestamp,
+    ) -> Option<NewEntry> {
+        let period = observed.periods.front().filter(|period| period.is_confirmed)?;
+        let (since, flapping) = match self.open_outage(node) {
+            Some(open) if rank(period.instance_state) > rank(open.instance_state) => (open.since, open.is_flapping),
+            Some(_) => return None,
+            None => {
+                let since = wall(period.since);
+                let ends = self.outages().iter().filter(|outage| outage.node.as_ref() == node).filter_map(|o| o.until);
+                let recent = ends.filter(|until| since.duration_since(*until).unsigned_abs() < FLAPS_WITHIN);
+                (since, recent.count() >= FLAPS || self.was_flapping(node, since))
+            }
+        };
+        Some(match node {
+            Some(node) => {
+                MemberDown { node: node.clone(), since, instance_state: period.instance_state, flapping }.into()
+            }
+            None => QuorumLost { nodes: period.nodes.clone(), since, flapping }.into(),
+        })
+    }
+
+    fn was_flapping(&self, node: Option<&NodeName>, at: Timestamp) -> bool {
+        let last = self.outages().iter().rfind(|outage| outage.node.as_ref() == node).filter(|last| last.is_flapping);
+        last.and_then(|last| last.until).is_some_and(|until| at.duration_since(until).unsigned_abs() < FLAPS_WITHIN)
+    }
+}
+
+/// Rounds like the timestamps of events.
+fn in_milliseconds(at: Timestamp) -> Timestamp {
+    Timestamp::from_millisecond(at.as_millisecond()).unwrap_or(at)
+}

@@ -1,0 +1,38 @@
+//! Since when the stream has reported that the current node does not respond.
+
+use jiff::Timestamp;
+
+use super::Folded;
+use crate::aggregate::Extension;
+use crate::aggregate::current_node::means_down;
+use crate::update::event::Event;
+
+#[derive(Clone, Debug, Default)]
+pub(in crate::aggregate) struct RecordedSilence {
+    since: Option<Timestamp>,
+    /// Whether a delay for another reason has followed, so that the next report begins a new period.
+    is_interrupted: bool,
+}
+
+impl RecordedSilence {
+    pub fn since(&self) -> Option<Timestamp> {
+        self.since
+    }
+
+    pub fn evolve(&mut self, folded: Folded<'_>) {
+        match (folded.event, folded.extension) {
+            (Some(Event::StepDelayed(delay)), _) if means_down(&delay.reason) => self.report(folded.recorded.at),
+            (Some(Event::UpdateParked(parked)), _) if means_down(&parked.code) => self.report(folded.recorded.at),
+            (Some(Event::StepDelayed(_)), _) => self.is_interrupted = true,
+            (Some(event), _) if event.node_in_turn().is_some() => self.since = None,
+            (_, Some(Extension::RestartAwaited(_) | Extension::RestartSeen(_) | Extension::ScavengeStarted(_))) => {
+                self.since = None;
+            }
+            _ => {}
+        }
+    }
+
+    fn report(&mut self, at: Timestamp) {
+        *self = Self { since: self.since.filter(|_| !self.is_interrupted).or(Some(at)), is_interrupted: false };
+    }
+}

@@ -1,0 +1,49 @@
+//! The events that record outages which the update did not cause. **A storage contract**, like `events`.
+
+use crate::domain::ids::NodeName;
+use crate::domain::instance::InstanceState;
+use crate::domain::stored::stored;
+
+stored! {
+    /// A member is down, and not because of this update. Repeated if its instance is then found stopped or terminated.
+    #[non_exhaustive]
+    struct MemberDown {
+        /// The member.
+        node: NodeName,
+        /// When it stopped responding.
+        since: jiff::Timestamp,
+        /// The state of its instance, if EC2 has reported it since then.
+        instance_state?: InstanceState,
+        /// Whether the member keeps going down. If so, this outage ends only after five minutes without another.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        flapping: bool,
+    }
+
+    /// A member that was down is running again.
+    #[non_exhaustive]
+    struct MemberUp {
+        /// The member.
+        node: NodeName,
+        /// When its outage ended.
+        until: jiff::Timestamp,
+    }
+
+    /// Fewer than a majority of the voters were running. If the cluster is the event store, this is recorded afterwards.
+    #[non_exhaustive]
+    struct QuorumLost {
+        /// The voters that were down, including one that this update had stopped.
+        nodes: Vec<NodeName>,
+        /// When the last of them that a majority needed stopped responding.
+        since: jiff::Timestamp,
+        /// Whether the quorum keeps being lost. If so, this outage ends only after five minutes without another.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        flapping: bool,
+    }
+
+    /// A majority of the voters is running again, and has a leader.
+    #[non_exhaustive]
+    struct QuorumRestored {
+        /// When the outage ended.
+        until: jiff::Timestamp,
+    }
+}

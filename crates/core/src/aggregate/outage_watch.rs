@@ -1,0 +1,189 @@
+//! The outages that this process has observed and that the stream does not have in full. They are kept in memory,
+//! because the event store may be the cluster that has lost its quorum.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use super::{Extension, Update};
+use crate::domain::availability::{Availability, peers_report_alive};
+use crate::domain::cluster::NodeState;
+use crate::domain::ids::{InstanceId, NodeName};
+use crate::domain::instance::InstanceState;
+use crate::domain::time::Moment;
+use crate::domain::watch::ClusterWatch;
+use crate::update::event::{PlannedMember, Role};
+use crate::update::limits::{NODE_CALL_TIMEOUT, SILENT_FOR};
+use crate::update::observed::InstanceSeen;
+
+/// The most unrecorded outages that are kept for one member. Further ones extend the last.
+const PERIODS_MAX: usize = 8;
+
+/// The observed outages of each member, and of the quorum under the key `None`.
+#[derive(Debug, Default)]
+pub struct OutageWatch(BTreeMap<Option<NodeName>, Observations>);
+
+#[derive(Debug, Default)]
+pub(super) struct Observations {
+    /// Oldest first. Only the last may be open.
+    pub periods: VecDeque<Period>,
+    /// Since when it is known to have been up without an interruption.
+    pub up_since: Option<Moment>,
+    /// When it was last known to be up.
+    up_until: Moment,
+    /// Since when it has been silent, and listed as alive by a peer.
+    listed_since: Option<Moment>,
+}
+
+#[derive(Debug)]
+pub(super) struct Period {
+    pub since: Moment,
+    pub until: Option<Moment>,
+    /// Whether it has lasted long enough to be recorded.
+    pub is_confirmed: bool,
+    pub instance_state: Option<InstanceState>,
+    /// The voters that were down, in an outage of the quorum.
+    pub nodes: Vec<NodeName>,
+}
+
+/// What the observations prove about a member.
+#[derive(Clone, Copy)]
+enum Finding {
+    Running,
+    /// It is silent, and a peer lists it as alive. A peer that has just hung or started does so wrongly for seconds.
+    ListedAlive,
+    Down {
+        since: Moment,
+        instance_state: Option<InstanceState>,
+    },
+    Unknown,
+}
+
+fn finding(
+    member: &PlannedMember,
+    watch: &ClusterWatch,
+    instances: &BTreeMap<InstanceId, InstanceSeen>,
+    now: Moment,
+) -> Finding {
+    let Some(track) = watch.node(&member.node) else { return Finding::Unknown };
+    let Some(since) = track.silent_since else {
+        return if track.own(now).is_some() { Finding::Running } else { Finding::Unknown };
+    };
+    let by_peers = peers_report_alive(&member.address, watch.nodes().filter_map(|(_, peer)| peer.fresh_view(now)));
+    let instance_state =
+        instances.get(&member.instance).filter(|seen| seen.at >= since).map(|seen| seen.instance.state);
+    let instance_state = instance_state.filter(|state| *state != InstanceState::Unrecognized);
+    match Availability::of_silent(by_peers, instance_state) {
+        // One lost request proves nothing.
+        _ if now.since(since) < NODE_CALL_TIMEOUT => Finding::Unknown,
+        Availability::Down => Finding::Down { since, instance_state },
+        _ if by_peers == Some(true) => Finding::ListedAlive,
+        _ => Finding::Unknown,
+    }
+}
+
+impl OutageWatch {
+    pub(super) fn subjects(&self) -> impl Iterator<Item = (Option<&NodeName>, &Observations)> {
+        self.0.iter().map(|(node, observations)| (node.as_ref(), observations))
+    }
+
+    /// Evaluates the observations, the latest of which was made at `now`.
+    pub fn observe(
+        &mut self,
+        update: &Update,
+        watch: &ClusterWatch,
+        instances: &BTreeMap<InstanceId, InstanceSeen>,
+        now: Moment,
+    ) {
+        let Some(plan) = &update.state.plan else { return };
+        let expected = update.current_node().filter(|current| current.is_restart_expected).map(|current| current.node);
+        let (mut down, mut running) = (Vec::new(), 0);
+        for member in &plan.members {
+            let (node, is_voter) = (&member.node, member.role != Role::ReadOnlyReplica);
+            let found = finding(member, watch, instances, now);
+            let listed_since = &mut self.of(Some(node)).listed_since;
+            *listed_since = listed_since.or(Some(now)).filter(|_| matches!(found, Finding::ListedAlive));
+            match found {
+                Finding::ListedAlive if listed_since.is_some_and(|since| now.since(since) < SILENT_FOR) => {}
+                Finding::Running | Finding::ListedAlive => {
+                    running += usize::from(is_voter);
+                    self.of(Some(node)).up(now);
+                }
+                Finding::Down { since, instance_state } => {
+                    down.extend(is_voter.then_some((since, node)));
+                    let observations = self.of(Some(node));
+                    observations.up_since = observations.up_since.filter(|_| expected == Some(node));
+                    if expected != Some(node) {
+                        let period = observations.down(since, SILENT_FOR, now);
+                        period.instance_state = instance_state.or(period.instance_state);
+                    }
+                }
+                Finding::Unknown => {}
+            }
+        }
+        down.sort();
+        let spare = plan.voters.0.saturating_sub(plan.voters.majority()) as usize;
+        // A cluster of one or two voters loses its quorum by plan, which the operator has accepted.
+        let is_unplanned = down.iter().any(|(_, node)| expected != Some(node));
+        let has_leader =
+            watch.nodes().any(|(_, track)| track.own(now).is_some_and(|own| own.state == NodeState::Leader));
+        if let Some((since, _)) = down.get(spare).filter(|_| is_unplanned) {
+            self.of(None).down(*since, Duration::ZERO, now).nodes =
+                down.iter().map(|(_, node)| (*node).clone()).collect();
+        } else if has_leader && plan.voters.is_majority(running) {
+            self.of(None).up(now);
+        }
+    }
+
+    fn of(&mut self, node: Option<&NodeName>) -> &mut Observations {
+        self.0.entry(node.cloned()).or_default()
+    }
+
+    /// Forgets the outage whose end this event records.
+    pub fn note_recorded(&mut self, extension: &Extension, update: &Update) {
+        let node = match extension {
+            Extension::MemberUp(e) => Some(&e.node),
+            Extension::QuorumRestored(_) => None,
+            _ => return,
+        };
+        let Some(Observations { periods, .. }) = self.0.get_mut(&node.cloned()) else { return };
+        if update.outages().iter().rfind(|outage| outage.node.as_ref() == node).is_some_and(|last| last.is_flapping) {
+            periods.retain(|period| period.until.is_none());
+        } else if periods.front().is_some_and(|period| period.until.is_some()) {
+            periods.pop_front();
+        }
+    }
+}
+
+impl Observations {
+    fn up(&mut self, now: Moment) {
+        self.up_since.get_or_insert(now);
+        self.up_until = now;
+        match self.periods.back_mut().filter(|period| period.until.is_none()) {
+            Some(period) if period.is_confirmed => period.until = Some(now),
+            Some(_) => drop(self.periods.pop_back()),
+            None => {}
+        }
+    }
+
+    fn down(&mut self, since: Moment, confirmed_after: Duration, now: Moment) -> &mut Period {
+        self.up_since = None;
+        let ended = self.periods.back().map(|last| last.until);
+        if ended != Some(None) && self.periods.len() < PERIODS_MAX {
+            // Peers report a member alive for seconds after its end. If they did so for longer, it was only unreachable.
+            let since = if self.up_until.since(since) > SILENT_FOR { self.up_until } else { since };
+            let since = since.max(ended.flatten().unwrap_or_default());
+            self.periods.push_back(Period {
+                since,
+                until: None,
+                is_confirmed: false,
+                instance_state: None,
+                nodes: vec![],
+            });
+        }
+        let last = self.periods.len() - 1;
+        let period = &mut self.periods[last];
+        period.until = None;
+        period.is_confirmed |= now.since(period.since) >= confirmed_after;
+        period
+    }
+}

@@ -1,0 +1,108 @@
+//! Decides whether a member that does not respond is down, or only unreachable from the observer.
+
+use serde::Serialize;
+
+use super::cluster::{NodeState, View};
+use super::ids::{Address, InstanceId, NodeName};
+use super::instance::InstanceState;
+
+/// Whether a member's process is running.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub enum Availability {
+    /// It responds.
+    Up,
+    /// It is silent, and EC2 or its peers confirm that it is not running.
+    Down,
+    /// It is silent, which may be the observer's fault.
+    Unreachable,
+}
+
+impl Availability {
+    /// Classifies a member that does not respond. `by_peers` is the result of [`peers_report_alive`].
+    pub fn of_silent(by_peers: Option<bool>, instance: Option<InstanceState>) -> Self {
+        let is_off =
+            instance.is_some_and(|state| ![InstanceState::Running, InstanceState::Unrecognized].contains(&state));
+        if is_off || by_peers == Some(false) { Self::Down } else { Self::Unreachable }
+    }
+}
+
+/// Whether any of these views lists the member as alive. `None` if there are no views.
+pub fn peers_report_alive<'a>(address: &Address, views: impl IntoIterator<Item = &'a View>) -> Option<bool> {
+    views.into_iter().map(|view| view.members.iter().any(|entry| entry.is_alive && entry.address == *address)).max()
+}
+
+/// One poll of a cluster's nodes, by a client that runs no update.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ClusterPoll {
+    /// The members that gossip lists. If no node responds, the addresses that were tried.
+    pub nodes: Vec<PolledNode>,
+    /// The configured number of voters.
+    pub voters: Option<u32>,
+    /// The AWS region, for suggested commands.
+    pub region: Option<String>,
+}
+
+/// One member in a [`ClusterPoll`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct PolledNode {
+    pub address: Address,
+    /// Its name and instance in the configuration.
+    pub name: Option<NodeName>,
+    pub instance: Option<InstanceId>,
+    /// `None` if no node lists it.
+    pub is_voter: Option<bool>,
+    /// The state that it reports, or `None` if it does not respond.
+    pub state: Option<NodeState>,
+    /// The result of [`peers_report_alive`].
+    pub by_peers: Option<bool>,
+    /// The state of its instance, if EC2 was asked.
+    pub instance_state: Option<InstanceState>,
+    /// The TLS error, if that is why it does not respond.
+    pub tls_error: Option<String>,
+    /// Since when it has been silent, if that is known.
+    pub silent_since: Option<jiff::Timestamp>,
+}
+
+impl PolledNode {
+    /// A node about which nothing is known.
+    pub fn silent(address: Address) -> Self {
+        Self {
+            address,
+            name: None,
+            instance: None,
+            is_voter: None,
+            state: None,
+            by_peers: None,
+            instance_state: None,
+            tls_error: None,
+            silent_since: None,
+        }
+    }
+
+    pub fn availability(&self) -> Availability {
+        if self.state.is_some() {
+            Availability::Up
+        } else {
+            Availability::of_silent(self.by_peers, self.instance_state)
+        }
+    }
+
+    /// Whether the node serves clients.
+    pub fn serves(&self) -> bool {
+        matches!(self.state, Some(NodeState::Leader | NodeState::Follower | NodeState::ReadOnlyReplica))
+    }
+}
+
+impl ClusterPoll {
+    pub fn node(&self, address: &Address) -> Option<&PolledNode> {
+        self.nodes.iter().find(|node| node.address == *address)
+    }
+
+    pub fn has_a_response(&self) -> bool {
+        self.nodes.iter().any(|node| node.state.is_some())
+    }
+}

@@ -1,0 +1,131 @@
+//! Combines a poll of a cluster with the plan and the recorded outages of its latest update, into a list of members.
+
+use jiff::Timestamp;
+use serde::Serialize;
+
+use super::current_node::down_since;
+use super::{seconds_between, short_seconds};
+use crate::aggregate::{History, Service};
+use crate::domain::availability::{Availability, ClusterPoll, PolledNode};
+use crate::domain::cluster::NodeState;
+use crate::domain::ids::{Address, InstanceId, NodeName};
+use crate::domain::instance::InstanceState;
+use crate::update::event::{PlannedMember, Role};
+
+/// A member as it is now.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Member {
+    /// Its name, or else its address.
+    pub name: NodeName,
+    pub address: Address,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub instance: Option<InstanceId>,
+    pub voter: bool,
+    pub availability: Availability,
+    /// The state that it reports.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub state: Option<NodeState>,
+    pub serves: bool,
+    /// Whether an unfinished update has taken it out of service, or may restart it.
+    pub restart_expected: bool,
+    /// Since when it has been down, if that is known.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub since: Option<Timestamp>,
+    /// The state of its instance, if it is down and EC2 has reported one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub instance_state: Option<InstanceState>,
+    /// The TLS error, if that is why it does not respond.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tls_error: Option<String>,
+}
+
+impl Member {
+    pub fn is_down(&self) -> bool {
+        self.availability == Availability::Down
+    }
+
+    /// Its state in a word or two, such as `Follower` or `DOWN 1m05s`.
+    pub fn summary(&self, now: Timestamp) -> String {
+        let age =
+            self.since.map(|since| format!(" {}", short_seconds(seconds_between(since, now)))).unwrap_or_default();
+        match self.state {
+            Some(state) => state.to_string(),
+            None if self.is_down() && self.restart_expected => format!("down{age}"),
+            None if self.is_down() => format!("DOWN{age}"),
+            None => "unreachable".to_owned(),
+        }
+    }
+}
+
+/// The number of voters that the cluster should have, if that is known.
+pub(crate) fn expected_voters(poll: Option<&ClusterPoll>, history: &History) -> Option<usize> {
+    let planned = history.state().plan.as_ref().map(|plan| plan.voters.0);
+    let configured = poll.and_then(|poll| poll.voters);
+    let voters = if history.state().end.is_none() { planned.or(configured) } else { configured.or(planned) };
+    voters.map(|voters| voters as usize)
+}
+
+/// The members, by name. Without a poll, they are the members of an unfinished update, and none is known to be up.
+pub(crate) fn of(poll: Option<&ClusterPoll>, history: &History) -> Vec<Member> {
+    let state = history.state();
+    let (planned, is_unfinished) = (state.plan.as_ref().map_or(&[][..], |plan| &plan.members), state.end.is_none());
+    let has_a_response = poll.is_some_and(ClusterPoll::has_a_response);
+    let member = |polled: &PolledNode| {
+        let planned = planned.iter().find(|member| member.address == polled.address);
+        // If no node responds, a seed may be only another name for a member.
+        let is_listed = has_a_response || state.plan.is_none() || planned.is_some();
+        let is_former = is_unfinished && state.plan.is_some() && planned.is_none() && polled.by_peers != Some(true);
+        (is_listed && !is_former).then(|| combine(polled, planned, history, has_a_response))
+    };
+    let mut members: Vec<Member> = poll.iter().flat_map(|poll| &poll.nodes).filter_map(member).collect();
+
+    // Gossip drops a dead node after a while. After the update, only a missing voter is certainly not a retired node.
+    let voters = expected_voters(poll, history);
+    for forgotten in planned.iter().filter(|member| poll.is_none_or(|poll| poll.node(&member.address).is_none())) {
+        let lacks_voters = Some(members.iter().filter(|member| member.voter).count()) < voters;
+        if is_unfinished || poll.is_some() && lacks_voters && forgotten.role != Role::ReadOnlyReplica {
+            let mut polled = PolledNode::silent(forgotten.address.clone());
+            polled.by_peers = has_a_response.then_some(false);
+            members.push(combine(&polled, Some(forgotten), history, has_a_response));
+        }
+    }
+    if Some(members.iter().filter(|member| member.voter && member.serves).count()) == voters {
+        members.retain(|member| !(member.voter && member.is_down()));
+    }
+    members.sort_by(|a, b| a.name.cmp(&b.name));
+    members
+}
+
+fn combine(polled: &PolledNode, planned: Option<&PlannedMember>, history: &History, has_a_response: bool) -> Member {
+    let (update, is_unfinished) = (history.update(), history.state().end.is_none());
+    let name = planned.map(|member| member.node.clone()).or_else(|| polled.name.clone());
+    let name = name.unwrap_or_else(|| NodeName(polled.address.to_string()));
+    let recorded = update.open_outage(Some(&name)).filter(|outage| !outage.is_flapping);
+    let current = update.current_node().filter(|current| *current.node == name);
+    let restart_expected = current.is_some_and(|current| current.is_restart_expected) && recorded.is_none();
+    let is_recorded_down = recorded.is_some() || current.is_some_and(|current| current.service == Service::Down);
+    let availability = match polled.availability() {
+        Availability::Unreachable if !has_a_response && is_unfinished && is_recorded_down => Availability::Down,
+        observed => observed,
+    };
+    let is_down = availability == Availability::Down;
+    // A node may have been up since the update ended.
+    let recorded = recorded.filter(|_| is_unfinished);
+    let since = recorded.map(|outage| outage.since).or_else(|| down_since(history, &name).filter(|_| restart_expected));
+    let instance = planned.map(|member| &member.instance).filter(|instance| instance.is_known());
+    Member {
+        address: polled.address.clone(),
+        instance: polled.instance.as_ref().or(instance).cloned(),
+        voter: polled.is_voter.or(planned.map(|member| member.role != Role::ReadOnlyReplica)).unwrap_or(true),
+        availability,
+        state: polled.state,
+        serves: polled.serves(),
+        restart_expected,
+        since: since.or(polled.silent_since).filter(|_| is_down),
+        instance_state: polled.instance_state.or(recorded.and_then(|outage| outage.instance_state)).filter(|_| is_down),
+        tls_error: polled.tls_error.clone(),
+        name,
+    }
+}

@@ -1,0 +1,271 @@
+//! The status of a cluster: a headline, the members, and the notices. The terminal, the API, the page, the report,
+//! alerts and metrics all render this value.
+
+use std::fmt;
+use std::time::Duration;
+
+use jiff::Timestamp;
+use serde::Serialize;
+
+use super::members::{self, Member};
+use super::notice::{Notice, Severity};
+use super::update_notices::REQUEST_QUEUED;
+use super::{columns, names, plain, seconds_between, short_seconds};
+use crate::aggregate::History;
+use crate::domain::availability::{Availability, ClusterPoll};
+use crate::domain::cluster::NodeState;
+use crate::domain::ids::{ClusterName, NodeName};
+use crate::domain::instance::InstanceState;
+use crate::domain::words::count;
+
+pub const QUORUM_LOST: &str = "quorumLost";
+pub const VOTER_DOWN: &str = "voterDown";
+const REPLICA_DOWN: &str = "replicaDown";
+const NODE_UNREACHABLE: &str = "nodeUnreachable";
+const NO_LEADER: &str = "noLeader";
+
+/// A lost quorum is certain once a second poll has confirmed it.
+const QUORUM_DELAY: Duration = Duration::from_secs(3);
+
+/// Whether a notice with this code describes the cluster, and not an update. It resolves itself.
+pub fn is_of_the_cluster(code: &str) -> bool {
+    [QUORUM_LOST, VOTER_DOWN, REPLICA_DOWN, NODE_UNREACHABLE, NO_LEADER].contains(&code)
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Status {
+    /// The cluster's state in one line. `None` if its nodes were not polled.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub headline: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub leader: Option<NodeName>,
+    /// Empty if the nodes were not polled.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub members: Vec<Member>,
+    /// Most urgent first.
+    pub notices: Vec<Notice>,
+    /// The members that are down, although no update has taken them out of service.
+    #[serde(skip)]
+    pub(crate) down: Vec<NodeName>,
+    #[serde(skip)]
+    pub(crate) at: Timestamp,
+}
+
+impl Status {
+    /// The status of a cluster, from a poll of its nodes and its latest planned update. `history` may be empty.
+    pub fn of(cluster: &ClusterName, poll: Option<&ClusterPoll>, history: &History, now: Timestamp) -> Self {
+        let members = members::of(poll, history);
+        let facts = Facts { members: &members, poll, history, now };
+        let leader = members.iter().find(|member| member.state == Some(NodeState::Leader));
+        let mut status = Self {
+            headline: poll.map(|_| plain(&format!("{cluster}: {}", facts.summary(leader)))),
+            leader: leader.map(|leader| leader.name.clone()),
+            down: facts.unexpectedly_down().map(|member| member.name.clone()).collect(),
+            at: now,
+            ..Self::default()
+        };
+        let quorum = facts.lost_quorum().or_else(|| facts.no_leader().filter(|_| leader.is_none()));
+        status.add(quorum.into_iter().chain(members.iter().filter_map(|member| facts.notice(member))));
+        status.add(facts.missing_voters());
+        Self { members: if poll.is_some() { members } else { Vec::new() }, ..status }
+    }
+
+    /// Adds notices after those that are at least as urgent.
+    pub fn add(&mut self, notices: impl IntoIterator<Item = Notice>) {
+        self.notices.extend(notices);
+        self.notices.sort_by_key(|notice| notice.severity);
+    }
+
+    /// The notices for which an operator is needed.
+    pub fn alerts(&self) -> impl Iterator<Item = &Notice> {
+        self.notices.iter().filter(|notice| notice.severity == Severity::Alert)
+    }
+
+    /// The notice about a member that is down, although no update has stopped it.
+    pub(crate) fn outage_of(&self, node: &NodeName) -> Option<&Notice> {
+        let is_outage = |notice: &&Notice| [VOTER_DOWN, REPLICA_DOWN].contains(&notice.code.as_str());
+        self.notices.iter().filter(is_outage).find(|notice| notice.node.as_ref() == Some(node))
+    }
+
+    /// The one command to run next. Withdrawing a queued request is only an option.
+    pub fn next_command(&self) -> Option<&str> {
+        let has_alerts = self.alerts().next().is_some();
+        let urgent = self.notices.iter().filter(|notice| !has_alerts || notice.severity == Severity::Alert);
+        urgent.filter(|notice| notice.code != REQUEST_QUEUED).find_map(|notice| notice.command.as_deref())
+    }
+
+    /// A table of the members.
+    pub fn table(&self) -> String {
+        let row = |m: &Member| vec![m.name.to_string(), m.address.to_string(), m.summary(self.at)];
+        let titles = ["NODE", "ADDRESS", "NOW"].map(String::from).to_vec();
+        columns(&std::iter::once(titles).chain(self.members.iter().map(row)).collect::<Vec<_>>())
+    }
+}
+
+/// The headline, the notices about the cluster and its queued requests, and the next command.
+impl fmt::Display for Status {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.headline.iter().try_for_each(|headline| writeln!(f, "{headline}"))?;
+        let next = self.next_command().filter(|_| self.headline.is_some());
+        for notice in self.notices.iter().filter(|n| is_of_the_cluster(&n.code) || n.code == REQUEST_QUEUED) {
+            let is_next = next.is_some() && notice.command.as_deref() == next;
+            writeln!(f, "{}", if is_next { notice.line(self.at) } else { notice.advice(self.at) })?;
+        }
+        next.iter().try_for_each(|command| writeln!(f, "Next: {}", plain(command)))
+    }
+}
+
+/// What the headline and the cluster's notices are derived from.
+struct Facts<'a> {
+    members: &'a [Member],
+    poll: Option<&'a ClusterPoll>,
+    history: &'a History,
+    now: Timestamp,
+}
+
+impl Facts<'_> {
+    fn has_a_response(&self) -> bool {
+        self.poll.is_some_and(ClusterPoll::has_a_response)
+    }
+
+    fn is_unfinished(&self) -> bool {
+        self.history.state().plan.is_some() && self.history.state().end.is_none()
+    }
+
+    fn unexpectedly_down(&self) -> impl Iterator<Item = &Member> {
+        self.members.iter().filter(|member| member.is_down() && !member.restart_expected)
+    }
+
+    fn voters(&self) -> usize {
+        members::expected_voters(self.poll, self.history).unwrap_or_else(|| self.listed_voters())
+    }
+
+    fn listed_voters(&self) -> usize {
+        self.members.iter().filter(|member| member.voter).count()
+    }
+
+    /// How many voters neither gossip nor a plan lists.
+    fn unlisted_voters(&self) -> usize {
+        if self.has_a_response() { self.voters().saturating_sub(self.listed_voters()) } else { 0 }
+    }
+
+    fn summary(&self, leader: Option<&Member>) -> String {
+        if !self.has_a_response() {
+            let age = self.history.state().last_at.map(|at| short_seconds(seconds_between(at, self.now)));
+            let recorded = age.map(|age| format!("; the last recorded state is {age} old")).unwrap_or_default();
+            return format!("this machine cannot reach any node{recorded}");
+        }
+        let (serving, all) =
+            (self.members.iter().filter(|m| m.serves).count(), self.members.len() + self.unlisted_voters());
+        let leader = leader.map_or_else(|| "NO LEADER".to_owned(), |leader| format!("leader {}", leader.name));
+        format!("{serving} of {} in service, {leader}", count(all, "node"))
+    }
+
+    fn lost_quorum(&self) -> Option<Notice> {
+        let down: Vec<&Member> = self.members.iter().filter(|member| member.voter && member.is_down()).collect();
+        let (voters, missing) = (self.voters(), self.unlisted_voters());
+        let spare = voters.saturating_sub(1) / 2;
+        // A cluster of one or two voters loses its quorum by plan, which the operator has accepted.
+        let is_unplanned = missing > 0 || down.iter().any(|member| !member.restart_expected);
+        let recorded = self.history.update().open_outage(None).filter(|_| self.is_unfinished());
+        // Without a poll, a member that was recorded as down may be back: the event store needs a quorum to say so.
+        let is_observed = self.poll.is_some() && down.len() + missing > spare && is_unplanned;
+        let is_recorded = recorded.is_some_and(|outage| outage.is_flapping || !self.has_a_response());
+        if !is_observed && !is_recorded {
+            return None;
+        }
+        let mut starts: Vec<Option<Timestamp>> = down.iter().map(|member| member.since).collect();
+        starts.sort_by_key(|since| (since.is_none(), *since));
+        let since =
+            recorded.map(|outage| outage.since).or(starts.get(spare.saturating_sub(missing)).copied().flatten());
+        let nodes: Vec<NodeName> = down.iter().map(|member| member.name.clone()).collect();
+        let (title, message) = if !is_observed && recorded.is_some_and(|outage| outage.is_flapping) {
+            ("the cluster keeps losing its QUORUM", "it has accepted no writes several times".to_owned())
+        } else {
+            let which = if nodes.is_empty() { String::new() } else { format!(" ({})", names(&nodes)) };
+            let lost = (down.len() + missing).max(spare + 1);
+            ("the cluster has NO QUORUM", format!("{lost} of {voters} voters are down{which}, so it accepts no writes"))
+        };
+        // While a majority runs, the update's own node needs no help.
+        let to_repair: Vec<&Member> =
+            down.into_iter().filter(|member| is_observed || !member.restart_expected).collect();
+        let (remedy, command) = self.repair(&to_repair);
+        let notice = Notice::new(Severity::Alert, QUORUM_LOST, None, message).since(since, self.now);
+        Some(Notice { title: Some(title.to_owned()), remedy: Some(remedy), command, delay: QUORUM_DELAY, ..notice })
+    }
+
+    fn no_leader(&self) -> Option<Notice> {
+        let message = "no node that responds is the leader; an election takes a few seconds".to_owned();
+        self.has_a_response().then(|| Notice::new(Severity::Warning, NO_LEADER, None, message))
+    }
+
+    fn missing_voters(&self) -> Option<Notice> {
+        let missing = Some(self.unlisted_voters()).filter(|missing| *missing > 0)?;
+        let message = format!("gossip lists only {} of {} voters", self.listed_voters(), self.voters());
+        Some(Notice {
+            title: Some(format!("{} DOWN", if missing == 1 { "a voter is" } else { "voters are" })),
+            remedy: Some("check the cluster's instances, and `voters` in the configuration".to_owned()),
+            ..Notice::new(Severity::Alert, VOTER_DOWN, None, message)
+        })
+    }
+
+    /// The notice about a member that is down or unreachable, unless the update has taken it out of service.
+    fn notice(&self, member: &Member) -> Option<Notice> {
+        let node = &member.name;
+        let flapping = self.history.update().open_outage(Some(node)).filter(|o| o.is_flapping && self.is_unfinished());
+        let is_down = member.is_down() && !member.restart_expected;
+        if !is_down && flapping.is_none() {
+            return self.unreachable(member);
+        }
+        let cause = match member.instance_state {
+            _ if !is_down => "it has been down several times within minutes".to_owned(),
+            Some(InstanceState::Running) => "its instance is running, but its process does not respond".to_owned(),
+            Some(state) => format!("its instance is {state}"),
+            None => "it does not respond, and its peers report it dead".to_owned(),
+        };
+        let by = if self.is_unfinished() { "; this update did not stop it" } else { "" };
+        let (severity, code) =
+            if member.voter { (Severity::Alert, VOTER_DOWN) } else { (Severity::Warning, REPLICA_DOWN) };
+        let (remedy, command) = self.repair(&[member]);
+        let since = flapping.map(|outage| outage.since).or(member.since);
+        Some(Notice {
+            title: Some(format!("{node} {}", if is_down { "is DOWN" } else { "keeps going DOWN" })),
+            remedy: Some(remedy),
+            command,
+            ..Notice::new(severity, code, Some(node), format!("{cause}{by}")).since(since, self.now)
+        })
+    }
+
+    fn unreachable(&self, member: &Member) -> Option<Notice> {
+        let is_informative = self.has_a_response() && !member.restart_expected || member.tls_error.is_some();
+        let (node, address) = (&member.name, &member.address);
+        let message = match &member.tls_error {
+            Some(error) => format!("this machine cannot verify {node}: {error}"),
+            None => format!("this machine cannot reach {node} at {address}, but its peers report it alive"),
+        };
+        (member.availability == Availability::Unreachable && is_informative)
+            .then(|| Notice::new(Severity::Warning, NODE_UNREACHABLE, Some(node), message))
+    }
+
+    /// The remedy and the command for members that are down.
+    fn repair(&self, down: &[&Member]) -> (String, Option<String>) {
+        let with = |states: [InstanceState; 2]| {
+            down.iter().filter(move |member| member.instance_state.is_some_and(|state| states.contains(&state)))
+        };
+        let stopped = with([InstanceState::Stopped, InstanceState::Stopping]).filter_map(|m| m.instance.as_ref());
+        let stopped: Vec<&str> = stopped.map(|instance| instance.as_str()).collect();
+        if !stopped.is_empty() {
+            let region = self.poll.and_then(|poll| poll.region.as_ref()).map(|region| format!(" --region {region}"));
+            let command =
+                format!("aws ec2 start-instances{} --instance-ids {}", region.unwrap_or_default(), stopped.join(" "));
+            return (format!("start {}: `{command}`", if stopped.len() == 1 { "it" } else { "them" }), Some(command));
+        }
+        let remedy = match with([InstanceState::Terminated, InstanceState::ShuttingDown]).next() {
+            Some(gone) => format!("a terminated instance cannot be started, so replace {}", gone.name),
+            None => "check that the instance and the server's service are running, and read the node's log".to_owned(),
+        };
+        (remedy, None)
+    }
+}

@@ -1,0 +1,45 @@
+//! Advances the checkpoint without processing commands, for an event store that has no standing worker. Otherwise every
+//! search for waiting requests, and the first worker, would have to read the log from its initialisation.
+
+use std::collections::BTreeMap;
+
+use super::checkpoint::{CHECKPOINT_INTERVAL, checkpoint, move_checkpoint};
+use crate::Worker;
+use crate::domain::ids::{Revision, UPDATE_PREFIX, UpdateId};
+use crate::ports::{Feed, Position, StartFrom};
+
+/// After one of these events, a worker need not find the request in the log: it has a lease holder, or will never run.
+const SETTLING: [&str; 5] =
+    ["WorkerAssigned", "CancelRequested", "UpdateRejected", "UpdateCancelled", "UpdateSuperseded"];
+
+/// Follows the log, and keeps the checkpoint just before the oldest request that still waits for a worker. Returns when
+/// the subscription fails, because the event store may have been replaced.
+#[doc(hidden)]
+pub async fn advance_checkpoint(worker: &Worker) {
+    let Ok((_, Some(mut stored))) = checkpoint(&*worker.log).await else { return };
+    let mut feed = worker.log.subscribe(StartFrom::After(stored), &[UPDATE_PREFIX]).await;
+    let (mut handled, mut moved) = (stored, worker.clock.now());
+    // Each waiting request, with the position before it.
+    let mut waiting: BTreeMap<UpdateId, Position> = BTreeMap::new();
+    while let Some(item) = feed.recv().await {
+        let is_due = item == Feed::CaughtUp || worker.clock.now().since(moved) >= CHECKPOINT_INTERVAL;
+        match item {
+            Feed::Event(event) => {
+                match UpdateId::from_stream(&event.stream) {
+                    Some(update) if event.revision == Revision(0) => _ = waiting.insert(update, handled),
+                    Some(update) if SETTLING.contains(&event.event_type.as_str()) => _ = waiting.remove(&update),
+                    Some(_) | None => {}
+                }
+                handled = event.position.unwrap_or(handled);
+            }
+            Feed::Looked(position) => handled = handled.max(position),
+            Feed::CaughtUp => {}
+            Feed::Reconnecting(_) => return,
+        }
+        let safe = waiting.values().copied().min().unwrap_or(handled);
+        if is_due && safe > stored {
+            moved = worker.clock.now();
+            stored = move_checkpoint(worker, safe, 0).await.unwrap_or(stored);
+        }
+    }
+}

@@ -1,0 +1,162 @@
+//! Combines what was last read from the event store with the last poll of the nodes, and publishes it to the senders.
+//! The two have separate loops, so that a read that hangs never delays an alert about the quorum.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::watch;
+
+use super::snapshot::Snapshot;
+use crate::aggregate::History;
+use crate::app::poll::ClusterPoller;
+use crate::domain::availability::ClusterPoll;
+use crate::domain::cluster::NodeState;
+use crate::domain::ids::{ClusterName, NodeName, UpdateId};
+use crate::domain::time::Moment;
+use crate::ports::Clock;
+use crate::views::trouble::Heard;
+use crate::worker::ClusterHandle;
+
+/// The interval between polls of the nodes during an update.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The minimum interval between requests to EC2 about silent nodes, and the time limit of each.
+const DESCRIBE_INTERVAL: Duration = Duration::from_secs(5);
+const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The watcher's latest view of a cluster's updates.
+#[derive(Clone, Debug, Default)]
+pub(super) struct ClusterView {
+    /// The admitted updates in order, or `None` until they have been read.
+    pub admitted: Option<Arc<Vec<UpdateId>>>,
+    /// The active update's snapshot.
+    pub active: Option<Arc<UpdateView>>,
+    /// The active update's id, which is known before its stream has been read.
+    pub active_id: Option<UpdateId>,
+}
+
+/// The latest snapshot of an update.
+#[derive(Clone, Debug)]
+pub(super) struct UpdateView {
+    pub snapshot: Snapshot,
+    /// When each problem appeared, by its key.
+    pub since: BTreeMap<String, Moment>,
+    /// When a problem last appeared or cleared.
+    pub changed: Moment,
+}
+
+/// The active update as it was last read.
+pub(super) struct ReadUpdate {
+    pub update: UpdateId,
+    pub history: History,
+    pub heard: Heard,
+    /// Whether another worker may have continued the update since it was read.
+    pub may_be_stale: bool,
+}
+
+impl ReadUpdate {
+    /// The node whose outage is part of the update.
+    fn expected_down(&self) -> Option<&NodeName> {
+        self.history.update().current_node().filter(|current| current.is_restart_expected).map(|current| current.node)
+    }
+}
+
+#[derive(Default)]
+struct Latest {
+    read: Option<Arc<ReadUpdate>>,
+    poll: Option<ClusterPoll>,
+}
+
+pub(super) struct Publisher {
+    cluster: ClusterName,
+    clock: Arc<dyn Clock>,
+    view: watch::Sender<ClusterView>,
+    latest: Mutex<Latest>,
+}
+
+impl Publisher {
+    pub fn new(cluster: ClusterName, clock: Arc<dyn Clock>, view: watch::Sender<ClusterView>) -> Self {
+        Self { cluster, clock, view, latest: Mutex::default() }
+    }
+
+    fn latest(&self) -> std::sync::MutexGuard<'_, Latest> {
+        self.latest.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Publishes the result of reading the event store.
+    pub fn publish_read(
+        &self,
+        read: Option<ReadUpdate>,
+        admitted: Option<Arc<Vec<UpdateId>>>,
+        active_id: Option<UpdateId>,
+    ) {
+        let mut latest = self.latest();
+        // The poll may predate the return of the node that the update had stopped.
+        if latest.read.as_deref().and_then(ReadUpdate::expected_down)
+            != read.as_ref().and_then(ReadUpdate::expected_down)
+        {
+            latest.poll = None;
+        }
+        latest.read = read.map(Arc::new);
+        drop(latest);
+        self.publish(|view| (view.admitted, view.active_id) = (admitted, active_id));
+    }
+
+    /// Polls the nodes while an update is planned and unfinished. Never returns.
+    pub async fn poll_nodes(&self, cluster: &ClusterHandle) {
+        let (mut poller, mut described) = (ClusterPoller::of_handle(cluster), None::<Moment>);
+        loop {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            let read = self.latest().read.clone().filter(|read| read.history.state().end.is_none());
+            let Some((read, plan)) = read.as_ref().and_then(|read| Some((read, read.history.state().plan.as_ref()?)))
+            else {
+                self.latest().poll = None;
+                continue;
+            };
+            let poll = poller.poll(&plan.members, &*self.clock).await;
+            let mut others = plan.members.iter().filter(|member| Some(&member.node) != read.expected_down());
+            let has_silent = others.any(|member| poll.node(&member.address).is_some_and(|node| node.state.is_none()));
+            if has_silent && described.is_none_or(|at| self.clock.now().since(at) >= DESCRIBE_INTERVAL) {
+                described = Some(self.clock.now());
+                let result =
+                    tokio::time::timeout(DESCRIBE_TIMEOUT, poller.describe_silent(&plan.members, &*cluster.fleet));
+                if let result @ (Err(_) | Ok(Err(_))) = result.await {
+                    tracing::debug!(cluster = %self.cluster, ?result, "cannot describe the instances of silent nodes");
+                }
+            }
+            self.latest().poll = Some(poller.latest().clone());
+            self.publish(|_| ());
+        }
+    }
+
+    fn snapshot(&self) -> Option<Snapshot> {
+        let Latest { read, poll } = &*self.latest();
+        let ReadUpdate { update, history, heard, may_be_stale } = &**read.as_ref()?;
+        let poll = poll.as_ref().filter(|_| history.state().end.is_none());
+        // A node that another worker has stopped since would look like an outage, but only a leader lets it continue.
+        let has_leader = |poll: &&ClusterPoll| poll.nodes.iter().any(|node| node.state == Some(NodeState::Leader));
+        let poll = poll.filter(|poll| !(*may_be_stale && has_leader(poll)));
+        let heard = heard.clone().with_poll(history.state(), poll);
+        Some(Snapshot::of(*update, &self.cluster, history, &heard, self.clock.wall()))
+    }
+
+    fn publish(&self, change: impl FnOnce(&mut ClusterView)) {
+        let (snapshot, now) = (self.snapshot(), self.clock.now());
+        self.view.send_if_modified(|view| {
+            let (was, admitted) = (view.active.take(), view.admitted.clone());
+            change(view);
+            view.active = snapshot.map(|snapshot| {
+                let before = was.as_ref().filter(|was| was.snapshot.update == snapshot.update);
+                let since = snapshot.problems().map(|problem| {
+                    let known = before.and_then(|before| before.since.get(&problem.key)).copied();
+                    (problem.key.clone(), known.unwrap_or(Moment(now.0.saturating_sub(problem.lasted))))
+                });
+                let since: BTreeMap<String, Moment> = since.collect();
+                let changed = before.filter(|before| before.since == since).map_or(now, |before| before.changed);
+                Arc::new(UpdateView { snapshot, since, changed })
+            });
+            view.active.is_some() || was.is_some() || view.admitted != admitted
+        });
+    }
+}

@@ -1,0 +1,95 @@
+//! For each operation and phase, every output reports a voter that was stopped from outside. The page renders the
+//! `notices` of `/api/clusters`.
+
+use esdb_rollout::update::event::PauseRequested;
+
+use super::*;
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Phase {
+    Working,
+    Paused,
+    AtAGate,
+    Parked,
+}
+
+async fn check(mut request: Value, phase: Phase) {
+    let case = format!("{} {phase:?}", request["strategy"]);
+    if phase == Phase::AtAGate {
+        request["gates"] = json!(["afterFirst"]);
+    }
+    let hook = (phase == Phase::Parked).then_some("refuse");
+    let mut running = Running::start(Rig::new(quick_world(520)), request, hook).await;
+    let reached = match phase {
+        Phase::Working | Phase::Paused => "Tagged",
+        Phase::AtAGate => "ApprovalAwaited",
+        Phase::Parked => "UpdateParked",
+    };
+    running.rig.until(reached, 1).await;
+    if phase == Phase::Paused {
+        running.rig.append(PauseRequested::default().into(), 2).await;
+    }
+    let n = (running.rig.world.with(|w| w.leader()).unwrap() + 1) % 3;
+    let (node, instance) = (format!("esdb-{}", n + 1), running.rig.world.with(|w| w.instance_of(n).clone()));
+    running.rig.fleet.stop(&instance).await.unwrap();
+    sleep(Duration::from_secs(30)).await;
+
+    let (title, message) = (format!("{node} is DOWN"), "this update did not stop it");
+    let alerts = running.inbox.0.lock().unwrap().clone();
+    let alert = alerts.iter().find(|alert| alert.code.as_deref() == Some("voterDown"));
+    let alert = alert.unwrap_or_else(|| panic!("{case}: {alerts:#?}"));
+    assert_contains(&format!("{}\n{}", alert.subject, alert.text), &[&title, message, instance.as_str()]);
+
+    let rig = &running.rig;
+    let status = told(&*rig.log, &*rig.clock, &config(), rig.update).await.unwrap().account(&*rig.clock);
+    assert_contains(&status.to_string(), &[&title, message, instance.as_str()]);
+    assert_lacks(&status.to_string(), &["no node is down", " left"]);
+
+    let cluster = running.open_page().await;
+    let update = running.served.json(&format!("/api/updates/{}", running.rig.update)).await;
+    for served in [&json!(status), &json!(alert), &cluster, &cluster["update"], &update] {
+        let notice = &served["notices"][0];
+        let found = ["code", "severity", "node", "title"].map(|key| notice[key].as_str().unwrap_or_default());
+        assert_eq!(found, ["voterDown", "alert", &node, &title], "{case}: {served}");
+    }
+    assert!(update["notRunning"].as_array().unwrap().contains(&json!(node)), "{case}: {update}");
+    assert_contains(&running.text("/api/updates/ID/report").await, &[&title, message]);
+    let metric = format!("node=\"{node}\",code=\"voterDown\"}} 1\n");
+    assert_contains(&running.text("/metrics").await, &[&metric]);
+}
+
+#[test]
+fn every_output_reports_a_stopped_voter_in_every_operation_and_phase() {
+    let requests = [
+        json!({ "strategy": "Ec2InstanceTypeUpdate", "targetInstanceType": "m6i.xlarge" }),
+        json!({ "strategy": "Ec2InstanceRestart" }),
+        json!({ "strategy": "Ec2InstanceReboot" }),
+        json!({ "strategy": "Scavenge", "scavenge": { "throttlePercent": 20 } }),
+        command("tune"),
+    ];
+    std::thread::scope(|scope| {
+        for request in requests {
+            scope.spawn(move || {
+                for phase in [Phase::Working, Phase::Paused, Phase::AtAGate, Phase::Parked] {
+                    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build();
+                    runtime.unwrap().block_on(check(request.clone(), phase));
+                }
+            });
+        }
+    });
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_command_that_is_named_like_a_phase_is_shown_as_running() {
+    let running = Running::start(Rig::new(quick_world(521)), command("pending"), None).await;
+    assert_eq!(json!(running.status_at("taskRuns").await)["nodes"][0]["phase"], "running pending");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_reclaimed_space_is_served_and_notified() {
+    let request = json!({ "strategy": "Scavenge", "nodes": [FIRST.0] });
+    let mut running = Running::start(Rig::new(quick_world(522)), request, None).await;
+    assert_contains(&running.message("ended").await.text, &["disk space: the cluster reclaimed"]);
+    let update = running.open_page().await["update"].take();
+    assert!(update["reclaimedBytes"].is_i64() && update["endedAt"].is_string(), "{update}");
+}

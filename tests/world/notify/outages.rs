@@ -1,0 +1,96 @@
+//! Alerts about members that are down, although the update did not stop them.
+
+use esdb_rollout::update::event::PauseRequested;
+use tokio::time::sleep;
+
+use super::*;
+
+const HALF_A_MINUTE: Duration = Duration::from_secs(30);
+
+/// Starts a resize, and pauses it after the first node. Returns the followers.
+async fn paused(seed: u64) -> (Rig, Mailbox, Process, [usize; 2]) {
+    let (rig, mailbox) = (Rig::new(quick_world(seed)), Mailbox::default());
+    let worker = healthy(&rig, "w1", 0, &mailbox);
+    rig.append(request("m6i.xlarge").into(), 1).await;
+    rig.until("InstanceStopRequested", 1).await;
+    rig.append(PauseRequested::default().into(), 2).await;
+    sleep(QUIET).await;
+    let leader = rig.world.with(|w| w.leader()).unwrap();
+    (rig, mailbox, worker, [(leader + 1) % 3, (leader + 2) % 3])
+}
+
+fn codes(mailbox: &Mailbox) -> Vec<String> {
+    mailbox.messages().into_iter().filter_map(|message| message.code).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_voter_that_goes_down_during_a_pause_is_alerted_once_and_resolves_itself() {
+    for is_stopped in [true, false] {
+        let (rig, mailbox, _worker, [follower, _]) = paused(60).await;
+        let instance = rig.world.with(|w| w.instance_of(follower).clone());
+        match is_stopped {
+            true => drop(rig.fleet.stop(&instance).await.unwrap()),
+            false => rig.world.with(|w| w.freeze(follower)),
+        }
+        sleep(HALF_A_MINUTE).await;
+        assert_eq!(codes(&mailbox), ["voterDown"], "{}", mailbox.shown());
+        let (alert, node) = (mailbox.until("needsPerson").await, format!("esdb-{}", follower + 1));
+        assert!(alert.subject.starts_with(&format!("prod: {node} is DOWN")), "{}", alert.subject);
+        assert_eq!(alert.down[0].node.as_str(), node);
+        assert_eq!(alert.command.starts_with("aws ec2 start-instances"), is_stopped, "{}", alert.text);
+        sleep(QUIET).await;
+        match is_stopped {
+            true => drop(rig.fleet.start(&instance).await.unwrap()),
+            false => rig.world.with(|w| w.unfreeze(follower)),
+        }
+        sleep(QUIET).await;
+        assert_eq!(mailbox.moments(), ["started", "needsPerson", "goesOn"], "{}", mailbox.shown());
+        let resolved = mailbox.until("goesOn").await;
+        assert!(mailbox.open_incidents().is_empty() && resolved.text.contains(&format!("{node} was down for 2m")));
+        assert!(!outline(&rig.history().await).contains("UpdateParked"));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lost_quorum_is_alerted_without_the_event_store() {
+    let (rig, mailbox, _worker, followers) = paused(61).await;
+    rig.world.with(|w| followers.map(|n| w.shutdown(n)));
+    sleep(Duration::from_secs(20)).await;
+    assert_eq!(codes(&mailbox), ["quorumLost"], "{}", mailbox.shown());
+    assert_eq!(mailbox.until("needsPerson").await.down.len(), 2, "{}", mailbox.shown());
+    sleep(QUIET).await;
+    rig.world.with(|w| followers.map(|n| w.reboot_instance(&w.instance_of(n).clone()).unwrap()));
+    sleep(QUIET).await;
+    assert_eq!(codes(&mailbox), ["quorumLost"], "{}", mailbox.shown());
+    let resolved = mailbox.until("goesOn").await;
+    assert!(mailbox.open_incidents().is_empty() && resolved.text.contains("had no quorum for 2m"), "{resolved:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_blip_an_election_and_a_replica_page_nobody() {
+    let (rig, mailbox, _worker, [follower, _]) = paused(62).await;
+    rig.world.with(|w| w.freeze(follower));
+    sleep(Duration::from_secs(7)).await;
+    rig.world.with(|w| w.unfreeze(follower));
+    sleep(HALF_A_MINUTE).await;
+    rig.world.with(|w| w.kill(w.leader().unwrap()));
+    sleep(HALF_A_MINUTE).await;
+    rig.world.with(|w| w.shutdown(3));
+    sleep(QUIET).await;
+    assert_eq!(mailbox.moments(), ["started"], "{}", mailbox.shown());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_store_outage_during_a_scavenge_does_not_report_its_node_as_out_of_service() {
+    let (world, away, mailbox) = (Rig::new(quick_world(63)), Arc::new(Away::default()), Mailbox::default());
+    let _worker = healthy(&tapped(&world, away.clone()), "w1", 0, &mailbox);
+    let data = json!({ "cluster": "prod", "strategy": "Scavenge", "scavenge": { "throttlePercent": 1 } });
+    let event = NewEvent { id: Uuid::from_u128(1), event_type: "UpdateRequested".into(), data, metadata: json!({}) };
+    world.log.append(&world.update.stream(), Expected::NoStream, vec![event]).await.unwrap();
+    world.until("TaskStarted", 1).await;
+    sleep(AT_ONCE).await;
+    away.0.store(true, Ordering::SeqCst);
+    let alert = mailbox.until("needsPerson").await;
+    assert_eq!(alert.code.as_deref(), Some("storeAway"));
+    assert!(!alert.text.contains("out of service") && !alert.text.contains("start-instances"), "{}", alert.text);
+}
