@@ -136,6 +136,12 @@ pub enum Bug {
     OverlooksPriorities,
     /// Plans an update without reading whether an earlier one found lost data.
     ForgetsTheDataLoss,
+    /// Believes that a silent member is only unreachable, whatever its peers report.
+    OverlooksAnOutage,
+    /// Takes a member that responds for one that is down.
+    InventsAnOutage,
+    /// Does not run `after_node` for a pause.
+    LeavesAPausedNodeDrained,
 }
 
 /// A fault-free scenario whose request has the additional fields in `more`.
@@ -214,6 +220,9 @@ impl Bug {
         (Bug::OverlooksALift, "lifted"),
         (Bug::TakesAnAliasForAMember, "members"),
         (Bug::OverlooksPriorities, "leader"),
+        (Bug::OverlooksAnOutage, "outage"),
+        (Bug::InventsAnOutage, "outage"),
+        (Bug::LeavesAPausedNodeDrained, "waiting"),
     ];
 
     /// The scenario that exposes this bug: the seed's random one, unless the bug needs a rare condition.
@@ -379,6 +388,17 @@ impl Bug {
                 s.acts = vec![(Duration::from_secs(20), Act::Command(Command::Cancel))];
                 s
             }
+            Bug::OverlooksAnOutage | Bug::InventsAnOutage => {
+                let mut s = asked(seed, json!({ "gates": ["afterFirst"] }));
+                s.acts.extend((self == Bug::OverlooksAnOutage).then_some((Duration::from_secs(30), Act::Exit(0))));
+                s
+            }
+            Bug::LeavesAPausedNodeDrained => {
+                let mut s = Scenario { hooks: Hooks::ALL, heal_at: Duration::from_secs(200), ..asked(seed, json!({})) };
+                s.request = json!({ "cluster": "prod", "strategy": "Scavenge", "scavenge": { "throttlePercent": 1 } });
+                s.acts = vec![(Duration::from_secs(30), Act::Command(Command::Pause))];
+                s
+            }
             Bug::DoesNotWaitForTheApproval => asked(seed, json!({ "gates": ["beforeLeader"] })),
             Bug::BeginsOutsideTheWindow => {
                 let mut s =
@@ -460,7 +480,10 @@ impl Bug {
 
     /// Whether this hook is never run.
     pub fn skips(self, hook: &str) -> bool {
-        matches!((self, hook), (Bug::SkipsBeforeNode, BEFORE_NODE) | (Bug::SkipsAfterNode, AFTER_NODE))
+        matches!(
+            (self, hook),
+            (Bug::SkipsBeforeNode, BEFORE_NODE) | (Bug::SkipsAfterNode | Bug::LeavesAPausedNodeDrained, AFTER_NODE)
+        )
     }
 
     /// Alters the result of a command or hook.
@@ -657,10 +680,18 @@ impl Bug {
                 view.members.retain(|m| m.is_alive);
                 view
             }),
-            Bug::RebootsAResponsiveNode => {
+            Bug::OverlooksAnOutage => answer.map(|mut view| {
+                let first = ports.shared.cluster.with(|w| w.address(0).clone());
+                view.members.iter_mut().filter(|m| m.address == first).for_each(|m| m.is_alive = true);
+                view
+            }),
+            Bug::RebootsAResponsiveNode | Bug::InventsAnOutage => {
                 let is_hidden = |node: &Address| {
                     let n = ports.shared.cluster.with(|w| (0..w.node_count()).find(|n| w.address(*n) == node));
-                    n.is_some_and(|n| ports.shared.checker(|c| c.comes_back(n)))
+                    match self {
+                        Bug::InventsAnOutage => n == Some(0) && ports.shared.cluster.with(|w| w.now().as_secs() > 30),
+                        _ => n.is_some_and(|n| ports.shared.checker(|c| c.comes_back(n))),
+                    }
                 };
                 if is_hidden(node) {
                     return Err(NodeError::TimedOut { node: node.clone(), after_ms: 3000 });

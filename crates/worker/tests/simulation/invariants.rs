@@ -9,13 +9,15 @@ mod groups;
 mod hooks;
 mod license;
 mod members;
+mod outages;
 mod remedies;
 mod restarts;
 mod runs;
 mod scavenges;
+mod waiting;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Write as _;
+use std::fmt::{Display, Write as _};
 use std::time::Duration;
 
 use esdb_rollout_core::aggregate::Entry as Decoded;
@@ -34,6 +36,7 @@ use uuid::Uuid;
 
 pub use gates::FREEZES;
 pub use hooks::{AFTER_NODE, BEFORE_NODE, WHILE_OUT};
+pub use outages::{HolderAccess, is_down, is_listed_alive, responds};
 
 /// The wall clock at the start of a run: 2026-01-01T00:00:00Z.
 pub const START: jiff::Timestamp = jiff::Timestamp::constant(1_767_225_600, 0);
@@ -291,6 +294,11 @@ pub struct Checker {
     restarts: Vec<restarts::Restarts>,
     polls: Vec<hooks::Poll>,
     groups: groups::GroupTruth,
+    outages: outages::OutageTruth,
+    /// How long a paused update has kept a drain or a reservation without need.
+    paused_idly_for: Duration,
+    /// The scavenges whose id reached the worker that started them.
+    acknowledged_scavenges: BTreeSet<String>,
     /// Whether the request runs a command that declares no restart.
     pub command_leaves_nodes_serving: bool,
     /// Nodes whose `after_node` is recorded as skipped since they were last drained.
@@ -368,6 +376,9 @@ impl Checker {
             restarts: vec![Default::default(); count],
             polls: Vec::new(),
             groups: groups::GroupTruth::new(world),
+            outages: Default::default(),
+            paused_idly_for: Duration::ZERO,
+            acknowledged_scavenges: BTreeSet::new(),
             command_leaves_nodes_serving: false,
             skipped: BTreeSet::new(),
             unreviewed_losses: Vec::new(),
@@ -507,6 +518,11 @@ impl Checker {
         }
     }
 
+    /// Whether the event store responded to the worker's last append and last read.
+    pub fn serves(&self, worker: Incarnation) -> bool {
+        ![StoreRequest::Append, StoreRequest::Read].iter().any(|asked| self.unserved.contains(&(worker, *asked)))
+    }
+
     /// L2: checks the takeover time. `workers` were alive, not paused and connected to the event store for `passed`.
     pub fn may_take_over(&mut self, now: Duration, workers: impl Iterator<Item = Incarnation>, passed: Duration) {
         let history = self.active.and_then(|update| self.histories.get(&update)).filter(|_| !self.holder_alive);
@@ -514,10 +530,7 @@ impl Checker {
             return self.idle_for.clear();
         }
         for worker in workers {
-            let served = ![StoreRequest::Append, StoreRequest::Read]
-                .iter()
-                .any(|asked| self.unserved.contains(&(worker, *asked)));
-            if !served || self.lost_read_until.get(&worker).is_some_and(|until| now < *until) {
+            if !self.serves(worker) || self.lost_read_until.get(&worker).is_some_and(|until| now < *until) {
                 continue;
             }
             let idle = self.idle_for.entry(worker).or_default();
@@ -635,6 +648,7 @@ impl Checker {
         self.observe_groups(cluster);
         self.observe_nodes(cluster);
         self.observe_processes(cluster);
+        self.observe_outages(cluster);
         self.observe_scavenges(cluster);
         self.observe_probe_writes(cluster);
         self.save_caught_up_times();
@@ -906,6 +920,7 @@ impl Checker {
         self.check_license(w, update, &entry);
         self.check_drift(w, update, &entry);
         self.check_members(w, &entry);
+        self.check_outages(&entry);
         self.check_remedies(w.now(), &entry);
     }
 
@@ -1033,9 +1048,14 @@ impl Checker {
         }
     }
 
-    /// Checks a mutating call as a worker makes it.
-    pub fn call(&mut self, w: &World, me: Incarnation, call: &Call) {
-        let now = w.now();
+    /// Checks what holds for every mutating call. Returns its node and the active update, if there are both.
+    fn any_call(
+        &mut self,
+        now: Duration,
+        me: Incarnation,
+        call: &dyn Display,
+        target: Option<usize>,
+    ) -> Option<(usize, Uuid)> {
         self.calls += 1;
         self.note(now, format_args!("{} calls: {call}", who(me)));
         if self.calls.is_multiple_of(CALLS_A_MINUTE) {
@@ -1044,6 +1064,24 @@ impl Checker {
                 self.violation("spin", now, format!("{CALLS_A_MINUTE} calls since {:.1} s", before.as_secs_f64()));
             }
         }
+        let Some(n) = target else {
+            self.violation("S5", now, format!("{call}: not a node of this cluster"));
+            return None;
+        };
+        let Some(update) = self.active else {
+            self.violation("S4", now, format!("{call}: no update is active"));
+            return None;
+        };
+        if self.history().iter().any(Entry::is_end) {
+            self.violation("S4", now, format!("{call}: the update has ended"));
+        }
+        self.check_plan(now, n, call);
+        Some((n, update))
+    }
+
+    /// Checks a mutating call as a worker makes it.
+    pub fn call(&mut self, w: &World, me: Incarnation, call: &Call) {
+        let now = w.now();
         let (kinds, target): (&[&str], Option<usize>) = match call {
             Call::StopInstance { instance } => (&["InstanceStopRequested"], self.of_instance(&instance.0)),
             Call::ModifyType { instance, .. } => (&["TypeModificationRequested"], self.of_instance(&instance.0)),
@@ -1059,16 +1097,8 @@ impl Checker {
                 (&["PriorityLoweringRequested", "PriorityRestorationRequested"], self.of_address(&address.to_string()))
             }
         };
-        let Some(n) = target else {
-            return self.violation("S5", now, format!("{call}: not a node of this cluster"));
-        };
-        let Some(update) = self.active else {
-            return self.violation("S4", now, format!("{call}: no update is active"));
-        };
-        let history = self.histories.get(&update).cloned().unwrap_or_default();
-        if history.iter().any(Entry::is_end) {
-            self.violation("S4", now, format!("{call}: the update has ended"));
-        }
+        let Some((n, update)) = self.any_call(now, me, call, target) else { return };
+        let history = self.history().to_vec();
         if let Call::SetPriority { priority, .. } = call {
             let node = &mut self.nodes[n];
             // The worker cannot yet know of a priority that an operator set a moment ago.
@@ -1091,11 +1121,10 @@ impl Checker {
                 self.violation("S10", now, format!("{call}: its priority was not lowered during this node update"));
             }
         }
-        self.check_plan(now, &history, n, call);
         // A requested reboot takes the node out of service, as a stop does.
         let is_task = history.iter().rev().find(|e| e.is_intent()).is_some_and(|e| e.kind == "TaskStarted");
         if is_task && operation(&history) == "Scavenge" && matches!(call, Call::RebootInstance { .. }) {
-            return self.starts_scavenge(now, me, n);
+            self.violation("S4", now, format!("{call}: the task is a scavenge"));
         }
         if let Call::StopInstance { .. } | Call::RebootInstance { .. } = call
             && self.runs_on.get(&me) == Some(&n)
@@ -1148,8 +1177,9 @@ impl Checker {
         }
     }
 
-    fn check_plan(&mut self, now: Duration, history: &[Entry], n: usize, call: &Call) {
-        let plan = history.iter().find(|e| e.kind == "UpdatePlanned");
+    fn check_plan(&mut self, now: Duration, n: usize, call: &dyn Display) {
+        let plan = self.history().iter().find(|e| e.kind == "UpdatePlanned").cloned();
+        let plan = plan.as_ref();
         let mut members = plan.into_iter().flat_map(|p| p.list("members"));
         let planned = members.find(|m| m.get("node").and_then(Value::as_str) == Some(&self.names[n]));
         let instance = planned.and_then(|m| m.get("instance")).and_then(Value::as_str);
@@ -1476,22 +1506,26 @@ impl Checker {
     /// Checks the final state, after all faults are repaired and the update has ended.
     pub fn check_final_state(&mut self, w: &World, update: Uuid, calm: bool) {
         let now = w.now();
+        // Only the start of a stopped node needs no recorded intent.
+        let may_clean_up = !self.is_quorum_terminated(w);
         for n in 0..self.nodes.len() {
             if w.instance_state(n) != InstanceState::Running && !self.nodes[n].stopped_externally {
                 let what = format!("{} is not running", self.names[n]);
                 self.violation("S6", now, what);
             }
             let (priority, before) = (w.priority(n), self.nodes[n].priority);
-            if !self.nodes[n].priority_disputed && priority != before {
+            if may_clean_up && !self.nodes[n].priority_disputed && priority != before {
                 let what = format!("{} is left with priority {priority}, it had {before}", self.names[n]);
                 self.violation("S7", now, what);
             }
         }
-        self.check_no_tags_left(w);
-        self.check_groups_restored(w);
-        for reservation in w.reservations() {
-            let what = format!("{} is left, for {}", reservation.id, reservation.instance_type);
-            self.violation("reserved", now, what);
+        if may_clean_up {
+            self.check_no_tags_left(w);
+            self.check_groups_restored(w);
+            for reservation in w.reservations() {
+                let what = format!("{} is left, for {}", reservation.id, reservation.instance_type);
+                self.violation("reserved", now, what);
+            }
         }
         let history = self.histories.get(&update).cloned().unwrap_or_default();
         let results = crate::policy::results(&history);

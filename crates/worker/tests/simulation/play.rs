@@ -22,11 +22,11 @@ use tokio::time::{Instant, sleep, sleep_until};
 use uuid::Uuid;
 
 use crate::bugs::Bug;
-use crate::invariants::{Checker, FREEZES, SEEDS, START, Violation, who};
+use crate::invariants::{Checker, FREEZES, HolderAccess, SEEDS, START, Violation, who};
 use crate::maintenance::{Declared, Hooks};
 use crate::operator::{self, Responder};
 use crate::ports::{FaultyPorts, Shared, SteppedClock, WorkerProcess};
-use crate::scenario::{Act, Command, Cue, OTHER_INSTALLATION_TAG, Scenario, Side};
+use crate::scenario::{Act, Command, Cue, OTHER_INSTALLATION_TAG, Scenario, Side, Wire};
 use crate::status::StatusCheck;
 
 /// How often the checker observes the world between calls.
@@ -196,14 +196,14 @@ impl Play {
         let acts = std::mem::take(&mut self.scenario.acts);
         let calm = acts.is_empty()
             && !self.scenario.steered
-            && self.scenario.wire == crate::scenario::Wire::default()
+            && self.scenario.wire == Wire::default()
             && self.scenario.world.faults.is_empty();
         let mut next = 0;
         let quorum_at = self.began + self.scenario.heal_at;
         let mut all_at = quorum_at + if calm { Duration::ZERO } else { REST_HEALS_AFTER };
         let mut quorum_healed = false;
         let mut tick = self.began;
-        let mut status = StatusCheck::default();
+        let mut status = StatusCheck::new(self.scenario.checks_progress);
         loop {
             while let Some((_, act)) = acts.get(next).filter(|(at, _)| self.began + *at <= tick) {
                 // Inject no faults after the repair, which comes early if all updates have ended.
@@ -231,8 +231,13 @@ impl Play {
             // A command that arrives after this point is seen by the next observation.
             let said_all = Arc::strong_count(&self.under_way) == 1;
             self.shared.observe(|_, _| ());
-            if self.scenario.checks_status && self.whole_second(tick) {
-                self.shared.observe(|c, w| status.compare(c, w, self.update));
+            if self.whole_second(tick) {
+                let holder = self.holder_access();
+                self.shared.observe(|c, w| {
+                    status.compare(c, w);
+                    c.check_outages_recorded(w, holder);
+                    c.check_waiting(w, holder);
+                });
             }
             self.answer().await;
             if said_all && self.ended() {
@@ -263,9 +268,7 @@ impl Play {
         sleep(Duration::from_secs(15)).await;
         let update = self.update;
         let calm = calm && self.scenario.planned.is_none();
-        if !self.shared.observe(|c, w| c.is_quorum_terminated(w)) {
-            self.shared.observe(|c, w| c.check_final_state(w, update, calm));
-        }
+        self.shared.observe(|c, w| c.check_final_state(w, update, calm));
         for slot in &mut self.workers {
             if let Some(running) = slot.running.take() {
                 running.task.abort();
@@ -328,6 +331,28 @@ impl Play {
             let awake = lives().filter(|l| !l.is_paused() && !l.is_cut(Side::Store));
             c.may_take_over(now, awake.map(|l| l.incarnation), OBSERVE_EVERY);
         });
+    }
+
+    fn holder_access(&self) -> HolderAccess {
+        let holder = self.shared.checker(|c| c.holder());
+        let mut lives = self.workers.iter().filter_map(|w| w.running.as_ref()).map(|r| &r.life);
+        let Some(life) = lives.find(|l| Some(l.incarnation) == holder && !l.is_dead() && !l.is_paused()) else {
+            return HolderAccess::default();
+        };
+        let Wire { node_lost, node_slow, describe_fails, describe_stale, describe_misses, slow_ms, .. } =
+            self.scenario.wire;
+        let Wire { append_lost, append_response_lost, append_late, read_lost, ec2_refused, ec2_late, .. } =
+            self.scenario.wire;
+        let is_reliable = |faults: &[u32]| self.healed || slow_ms == 0 && faults.iter().all(|percent| *percent == 0);
+        let observes = is_reliable(&[node_lost, node_slow, describe_fails, describe_stale, describe_misses])
+            && !life.is_cut(Side::Nodes)
+            && !life.is_cut(Side::Ec2);
+        let records = observes
+            && is_reliable(&[append_lost, append_response_lost, append_late, read_lost, ec2_refused, ec2_late])
+            && (self.healed || self.shared.appends_take.lock().unwrap().is_none())
+            && !life.is_cut(Side::Store)
+            && self.shared.checker(|c| c.serves(life.incarnation));
+        HolderAccess { observes, records }
     }
 
     fn whole_second(&self, tick: Instant) -> bool {

@@ -396,7 +396,7 @@ impl FaultyPorts {
     /// Makes a mutating call with faults, and reports it to the checker as it is sent.
     async fn calls<T: Send + 'static, F: Future<Output = T> + Send + 'static>(
         &self,
-        call: Call,
+        call: Mutation,
         effect: impl Fn() -> F + Send + 'static,
         refusal: impl Fn(FaultKind) -> T,
         faults: impl Fn(&Self) -> CallFault<T>,
@@ -407,10 +407,13 @@ impl FaultyPorts {
             self.die(&format!("before: {call}")).await;
         }
         let me = self.life.incarnation;
-        self.shared.observe(|checker, world| checker.call(world, me, &call));
+        self.shared.observe(|checker, world| match &call {
+            Mutation::Call(call) => checker.call(world, me, call),
+            Mutation::StartScavenge(n) => checker.starts_scavenge(world.now(), me, *n, &call),
+        });
         let what = call.to_string();
         if planned.is_some() {
-            self.ec2_fails(Some(&call));
+            self.ec2_fails(call.released());
         }
         let fault = match planned {
             None | Some(FaultKind::CrashBefore | FaultKind::CrashAfter) => faults(self),
@@ -450,12 +453,12 @@ impl FaultyPorts {
             }
             CallFault::Lost => {
                 self.shared.note(format_args!("lost: {what}"));
-                self.shared.checker(|c| c.refused(&call));
+                self.shared.checker(|c| call.released().map(|call| c.refused(call)));
                 std::future::pending().await
             }
             CallFault::Refused(error) => {
                 self.shared.note(format_args!("refused: {what}"));
-                self.shared.checker(|c| c.refused(&call));
+                self.shared.checker(|c| call.released().map(|call| c.refused(call)));
                 error
             }
             CallFault::ResponseLost(error, after) => {
@@ -552,7 +555,7 @@ impl FaultyPorts {
         };
         let what = call.clone();
         let answer = self
-            .calls(call, effect, refusal, |ports| {
+            .calls(Mutation::Call(call), effect, refusal, |ports| {
                 let fault = fault(ports);
                 if !matches!(fault, CallFault::None) {
                     ports.ec2_fails(Some(&what));
@@ -652,14 +655,14 @@ impl FaultyPorts {
                 }
             }
         };
-        self.mutating_node_request(node, call, effect).await
+        self.mutating_node_request(node, Mutation::Call(call), effect).await
     }
 
-    /// Sends a mutating request to a node. The checker treats it as `call`.
+    /// Sends a mutating request to a node.
     async fn mutating_node_request<T: Send + 'static, F: Future<Output = Result<T, NodeError>> + Send + 'static>(
         &self,
         node: &Address,
-        call: Call,
+        call: Mutation,
         effect: impl Fn() -> F + Send + 'static,
     ) -> Result<T, NodeError> {
         let refusal = |wrong| {
@@ -708,6 +711,28 @@ impl FaultyPorts {
             sleep(after).await;
         }
         self.deliver(answer).await
+    }
+}
+
+/// A mutating request to EC2 or to a node.
+enum Mutation {
+    Call(Call),
+    /// The start of a scavenge on the node with this index.
+    StartScavenge(usize),
+}
+
+impl Mutation {
+    fn released(&self) -> Option<&Call> {
+        if let Self::Call(call) = self { Some(call) } else { None }
+    }
+}
+
+impl std::fmt::Display for Mutation {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Call(call) => call.fmt(f),
+            Self::StartScavenge(n) => write!(f, "start a scavenge on esdb-{}", n + 1),
+        }
     }
 }
 
@@ -919,11 +944,9 @@ impl ClusterAdmin for FaultyPorts {
 
     async fn start_scavenge(&self, n: &Address, how: &Scavenge, sync_only: bool) -> Result<String, NodeError> {
         let index = self.index_of(n);
-        let instance = self.shared.cluster.with(|w| w.instance_of(index).clone());
         let (admin, node, how, shared) = (self.admin.clone(), n.clone(), *how, self.shared.clone());
         let sync_only = sync_only || self.shared.bug == Some(Bug::CreatesNoScavengePoint);
-        // `Call` has no variant for a scavenge. The checker recognizes this call by the update's operation.
-        self.mutating_node_request(n, Call::RebootInstance { instance }, move || {
+        self.mutating_node_request(n, Mutation::StartScavenge(index), move || {
             let (admin, node, shared) = (admin.clone(), node.clone(), shared.clone());
             async move {
                 let id = admin.start_scavenge(&node, &how, sync_only).await?;
@@ -932,6 +955,7 @@ impl ClusterAdmin for FaultyPorts {
             }
         })
         .await
+        .inspect(|id| self.shared.checker(|c| c.scavenge_acknowledged(id)))
     }
 
     async fn stop_scavenge(&self, n: &Address, id: &str) -> Result<(), NodeError> {

@@ -274,8 +274,8 @@ pub struct Scenario {
     pub licensed_vcpus: Option<u32>,
     /// Whether the instances have Terraform's client token.
     pub launched_by_terraform: bool,
-    /// Whether the status view is compared with the world after each event.
-    pub checks_status: bool,
+    /// Whether the nodes' types and results in the status are compared with the world, which no operator changes.
+    pub checks_progress: bool,
     /// When a majority of the voters is repaired. Everything else is repaired a minute later.
     pub heal_at: Duration,
     /// The longest delay before a crashed worker is restarted.
@@ -346,7 +346,7 @@ impl Scenario {
             scavenges: ScavengeHistory::default(),
             licensed_vcpus: None,
             launched_by_terraform: false,
-            checks_status: false,
+            checks_progress: false,
             heal_at: Duration::ZERO,
             respawn: Duration::from_secs(30),
             ends_within: ENDS_WITHIN,

@@ -89,6 +89,8 @@ struct Setup {
     lost: bool,
     /// Whether the first of two workers may not start instances.
     denied: bool,
+    /// Whether the leader hangs for 50 s during the second node's update.
+    outage: bool,
 }
 
 /// An operator's command and its cue. The command is sent either while the worker is dead or during the second node
@@ -129,12 +131,14 @@ fn setups() -> Vec<Setup> {
             shaped: false,
             lost: false,
             denied: false,
+            outage: false,
         };
         all.extend((0..combinations).map(setup));
         all.extend(matches!(operation, Resize).then(|| Setup { pending: true, ..setup(4) }));
         all.extend(matches!(operation, Resize | Scavenge | Upgrade).then(|| Setup { shaped: true, ..setup(0) }));
         all.extend(matches!(operation, Resize).then(|| Setup { lost: true, ..setup(0) }));
         all.extend(matches!(operation, Restart).then(|| Setup { denied: true, ..setup(0) }));
+        all.extend(matches!(operation, Restart | Inspect).then(|| Setup { outage: true, ..setup(0) }));
         // A group matters only to operations that take a node down. Test the group once with no other option, and once
         // with all of them.
         if !matches!(operation, Scavenge | Inspect) {
@@ -149,7 +153,8 @@ fn setups() -> Vec<Setup> {
 impl Case {
     /// The name of the case, such as `Patch+hooks+probe/Cancel@Crash/Call-17-CrashDuring`.
     fn name(&self) -> String {
-        let Setup { operation, hooks, probe, capacity, pending, group, scoped, shaped, lost, denied } = self.setup;
+        let Setup { operation, hooks, probe, capacity, pending, group, scoped, shaped, lost, denied, outage } =
+            self.setup;
         let options = [
             (hooks, "+hooks"),
             (probe, "+probe"),
@@ -160,6 +165,7 @@ impl Case {
             (shaped, "+shaped"),
             (lost, "+lost"),
             (denied, "+denied"),
+            (outage, "+outage"),
         ];
         let options: String = options.iter().filter(|(is_on, _)| *is_on).map(|(_, name)| *name).collect();
         let steering = self.steering.map_or("alone".into(), |(command, cue)| format!("{command:?}@{cue:?}"));
@@ -214,6 +220,10 @@ impl Case {
             s = s.with_update_after_data_loss();
             s.operator = Some(Operator { after: (30_000, 40_000), twice: 0, old: 0, silent: 0 });
         }
+        if self.setup.outage {
+            s.cued.push((Cue::SecondNode, Duration::from_secs(1), Act::FreezeLeader));
+            s.cued.extend((0..3).map(|n| (Cue::SecondNode, Duration::from_secs(51), Act::Thaw(n))));
+        }
         if self.setup.hooks {
             s.hooks = Hooks::ALL;
         }
@@ -225,8 +235,7 @@ impl Case {
             }
         }
         (s.heal_at, s.ends_within, s.respawn) = (ENDS_WITHIN, Duration::ZERO, Duration::from_secs(3));
-        // The status check knows only the first update.
-        (s.planned, s.steered, s.checks_status) = (self.crash, true, !self.setup.lost);
+        (s.planned, s.steered, s.checks_progress) = (self.crash, true, true);
         s
     }
 
@@ -243,6 +252,12 @@ impl Case {
             let is_right = played.verdict == "UpdateFailed dataLost" && was_parked && played.stops == [1, 1, 1];
             let found = format!("ended as {}, with {:?} stops", played.verdict, played.stops);
             return (command.is_none() && !is_right).then_some(found);
+        }
+        if self.setup.outage {
+            // A restart then loses the quorum, which may fail the update.
+            let recorded = if self.setup.operation == Operation::Restart { "QuorumLost" } else { "MemberDown" };
+            let is_due = command.is_none() && self.crash.is_none();
+            return (is_due && !played.trace.contains(recorded)).then(|| format!("{recorded} is not recorded"));
         }
         let ends: &[&str] = match self.steering {
             None | Some((Command::Pause, _)) => &["UpdateCompleted"],

@@ -74,7 +74,7 @@ impl Checker {
 
     /// Whether the node is drained: `before_node` has started for it, and no later `after_node` has succeeded or been
     /// skipped.
-    fn stays_drained(&self, n: usize) -> bool {
+    pub(super) fn stays_drained(&self, n: usize) -> bool {
         let planned = self.history().iter().find(|e| e.kind == "UpdatePlanned").map(|e| e.at);
         let of_node = self.runs.iter().filter(|run| run.node == n && Some(run.began) >= planned);
         let last = of_node.rev().find(|run| run.what == BEFORE_NODE || run.what == AFTER_NODE && run.succeeded());

@@ -1,6 +1,7 @@
 //! Checks scavenges: every call has an intent, only the update's own runs are stopped, each recorded outcome is true,
 //! and a node counts as scavenged only if the deleted secret has left its disk.
 
+use std::fmt::Display;
 use std::time::Duration;
 
 use esdb_rollout_core::domain::ids::Incarnation;
@@ -11,7 +12,10 @@ use super::{Checker, Entry, operation};
 use crate::scavenges::has_secret;
 
 impl Checker {
-    pub(super) fn starts_scavenge(&mut self, now: Duration, me: Incarnation, n: usize) {
+    pub fn starts_scavenge(&mut self, now: Duration, me: Incarnation, n: usize, call: &dyn Display) {
+        if self.any_call(now, me, call, Some(n)).is_none() {
+            return;
+        }
         let intent = self.last_of(n, &["ScavengeRequested", "ScavengeEnded"]).filter(|e| e.kind != "ScavengeEnded");
         self.needs_intent(now, me, "the start of a scavenge", intent.cloned(), true);
         self.check_drained(now, n);
@@ -49,11 +53,21 @@ impl Checker {
         self.runs.iter().find(|run| run.what == SCAVENGE && run.id == id)
     }
 
-    /// Whether this is a scavenge whose id was never recorded. Workers cannot tell it from another party's, so they
-    /// must leave it running.
+    /// Records that the response with a scavenge's id has reached its worker.
+    pub fn scavenge_acknowledged(&mut self, id: &str) {
+        self.acknowledged_scavenges.insert(id.to_owned());
+    }
+
+    /// Whether this is a scavenge whose id was lost: with the response, or with the lease before it was recorded.
+    /// Workers cannot tell it from another party's, so they must leave it running.
     pub(super) fn is_unidentified(&self, run: &Run) -> bool {
+        let events = || self.histories.values().flatten();
         let names_it = |e: &Entry| e.kind == "ScavengeStarted" && e.text("scavengeId") == run.id;
-        run.what == SCAVENGE && !self.histories.values().flatten().any(names_it)
+        let is_lost = || {
+            let is_takeover = |e: &Entry| e.kind == "WorkerAssigned" && e.at >= run.began;
+            !self.acknowledged_scavenges.contains(&run.id) || events().any(is_takeover)
+        };
+        run.what == SCAVENGE && !events().any(names_it) && is_lost()
     }
 
     /// Why a `ScavengeStarted` or `ScavengeEnded` is false, if it is.

@@ -1,0 +1,183 @@
+//! Invariants of outages: each one that the update did not cause is recorded in time, and each recorded one happened.
+
+use std::time::Duration;
+
+use esdb_rollout_core::domain::instance::InstanceState;
+use esdb_rollout_sim::model::Reachability;
+use esdb_rollout_sim::world::World;
+
+use super::{Checker, EC2_NOTICED_WITHIN, Entry, NOTICED_WITHIN, NOTICED_WITHIN_RELIABLY, START, operation};
+
+/// An outage is recorded within this time, if nothing hinders the lease holder.
+const RECORDED_WITHIN: Duration = Duration::from_secs(30);
+
+/// A lease holder notices a lost quorum that lasts this long, also if only EC2 can confirm it.
+const QUORUM_NOTICED_WITHIN: Duration = Duration::from_secs(25);
+
+/// A shorter outage of a member is never recorded.
+const BLIP: Duration = Duration::from_secs(3);
+
+#[derive(Debug, Default)]
+pub(super) struct OutageTruth {
+    /// Each period in which a node did not respond: the node, the start, and the end.
+    periods: Vec<(usize, Duration, Option<Duration>)>,
+    /// For each node, how long the stream has wrongly had it as up, or as down.
+    misrecorded: Vec<Duration>,
+    /// How long the lease holder has been able to see that the quorum is lost.
+    without_quorum: Duration,
+    /// Whether the lease holder must record a lost quorum before the update ends.
+    owes_quorum: bool,
+}
+
+/// What the lease holder is able to do at the moment.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct HolderAccess {
+    /// It is alive and not paused, and no fault affects its requests to the nodes and EC2.
+    pub observes: bool,
+    /// The same holds for the event store.
+    pub records: bool,
+}
+
+pub fn responds(w: &World, n: usize) -> bool {
+    w.reachability(n) == Reachability::Answers
+}
+
+/// Whether a responding node lists node `n` as alive. `None` if no node responds.
+pub fn is_listed_alive(w: &World, n: usize) -> Option<bool> {
+    let lists = |peer| w.view(peer).members.iter().any(|entry| entry.is_alive && entry.address == *w.address(n));
+    (0..w.node_count()).filter(|peer| responds(w, *peer)).map(lists).max()
+}
+
+/// The manual's definition: the node is silent, and EC2 or its peers confirm that it is not running.
+pub fn is_down(w: &World, n: usize) -> bool {
+    !responds(w, n) && (w.instance_state(n) != InstanceState::Running || is_listed_alive(w, n) == Some(false))
+}
+
+impl Checker {
+    pub(super) fn observe_outages(&mut self, w: &World) {
+        for n in 0..self.nodes.len() {
+            let periods = &mut self.outages.periods;
+            match (periods.iter_mut().rfind(|(of, _, end)| *of == n && end.is_none()), responds(w, n)) {
+                (Some((.., end)), true) => *end = Some(w.now()),
+                (None, false) => periods.push((n, w.now(), None)),
+                _ => {}
+            }
+        }
+    }
+
+    /// Whether the active update is planned and unfinished, and has node `n` as a member.
+    pub fn is_watched(&self, n: usize) -> bool {
+        let history = self.history();
+        history.iter().flat_map(Entry::planned).any(|node| node == self.names[n]) && !history.iter().any(Entry::is_end)
+    }
+
+    /// Whether node `n` is the current node, and the update has asked for something that may restart it.
+    pub fn may_be_restarted(&self, n: usize) -> bool {
+        let is_scavenge = operation(self.history()) == "Scavenge";
+        let restarts = |e: &Entry| match e.kind.as_str() {
+            "TaskStarted" => !is_scavenge,
+            kind => ["InstanceStopRequested", "InstanceStartRequested", "InstanceStopped"].contains(&kind),
+        };
+        let mut of_node_update = self.history().iter().rev().take_while(|e| e.kind != "NodeSelected");
+        self.current_node() == Some(n) && of_node_update.any(|e| restarts(e) || e.kind == "ForeignChangeSeen")
+    }
+
+    /// Whether node `n` has been down at least three times.
+    pub fn has_flapped(&self, n: usize) -> bool {
+        self.periods_of(n).count() >= 3
+    }
+
+    /// Whether the update stopped node `n` while it responded, and has not started it since.
+    pub fn is_down_only_by_update(&self, n: usize) -> bool {
+        let stop = self.last_of(n, &["InstanceStopRequested", "InstanceStartRequested"]);
+        let stop = stop.filter(|e| e.kind == "InstanceStopRequested" && self.nodes[n].ours && !self.has_flapped(n));
+        stop.is_some_and(|stop| self.periods_of(n).all(|(start, _)| start >= stop.at))
+    }
+
+    /// Checks that the stream has each member's state. Must be called once per second.
+    pub fn check_outages_recorded(&mut self, w: &World, holder: HolderAccess) {
+        let (now, second) = (w.now(), Duration::from_secs(1));
+        self.outages.misrecorded.resize(self.nodes.len(), Duration::ZERO);
+        let down: Vec<usize> = (0..self.nodes.len()).filter(|n| is_down(w, *n) && self.is_watched(*n)).collect();
+        let is_unplanned = |n: &usize| !self.may_be_restarted(*n);
+        let voters: Vec<usize> = down.iter().copied().filter(|n| *n < self.voters).collect();
+        let lacks_quorum = holder.observes && 2 * voters.len() >= self.voters && voters.iter().any(is_unplanned);
+        let is_misrecorded = |n: usize| match self.last_of(n, &["MemberDown", "MemberUp"]) {
+            Some(e) if e.kind == "MemberDown" => responds(w, n) && e.data["flapping"] != true && self.is_watched(n),
+            _ => down.contains(&n) && is_unplanned(&n),
+        };
+        let wrong: Vec<bool> = (0..self.nodes.len()).map(|n| holder.records && is_misrecorded(n)).collect();
+        self.outages.without_quorum = if lacks_quorum { self.outages.without_quorum + second } else { Duration::ZERO };
+        self.outages.owes_quorum |= self.outages.without_quorum == QUORUM_NOTICED_WITHIN;
+        for (n, is_wrong) in wrong.into_iter().enumerate() {
+            let lasted = &mut self.outages.misrecorded[n];
+            *lasted = if is_wrong { *lasted + second } else { Duration::ZERO };
+            if *lasted == RECORDED_WITHIN {
+                let state = if responds(w, n) { "up" } else { "down" };
+                let what = format!("{} has been {state} for 30 s, and the stream does not say so", self.names[n]);
+                self.violation("outage", now, what);
+            }
+        }
+    }
+
+    /// Checks an event against the true outages.
+    pub(super) fn check_outages(&mut self, entry: &Entry) {
+        let n = self.names.iter().position(|name| name == entry.text("node"));
+        let untrue = match (entry.kind.as_str(), n) {
+            ("MemberDown", Some(n)) => self.untrue_of_member_down(n, entry),
+            ("MemberUp", Some(n)) => self.untrue_of_member_up(n, entry),
+            ("QuorumLost", _) => (self.quorum_losses() == 0).then_some("a majority has always been running"),
+            // A new lease holder cannot know what the previous one saw.
+            ("WorkerAssigned", _) => {
+                (self.outages.owes_quorum, self.outages.without_quorum) = Default::default();
+                self.outages.misrecorded.clear();
+                None
+            }
+            _ if entry.is_end() && entry.kind != "UpdateRejected" && std::mem::take(&mut self.outages.owes_quorum) => {
+                let is_recorded = self.history().iter().any(|e| e.kind == "QuorumLost");
+                (!is_recorded).then_some("the quorum was lost, and no event says so")
+            }
+            _ => None,
+        };
+        if let Some(untrue) = untrue {
+            self.violation("outage", entry.at, format!("{} {}: {untrue}", entry.kind, entry.data));
+        }
+    }
+
+    fn periods_of(&self, n: usize) -> impl Iterator<Item = (Duration, Duration)> {
+        let periods = self.outages.periods.iter().filter(move |(of, ..)| *of == n);
+        periods.map(|(_, start, end)| (*start, end.unwrap_or(self.observed_at)))
+    }
+
+    /// The time in a field of an event, unless clock steps or disturbed polls may have shifted it.
+    fn exact_time(&self, entry: &Entry, field: &str) -> Option<Duration> {
+        let is_exact = self.clock_offset.len() == 1 && self.noticed_within == NOTICED_WITHIN_RELIABLY;
+        let at: jiff::Timestamp = entry.text(field).parse().ok().filter(|_| is_exact)?;
+        Duration::try_from(at.duration_since(START)).ok()
+    }
+
+    fn untrue_of_member_down(&self, n: usize, entry: &Entry) -> Option<&'static str> {
+        let Some(since) = self.exact_time(entry, "since") else {
+            return self.periods_of(n).next().is_none().then_some("it has always responded");
+        };
+        let covers = |(start, end): &(Duration, Duration)| *start <= since + NOTICED_WITHIN && since <= *end + BLIP;
+        let lasted: Duration = self.periods_of(n).filter(covers).map(|(start, end)| end - start).sum();
+        (lasted < BLIP).then_some("it was not down then")
+    }
+
+    fn untrue_of_member_up(&self, n: usize, entry: &Entry) -> Option<&'static str> {
+        let is_open = |(of, start, end): &&(usize, Duration, Option<Duration>)| {
+            let until = self.exact_time(entry, "until");
+            *of == n && until.is_some_and(|at| *start + NOTICED_WITHIN < at && end.is_none_or(|end| at + BLIP < end))
+        };
+        self.outages.periods.iter().find(is_open).map(|_| "it was down then")
+    }
+
+    /// How often a voter's outage began with half of the voters unresponsive, as far as a worker can tell.
+    pub fn quorum_losses(&self) -> usize {
+        let lag = if self.noticed_within == NOTICED_WITHIN_RELIABLY { NOTICED_WITHIN } else { EC2_NOTICED_WITHIN };
+        let seems_down = |n: usize, at: Duration| self.periods_of(n).any(|(start, end)| start <= at && at <= end + lag);
+        let is_lost_at = |at| 2 * (0..self.voters).filter(|n| seems_down(*n, at)).count() >= self.voters;
+        self.outages.periods.iter().filter(|(n, start, _)| *n < self.voters && is_lost_at(*start)).count()
+    }
+}

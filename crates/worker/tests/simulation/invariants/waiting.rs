@@ -1,0 +1,48 @@
+//! A paused update leaves no node drained and no capacity reserved, once nothing is outstanding.
+
+use std::time::Duration;
+
+use esdb_rollout_sim::world::World;
+
+use super::outages::responds;
+use super::{AFTER_NODE, BEFORE_NODE, Checker, Entry, HolderAccess};
+
+/// It allows for the 15 s after a takeover, and for the checks that end a node's update.
+const UNDONE_WITHIN: Duration = Duration::from_secs(60);
+
+impl Checker {
+    /// Must be called once per second.
+    pub fn check_waiting(&mut self, w: &World, holder: HolderAccess) {
+        let Some(left) = self.left_by_pause(w).filter(|_| holder.records) else {
+            self.paused_idly_for = Duration::ZERO;
+            return;
+        };
+        self.paused_idly_for += Duration::from_secs(1);
+        if self.paused_idly_for == UNDONE_WITHIN {
+            self.violation("waiting", w.now(), format!("the update has been paused for a minute, and {left}"));
+        }
+    }
+
+    /// What a paused update keeps, although every node responds and nothing is outstanding.
+    fn left_by_pause(&self, w: &World) -> Option<String> {
+        let history = self.history();
+        let steers = |e: &&Entry| e.is_end() || ["UpdatePaused", "UpdateResumed"].contains(&e.kind.as_str());
+        history.iter().rfind(steers).filter(|e| e.kind == "UpdatePaused")?;
+        let is_busy = |n: usize| {
+            let is_open = |kinds: &[&str]| self.last_of(n, kinds).is_some_and(|e| e.kind == kinds[0]);
+            !responds(w, n)
+                || self.may_be_restarted(n)
+                || is_open(&["TaskStarted", "TaskEnded"])
+                || is_open(&["HookStarted", "HookEnded"])
+        };
+        if (0..self.nodes.len()).any(is_busy) {
+            return None;
+        }
+        // A failing `after_node` is retried, and parks the update.
+        let last_hook =
+            |n: usize| self.runs.iter().rfind(|r| r.node == n && [BEFORE_NODE, AFTER_NODE].contains(&r.what));
+        let is_drained = |n: &usize| self.stays_drained(*n) && last_hook(*n).is_some_and(|run| run.what == BEFORE_NODE);
+        let drained = (0..self.nodes.len()).find(is_drained).map(|n| format!("{} is still drained", self.names[n]));
+        drained.or_else(|| w.reservations().first().map(|reservation| format!("{} is still reserved", reservation.id)))
+    }
+}
