@@ -163,11 +163,16 @@ pub async fn cancel(args: CancelArgs, log: &dyn EventLog, clock: &dyn Clock) -> 
 async fn send_cancel(update: UpdateId, command: Event, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
     let revision = append_command(log, clock, update, &command).await?;
     ignore_broken_pipe(print(&revision.to_string()))?;
+    let tracked = Tracked::read(log, clock, update).await;
+    if tracked.as_ref().is_ok_and(|tracked| tracked.state().holder.is_none()) {
+        note("cancellation requested; no worker had picked up the request, so it will never run");
+        return Ok(Exit::Completed);
+    }
     note(&format!(
         "cancellation requested; the update ends once every node is running. Follow it with: esdb-rollout watch \
          {update}"
     ));
-    match Tracked::read(log, clock, update).await {
+    match tracked {
         Ok(tracked) => {
             if let Some(warning) = unfinished_rollback(update, tracked.state()) {
                 note(&warning);

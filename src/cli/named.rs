@@ -178,7 +178,10 @@ impl ShortId {
         log: &dyn EventLog,
         clock: &dyn Clock,
     ) -> Result<Vec<Tracked>, Failure> {
-        let in_progress = |tracked: &Tracked| tracked.state().end.is_none();
+        let in_progress = |tracked: &Tracked| {
+            let state = tracked.state();
+            state.end.is_none() && (state.holder.is_some() || state.cancelled.is_none())
+        };
         let mut ids = BTreeSet::new();
         match self {
             ShortId::Begins(prefix) => {

@@ -123,8 +123,10 @@ pub(super) async fn execute(
         Ok(observed) => observed,
         Err(failure) => {
             // An unknown id says nothing about which cluster was meant.
-            if let Some(name) = named.filter(|_| args.id.is_none() || failure.exit() == Exit::Unreachable) {
-                sources.show_cluster(&name, args.output).await?;
+            let name = named.filter(|_| args.id.is_none() || failure.exit() == Exit::Unreachable);
+            if let Some(text) = sources.cluster_text(name.as_ref(), args.output).await? {
+                // With an id, stdout has that update or nothing.
+                if args.id.is_none() { ignore_broken_pipe(print(&text))? } else { note(text.trim_end()) }
             }
             return Err(failure);
         }
@@ -212,11 +214,14 @@ impl Sources<'_> {
         std::future::pending().await
     }
 
-    /// Prints the state of a cluster for which no update can be shown.
-    async fn show_cluster(&self, name: &ClusterName, output: StatusOutput) -> Result<(), Failure> {
-        let Some(poll) = self.poll(name, &[]).await else { return Ok(()) };
-        let status = Status::of(name, Some(&poll), &History::default(), self.clock.wall());
-        ignore_broken_pipe(print(&match output {
+    /// The state of a cluster for which no update can be shown.
+    async fn cluster_text(&self, name: Option<&ClusterName>, output: StatusOutput) -> Result<Option<String>, Failure> {
+        let Some(name) = name else { return Ok(None) };
+        let Some(poll) = self.poll(name, &[]).await else { return Ok(None) };
+        let mut status = Status::of(name, Some(&poll), &History::default(), self.clock.wall());
+        // The seeds alone do not show who the members are.
+        status.members.retain(|_| poll.has_a_response());
+        Ok(Some(match output {
             StatusOutput::Json => {
                 serde_json::to_string(&ClusterOnly { cluster: name, status }).map_err(Failure::other)?
             }

@@ -370,14 +370,19 @@ fn wording(due: Due, snapshot: &Snapshot, checkpoint: &Checkpoint, at: jiff::Tim
             let back: Vec<String> = checkpoint.ended_outages(snapshot).map(back).collect();
             let only_outages = checkpoint.trouble.as_ref().is_some_and(|trouble| trouble.keys.len() == back.len());
             let subject = match checkpoint.is_all_clear(snapshot) && !only_outages {
+                true if progress.paused => format!("{cluster}: the problem is over, and {what} is still paused"),
                 true => format!("{cluster}: {what} is running again"),
                 false => {
                     format!("{cluster}: {} {} back", back.join(" and "), if back.len() == 1 { "is" } else { "are" })
                 }
             };
+            let resume =
+                snapshot.notices.iter().find(|notice| notice.code == "paused").and_then(|n| n.command.as_ref());
             let rest = match problem {
                 Some(problem) => format!("The update still needs attention: {}: {}", problem.code, problem.message),
-                None => "No further action is required.".to_owned(),
+                None => resume.map_or("No further action is required.".to_owned(), |command| {
+                    format!("To continue the update: `{command}`")
+                }),
             };
             informational(subject, std::iter::once(rest).chain(notes(snapshot)).collect())
         }

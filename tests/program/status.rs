@@ -73,5 +73,10 @@ fn the_terraform_module_withdraws_a_request_that_no_worker_picks_up() {
     assert_outcome(outcome(&mut script), 1, &["so it was cancelled"]);
     let (code, plan) = site.run(&PLAN);
     assert!(code == 0 && !plan.contains("requestQueued"), "{plan}");
-    assert_outcome(site.run(&["status"]), 0, &["will never run"]);
+    let (_, status) = site.run(&["status"]);
+    assert!(status.contains("will never run"), "{status}");
+    // The next `apply` ends it, because no worker will find it afterwards.
+    let withdrawn = status.lines().find_map(|line| line.strip_prefix("update ")).unwrap();
+    assert_outcome(site.run(&["apply", "--strategy", "restart", "--nodes", "node-4", "--yes"]), 0, &[]);
+    assert_outcome(site.run(&["status", withdrawn, "--exit-code"]), 6, &[]);
 }

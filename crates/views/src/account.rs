@@ -116,7 +116,8 @@ impl fmt::Display for Account {
         let (mut progress, status) = (self.progress.clone(), &self.status);
         write!(f, "{status}{}", if status.headline.is_some() { "\n" } else { "" })?;
         progress.task_failure.iter().try_for_each(|failure| write!(f, "{failure}"))?;
-        if let Some(trouble) = self.trouble.as_ref().filter(|trouble| !is_of_the_cluster(&trouble.why.code)) {
+        let is_stated = |trouble: &&Trouble| is_of_the_cluster(&trouble.why.code) || trouble.is_covered_by(status);
+        if let Some(trouble) = self.trouble.as_ref().filter(|trouble| !is_stated(trouble)) {
             writeln!(f, "{}", trouble.headline())?;
         }
         // The lines above and the `waiting` line already report down nodes and an unresponsive worker.

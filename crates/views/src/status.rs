@@ -117,6 +117,11 @@ impl fmt::Display for Status {
     }
 }
 
+pub(crate) fn start_command(poll: Option<&ClusterPoll>, instances: &[&str]) -> String {
+    let region = poll.and_then(|poll| poll.region.as_ref()).map(|region| format!(" --region {region}"));
+    format!("aws ec2 start-instances{} --instance-ids {}", region.unwrap_or_default(), instances.join(" "))
+}
+
 /// What the headline and the cluster's notices are derived from.
 struct Facts<'a> {
     members: &'a [Member],
@@ -254,13 +259,18 @@ impl Facts<'_> {
         let with = |states: [InstanceState; 2]| {
             down.iter().filter(move |member| member.instance_state.is_some_and(|state| states.contains(&state)))
         };
-        let stopped = with([InstanceState::Stopped, InstanceState::Stopping]).filter_map(|m| m.instance.as_ref());
-        let stopped: Vec<&str> = stopped.map(|instance| instance.as_str()).collect();
-        if !stopped.is_empty() {
-            let region = self.poll.and_then(|poll| poll.region.as_ref()).map(|region| format!(" --region {region}"));
-            let command =
-                format!("aws ec2 start-instances{} --instance-ids {}", region.unwrap_or_default(), stopped.join(" "));
-            return (format!("start {}: `{command}`", if stopped.len() == 1 { "it" } else { "them" }), Some(command));
+        if with([InstanceState::Stopped, InstanceState::Stopping]).next().is_some() {
+            // EC2 may not have been asked about the others yet, and starting a running instance does nothing.
+            let may_be_stopped = |member: &&&Member| {
+                matches!(member.instance_state, None | Some(InstanceState::Stopped | InstanceState::Stopping))
+            };
+            let stopped = down.iter().filter(may_be_stopped).filter_map(|member| member.instance.as_ref());
+            let stopped: Vec<&str> = stopped.map(|instance| instance.as_str()).collect();
+            let command = start_command(self.poll, &stopped);
+            return match stopped.len() {
+                0 => ("start the instance".to_owned(), None),
+                count => (format!("start {}: `{command}`", if count == 1 { "it" } else { "them" }), Some(command)),
+            };
         }
         let remedy = match with([InstanceState::Terminated, InstanceState::ShuttingDown]).next() {
             Some(gone) => format!("a terminated instance cannot be started, so replace {}", gone.name),

@@ -180,7 +180,7 @@ pub(crate) fn next_command(
     match (code, &state.awaited) {
         _ if state.end.is_some() => None,
         (NO_WORKER, _) => Some(restart_command(progress, current, heard)),
-        (STORE_AWAY, _) => current.filter(is_stopped).map(|current| start_command(&current)),
+        (STORE_AWAY, _) => current.filter(is_stopped).map(|current| start_command(&current, heard)),
         ("paused", _) => Some(resume_command(update, state)),
         ("approvalAwaited", Some(awaited)) => {
             Some(format!("esdb-rollout approve {update} --answers {}", awaited.revision))
@@ -205,8 +205,8 @@ fn is_stopped(current: &CurrentNode<'_>) -> bool {
     current.activity == Activity::Restarting
 }
 
-fn start_command(current: &CurrentNode<'_>) -> String {
-    format!("aws ec2 start-instances --instance-ids {}", current.instance)
+fn start_command(current: &CurrentNode<'_>, heard: &Heard) -> String {
+    super::status::start_command(heard.poll.as_ref(), &[current.instance.as_str()])
 }
 
 impl Trouble {
@@ -365,10 +365,10 @@ fn store_problem(state: &State, current: Option<CurrentNode<'_>>, heard: &Heard)
     };
     let remedy = match current.filter(is_stopped) {
         Some(current) => format!(
-            "{repair}. The worker starts {} automatically after a minute without a leader; if it is still not \
+            "{repair}. The worker starts {} automatically within a minute without a leader; if it is still not \
              running, start it manually: `{}`",
             current.node,
-            start_command(&current)
+            start_command(&current, heard)
         ),
         None => repair.to_owned(),
     };

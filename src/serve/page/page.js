@@ -568,8 +568,11 @@ function render(seen, cluster, update, isPast) {
   if ($('title').textContent !== said.title) $('title').textContent = said.title;
   show('failure', update?.taskFailure ?? null, failure);
   show('warnings', warnings(update), texts => texts.map(text => el('p', {}, el('strong', {}, 'Warning: '), withCode(splitCode(`${text}.`)))));
-  show('notices', notices(isPast ? update.notices : cluster.notices, update), items => items.flatMap(({ title, message, remedy: fix }) =>
-    [el('p', {}, title && el('strong', {}, `${capitalize(title)}: `), title ? `${message}.` : sentence(message)), ...fix ? remedy(fix) : []]));
+  const listed = notices(isPast ? update.notices : cluster.notices, update);
+  for (const [id, isAlert] of [['outages', true], ['notices', false]]) {
+    show(id, listed.filter(notice => (notice.severity === 'alert') === isAlert), items => items.flatMap(({ title, message, remedy: fix }) =>
+      [el('p', {}, title && el('strong', {}, `${capitalize(title)}: `), title ? `${message}.` : sentence(message)), ...fix ? remedy(fix) : []]));
+  }
   show('lead', lead(cluster, update, isPast, said), text => [text].filter(Boolean));
   show('remedy', remedies(update, said, offered, seen.you), items => items.flatMap(({ text, fix }) => [...text ? [el('p', {}, sentence(text))] : [], ...fix ? remedy(fix) : []]));
   show('about', [update?.update, update?.verdict, update?.worker, isPast], () => about(update, isPast));

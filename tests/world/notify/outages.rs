@@ -47,6 +47,7 @@ async fn a_voter_that_goes_down_during_a_pause_is_alerted_once_and_resolves_itse
         assert_eq!(mailbox.moments(), ["started", "needsPerson", "goesOn"], "{}", mailbox.shown());
         let resolved = mailbox.until("goesOn").await;
         assert!(mailbox.open_incidents().is_empty() && resolved.text.contains(&format!("{node} was down for 2m")));
+        assert!(resolved.text.contains(&format!("esdb-rollout resume {}", rig.update)), "{}", resolved.text);
         assert!(!outline(&rig.history().await).contains("UpdateParked"));
     }
 }
@@ -93,4 +94,17 @@ async fn a_store_outage_during_a_scavenge_does_not_report_its_node_as_out_of_ser
     let alert = mailbox.until("needsPerson").await;
     assert_eq!(alert.code.as_deref(), Some("storeAway"));
     assert!(!alert.text.contains("out of service") && !alert.text.contains("start-instances"), "{}", alert.text);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_alert_about_the_quorum_starts_every_stopped_voter() {
+    let (rig, mailbox, _worker, followers) = paused(64).await;
+    let instances = followers.map(|n| rig.world.with(|w| w.instance_of(n).clone()));
+    for instance in &instances {
+        rig.fleet.stop(instance).await.unwrap();
+        sleep(Duration::from_secs(26)).await;
+    }
+    assert_eq!(codes(&mailbox), ["voterDown", "quorumLost"], "{}", mailbox.shown());
+    let command = mailbox.messages().pop().unwrap().command;
+    assert!(instances.iter().all(|instance| command.contains(instance.as_str())), "{command}");
 }

@@ -193,6 +193,16 @@ async fn admit(
     Ok(CommandProgress::Appended)
 }
 
+/// Ends a request that was cancelled before it had a lease holder.
+pub(super) async fn end_withdrawn(worker: &Worker, update: UpdateId) -> Result<(), StoreFailure> {
+    let folded = fold_aggregate(&*worker.log, update, worker.clock.now()).await?;
+    let state = folded.state();
+    match state.cancelled.as_ref().filter(|_| state.holder.is_none() && state.end.is_none()) {
+        Some(cancel) => append(worker, update, state, cancelled_before_plan(cancel)).await.map(drop),
+        None => Ok(()),
+    }
+}
+
 /// Appends an event to an update that has no active lease holder.
 async fn append(
     worker: &Worker,

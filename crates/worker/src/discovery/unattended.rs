@@ -4,16 +4,16 @@
 use std::collections::BTreeMap;
 
 use super::checkpoint::{CHECKPOINT_INTERVAL, checkpoint, move_checkpoint};
+use super::commands::end_withdrawn;
 use crate::Worker;
 use crate::domain::ids::{Revision, UPDATE_PREFIX, UpdateId};
 use crate::ports::{Feed, Position, StartFrom};
 
-/// After one of these events, a worker need not find the request in the log: it has a lease holder, or will never run.
-const SETTLING: [&str; 5] =
-    ["WorkerAssigned", "CancelRequested", "UpdateRejected", "UpdateCancelled", "UpdateSuperseded"];
+/// After one of these events, a worker need not find the request in the log: it has a lease holder, or has ended.
+const SETTLING: [&str; 4] = ["WorkerAssigned", "UpdateRejected", "UpdateCancelled", "UpdateSuperseded"];
 
-/// Follows the log, and keeps the checkpoint just before the oldest request that still waits for a worker. Returns when
-/// the subscription fails, because the event store may have been replaced.
+/// Follows the log, and keeps the checkpoint just before the oldest request that still waits for a worker. It ends
+/// those that were withdrawn. Returns when the subscription fails, because the event store may have been replaced.
 #[doc(hidden)]
 pub async fn advance_checkpoint(worker: &Worker) {
     let Ok((_, Some(mut stored))) = checkpoint(&*worker.log).await else { return };
@@ -28,6 +28,11 @@ pub async fn advance_checkpoint(worker: &Worker) {
                 match UpdateId::from_stream(&event.stream) {
                     Some(update) if event.revision == Revision(0) => _ = waiting.insert(update, handled),
                     Some(update) if SETTLING.contains(&event.event_type.as_str()) => _ = waiting.remove(&update),
+                    Some(update) if event.event_type == "CancelRequested" && waiting.contains_key(&update) => {
+                        if let Err(error) = end_withdrawn(worker, update).await {
+                            tracing::debug!(%update, ?error, "cannot end the withdrawn request");
+                        }
+                    }
                     Some(_) | None => {}
                 }
                 handled = event.position.unwrap_or(handled);
