@@ -387,3 +387,22 @@ async fn other_requests_are_left_to_a_standing_worker() {
     assert_eq!((Exit::of(&state), state.holder.unwrap().worker.as_str()), (Some(Exit::Completed), "w1"));
     assert_eq!(outline(&history).matches("WorkerAssigned").count(), 1);
 }
+
+#[cfg(feature = "esdb")]
+#[tokio::test(start_paused = true)]
+async fn after_a_kill_with_a_node_down_the_one_next_command_is_recover() {
+    let mut fixture = Fixture::new(vec![]).await;
+    let process = fixture.apply(RESIZE);
+    fixture.voter_goes_down().await;
+    drop(process);
+    let Rig { log, clock, update, .. } = &fixture.rig;
+    let status = async || {
+        let read = esdb_rollout::cli::heard::told(&**log, &**clock, &Config::default(), *update).await;
+        read.unwrap().account(&**clock)
+    };
+    sleep(Duration::from_secs(10)).await;
+    assert_eq!(status().await.progress.seconds_left, None);
+    sleep(Duration::from_secs(30)).await;
+    let status = status().await;
+    assert_eq!(status.status.next_command(), Some("esdb-rollout apply --recover --cluster prod"), "{status}");
+}

@@ -716,6 +716,27 @@ async fn a_new_channel_is_not_notified_of_past_updates() {
     assert_eq!(mailbox.moments(), [""; 0]);
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_channel_that_has_missed_many_updates_hears_of_the_last_five() {
+    let (rig, mailbox) = (Rig::new(quick_world(37)), Mailbox::default());
+    let worker = healthy(&rig, "w1", 0, &mailbox);
+    tokio::time::sleep(QUIET).await;
+    worker.kill().await;
+    let (worker, _stop) = rig.spawn(1);
+    for number in 1..=9 {
+        let rig = Rig { update: esdb_rollout::domain::ids::UpdateId(Uuid::from_u128(number)), ..rig.share() };
+        rig.append(request("m6i.large").into(), 1).await;
+        rig.ended(LIMIT).await;
+        tokio::time::sleep(AT_ONCE).await;
+    }
+    worker.abort();
+    let _worker = healthy(&rig, "w1", 2, &mailbox);
+    tokio::time::sleep(10 * QUIET).await;
+    let ended = mailbox.messages().into_iter().filter(|message| message.moment == "ended");
+    let last_digits: String = ended.filter_map(|message| json!(message)["update"].as_str()?.chars().last()).collect();
+    assert_eq!(last_digits, "56789", "{}", mailbox.shown());
+}
+
 #[test]
 fn the_documented_configurations_are_valid() {
     let page = include_str!("../../docs/notify.md");

@@ -8,6 +8,7 @@ use std::sync::Mutex;
 
 use esdb_rollout::cli::heard::told;
 use esdb_rollout::config::notify::Occasion;
+use esdb_rollout::domain::auto_scaling::GroupAccess;
 use esdb_rollout::domain::cluster::{ReplicaSubscription, View};
 use esdb_rollout::domain::ids::Address;
 use esdb_rollout::notify::{Addressee, Message, NotTaken, Notifier, Receiver};
@@ -49,6 +50,10 @@ impl Commands for Scripts {
             AroundNode::AfterNode => self.before_node.map(|_| Run::of("undrain")),
             _ => None,
         }
+    }
+
+    fn group_access(&self, _: &ClusterName) -> GroupAccess {
+        GroupAccess::Suspend
     }
 
     async fn run(&self, job: Job) -> RunResult {

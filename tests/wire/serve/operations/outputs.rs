@@ -93,3 +93,18 @@ async fn the_reclaimed_space_is_served_and_notified() {
     let update = running.open_page().await["update"].take();
     assert!(update["reclaimedBytes"].is_i64() && update["endedAt"].is_string(), "{update}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_suspended_group_is_in_every_output() {
+    let rig = Rig::new(quick_world(523));
+    rig.world.with(|w| _ = w.add_to_group("esdb", 0..4));
+    let request = json!({ "strategy": "Ec2InstanceRestart", "gates": ["afterFirst"] });
+    let mut running = Running::start(rig, request, None).await;
+    let notice = "Auto Scaling group esdb is suspended";
+    assert_contains(&running.message("needsPerson").await.text, &[notice]);
+    assert_contains(&running.status_at("approvalAwaited").await.to_string(), &[notice]);
+    let cluster = running.open_page().await;
+    assert_eq!(cluster["update"]["suspendedGroups"], json!(["esdb"]));
+    assert_contains(&cluster["notices"].to_string(), &[notice]);
+    assert_contains(&running.text("/api/updates/ID/report").await, &[notice]);
+}
