@@ -152,8 +152,8 @@ fn follow_up_actions(progress: &Overview, state: &State, history: &History) -> V
     };
     for name in &progress.not_running {
         // A terminated instance cannot be started. The remedy below covers that case.
-        let is_gone =
-            progress.code.as_deref().is_some_and(|code| [INSTANCE_TERMINATED, OTHER_TERMINATED].contains(&code));
+        let is_gone = history.update().is_terminated(name)
+            || progress.code.as_deref().is_some_and(|code| [INSTANCE_TERMINATED, OTHER_TERMINATED].contains(&code));
         let instance = state.member(name).map(|member| &member.instance).filter(|_| !is_gone);
         actions.push(html! {
             bdi { (name) } " is not running"

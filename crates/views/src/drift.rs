@@ -21,7 +21,8 @@ use crate::update::state::End;
 pub struct Drift {
     /// What to do, and what happens otherwise.
     pub message: String,
-    /// Every node that a tool or a group manages, including those that the update did not change.
+    /// Every node that a tool or a group manages, including those that the update did not change, unless its
+    /// instance was terminated.
     pub nodes: Vec<DriftedNode>,
 }
 
@@ -47,7 +48,7 @@ impl Drift {
     pub(crate) fn of(update: &Update) -> Option<Self> {
         let state = update.state();
         let drifted = |managed: &ManagedNode| {
-            let member = state.member(&managed.node)?;
+            let member = state.member(&managed.node).filter(|member| !update.is_terminated(&member.node))?;
             Some(DriftedNode {
                 managed: managed.clone(),
                 instance: member.instance.clone(),

@@ -6,7 +6,7 @@ use super::Folded;
 use crate::aggregate::{Extension, Update};
 use crate::domain::ids::NodeName;
 use crate::domain::instance::InstanceState;
-use crate::update::state::State;
+use crate::update::state::{End, INSTANCE_TERMINATED, OTHER_TERMINATED, State};
 
 /// The most outages that are kept. A flapping member has about 250 in a day.
 const OUTAGES_MAX: usize = 1000;
@@ -38,6 +38,14 @@ impl Update {
     /// The outage of a member, or of the quorum, that has no recorded end.
     pub fn open_outage(&self, node: Option<&NodeName>) -> Option<&Outage> {
         self.outages().iter().rfind(|outage| outage.node.as_ref() == node).filter(|outage| outage.until.is_none())
+    }
+
+    /// Whether the stream shows that a member's instance was terminated.
+    pub fn is_terminated(&self, node: &NodeName) -> bool {
+        let instance = self.open_outage(Some(node)).and_then(|outage| outage.instance_state);
+        matches!(instance, Some(InstanceState::ShuttingDown | InstanceState::Terminated))
+            || matches!(&self.state.end, Some(End::Failed(end))
+                if [INSTANCE_TERMINATED, OTHER_TERMINATED].contains(&&*end.code) && end.not_running == [node.clone()])
     }
 }
 

@@ -11,6 +11,7 @@ use super::{Process, Shell, Stream, seconds};
 /// Starts a resize that waits for an approval after its first node. Returns a follower.
 async fn at_a_gate(seed: u64) -> (Rig, Process, usize) {
     let rig = Rig::new(quick_world(seed));
+    rig.world.with(|w| (0..4).for_each(|n| w.set_client_token(n, "terraform-1")));
     rig.append(UpdateRequested { gates: Some(vec![Gate::AfterFirst]), ..request("m6i.xlarge") }.into(), 1).await;
     let worker = Shell::new(&rig).worker(&rig, 0, &[]);
     rig.until("ApprovalAwaited", 1).await;
@@ -80,7 +81,8 @@ async fn a_terminated_voter_is_to_be_replaced_and_is_not_listed_as_drift() {
     rig.append(CancelRequested::default().into(), 2).await;
     let status = Stream::ended(&rig).await.status(&rig);
     assert_eq!(status["notRunning"], json!(["esdb-1"]));
-    assert!(!status["drift"].to_string().contains("esdb-1"), "{status}");
+    let drift = status["drift"].to_string();
+    assert!(drift.contains("esdb-4") && !drift.contains("esdb-1"), "{status}");
 }
 
 #[tokio::test(start_paused = true)]
