@@ -157,7 +157,7 @@ fn untrue_of_members(checker: &Checker, w: &World, account: &Account) -> Option<
             (true, _) if is_reported && !checker.has_flapped(n) => "responds, and is reported as down",
             (false, _) if member.availability == Availability::Up => "is silent, and is shown as up",
             (_, true) if member.availability != Availability::Down => "is down, and is not shown as down",
-            (_, true) if !checker.may_be_restarted(n) && !(is_reported && is_listed) => "is down, and is not reported",
+            (_, true) if !(checker.may_be_restarted(n) || is_reported && is_listed) => "is down, and is not reported",
             (_, true) if is_reported && checker.is_down_only_by_update(n) => {
                 "was stopped by the update, and is reported"
             }
