@@ -37,18 +37,27 @@ const MAX_WAITING: usize = 100;
 /// Number of events at the end of `$all` that are searched for recent updates.
 const RECENT_EVENTS: usize = 10_000;
 
+/// The search for rejected requests goes as far back as a list of updates with this many events each. A resize of four
+/// nodes has about 70.
+const EVENTS_PER_UPDATE: usize = 100;
+
 /// Time to wait for a heartbeat: two intervals, plus the time that an append can take.
 const HEARTBEAT_TIMEOUT: Duration = HEARTBEAT_EVERY.saturating_mul(2).saturating_add(Duration::from_secs(2));
 
 /// Returns the updates that have events near the end of `$all`, newest first. The list is empty if the user cannot read
 /// `$all`.
 pub(crate) async fn recent_updates(log: &dyn EventLog) -> Result<Vec<UpdateId>, Failure> {
-    let candidates = recently_written(log, |_| true).await;
+    let candidates = recently_written(log, RECENT_EVENTS, |_| true).await;
     candidates.map_err(|error| Failure::from(error).during("reading the most recent events of the event store"))
 }
 
-async fn recently_written(log: &dyn EventLog, is_relevant: impl Fn(&str) -> bool) -> Result<Vec<UpdateId>, ReadError> {
-    let events = match log.read_back(&[UPDATE_PREFIX], RECENT_EVENTS, RECENT_EVENTS).await {
+/// The updates with a relevant event among the last `most` events of updates, newest first.
+async fn recently_written(
+    log: &dyn EventLog,
+    most: usize,
+    is_relevant: impl Fn(&str) -> bool,
+) -> Result<Vec<UpdateId>, ReadError> {
+    let events = match log.read_back(&[UPDATE_PREFIX], most, RECENT_EVENTS).await {
         Ok((events, _)) => events,
         Err(error @ (ReadError::Denied { .. } | ReadError::Refused { .. })) => {
             tracing::debug!(%error, "cannot read the most recent events");
@@ -80,7 +89,7 @@ pub(crate) async fn rejected_requests(
     most: usize,
     warn: Warn,
 ) -> Result<Vec<Tracked>, Failure> {
-    let candidates = recently_written(log, can_end_unassigned).await;
+    let candidates = recently_written(log, most.max(10).saturating_mul(EVENTS_PER_UPDATE), can_end_unassigned).await;
     let candidates = candidates.map_err(|error| Failure::from(error).during(format!("reading {REJECTED}")))?;
     rejected_among(candidates, log, clock, clusters, most, warn).await
 }
