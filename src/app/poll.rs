@@ -18,7 +18,6 @@ use crate::domain::membership::Gossip;
 use crate::domain::time::Moment;
 use crate::ports::{Clock, ClusterAdmin, Fleet, FleetError, NodeError, Wanted};
 use crate::update::event::PlannedMember;
-use crate::worker::ClusterHandle;
 
 /// How long a poll waits for the nodes. A stopped instance never responds, not even with an error.
 const TIMEOUT: Duration = Duration::from_millis(1200);
@@ -47,7 +46,8 @@ impl ClusterPoller {
         Self::with(cluster.seeds.clone(), nodes, cluster.voters, cluster.aws.region.clone(), admin)
     }
 
-    pub fn of_handle(cluster: &ClusterHandle) -> Self {
+    #[cfg(feature = "store")]
+    pub fn of_handle(cluster: &crate::worker::ClusterHandle) -> Self {
         let nodes = cluster.nodes.iter().map(|(name, node)| (name, &node.address, &node.instance));
         let (voters, region) = (cluster.voters.map(|voters| voters.0), cluster.fleet.region().map(str::to_owned));
         Self::with(cluster.seeds.clone(), nodes, voters, region, cluster.admin.clone())

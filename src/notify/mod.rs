@@ -4,7 +4,8 @@
 //! store. Any worker can therefore continue after another one crashes.
 //!
 //! For each cluster, a `watcher` reads the active update, and the `publisher` adds a poll of the nodes to make a
-//! `snapshot`. For each channel, a `sender` compares the snapshot with the `checkpoint`, builds a `message`, and delivers it with the backoff in `retry`.
+//! `snapshot`. For each channel, a `sender` compares the snapshot with the `checkpoint`, builds a `message`, and
+//! delivers it with the backoff in `retry`.
 
 mod change_feed;
 mod channel_test;

@@ -437,10 +437,12 @@ async fn errors_have_an_exit_code_and_a_remedy() {
         assert_eq!(found, code, "{line:?}\n{stdout}\n{stderr}");
         assert!(stderr.contains(expected) && stdout.is_empty(), "{line:?}: {stderr}");
     }
-    // The error is one line that names the host, without the client library's retry messages.
+    // After the cluster's headline and table, the error is one line that names the host, without the client library's
+    // retry messages.
     let (_, _, stderr) = fixture.run(&["status", unknown, "--store", &unreachable]).await;
     let host = unreachable.trim_start_matches("esdb://").trim_end_matches("?tls=false");
-    assert!(stderr.lines().count() == 1 && stderr.contains(host), "{stderr}");
+    let error: Vec<&str> = stderr.lines().skip(5).collect();
+    assert!(stderr.starts_with("prod: 3 of 3 nodes") && error.len() == 1 && error[0].contains(host), "{stderr}");
     // In the systemd journal it has error priority, so `journalctl -p err` finds it.
     let journal = std::fs::File::create(fixture.dir.path().join("journal")).expect("a file");
     let place = journal.metadata().map(|m| format!("{}:{}", m.dev(), m.ino())).expect("the file's metadata");
