@@ -214,16 +214,16 @@ code=\$?; tail -c 2000 \"\$log\"; rm \"\$log\"; echo; [ \$code -gt 128 ] || echo
 # job_on_node FILE VARIABLE...: runs the job that node/FILE defines, with these variables. See node/job.sh.
 # shellcheck disable=SC2034 # `declare -p` reads the variables by name.
 job_on_node() {
-    local directory script address=${ESDB_ROLLOUT_ADDRESS:-127.0.0.1:2113} config_editor
+    local directory script address=${ESDB_ROLLOUT_ADDRESS:-127.0.0.1:2113} config_editor json_reader
     local health_timeout=${HEALTH_TIMEOUT_SECONDS:-1200} healthy_seconds=${HEALTHY_SECONDS:-30}
     [[ $health_timeout =~ ^[1-9][0-9]{0,5}$ && $healthy_seconds =~ ^[1-9][0-9]{0,5}$ ]] ||
         refuse 'HEALTH_TIMEOUT_SECONDS and HEALTHY_SECONDS must be whole numbers of seconds, such as 600'
     directory=$(dirname "${BASH_SOURCE[0]}")/node
     [ -r "$directory/$1" ] || refuse "$directory/$1 is missing; copy the scripts together with their node directory"
-    config_editor=$(<"$directory/config.awk")
+    config_editor=$(<"$directory/config.awk") json_reader=$(<"$directory/json.awk")
     local stop_before=$ssm_deadline
-    local inputs=("${@:2}" address health_timeout healthy_seconds stop_before config_editor)
-    script=$(declare -p inputs "${inputs[@]}" && cat "$directory"/{job.sh,server.sh,package.sh,"$1"})
+    local inputs=("${@:2}" address health_timeout healthy_seconds stop_before config_editor json_reader)
+    script=$(declare -p inputs "${inputs[@]}" && cat "$directory"/{job.sh,settings.sh,server.sh,package.sh,"$1"})
     restarts_synchronously=yes
     shell_on_node '' <<<"bash -s <<'END_OF_JOB'
 $script

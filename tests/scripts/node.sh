@@ -201,11 +201,16 @@ real_dpkg() {
     /usr/bin/dpkg --root="$DPKG_ROOT" --log=/dev/null --force-script-chrootless,not-root,bad-path,unsafe-io "$@"
 }
 
-# The vendor's maintainer scripts are unknown, so these are the least convenient that debhelper generates: they stop
-# and mask the unit on removal, and start it on installation.
+# The vendor's current maintainer scripts are unknown, so these are the least convenient that debhelper generates: they
+# stop and mask the unit on removal, and start it on installation. Like the vendor's older scripts, they also create and
+# delete the link to EventStoreDB's program.
 maintainer_script() {
     step "$DPKG_MAINTSCRIPT_NAME" "$2" "$3"
     unit=$1
+    case "$DPKG_MAINTSCRIPT_NAME $unit" in
+    'postinst eventstore') ln -s ../share/eventstore/eventstored "$DPKG_ROOT/usr/bin/" 2>/dev/null || true ;;
+    'postrm eventstore') rm -f "$DPKG_ROOT/usr/bin/eventstored" ;;
+    esac
     case "$DPKG_MAINTSCRIPT_NAME $3" in
     'prerm remove') rm -f "$SANDBOX/running/$unit" ;;
     'postrm remove') ln -sf /dev/null "$units/$unit.service" && reload ;;

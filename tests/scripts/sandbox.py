@@ -48,9 +48,13 @@ def build_package(name: str, version: str) -> None:
         unit, program, user = ("eventstore", "eventstored", "eventstore")
         if name == "kurrentdb":
             unit, program, user = ("kurrentdb", "kurrentd", "kurrent")
-        write(tree / f"usr/share/{unit}/{program}", f'#!/bin/sh\nexec sh {HERE}/server.sh {version} {unit} "$@"', 0o755)
-        (tree / "usr/bin").mkdir()
-        (tree / "usr/bin" / program).symlink_to(f"../share/{unit}/{program}")
+        server = f'#!/bin/sh\nPYTHON={sys.executable} exec sh {HERE}/server.sh {version} {unit} "$@"'
+        write(tree / f"usr/share/{unit}/{program}", server, 0o755)
+        write(tree / f"usr/share/{unit}/metricsconfig.json", '{ "ExpectedScrapeIntervalSeconds": 15 }\n')
+        # EventStoreDB's maintainer scripts create this link instead.
+        if name == "kurrentdb":
+            (tree / "usr/bin").mkdir()
+            (tree / "usr/bin" / program).symlink_to(f"../share/{unit}/{program}")
         service = f"[Service]\nUser={user}\nExecStart=/usr/bin/{program}\nRestart=on-failure\nRestartSec=10\n"
         write(tree / f"lib/systemd/system/{unit}.service", service)
         write(tree / f"etc/{unit}/{unit}.conf", f"# sample of {version}\n")
@@ -201,6 +205,7 @@ def template(package: str) -> Node:
     node = Node()
     for directory in ("loaded", "running", "enabled", "root/usr/lib", "root/etc/systemd/system", "root/var/lib/dpkg"):
         (node.sandbox / directory).mkdir(parents=True)
+    write(node.root / "usr/bin/other", "")
     (node.root / "lib").symlink_to("usr/lib")
     unit, owner = ("kurrentdb", "902 902") if package.startswith("kurrentdb") else ("eventstore", "901 901")
     write(node.sandbox / "clock", "1000000\n")

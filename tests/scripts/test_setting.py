@@ -124,3 +124,89 @@ class ChangeSetting(unittest.TestCase):
             self.assertIn(f"the previous configuration was restored. Cause: {cause}", result.last_line)
             self.assertEqual((result.succeeded, result.signalled), (False, True))
             self.assertEqual((node.config().read_text(), node.serving()), (CONFIG, "24.10.13"))
+
+
+class WholeConfiguration(unittest.TestCase):
+    """The script must not report a change that the server would ignore."""
+
+    def assert_refused(self, node: Node, cause: str, setting: str, value: str = "") -> None:
+        before = node.opened()
+        result = node.run("change-setting.sh", *([] if value else ["--remove"]), setting=setting, value=value)
+        self.assertRegex(result.last_line, cause, result.output)
+        self.assertEqual((result.succeeded, result.signalled, node.opened()), (False, True, before))
+
+    def change(self, node: Node, setting: str, value: str = "") -> str:
+        options = [] if value else ["--remove"]
+        result = node.run("change-setting.sh", *options, setting=setting, value=value, env={"HEALTHY_SECONDS": "1"})
+        self.assertTrue(result.succeeded, result.output)
+        return result.last_line
+
+    def test_json_overrides_the_yaml_file_on_24_10(self) -> None:
+        node = Node.running()
+        text = """{ // "EventStore": { "NodePriority": 1 },
+          "Other": { "NodePriority": "a \\" // b" }, /* "EventStore:NodePriority": 1,
+          } */ "eventstore": { "gossipSeed": ["a:1", "b:1",], "Empty": {}, "AutoScavenge": { "Enabled": true }, },
+        }"""
+        write(node.root / "etc/eventstore/config/my settings.json", "\ufeff" + text.replace("\n", "\r\n"))
+        write(node.root / "usr/share/eventstore/config/a.json", "")
+        (node.root / "usr/share/eventstore/config/a.json").write_text('{"EventStore:ClusterSize":3}', "utf-16")
+        node.config().write_text(CONFIG + "AllowUnknownOptions: true\n")
+        self.assert_refused(node, "my settings.json sets GossipSeed", "GossipSeed", "c:1")
+        self.assert_refused(node, "my settings.json sets AutoScavenge:enabled", "AutoScavenge:enabled", "false")
+        self.assert_refused(node, "a.json sets ClusterSize", "ClusterSize")
+        self.assert_refused(node, "metricsconfig.json sets", "Metrics:ExpectedScrapeIntervalSeconds", "5")
+        self.change(node, "NodePriority", "2")
+        self.assertIn("NodePriority: 2", node.read("options"))
+
+    def test_yaml_file_overrides_json_on_26_0(self) -> None:
+        node = Node.running("kurrentdb_26.0.3")
+        write(node.root / "etc/eventstore/config/a.json", '{"EventStore": {"ClusterSize": 3}, "NodePriority": 1}')
+        write(node.root / "etc/kurrentdb/config/b.json", '{"KurrentDB": {"Db": "/data/db"}}')
+        self.change(node, "ClusterSize", "5")
+        self.assertIn("ClusterSize: 5", node.read("options"))
+        for setting, file in [("ClusterSize", "a"), ("NodePriority", "a"), ("Db", "b")]:
+            self.assert_refused(node, f"{file}.json sets {setting}", setting)
+        # The packaged file holds the defaults, so removing an override works.
+        node.config("kurrentdb").write_text(CONFIG + "Metrics:\n  ExpectedScrapeIntervalSeconds: 5\n")
+        self.change(node, "Metrics:ExpectedScrapeIntervalSeconds")
+
+    def test_23_10_ignores_sections_and_json(self) -> None:
+        node = Node.running("eventstore-oss_23.10.5")
+        write(node.root / "etc/eventstore/config/a.json", '{"EventStore": {"ClusterSize": 3}}')
+        self.assert_refused(node, "ignores nested settings", "AutoScavenge:Enabled", "true")
+        self.change(node, "ClusterSize", "5")
+        self.assertIn("ClusterSize: 5", node.read("options"))
+
+    def test_every_form_of_an_override_in_the_unit(self) -> None:
+        node = Node.running()
+        unit = "[Service]\nEnvironment=EventStore__AutoScavenge__Enabled=true\nEnvironmentFile=-/etc/default/es*\n"
+        write(node.root / "etc/systemd/system/eventstore.service.d/env.conf", unit + "EnvironmentFile=-/missing\n")
+        write(node.root / "etc/default/esdb", "# EVENTSTORE_CLUSTER_SIZE=1\nEVENTSTORE_NODE_PRIORITY=1\n")
+        write(node.root / "etc/default/es-other", "NOTE=eventstore_cluster_size\nOPTIONS='--db /data/db --insecure'")
+        node.call("systemctl", "daemon-reload")
+        for setting in ["AutoScavenge:Enabled", "NodePriority", "Insecure"]:
+            self.assert_refused(node, "overrides the configuration file", setting, "2")
+        self.change(node, "ClusterSize", "5")
+
+    def test_option_that_the_server_accepts_and_ignores(self) -> None:
+        node = Node.running()
+        node.config().write_text(CONFIG + "AllowUnknownOptions: true\n")
+        self.assert_refused(node, "does not know NoSuchOption", "NoSuchOption", "1")
+        self.assert_refused(node, "has no effect", "ChunkInitialReaderCount", "1")
+        node.config().write_text(CONFIG + "ChunkInitialReaderCount: 1\n")
+        self.change(node, "ClusterSize", "5")
+
+    def test_removal_of_an_absent_setting(self) -> None:
+        node = Node.running()
+        for setting in ["NoSuchOption", "No:Such"]:
+            self.assert_refused(node, f"does not set {setting}.*spelling", setting)
+        # Other nodes may have the setting, so this node must not end the update.
+        self.assertIn("did not set NodePriority, and was not changed", self.change(node, "NodePriority"))
+
+    def test_retry_succeeds_and_keeps_the_previous_file(self) -> None:
+        for value in ["false", ""]:
+            node = Node.running()
+            node.config().write_text(CONFIG + NESTED)
+            for _ in range(2):
+                self.change(node, "AutoScavenge:Enabled", value)
+            self.assertEqual(node.config().with_suffix(".conf.before").read_text(), CONFIG + NESTED)

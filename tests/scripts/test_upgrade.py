@@ -1,5 +1,6 @@
 """Tests of `upgrade-server.sh` and `upgrade-to-kurrentdb.sh`."""
 
+import json
 import unittest
 from contextlib import ExitStack
 
@@ -75,6 +76,51 @@ class Upgrade(unittest.TestCase):
         self.assert_upgrades(node, MOVE, "kurrentdb", "26.0.3")
         self.assertEqual(node.read("owners"), owners.replace("901", "902") + "/etc/kurrentdb/kurrentdb.conf 902 902\n")
 
+    def test_move_reassigns_paths_from_json_and_the_unit(self) -> None:
+        node = Node.running(EE)
+        node.config().write_text("ClusterSize: 3\n")
+        keys = {"MasterKey": {"File": {"KeyPath": "/keys"}}}
+        settings = json.dumps({"EventStore": {"Db": "/data/db", "index": "/index", "EncryptionAtRest": keys}})
+        write(node.root / "etc/eventstore/config/a.json", '{"EventStore": {"Index": "/unused"}}')
+        write(node.root / "etc/eventstore/config/b.json", settings.replace("/i", "\\/i"))
+        for unit in ["eventstore", "kurrentdb"]:
+            environment = f"[Service]\nEnvironment={unit.upper()}_LOG=/logs\n"
+            write(node.root / f"etc/systemd/system/{unit}.service.d/env.conf", environment)
+        node.call("systemctl", "daemon-reload")
+        files = ["index/map", "keys/1", "logs/log"]
+        for file in files:
+            write(node.root / file, "")
+        write(node.sandbox / "owners", node.read("owners") + "".join(f"/{file} 901 901\n" for file in files))
+        self.assert_upgrades(node, MOVE, "kurrentdb", "26.0.3")
+        self.assertEqual(node.config("kurrentdb").read_text(), "ClusterSize: 3\n")
+
+    def test_upgrade_does_not_change_the_value_of_a_setting(self) -> None:
+        for package, script, version, directory, settings, cause in [
+            # 24.10 starts to read JSON files.
+            (OSS, UPGRADE, "24.10.14", "etc", {"EventStore": {"Db": "/data/other"}}, "db from .*conf.*a.json"),
+            # 26.0 prefers the YAML file, has another installation directory, and needs no section.
+            (EE, MOVE, "26.0.3", "etc", {"EventStore": {"ClusterSize": 5}}, "clustersize from .*a.json.*conf"),
+            (EE, MOVE, "26.0.3", "usr/share", {"EventStore": {"GossipSeed": ["a:1"]}}, "gossipseed from .*default"),
+            (EE, MOVE, "26.0.3", "etc", {"Index": "/index"}, "index from its default.*a.json"),
+        ]:
+            with self.subTest(cause):
+                node = Node.running(package)
+                file = node.root / directory / "eventstore/config/a.json"
+                write(file, json.dumps(settings))
+                result = node.run(script, version=version)
+                self.assert_refused(node, result, "would change a setting")
+                self.assertRegex(result.last_line, cause)
+        # An equal value, and a new setting for the new version, are no obstacle.
+        write(file, json.dumps({"EventStore": {"ClusterSize": 3}, "KurrentDB": {"NodePriority": 1}}))
+        self.assert_upgrades(node, MOVE, "kurrentdb", "26.0.3")
+
+    def test_edits_in_the_installation_directory_are_not_lost(self) -> None:
+        node = Node.running(EE)
+        write(node.root / "usr/share/eventstore/metricsconfig.json", "{}")
+        self.assert_refused(node, node.run(UPGRADE, version="24.10.14"), "metricsconfig.json; copy it to")
+        write(node.root / "etc/eventstore/metricsconfig.json", "{}")
+        self.assert_upgrades(node, UPGRADE, "eventstoredb-ee", "24.10.14")
+
     def test_refusals_leave_the_server_running(self) -> None:
         for package, script, version, setting, cause in [
             (OSS, UPGRADE, "24.10.14; reboot", "", "expected a version"),
@@ -123,6 +169,9 @@ class Upgrade(unittest.TestCase):
         issue = "openssl req -x509 -newkey ed25519 -nodes -subj /CN=node -keyout key -out root/node.crt".split()
         issue += ["-addext", "keyUsage=digitalSignature,keyAgreement", "-addext"]
         node.call(*issue, "extendedKeyUsage=serverAuth")
+        self.assert_refused(node, node.run(UPGRADE, version="24.10.14"), "reissue it with: clientAuth")
+        node.config().write_text(CONFIG)
+        write(node.root / "etc/eventstore/config/tls.json", '{"EventStore": {"CertificateFile": "/node.crt"}}')
         self.assert_refused(node, node.run(UPGRADE, version="24.10.14"), "reissue it with: clientAuth")
         node.call(*issue, "extendedKeyUsage=serverAuth,clientAuth")
         self.assert_upgrades(node, UPGRADE, "eventstoredb-ee", "24.10.14")

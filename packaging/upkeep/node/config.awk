@@ -1,7 +1,7 @@
 # Reads or edits one setting of a server's YAML configuration, and keeps every other line as it is. A node has no YAML
 # library that preserves comments, so this handles block mappings, and refuses whatever it cannot edit safely.
 #
-# The environment gives ACTION (get, set or remove), SETTING (Key or Section:Key, in any case), VALUE and FILE.
+# The environment gives ACTION (has, get, set or remove), SETTING (Key or Section:Key, in any case), VALUE and FILE.
 
 function refuse(line, problem) {
     printf "nothing was changed: line %d of %s %s; edit the file by hand\n", line, ENVIRON["FILE"], problem \
@@ -164,6 +164,7 @@ END {
     newline = NR ? ending[1] : "\n"
     if (NR > 1) ending[NR] = ending[NR - 1]
     search(1, NR, ENVIRON["SETTING"], 0)
+    if (ENVIRON["ACTION"] == "has") { if (found) print "yes"; exit }
     if (ENVIRON["ACTION"] == "get") { get(); exit }
     printf "%s", byte_order_mark
     if (ENVIRON["ACTION"] == "set") set(ENVIRON["VALUE"])

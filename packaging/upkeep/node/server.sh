@@ -14,9 +14,6 @@ unit_user() {
     echo "${user:-root}"
 }
 
-# Prints the unit's directives, including those of its drop-ins.
-unit_directives() { systemctl cat "$unit" | grep -vE '^\s*[#;]'; }
-
 # Finds the installed server by its unit. An upgrade to KurrentDB leaves the old configuration file behind.
 find_server() {
     local name found=()
@@ -43,17 +40,12 @@ find_server() {
     remember unit config program
 }
 
-# edit_config FILE get|set|remove SETTING [VALUE]: prints the setting's value, or the changed file.
-edit_config() {
-    FILE=$1 ACTION=$2 SETTING=$3 VALUE=${4:-} awk "$config_editor" <"$1"
-}
-
-# what_if USER PROGRAM OPTION...: has a server validate its configuration, without opening the database. On a failure,
-# prints the server's reason. The server creates its log directory, so this must not run as root.
+# what_if USER PROGRAM OPTION...: has a server validate its configuration, without opening the database. Prints its
+# output, or on a failure only its reason. The server creates its log directory, so this must not run as root.
 what_if() {
     local output status=0
     output=$(cd / && runuser -u "$1" -- timeout 120 "${@:2}" --what-if 2>&1) || status=$?
-    ((status != 0)) || return 0
+    ((status != 0)) || { echo "$output" && return; }
     # The output also lists every option, so select the errors.
     grep -E 'not a known option|Invalid Configuration|Exception: |FTL\]' <<<"$output" |
         sed -E 's/^\[[^]]*\] *//; s/^(EventStore|KurrentDB)  +//' | awk 'NR <= 4 { printf "%s ", $0 }' | grep . ||

@@ -25,21 +25,56 @@ choose_package() {
     [[ $old_version == 24.10.* ]] || fail "$old_version is installed; upgrade it to 24.10 with upgrade-server.sh first"
 }
 
-check_unit_file() {
-    local edited
-    edited=$(dpkg --verify "$old_package" | awk '$1 ~ /^..5/ && $NF ~ /\.service$/ { print $NF }') || true
-    [ -z "$edited" ] || [ "$discard_unit_edits" = yes ] ||
-        fail "the upgrade would discard your edits of $edited; copy them to a drop-in (systemctl edit $unit),\
+# Refuses if the upgrade would replace a packaged file that the operator has edited.
+check_edited_files() {
+    local file copy
+    while read -r file; do
+        case $file in
+        *.service)
+            [ "$discard_unit_edits" = yes ] ||
+                fail "the upgrade would discard your edits of $file; copy them to a drop-in (systemctl edit $unit),\
  then set DISCARD_UNIT_EDITS=yes in the command's environment"
+            ;;
+        /usr/share/*/metricsconfig.json | /usr/share/*/logconfig.json | /usr/share/*/kestrelsettings.json)
+            # The server prefers a copy in its configuration directory, and KurrentDB also reads EventStoreDB's.
+            copy=${file##*/}
+            [[ -f $root/etc/$new_unit/$copy || -f $root/etc/eventstore/$copy ]] ||
+                fail "the upgrade would discard your edits of $file; copy it to /etc/$unit, where the server prefers it"
+            ;;
+        esac
+    done <<<"$(dpkg --verify "$old_package" | awk '$1 ~ /^..5/ { print $NF }')"
 }
+
+# Refuses if the new server would find another value for a setting in the same files. See settings.sh for the causes.
+check_settings_are_kept() {
+    local name old_source old_value
+    ((old_major != new_major)) || return 0
+    while read -r name; do
+        [ -n "$name" ] || continue
+        find_in_files "$old_major" "$old_json" "$name"
+        old_source=$found_in old_value=$found_value
+        # A new setting may have been prepared for the new server, but the data must stay where it is.
+        [[ -n $old_source || $name == db || $name == index ]] || continue
+        find_in_files "$new_major" "$new_json" "$name"
+        [ "${found_value,,}" = "${old_value,,}" ] ||
+            fail "the upgrade would change a setting: $old_version takes $name from ${old_source:-its default}, and\
+ $version from ${found_in:-its default}; set it only in ${config##*/}"
+    done <<<"$(printf '%s\n' "$old_json" "$new_json" | sed 's/\t.*//' | sort -u)"
+}
+
+# find_setting SETTING: sets `found_value` to what the new server will use, given a unit like the old one.
+find_setting() { find_in "$from_unit" "${1//:/}" || find_in_files "$new_major" "$new_json" "$1"; }
 
 # From 24.2 on, nodes reject each other's certificates unless they have these usages. --what-if does not check them.
 check_certificate() {
     is_older "$old_version" 24.2 && ! is_older "$version" 24.2 || return 0
     local insecure relaxed file usages missing=''
-    insecure=$(edit_config "$config" get Insecure)
-    relaxed=$(edit_config "$config" get DisableClientAuthEkuValidation)
-    file=$(edit_config "$config" get CertificateFile)
+    find_setting Insecure
+    insecure=$found_value
+    find_setting DisableClientAuthEkuValidation
+    relaxed=$found_value
+    find_setting CertificateFile
+    file=$found_value
     [ "${insecure,,}" != true ] || return 0
     if ! usages=$(openssl x509 -in "$root$file" -noout -ext keyUsage,extendedKeyUsage 2>/dev/null); then
         echo "warning: the key usages of the node's certificate were not checked, because it is not a readable PEM file"
@@ -56,7 +91,7 @@ check_certificate() {
 
 # Prepares the move to KurrentDB's unit, user and configuration file.
 prepare_migration() {
-    local file name path
+    local file name
     # systemd does not apply the old unit's overrides to the new unit. `migrate` copies those that fit both.
     for file in "$units/$old_unit.service" "$units/$old_unit.service.d"/*.conf; do
         [[ -f $file && ! -e $units/$new_unit${file#"$units/$old_unit"} ]] || continue
@@ -65,17 +100,17 @@ prepare_migration() {
         fi
     done
     # With its own default directory, KurrentDB would create an empty database.
-    database=$(edit_config "$config" get Db)
-    if [ -z "$database" ]; then
-        database=/var/lib/eventstore
-        edit_config "$config" set Db $database >"$job/new.conf"
-    fi
+    find_setting Db
+    database=${found_value:-/var/lib/eventstore}
     [[ $database == /* && -f $root$database/writer.chk ]] ||
-        fail "found no database in $database; set Db in $config to its absolute path"
-    paths=("$(realpath "$root/etc/eventstore")")
-    for name in Db Index Log CertificateFile CertificatePrivateKeyFile TrustedRootCertificatesPath; do
-        path=$(edit_config "$job/new.conf" get $name)
-        [[ $path != /?* || ! -e $root$path ]] || paths+=("$(realpath "$root$path")")
+        fail "found no database in $database; set Db in ${found_in:-$config} to its absolute path"
+    find_in_files "$new_major" "$new_json" Db
+    [ "$found_value" = "$database" ] || edit_config "$config" set Db "$database" >"$job/new.conf"
+    paths=("$(realpath "$root/etc/eventstore")" "$(realpath "$root$database")")
+    for name in Index Log LogConfig CertificateFile CertificatePrivateKeyFile TrustedRootCertificatesPath \
+        AuthenticationConfig AuthorizationConfig EncryptionAtRest:MasterKey:File:KeyPath; do
+        find_setting $name
+        [[ $found_value != /?* || ! -e $root$found_value ]] || paths+=("$(realpath "$root$found_value")")
     done
     [ "$user" != root ] || fail "the unit $unit runs as root, which this script does not support"
     old_owner=$(id -u "$user"):$(id -g "$user") old_groups=$(id -G "$user")
@@ -134,8 +169,13 @@ prepare() {
         return
     fi
 
-    check_unit_file
+    old_major=${old_version%%.*} new_major=${version%%.*}
+    old_json=$(json_settings "$old_major") new_json=$(json_settings "$new_major") from_unit=$(unit_settings)
+    check_edited_files
+    check_settings_are_kept
     check_certificate
+    program_link=$(readlink "$root/usr/bin/$program" || true)
+    remember program_link
     cp -p "$config" "$job/old.conf"
     cat "$config" >"$job/new.conf"
     [ "$new_unit" = "$old_unit" ] || prepare_migration
@@ -278,6 +318,8 @@ restore() {
         # The node needs a server even if dpkg is unusable. The next script repairs dpkg's records.
         stop_server
         dpkg-deb --fsys-tarfile "$job/old.deb" | tar -xp -C "$root/" --keep-directory-symlink --no-overwrite-dir
+        # Some packages do not contain this link, but create and delete it in their maintainer scripts.
+        [ -z "$program_link" ] || ln -sfn "$program_link" "$root/usr/bin/$program"
         program_identity >"$job/restored" || true
         result=suspended outcome="the files of $old_version were restored without dpkg; fix dpkg and retry"
     fi
