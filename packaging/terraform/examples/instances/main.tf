@@ -49,7 +49,7 @@ resource "aws_instance" "node" {
   lifecycle {
     # Terraform would apply these changes to all nodes at once: it stops the instances for a new type or new user data,
     # and replaces them for a new image. The values still apply to instances that are created later.
-    ignore_changes = [instance_type, ami, user_data]
+    ignore_changes = [instance_type, ami, user_data, user_data_base64]
 
     # A change to `subnet_id`, `private_ip` or `ebs_block_device` would replace all nodes at once.
     prevent_destroy = true
