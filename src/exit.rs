@@ -2,8 +2,8 @@
 
 use std::process::ExitCode;
 
-use crate::domain::ids::NodeName;
-use crate::update::state::{End, State};
+use crate::foreground::Ending;
+use crate::update::state::State;
 
 /// The exit code of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -66,17 +66,27 @@ impl Exit {
     ///
     /// A node that is not running takes precedence over the outcome, because it is the more urgent fact.
     pub fn of(state: &State) -> Option<Exit> {
-        let unless_down = |exit: Exit, down: &[NodeName]| if down.is_empty() { exit } else { Exit::NodeNotRunning };
-        match &state.end {
-            Some(End::Completed(e)) => Some(unless_down(Exit::Completed, &e.not_running)),
-            Some(End::Failed(e)) => Some(unless_down(Exit::Failed, &e.not_running)),
-            Some(End::Cancelled(e)) => Some(unless_down(Exit::Cancelled, &e.not_running)),
-            Some(End::Superseded(e)) => Some(unless_down(Exit::Cancelled, &e.not_running)),
-            Some(End::Rejected(_)) => Some(Exit::Refused),
+        match Ending::of(state) {
+            Some(result) => Some(Exit::of_ending(result)),
             None if state.needs_a_person() => Some(Exit::Waiting),
             // The stream is inconsistent, so the update stays open until an operator ends it.
             None if state.broken.is_some() => Some(Exit::Other),
             None => None,
+        }
+    }
+
+    pub(crate) fn of_ending(ending: Ending) -> Exit {
+        match ending {
+            Ending::Completed => Exit::Completed,
+            Ending::Rejected => Exit::Refused,
+            Ending::Failed => Exit::Failed,
+            Ending::Cancelled => Exit::Cancelled,
+            Ending::NodeNotRunning => Exit::NodeNotRunning,
+            Ending::NeedsOperator => Exit::Waiting,
+            Ending::TimedOut => Exit::TimedOut,
+            Ending::Interrupted => Exit::Interrupted,
+            Ending::StoreLost | Ending::MembersUnknown => Exit::Unreachable,
+            Ending::Unreadable | Ending::WorkerFailed => Exit::Other,
         }
     }
 }
@@ -90,8 +100,9 @@ impl From<Exit> for ExitCode {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::domain::ids::NodeName;
     use crate::update::event::*;
-    use crate::update::state::{AwaitedApproval, ForeignChange};
+    use crate::update::state::{AwaitedApproval, End, ForeignChange};
 
     fn ended(end: End) -> State {
         State { end: Some(end), ..State::default() }

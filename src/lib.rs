@@ -55,7 +55,7 @@
 //! The rules ([`domain`], [`update`], [`lease`]) are pure functions. All I/O goes through the traits in [`ports`].
 //! `ARCHITECTURE.md` describes each module, and `tests/world/architecture.rs` checks their dependencies.
 
-use esdb_rollout_core::aggregate;
+use esdb_rollout_core::{aggregate, foreground};
 pub use esdb_rollout_core::{codec, domain, lease, ports, update};
 #[cfg(feature = "ec2")]
 pub use esdb_rollout_ec2 as ec2;

@@ -10,7 +10,7 @@ use crate::ports::{Clock, EventLog, ReadError};
 use crate::update::event::Number;
 use crate::update::state::State;
 use crate::views::why::{Why, awaiting_predecessor, why_in};
-use crate::worker::{Queue, read_all};
+use crate::worker::{Queue, read_all, read_recent_admissions};
 
 /// Reads a cluster's admission stream, which lists its past updates and the active one.
 pub async fn admissions(log: &dyn EventLog, cluster: &ClusterName) -> Result<Admissions, Failure> {
@@ -26,24 +26,8 @@ pub(crate) async fn recent_admissions(
     cluster: &ClusterName,
     updates: usize,
 ) -> Result<Admissions, Failure> {
-    let read = read_recent_admissions(log, cluster, updates).await;
+    let read = read_recent_admissions(log, cluster, updates).await.map(|events| Admissions::fold(&events));
     read.map_err(|e| Failure::from(e).during(format!("reading the updates of {cluster}")))
-}
-
-pub(crate) async fn read_recent_admissions(
-    log: &dyn EventLog,
-    cluster: &ClusterName,
-    updates: usize,
-) -> Result<Admissions, ReadError> {
-    let stream = cluster.admission_stream();
-    let Some(last) = log.read_last(&stream).await? else { return Ok(Admissions::default()) };
-    // An update has an admission and a release. With other events in between, the whole stream is read.
-    let from = Revision(last.revision.0.saturating_sub((updates as u64).saturating_mul(2)));
-    let recent = Admissions::fold(&read_all(log, &stream, from).await?);
-    if from == Revision(0) || recent.ever.len() >= updates.max(1) {
-        return Ok(recent);
-    }
-    Ok(Admissions::fold(&read_all(log, &stream, Revision(0)).await?))
 }
 
 /// Reads a cluster's admissions while the event store has no leader, from the node with the longest copy.

@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 use crate::app::failure::Failure;
 use crate::app::names::fresh_id;
 use crate::app::tracked::Tracked;
-use crate::codec::encode_command;
+use crate::codec::{command_metadata, encode_command};
 use crate::domain::ids::{Revision, StreamName, UpdateId};
 use crate::ports::{AppendError, Clock, EventLog, Expected, NewEvent};
 use crate::update::event::Event;
@@ -63,15 +63,6 @@ pub(crate) async fn append_event(
             }
         }
     }
-}
-
-/// Builds the metadata of an operator's event. Unlike a worker's event, an operator's event has no incarnation.
-pub(super) fn command_metadata(update: UpdateId, at: jiff::Timestamp) -> Value {
-    let mut map = Map::new();
-    map.insert("$correlationId".into(), json!(update.0));
-    map.insert("toolVersion".into(), json!(env!("CARGO_PKG_VERSION")));
-    map.insert("at".into(), json!(jiff::Timestamp::from_millisecond(at.as_millisecond()).unwrap_or(at)));
-    Value::Object(map)
 }
 
 pub(crate) fn encode(command: &Event, update: UpdateId, clock: &dyn Clock) -> Result<NewEvent, Failure> {

@@ -6,12 +6,12 @@ use serde_json::{Value, json};
 use uuid::Uuid;
 
 use crate::aggregate::Spec;
-use crate::app::append::{append_request, command_metadata};
+use crate::app::append::append_request;
 use crate::app::failure::Failure;
 use crate::app::names::fresh_id;
 use crate::app::request::Submission;
 use crate::app::tracked::Tracked;
-use crate::codec::{encode_command, event_data};
+use crate::codec::{command_metadata, encode_command, event_data};
 use crate::domain::ids::UpdateId;
 use crate::ports::{Clock, EventLog, NewEvent, ReadError};
 use crate::update::event::{Event, Reason};

@@ -3,39 +3,19 @@
 use futures::StreamExt;
 
 use crate::aggregate::Spec;
-use crate::app::admissions::{admissions, admissions_without_leader};
+use crate::app::admissions::{admissions_without_leader, recent_admissions};
 use crate::app::failure::Failure;
 use crate::app::tracked::{Tracked, read_many};
 use crate::app::waiting_requests::recent_updates;
 use crate::domain::ids::{ClusterName, NodeName, UpdateId};
 use crate::exit::Exit;
 use crate::ports::{Clock, EventLog};
-use crate::update::event::{Event, UpdateRequested};
+use crate::update::event::UpdateRequested;
 use crate::views::quoted;
-use crate::views::why::PAUSED_BY_APPLY;
 use crate::worker::{heir, read_without_leader};
 
-/// Returns who requested the pause, if the update is paused or will be once its pending commands are processed.
-fn pause_requester(tracked: &Tracked) -> Option<Option<&str>> {
-    let state = tracked.state();
-    let pending = state.unanswered.iter().filter_map(|unanswered| unanswered.command.as_deref().ok());
-    pending.fold(state.paused.as_ref().map(|paused| paused.by.as_deref()), |paused, command| match command {
-        Event::PauseRequested(pause) => paused.or(Some(pause.by.as_deref())),
-        Event::ResumeRequested(_) => None,
-        _ => paused,
-    })
-}
-
-/// Whether the update is paused, or will be once a worker has processed its pending commands.
-pub(crate) fn is_paused(tracked: &Tracked) -> bool {
-    pause_requester(tracked).is_some()
-}
-
-/// Whether `apply` paused the update and may resume it. After an external change, `apply` must not resume the update,
-/// because doing so would accept that change on the operator's behalf.
-pub(crate) fn is_paused_by_apply(tracked: &Tracked) -> bool {
-    pause_requester(tracked) == Some(Some(PAUSED_BY_APPLY)) && tracked.state().foreign.is_none()
-}
+/// How many updates are searched for the latest plan.
+const RECENT_UPDATES: usize = 4;
 
 /// Reads an update. If the event store has no leader, the update is read from the nodes that still respond. This is
 /// needed because the update may itself have stopped the node that the event store is missing.
@@ -59,7 +39,7 @@ pub(crate) async fn unfinished_update(
     clock: &dyn Clock,
     cluster: &ClusterName,
 ) -> Result<Option<Tracked>, Failure> {
-    let admitted = match admissions(log, cluster).await {
+    let admitted = match recent_admissions(log, cluster, 1).await {
         Err(failure) if failure.exit() == Exit::Unreachable => {
             let active = admissions_without_leader(log, cluster).await.active.ok_or(failure)?;
             let tracked = read_even_without_leader(log, clock, active).await?;
@@ -73,7 +53,28 @@ pub(crate) async fn unfinished_update(
     Ok(Some(tracked).filter(|tracked| tracked.state().end.is_none()))
 }
 
+/// Returns the cluster's latest update that has a plan, which has the names and instances of the nodes. An update that
+/// is `known` is not read again.
+pub(crate) async fn latest_planned_update(
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+    cluster: &ClusterName,
+    known: Option<&Tracked>,
+) -> Result<Option<Tracked>, Failure> {
+    for update in recent_admissions(log, cluster, RECENT_UPDATES).await?.ever.into_iter().rev() {
+        let tracked = match known.filter(|known| known.update == update) {
+            Some(known) => known.clone(),
+            None => Tracked::read_if_any(log, clock, update).await?,
+        };
+        if tracked.state().plan.is_some() {
+            return Ok(Some(tracked));
+        }
+    }
+    Ok(None)
+}
+
 /// Returns the update that `tracked` is waiting to supersede, unless that update has ended.
+#[cfg(all(feature = "esdb", feature = "ec2"))]
 pub(crate) async fn superseded_update(
     log: &dyn EventLog,
     clock: &dyn Clock,

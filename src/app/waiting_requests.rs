@@ -14,7 +14,7 @@ use crate::app::failure::Failure;
 use crate::app::tracked::{Tracked, read_many, skip_unreadable};
 use crate::codec::WorkerHeartbeat;
 use crate::domain::ids::{ClusterName, Revision, UPDATE_PREFIX, UpdateId, WORKER_PREFIX, WorkerName};
-use crate::lease::HEARTBEAT_EVERY;
+use crate::foreground::LISTEN_FOR;
 use crate::ports::{Clock, EventLog, Feed, ReadError, StartFrom};
 use crate::update::event::Reason;
 use crate::update::state::State;
@@ -40,9 +40,6 @@ const RECENT_EVENTS: usize = 10_000;
 /// The search for rejected requests goes as far back as a list of updates with this many events each. A resize of four
 /// nodes has about 70.
 const EVENTS_PER_UPDATE: usize = 100;
-
-/// Time to wait for a heartbeat: two intervals, plus the time that an append can take.
-const HEARTBEAT_TIMEOUT: Duration = HEARTBEAT_EVERY.saturating_mul(2).saturating_add(Duration::from_secs(2));
 
 /// Returns the updates that have events near the end of `$all`, newest first. The list is empty if the user cannot read
 /// `$all`.
@@ -127,8 +124,8 @@ const OR_APPLY: &str = "or use `esdb-rollout apply`, and set `standing_worker = 
 
 /// The result of listening for heartbeats.
 enum Workers {
-    /// This worker accepts requests for the cluster.
-    Serving(WorkerName),
+    /// A worker accepts requests for the cluster.
+    Serving,
     /// No worker accepts requests for the cluster. These are the workers that serve other clusters.
     Others(BTreeSet<WorkerName>),
 }
@@ -137,7 +134,7 @@ enum Workers {
 async fn listen_for_workers(log: &dyn EventLog, clock: &dyn Clock, cluster: &ClusterName) -> Result<Workers, String> {
     let end = log.end_of_log().await.map_err(|error| error.to_string())?;
     let mut feed = log.subscribe(end.map_or(StartFrom::Beginning, StartFrom::After), &[WORKER_PREFIX]).await;
-    let until = clock.now().after(HEARTBEAT_TIMEOUT);
+    let until = clock.now().after(LISTEN_FOR);
     let mut others = BTreeSet::new();
     let mut interrupted = None;
     loop {
@@ -145,7 +142,7 @@ async fn listen_for_workers(log: &dyn EventLog, clock: &dyn Clock, cluster: &Clu
             Ok(Some(Feed::Event(event))) => {
                 let Ok(heartbeat) = serde_json::from_value::<WorkerHeartbeat>(event.data) else { continue };
                 if heartbeat.clusters.contains(cluster) {
-                    return Ok(Workers::Serving(heartbeat.worker));
+                    return Ok(Workers::Serving);
                 }
                 // Omit workers that `apply` started, which serve no cluster.
                 others.extend(Some(heartbeat.worker).filter(|_| !heartbeat.clusters.is_empty()));
@@ -158,36 +155,6 @@ async fn listen_for_workers(log: &dyn EventLog, clock: &dyn Clock, cluster: &Clu
     }
 }
 
-/// Returns a running worker that accepts requests for `cluster`. If heartbeats cannot be read, returns `None`, because
-/// running a second worker is safe and relying on a missing one is not.
-pub(crate) async fn standing_worker(
-    log: &dyn EventLog,
-    clock: &dyn Clock,
-    cluster: &ClusterName,
-) -> Option<WorkerName> {
-    match listen_for_workers(log, clock, cluster).await {
-        Ok(Workers::Serving(worker)) => Some(worker),
-        Ok(Workers::Others(_)) => None,
-        Err(why) => {
-            tracing::debug!(why, "cannot check whether a worker is running");
-            None
-        }
-    }
-}
-
-/// Whether a running worker accepts requests for `cluster`. Returns `None` if heartbeats cannot be read.
-pub(crate) async fn is_served(log: &dyn EventLog, clock: &dyn Clock, cluster: &ClusterName) -> Option<bool> {
-    listen_for_workers(log, clock, cluster).await.ok().map(|workers| matches!(workers, Workers::Serving(_)))
-}
-
-/// Whether the update's lease holder is a standing worker. The holder's last heartbeat decides this, however old that
-/// heartbeat is.
-pub(crate) async fn holder_is_standing_worker(log: &dyn EventLog, state: &State) -> bool {
-    let Some(holder) = &state.holder else { return false };
-    let Ok(Some(last)) = log.read_last(&holder.worker.stream()).await else { return false };
-    serde_json::from_value::<WorkerHeartbeat>(last.data).is_ok_and(|heartbeat| !heartbeat.clusters.is_empty())
-}
-
 /// Returns the reason why no worker would pick up a request for `cluster` now.
 ///
 /// Returns `None` if a worker that serves the cluster sends a heartbeat, or if heartbeats cannot be read.
@@ -198,7 +165,7 @@ pub(crate) async fn missing_worker(
     warn: Warn,
 ) -> Option<Reason> {
     let others = match listen_for_workers(log, clock, cluster).await {
-        Ok(Workers::Serving(_)) => return None,
+        Ok(Workers::Serving) => return None,
         Ok(Workers::Others(others)) => others,
         Err(why) => {
             warn(&format!("cannot check whether a worker is running: {why}; verify that one is"));
@@ -214,7 +181,7 @@ pub(crate) async fn missing_worker(
         return reason("storeNotInitialised", "the event store is not initialized".into(), remedy);
     }
     if others.is_empty() {
-        let found = format!("no worker heartbeat in {} s", HEARTBEAT_TIMEOUT.as_secs());
+        let found = format!("no worker heartbeat in {} s", LISTEN_FOR.as_secs());
         return reason("noWorker", found, format!("start a worker: `esdb-rollout worker`; {OR_APPLY}"));
     }
     let others: Vec<&str> = others.iter().map(WorkerName::as_str).collect();

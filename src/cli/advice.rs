@@ -50,9 +50,13 @@ impl Denial<'_> {
         if self.includes_new_streams() { grant_command(self.user, config) } else { init_command(self.user, config) }
     }
 
-    /// The summary, followed by the command.
+    pub fn remedy(&self, config: &Config) -> String {
+        format!("an admin must run once: {}", self.command(config))
+    }
+
+    /// The summary, followed by the remedy.
     pub fn explain(&self, config: &Config) -> String {
-        format!("{}; an admin must run once: {}", self.summary(), self.command(config))
+        format!("{}; {}", self.summary(), self.remedy(config))
     }
 }
 

@@ -13,10 +13,9 @@ use crate::app::follow_up::{FollowUp, irreversibility_notice, rollback_request_i
 use crate::app::start::submit;
 use crate::app::steer::{SteeringAction, SteeringCommand, SteeringError, action_for, retryable_revision};
 use crate::app::tracked::Tracked;
-use crate::app::waiting_requests::holder_is_standing_worker;
 pub use crate::cli::compat::entry_points::rollback;
 use crate::cli::failure::ignore_broken_pipe;
-use crate::cli::heard::silence;
+use crate::cli::heard::of_worker;
 use crate::cli::start::{report_response, without_a_worker};
 use crate::cli::{note, print, update_id};
 use crate::config::Config;
@@ -188,13 +187,16 @@ async fn send_cancel(update: UpdateId, command: Event, log: &dyn EventLog, clock
 /// Says how to run the update if no worker may be there to act on a stored command.
 async fn note_missing_worker(tracked: &Tracked, log: &dyn EventLog, clock: &dyn Clock) {
     let (update, state) = (tracked.update, tracked.state());
+    let heard = of_worker(log, clock, state).await;
     let mut progress = tracked.progress(clock);
-    progress.worker_silent_seconds = silence(log, clock, state).await;
-    if let Some(silence) = progress.silence() {
-        note(&silence);
-        note(&without_a_worker(update));
-    } else if state.end.is_none() && !holder_is_standing_worker(log, state).await {
-        note(&format!("Nothing happens unless a worker or `apply` is running. {}", without_a_worker(update)));
+    progress.worker_silent_seconds = heard.silent;
+    match progress.silence() {
+        Some(_) if heard.has_exited() => note(&format!("Its `apply` has exited. {}", without_a_worker(update))),
+        Some(silence) => note(&format!("{silence}\n{}", without_a_worker(update))),
+        None if state.end.is_none() && (state.holder.is_none() || heard.is_foreground()) => {
+            note(&format!("Nothing happens unless a worker or `apply` is running. {}", without_a_worker(update)));
+        }
+        None => {}
     }
 }
 

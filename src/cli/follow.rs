@@ -1,41 +1,35 @@
 //! Follows an update until it ends or needs attention. `watch`, `start --wait` and `apply` share this display.
 
-use std::collections::BTreeMap;
-use std::io::IsTerminal;
+use std::sync::OnceLock;
 use std::time::Duration;
 
-use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::watch;
 
 use crate::app::admissions::{SupersedeStatus, supersede_status};
 use crate::app::tracked::Tracked;
 pub use crate::cli::compat::entry_points::show;
+use crate::cli::display::UpdateDisplay;
 use crate::cli::failure::{Failure, ignore_broken_pipe};
 use crate::cli::heard::Pulse;
 use crate::cli::{Output, note, print};
-use crate::domain::ids::{Incarnation, NodeName, UpdateId};
+use crate::domain::availability::ClusterPoll;
+use crate::domain::ids::{Incarnation, UpdateId};
 use crate::domain::time::Moment;
 use crate::exit::Exit;
+use crate::foreground::{Ending, Goal};
 use crate::lease::HEARTBEAT_EVERY;
 use crate::ports::{Clock, EventLog, ReadError};
-use crate::update::event::NodeResult;
 use crate::update::state::Holder;
-use crate::views::notice::Severity;
 use crate::views::plain;
 use crate::views::timeline::Line;
-use crate::views::trouble::{Account, Heard, STORE_AWAY, Trouble};
+use crate::views::trouble::{Account, Heard, STORE_AWAY};
 use crate::views::why::{NO_WORKER, Why};
 use crate::worker::read_without_leader;
-
-/// The interval between reads of the update's stream. It is short enough that users notice no delay.
-pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(500);
+use crate::worker::session::{Heartbeats, Options, Session, View};
 
 /// How long to wait for a worker to pick up the update before printing a warning.
 const NO_WORKER_WARNING_DELAY: Duration = Duration::from_secs(10);
-
-/// How long to keep following while the event store is unavailable. The store may be the cluster that is being updated,
-/// so it can briefly have no leader, but no election takes this long.
-const STORE_OUTAGE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The options of [`follow`].
 #[derive(Clone, Copy, Debug)]
@@ -56,149 +50,155 @@ pub struct Follow {
 pub async fn follow(log: &dyn EventLog, clock: &dyn Clock, how: Follow) -> Result<Exit, Failure> {
     let mut interrupt = signal(SignalKind::interrupt())
         .map_err(|e| Failure::other(anyhow::Error::new(e).context("cannot listen for signals")))?;
-    let mut follower = Follower::new(how, Tracked::read(log, clock, how.update).await?);
-    let exit = follower.follow_until(log, clock, how, async { _ = interrupt.recv().await }).await?;
-    follower.conclude(log, clock, exit).await?;
-    Ok(exit)
+    let tracked = Tracked::read(log, clock, how.update).await?;
+    let (heartbeats, interrupted) = (Heartbeats::new(None, clock.now()), OnceLock::new());
+    let mut session = Session::new((how.update, tracked.history.clone()), (log, clock), &heartbeats, None);
+    let (mut follower, view) = (Follower::new(how, tracked), session.view());
+    let deadline = how.timeout.map(|limit| clock.now().after(limit));
+    let listen = async {
+        interrupt.recv().await;
+        interrupted.get_or_init(|| "Ctrl-C");
+        std::future::pending().await
+    };
+    let ending = tokio::select! {
+        biased;
+        never = listen => never,
+        ending = session.run(Options { goal: Goal::Watch, stays: how.stay, deadline }, || interrupted.get().copied()) => ending,
+        never = heartbeats.monitor(log, clock) => match never {},
+        failure = follower.show_changes(view.clone(), log, clock) => return Err(failure),
+    };
+    let view = view.borrow().clone();
+    follower.show_events(&view)?;
+    if ending == Ending::StoreLost {
+        return Err(store_lost(&view, clock));
+    }
+    follower.finish(None, log, clock).await?;
+    let continues = format!("the update continues; to watch it again: esdb-rollout watch {}", how.update);
+    match ending {
+        Ending::Interrupted => note(&continues),
+        Ending::TimedOut => note(&format!("--timeout expired, and {continues}")),
+        Ending::Unreadable => note(UNREADABLE),
+        _ => {}
+    }
+    Ok(Exit::of_ending(ending))
 }
 
-/// Reads an update as it progresses, and displays it.
+/// The explanation of [`Ending::Unreadable`].
+pub(super) const UNREADABLE: &str =
+    "cannot read the rest of the update's history; if a newer version of esdb-rollout wrote it, use that version";
+
+/// The error for [`Ending::StoreLost`].
+pub(super) fn store_lost(view: &View, clock: &dyn Clock) -> Failure {
+    match view.outage.clone() {
+        Some((since, error @ ReadError::Unavailable { .. })) => Failure::from(error)
+            .during(format!("the event store has been unavailable for {} s", clock.now().since(since).as_secs())),
+        Some((_, error)) => Failure::from(error),
+        None => Failure::unreachable("the event store was unavailable for too long"),
+    }
+}
+
+/// Displays what a session reads.
 pub(super) struct Follower {
     pub tracked: Tracked,
+    pub display: UpdateDisplay,
     output: Output,
-    display: UpdateDisplay,
     /// The number of events that have been displayed.
     shown: usize,
-    outage: StoreOutage,
+    /// Whether an outage of the event store has been reported, and its end has not.
+    has_outage: bool,
     supersede: SupersedeWait,
     monitor: HolderMonitor,
-    /// Whether this process is ready to take over the lease. An unresponsive lease holder then needs no operator.
-    pub is_standby: bool,
+    /// Whether this process is ready to run the update. A missing worker then needs no operator.
+    is_standby: bool,
 }
 
 impl Follower {
     pub fn new(how: Follow, tracked: Tracked) -> Self {
-        let (outage, supersede, monitor) = Default::default();
-        let (output, display) = (how.output, UpdateDisplay::new(how));
-        Self { tracked, output, display, shown: 0, outage, supersede, monitor, is_standby: false }
+        let (supersede, monitor) = Default::default();
+        let (output, display) = (how.output, UpdateDisplay::new(how.output, how.events_are_data));
+        Self { tracked, display, output, shown: 0, has_outage: false, supersede, monitor, is_standby: false }
     }
 
-    /// Displays the update until it ends or needs attention, the timeout expires, or `interrupted` completes. Returns
-    /// the exit code.
-    pub async fn follow_until(
+    /// A follower for `apply`, which shows only the events that come after `tracked`.
+    pub fn standby(how: Follow, tracked: Tracked) -> Self {
+        let mut follower = Self::new(how, tracked);
+        (follower.shown, follower.is_standby) = (follower.tracked.history.recorded().len(), true);
+        follower
+    }
+
+    /// Displays each change of `view`. Returns only if stdout fails.
+    pub async fn show_changes(
         &mut self,
+        mut view: watch::Receiver<View>,
         log: &dyn EventLog,
         clock: &dyn Clock,
-        how: Follow,
-        interrupted: impl Future<Output = ()>,
-    ) -> Result<Exit, Failure> {
-        let (started, mut interrupted) = (clock.now(), std::pin::pin!(interrupted));
-        let mut no_worker = NoWorkerWarning { since: started, reported: false };
-        loop {
-            self.show(log, clock).await?;
-            let Follower { tracked, supersede, display, .. } = &*self;
-            match Exit::of(tracked.state()) {
-                Some(Exit::Waiting) if how.stay => {}
-                Some(exit) => return Ok(exit),
-                None => {}
+    ) -> Failure {
+        let mut no_worker = NoWorkerWarning { since: clock.now(), reported: self.is_standby };
+        view.mark_unchanged();
+        while view.changed().await.is_ok() {
+            let latest = view.borrow_and_update().clone();
+            if let Err(failure) = self.show_events(&latest) {
+                return failure;
             }
-            let elapsed = clock.now().since(started);
-            if how.timeout.is_some_and(|limit| elapsed >= limit) {
-                return Ok(Exit::TimedOut);
-            }
+            self.show_state(&latest, log, clock).await;
+            let Self { tracked, supersede, display, .. } = &*self;
             let has_worker = tracked.state().holder.is_some() || supersede.waits() || supersede.is_unknown;
-            if no_worker.should_report(has_worker, clock.now()) {
+            if no_worker.should_report(has_worker || latest.outage.is_some(), clock.now()) {
                 display.note(&format!(
                     "no worker has picked up the update after {} s; check that a worker is configured for this event \
                      store and cluster, or start one: esdb-rollout worker",
                     NO_WORKER_WARNING_DELAY.as_secs()
                 ));
             }
-            let left = how.timeout.map_or(POLL_INTERVAL, |limit| POLL_INTERVAL.min(limit.saturating_sub(elapsed)));
-            tokio::select! {
-                () = tokio::time::sleep(left.max(Duration::from_millis(1))) => {}
-                () = &mut interrupted => return Ok(Exit::Interrupted),
-            }
-            self.refresh(log, clock).await?;
         }
+        std::future::pending().await
     }
 
-    /// Prints the final status after [`Self::follow_until`], and explains an `exit` that is not the update's result.
-    pub async fn conclude(&mut self, log: &dyn EventLog, clock: &dyn Clock, exit: Exit) -> Result<(), Failure> {
-        self.finish(log, clock).await?;
-        let continues = format!("the update continues; to watch it again: esdb-rollout watch {}", self.tracked.update);
-        match exit {
-            Exit::Interrupted => note(&continues),
-            Exit::TimedOut => note(&format!("--timeout expired, and {continues}")),
-            Exit::Other => note(
-                "cannot read the rest of the update's history; if a newer version of esdb-rollout wrote it, use that \
-                 version",
-            ),
-            _ => {}
+    /// Displays the new events.
+    pub fn show_events(&mut self, view: &View) -> Result<(), Failure> {
+        if view.history.next_revision() != self.tracked.history.next_revision() {
+            self.tracked.history.clone_from(&view.history);
         }
-        Ok(())
-    }
-
-    /// Displays the new events and the current status.
-    pub async fn show(&mut self, log: &dyn EventLog, clock: &dyn Clock) -> Result<(), Failure> {
         let history = &self.tracked.history;
         for recorded in history.recorded().iter().skip(self.shown) {
             self.display.event(&Line::in_history(recorded, history))?;
         }
         self.shown = history.recorded().len();
+        Ok(())
+    }
+
+    async fn show_state(&mut self, view: &View, log: &dyn EventLog, clock: &dyn Clock) {
+        match (std::mem::replace(&mut self.has_outage, view.outage.is_some()), &view.outage) {
+            (false, Some((_, error))) => self.display.note(&format!("{error}; retrying")),
+            (true, None) => self.display.note("the event store is available again"),
+            _ => {}
+        }
+        if let Some((since, _)) = view.outage {
+            // Without a leader, the nodes that still respond can report which nodes are down.
+            let read = read_without_leader(log, clock, self.tracked.update, clock.now().since(since)).await;
+            return read.iter().for_each(|(_, observed)| self.show_status(observed, clock));
+        }
         let mut observed = self.observe(log, clock).await;
         if self.is_standby {
             observed.silent = None;
-            self.monitor.reported.take_if(|(code, _)| *code == NO_WORKER);
         }
         if let Some(why) = observed.held_back.as_ref().filter(|_| self.supersede.should_report()) {
             self.display.note(&plain(&why.line()));
         }
         self.show_status(&observed, clock);
-        Ok(())
     }
 
-    /// Reads the new events.
-    ///
-    /// # Errors
-    /// Fails if the event store refuses the read, or has been unavailable for longer than an election takes.
-    pub async fn refresh(&mut self, log: &dyn EventLog, clock: &dyn Clock) -> Result<(), Failure> {
-        let read_at = clock.now();
-        let Err(error) = self.tracked.catch_up(log, clock).await else {
-            if self.outage.end() {
-                self.display.note("the event store is available again");
-            }
-            return Ok(());
-        };
-        self.outage.record(error, read_at, clock.now(), &self.display)?;
-        // Without a leader, the nodes that still respond can report which nodes are down.
-        let read = read_without_leader(log, clock, self.tracked.update, self.outage.duration(clock.now())).await;
-        if let Some((.., observed)) = read {
-            self.show_status(&observed, clock);
-        }
-        Ok(())
-    }
-
-    /// How long the update has been unreadable, or `None` if the last read succeeded.
-    pub fn outage(&self, now: Moment) -> Option<Duration> {
-        self.outage.since.map(|since| now.since(since))
-    }
-
-    /// Prints a message without disturbing the live display.
-    pub fn note(&self, text: &str) {
-        self.display.note(text);
-    }
-
-    /// Removes the live display from the terminal.
-    pub fn close_display(&self) {
-        self.display.finish();
-    }
-
-    /// Removes the live display, and prints the final status.
-    pub async fn finish(&mut self, log: &dyn EventLog, clock: &dyn Clock) -> Result<(), Failure> {
-        self.close_display();
-        let observed = self.observe(log, clock).await;
-        ignore_broken_pipe(show_account(&self.tracked.account(&observed, clock), self.output))
+    /// Removes the live display, and prints the final status. It starts with the cluster if there is a `poll`.
+    pub async fn finish(
+        &mut self,
+        poll: Option<&ClusterPoll>,
+        log: &dyn EventLog,
+        clock: &dyn Clock,
+    ) -> Result<(), Failure> {
+        self.display.close();
+        // The exit does not wait for an event store that is unavailable.
+        let observed = if self.has_outage { Heard::default() } else { self.observe(log, clock).await };
+        ignore_broken_pipe(show_account(&self.tracked.account_with(&observed, poll, clock), self.output))
     }
 
     /// Collects what the update's own stream does not show.
@@ -214,7 +214,13 @@ impl Follower {
         if let Some(message) = self.monitor.status_change(&account, self.tracked.state().holder.as_ref()) {
             self.display.note(&message);
         }
-        self.display.account(&account, clock.wall());
+        self.display.account(account, clock.wall());
+    }
+}
+
+impl Drop for Follower {
+    fn drop(&mut self) {
+        self.display.close();
     }
 }
 
@@ -327,130 +333,6 @@ impl SupersedeWait {
     fn should_report(&mut self) -> bool {
         let predecessor = self.seen.as_ref().filter(|_| self.waits()).and_then(|status| status.predecessor.clone());
         predecessor.is_some() && std::mem::replace(&mut self.reported, predecessor) != self.reported
-    }
-}
-
-/// Tracks how long this process has been unable to reach the event store.
-#[derive(Default)]
-struct StoreOutage {
-    since: Option<Moment>,
-}
-
-impl StoreOutage {
-    fn end(&mut self) -> bool {
-        self.since.take().is_some()
-    }
-
-    fn duration(&self, now: Moment) -> Duration {
-        self.since.map_or(Duration::ZERO, |since| now.since(since))
-    }
-
-    fn record(
-        &mut self,
-        error: ReadError,
-        read_at: Moment,
-        now: Moment,
-        display: &UpdateDisplay,
-    ) -> Result<(), Failure> {
-        if let ReadError::Denied { .. } | ReadError::Refused { .. } = error {
-            self.since.get_or_insert(read_at);
-            return Err(Failure::from(error));
-        }
-        match self.since {
-            None => {
-                self.since = Some(read_at);
-                display.note(&format!("{error}; retrying"));
-                Ok(())
-            }
-            Some(since) if now.since(since) < STORE_OUTAGE_TIMEOUT => Ok(()),
-            Some(since) => {
-                let what = format!("the event store has been unavailable for {} s", now.since(since).as_secs());
-                Err(Failure::from(error).during(what))
-            }
-        }
-    }
-}
-
-/// Displays progress while the update runs.
-enum UpdateDisplay {
-    /// A live terminal display: a headline, the reason for waiting, and one line per node.
-    Live { area: MultiProgress, headline: ProgressBar, waiting: ProgressBar, nodes: BTreeMap<NodeName, ProgressBar> },
-    /// One line per event.
-    Lines { data: bool },
-}
-
-fn bar(template: &str) -> ProgressBar {
-    let style = ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_spinner());
-    ProgressBar::new_spinner().with_style(style)
-}
-
-impl UpdateDisplay {
-    fn new(how: Follow) -> Self {
-        let is_terminal = std::io::stderr().is_terminal() && std::io::stdout().is_terminal();
-        if is_terminal && how.output == Output::Table {
-            let area = MultiProgress::new();
-            let headline = area.add(bar("{spinner} {wide_msg}"));
-            headline.enable_steady_tick(Duration::from_millis(120));
-            // `msg` instead of `wide_msg`, because a remedy may span several lines and must not be truncated.
-            let waiting = area.add(bar("  {msg}"));
-            Self::Live { area, headline, waiting, nodes: BTreeMap::new() }
-        } else {
-            Self::Lines { data: how.events_are_data && how.output == Output::Table }
-        }
-    }
-
-    fn event(&self, line: &Line) -> Result<(), Failure> {
-        match self {
-            Self::Live { .. } => Ok(()),
-            Self::Lines { data: true } => print(&line.to_string()),
-            Self::Lines { data: false } => {
-                note(&line.to_string());
-                Ok(())
-            }
-        }
-    }
-
-    fn account(&mut self, Account { progress, trouble, status, .. }: &Account, now: jiff::Timestamp) {
-        let Self::Live { area, headline, waiting, nodes } = self else { return };
-        headline.set_message(progress.headline());
-        let waits = trouble.as_ref().map(Trouble::line).or_else(|| progress.waiting.as_ref().map(Why::line));
-        let failure = progress.task_failure.iter().map(|failure| failure.message.clone());
-        let shown = trouble.as_ref().map(|trouble| &trouble.key);
-        let warnings =
-            status.notices.iter().filter(|notice| notice.severity != Severity::Info && Some(&notice.key) != shown);
-        let warnings = warnings.map(|notice| notice.advice(now));
-        let lines: Vec<String> = failure.chain(waits).chain(warnings).map(|line| plain(&line)).collect();
-        waiting.set_message(lines.join("\n  "));
-        waiting.tick();
-        for node in &progress.nodes {
-            let line = nodes.entry(node.name.clone()).or_insert_with(|| area.add(bar("  {prefix} {wide_msg}")));
-            let mark = match node.result {
-                NodeResult::Updated | NodeResult::Skipped => '✓',
-                NodeResult::RolledBack | NodeResult::Failed => '✗',
-                NodeResult::Pending if progress.in_hand.as_ref() == Some(&node.name) => '▶',
-                NodeResult::Pending => '·',
-            };
-            line.set_prefix(format!("{mark} {:<12}", plain(node.name.as_str())));
-            line.set_message(node.line());
-            line.tick();
-        }
-    }
-
-    fn note(&self, text: &str) {
-        match self {
-            // An error means that the terminal is gone, so there is nowhere to report it.
-            Self::Live { area, .. } => drop(area.println(text)),
-            Self::Lines { .. } => note(text),
-        }
-    }
-
-    fn finish(&self) {
-        if let Self::Live { area, headline, waiting, nodes } = self {
-            headline.finish_and_clear();
-            waiting.finish_and_clear();
-            nodes.values().for_each(ProgressBar::finish_and_clear);
-            drop(area.clear());
-        }
     }
 }
 

@@ -64,6 +64,8 @@ pub(super) struct ObservedUpdate {
     pub heard: Heard,
     /// Whether the event store has a leader. If not, the history was read from the nodes that still respond.
     pub is_led: bool,
+    /// Whether it is known to be the last update that its cluster has admitted.
+    pub is_latest: bool,
 }
 
 impl ObservedUpdate {
@@ -112,7 +114,7 @@ pub(super) async fn observe(
         };
         if observed.store_away >= Some(STORE_AWAY_AFTER.as_secs_f64()) {
             let tracked = Tracked { update, history };
-            return Ok(ObservedUpdate { heard: observed, is_led: false, tracked });
+            return Ok(ObservedUpdate { heard: observed, is_led: false, is_latest: false, tracked });
         }
     }
 }
@@ -133,27 +135,26 @@ async fn read_from_leader(
     }
     let mut observed = of_worker(log, clock, tracked.state()).await;
     observed.held_back = blocked;
-    Ok(ObservedUpdate { heard: observed, is_led: true, tracked })
+    Ok(ObservedUpdate { heard: observed, is_led: true, is_latest: false, tracked })
 }
 
-/// Prints the EC2 scheduled events of the clusters' instances, each with the command that avoids it.
-pub(super) async fn note_scheduled_events(
+/// Describes the EC2 scheduled events of the clusters' instances, each with the command that avoids it.
+pub(super) async fn scheduled_events(
     log: &dyn EventLog,
     clock: &dyn Clock,
     clusters: impl IntoIterator<Item = &ClusterName>,
-) {
-    let now = clock.wall();
+) -> Vec<String> {
+    let (now, mut lines) = (clock.wall(), Vec::new());
     for cluster in clusters {
         match events_of_aws(log, cluster, now).await {
-            Ok(events) => {
-                for event in events {
-                    let (what, command) = (event.what(now), event.command(cluster));
-                    note(&plain(&format!("{cluster}: {what}; to do so at a time of your choice: {command}")));
-                }
-            }
+            Ok(events) => lines.extend(events.iter().map(|event| {
+                let (what, command) = (event.what(now), event.command(cluster));
+                plain(&format!("{cluster}: {what}; to do so at a time of your choice: {command}"))
+            })),
             Err(error) => tracing::debug!(%error, "cannot read the EC2 scheduled events"),
         }
     }
+    lines
 }
 
 /// Returns how many seconds the lease holder has been unresponsive, if it is. Confirming that takes several seconds.

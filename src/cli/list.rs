@@ -3,13 +3,13 @@
 use clap::Args;
 use futures::StreamExt;
 
-use crate::app::admissions::{read_recent_admissions, supersede_wait};
+use crate::app::admissions::supersede_wait;
 use crate::app::tracked::{Tracked, read_many, skip_unreadable};
 use crate::app::waiting_requests::{rejected_requests, unassigned_requests};
 pub use crate::cli::compat::entry_points::{UpdateStates, run_list as run};
 use crate::cli::failure::{Failure, ignore_broken_pipe};
 use crate::cli::freeze::ActiveFreezes;
-use crate::cli::heard::{note_scheduled_events, of_workers};
+use crate::cli::heard::{of_workers, scheduled_events};
 use crate::cli::{Output, cluster_named, note, print};
 use crate::codec::Admissions;
 use crate::config::Config;
@@ -22,6 +22,7 @@ use crate::views::overview::Overview;
 use crate::views::trouble::{Account, Heard, Trouble};
 use crate::views::{columns, plain, short_seconds};
 use crate::worker::heir;
+use crate::worker::read_recent_admissions;
 
 /// Options of `list`.
 #[derive(Args, Debug)]
@@ -94,7 +95,7 @@ pub(super) async fn execute(
         Output::Table if accounts.is_empty() && !listed.is_incomplete => {
             note("no updates");
             freezes.lines(clock.wall()).for_each(|line| note(&line));
-            note_scheduled_events(log, clock, &clusters).await;
+            scheduled_events(log, clock, &clusters).await.iter().for_each(|line| note(line));
         }
         Output::Table => {
             let mut text = columns(&rows(&accounts));
@@ -107,7 +108,7 @@ pub(super) async fn execute(
             }
             text.extend(freezes.lines(clock.wall()).map(|line| line + "\n"));
             ignore_broken_pipe(print(&text))?;
-            note_scheduled_events(log, clock, &clusters).await;
+            scheduled_events(log, clock, &clusters).await.iter().for_each(|line| note(line));
         }
     }
     Ok(if listed.is_incomplete { Exit::Other } else { Exit::Completed })
@@ -132,10 +133,11 @@ impl UpdateList {
         log: &dyn EventLog,
         clock: &dyn Clock,
     ) -> Result<(), Failure> {
-        let Admissions { active, ever, .. } = match read_recent_admissions(log, cluster, limit).await {
-            Ok(admissions) => admissions,
-            Err(error) => return self.skip(error, format!("the updates of {cluster}")),
-        };
+        let Admissions { active, ever, .. } =
+            match read_recent_admissions(log, cluster, limit).await.map(|events| Admissions::fold(&events)) {
+                Ok(admissions) => admissions,
+                Err(error) => return self.skip(error, format!("the updates of {cluster}")),
+            };
         let superseding = match active {
             Some(active) => heir(log, clock, active, cluster)
                 .await

@@ -1,14 +1,12 @@
 //! Logging setup: the default filters, and output as text, as JSON or for the systemd journal.
 
-use std::fs::File;
 use std::io::{self, IsTerminal, Write};
-use std::os::fd::AsFd;
-use std::os::unix::fs::MetadataExt;
 
 use tracing::{Level, Metadata};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::MakeWriter;
 
+use crate::cli::console;
 use crate::cli::failure::Failure;
 use crate::cli::worker::LogFormat;
 
@@ -43,9 +41,9 @@ pub fn begin(format: LogFormat, default: &str) -> Result<(), Failure> {
     // that is logging.
     let lines = lines.log_internal_errors(false);
     let set = match format {
-        LogFormat::Json => lines.json().with_target(true).with_writer(io::stderr).try_init(),
+        LogFormat::Json => lines.json().with_target(true).with_writer(|| LogLine("")).try_init(),
         LogFormat::Text if is_journal() => lines.without_time().with_ansi(false).with_writer(Journal).try_init(),
-        LogFormat::Text => lines.with_ansi(io::stderr().is_terminal()).with_writer(io::stderr).try_init(),
+        LogFormat::Text => lines.with_ansi(io::stderr().is_terminal()).with_writer(|| LogLine("")).try_init(),
     };
     set.map_err(|e| Failure::other(anyhow::anyhow!("cannot set up logging: {e}")))
 }
@@ -54,8 +52,7 @@ pub fn begin(format: LogFormat, default: &str) -> Result<(), Failure> {
 /// the device and inode in that variable are compared with those of stderr.
 fn is_journal() -> bool {
     let Ok(journal) = std::env::var("JOURNAL_STREAM") else { return false };
-    let stderr = io::stderr().as_fd().try_clone_to_owned().map(File::from).and_then(|file| file.metadata());
-    stderr.is_ok_and(|file| journal == format!("{}:{}", file.dev(), file.ino()))
+    console::identity(io::stderr()).is_some_and(|(device, inode)| journal == format!("{device}:{inode}"))
 }
 
 /// Returns the prefix for a fatal error message: the error priority if stderr is the journal, and otherwise nothing.
@@ -69,18 +66,18 @@ const ERROR_PRIORITY: &str = "<3>";
 /// its own timestamps.
 struct Journal;
 
-/// A writer for one log line, holding its priority prefix.
-struct JournalLine(&'static str);
+/// A writer for one log line, with its priority prefix if it goes to the journal.
+struct LogLine(&'static str);
 
 impl<'a> MakeWriter<'a> for Journal {
-    type Writer = JournalLine;
+    type Writer = LogLine;
 
-    fn make_writer(&'a self) -> JournalLine {
-        JournalLine("<6>")
+    fn make_writer(&'a self) -> LogLine {
+        LogLine("<6>")
     }
 
-    fn make_writer_for(&'a self, of: &Metadata<'_>) -> JournalLine {
-        JournalLine(match *of.level() {
+    fn make_writer_for(&'a self, of: &Metadata<'_>) -> LogLine {
+        LogLine(match *of.level() {
             Level::ERROR => ERROR_PRIORITY,
             Level::WARN => "<4>",
             Level::INFO => "<6>",
@@ -89,14 +86,14 @@ impl<'a> MakeWriter<'a> for Journal {
     }
 }
 
-impl Write for JournalLine {
+impl Write for LogLine {
     /// The subscriber passes a whole line in each call.
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        io::stderr().lock().write_all(&[self.0.as_bytes(), line].concat())?;
+        console::write_stderr([self.0.as_bytes(), line].concat());
         Ok(line.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        io::stderr().flush()
+        Ok(())
     }
 }

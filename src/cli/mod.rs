@@ -14,6 +14,8 @@ mod command_line;
 mod compat;
 #[cfg(all(feature = "esdb", feature = "ec2"))]
 mod completions;
+mod console;
+mod display;
 #[cfg(all(feature = "esdb", feature = "ec2"))]
 mod doctor;
 pub mod failure;
@@ -69,7 +71,7 @@ pub use self::waiting_requests as untaken;
 pub(crate) use crate::app::names::cluster_named;
 pub use crate::app::names::{cluster_or_only, fresh_id, update_id};
 
-use std::io::{ErrorKind, Write};
+use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
@@ -133,24 +135,18 @@ pub fn duration(text: &str) -> Result<Duration, String> {
 /// # Errors
 /// Returns [`Failure::BrokenPipe`] if the reader has closed the pipe, or another failure if stdout cannot be written.
 pub fn print(text: &str) -> Result<(), Failure> {
-    let mut stdout = std::io::stdout().lock();
-    stdout
-        .write_all(text.trim_end_matches('\n').as_bytes())
-        .and_then(|()| stdout.write_all(b"\n"))
-        .and_then(|()| stdout.flush())
-        .map_err(|error| {
-            if error.kind() == ErrorKind::BrokenPipe {
-                Failure::BrokenPipe
-            } else {
-                Failure::other(anyhow::Error::new(error).context("cannot write to stdout"))
-            }
-        })
+    console::write_stdout(format!("{}\n", text.trim_end_matches('\n'))).map_err(|error| {
+        if error.kind() == ErrorKind::BrokenPipe {
+            Failure::BrokenPipe
+        } else {
+            Failure::other(anyhow::Error::new(error).context("cannot write to stdout"))
+        }
+    })
 }
 
 /// Prints a message to stderr. Write errors are ignored, because there is nowhere to report them.
 pub fn note(text: &str) {
-    let mut stderr = std::io::stderr().lock();
-    let _ = writeln!(stderr, "{text}");
+    console::write_stderr(format!("{text}\n").into_bytes());
 }
 
 /// Loads the settings from the file and overrides that the options and the environment specify.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
+use futures::FutureExt;
 use serde::Serialize;
 
 use crate::aggregate::Spec;
@@ -22,7 +23,7 @@ use crate::config::{Config, without_password};
 use crate::domain::ids::ClusterName;
 use crate::exit::Exit;
 use crate::ports::{Clock, EventLog};
-use crate::update::event::UpdateRequested;
+use crate::update::event::{Reason, UpdateRequested};
 use crate::update::limits::SURVEY_TIMEOUT;
 use crate::views::plan::{OperationPlan, not_yet};
 use crate::views::quoted;
@@ -54,7 +55,7 @@ its arguments differ, or if members, roles, instance types or check findings hav
 
 --output json prints one object: verdict (ready, readyWithWarnings, refused), cluster, strategy, targetInstanceType,
 digest, voters, spec (operation, holdCapacity, probe), nodeSteps[], hooks (beforeNode, afterNode, whileOut), freeze
-(until, message), serverVersions (by node),
+(until, message), serverVersions (by node), erases (the cut-off of a scavenge, as text),
 steps[] (node, role, instance, address, zone, fromType, toType, elections, outOfServiceSeconds, already),
 elections, exposureSeconds, reasons[] (code, found, wanted, remedy), checks[] (code, found, outcome: passed,
 failed or unknown, severity: refuse, warn or info, node, message: the finding with its node, wanted, remedy, waivedBy,
@@ -112,18 +113,21 @@ pub(crate) struct PlanContext<'a> {
     pub standing_worker: bool,
 }
 
+/// Prints a plan. `permissions` tests the event store's user, and may refuse the plan.
 pub(crate) async fn show(
     args: &PlanArgs,
     PlanContext { verbose, typed, spec, commands, standing_worker }: PlanContext<'_>,
-    submission: Submission,
+    mut submission: Submission,
     (cluster, neighbours): (&ClusterHandle, &Neighbours),
-    log: &dyn EventLog,
+    (log, permissions): (&dyn EventLog, impl Future<Output = Option<Reason>>),
     clock: Arc<dyn Clock>,
 ) -> Result<Exit, Failure> {
+    commands.narrow_waivers(&mut submission);
     let request = &submission.request;
     let no_worker = async { if standing_worker { unattended(log, &*clock, &request.cluster).await } else { None } };
+    let refusal = futures::future::join(no_worker, permissions).map(|(no_worker, denial)| no_worker.or(denial));
     let planning =
-        std::pin::pin!(make_plan(&submission, &spec, &commands, (cluster, neighbours), log, &clock, no_worker));
+        std::pin::pin!(make_plan(&submission, &spec, &commands, (cluster, neighbours), log, &clock, refusal));
     let ((plan, sizes), ()) =
         tokio::join!(with_progress(planning, &request.cluster), note_queued(&request.cluster, log, &*clock));
     let view = plan.view();

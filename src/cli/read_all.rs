@@ -5,11 +5,13 @@ use std::time::Duration;
 use crate::app::access::{Need, check};
 use crate::cli::advice::Denial;
 use crate::cli::failure::Failure;
+use crate::cli::note;
 use crate::cli::wire::credentials;
 use crate::config::{Config, Settings};
 use crate::esdb::{ConnectionString, EventStoreLog};
+use crate::update::event::Reason;
 
-/// The time limit of the check. It only produces a warning, so it must not hold up its command.
+/// The time limit of the check. It must not hold up its command.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) const WRONG_CREDENTIALS: &str = "the event store rejected the configured user name or password";
@@ -49,30 +51,52 @@ pub(super) async fn access<'a>(
 
 /// Returns a warning with the fix if the configured user lacks a permission, or if that cannot be determined.
 pub(super) async fn warning(config: &Config, log: &EventStoreLog) -> Option<String> {
-    warning_about(config, log, |_| true).await
+    Some(format!("warning: {}", problem(config, log, |_| true).await?.text()))
 }
 
-/// Like [`warning`]. A standing worker may have another user, so with one only the denials that affect `plan` count.
-pub(super) async fn plan_warning(settings: &Settings, log: &EventStoreLog) -> Option<String> {
-    warning_about(&settings.config, log, |need| !settings.standing_worker || need.is_used_by_plan()).await
+/// Refuses a plan that `apply` could not run, and prints any lesser problem as a warning. A standing worker may have
+/// another user, so with one only the denials that affect `plan` count, and none refuses.
+pub(super) async fn check_for_plan(settings: &Settings, log: &EventStoreLog) -> Option<Reason> {
+    let problem = problem(&settings.config, log, |need| !settings.standing_worker || need.is_used_by_plan()).await?;
+    if problem.blocks_updates && !settings.standing_worker {
+        let wanted = "an event store user that may run updates".to_owned();
+        return Some(Reason { code: "storeUserDenied".into(), found: problem.found, wanted, remedy: problem.remedy });
+    }
+    note(&format!("warning: {}", problem.text()));
+    None
 }
 
-async fn warning_about(config: &Config, log: &EventStoreLog, counts: impl Fn(&Need) -> bool) -> Option<String> {
+struct Problem {
+    found: String,
+    remedy: String,
+    blocks_updates: bool,
+}
+
+impl Problem {
+    fn text(&self) -> String {
+        format!("{}; {}", self.found, self.remedy)
+    }
+}
+
+async fn problem(config: &Config, log: &EventStoreLog, counts: impl Fn(&Need) -> bool) -> Option<Problem> {
     // Without TLS, a server has no users and therefore no permissions.
     if !ConnectionString::parse(&config.store.as_ref()?.connection).ok()?.tls() {
         return None;
     }
     let user = store_user(config);
-    let problem = match tokio::time::timeout(TIMEOUT, access(config, user.as_deref(), log)).await {
-        Ok(Ok(Access::Allowed)) => return None,
-        Ok(Ok(Access::Denied(denial))) if !denial.needs.iter().any(counts) => return None,
-        Ok(Ok(Access::Denied(denial))) => denial.explain(config),
-        Ok(Ok(Access::NeedsUser)) => "an anonymous user cannot run updates; set `credentials_file`".to_owned(),
-        Ok(Ok(Access::WrongCredentials)) => format!("{WRONG_CREDENTIALS}; correct `credentials_file`"),
-        Ok(Err(_)) | Err(_) => {
-            "the permissions of the event store user could not be tested; for the cause, run `esdb-rollout doctor`"
-                .into()
-        }
+    let problem = |found: &str, remedy: &str, blocks_updates| {
+        Some(Problem { found: found.into(), remedy: remedy.into(), blocks_updates })
     };
-    Some(format!("warning: {problem}"))
+    match tokio::time::timeout(TIMEOUT, access(config, user.as_deref(), log)).await {
+        Ok(Ok(Access::Allowed)) => None,
+        Ok(Ok(Access::Denied(denial))) if !denial.needs.iter().any(counts) => None,
+        Ok(Ok(Access::Denied(denial))) => problem(&denial.summary(), &denial.remedy(config), denial.blocks_updates()),
+        Ok(Ok(Access::NeedsUser)) => problem("an anonymous user cannot run updates", "set `credentials_file`", true),
+        Ok(Ok(Access::WrongCredentials)) => problem(WRONG_CREDENTIALS, "correct `credentials_file`", true),
+        Ok(Err(_)) | Err(_) => problem(
+            "the permissions of the event store user could not be tested",
+            "for the cause, run `esdb-rollout doctor`",
+            false,
+        ),
+    }
 }

@@ -9,13 +9,14 @@ use tokio::time::timeout;
 
 use crate::aggregate::History;
 use crate::app::admissions::{admissions_without_leader, recent_admissions};
-use crate::app::poll::ClusterPoller;
+use crate::app::poll::poller;
 use crate::app::tracked::Tracked;
+use crate::app::unfinished::latest_planned_update;
 use crate::app::waiting_requests::{queued_notices, unassigned_requests};
 use crate::cli::failure::{Failure, ignore_broken_pipe};
 use crate::cli::follow::show_account;
 use crate::cli::freeze::ActiveFreezes;
-use crate::cli::heard::{ObservedUpdate, note_scheduled_events, observe, of_worker};
+use crate::cli::heard::{ObservedUpdate, observe, of_worker, scheduled_events};
 use crate::cli::named::default_update;
 use crate::cli::watch::JSON_HELP;
 use crate::cli::{Output, cluster_or_only, note, print, update_id};
@@ -30,15 +31,13 @@ use crate::views::article::status_document;
 use crate::views::notice::Notice;
 use crate::views::status::Status;
 use crate::views::trouble::Account;
+use crate::worker::ClusterPoller;
 
 /// The time limit for asking the nodes and EC2.
 const POLL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// If the event store has not responded by then, the cluster's state is shown in advance.
 const SLOW_STORE: Duration = Duration::from_secs(1);
-
-/// How many updates are searched for the latest plan, which has the names and instances of the nodes.
-const RECENT_UPDATES: usize = 4;
 
 /// The output format of `status`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
@@ -131,24 +130,27 @@ pub(super) async fn execute(
             return Err(failure);
         }
     };
-    let (state, mut account) = (observed.tracked.state(), sources.account(&observed).await);
-    account.status.add(queued);
+    let state = observed.tracked.state();
     // The cluster's other streams can be read only from a leader.
     let cluster = state.request.as_ref().filter(|_| observed.is_led).map(|request| &request.cluster);
+    let (mut account, freezes, scheduled) = tokio::join!(
+        sources.account(&observed),
+        ActiveFreezes::read(cluster.filter(|_| args.output != StatusOutput::Article), log, clock),
+        scheduled_events(log, clock, cluster.filter(|_| args.output == StatusOutput::Table))
+    );
+    account.status.add(queued);
     match args.output {
         StatusOutput::Table => {
             ignore_broken_pipe(show_account(&account, Output::Table))?;
             // If the freeze is blocking the update, the status already shows the freeze as the reason for waiting.
             if account.progress.waiting.as_ref().is_none_or(|why| why.code != FROZEN) {
-                for line in ActiveFreezes::read(cluster, log, clock).await.lines(clock.wall()) {
+                for line in freezes.lines(clock.wall()) {
                     ignore_broken_pipe(print(&line))?;
                 }
             }
-            note_scheduled_events(log, clock, cluster).await;
+            scheduled.iter().for_each(|line| note(line));
         }
-        StatusOutput::Json => {
-            ignore_broken_pipe(print(&ActiveFreezes::read(cluster, log, clock).await.status_json(&account)?))?
-        }
+        StatusOutput::Json => ignore_broken_pipe(print(&freezes.status_json(&account)?))?,
         StatusOutput::Article => {
             let document = status_document(&observed.tracked.history, clock.wall());
             ignore_broken_pipe(print(&serde_json::to_string_pretty(&document).map_err(Failure::other)?))?;
@@ -179,11 +181,26 @@ impl Sources<'_> {
             Selection::Id(id) => return observe(log, clock, config, *id).await,
             Selection::DefaultOf(cluster) => cluster,
         };
-        let search = async {
-            let unassigned = unassigned_requests(log, clock, std::slice::from_ref(cluster), note).await?;
-            queued.extend(queued_notices(&unassigned, clock));
-            default_update(cluster, &unassigned, log).await
+        // The client library adds 40 ms to every call, so the likely update is read during the search.
+        let likely = async {
+            let admitted = recent_admissions(log, cluster, 1).await.ok()?;
+            let update = admitted.active.or(admitted.ever.last().copied())?;
+            Some((observe(log, clock, config, update).await.ok()?, admitted))
         };
+        let (unassigned, likely) =
+            tokio::join!(unassigned_requests(log, clock, std::slice::from_ref(cluster), note), likely);
+        queued.extend(unassigned.iter().flat_map(|unassigned| queued_notices(unassigned, clock)));
+        if let Some((observed, admitted)) = likely.filter(|_| unassigned.is_ok()) {
+            // A worker may have admitted a request during the search.
+            let is_latest = async || {
+                let last = log.read_last(&cluster.admission_stream()).await;
+                last.is_ok_and(|last| last.map(|event| event.revision) == admitted.last)
+            };
+            if admitted.active.is_some() || queued.is_empty() && is_latest().await {
+                return Ok(ObservedUpdate { is_latest: true, ..observed });
+            }
+        }
+        let search = async { default_update(cluster, &unassigned?, log).await };
         let update = match search.await {
             Err(failure) if failure.exit() == Exit::Unreachable => {
                 let admissions = admissions_without_leader(log, cluster).await;
@@ -248,27 +265,18 @@ impl Sources<'_> {
     /// The cluster's latest planned update, unless it is the one that is shown or cannot be read.
     async fn other_latest_plan(&self, cluster: &ClusterName, shown: &ObservedUpdate) -> Option<Tracked> {
         let state = shown.tracked.state();
-        if !shown.is_led || state.plan.is_some() && state.end.is_none() {
+        if !shown.is_led || state.plan.is_some() && (state.end.is_none() || shown.is_latest) {
             return None;
         }
-        let unreadable = |error: &Failure| tracing::debug!(%error, "cannot read the cluster's latest update");
-        let admitted = recent_admissions(self.log, cluster, RECENT_UPDATES).await.inspect_err(unreadable).ok()?;
-        for update in admitted.ever.into_iter().rev() {
-            if update == shown.tracked.update && state.plan.is_some() {
-                return None;
-            }
-            let tracked = Tracked::read_if_any(self.log, self.clock, update).await.inspect_err(unreadable).ok()?;
-            if tracked.state().plan.is_some() {
-                return Some(tracked);
-            }
-        }
-        None
+        let latest = latest_planned_update(self.log, self.clock, cluster, Some(&shown.tracked)).await;
+        let latest = latest.inspect_err(|error| tracing::debug!(%error, "cannot read the cluster's latest update"));
+        latest.ok()?.filter(|latest| latest.update != shown.tracked.update)
     }
 
     /// `None` if the cluster is not configured on this machine.
     fn poller(&self, name: &ClusterName) -> Option<Result<ClusterPoller, Failure>> {
         let cluster = self.config.clusters.get(name)?;
-        Some(self.clients?.admin(name, cluster).map(|admin| ClusterPoller::new(cluster, admin)))
+        Some(self.clients?.admin(name, cluster).map(|admin| poller(cluster, admin)))
     }
 
     /// Asks the nodes, and EC2 about those that are silent.
@@ -291,8 +299,8 @@ impl Sources<'_> {
 
 /// The JSON output if no update can be shown.
 #[derive(serde::Serialize)]
-struct ClusterOnly<'a> {
-    cluster: &'a ClusterName,
+pub(super) struct ClusterOnly<'a> {
+    pub cluster: &'a ClusterName,
     #[serde(flatten)]
-    status: Status,
+    pub status: Status,
 }

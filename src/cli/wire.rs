@@ -14,9 +14,9 @@ pub use crate::cli::compat::entry_points::{assemble, run_cli as run, run_today};
 use crate::cli::failure::Failure;
 use crate::cli::worker::LogFormat;
 use crate::cli::{
-    admin_commands, apply, cluster_or_only, command, completions, doctor, freeze, fresh_id, history, list, log_lines,
-    named, note, notify, plan, policy, probe, projections, read_all, rehearse, report, settings, setup, sim, start,
-    status, watch, worker,
+    admin_commands, apply, cluster_or_only, command, completions, console, doctor, freeze, fresh_id, history, list,
+    log_lines, named, note, notify, plan, policy, probe, projections, read_all, rehearse, report, settings, setup, sim,
+    start, status, watch, worker,
 };
 use crate::codec::Writer;
 use crate::config::notify::Notify;
@@ -26,7 +26,7 @@ use crate::domain::quorum::Voters;
 use crate::ec2::{AwsConfig, CredentialsExpiry, Ec2Fleet, OwnMachine, own_machine};
 use crate::esdb::{AdminConfig, Credentials, EventStoreLog, HttpAdmin, Projections, StoreConfig};
 use crate::exit::Exit;
-use crate::notify::{Notifier, addressees, look_out_for_aws};
+use crate::notify::{Notifier, Successor, addressees, look_out_for_aws};
 use crate::ports::{CallClass, ClusterAdmin, EventLog, Fleet, FleetError, SystemClock};
 use crate::runner::Configured;
 use crate::serve::ServeArgs;
@@ -78,7 +78,12 @@ pub(super) async fn execute(CommandLine { global, mut command, short_id }: Comma
         CliCommand::Start { args, operation } => {
             start::execute(args, &operation, &settings, log().await?, &clock).await
         }
-        CliCommand::Apply(args) => run_apply(&args, &settings, clock).await,
+        CliCommand::Apply(args) => {
+            console::detach().map_err(Failure::other)?;
+            let exit = run_apply(&args, &settings, clock).await;
+            console::attach().await;
+            exit
+        }
         CliCommand::Status(args) => status::execute(args, config, Some(&settings), log().await?, &clock).await,
         CliCommand::Watch(args) => watch::run(args, log().await?, &clock).await,
         CliCommand::History(args) => history::run(args, log().await?, &clock).await,
@@ -129,11 +134,8 @@ async fn show_plan(
         commands: KnownCommands::of_client(settings),
         standing_worker: settings.standing_worker,
     };
-    let shown = plan::show(&args, context, submission, (&cluster, &neighbours), log, Arc::new(clock));
-    let permission = read_all::plan_warning(settings, log);
-    let (exit, warning) = tokio::join!(shown, permission);
-    warning.iter().for_each(|warning| note(warning));
-    exit
+    let permission = read_all::check_for_plan(settings, log);
+    plan::show(&args, context, submission, (&cluster, &neighbours), (log, permission), Arc::new(clock)).await
 }
 
 /// The warning for an update with a write probe, if the probe may be unable to verify the cluster's certificates.
@@ -187,7 +189,9 @@ async fn run_apply(args: &apply::ApplyArgs, settings: &Settings, clock: SystemCl
     // The heartbeat URL monitors standing workers. If `apply` pinged it, the monitor would not notice that those
     // workers are down.
     let template = Notifier { heartbeat: None, ..notifier(settings.notify.clone(), &worker)? };
-    let mut foreground = apply::Foreground::new(worker, commands, apply::listen_for_interrupts()?);
+    let worker_starts = Arc::new(tokio::sync::Notify::new());
+    let interrupts = apply::interrupts::listen_with_suspension(worker_starts.clone().notified_owned())?;
+    let mut foreground = apply::Foreground::new(worker, commands, interrupts.clone());
     foreground.known_commands = KnownCommands::of_client(settings);
     foreground.store_user = read_all::store_user(config);
     let warning = |name: &ClusterName| Some((name.clone(), probe_warning(settings, name)?));
@@ -198,17 +202,17 @@ async fn run_apply(args: &apply::ApplyArgs, settings: &Settings, clock: SystemCl
     let current = notifying.clone();
     foreground.on_worker_start = Box::new(move |worker, cluster| {
         let notifier = Notifier { writer: worker.writer.clone(), clusters: vec![cluster.clone()], ..template.clone() };
-        let (end, ending) = tokio::sync::watch::channel(false);
-        // Dropping the previous sender ends the notifier of the previous worker.
-        *current.lock().unwrap_or_else(PoisonError::into_inner) =
-            Some((end, tokio::spawn(notifier.run_with(worker.clusters.clone(), ending))));
+        let ((end, ending), mut task) = (tokio::sync::watch::channel(false), tokio::task::JoinSet::new());
+        task.spawn(notifier.run_until(worker.clusters.clone(), ending, Successor::None));
+        // This aborts the notifier of the previous worker.
+        *current.lock().unwrap_or_else(PoisonError::into_inner) = Some((end, task));
+        worker_starts.notify_one();
     });
     let ended = apply::run(args, config, &foreground).await;
     let notifying = notifying.lock().unwrap_or_else(PoisonError::into_inner).take();
-    if let Some((end, notifying)) = notifying {
+    if let Some((end, mut notifying)) = notifying {
         end.send_replace(true);
-        // The next worker delivers any notifications that are still pending.
-        let _ = tokio::time::timeout(NOTIFY_FLUSH_TIMEOUT, notifying).await;
+        apply::await_notifications(notifying.join_next(), &interrupts).await;
     }
     ended
 }

@@ -59,6 +59,15 @@ pub const HEARTBEAT: &str = "heartbeat";
 /// The delay before a task that panicked is restarted.
 const RESTART_DELAY: Duration = Duration::from_secs(60);
 
+/// Whether another notifier continues after this one has stopped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Successor {
+    Expected,
+    /// An alert is then sent at the end without its usual delay, and retried until the caller stops waiting.
+    #[cfg_attr(not(all(feature = "esdb", feature = "ec2")), allow(dead_code, reason = "only `apply` has none"))]
+    None,
+}
+
 /// A notification channel: a receiver and its filters.
 #[derive(Clone)]
 pub struct Addressee {
@@ -124,14 +133,25 @@ impl Notifier {
     /// Like [`Self::run`], and also polls the nodes of these clusters, so that an outage is alerted without the event
     /// store.
     #[doc(hidden)]
-    pub async fn run_with(self, handles: Arc<BTreeMap<ClusterName, ClusterHandle>>, mut ending: watch::Receiver<bool>) {
+    pub async fn run_with(self, handles: Arc<BTreeMap<ClusterName, ClusterHandle>>, ending: watch::Receiver<bool>) {
+        self.run_until(handles, ending, Successor::Expected).await;
+    }
+
+    pub(crate) async fn run_until(
+        self,
+        handles: Arc<BTreeMap<ClusterName, ClusterHandle>>,
+        mut ending: watch::Receiver<bool>,
+        successor: Successor,
+    ) {
         let changes = ChangeFeed::new();
         let mut tasks = JoinSet::new();
         for position in 0..self.clusters.len() {
             let (notifier, ending, changes) = (self.clone(), ending.clone(), changes.clone());
             let handle = handles.get(&self.clusters[position]).cloned();
             tasks.spawn(async move {
-                while let Err(panic) = notifier.run_cluster(position, handle.clone(), &changes, ending.clone()).await {
+                while let Err(panic) =
+                    notifier.run_cluster(position, handle.clone(), &changes, (ending.clone(), successor)).await
+                {
                     let cluster = &notifier.clusters[position];
                     tracing::error!(%cluster, error = %panic, "the notification task panicked; restarting it");
                     tokio::time::sleep(RESTART_DELAY).await;
@@ -185,7 +205,7 @@ impl Notifier {
         position: usize,
         handle: Option<ClusterHandle>,
         changes: &ChangeFeed,
-        ending: watch::Receiver<bool>,
+        (ending, successor): (watch::Receiver<bool>, Successor),
     ) -> Result<(), JoinError> {
         let cluster = &self.clusters[position];
         let channels = self.addressees.iter().filter(|a| a.clusters.is_empty() || a.clusters.contains(cluster));
@@ -207,6 +227,7 @@ impl Notifier {
                 clock,
                 store,
                 view: seen.clone(),
+                successor,
             };
             tasks.spawn(sender.run());
         }

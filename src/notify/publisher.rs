@@ -9,14 +9,13 @@ use tokio::sync::watch;
 
 use super::snapshot::Snapshot;
 use crate::aggregate::History;
-use crate::app::poll::ClusterPoller;
 use crate::domain::availability::ClusterPoll;
 use crate::domain::cluster::NodeState;
 use crate::domain::ids::{ClusterName, NodeName, UpdateId};
 use crate::domain::time::Moment;
 use crate::ports::Clock;
 use crate::views::trouble::Heard;
-use crate::worker::ClusterHandle;
+use crate::worker::{ClusterHandle, ClusterPoller};
 
 /// The interval between polls of the nodes during an update.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

@@ -17,15 +17,15 @@ use super::liveness::LivenessCheck;
 use super::message::Message;
 use super::publisher::{ClusterView, UpdateView};
 use super::receiver::{NotTaken, Receiver};
-use super::retry;
 use super::snapshot::{Snapshot, WorkerProcess};
+use super::{Successor, retry};
 use crate::config::notify::Occasion;
 use crate::domain::ids::{ClusterName, UpdateId};
 use crate::domain::time::Moment;
 use crate::lease::{HEARTBEAT_EVERY, LEASE};
 use crate::ports::{AppendError, Clock, EventLog, ReadError};
 use crate::views::notice::Notice;
-use crate::views::status::{QUORUM_LOST, VOTER_DOWN};
+use crate::views::status::{QUORUM_LOST, VOTER_DOWN, is_of_the_cluster};
 use crate::views::trouble::{Heard, STORE_AWAY};
 use crate::worker::read_history;
 
@@ -63,6 +63,7 @@ pub(super) struct ChannelSender {
     pub clock: Arc<dyn Clock>,
     pub store: CheckpointStore,
     pub view: watch::Receiver<ClusterView>,
+    pub successor: Successor,
 }
 
 /// A due notification and the state of its delivery.
@@ -115,6 +116,7 @@ impl ChannelSender {
         loop {
             let view = self.view.borrow_and_update().clone();
             let is_last = self.view.has_changed().is_err();
+            let is_last_chance = is_last && self.successor == Successor::None;
             let seen = self.next_update(&view, &mut past).await;
             // After a takeover, reload the checkpoint, which the previous lease holder may have advanced.
             let current_holder = seen.as_ref().and_then(|seen| seen.snapshot.holder.clone());
@@ -122,7 +124,7 @@ impl ChannelSender {
                 holder = current_holder;
                 continue;
             }
-            match seen.as_ref().and_then(|seen| self.due(seen)) {
+            match seen.as_ref().and_then(|seen| self.due(seen, is_last_chance)) {
                 Some((snapshot, due)) => {
                     let now = self.clock.now();
                     let mut current = match delivery.take() {
@@ -142,23 +144,28 @@ impl ChannelSender {
                 }
                 None => delivery = None,
             }
-            if is_last {
+            if is_last && !(is_last_chance && delivery.is_some()) {
                 return;
             }
             let all_sent = self.store.checkpoint.as_ref().is_some_and(|checkpoint| checkpoint.ended);
             let is_idle = all_sent && self.store.is_saved() && view.active_id.is_none();
             tokio::select! {
-                () = tokio::time::sleep(POLL_INTERVAL), if !is_idle => {}
+                () = tokio::time::sleep(POLL_INTERVAL), if !is_idle || is_last => {}
                 // This also fires when the watcher stops, which leads to one last pass.
-                _ = self.view.changed() => {}
+                _ = self.view.changed(), if !is_last => {}
             }
         }
     }
 
     /// The next notification, and the snapshot with the problem that it is about.
-    fn due(&self, seen: &UpdateView) -> Option<(Snapshot, Due)> {
+    fn due(&self, seen: &UpdateView, is_last_chance: bool) -> Option<(Snapshot, Due)> {
         let (checkpoint, now) = (self.store.checkpoint.as_ref()?, self.clock.now());
-        let lasted = |problem: &Notice| now.since(seen.since.get(&problem.key).copied().unwrap_or(now));
+        let lasted = |problem: &Notice| {
+            // Without a worker, a problem of the update cannot clear. A short outage of a member still can.
+            let is_lasting = is_last_chance && !is_of_the_cluster(&problem.code);
+            let lasted = now.since(seen.since.get(&problem.key).copied().unwrap_or(now));
+            if is_lasting { lasted.max(problem.delay) } else { lasted }
+        };
         // The alert about the quorum names the voters that are down, and the event store recovers later than the quorum.
         let is_covered = |problem: &Notice| match problem.code.as_str() {
             VOTER_DOWN => seen.snapshot.problems().any(|other| other.code == QUORUM_LOST),

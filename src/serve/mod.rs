@@ -41,7 +41,7 @@ use self::cache::{LoadedUpdate, Summary, UpdateCache};
 use self::call_metrics::CallMetrics;
 use self::on_demand::OnDemand;
 use self::problem::ApiProblem;
-use crate::app::poll::ClusterPoller;
+use crate::app::poll::poller;
 use crate::app::tracked::Tracked;
 use crate::app::validation::KnownCommands;
 use crate::config::Config;
@@ -167,7 +167,7 @@ impl ServerState {
     ) -> Arc<Self> {
         let Sights { worker: me, config, log, admins, clock } = sights;
         let clusters = config.clusters.iter().filter_map(|(name, configured)| {
-            let poller = ClusterPoller::new(configured, admins.get(name)?.clone());
+            let poller = poller(configured, admins.get(name)?.clone());
             Some((name.clone(), nodes::watch(poller, clock.clone())))
         });
         let clusters = clusters.collect();

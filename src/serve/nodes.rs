@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::on_demand::{OnDemand, on_demand};
-use crate::app::poll::ClusterPoller;
 use crate::domain::availability::ClusterPoll;
 use crate::ports::Clock;
+use crate::worker::ClusterPoller;
 
 /// Minimum interval between polls. It is short enough to show a leader election, which takes one or two seconds.
 const REFRESH_INTERVAL: Duration = Duration::from_millis(700);

@@ -55,9 +55,20 @@ impl Laptop {
         self.scratch.path().join(name).display().to_string()
     }
 
+    /// The text of a scratch file, which may not exist.
+    fn read(&self, name: &str) -> String {
+        String::from_utf8_lossy(&fs::read(self.path(name)).unwrap_or_default()).into_owned()
+    }
+
     fn command(&self, line: &[&str]) -> Command {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_esdb-rollout"));
-        command.args(line).current_dir(self.home.path()).env_clear().stdin(Stdio::null());
+        let mut command = self.command_of(env!("CARGO_BIN_EXE_esdb-rollout"));
+        command.args(line);
+        command
+    }
+
+    fn command_of(&self, program: &str) -> Command {
+        let mut command = Command::new(program);
+        command.current_dir(self.home.path()).env_clear().stdin(Stdio::null());
         command.env("HOME", self.scratch.path()).env("AWS_EC2_METADATA_DISABLED", "true");
         command.env("AWS_ACCESS_KEY_ID", "simulated").env("AWS_SECRET_ACCESS_KEY", "simulated");
         command.env("AWS_REGION", "eu-west-1").env("AWS_ENDPOINT_URL", format!("http://{}.100:4579", self.net));
@@ -124,14 +135,19 @@ impl Laptop {
         events.iter().filter(|event| !is_load(event)).map(|e| format!("{}@{}", e.stream, e.revision)).collect()
     }
 
-    fn until(&self, what: &str, holds: impl Fn() -> bool) {
+    fn exit_code(&self, process: &mut Process) -> Option<i32> {
+        self.until("the exit", || process.0.try_wait().unwrap().is_some());
+        process.0.wait().unwrap().code()
+    }
+
+    fn until(&self, what: &str, mut holds: impl FnMut() -> bool) {
         for _ in 0..1800 {
             if holds() {
                 return;
             }
             std::thread::sleep(Duration::from_millis(100));
         }
-        panic!("timed out waiting for {what}\n{}", fs::read_to_string(self.path("apply.log")).unwrap_or_default());
+        panic!("timed out waiting for {what}\n{}", self.read("apply.log"));
     }
 }
 
@@ -147,7 +163,11 @@ fn finish(command: &mut Command, input: &str) -> (i32, String) {
 }
 
 fn signal(process: &Process, name: &str) {
-    assert!(Command::new("sh").args(["-c", &format!("kill -s {name} {}", process.0.id())]).status().unwrap().success());
+    send_signal(&process.0.id().to_string(), name);
+}
+
+fn send_signal(pid: &str, name: &str) {
+    assert!(Command::new("sh").args(["-c", &format!("kill -s {name} {pid}")]).status().unwrap().success());
 }
 
 /// The README's three commands, for a node at `address`.
@@ -172,16 +192,19 @@ fn follow_the_readme(is_secure: bool) {
     let (code, output) = laptop.run(&[&setup[..], answers].concat(), "");
     assert_eq!((code, output.contains(grant)), (0, is_secure), "{output}");
     let (code, output) = laptop.run(&plan, "");
-    assert!(code == 0 && output.contains("esdb-3") && output.contains(" apply --target-type"), "{output}");
-    assert_eq!(output.contains(grant), is_secure, "{output}");
+    assert_eq!((code, output.contains(grant)), (if is_secure { 3 } else { 0 }, is_secure), "{output}");
+    assert_eq!(output.starts_with("READY"), !is_secure, "{output}");
     assert_eq!((laptop.events(), laptop.instances()), before, "setup and plan write nothing");
 
     if is_secure {
         let (code, output) = laptop.run(&apply, "");
-        assert!(code == 1 && output.contains(grant), "{output}");
+        assert!(code == 1 && output.contains(grant) && output.contains("$all"), "{output}");
+        assert!(!output.contains("READY") && !output.contains("password is wrong"), "{output}");
         assert_eq!(laptop.events(), before.0, "apply changes no ACL");
         assert_eq!(laptop.run(&["init", "--worker-user", "worker", "--credentials-file", &admin], "").0, 0);
     }
+    let (code, output) = if is_secure { laptop.run(&plan, "") } else { (code, output) };
+    assert!(code == 0 && output.contains("esdb-3") && output.contains(" apply --target-type"), "{output}");
     let (code, output) = laptop.run(&apply, "yes\n");
     assert!(code == 0 && output.contains("nothing brings a stopped node back"), "{output}");
     assert!(!output.contains("AWS credentials"), "a long-term key does not expire: {output}");
@@ -223,25 +246,77 @@ fn nothing_is_written_without_a_confirmation() {
     assert!(code == 3 && output.contains("the AWS credentials expire at Thu 1 Jan 1970 00:01"), "{output}");
     let (code, output) = laptop.run(&RESIZE, "");
     assert!(code == 2 && output.contains("--yes"), "{output}");
+    let recover = laptop.command(&["apply", "--recover", "--output", "json"]).output().unwrap();
+    let status: Value = serde_json::from_slice(&recover.stdout).expect("one object");
+    assert_eq!((recover.status.code(), status["members"].as_array().map(Vec::len)), (Some(0), Some(3)), "{status}");
     assert_eq!(laptop.events(), before);
 }
 
 #[test]
 fn each_signal_brings_the_node_back_and_pauses() {
     std::thread::scope(|scope| {
-        for name in ["INT", "TERM", "HUP"] {
+        for name in ["INT", "TSTP", "HUP"] {
             scope.spawn(move || {
                 let laptop = Laptop::configured();
                 let mut apply = laptop.stops_a_voter(|| if name == "HUP" { Stdio::piped() } else { laptop.log() });
                 // A closed terminal also fails every write.
                 drop((apply.0.stdout.take(), apply.0.stderr.take()));
                 signal(&apply, name);
-                assert_eq!(apply.0.wait().unwrap().code(), Some(130), "{name}");
+                assert_eq!(laptop.exit_code(&mut apply), Some(130), "{name}");
                 laptop.assert_running(1);
-                assert!(laptop.run(&["status"], "").1.contains("paused by apply"), "{name}");
+                let (log, (_, status)) = (laptop.read("apply.log"), laptop.run(&["status"], ""));
+                assert!(status.contains("paused by apply"), "{name}: {status}");
+                assert_eq!(log.contains("Ctrl-Z does not suspend"), name == "TSTP", "{log}");
+                if name == "INT" {
+                    assert!(log.contains("nothing watches"), "{log}");
+                    continues_after_a_clean_exit(&laptop);
+                }
             });
         }
     });
+}
+
+/// The process that paused the update has exited, and has released the lease.
+fn continues_after_a_clean_exit(laptop: &Laptop) {
+    // By then, a lease that was not released has expired.
+    std::thread::sleep(esdb_rollout::lease::LEASE);
+    let (_, status) = laptop.run(&["status"], "");
+    assert!(!status.contains("lease") && !status.contains("running, paused"), "{status}");
+    assert!(status.contains("Next: esdb-rollout apply --update"), "{status}");
+    let (code, output) = laptop.run(&[&RESIZE[..], &["--yes", "--timeout", "6"]].concat(), "");
+    assert!(code == 8 && output.contains("continuing update") && output.contains("previous process"), "{output}");
+    assert!(!output.contains("UpdatePlanned") && !output.contains("holds the lease"), "{output}");
+}
+
+#[test]
+fn a_terminal_that_is_not_read_does_not_delay_a_signal() {
+    let laptop = Laptop::configured();
+    let mut script = laptop.command_of("script");
+    let (pid, program) = (laptop.path("pid"), env!("CARGO_BIN_EXE_esdb-rollout"));
+    script.args(["-qec", &format!("echo $$ >'{pid}'; exec '{program}' {} --yes", RESIZE.join(" ")), "/dev/null"]);
+    script.env("TERM", "xterm").stdin(Stdio::piped()).stdout(laptop.log());
+    let mut terminal = Process(script.spawn().unwrap());
+    laptop.until("a stopped voter", || laptop.count("instanceState", "running") < 3);
+    // Ctrl-S stops the terminal's output, so that every write blocks.
+    terminal.0.stdin.as_mut().unwrap().write_all(b"\x13").unwrap();
+    std::thread::sleep(Duration::from_millis(600));
+    send_signal(laptop.read("pid").trim(), "TERM");
+    assert_eq!(laptop.exit_code(&mut terminal), Some(130));
+    laptop.assert_running(1);
+    assert!(!laptop.read("apply.log").contains("interrupted by"), "the terminal was blocked");
+}
+
+#[test]
+fn the_alert_about_a_failing_hook_is_sent_before_the_exit() {
+    let laptop = Laptop::configured();
+    let additions = format!(
+        "\n[clusters.sim.hooks]\nbefore_node = \"drain\"\n[commands.drain]\ncommand = [\"/bin/false\"]\n\
+         restarts = \"nothing\"\ntimeout_seconds = 5\n[[notify]]\ncommand = [\"/bin/sh\", \"-c\", \"cat >>'{}'\"]\n",
+        laptop.path("alerts")
+    );
+    fs::write(laptop.home.path().join("esdb-rollout.toml"), laptop.read("sim.toml") + &additions).unwrap();
+    let (code, output) = laptop.run(&[&RESIZE[..], &["--yes"]].concat(), "");
+    assert!(code == 7 && laptop.read("alerts").contains("hookFailed"), "{output}{}", laptop.read("alerts"));
 }
 
 #[test]

@@ -1,6 +1,8 @@
 //! `apply` in virtual time: it is interrupted in every way while a voter is down, and started twice at once. The
 //! results are judged against the simulated instances. `tests/program/apply.rs` sends real signals.
 
+mod exits;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -84,6 +86,7 @@ struct Fixture {
     rig: Rig,
     truth: Truth,
     drain: Arc<Drain>,
+    files: tempfile::TempDir,
 }
 
 impl Fixture {
@@ -95,12 +98,16 @@ impl Fixture {
         rig.world.with(|w| w.has_run_for(Duration::from_secs(24 * 3600)));
         rig.world.until(|w| w.leader()).await;
         sleep(Duration::from_secs(5)).await;
-        Self { truth: rig.watch_truth(), rig, drain: Arc::default() }
+        Self { truth: rig.watch_truth(), rig, drain: Arc::default(), files: tempfile::tempdir().unwrap() }
     }
 
     fn apply(&self, options: &str) -> Process {
         let args = Line::parse_from(["apply", "--cluster", "prod"].into_iter().chain(options.split(' '))).args;
         self.spawn(args)
+    }
+
+    fn apply_by_id(&self) -> Process {
+        self.spawn(Line::parse_from(["apply", "--yes", "--update", &self.rig.update.to_string()]).args)
     }
 
     fn spawn(&self, args: ApplyArgs) -> Process {
@@ -187,8 +194,7 @@ async fn a_timeout_waits_for_the_node_and_an_operators_pause_is_not_lifted() {
     fixture.rig.append(PauseRequested { by: Some("ann".into()), why: None }.into(), 2).await;
     assert_eq!(fixture.apply(RESIZE).result().await, Ok(Exit::Waiting));
     fixture.rig.append(CancelRequested::default().into(), 3).await;
-    let by_id = Line::parse_from(["apply", "--yes", "--update", &fixture.rig.update.to_string()]).args;
-    assert_eq!(fixture.spawn(by_id).result().await, Ok(Exit::Cancelled));
+    assert_eq!(fixture.apply_by_id().result().await, Ok(Exit::Cancelled));
     assert_eq!(fixture.truth.check().iter().sum::<u32>(), 1);
 }
 
@@ -252,7 +258,7 @@ async fn a_cancelled_update_is_ended_although_its_group_cannot_be_resumed() {
         w.facts_mut().denied.insert("ResumeProcesses".into());
     });
     fixture.rig.append(request("m6i.xlarge").into(), 1).await;
-    let process = fixture.spawn(Line::parse_from(["apply", "--yes", "--update", &fixture.rig.update.to_string()]).args);
+    let process = fixture.apply_by_id();
     fixture.voter_goes_down().await;
     fixture.rig.append(CancelRequested::default().into(), 2).await;
     assert_eq!(process.result().await, Ok(Exit::Cancelled), "{}", outline(&fixture.rig.history().await));

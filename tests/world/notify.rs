@@ -466,7 +466,8 @@ async fn crash_at(at: usize, next: &str, is_there: bool) -> Option<Mailbox> {
     let rig = expired_credentials(32);
     let (mailbox, crash) = (Mailbox::default(), CrashPoint::new(Some(at)));
     let dying = with_crash_point(&rig, "w1", 0, &mailbox, &crash);
-    rig.append(request("m6i.xlarge").into(), 1).await;
+    // The delay keeps the update running for long enough to report its recovery.
+    rig.append(UpdateRequested { dwell_seconds: Some(10.0), ..request("m6i.xlarge") }.into(), 1).await;
     // Let the first worker acquire the lease.
     rig.until("WorkerAssigned", 1).await;
     let beside = is_there.then(|| healthy(&rig, next, 1, &mailbox));

@@ -36,7 +36,7 @@ const REQUESTS: [&str; 6] = [
 ];
 
 /// Literals that need no entry: a stream name, a field, a preflight check, a stored task result and a requester.
-const NOT_CODES: [&str; 5] = ["updateFailures", "toolVersion", "clusterNotObservable", "notRestarted", "apply"];
+const NOT_CODES: [&str; 4] = ["updateFailures", "toolVersion", "clusterNotObservable", "notRestarted"];
 
 /// Source fragments that precede a code. A single-word code can be recognized only by these.
 const CODE_PREFIXES: [&str; 8] = [

@@ -6,6 +6,8 @@
 pub mod aggregate;
 pub mod codec;
 pub mod domain;
+#[doc(hidden)]
+pub mod foreground;
 pub mod lease;
 pub mod ports;
 pub mod update;

@@ -235,7 +235,7 @@ impl Target {
             ConnectTo::Node(node) => ("esdb", node.to_string(), "random"),
         };
         let mut text = format!(
-            "{scheme}://{hosts}?tls={}&tlsVerifyCert={}&nodePreference={preference}&maxDiscoverAttempts=3&discoveryInterval=100\
+            "{scheme}://{hosts}?tls={}&tlsVerifyCert={}&nodePreference={preference}&maxDiscoverAttempts=3&discoveryInterval=10\
              &gossipTimeout=1000&defaultDeadline=2500&keepAliveInterval=10000&keepAliveTimeout=10000",
             self.tls, self.verify
         );

@@ -51,6 +51,9 @@ impl Account {
         heard: &Heard,
         now: Timestamp,
     ) -> Self {
+        // An `apply` exits by design while its update waits for an operator.
+        let is_unwatched = heard.has_exited && state.end.is_none() && waits_for_an_operator(state);
+        let heard = &Heard { silent: heard.silent.filter(|_| !is_unwatched), ..heard.clone() };
         if heard.current_node_unresponsive {
             report_unresponsive(&mut progress, state, history);
         }
@@ -82,6 +85,7 @@ impl Account {
         let of_cluster = std::mem::take(&mut status.notices);
         status.add(first.into_iter().chain(of_cluster).chain(last));
         status.add(update_notices::of(&progress, state, history.update()));
+        status.add(is_unwatched.then(|| update_notices::unwatched(progress.update)));
         Self { progress, trouble, status }
     }
 
@@ -92,6 +96,11 @@ impl Account {
         latest.add(std::mem::take(&mut self.status.notices).into_iter().filter(|own| !is_of_the_cluster(&own.code)));
         self.status = latest;
     }
+}
+
+/// Whether the update is paused or needs attention, and no operator has responded yet.
+fn waits_for_an_operator(state: &State) -> bool {
+    (state.paused.is_some() || state.needs_a_person()) && state.unanswered.is_empty()
 }
 
 /// Marks the current node as down when it has not responded to the caller's own poll during its task. The stream may

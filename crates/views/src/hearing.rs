@@ -55,6 +55,8 @@ pub struct Hearing {
     all_writers_stopped: bool,
     /// Whether the worker is an `apply`, which nothing restarts.
     is_foreground: bool,
+    /// Whether it has exited and released its lease.
+    has_exited: bool,
 }
 
 impl Hearing {
@@ -76,6 +78,7 @@ impl Hearing {
             restarts,
             all_writers_stopped: false,
             is_foreground: false,
+            has_exited: false,
         }
     }
 
@@ -121,10 +124,10 @@ impl Hearing {
         self.all_writers_stopped = did;
     }
 
-    /// Records whether the last heartbeat was that of an `apply`.
+    /// Records whether the last heartbeat was that of an `apply`, and whether that `apply` released its lease with it.
     #[doc(hidden)]
-    pub fn set_foreground(&mut self, is_foreground: bool) {
-        self.is_foreground = is_foreground;
+    pub fn set_foreground(&mut self, is_foreground: bool, has_released: bool) {
+        (self.is_foreground, self.has_exited) = (is_foreground, is_foreground && has_released);
     }
 
     /// Records a failed poll. This resets the timer, because no heartbeat is visible while the event store is
@@ -143,7 +146,7 @@ impl Hearing {
             None => {
                 let monitored = now.since(self.since);
                 let silent = self.before + monitored;
-                (silent, silent >= LEASE && monitored >= CONFIRMED_AFTER)
+                (silent, self.has_exited || silent >= LEASE && monitored >= CONFIRMED_AFTER)
             }
         };
         is_confirmed.then(|| round_ms(silent.as_secs_f64()))
@@ -157,11 +160,12 @@ impl Hearing {
     /// The monitor's findings at `now`.
     pub fn heard(&self, now: Moment) -> Heard {
         let silent = self.silent(now);
-        if self.all_writers_stopped {
+        if self.all_writers_stopped && !self.has_exited {
             return Heard { store_away: silent, ..Heard::default() };
         }
-        let (is_foreground, is_overdue) = (self.is_foreground, self.before >= CONFIRMED_AFTER);
-        Heard { silent, restarts: self.restarts, is_foreground, is_overdue, ..Heard::default() }
+        let Self { is_foreground, has_exited, restarts, .. } = *self;
+        let is_overdue = self.before >= CONFIRMED_AFTER;
+        Heard { silent, restarts, is_foreground, has_exited, is_overdue, ..Heard::default() }
     }
 }
 

@@ -3,7 +3,7 @@
 //! Every view is computed from the update's event history, at a time that the caller passes in. Views make no
 //! decisions, and the crate is pure: no I/O, no clock, no randomness.
 
-use esdb_rollout_core::{aggregate, domain, lease, update};
+use esdb_rollout_core::{aggregate, domain, foreground, lease, update};
 
 mod account;
 mod ansi;

@@ -3,6 +3,7 @@
 use super::{names, quoted};
 use crate::aggregate::{Operation, Outcome, ScavengeStep, Spec, Update};
 use crate::domain::ids::NodeName;
+use crate::update::event::UpdateRequested;
 
 /// The operation as a noun, without arguments: `reboot`, ``command `upgrade` ``.
 pub fn noun(operation: &Operation) -> String {
@@ -31,6 +32,20 @@ pub fn with_arguments(operation: &Operation) -> String {
         }
         _ => noun(operation),
     }
+}
+
+/// What a scavenge that is requested `at` this time erases, worded to follow "erases". `None` for other operations.
+#[doc(hidden)]
+pub fn erasure_cut_off(operation: &Operation, request: &UpdateRequested, at: jiff::Timestamp) -> Option<String> {
+    let Operation::Scavenge(scavenge) = operation else { return None };
+    let nodes = if request.nodes.is_some() { ", on the selected nodes only" } else { "" };
+    let skips_chunks = scavenge.server_threshold().is_some_and(i64::is_positive);
+    let chunks = if skips_chunks { ", except in chunks below the threshold" } else { "" };
+    Some(format!(
+        "what was deleted before {}{nodes}{chunks}; an erasure needs a hard delete, because a soft delete leaves a \
+         stream's last event",
+        at.strftime("%F %T UTC")
+    ))
 }
 
 /// The name of a scavenge run. The two sync runs are only numbered, because either of them may do the node's work.

@@ -219,7 +219,7 @@ impl Progress {
 
     /// The verdict, duration and node counts. Unless `reversible`, a `rolledBack` node is shown as not completed.
     pub(super) fn status_text(&self, reversible: bool) -> String {
-        let mut text = self.standing().to_owned();
+        let mut text = if self.paused && self.verdict == "running" { "paused" } else { self.standing() }.to_owned();
         if self.has_started() {
             text.push_str(&format!(" after {}", short_seconds(self.seconds)));
         }
@@ -242,7 +242,7 @@ impl Progress {
         if let Some(initial) = text.get_mut(..1) {
             initial.make_ascii_uppercase();
         }
-        if self.paused && matches!(self.verdict, "running" | "parked") {
+        if self.paused && matches!(self.verdict, "running" | "parked") && !status.starts_with("paused") {
             text.push_str(", paused");
         }
         if self.cancelling {

@@ -53,8 +53,8 @@ pub struct Heard {
     /// Whether the caller has just polled the current node and got no response.
     pub current_node_unresponsive: bool,
     pub(crate) poll: Option<ClusterPoll>,
-    /// Whether the lease holder is an `apply`.
     pub(crate) is_foreground: bool,
+    pub(crate) has_exited: bool,
     /// Whether the lease holder has missed a heartbeat, so that it may be dead.
     pub(crate) is_overdue: bool,
 }
@@ -63,6 +63,18 @@ impl Heard {
     /// The observations when the event store has been unavailable for this long and nothing else is known.
     pub fn with_store_away(duration: Duration) -> Self {
         Self { store_away: Some(duration.as_secs_f64()), ..Self::default() }
+    }
+
+    /// Whether the lease holder is an `apply`.
+    #[doc(hidden)]
+    pub fn is_foreground(&self) -> bool {
+        self.is_foreground
+    }
+
+    /// Whether that `apply` has exited and released the lease.
+    #[doc(hidden)]
+    pub fn has_exited(&self) -> bool {
+        self.has_exited
     }
 
     /// Adds a poll of the cluster's nodes. Only the cluster's latest update may be given one.
@@ -330,7 +342,10 @@ fn worker_problem(
         return Some((why.remedy("check the log on the worker's host: `journalctl -u esdb-rollout -n 200`"), within));
     }
     let silent = heard.silent?;
-    let found = format!("worker {worker} holds the lease but has sent no heartbeat for {}", short_seconds(silent));
+    let found = match heard.has_exited {
+        true => format!("no process has run the update for {}", short_seconds(silent)),
+        false => format!("worker {worker} holds the lease but has sent no heartbeat for {}", short_seconds(silent)),
+    };
     let remedy = match heard.is_foreground {
         false => "restart it, or start another worker that is configured for this cluster",
         true if current.is_some_and(|current| current.is_restart_expected) => {

@@ -3,12 +3,13 @@
 use jiff::Timestamp;
 
 use super::notice::{Notice, Severity};
+use super::operation::erasure_cut_off;
 use super::overview::Overview;
 use super::why::resume_command;
 use super::{seconds_between, short_seconds};
 use crate::aggregate::{Activity, History, Outage, Update, Warning};
 use crate::domain::ids::UpdateId;
-use crate::update::state::State;
+use crate::update::state::{End, State};
 
 /// The code of a request that no worker has picked up.
 pub const REQUEST_QUEUED: &str = "requestQueued";
@@ -21,7 +22,7 @@ pub const SPACE_RECLAIMED: &str = "spaceReclaimed";
 pub(crate) fn of(overview: &Overview, state: &State, update: &Update) -> Vec<Notice> {
     let outages = update.outages().iter().filter_map(|outage| past_outage(outage, state));
     let kept = paused(overview.update, state).into_iter().chain(kept_node(state)).chain(reservations(update));
-    outages.chain(kept).chain(of_overview(overview)).collect()
+    outages.chain(kept).chain(of_overview(overview)).chain(erasure(state, update)).collect()
 }
 
 pub(crate) fn of_overview(overview: &Overview) -> impl Iterator<Item = Notice> {
@@ -62,6 +63,23 @@ pub fn describe_outage(outage: &Outage, state: &State) -> String {
 fn paused(id: UpdateId, state: &State) -> Option<Notice> {
     state.paused.as_ref().filter(|_| state.end.is_none() && state.cancelled.is_none() && state.foreign.is_none())?;
     Some(Notice { command: Some(resume_command(id, state)), ..info("paused", "the update is paused".to_owned()) })
+}
+
+/// The notice for an update that waits for an operator after its `apply` has exited.
+pub(crate) fn unwatched(id: UpdateId) -> Notice {
+    let message = "its `apply` has exited, so nothing watches the cluster, and commands wait for the next `apply`";
+    Notice { command: Some(format!("esdb-rollout apply --update {id}")), ..info("notWatched", message.to_owned()) }
+}
+
+/// The cut-off of a scavenge that has completed or may still do so.
+fn erasure(state: &State, update: &Update) -> Option<Notice> {
+    let verb = match state.end {
+        Some(End::Completed(_)) => "erased",
+        None if state.cancelled.is_none() && state.failure.is_none() => "erases",
+        Some(_) | None => return None,
+    };
+    let cut_off = erasure_cut_off(&update.spec().operation, state.request.as_ref()?, state.requested_at?)?;
+    Some(info("erasureCutOff", format!("the scavenge {verb} {cut_off}")))
 }
 
 fn kept_node(state: &State) -> Option<Notice> {

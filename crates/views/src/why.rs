@@ -246,7 +246,7 @@ pub(crate) const RESTART_WORKER_REMEDY: &str = "restart it, or start another wor
 
 /// The requester that `apply` records in its own pause commands, so that it never resumes a pause that an operator
 /// requested.
-pub const PAUSED_BY_APPLY: &str = "apply";
+pub const PAUSED_BY_APPLY: &str = crate::foreground::BY_APPLY;
 
 /// The code for an update that has no live worker.
 pub const NO_WORKER: &str = "noWorker";

@@ -4,10 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::ClusterHandle;
-use super::store::{read_all, read_update};
+use super::store::{read_update, recent_admissions};
 use super::survey::SurveyRequest;
 use crate::aggregate::{Entry, Operation};
-use crate::codec::Admissions;
 use crate::domain::ids::{Address, ClusterName, InstanceId, InstanceType, NodeName, Revision};
 use crate::domain::inspection::{Asked, Unanswered};
 use crate::domain::instance::Instance;
@@ -112,10 +111,10 @@ fn has_similar_duration(a: &Operation, b: &Operation) -> bool {
 
 /// How long each node was out of service in the cluster's last updates with a similar operation.
 async fn past(cluster: &ClusterName, operation: &Operation, log: &dyn EventLog) -> Asked<Vec<PastChange>> {
-    let admissions = read_all(log, &cluster.admission_stream(), Revision(0)).await.map_err(|e| e.to_string())?;
+    let admissions = recent_admissions(log, cluster).await.map_err(|e| e.to_string())?;
     let mut found = Vec::new();
     let (mut updates, mut reads) = (0, 0);
-    for update in Admissions::fold(&admissions).ever.iter().rev().take(PAST_REQUESTS) {
+    for update in admissions.ever.iter().rev().take(PAST_REQUESTS) {
         let first = log.read(&update.stream(), Revision(0), 1).await.map_err(|e| e.to_string())?;
         let spec = first.first().and_then(|request| Entry::decode(request, Moment::default()).spec);
         if !spec.is_some_and(|spec| has_similar_duration(&spec.operation, operation)) {

@@ -4,11 +4,12 @@
 //! This crate depends only on the pure modules and the ports, never on a specific adapter. A wake-up carries no data:
 //! whatever woke a driver, it reads new events, observes, and decides again.
 
-use esdb_rollout_core::{aggregate, codec, domain, lease, ports, update};
+use esdb_rollout_core::{aggregate, codec, domain, foreground, lease, ports, update};
 use esdb_rollout_views as views;
 
 mod auto_scaling;
 mod backoff;
+mod cluster_poller;
 mod commands;
 mod compat;
 mod data_losses;
@@ -29,6 +30,8 @@ mod queue;
 mod resolve;
 mod scheduled_events;
 mod scope;
+#[doc(hidden)]
+pub mod session;
 mod shared_instances;
 mod slots;
 mod store;
@@ -51,6 +54,8 @@ use crate::ports::{Clock, ClusterAdmin, EventLog, Fleet, ReadError};
 use crate::scope::Scope;
 use crate::update::observed::Policy;
 
+#[doc(hidden)]
+pub use cluster_poller::ClusterPoller;
 pub use commands::{AroundNode, Commands, Job, RunResult, Terms, unknown as unknown_command};
 pub use compat::{hear_without_leader, preview, preview_among, survey, survey_among};
 pub use discovery::{StartPoint, advance_checkpoint, checkpoint};
@@ -64,6 +69,8 @@ pub use queue::{FailuresReviewed, Limits, Queue, REVIEW_STREAM, REVIEWED, WhyQue
 pub use resolve::{configured_hooks, resolve_spec};
 pub use scheduled_events::{AwsEvent, events_of_aws, look_for_events_of_aws};
 pub use shared_instances::{Neighbours, neighbours};
+#[doc(hidden)]
+pub use store::read_recent_admissions;
 pub use store::{read_all, read_entries, read_history, read_update};
 pub use supersede::{heir, rollback_dropped};
 pub use survey::survey_members;

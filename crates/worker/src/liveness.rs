@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::heartbeat::{beat_of, heartbeat_of, previous_incarnations};
 use crate::aggregate::{Entry, History};
-use crate::codec::written_at;
+use crate::codec::{WorkerHeartbeat, written_at};
 use crate::domain::ids::{Address, UPDATE_PREFIX, UpdateId};
 use crate::lease::{HEARTBEAT_EVERY, LEASE};
 use crate::ports::{Clock, EventLog, StoredEvent};
@@ -27,7 +27,9 @@ pub async fn listen(to: &mut Hearing, log: &dyn EventLog, clock: &dyn Clock) {
             let beat = beat_of(found.as_ref());
             let beat = beat.map(|(who, revision)| LastBeat::new(who, revision, previous_incarnations(found.as_ref())));
             to.read(beat, age, clock.now());
-            to.set_foreground(heartbeat_of(found.as_ref()).is_some_and(|beat| beat.clusters.is_empty()));
+            let of_apply = heartbeat_of(found.as_ref()).filter(|beat| beat.clusters.is_empty());
+            let has_released = |beat: &WorkerHeartbeat| beat.updates_in_hand == Some(0) && !beat.handed_over.is_empty();
+            to.set_foreground(of_apply.is_some(), of_apply.as_ref().is_some_and(has_released));
             let all_writes_stopped = match found.filter(|_| age >= LEASE) {
                 Some(last) => all_writes_stopped_with(&last, log).await,
                 None => false,

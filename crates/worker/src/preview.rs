@@ -3,13 +3,12 @@
 use std::time::Duration;
 
 use super::driver::Observations;
-use super::store::read_all;
+use super::store::recent_admissions;
 use super::supersede::{AdmissionDecision, decide_admission};
 use super::{ClusterHandle, Neighbours};
 use crate::aggregate::{ResolvedSpec, Update};
-use crate::codec::Admissions;
 use crate::data_losses::load_data_losses;
-use crate::domain::ids::{Incarnation, Revision, UpdateId};
+use crate::domain::ids::{Incarnation, UpdateId};
 use crate::ports::{Clock, EventLog, ReadError};
 use crate::update::event::{Reason, UpdateRequested};
 use crate::update::limits::SURVEY_TIMEOUT;
@@ -108,7 +107,7 @@ async fn check_admission(
 ) -> (Vec<Reason>, Option<UpdateId>) {
     let mut refused = spec.validate(request, &cluster.policy.allowed_types);
     let found = async {
-        let admissions = Admissions::fold(&read_all(log, &request.cluster.admission_stream(), Revision(0)).await?);
+        let admissions = recent_admissions(log, &request.cluster).await?;
         let decision = decide_admission(log, clock, PLACEHOLDER_ID, request, &refused, &admissions).await?;
         Ok((decision, admissions.active))
     };

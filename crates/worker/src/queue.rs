@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use serde::{Deserialize, Serialize};
 
-use super::store::{fold_update, read_all};
+use super::store::{fold_update, read_all, read_recent_admissions};
 use crate::codec::decode_admission;
 use crate::domain::ids::{ClusterName, Revision, StreamName, UpdateId};
 use crate::ports::{Clock, EventLog, Position, ReadError, StoredEvent};
@@ -158,8 +158,11 @@ impl Queue {
         let number = self.reads_started.fetch_add(1, Ordering::SeqCst) + 1;
         for cluster in clusters {
             let known = self.clusters.entry(cluster.clone()).or_default();
-            let from = known.last.map_or(Revision(0), Revision::next);
-            match read_all(log, &cluster.admission_stream(), from).await {
+            let read = match known.last {
+                Some(last) => read_all(log, &cluster.admission_stream(), last.next()).await,
+                None => read_recent_admissions(log, cluster, RELEASES_MAX + 1).await,
+            };
+            match read {
                 Ok(events) => events.iter().for_each(|stored| known.evolve(stored)),
                 // The stream is deleted, too long or forbidden. It must not block the other clusters, and the events
                 // already read from it still count.
@@ -175,7 +178,7 @@ impl Queue {
         all_read
     }
 
-    /// Drops a cluster's cached admissions, so that the next read starts from the beginning.
+    /// Drops a cluster's cached admissions, so that the next read starts afresh.
     pub fn forget(&mut self, cluster: &ClusterName) {
         self.clusters.remove(cluster);
         self.complete = 0;

@@ -1,8 +1,8 @@
 //! Paged reads of streams and update histories from the event store.
 
 use crate::aggregate::{Entry, History, Update};
-use crate::codec::decode;
-use crate::domain::ids::{Revision, StreamName, UpdateId};
+use crate::codec::{Admissions, decode};
+use crate::domain::ids::{ClusterName, Revision, StreamName, UpdateId};
 use crate::domain::time::Moment;
 use crate::ports::{EventLog, ReadError, StoredEvent};
 use crate::update::state::{Recorded, State};
@@ -39,6 +39,31 @@ pub async fn read_all(log: &dyn EventLog, stream: &StreamName, from: Revision) -
             return Ok(events);
         }
     }
+}
+
+/// How many of a cluster's latest updates a worker reads the admissions of. They fill one page.
+pub(crate) const RECENT_UPDATES: usize = PAGE / 2 - 1;
+
+/// Reads the end of a cluster's admission stream: enough for the active update and this many of the latest.
+pub async fn read_recent_admissions(
+    log: &dyn EventLog,
+    cluster: &ClusterName,
+    updates: usize,
+) -> Result<Vec<StoredEvent>, ReadError> {
+    let stream = cluster.admission_stream();
+    let Some(last) = log.read_last(&stream).await? else { return Ok(Vec::new()) };
+    // An update has an admission and a release. With other events in between, the whole stream is read.
+    let from = Revision(last.revision.0.saturating_sub((updates as u64).saturating_mul(2)));
+    let recent = read_all(log, &stream, from).await?;
+    if from == Revision(0) || Admissions::fold(&recent).ever.len() >= updates.max(1) {
+        return Ok(recent);
+    }
+    read_all(log, &stream, Revision(0)).await
+}
+
+/// The active update of a cluster, and its [`RECENT_UPDATES`].
+pub(crate) async fn recent_admissions(log: &dyn EventLog, cluster: &ClusterName) -> Result<Admissions, ReadError> {
+    Ok(Admissions::fold(&read_recent_admissions(log, cluster, RECENT_UPDATES).await?))
 }
 
 /// Folds an update page by page with no size limit, so that a flood of commands in its stream cannot prevent a worker

@@ -30,11 +30,13 @@ initialises the event store itself. If its database user cannot read $all, an ad
 If a standing worker serves the cluster, that worker runs the update, and this command follows it as `start --wait`
 does. If that worker dies, this command takes over.
 
-The command never exits by itself while a node that it stopped is down. Ctrl-C, SIGTERM, a closed terminal and --timeout
-bring the current node back and pause the update. A second Ctrl-C exits immediately.
+The command never exits by itself while a node that it stopped is down. Ctrl-C, Ctrl-Z, SIGTERM, a closed terminal and
+--timeout bring the current node back and pause the update. A second Ctrl-C exits immediately. Exit code 0 means that no
+member is down and no cleanup is due.
 
 If this process is killed, a stopped node stays down. Run the same command again to bring the node back and continue
-the update, or use --recover to only bring it back. A different request is refused until the update has ended.
+the update, or use --recover to only bring it back. A different request is refused until the update has ended. A
+repeated scavenge finishes the earlier one, and then runs a new one.
 --recover also pauses an update that a standing worker runs, but waits for one that another live `apply` runs.
 
 The request options, --from and --output json are those of `start`. With --output json, the plan goes to stderr.

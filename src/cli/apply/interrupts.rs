@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
+use libc::SIGTSTP;
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
 use crate::cli::failure::Failure;
+use crate::cli::note;
 
 /// A second Ctrl-C within this time is a duplicate, because wrappers such as `sudo` forward the signal that the
 /// terminal also delivers.
@@ -25,12 +27,30 @@ pub enum Interrupt {
     Exit,
 }
 
+impl Interrupt {
+    /// The name of the signal that has arrived, if any.
+    pub(super) fn cause(self) -> Option<&'static str> {
+        match self {
+            Self::None => None,
+            Self::Pause(cause) => Some(cause),
+            Self::Exit => Some("Ctrl-C"),
+        }
+    }
+}
+
 /// Handles SIGINT, SIGTERM and SIGHUP from now on. Only Ctrl-C can force an exit, because supervisors and closing
 /// terminals often send their signal more than once.
 ///
 /// # Errors
 /// Fails if a signal handler cannot be installed.
 pub fn listen() -> Result<watch::Receiver<Interrupt>, Failure> {
+    listen_with_suspension(std::future::pending())
+}
+
+/// Like [`listen`]. Once `is_running` completes, Ctrl-Z acts like SIGTERM, because a suspended process starts no node.
+pub(in crate::cli) fn listen_with_suspension(
+    is_running: impl Future<Output = ()> + Send + 'static,
+) -> Result<watch::Receiver<Interrupt>, Failure> {
     let listen =
         |kind| signal(kind).map_err(|e| Failure::other(anyhow::Error::new(e).context("cannot listen for signals")));
     let heeds_hangup = !is_hangup_ignored();
@@ -38,11 +58,27 @@ pub fn listen() -> Result<watch::Receiver<Interrupt>, Failure> {
     let mut terminate = listen(SignalKind::terminate())?;
     let mut hangup = listen(SignalKind::hangup())?;
     let (sender, receiver) = watch::channel(Interrupt::None);
+    let (suspension, mut suspended) = mpsc::channel(1);
+    tokio::spawn(async move {
+        is_running.await;
+        let Ok(mut signals) = listen(SignalKind::from_raw(SIGTSTP)).inspect_err(|error| note(&error.to_string()))
+        else {
+            return;
+        };
+        while signals.recv().await.is_some() {
+            note(
+                "\nCtrl-Z does not suspend apply while it runs an update: it pauses the update and exits, like SIGTERM",
+            );
+            // Only the first signal counts.
+            _ = suspension.try_send(());
+        }
+    });
     tokio::spawn(async move {
         let cause = tokio::select! {
             _ = interrupt.recv() => "Ctrl-C",
             _ = terminate.recv() => "SIGTERM",
             _ = hangup.recv(), if heeds_hangup => "a closed terminal",
+            Some(()) = suspended.recv() => "Ctrl-Z",
         };
         sender.send_replace(Interrupt::Pause(cause));
         let first = Instant::now();

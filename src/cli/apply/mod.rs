@@ -1,71 +1,97 @@
 //! `apply`: plans an update, asks for confirmation, and runs the ordinary worker for it in the foreground.
 
 mod args;
+mod attendance;
 mod foreground;
-mod interrupts;
+pub(super) mod interrupts;
 pub(super) mod notice;
 mod prompt;
-mod session;
-mod standing;
+mod waits;
+
+use std::sync::OnceLock;
 
 use futures::FutureExt;
-use futures::future::maybe_done;
 
 pub use self::args::ApplyArgs;
+use self::attendance::Attendance;
 pub use self::foreground::Foreground;
 pub use self::interrupts::{Interrupt, listen as listen_for_interrupts};
-use self::session::{Ending, Goal, Session};
-use crate::aggregate::Spec;
-use crate::app::append::append_command;
+use crate::aggregate::{Operation, Spec};
 use crate::app::plan::make_plan;
 use crate::app::request::Submission;
 use crate::app::start::submit;
 use crate::app::tracked::Tracked;
 use crate::app::unfinished::{
-    abandoned_request, is_paused, is_paused_by_apply, is_same_request, node_out_of_service, read_even_without_leader,
-    recover_command, superseded_update, unfinished_update,
+    abandoned_request, is_same_request, latest_planned_update, node_out_of_service, read_even_without_leader,
+    recover_command, unfinished_update,
 };
-use crate::app::waiting_requests::{holder_is_standing_worker, standing_worker};
 use crate::cli::failure::{Failure, ignore_broken_pipe};
-use crate::cli::follow::{Follow, Follower};
+use crate::cli::follow::show_account;
 use crate::cli::init::{initialise, user_may_not_read_all};
-use crate::cli::start::StartArgs;
+use crate::cli::status::ClusterOnly;
 use crate::cli::{Output, cluster_or_only, note, plan, print, start};
 use crate::config::Config;
-use crate::domain::ids::{ClusterName, UpdateId, WorkerName};
+use crate::domain::ids::ClusterName;
+use crate::domain::time::Moment;
 use crate::exit::Exit;
-use crate::update::event::{ResumeRequested, UpdateRequested};
+use crate::foreground::{Ending, Goal, is_paused_by_an_operator};
+use crate::update::event::UpdateRequested;
+use crate::views::operation::erasure_cut_off;
 use crate::views::plain;
 use crate::views::plan::PlanView;
+use crate::views::status::Status;
 use crate::views::trouble::Heard;
-use crate::views::why::PAUSED_BY_APPLY;
-use crate::worker::{ClusterHandle, advance_checkpoint, checkpoint, neighbours};
+use crate::worker::session::{Heartbeats, MemberCheck, POLL_INTERVAL};
+use crate::worker::{ClusterHandle, checkpoint, neighbours};
 
 const NOTHING_STARTED: &str = "nothing was started";
+const CHECKING_MEMBERS: &str = "a member does not respond; waiting up to 10 s to see whether it is down";
+const MEMBERS_UNKNOWN: &str = "no node responds to this machine, so it cannot confirm that every member is running; \
+                               check the cluster: esdb-rollout status";
 
 /// Runs `apply`, and returns the update's exit code.
 ///
 /// # Errors
 /// Fails if the request is refused or not confirmed, or if the event store is lost.
 pub async fn run(args: &ApplyArgs, config: &Config, foreground: &Foreground) -> Result<Exit, Failure> {
-    let apply = Apply { args, config, foreground };
     let (log, clock) = (foreground.log(), foreground.clock());
-    if let Some(update) = args.update {
-        return apply.resume(read_even_without_leader(log, clock, update).await?).await;
+    let (cluster, task) = if let Some(update) = args.update {
+        let tracked = read_even_without_leader(log, clock, update).await?;
+        let is_known =
+            |cluster: &ClusterName| tracked.state().end.is_none() || foreground.worker.clusters.contains_key(cluster);
+        let Some(cluster) = tracked.state().request.as_ref().map(|request| request.cluster.clone()).filter(is_known)
+        else {
+            // There is nothing to run, and no cluster to check.
+            ignore_broken_pipe(show_account(&tracked.account(&Heard::default(), clock), args.start.output))?;
+            return Ok(Exit::of(tracked.state()).unwrap_or(Exit::Other));
+        };
+        (cluster, Task::Continue(Box::new(tracked)))
+    } else if args.recover {
+        (cluster_or_only(args.start.request.cluster.as_deref(), config)?, Task::Recover)
+    } else {
+        let (mut submission, spec) = args.operation.request(&args.start.request, config)?;
+        foreground.known_commands.narrow_waivers(&mut submission);
+        (submission.request.cluster.clone(), Task::Request(Box::new(submission), spec))
+    };
+    let handle = foreground.worker.clusters.get(&cluster).ok_or_else(|| {
+        Failure::usage(format!(
+            "cluster {cluster} is not in this configuration; correct --cluster, or add [clusters.{cluster}]"
+        ))
+    })?;
+    let heartbeats = Heartbeats::new(Some(cluster.clone()), clock.now());
+    let apply = Apply { args, config, foreground, cluster, handle, heartbeats, deadline: OnceLock::new() };
+    tokio::select! {
+        biased;
+        never = apply.heartbeats.monitor(log, clock) => match never {},
+        exit = Box::pin(apply.perform(task)) => exit,
     }
-    if args.recover {
-        return apply.recover(cluster_or_only(args.start.request.cluster.as_deref(), config)?).await;
-    }
-    let (mut submission, spec) = args.operation.request(&args.start.request, config)?;
-    foreground.known_commands.narrow_waivers(&mut submission);
-    let request = &submission.request;
-    apply.handle(&request.cluster)?;
-    match unfinished_update(log, clock, &request.cluster).await? {
-        Some(tracked) if is_same_request(&tracked, request, &spec) => apply.resume(tracked).await,
-        Some(tracked) if request.supersedes != Some(tracked.update) => Err(apply.different_request(&tracked)),
-        Some(tracked) => apply.supersede(tracked, submission, &spec).await,
-        None => apply.start(submission, &spec).await,
-    }
+}
+
+/// What the command line asks for.
+enum Task {
+    Request(Box<Submission>, Spec),
+    Continue(Box<Tracked>),
+    Recover,
 }
 
 /// One invocation of `apply`.
@@ -73,21 +99,48 @@ struct Apply<'a> {
     args: &'a ApplyArgs,
     config: &'a Config,
     foreground: &'a Foreground,
+    cluster: ClusterName,
+    handle: &'a ClusterHandle,
+    /// Monitored from the start, so that the result is known by the time that the plan has been read.
+    heartbeats: Heartbeats,
+    deadline: OnceLock<Option<Moment>>,
 }
 
 impl Apply<'_> {
-    /// Plans, confirms and runs a new update.
-    async fn start(&self, mut submission: Submission, spec: &Spec) -> Result<Exit, Failure> {
-        let (log, clock) = (self.foreground.log(), self.foreground.clock());
-        let cluster = submission.request.cluster.clone();
-        let confirmed = tokio::select! {
-            biased;
-            () = self.interrupted() => return Ok(interrupted(NOTHING_STARTED)),
-            confirmed = self.plan_and_confirm(&submission, spec) => confirmed?,
+    async fn perform(&self, task: Task) -> Result<Exit, Failure> {
+        let unfinished = || unfinished_update(self.foreground.log(), self.foreground.clock(), &self.cluster);
+        let (submission, spec) = match task {
+            Task::Request(submission, spec) => (*submission, spec),
+            Task::Continue(tracked) => return self.resume(*tracked).await,
+            Task::Recover => return self.recover(unfinished().await?).await,
         };
-        let (plan, standing) = match confirmed {
-            Confirmation::Given { plan, standing } => (plan, standing),
-            Confirmation::NotNeeded(exit) => return Ok(exit),
+        match unfinished().await? {
+            Some(tracked) if is_same_request(&tracked, &submission.request, &spec) => match spec.operation {
+                Operation::Scavenge(_) => self.scavenge_again(tracked, submission, &spec).await,
+                _ => self.resume(tracked).await,
+            },
+            Some(tracked) if submission.request.supersedes == Some(tracked.update) => {
+                self.supersede(tracked, submission, &spec).await
+            }
+            Some(tracked) => Err(self.different_request(&tracked)),
+            None => self.start(self.plan_and_confirm(&submission, &spec).await?, submission, &spec).await,
+        }
+    }
+
+    /// Requests and runs a new update, if its plan was confirmed.
+    async fn start(&self, answer: Confirmation, mut submission: Submission, spec: &Spec) -> Result<Exit, Failure> {
+        let (log, clock) = (self.foreground.log(), self.foreground.clock());
+        let plan = match answer {
+            Confirmation::Given(plan) => plan,
+            Confirmation::Refused => return Ok(Exit::Refused),
+            Confirmation::Interrupted => return Ok(interrupted(NOTHING_STARTED)),
+            Confirmation::NothingToDo => {
+                let (exit, status) = self.check_members().await?;
+                if exit != Exit::Completed {
+                    self.show(&status.to_string())?;
+                }
+                return Ok(exit);
+            }
         };
         // Set the digest, so that only the plan that was shown can run. A scheduled or superseding request gets no
         // digest, because the cluster will have changed by the time that request is planned.
@@ -103,234 +156,220 @@ impl Apply<'_> {
             None => submit(&submission, spec, log, clock).await?,
         };
         note(&format!("update {update}"));
-        let tracked = read_even_without_leader(log, clock, update).await?;
-        self.execute(cluster, tracked, standing).await
+        let mut attendance = Attendance::new(self, Tracked::empty(update));
+        let ending = attendance.pursue(Goal::Finish).await;
+        attendance.conclude(ending).await
     }
 
     /// Replaces the unfinished update `old`. A node that is down is brought back first, because the plan may be refused
     /// or not confirmed.
     async fn supersede(&self, old: Tracked, submission: Submission, spec: &Spec) -> Result<Exit, Failure> {
-        let cluster = &submission.request.cluster;
-        if old.history.update().node_is_out_of_service() && self.standing_worker_for(cluster, &old).await.is_none() {
-            note(&format!("first recovering update {}: {}", old.update, self.headline(&old)));
-            let (follower, ending) = self.run_session(cluster.clone(), old, Goal::RestoreNode).await?;
-            let exit = exit_of(ending);
-            if matches!(exit, Exit::NodeNotRunning | Exit::Interrupted | Exit::TimedOut) {
-                note("the superseding update was not requested");
-                return self.conclude(follower, exit).await;
+        if node_out_of_service(&old).is_some() {
+            note(&format!("update {} has a node out of service: {}", old.update, self.headline(&old)));
+        }
+        let mut old = Attendance::new(self, old);
+        let mut ending = old.pursue(Goal::Guard).await;
+        if ending == Ending::Completed {
+            let answer = old.guard_during(self.plan_and_confirm(&submission, spec)).await;
+            ending = old.pursue(Goal::Guard).await;
+            if ending == Ending::Completed {
+                if !matches!(answer, Ok(Confirmation::Given(_))) {
+                    old.note_next_step();
+                }
+                return self.start(answer?, submission, spec).await;
             }
         }
-        self.start(submission, spec).await
+        note("the superseding update was not requested");
+        old.conclude(ending).await
+    }
+
+    /// Finishes an unfinished scavenge, and runs a new one. The first erases nothing that was deleted after its request.
+    async fn scavenge_again(&self, old: Tracked, submission: Submission, spec: &Spec) -> Result<Exit, Failure> {
+        note("an earlier scavenge is unfinished, so this command finishes it, and then runs a new one");
+        let (attendance, ending) = self.continue_update(old).await?;
+        let is_timed_out = self.deadline().is_some_and(|deadline| deadline <= self.foreground.clock().now());
+        let ending = match ending {
+            Ending::Completed if self.foreground.interrupts.borrow().cause().is_some() => Ending::Interrupted,
+            Ending::Completed if is_timed_out => Ending::TimedOut,
+            ending => ending,
+        };
+        if ending != Ending::Completed {
+            note("the new scavenge was not started, so recent deletions are not erased");
+            return attendance.conclude(ending).await;
+        }
+        note("the earlier scavenge has completed; planning the new one");
+        drop(attendance);
+        self.start(self.plan_and_confirm(&submission, spec).await?, submission, spec).await
     }
 
     /// Shows the plan and the warnings, and asks for confirmation. Writes nothing.
     async fn plan_and_confirm(&self, submission: &Submission, spec: &Spec) -> Result<Confirmation, Failure> {
+        tokio::select! {
+            biased;
+            () = self.interrupted() => Ok(Confirmation::Interrupted),
+            confirmed = self.ask_about_plan(submission, spec) => confirmed,
+        }
+    }
+
+    async fn ask_about_plan(&self, submission: &Submission, spec: &Spec) -> Result<Confirmation, Failure> {
         let Foreground { worker, known_commands, .. } = self.foreground;
         let (log, clock, request) = (self.foreground.log(), self.foreground.clock(), &submission.request);
         start::refuse_if_invalid(submission, spec, known_commands, log, clock).await?;
-        let cluster = (self.handle(&request.cluster)?, &neighbours(&worker.clusters, &request.cluster));
-        let queued = plan::note_queued(&request.cluster, log, clock).map(|()| None);
+        // Permission to read `$all` is needed both to detect a standing worker and to initialise the event store.
+        let user = self.foreground.store_user.as_deref();
+        log.end_of_log().await.map_err(|error| user_may_not_read_all(error, user).during(NOTHING_STARTED))?;
+        let cluster = (self.handle, &neighbours(&worker.clusters, &self.cluster));
+        let queued = plan::note_queued(&self.cluster, log, clock).map(|()| None);
         let planning = make_plan(submission, spec, known_commands, cluster, log, &worker.clock, queued);
-        let planning = std::pin::pin!(planning);
-        let mut planning = std::pin::pin!(plan::with_progress(planning, &request.cluster));
-        // Confirming that no worker is running takes longer than planning, so do both concurrently.
-        let mut search = std::pin::pin!(maybe_done(standing_worker(log, clock, &request.cluster)));
-        let (plan, sizes) = tokio::select! {
-            planned = &mut planning => planned,
-            () = &mut search => planning.await,
-        };
+        let ((plan, sizes), expiry) = tokio::join!(
+            plan::with_progress(Box::pin(planning), &self.cluster),
+            (self.foreground.credentials_expiry)(self.cluster.clone())
+        );
         self.show(&plan::text(&plan, &sizes, request, self.args.display.verbose, clock.wall()))?;
         let plan = plan.view().clone();
         if plan.verdict == "refused" || !plan.has_work() {
             if self.args.start.output == Output::Json {
                 ignore_broken_pipe(print(&serde_json::to_string(&plan).map_err(Failure::other)?))?;
             }
-            return Ok(Confirmation::NotNeeded(if plan.verdict == "refused" {
-                Exit::Refused
-            } else {
-                Exit::Completed
-            }));
+            return Ok(if plan.verdict == "refused" { Confirmation::Refused } else { Confirmation::NothingToDo });
         }
-        if let Some(warning) = self.foreground.probe_warnings.get(&request.cluster).filter(|_| spec.probe.is_some()) {
+        if let Some(warning) = self.foreground.probe_warnings.get(&self.cluster).filter(|_| spec.probe.is_some()) {
             note(warning);
         }
-        // Permission to read `$all` is needed both to detect a standing worker and to initialise the event store.
-        let user = self.foreground.store_user.as_deref();
-        log.end_of_log().await.map_err(|error| user_may_not_read_all(error, user).during(NOTHING_STARTED))?;
-        search.as_mut().await;
-        let standing = search.take_output().flatten();
         let nodes = plan.steps.iter().filter(|step| step.already.is_none()).map(|step| step.out_of_service_seconds);
-        self.announce(request, nodes.collect(), standing.as_ref()).await;
+        let is_announced = self.announce(request, nodes.collect(), expiry);
         if checkpoint(log).await?.1.is_none() {
             note("The update is recorded in the event store, which this command will initialise first.");
         }
         self.confirm("Apply this plan?", NOTHING_STARTED).await?;
-        Ok(Confirmation::Given { plan: Box::new(plan), standing })
+        // Until it is known who would run the update, an interrupt must leave no request behind.
+        let listening = async {
+            while self.heartbeats.is_listening(clock.now()) {
+                tokio::time::sleep(POLL_INTERVAL / 5).await;
+            }
+        };
+        explained(listening, &waits::listening()).await;
+        if !is_announced {
+            self.announce_standing_worker();
+        }
+        Ok(Confirmation::Given(Box::new(plan)))
+    }
+
+    async fn resume(&self, tracked: Tracked) -> Result<Exit, Failure> {
+        let (attendance, ending) = self.continue_update(tracked).await?;
+        attendance.conclude(ending).await
     }
 
     /// Continues an existing update. A node that is down is brought back before any question is asked.
-    async fn resume(&self, mut tracked: Tracked) -> Result<Exit, Failure> {
-        let (update, state) = (tracked.update, tracked.state());
-        let Some(request) = state.request.clone().filter(|_| state.end.is_none()) else {
-            let exit = Exit::of(state).unwrap_or(Exit::Other);
-            return self.conclude(Follower::new(self.follow(update), tracked), exit).await;
-        };
-        let cluster = request.cluster.clone();
-        self.handle(&cluster)?;
-        note(&format!("continuing update {update}: {}", self.headline(&tracked)));
-        let standing = self.standing_worker_for(&cluster, &tracked).await;
-        let continues_at_once = self.args.yes && !self.is_held_by_an_operator(&tracked);
-        if standing.is_none() && !continues_at_once && self.needs_a_worker(&tracked).await {
-            let (follower, ending) = self.run_session(cluster.clone(), tracked, Goal::Recover).await?;
-            if ending != Some(Ending::Recovered) {
-                return self.conclude(follower, exit_of(ending)).await;
-            }
-            tracked = follower.tracked;
+    async fn continue_update(&self, tracked: Tracked) -> Result<(Attendance<'_>, Ending), Failure> {
+        let (update, state, spec) = (tracked.update, tracked.state(), tracked.history.update().spec());
+        let request = state.request.clone().filter(|_| state.end.is_none());
+        if let Some((request, at)) = request.as_ref().zip(state.requested_at) {
+            note(&format!("continuing update {update}: {}", self.headline(&tracked)));
+            erasure_cut_off(&spec.operation, request, at).iter().for_each(|what| note(&format!("It erases {what}.")));
         }
-        if self.is_held_by_an_operator(&tracked) {
-            note(&format!("apply did not pause this update, so first run: esdb-rollout resume {update}"));
-            return self.conclude(Follower::new(self.follow(update), tracked), Exit::Waiting).await;
-        }
-        let (state, seconds) = (tracked.state(), tracked.history.update().seconds_per_node());
         let nodes = state.remaining().count() + usize::from(state.in_hand.is_some());
-        self.announce(&request, vec![seconds; nodes.max(1)], standing.as_ref()).await;
-        let unchanged = format!("update {update} was not continued");
-        tokio::select! {
-            biased;
-            confirmed = self.confirm("Continue this update?", &unchanged) => confirmed?,
-            () = self.interrupted() => return Ok(interrupted(&unchanged)),
+        let nodes = vec![tracked.history.update().seconds_per_node(); nodes.max(1)];
+        let is_held = is_paused_by_an_operator(state) && !self.args.start.stay;
+        let mut attendance = Attendance::new(self, tracked);
+        let announce = async {
+            let Some(request) = &request else { return };
+            self.announce(request, nodes, (self.foreground.credentials_expiry)(self.cluster.clone()).await);
+        };
+        if self.args.yes && !is_held {
+            // Loading the credentials can take seconds, which a stopped node must not wait for.
+            let announcing = announce.then(|()| std::future::pending());
+            let ending = tokio::select! {
+                biased;
+                never = announcing => never,
+                ending = attendance.pursue(Goal::Finish) => ending,
+            };
+            return Ok((attendance, ending));
         }
-        self.execute(cluster, tracked, standing).await
+        let ending = attendance.pursue(Goal::Guard).await;
+        if attendance.tracked().state().end.is_none() {
+            if ending != Ending::Completed || is_held {
+                return Ok((attendance, if ending == Ending::Completed { Ending::NeedsOperator } else { ending }));
+            }
+            let unchanged = format!("update {update} was not continued");
+            let question = announce.then(|()| self.confirm("Continue this update?", &unchanged));
+            let answer = tokio::select! {
+                biased;
+                answer = attendance.guard_during(question) => Some(answer),
+                () = self.interrupted() => None,
+            };
+            if !matches!(answer, Some(Ok(()))) {
+                let ending = attendance.pursue(Goal::Guard).await;
+                let Some(Err(declined)) = answer.filter(|_| ending == Ending::Completed) else {
+                    return Ok((attendance, if ending == Ending::Completed { Ending::Interrupted } else { ending }));
+                };
+                attendance.note_next_step();
+                return Err(declined);
+            }
+        }
+        let ending = attendance.pursue(Goal::Finish).await;
+        Ok((attendance, ending))
     }
 
     /// Brings back the node of the cluster's unfinished update, if there is one, and pauses that update.
-    async fn recover(&self, cluster: ClusterName) -> Result<Exit, Failure> {
-        self.handle(&cluster)?;
-        let Some(tracked) = unfinished_update(self.foreground.log(), self.foreground.clock(), &cluster).await? else {
-            note(&format!("cluster {cluster} has no unfinished update, so there is nothing to recover"));
-            return Ok(Exit::Completed);
+    async fn recover(&self, unfinished: Option<Tracked>) -> Result<Exit, Failure> {
+        let Some(tracked) = unfinished else {
+            note(&format!("cluster {} has no unfinished update, so there is nothing to recover", self.cluster));
+            let (exit, status) = self.check_members().await?;
+            ignore_broken_pipe(print(&match self.args.start.output {
+                Output::Table => status.to_string(),
+                Output::Json => {
+                    serde_json::to_string(&ClusterOnly { cluster: &self.cluster, status }).map_err(Failure::other)?
+                }
+            }))?;
+            return Ok(exit);
         };
-        // A standing worker continues a parked update by itself once the cause is gone, so that update needs the pause.
-        let (log, state) = (self.foreground.log(), tracked.state());
-        let is_waiting = is_paused(&tracked) || state.needs_a_person() && !holder_is_standing_worker(log, state).await;
-        if is_waiting && !self.needs_a_worker(&tracked).await {
-            return self.conclude(Follower::new(self.follow(tracked.update), tracked), Exit::Completed).await;
-        }
         note(&format!("recovering update {}: {}", tracked.update, self.headline(&tracked)));
-        let (follower, ending) = self.run_session(cluster, tracked, Goal::Recover).await?;
-        // The recovery succeeds whatever the update's result is, unless a node is still down or the user interrupted
-        // it.
-        let exit = Some(exit_of(ending)).filter(|exit| matches!(exit, Exit::NodeNotRunning | Exit::Interrupted));
-        self.conclude(follower, exit.unwrap_or(Exit::Completed)).await
+        let mut attendance = Attendance::new(self, tracked);
+        let ending = attendance.pursue(Goal::Recover).await;
+        attendance.conclude(ending).await
     }
 
-    /// Runs a confirmed update in this process, or follows it for as long as a standing worker runs it.
-    async fn execute(
-        &self,
-        cluster: ClusterName,
-        tracked: Tracked,
-        standing: Option<WorkerName>,
-    ) -> Result<Exit, Failure> {
-        let (mut how, clock) = (self.follow(tracked.update), self.foreground.clock());
-        let (mut follower, started) = (Follower::new(how, tracked), clock.now());
-        if standing.is_some() {
-            lift_own_pause(&follower.tracked, self.foreground, self.args.reason()).await?;
-            if let Some(exit) = standing::follow(self.foreground, &cluster, &mut follower, how).await? {
-                return Ok(exit);
-            }
-            follower.note(notice::STANDING_WORKER_LOST);
-            how.timeout = how.timeout.map(|limit| limit.saturating_sub(clock.now().since(started)));
-        }
-        let (follower, ending) = self.run_session_with(cluster, follower, Goal::Finish, how).await?;
-        self.conclude(follower, exit_of(ending)).await
-    }
-
-    async fn run_session(
-        &self,
-        cluster: ClusterName,
-        tracked: Tracked,
-        goal: Goal,
-    ) -> Result<(Follower, Option<Ending>), Failure> {
-        let how = self.follow(tracked.update);
-        self.run_session_with(cluster, Follower::new(how, tracked), goal, how).await
-    }
-
-    async fn run_session_with(
-        &self,
-        cluster: ClusterName,
-        follower: Follower,
-        goal: Goal,
-        how: Follow,
-    ) -> Result<(Follower, Option<Ending>), Failure> {
-        let mut session =
-            Session::start(self.foreground, self.config, (cluster, follower), goal, how, self.args.reason());
-        let advancing = advance_checkpoint(&self.foreground.worker).then(|()| std::future::pending());
-        let ending = tokio::select! {
-            ending = session.run() => ending,
-            never = advancing => never,
-        };
-        let ending = ending.inspect_err(|_| note(&how_to_continue(how.update)))?;
-        Ok((session.follower, ending))
-    }
-
-    /// Returns the running standing worker that an existing update is left to, if there is one.
-    async fn standing_worker_for(&self, cluster: &ClusterName, tracked: &Tracked) -> Option<WorkerName> {
-        let (log, clock, state) = (self.foreground.log(), self.foreground.clock(), tracked.state());
-        // The search takes seconds, so skip it if the update is known to belong to another `apply`.
-        let may_be_served = state.holder.is_none() || holder_is_standing_worker(log, state).await;
-        if may_be_served { standing_worker(log, clock, cluster).await } else { None }
-    }
-
-    /// Whether the update, or the one that it is waiting to supersede, may have a node out of service or a cleanup that
-    /// only a worker can finish.
-    async fn needs_a_worker(&self, tracked: &Tracked) -> bool {
-        let Ok(superseded) = superseded_update(self.foreground.log(), self.foreground.clock(), tracked).await else {
-            return true;
-        };
-        let update = superseded.as_ref().unwrap_or(tracked).history.update();
-        update.node_is_out_of_service() || update.has_pending_cleanup()
-    }
-
-    /// Prints the final status, and what to do about an update that has not ended.
-    async fn conclude(&self, mut follower: Follower, exit: Exit) -> Result<Exit, Failure> {
+    /// The exit code of a command that has no update to run, and the state of the cluster on which it is based.
+    async fn check_members(&self) -> Result<(Exit, Status), Failure> {
         let (log, clock) = (self.foreground.log(), self.foreground.clock());
-        // After a forced exit, do not wait for the event store. The session has already warned of a node that is down.
-        let is_forced = *self.foreground.interrupts.borrow() == Interrupt::Exit;
-        if !is_forced && let Err(error) = follower.finish(log, clock).await {
-            // The terminal may be gone, which must not hide the update's exit code.
-            note(&format!("cannot print the final status: {error}"));
+        let latest = latest_planned_update(log, clock, &self.cluster, None).await?;
+        let history = latest.map(|latest| latest.history).unwrap_or_default();
+        let mut members = MemberCheck::new(self.cluster.clone(), self.handle);
+        let ending = explained(members.confirm(&history, clock), CHECKING_MEMBERS).await;
+        if ending == Ending::MembersUnknown {
+            note(MEMBERS_UNKNOWN);
         }
-        let (tracked, state) = (&follower.tracked, follower.tracked.state());
-        if state.end.is_none() {
-            if let Some(node) = node_out_of_service(tracked).filter(|_| !is_forced) {
-                note(&plain(&format!("WARNING: {node} was out of service when the update was last read")));
-            }
-            let update = tracked.update;
-            note(&if state.parked.is_some() && state.cancelled.is_none() {
-                format!(
-                    "the update is parked; first follow its remedy, including `esdb-rollout retry {update}` if the \
-                     remedy names it. Then repeat its command or run: esdb-rollout apply --update {update}"
-                )
-            } else {
-                how_to_continue(update)
-            });
-        }
-        Ok(exit)
+        Ok((Exit::of_ending(ending), Status::of(&self.cluster, members.poll(), &history, clock.wall())))
     }
 
-    /// Says which process will run the update. `nodes` holds each node's predicted time out of service, in seconds.
-    async fn announce(&self, request: &UpdateRequested, nodes: Vec<Option<f64>>, standing: Option<&WorkerName>) {
-        if let Some(worker) = standing {
-            return note(&plain(&format!(
-                "Worker {worker} serves this cluster and runs the update. This command only follows it, so Ctrl-C does \
-                 not pause the update."
-            )));
+    /// When `--timeout` expires. It starts with the first call.
+    fn deadline(&self) -> Option<Moment> {
+        *self.deadline.get_or_init(|| Some(self.foreground.clock().now().after(self.args.start.timeout?)))
+    }
+
+    /// Says which process will run the update, and returns whether it is a standing worker. `nodes` holds each node's
+    /// predicted time out of service, in seconds.
+    fn announce(&self, request: &UpdateRequested, nodes: Vec<Option<f64>>, expiry: Option<notice::Expiry>) -> bool {
+        if self.announce_standing_worker() {
+            return true;
         }
-        note(notice::FOREGROUND);
-        let Some(expiry) = (self.foreground.credentials_expiry)(request.cluster.clone()).await else { return };
-        let now = self.foreground.clock().wall();
-        let end = notice::estimated_end(request, nodes.into_iter(), now);
-        notice::credentials_warning(expiry, end, now).iter().for_each(|warning| note(warning));
+        let clock = self.foreground.clock();
+        let is_certain = !self.heartbeats.is_listening(clock.now());
+        let subject = if is_certain { "This process" } else { "Unless a standing worker is running, this process" };
+        note(&format!("{subject} runs the update. {}", notice::FOREGROUND));
+        let end = notice::estimated_end(request, nodes.into_iter(), clock.wall());
+        expiry.and_then(|expiry| notice::credentials_warning(expiry, end, clock.wall())).iter().for_each(|w| note(w));
+        false
+    }
+
+    fn announce_standing_worker(&self) -> bool {
+        let Some((_, worker)) = self.heartbeats.standing_worker() else { return false };
+        note(&plain(&format!(
+            "Worker {worker} serves this cluster and runs the update. This command only follows it, so Ctrl-C does not \
+             pause the update."
+        )));
+        true
     }
 
     async fn confirm(&self, question: &str, outcome: &str) -> Result<(), Failure> {
@@ -339,15 +378,6 @@ impl Apply<'_> {
 
     async fn interrupted(&self) {
         interrupts::wait_for(&self.foreground.interrupts, |interrupt| interrupt != Interrupt::None).await;
-    }
-
-    /// Whether the command must exit because the update waits for a `resume` that only an operator may send. This is
-    /// false for a cancelled update, which ignores the pause, and with `--stay`, which waits for the `resume`.
-    fn is_held_by_an_operator(&self, tracked: &Tracked) -> bool {
-        is_paused(tracked)
-            && !is_paused_by_apply(tracked)
-            && tracked.state().cancelled.is_none()
-            && !self.args.start.stay
     }
 
     /// The refusal of a request that differs from the cluster's unfinished update.
@@ -366,24 +396,11 @@ impl Apply<'_> {
         .during(NOTHING_STARTED)
     }
 
-    fn handle(&self, cluster: &ClusterName) -> Result<&ClusterHandle, Failure> {
-        self.foreground.worker.clusters.get(cluster).ok_or_else(|| {
-            Failure::usage(format!(
-                "cluster {cluster} is not in this configuration; correct --cluster, or add [clusters.{cluster}]"
-            ))
-        })
-    }
-
     /// Summarises an update, without the time left, because its worker may be dead.
     fn headline(&self, tracked: &Tracked) -> String {
         let mut overview = tracked.account(&Heard::default(), self.foreground.clock()).progress;
         overview.seconds_left = None;
         plain(&overview.headline())
-    }
-
-    fn follow(&self, update: UpdateId) -> Follow {
-        let StartArgs { timeout, stay, output, .. } = self.args.start;
-        Follow { update, timeout, stay, output, events_are_data: false }
     }
 
     /// Prints the plan. With `--output json`, stdout is reserved for the final object.
@@ -400,36 +417,38 @@ impl Apply<'_> {
 
 /// The result of showing a plan.
 enum Confirmation {
-    /// The user confirmed the plan. `standing` is the worker that serves the cluster, if one does.
-    Given { plan: Box<PlanView>, standing: Option<WorkerName> },
-    /// The plan is refused or changes nothing, so the command exits with this code.
-    NotNeeded(Exit),
+    Given(Box<PlanView>),
+    Refused,
+    NothingToDo,
+    Interrupted,
 }
 
-/// Resumes the update if `apply` paused it.
-async fn lift_own_pause(tracked: &Tracked, foreground: &Foreground, why: Option<String>) -> Result<(), Failure> {
-    if is_paused_by_apply(tracked) {
-        let resume = ResumeRequested { by: Some(PAUSED_BY_APPLY.into()), why };
-        append_command(foreground.log(), foreground.clock(), tracked.update, &resume.into()).await?;
+/// Waits until the notifications are sent that are due at the exit, because no worker may follow.
+#[cfg(all(feature = "esdb", feature = "ec2"))]
+pub(super) async fn await_notifications(sending: impl Future, interrupts: &tokio::sync::watch::Receiver<Interrupt>) {
+    const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(30);
+    let message = format!("sending notifications, for up to {} s", TIMEOUT.as_secs());
+    tokio::select! {
+        () = interrupts::wait_for(interrupts, |interrupt| interrupt == Interrupt::Exit) => {}
+        sent = explained(tokio::time::timeout(TIMEOUT, sending), &message) => {
+            if sent.is_err() {
+                note("WARNING: a notification was not sent; to test the channels: esdb-rollout notify test");
+            }
+        }
     }
-    Ok(())
 }
 
-/// The exit code of a session. `None` means that the user forced the exit.
-fn exit_of(ending: Option<Ending>) -> Exit {
-    match ending {
-        Some(Ending::Outcome(exit)) => exit,
-        Some(Ending::Interrupted(_)) | None => Exit::Interrupted,
-        Some(Ending::TimedOut) => Exit::TimedOut,
-        Some(Ending::Recovered) => Exit::Completed,
+/// Awaits `work`, and prints `message` if that is not brief.
+async fn explained<T>(work: impl Future<Output = T>, message: &str) -> T {
+    let mut work = std::pin::pin!(work);
+    if let Ok(result) = tokio::time::timeout(waits::BRIEF, &mut work).await {
+        return result;
     }
+    note(message);
+    work.await
 }
 
 fn interrupted(outcome: &str) -> Exit {
     note(&format!("\ninterrupted; {outcome}"));
     Exit::Interrupted
-}
-
-fn how_to_continue(update: UpdateId) -> String {
-    format!("the update has not ended; to continue it, repeat its command or run: esdb-rollout apply --update {update}")
 }

@@ -14,15 +14,10 @@ const DEFAULT_NODE_TIME: Duration = Duration::from_secs(10 * 60);
 /// The time added to each node's estimate. It covers the work done while the node is in service, plus a safety margin.
 const NODE_MARGIN: Duration = Duration::from_secs(2 * 60);
 
-/// The warning about the risks of running an update without a standing worker.
+/// The risks of running an update without a standing worker.
 pub(super) const FOREGROUND: &str = "\
-This process runs the update. If it is killed, or this machine sleeps or loses its network, nothing brings a stopped \
-node back until you run the same command again. Ctrl-C is safe: it brings the current node back and pauses the update.";
-
-/// The notice that `apply` no longer only follows the update.
-pub(super) const STANDING_WORKER_LOST: &str = "\
-No standing worker is sending heartbeats, so this process will run the update. From now on, Ctrl-C and --timeout bring \
-the current node back and pause the update.";
+If it is killed, or this machine sleeps or loses its network, nothing brings a stopped node back until you run the same \
+command again. Ctrl-C is safe: it brings the current node back and pauses the update.";
 
 /// The expiry of temporary AWS credentials.
 #[derive(Clone, Copy, Debug)]

@@ -1,11 +1,9 @@
 //! Asks the user to confirm an update.
 
-use std::io::Write;
-
 use tokio::sync::oneshot;
 
 use crate::cli::failure::Failure;
-use crate::cli::note;
+use crate::cli::{console, note};
 
 /// Asks `question` on stderr, and reads the answer from stdin.
 ///
@@ -14,7 +12,7 @@ use crate::cli::note;
 /// confirming.
 pub(super) async fn confirm(question: &str, outcome: &str) -> Result<(), Failure> {
     // If stderr is closed, the answer can still be read.
-    let _ = write!(std::io::stderr(), "\n{question} Type `yes` to confirm: ");
+    console::write_stderr(format!("\n{question} Type `yes` to confirm: ").into_bytes());
     // Use a plain thread. When a signal ends the command, the runtime would wait for a blocking task to finish reading.
     let (sender, answer) = oneshot::channel();
     std::thread::spawn(move || sender.send(std::io::stdin().lines().next()));

@@ -113,6 +113,6 @@ pub async fn told(
     config: &Config,
     update: UpdateId,
 ) -> Result<HeardUpdate, Failure> {
-    let ObservedUpdate { tracked, heard, is_led } = observe(log, clock, config, update).await?;
+    let ObservedUpdate { tracked, heard, is_led, .. } = observe(log, clock, config, update).await?;
     Ok(HeardUpdate { followed: Followed::from(&tracked), heard, is_led, tracked })
 }

@@ -187,7 +187,10 @@ impl Update {
         let state = &self.state;
         match self.parked_gate() {
             Some(GateName::GroupResume) => state.cancelled.is_some() || state.failure.is_some() || state.goes_back(),
-            Some(GateName::GroupLifted) => state.cancelled.is_some(),
+            Some(GateName::GroupLifted) => {
+                state.cancelled.is_some()
+                    || state.failure.is_some() && state.in_hand.is_none() && state.has_no_node_left()
+            }
             _ => false,
         }
     }

@@ -191,6 +191,25 @@ pub fn encode_command(command: &Event, id: Uuid, metadata: Value) -> Result<NewE
     Ok(NewEvent { id, event_type: command.type_name().to_owned(), data: event_data(command)?, metadata })
 }
 
+/// Builds the metadata of an operator's event. Unlike a worker's event, an operator's event has no incarnation.
+#[doc(hidden)]
+pub fn command_metadata(update: UpdateId, at: jiff::Timestamp) -> Value {
+    json!({ "$correlationId": update.0, "toolVersion": env!("CARGO_PKG_VERSION"), "at": round_to_ms(at) })
+}
+
+/// Encodes a command that is appended after revision `last`. Its ID is derived, so a repeated append is idempotent.
+#[doc(hidden)]
+pub fn encode_command_after(
+    update: UpdateId,
+    command: &Event,
+    last: Option<Revision>,
+    at: jiff::Timestamp,
+) -> Result<NewEvent, EncodeError> {
+    let (revision, data) = (last.map_or(Revision(0), Revision::next), event_data(command)?);
+    let id = fact_id(&update.stream(), revision, command.type_name(), Incarnation(Uuid::nil()), &data);
+    encode_command(command, id, command_metadata(update, at))
+}
+
 /// Encodes the command that cancels update `old` in favour of `new`. It is a command instead of a fact, because another
 /// worker may hold the old update's lease. Its ID depends only on the two updates, so it is stored only once, even if
 /// several workers send it repeatedly.

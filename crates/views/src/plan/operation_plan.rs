@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::{PlanView, Wording, node_label};
 use crate::aggregate::{Disruption, Hook, HookNames, Operation, ResolvedSpec};
-use crate::operation::with_arguments;
+use crate::operation::{erasure_cut_off, with_arguments};
 use crate::plain;
 use crate::server_versions::ServerVersions;
 use crate::update::event::{Reason, UpdateRequested};
@@ -61,6 +61,8 @@ pub struct OperationPlan {
     hooks: HookNames,
     freeze: Option<PlannedFreeze>,
     server_versions: ServerVersions,
+    /// What a scavenge erases if it is requested now.
+    erases: Option<String>,
 }
 
 impl OperationPlan {
@@ -76,7 +78,8 @@ impl OperationPlan {
         let binding = freeze.as_ref().filter(|_| spec.spec().rolls_back.is_none());
         refused.extend(binding.and_then(|freeze| freeze.blocks(request, now)));
         let server_versions = ServerVersions::of(found.plan.as_ref(), |_| None);
-        Self { view: PlanView::of(request, found, refused), spec, hooks, freeze, server_versions }
+        let erases = erasure_cut_off(spec.operation(), request, now);
+        Self { view: PlanView::of(request, found, refused), spec, hooks, freeze, server_versions, erases }
     }
 
     /// The verdict, the nodes and the checks.
@@ -92,7 +95,9 @@ impl OperationPlan {
             ..Wording::new(&self.view, self.spec.operation())
         };
         let capacity = if self.spec.spec().hold_capacity { RESERVED_CAPACITY } else { "" };
-        self.view.render(&wording, verbose) + capacity
+        let erases = self.erases.as_ref().filter(|_| self.view.verdict != "refused" || self.view.only_lacks_a_worker());
+        let erases = erases.map(|cut_off| format!("\nThe scavenge erases {cut_off}.\n")).unwrap_or_default();
+        self.view.render(&wording, verbose) + capacity + &erases
     }
 
     fn details(&self) -> [String; 4] {
@@ -159,6 +164,7 @@ impl Serialize for OperationPlan {
         json["serverVersions"] = json!(self.server_versions);
         json["hooks"] = json!(self.hooks);
         json["freeze"] = json!(self.freeze);
+        self.erases.iter().for_each(|cut_off| json["erases"] = json!(cut_off));
         json.serialize(serializer)
     }
 }

@@ -6,11 +6,11 @@ use tokio::sync::mpsc;
 
 use super::ADMISSION_POLL_INTERVAL;
 use super::store_failure::StoreFailure;
-use crate::codec::{Admissions, encode_admission};
-use crate::domain::ids::{ClusterName, Revision, UpdateId};
+use crate::codec::encode_admission;
+use crate::domain::ids::{ClusterName, UpdateId};
 use crate::domain::time::Moment;
 use crate::ports::Expected;
-use crate::store::{fold_update, read_all};
+use crate::store::{fold_update, recent_admissions};
 use crate::update::event::{self, AdmissionEvent};
 use crate::{Shared, WakeUp, Worker, WorkerError};
 
@@ -80,7 +80,7 @@ async fn has_started_or_finished(worker: &Worker, update: UpdateId) -> bool {
 /// Releases the cluster of a finished update. Returns whether the update was still the active one.
 pub(crate) async fn release(worker: &Worker, update: UpdateId, cluster: &ClusterName) -> Result<bool, StoreFailure> {
     let stream = cluster.admission_stream();
-    let admissions = Admissions::fold(&read_all(&*worker.log, &stream, Revision(0)).await?);
+    let admissions = recent_admissions(&*worker.log, cluster).await?;
     if admissions.active != Some(update) {
         return Ok(false);
     }

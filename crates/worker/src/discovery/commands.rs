@@ -9,10 +9,10 @@ use super::admissions::release;
 use super::store_failure::{GracePeriod, StoreFailure};
 use crate::aggregate::ResolvedSpec;
 use crate::backoff::STORE_RETRY_DELAY;
-use crate::codec::{Admissions, encode_admission, encode_facts, encode_supersession};
+use crate::codec::{encode_admission, encode_facts, encode_supersession};
 use crate::domain::ids::{ClusterName, Revision, UpdateId};
 use crate::ports::Expected;
-use crate::store::{fold_aggregate, read_all};
+use crate::store::{fold_aggregate, recent_admissions};
 use crate::supersede::{AdmissionDecision, decide_admission};
 use crate::update::event::{self, AdmissionEvent, CancelRequested, Event, Reason, UpdateRejected, UpdateRequested};
 use crate::update::react::{answer_command, cancelled_before_plan};
@@ -163,7 +163,7 @@ async fn admit(
 ) -> Result<CommandProgress, StoreFailure> {
     let cluster = &request.cluster;
     let stream = cluster.admission_stream();
-    let admissions = Admissions::fold(&read_all(&*worker.log, &stream, Revision(0)).await?);
+    let admissions = recent_admissions(&*worker.log, cluster).await?;
     if admissions.active == Some(update) {
         return Ok(CommandProgress::Settled);
     }

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use super::{Driver, Observations};
 use crate::codec::decode_admission;
-use crate::domain::ids::{ClusterName, ProcessId, Revision, UpdateId};
+use crate::domain::ids::{ClusterName, ProcessId, UpdateId};
 use crate::domain::time::Moment;
 use crate::ports::{EventLog, ReadError, StoredEvent};
-use crate::store::{read_all, read_history};
+use crate::store::{read_history, read_recent_admissions};
 use crate::update::event::AdmissionEvent;
 use crate::update::limits::RESTART_REST;
 
@@ -46,7 +46,7 @@ async fn recently_started_processes(
     cluster: &ClusterName,
     log: &dyn EventLog,
 ) -> Result<BTreeSet<ProcessId>, ReadError> {
-    let admissions = read_all(log, &cluster.admission_stream(), Revision(0)).await?;
+    let admissions = read_recent_admissions(log, cluster, MAX_READ).await?;
     let mut found = BTreeSet::new();
     for update in recent_updates(&admissions) {
         found.extend(read_history(log, update, Moment::default()).await?.update().started_processes());

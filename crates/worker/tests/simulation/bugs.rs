@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use esdb_rollout_core::codec::HEARTBEAT;
 use esdb_rollout_core::domain::auto_scaling::Group;
 use esdb_rollout_core::domain::capacity::Reservation;
 use esdb_rollout_core::domain::cluster::{NodeState, ReplicaSubscription, View};
@@ -18,6 +19,7 @@ use serde_json::json;
 use tokio::time::sleep;
 use uuid::Uuid;
 
+use crate::apply::Launch;
 use crate::groups::Groups;
 use crate::invariants::{AFTER_NODE, BEFORE_NODE, FREEZES};
 use crate::maintenance::{Hook, Hooks, Script};
@@ -142,7 +144,15 @@ pub enum Bug {
     InventsAnOutage,
     /// Does not run `after_node` for a pause.
     LeavesAPausedNodeDrained,
+    /// `apply` takes the response of one node for that of all.
+    SucceedsBesideADownMember,
+    /// `apply` does not count `after_node` as a cleanup.
+    SucceedsBeforeTheCleanup,
+    /// `apply` keeps relying on a standing worker whose heartbeats it cannot read.
+    FollowsADeadWorker,
 }
+
+const SECOND: Duration = Duration::from_secs(1);
 
 /// A fault-free scenario whose request has the additional fields in `more`.
 fn asked(seed: u64, more: serde_json::Value) -> Scenario {
@@ -223,6 +233,9 @@ impl Bug {
         (Bug::OverlooksAnOutage, "outage"),
         (Bug::InventsAnOutage, "outage"),
         (Bug::LeavesAPausedNodeDrained, "waiting"),
+        (Bug::SucceedsBesideADownMember, "exit"),
+        (Bug::SucceedsBeforeTheCleanup, "exit"),
+        (Bug::FollowsADeadWorker, "S6"),
     ];
 
     /// The scenario that exposes this bug: the seed's random one, unless the bug needs a rare condition.
@@ -393,6 +406,26 @@ impl Bug {
                 s.acts.extend((self == Bug::OverlooksAnOutage).then_some((Duration::from_secs(30), Act::Exit(0))));
                 s
             }
+            Bug::SucceedsBesideADownMember => {
+                // Every `apply` after the first has only to recover, and a follower's process has exited by then.
+                let mut s = Scenario { applies: 1, launches: vec![Launch::Recover; 20], ..asked(seed, json!({})) };
+                s.launches[0] = Launch::Timeout(Duration::from_secs(25));
+                s.acts = vec![(Duration::from_secs(60), Act::Exit(1))];
+                s
+            }
+            Bug::SucceedsBeforeTheCleanup => {
+                let mut s = Scenario { hooks: Hooks::ALL, applies: 1, ..asked(seed, json!({})) };
+                s.request = json!({ "cluster": "prod", "strategy": "Scavenge", "scavenge": { "throttlePercent": 20 } });
+                (s.launches, s.respawn) =
+                    (vec![Launch::Timeout(Duration::from_secs(40)), Launch::Recover], Duration::ZERO);
+                s
+            }
+            Bug::FollowsADeadWorker => {
+                let mut s = Scenario { applies: 1, heal_at: Duration::from_secs(400), ..asked(seed, json!({})) };
+                (s.workers, s.worker_starts) = (2, vec![Duration::ZERO; 2]);
+                s.cued = [Act::RetireWorker(1), Act::FreezeLeader].map(|act| (Cue::SecondNode, SECOND, act)).into();
+                s
+            }
             Bug::LeavesAPausedNodeDrained => {
                 let mut s = Scenario { hooks: Hooks::ALL, heal_at: Duration::from_secs(200), ..asked(seed, json!({})) };
                 s.request = json!({ "cluster": "prod", "strategy": "Scavenge", "scavenge": { "throttlePercent": 1 } });
@@ -471,6 +504,28 @@ impl Bug {
         if self == Bug::NeverTakesOver && stream.as_str().starts_with("updateWorker-") && stream.as_str() != own {
             event.revision = Revision(ports.shared.cluster.with(|w| w.now()).as_millis() as u64);
         }
+    }
+
+    /// Alters an event that the session of an `apply` reads.
+    pub fn session_reads(self, event: &mut StoredEvent) {
+        if self == Bug::SucceedsBeforeTheCleanup && event.event_type == "UpdatePlanned" {
+            event.data["hooks"] = json!({});
+        }
+    }
+
+    /// A new heartbeat of the second worker, which the session of an `apply` believes that it has read.
+    pub fn invents_heartbeat(self, ports: &FaultyPorts, stream: &StreamName) -> Option<StoredEvent> {
+        (self == Bug::FollowsADeadWorker && ports.life.is_session).then(|| StoredEvent {
+            stream: stream.clone(),
+            revision: Revision(ports.shared.cluster.with(|w| w.now()).as_millis() as u64),
+            position: None,
+            id: Uuid::nil(),
+            event_type: HEARTBEAT.into(),
+            data: json!({ "worker": "w2", "incarnation": Uuid::nil(), "clusters": ["prod"], "toolVersion": "" }),
+            metadata: json!({}),
+            is_json: true,
+            created: jiff::Timestamp::UNIX_EPOCH,
+        })
     }
 
     /// Whether an intent of this type is appended only after its call.
@@ -577,6 +632,9 @@ impl Bug {
         answer: Result<View, NodeError>,
     ) -> Result<View, NodeError> {
         match self {
+            Bug::SucceedsBesideADownMember if ports.life.is_session => {
+                Ok(View { server: node.clone(), ..ports.shared.cluster.with(|w| w.view(0)) })
+            }
             Bug::SkipsLeaderCheck => answer.map(|mut view| {
                 let leads = |s: NodeState| s == NodeState::Leader;
                 let leader = view.members.iter().position(|m| m.is_alive && leads(m.state));

@@ -4,6 +4,7 @@
 
 mod data_loss;
 mod drift;
+mod exits;
 mod gates;
 mod groups;
 mod hooks;
@@ -34,6 +35,7 @@ use serde_json::Value;
 use sha2::{Digest, Sha256};
 use uuid::Uuid;
 
+pub use exits::Exited;
 pub use gates::FREEZES;
 pub use hooks::{AFTER_NODE, BEFORE_NODE, WHILE_OUT};
 pub use outages::{HolderAccess, is_down, is_listed_alive, responds};
@@ -335,6 +337,8 @@ pub struct Checker {
     written: BTreeMap<(Incarnation, Uuid), StoreContact>,
     in_time: BTreeMap<(Incarnation, Uuid), bool>,
     came_up: BTreeMap<Incarnation, Duration>,
+    /// When each of the scenario's workers was last running, and whether it is a standing one.
+    alive_at: BTreeMap<usize, (Duration, bool)>,
     /// The node on whose machine a worker runs.
     runs_on: BTreeMap<Incarnation, usize>,
     /// Whether some worker is able to act, and whether the active update's lease holder is alive.
@@ -405,6 +409,7 @@ impl Checker {
             written: BTreeMap::new(),
             in_time: BTreeMap::new(),
             came_up: BTreeMap::new(),
+            alive_at: BTreeMap::new(),
             runs_on: BTreeMap::new(),
             worker_can_act: false,
             holder_alive: false,

@@ -3,6 +3,7 @@
 //! Run it with `cargo simulate`. A seed that breaks a rule is printed with the end of its trace and the command that
 //! reproduces it. `ESDB_ROLLOUT_SEED` sets the first seed, and `ESDB_ROLLOUT_SEEDS` the number of seeds.
 
+mod apply;
 mod bugs;
 mod commands;
 mod exhaustive;

@@ -193,7 +193,7 @@ impl Responder {
 }
 
 /// The command that unblocks an update that waits for an operator, once all faults are repaired.
-pub fn unblocking_command(history: &[Entry]) -> Option<(&'static str, Value)> {
+pub fn unblocking_command(history: &[Entry], may_resume: bool) -> Option<(&'static str, Value)> {
     let newest = |kinds: &[&str]| history.iter().rev().find(|e| kinds.contains(&e.kind.as_str()));
     let resuming = newest(&["UpdatePaused", "ResumeRequested"]).is_some_and(|e| e.kind == "ResumeRequested");
     let paused = crate::policy::paused(history);
@@ -210,7 +210,7 @@ pub fn unblocking_command(history: &[Entry]) -> Option<(&'static str, Value)> {
     if history.last()?.is_end() {
         return None;
     }
-    if paused && !resuming {
+    if paused && !resuming && may_resume {
         return Some(("ResumeRequested", json!({ "by": "ann" })));
     }
     if let Some(held) = held {

@@ -1,12 +1,12 @@
 //! Runs one scenario in virtual time, and returns the checker's findings.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use esdb_rollout_core::codec::Writer;
-use esdb_rollout_core::domain::ids::{ClusterName, StreamName, UpdateId, WorkerName};
+use esdb_rollout_core::domain::ids::{ClusterName, Incarnation, StreamName, UpdateId, WorkerName};
 use esdb_rollout_core::domain::instance::{FENCE_TAG, InstanceState};
 use esdb_rollout_core::domain::quorum::Voters;
 use esdb_rollout_core::ports::{Expected, NewEvent, SystemClock};
@@ -14,15 +14,16 @@ use esdb_rollout_core::update::observed::Policy;
 use esdb_rollout_sim::model::{Fault, Reachability, WorldConfig};
 use esdb_rollout_sim::ports::SimPorts;
 use esdb_rollout_sim::world::{Random, SimWorld, World};
-use esdb_rollout_worker::{ClusterHandle, Limits, StartPoint, Stop, Worker, WorkerError};
+use esdb_rollout_worker::{ClusterHandle, Limits, StartPoint, Stop, Worker};
 use serde_json::json;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, sleep_until};
 use uuid::Uuid;
 
+use crate::apply::{self, Launch};
 use crate::bugs::Bug;
-use crate::invariants::{Checker, FREEZES, HolderAccess, SEEDS, START, Violation, who};
+use crate::invariants::{Checker, Entry, FREEZES, HolderAccess, SEEDS, START, Violation, who};
 use crate::maintenance::{Declared, Hooks};
 use crate::operator::{self, Responder};
 use crate::ports::{FaultyPorts, Shared, SteppedClock, WorkerProcess};
@@ -35,6 +36,9 @@ const OBSERVE_EVERY: Duration = Duration::from_millis(100);
 const REST_HEALS_AFTER: Duration = Duration::from_secs(60);
 /// How long faults continue after the update has ended.
 const AFTERMATH: Duration = Duration::from_secs(3);
+
+/// How long the operator leaves a pause of `apply` to the next `apply`.
+const EXITS_WITHIN: Duration = Duration::from_secs(60);
 
 /// The result of a run.
 #[derive(Debug)]
@@ -74,14 +78,23 @@ pub fn play(scenario: &Scenario, bug: Option<Bug>) -> Played {
 
 struct Running {
     life: Arc<WorkerProcess>,
-    task: JoinHandle<Result<(), WorkerError>>,
-    _stop: watch::Sender<Stop>,
+    task: JoinHandle<()>,
+    /// `None` for a standing worker.
+    apply: Option<Arc<apply::Handle>>,
+}
+
+impl Running {
+    /// The worker that the process is running. An `apply` may have none.
+    fn worker(&self) -> Option<Incarnation> {
+        self.apply.as_ref().map_or(Some(self.life.incarnation), |apply| apply.worker())
+    }
 }
 
 struct Slot {
     running: Option<Running>,
     comes_up: Instant,
-    lives: u32,
+    lives: Arc<AtomicU32>,
+    is_retired: bool,
 }
 
 struct Play {
@@ -165,7 +178,7 @@ impl Play {
             workers: scenario
                 .worker_starts
                 .iter()
-                .map(|after| Slot { running: None, comes_up: began + *after, lives: 0 })
+                .map(|after| Slot { running: None, comes_up: began + *after, lives: Arc::default(), is_retired: false })
                 .collect(),
             random: Random::named(seed, "play"),
             created: began,
@@ -317,26 +330,28 @@ impl Play {
     /// Reports to the checker whether some worker can act, and whether the lease holder is alive. A lease holder that
     /// cannot reach EC2 hands the update over only once. Its successor may be unable to reach EC2 too.
     fn report_worker_availability(&self) {
-        let lives = || self.workers.iter().filter_map(|w| w.running.as_ref()).map(|r| &r.life).filter(|l| !l.is_dead());
-        let free = lives().any(|l| !l.is_paused() && !l.is_cut(Side::Store) && !l.is_cut(Side::Ec2));
+        let lives = || self.workers.iter().filter_map(|w| w.running.as_ref()).filter(|r| !r.life.is_dead());
+        let is_awake = |r: &&Running| !r.life.is_paused() && !r.life.is_cut(Side::Store);
+        // An `apply` counts even while it runs no worker, because it must start one when that is needed.
+        let free = lives().filter(is_awake).any(|r| !r.life.is_cut(Side::Ec2));
         let now = self.shared.cluster.with(|w| w.now());
         // If no voter of the event store responds, only the lease holder can know about the current node.
         let store_answers = |w: &mut World| (0..w.config().voters).any(|n| w.reachability(n) == Reachability::Answers);
         let store_answers = self.shared.store.with(store_answers);
         self.shared.checker(|c| {
             let holder = c.holder();
-            let holder = lives().find(|l| Some(l.incarnation) == holder);
-            let free = free && holder.map_or(store_answers, |l| !l.is_cut(Side::Ec2));
+            let holder = lives().find(|r| holder.is_some() && r.worker() == holder);
+            let free = free && holder.map_or(store_answers, |r| !r.life.is_cut(Side::Ec2));
             c.set_worker_availability(free, holder.is_some());
-            let awake = lives().filter(|l| !l.is_paused() && !l.is_cut(Side::Store));
-            c.may_take_over(now, awake.map(|l| l.incarnation), OBSERVE_EVERY);
+            c.may_take_over(now, lives().filter(is_awake).filter_map(Running::worker), OBSERVE_EVERY);
+            lives().for_each(|r| c.is_alive(r.life.slot(), r.apply.is_none(), now));
         });
     }
 
     fn holder_access(&self) -> HolderAccess {
-        let holder = self.shared.checker(|c| c.holder());
-        let mut lives = self.workers.iter().filter_map(|w| w.running.as_ref()).map(|r| &r.life);
-        let Some(life) = lives.find(|l| Some(l.incarnation) == holder && !l.is_dead() && !l.is_paused()) else {
+        let Some(holder) = self.shared.checker(|c| c.holder()) else { return HolderAccess::default() };
+        let running = self.workers.iter().filter_map(|w| w.running.as_ref()).find(|r| r.worker() == Some(holder));
+        let Some(life) = running.map(|r| &r.life).filter(|life| !life.is_dead() && !life.is_paused()) else {
             return HolderAccess::default();
         };
         let Wire { node_lost, node_slow, describe_fails, describe_stale, describe_misses, slow_ms, .. } =
@@ -351,7 +366,7 @@ impl Play {
             && is_reliable(&[append_lost, append_response_lost, append_late, read_lost, ec2_refused, ec2_late])
             && (self.healed || self.shared.appends_take.lock().unwrap().is_none())
             && !life.is_cut(Side::Store)
-            && self.shared.checker(|c| c.serves(life.incarnation));
+            && self.shared.checker(|c| c.serves(holder));
         HolderAccess { observes, records }
     }
 
@@ -362,7 +377,7 @@ impl Play {
     fn ended(&self) -> bool {
         let update = self.update;
         self.shared.checker(|c| {
-            let ended = |u: &Uuid| c.histories.get(u).is_some_and(|h| h.iter().any(crate::invariants::Entry::is_end));
+            let ended = |u: &Uuid| c.histories.get(u).is_some_and(|h| h.iter().any(Entry::is_end));
             ended(&update) && c.active.is_none() && c.histories.keys().all(ended)
         })
     }
@@ -381,9 +396,9 @@ impl Play {
             let gone = |r: &Running| off || r.life.is_dead() || r.task.is_finished();
             let gone = self.workers[i].running.as_ref().is_some_and(gone);
             if gone && let Some(running) = self.workers[i].running.take() {
+                self.crashed |= off || running.life.is_dead();
                 running.task.abort();
                 running.life.end();
-                self.crashed = true;
                 let most = self.scenario.respawn.as_millis() as u64;
                 let away = if self.healed { Duration::from_secs(2) } else { self.random.millis(100, most.max(101)) };
                 self.workers[i].comes_up = now + away;
@@ -391,70 +406,86 @@ impl Play {
                 let now = self.shared.cluster.with(|w| w.now());
                 self.shared.checker(|c| c.worker_dies(now));
             }
-            if self.workers[i].running.is_none() && self.workers[i].comes_up <= now && !off {
-                self.workers[i].lives += 1;
-                let running = self.spawn(i, self.workers[i].lives);
-                self.shared.note(format_args!("{} starts", who(running.life.incarnation)));
-                self.workers[i].running = Some(running);
+            let Slot { running, comes_up, is_retired, .. } = &self.workers[i];
+            if running.is_none() && *comes_up <= now && !off && (self.healed || !is_retired) {
+                self.workers[i].running = Some(self.spawn(i));
             }
         }
     }
 
-    fn spawn(&self, i: usize, life: u32) -> Running {
-        // Each `apply` has a new worker name, whereas a restarted service keeps its name.
-        let is_scoped = i < self.scenario.scoped_workers;
-        let name = if is_scoped { format!("w{}-apply-{life}", i + 1) } else { format!("w{}", i + 1) };
-        let life = WorkerProcess::new(self.scenario.seed, i, life);
-        let now = self.shared.cluster.with(|w| w.now());
-        let node = self.node_under(i);
-        self.shared.checker(|c| c.comes_up(life.incarnation, now, node));
-        let ports = Arc::new(FaultyPorts {
-            shared: self.shared.clone(),
-            life: life.clone(),
-            may_start: self.scenario.may_not_start != Some(i),
-            log: self.store.event_log(),
-            admin: self.cluster.cluster_admin(),
-            fleet: self.cluster.fleet(),
-            client: self.cluster.event_log(),
-            hooks: if self.scenario.hooks.missing_on == Some(i) { Hooks::default() } else { self.scenario.hooks },
-            runs_on: node.map(|n| self.shared.cluster.with(|w| w.instance_of(n).clone())),
-            described: Arc::default(),
-            reserved: Arc::default(),
-            views: Arc::default(),
-            own_ids: Arc::default(),
-        });
-        let voters = self.scenario.configured_voters.unwrap_or(self.scenario.world.voters);
-        let handle = ClusterHandle {
-            seeds: self.shared.cluster.with(|w| (0..w.node_count().min(SEEDS)).map(|n| w.address(n).clone()).collect()),
-            voters: (!self.scenario.ask_voters)
-                .then(|| Voters(u32::try_from(voters).expect("the voter count is small"))),
-            nodes: BTreeMap::new(),
-            policy: Policy {
-                allowed_types: vec![],
-                max_replication_delay: Duration::from_secs(5),
-                first_answer_timeout: self.scenario.first_answer_timeout,
-                fence: true,
-            },
-            admin: ports.clone(),
-            fleet: ports.clone(),
-        };
-        let worker = Worker {
-            writer: Writer { worker: WorkerName(name), incarnation: life.incarnation },
-            clusters: Arc::new(BTreeMap::from([(ClusterName::from("prod"), handle)])),
-            log: ports.clone(),
-            clock: Arc::new(SteppedClock {
-                shared: self.shared.clone(),
-                inner: SystemClock::start_at(START + self.created.elapsed()),
-            }),
-            limits: Limits::default(),
-        };
-        let (stop, stopped) = watch::channel(Stop::No);
-        let task = if is_scoped {
-            tokio::spawn(worker.run_update(ports, "prod".into(), UpdateId(self.update), stopped))
-        } else {
-            tokio::spawn(worker.run_with(ports, StartPoint::CheckpointOrBeginning, stopped))
-        };
-        Running { life, task, _stop: stop }
+    fn spawn(&mut self, slot: usize) -> Running {
+        // If an `apply` was killed before it released the cluster, the worker of the next update does that.
+        let is_unreleased =
+            self.shared.checker(|c| c.active.is_some_and(|u| c.histories[&u].iter().any(Entry::is_end)));
+        let (lives, is_apply) = (self.workers[slot].lives.clone(), slot < self.scenario.applies && !is_unreleased);
+        let life = WorkerProcess::new(self.scenario.seed, slot, lives.fetch_add(1, Ordering::SeqCst) + 1, is_apply);
+        let build = self.builder(slot);
+        if !is_apply {
+            self.shared.note(format_args!("{} starts", who(life.incarnation)));
+            let (worker, ports) = build(life.clone());
+            let task = tokio::spawn(async move {
+                let (_stop, stopped) = watch::channel(Stop::No);
+                _ = worker.run_with(ports, StartPoint::CheckpointOrBeginning, stopped).await;
+            });
+            return Running { life, task, apply: None };
+        }
+        let launches = &mut self.scenario.launches;
+        let launch = if self.healed || launches.is_empty() { Launch::Finish } else { launches.remove(0) };
+        self.shared.note(format_args!("{} starts as apply: {launch:?}", who(life.incarnation)));
+        let (update, handle) = (UpdateId(self.update), Arc::<apply::Handle>::default());
+        let process = apply::Process { launch, update, slot, life: life.clone(), lives, build, handle: handle.clone() };
+        Running { life, task: tokio::spawn(process.run()), apply: Some(handle) }
+    }
+
+    /// Returns the function that creates a slot's worker for an incarnation, and its ports.
+    fn builder(&self, i: usize) -> apply::Build {
+        let (shared, s, node, created) = (self.shared.clone(), self.scenario.clone(), self.node_under(i), self.created);
+        let (log, client) = (self.store.event_log(), self.cluster.event_log());
+        let (admin, fleet) = (self.cluster.cluster_admin(), self.cluster.fleet());
+        Box::new(move |life| {
+            let now = shared.cluster.with(|w| w.now());
+            shared.checker(|c| c.comes_up(life.incarnation, now, node));
+            let ports = Arc::new(FaultyPorts {
+                shared: shared.clone(),
+                life: life.clone(),
+                may_start: s.may_not_start != Some(i),
+                log: log.clone(),
+                admin: admin.clone(),
+                fleet: fleet.clone(),
+                client: client.clone(),
+                hooks: if s.hooks.missing_on == Some(i) { Hooks::default() } else { s.hooks },
+                runs_on: node.map(|n| shared.cluster.with(|w| w.instance_of(n).clone())),
+                described: Arc::default(),
+                reserved: Arc::default(),
+                views: Arc::default(),
+                own_ids: Arc::default(),
+            });
+            let voters = s.configured_voters.unwrap_or(s.world.voters);
+            let handle = ClusterHandle {
+                seeds: shared.cluster.with(|w| (0..w.node_count().min(SEEDS)).map(|n| w.address(n).clone()).collect()),
+                voters: (!s.ask_voters).then(|| Voters(u32::try_from(voters).expect("the voter count is small"))),
+                nodes: BTreeMap::new(),
+                policy: Policy {
+                    allowed_types: vec![],
+                    max_replication_delay: Duration::from_secs(5),
+                    first_answer_timeout: s.first_answer_timeout,
+                    fence: true,
+                },
+                admin: ports.clone(),
+                fleet: ports.clone(),
+            };
+            // Each worker of an `apply` has a new name, whereas a restarted service keeps its name.
+            let name = if i < s.applies { format!("{}-apply", who(life.incarnation)) } else { format!("w{}", i + 1) };
+            let inner = SystemClock::start_at(START + created.elapsed());
+            let worker = Worker {
+                writer: Writer { worker: WorkerName(name), incarnation: life.incarnation },
+                clusters: Arc::new(BTreeMap::from([(ClusterName::from("prod"), handle)])),
+                log: ports.clone(),
+                clock: Arc::new(SteppedClock { shared: shared.clone(), inner }),
+                limits: Limits::default(),
+            };
+            (worker, ports)
+        })
     }
 
     /// Appends a command in the background, retrying until it is committed.
@@ -571,10 +602,16 @@ impl Play {
             }
             Act::OtherStartsScavenge(n) => _ = self.shared.cluster.with(|w| w.start_scavenge(n, 100)),
             Act::OtherStopsScavenge(n) => _ = self.shared.cluster.with(|w| w.stop_scavenge(n, "current")),
-            Act::CrashWorker(i) => {
+            Act::CrashWorker(i) | Act::RetireWorker(i) => {
                 if let Some(r) = running(i) {
                     r.task.abort();
                     r.life.end();
+                }
+                self.workers[i].is_retired |= act == Act::RetireWorker(i);
+            }
+            Act::Interrupt(i) => {
+                if let Some(apply) = running(i).and_then(|r| r.apply.as_ref()) {
+                    apply.interrupted.get_or_init(|| self.shared.cluster.with(|w| w.now()));
                 }
             }
             Act::PauseWorker(i, for_) => running(i).into_iter().for_each(|r| r.life.pause(for_)),
@@ -687,9 +724,14 @@ impl Play {
                 }
             }
         });
+        let now = self.shared.cluster.with(|w| w.now());
         let waits: Vec<(Uuid, &'static str, serde_json::Value)> = self.shared.checker(|c| {
-            let helped = |(update, history): (&Uuid, &Vec<_>)| {
-                operator::unblocking_command(history).map(|(k, d)| (*update, k, d))
+            // An operator who lifted each pause of an exiting `apply` at once would only make it pause again.
+            let is_exiting =
+                |e: &Entry| e.kind == "PauseRequested" && e.text("by") == "apply" && e.at + EXITS_WITHIN > now;
+            let helped = |(update, history): (&Uuid, &Vec<Entry>)| {
+                let command = operator::unblocking_command(history, !history.iter().any(is_exiting));
+                command.map(|(kind, data)| (*update, kind, data))
             };
             c.histories.iter().filter_map(helped).collect()
         });

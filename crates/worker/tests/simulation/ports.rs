@@ -117,34 +117,65 @@ fn lasts(until: &Mutex<Instant>, for_: Duration) {
     *until = (*until).max(Instant::now() + for_);
 }
 
-/// One process (incarnation) of a worker.
+/// One incarnation of a worker, or the session of an `apply`.
 pub struct WorkerProcess {
     pub incarnation: Incarnation,
-    dead: AtomicBool,
-    pub died: Notify,
-    paused_until: Mutex<Instant>,
-    cut_until: [Mutex<Instant>; 3],
-    silent_until: Mutex<Instant>,
-    healed: Notify,
+    seed: u64,
+    pub is_session: bool,
+    faults: Arc<ProcessFaults>,
     random: Mutex<Random>,
 }
 
 impl WorkerProcess {
-    pub fn new(seed: u64, worker: usize, number: u32) -> Arc<Self> {
+    pub fn new(seed: u64, worker: usize, number: u32, is_session: bool) -> Arc<Self> {
         let now = Instant::now();
-        let incarnation = Incarnation(uuid::Uuid::from_u128(((worker as u128 + 1) << 16) | u128::from(number)));
-        Arc::new(WorkerProcess {
-            incarnation,
+        let faults = ProcessFaults {
             dead: AtomicBool::new(false),
             died: Notify::new(),
             paused_until: Mutex::new(now),
-            cut_until: [Mutex::new(now), Mutex::new(now), Mutex::new(now)],
+            cut_until: Default::default(),
             silent_until: Mutex::new(now),
             healed: Notify::new(),
-            random: Mutex::new(Random::named(seed, &format!("wire {worker} {number}"))),
-        })
+        };
+        Self::with(seed, (worker, number), is_session, Arc::new(faults))
     }
 
+    /// A worker in the same operating system process.
+    pub fn sibling(&self, number: u32) -> Arc<Self> {
+        Self::with(self.seed, (self.slot(), number), false, self.faults.clone())
+    }
+
+    fn with(seed: u64, (worker, number): (usize, u32), is_session: bool, faults: Arc<ProcessFaults>) -> Arc<Self> {
+        let incarnation = Incarnation(uuid::Uuid::from_u128(((worker as u128 + 1) << 16) | u128::from(number)));
+        let random = Mutex::new(Random::named(seed, &format!("wire {worker} {number}")));
+        Arc::new(Self { incarnation, seed, is_session, faults, random })
+    }
+
+    /// The index among the scenario's workers.
+    pub fn slot(&self) -> usize {
+        (self.incarnation.0.as_u128() >> 16) as usize - 1
+    }
+}
+
+impl std::ops::Deref for WorkerProcess {
+    type Target = ProcessFaults;
+
+    fn deref(&self) -> &ProcessFaults {
+        &self.faults
+    }
+}
+
+/// The faults of one operating system process.
+pub struct ProcessFaults {
+    dead: AtomicBool,
+    pub died: Notify,
+    paused_until: Mutex<Instant>,
+    cut_until: [Mutex<Option<Instant>>; 3],
+    silent_until: Mutex<Instant>,
+    healed: Notify,
+}
+
+impl ProcessFaults {
     pub fn is_dead(&self) -> bool {
         self.dead.load(Ordering::SeqCst)
     }
@@ -159,7 +190,8 @@ impl WorkerProcess {
     }
 
     pub fn cut_off(&self, side: Side, for_: Duration) {
-        lasts(&self.cut_until[side as usize], for_);
+        let mut until = self.cut_until[side as usize].lock().unwrap();
+        *until = (*until).max(Some(Instant::now() + for_));
     }
 
     pub fn silence(&self, for_: Duration) {
@@ -169,9 +201,13 @@ impl WorkerProcess {
     /// Ends all faults of this process.
     pub fn heal(&self) {
         let now = Instant::now();
-        for until in [&self.paused_until, &self.silent_until].into_iter().chain(&self.cut_until) {
+        for until in [&self.paused_until, &self.silent_until] {
             let mut until = until.lock().unwrap();
             *until = now.min(*until);
+        }
+        for until in &self.cut_until {
+            let mut until = until.lock().unwrap();
+            *until = Some(now).min(*until);
         }
         self.healed.notify_waiters();
     }
@@ -181,7 +217,11 @@ impl WorkerProcess {
     }
 
     pub fn is_cut(&self, side: Side) -> bool {
-        *self.cut_until[side as usize].lock().unwrap() > Instant::now()
+        self.was_cut(side, Duration::ZERO)
+    }
+
+    pub fn was_cut(&self, side: Side, within: Duration) -> bool {
+        self.cut_until[side as usize].lock().unwrap().is_some_and(|until| until + within > Instant::now())
     }
 }
 
@@ -794,12 +834,18 @@ impl EventLog for FaultyPorts {
             for event in events {
                 event.id = own_ids.get(&event.id).copied().unwrap_or(event.id);
                 bug.reads(event);
+                if self.life.is_session {
+                    bug.session_reads(event);
+                }
             }
         }
         self.deliver(answer).await
     }
 
     async fn read_last(&self, s: &StreamName) -> Result<Option<StoredEvent>, ReadError> {
+        if let Some(heartbeat) = self.shared.bug.and_then(|bug| bug.invents_heartbeat(self, s)) {
+            return Ok(Some(heartbeat));
+        }
         if let Err(failed) = self.read_fails(s.as_str()).await {
             return self.deliver(failed).await;
         }

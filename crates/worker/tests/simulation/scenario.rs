@@ -8,6 +8,7 @@ use esdb_rollout_core::update::limits::FIRST_ANSWER_TIMEOUT;
 use esdb_rollout_sim::model::{Fault, WorldConfig};
 use esdb_rollout_sim::world::{Random, Shape};
 
+use crate::apply::{self, Launch};
 use crate::groups::{self, Groups};
 use crate::maintenance::{self, Hooks, Script};
 use crate::operator::{self, Operator};
@@ -61,6 +62,10 @@ pub enum Act {
     OtherStartsScavenge(usize),
     OtherStopsScavenge(usize),
     CrashWorker(usize),
+    /// The worker crashes, and is not restarted until everything is repaired.
+    RetireWorker(usize),
+    /// Sends SIGTERM to an `apply`.
+    Interrupt(usize),
     PauseWorker(usize, Duration),
     /// The worker's subscription stays open but delivers nothing for this long.
     SilenceFeed(usize, Duration),
@@ -241,8 +246,10 @@ pub struct Scenario {
     pub workers: usize,
     /// The delay before each worker starts.
     pub worker_starts: Vec<Duration>,
-    /// How many of the workers are scoped to the scenario's update, like the worker of `apply`.
-    pub scoped_workers: usize,
+    /// How many of the workers are `apply`. They come first, and are started again when they have exited.
+    pub applies: usize,
+    /// How `apply` is started, in order. Later ones, and all after the repair, are [`Launch::Finish`].
+    pub launches: Vec<Launch>,
     /// A worker that runs on the machine of a node, and that node.
     pub on_a_node: Option<(usize, usize)>,
     /// The worker whose role lacks the permission to start instances, until the faults are repaired.
@@ -326,7 +333,8 @@ impl Scenario {
             store_elsewhere: false,
             workers: 1,
             worker_starts: vec![Duration::ZERO],
-            scoped_workers: 0,
+            applies: 0,
+            launches: vec![],
             on_a_node: None,
             may_not_start: None,
             ask_voters: false,
@@ -410,12 +418,12 @@ impl Scenario {
         scavenges::draw(&mut s);
         draw_server(&mut s);
         s.launched_by_terraform = Random::named(s.seed, "terraform").percent(50);
-        scope_workers(&mut s);
+        apply::draw(&mut s);
         shapes::draw(&mut s);
         s.may_not_start = Some(0).filter(|_| s.workers > 1 && Random::named(seed, "permissions").percent(10));
         s.steered |= s.may_not_start.is_some();
         let mut r = Random::named(seed, "follow-up");
-        if r.percent(70) && s.scoped_workers == 0 {
+        if r.percent(70) && s.applies == 0 {
             s.cued.push((Cue::DataLoss, r.millis(0, 2_000), Act::Command(Command::Supersede)));
         }
         s
@@ -449,17 +457,6 @@ fn hold_capacity(s: &mut Scenario) {
         s.acts.push((Duration::ZERO, Act::ProvisionsSlowly(r.millis(1, longest))));
     }
     s.acts.sort_by_key(|(at, _)| *at);
-}
-
-/// In some seeds, scopes some or all workers to the update. `ESDB_ROLLOUT_SCOPED` does so in every seed that allows it.
-/// Seeds with a second update are excluded, because the checker expects any live worker to take over any update.
-fn scope_workers(s: &mut Scenario) {
-    let mut r = Random::named(s.seed, "scope");
-    let acts = s.acts.iter().map(|(_, act)| act).chain(s.cued.iter().map(|(.., act)| act));
-    let requests = acts.filter(|act| matches!(act, Act::Command(Command::Supersede | Command::Rival))).count();
-    if (r.percent(20) || std::env::var_os("ESDB_ROLLOUT_SCOPED").is_some()) && requests == 0 {
-        s.scoped_workers = 1 + r.below(s.workers as u64) as usize;
-    }
 }
 
 /// Moves half of the scenarios to KurrentDB 26.0. Half of those have a license, which may be too small for a resize.

@@ -7,6 +7,7 @@
 
 #![expect(dead_code, reason = "the modules are shared with the seeded search, which uses the rest of them")]
 
+mod apply;
 mod bugs;
 mod commands;
 mod groups;
@@ -30,6 +31,7 @@ use std::time::Duration;
 use esdb_rollout_sim::world::Random;
 use serde_json::json;
 
+use apply::Launch;
 use groups::Groups;
 use maintenance::{Hooks, Script, add_option};
 use operator::Operator;
@@ -70,6 +72,23 @@ enum Operation {
     Patch,
 }
 
+/// What happens to an `apply`, besides the crash.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Apply {
+    Repeated,
+    /// The second process is `--recover`.
+    Recovered,
+    /// SIGTERM arrives during the second node's update.
+    Interrupted,
+    TimedOut,
+    /// A second `apply` runs beside it.
+    Doubled,
+    /// It follows a standing worker, which dies during the second node's update.
+    Orphaned,
+    /// The leader hangs at the same time, for 200 s, so that the event store is lost as well.
+    Storeless,
+}
+
 /// An operation with its options.
 #[derive(Clone, Copy, Debug)]
 struct Setup {
@@ -81,8 +100,8 @@ struct Setup {
     pending: bool,
     /// Whether the nodes are in an Auto Scaling group.
     group: bool,
-    /// Whether the worker is scoped to the update, as in `apply`.
-    scoped: bool,
+    /// If the worker is an `apply`, what else happens to it.
+    apply: Option<Apply>,
     /// Whether gossip has placeholders and former members, and the voters have priorities.
     shaped: bool,
     /// Whether a voter loses its data, and a second update follows.
@@ -127,7 +146,7 @@ fn setups() -> Vec<Setup> {
             capacity: bits & 4 != 0,
             pending: false,
             group: false,
-            scoped: false,
+            apply: None,
             shaped: false,
             lost: false,
             denied: false,
@@ -144,16 +163,43 @@ fn setups() -> Vec<Setup> {
         if !matches!(operation, Scavenge | Inspect) {
             all.extend([0, combinations - 1].map(|bits| Setup { group: true, ..setup(bits) }));
         }
-        // The scope does not affect how the options work, so one setup with all of them is enough.
-        all.push(Setup { scoped: true, ..setup(combinations - 1) });
+        // `apply` does not affect how the options work, so one setup with all of them is enough.
+        let incidents: &[Apply] = match operation {
+            Resize => &[Apply::Recovered, Apply::Interrupted, Apply::Doubled, Apply::Orphaned, Apply::Storeless],
+            Scavenge | Patch => &[Apply::Recovered, Apply::TimedOut],
+            Restart | Reboot | Inspect | Upgrade => &[Apply::Repeated],
+        };
+        let group = operation == Resize;
+        all.extend(incidents.iter().map(|apply| Setup { apply: Some(*apply), group, ..setup(combinations - 1) }));
     }
     all
+}
+
+impl Apply {
+    fn add_to(self, s: &mut Scenario) {
+        let during_second_node = |seconds, act| (Cue::SecondNode, Duration::from_secs(seconds), act);
+        s.applies = if self == Self::Doubled { 2 } else { 1 };
+        if matches!(self, Self::Doubled | Self::Orphaned | Self::Storeless) {
+            (s.workers, s.worker_starts) = (2, vec![Duration::ZERO, Duration::from_secs(1)]);
+        }
+        match self {
+            Self::Repeated | Self::Doubled => {}
+            Self::Recovered => s.launches = vec![Launch::Finish, Launch::Recover],
+            Self::Interrupted => s.cued.push(during_second_node(1, Act::Interrupt(0))),
+            Self::TimedOut => s.launches = vec![Launch::Timeout(Duration::from_secs(40))],
+            Self::Orphaned => s.cued.push(during_second_node(1, Act::RetireWorker(1))),
+            Self::Storeless => {
+                s.cued.extend([Act::RetireWorker(1), Act::FreezeLeader].map(|act| during_second_node(1, act)));
+                s.cued.extend((0..3).map(|n| during_second_node(200, Act::Thaw(n))));
+            }
+        }
+    }
 }
 
 impl Case {
     /// The name of the case, such as `Patch+hooks+probe/Cancel@Crash/Call-17-CrashDuring`.
     fn name(&self) -> String {
-        let Setup { operation, hooks, probe, capacity, pending, group, scoped, shaped, lost, denied, outage } =
+        let Setup { operation, hooks, probe, capacity, pending, group, apply, shaped, lost, denied, outage } =
             self.setup;
         let options = [
             (hooks, "+hooks"),
@@ -161,7 +207,6 @@ impl Case {
             (capacity, "+capacity"),
             (pending, "+pending"),
             (group, "+group"),
-            (scoped, "+scoped"),
             (shaped, "+shaped"),
             (lost, "+lost"),
             (denied, "+denied"),
@@ -170,7 +215,8 @@ impl Case {
         let options: String = options.iter().filter(|(is_on, _)| *is_on).map(|(_, name)| *name).collect();
         let steering = self.steering.map_or("alone".into(), |(command, cue)| format!("{command:?}@{cue:?}"));
         let crash = self.crash.map_or("none".into(), |p| format!("{:?}-{}-{:?}", p.site, p.at, p.wrong));
-        format!("{operation:?}{options}/{steering}/{crash}")
+        let apply = apply.map(|apply| format!("+apply{apply:?}")).unwrap_or_default();
+        format!("{operation:?}{options}{apply}/{steering}/{crash}")
     }
 
     /// Three licensed voters that are their own event store, and one worker, which is restarted within three seconds.
@@ -208,7 +254,7 @@ impl Case {
         if self.setup.probe {
             add_option(&mut s, "WithProbe");
         }
-        s.scoped_workers = usize::from(self.setup.scoped);
+        self.setup.apply.iter().for_each(|apply| apply.add_to(&mut s));
         s.groups = self.setup.group.then_some(Groups::ONE);
         if self.setup.shaped {
             s.shape = shapes::hardest();
@@ -252,6 +298,10 @@ impl Case {
             let is_right = played.verdict == "UpdateFailed dataLost" && was_parked && played.stops == [1, 1, 1];
             let found = format!("ended as {}, with {:?} stops", played.verdict, played.stops);
             return (command.is_none() && !is_right).then_some(found);
+        }
+        if self.setup.apply == Some(Apply::Storeless) {
+            // The lost quorum may fail the update.
+            return None;
         }
         if self.setup.outage {
             // A restart then loses the quorum, which may fail the update.

@@ -168,6 +168,12 @@ impl Deciding<'_> {
         self.park(gate, HOOKS_MISSING, found, remedy)
     }
 
+    /// Whether the retry of a hook that failed `at` that moment must wait. A new lease holder retries at once, because a
+    /// repeated `apply` exits again before a backoff would end.
+    fn backs_off(&self, hook: Hook, at: Moment, attempts: &HookAttempts) -> bool {
+        self.now.since(at) < backoff(hook, attempts.failures) && self.observed.took_over_at < Some(at)
+    }
+
     /// The open cycle in which this node may be selected.
     fn cycle_before(&self, node: &NodeName) -> Option<&HookCycle> {
         self.update.hooks.cycle.as_ref().filter(|cycle| cycle.precedes(node))
@@ -203,7 +209,7 @@ impl Deciding<'_> {
         }
         let gate = Some(GateName::BeforeNode);
         if let Some((at, found)) = before.failure()
-            && (!self.is_parked(gate, HOOK_FAILED) || self.now.since(at) < backoff(Hook::BeforeNode, before.failures))
+            && (!self.is_parked(gate, HOOK_FAILED) || self.backs_off(Hook::BeforeNode, at, before))
         {
             let remedy = format!(
                 "fix the cause, and the update continues automatically; to select {node} without before_node: `esdb-rollout retry {}`",
@@ -278,7 +284,7 @@ impl Deciding<'_> {
                 );
                 return Some(self.park(gate, HOOK_FAILED, found, remedy));
             }
-            if self.now.since(at) < backoff(Hook::AfterNode, after.failures) {
+            if self.backs_off(Hook::AfterNode, at, after) {
                 return Some(self.wait(Some(node), HOOK_FAILED, found));
             }
         }

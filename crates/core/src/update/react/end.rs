@@ -75,8 +75,7 @@ pub(super) fn broken(state: &State, observed: &Observed<'_>, why: &str, now: Mom
 
 /// The final event, if no node is left to update or roll back.
 pub(super) fn end(state: &State, observed: &Observed<'_>, now: Moment) -> Option<Event> {
-    let rolls_back = state.goes_back();
-    if rolls_back && state.to_roll_back().next().is_some() {
+    if !state.has_no_node_left() {
         return None;
     }
     if let Some(failure) = state.failure.as_ref().filter(|_| !state.held()) {
@@ -84,12 +83,6 @@ pub(super) fn end(state: &State, observed: &Observed<'_>, now: Moment) -> Option
     }
     if let Some(end) = unwanted_end(state, observed, now) {
         return Some(end);
-    }
-    // Do not complete if a node was left alone because of an external change. That node has not been updated, and an
-    // operator must decide what happens to it.
-    let left = state.foreign.is_some() && state.results.values().any(|r| r.result == NodeResult::RolledBack);
-    if state.failure.is_some() || state.remaining().next().is_some() || left {
-        return None;
     }
     let (seconds, nodes, elections, not_running) = summary(state, observed, now);
     Some(UpdateCompleted { seconds, nodes, elections, not_running }.into())

@@ -57,6 +57,19 @@ impl State {
             && self.rollback.is_none()
     }
 
+    /// Whether the update ends once it has no current node, because no other is left to update or roll back.
+    pub(crate) fn has_no_node_left(&self) -> bool {
+        if self.goes_back() && self.to_roll_back().next().is_some() {
+            return false;
+        }
+        // A node that was left alone because of an external change has not been updated, and an operator must decide
+        // what happens to it.
+        let is_undecided = self.foreign.is_some() && self.results.values().any(|r| r.result == NodeResult::RolledBack);
+        let is_complete = self.remaining().next().is_none() && !is_undecided;
+        let is_unwanted = self.cancelled.is_some() || self.rollback.is_some();
+        !self.held() && (self.failure.is_some() || is_unwanted || is_complete)
+    }
+
     /// Whether the update needs attention: it is parked, awaits an approval, or is paused by an external change. An
     /// update that was parked while its node was down keeps needing attention until that node has rejoined.
     pub fn needs_a_person(&self) -> bool {

@@ -149,6 +149,10 @@ impl Checker {
         periods.map(|(_, start, end)| (*start, end.unwrap_or(self.observed_at)))
     }
 
+    pub(super) fn was_silent_since(&self, n: usize, since: Duration) -> bool {
+        self.periods_of(n).any(|(_, end)| end >= since)
+    }
+
     /// The time in a field of an event, unless clock steps or disturbed polls may have shifted it.
     fn exact_time(&self, entry: &Entry, field: &str) -> Option<Duration> {
         let is_exact = self.clock_offset.len() == 1 && self.noticed_within == NOTICED_WITHIN_RELIABLY;

@@ -38,6 +38,10 @@ impl Checker {
         if (0..self.nodes.len()).any(is_busy) {
             return None;
         }
+        self.drain_or_reservation(w)
+    }
+
+    pub(super) fn drain_or_reservation(&self, w: &World) -> Option<String> {
         // A failing `after_node` is retried, and parks the update.
         let last_hook =
             |n: usize| self.runs.iter().rfind(|r| r.node == n && [BEFORE_NODE, AFTER_NODE].contains(&r.what));

@@ -1,0 +1,356 @@
+//! The decision of a command in the foreground.
+//!
+//! An exit takes three steps. A [`Reason`] may pause the update. Once no node and no cleanup needs this process, its
+//! worker is asked to stop. The exit follows if the same conditions still hold after the worker has stopped.
+
+use std::time::Duration;
+
+use super::{
+    Decision, Directive, Ending, Goal, HolderHeartbeat, LISTEN_FOR, Reason, Signals, Wait, WorkerFailure, is_paused,
+    is_paused_by_apply,
+};
+use crate::aggregate::Update;
+use crate::domain::time::Moment;
+use crate::lease::LEASE;
+use crate::update::event::AssignedBecause;
+use crate::update::limits::{EC2_CALL_TIMEOUT, TAKE_OVER_QUIET, TICKET_AFTER};
+use crate::update::react::answer_command;
+use crate::update::state::State;
+
+/// How long the event store may be unavailable. It may be the cluster that is being updated, but no election takes this
+/// long.
+const OUTAGE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The same while a node is down. The event store may need that node for its quorum, so this is long enough for a
+/// recovery start and for the server to boot.
+const OUTAGE_TIMEOUT_WITH_NODE_DOWN: Duration = Duration::from_secs(10 * 60);
+
+/// The same after an interrupt. By then EC2 reports any stop that was requested before the outage.
+const OUTAGE_TIMEOUT_WHEN_ENDING: Duration = Duration::from_secs(30);
+
+/// How long an exit for an interrupt or an operator waits for cleanups, once every node is in service.
+const CLEANUP_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// How long an exit waits for a new request to be admitted, so that the next `apply` finds it.
+const ADMISSION_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// How long after the last event a live lease holder may still lift an outdated park. This outlasts the quiet period.
+const PARK_GRACE: Duration = Duration::from_secs(30);
+
+/// The delay before a worker that has failed is replaced.
+const RESTART_DELAY: Duration = Duration::from_secs(5);
+
+/// No exit rests on an older read. The process may have been suspended since.
+const READ_MAX_AGE: Duration = Duration::from_secs(10);
+
+/// The same for a description of the instances.
+const DESCRIPTION_MAX_AGE: Duration = EC2_CALL_TIMEOUT.saturating_add(Duration::from_secs(5));
+
+/// Decides the next step. `superseded` is the unfinished update that `update` is waiting to supersede.
+pub fn decide(update: &Update, superseded: Option<&Update>, signals: &Signals, now: Moment) -> Directive {
+    let deciding = Deciding { update, active: superseded.unwrap_or(update), state: update.state(), signals, now };
+    let (decision, wait) = match signals.goal {
+        Goal::Watch => (deciding.end_of_watch().map_or(Decision::Wait, Decision::Exit), None),
+        Goal::Finish | Goal::Recover | Goal::Guard => deciding.step(),
+    };
+    Directive {
+        decision,
+        waits: wait.into_iter().chain(deciding.operator_wait(wait)).chain(deciding.lease_wait()).collect(),
+        has_standing_worker: deciding.has_standing_worker(),
+        is_watched_by_another: deciding.has_standing_worker() || deciding.has_another_live_holder(),
+    }
+}
+
+/// A decision, and what it waits for.
+type Step = (Decision, Option<Wait>);
+
+struct Deciding<'a> {
+    update: &'a Update,
+    /// The update that may have a node out of service: this one, or the one that it supersedes.
+    active: &'a Update,
+    state: &'a State,
+    signals: &'a Signals,
+    now: Moment,
+}
+
+impl Deciding<'_> {
+    fn end_of_watch(&self) -> Option<Ending> {
+        let interruption = self.signals.interruption(self.now).map(|(_, reason)| reason);
+        let is_lost = |(since, is_refused): (Moment, bool)| is_refused || self.now.since(since) >= OUTAGE_TIMEOUT;
+        let lost = self.signals.outage.is_some_and(is_lost).then_some(Ending::StoreLost);
+        Ending::of(self.state).or(self.halt().or(interruption).map(Ending::from)).or(lost)
+    }
+
+    fn step(&self) -> Step {
+        if let Some(result) = Ending::of(self.state) {
+            // A recovery succeeds whatever the update's result is.
+            return self.exit(if self.signals.goal == Goal::Finish { result } else { Ending::Completed });
+        }
+        if let Some(failure) = self.failure() {
+            return self.exit_unless_a_node_is_stopped(failure);
+        }
+        let reason = self.reason();
+        let wait = match reason.map(|(since, reason)| (reason, self.blocker(since, reason))) {
+            Some((reason, None)) if self.has_a_fresh_read() => return self.exit(self.ending(reason)),
+            Some((_, blocker)) => blocker,
+            None => None,
+        };
+        let command = || match reason {
+            _ if self.signals.outage.is_some() => None,
+            Some((_, reason)) if self.must_pause(reason) => Some(Decision::Pause(reason)),
+            None if self.may_resume() => Some(Decision::Resume),
+            Some(_) | None => None,
+        };
+        let decision = if self.needs_own_worker() { self.start_worker() } else { None };
+        let listens = self.is_listening().then_some(Wait::StandingWorker);
+        (decision.or_else(command).unwrap_or(Decision::Wait), listens.or(wait))
+    }
+
+    /// Stops the worker first. A success needs a poll of the members as well.
+    fn exit(&self, ending: Ending) -> Step {
+        let worker = &self.signals.worker;
+        if worker.is_running() {
+            return (if worker.is_stopping { Decision::Wait } else { Decision::StopWorker }, Some(Wait::Cleanup));
+        }
+        if ending != Ending::Completed || self.signals.goal == Goal::Guard {
+            return (Decision::Exit(ending), None);
+        }
+        (self.signals.members.decide(self.signals.busy_at, self.now), Some(Wait::Members))
+    }
+
+    /// The ending for a command that cannot continue, because the event store is lost or its worker has failed.
+    fn failure(&self) -> Option<Ending> {
+        match self.signals.worker.ended {
+            Some((_, Some(WorkerFailure::Store))) => return Some(Ending::WorkerFailed),
+            Some((_, Some(WorkerFailure::Other))) if !self.node_is_down() => return Some(Ending::WorkerFailed),
+            Some(_) | None => {}
+        }
+        let ((since, is_refused), interruption) = (self.signals.outage?, self.signals.interruption(self.now));
+        let timeout = match self.node_is_down() {
+            _ if is_refused || interruption.is_some() => OUTAGE_TIMEOUT_WHEN_ENDING,
+            true => OUTAGE_TIMEOUT_WITH_NODE_DOWN,
+            false => OUTAGE_TIMEOUT,
+        };
+        (self.now.since(since) >= timeout).then(|| interruption.map_or(Ending::StoreLost, |(_, reason)| reason.into()))
+    }
+
+    /// The stream shows neither a stop that came after the last read nor a recovery start, so EC2 decides.
+    fn exit_unless_a_node_is_stopped(&self, ending: Ending) -> Step {
+        let worker_ended = self.signals.worker.ended.map(|(at, _)| at);
+        let is_fresh = |asked: Moment| self.now.since(asked) <= DESCRIPTION_MAX_AGE && Some(asked) >= worker_ended;
+        match self.signals.stopped_node.filter(|(asked, _)| is_fresh(*asked)) {
+            Some((_, is_stopped)) if is_stopped.unwrap_or(self.node_is_down()) => {
+                (self.start_worker().unwrap_or(Decision::Wait), Some(Wait::StoppedNode))
+            }
+            Some(_) => self.exit(ending),
+            None => (Decision::DescribeInstances, self.node_is_down().then_some(Wait::StoppedNode)),
+        }
+    }
+
+    /// Why the command wants to exit, and since when.
+    fn reason(&self) -> Option<(Moment, Reason)> {
+        let Signals { goal, started, halted_since, .. } = *self.signals;
+        self.signals.interruption(self.now).or_else(|| match goal {
+            Goal::Recover | Goal::Guard => Some((started, Reason::Recovering)),
+            Goal::Finish | Goal::Watch => Some((halted_since.unwrap_or(started), self.halt()?)),
+        })
+    }
+
+    fn ending(&self, reason: Reason) -> Ending {
+        let leaves_a_cleanup = reason == Reason::Recovering && self.signals.goal == Goal::Recover && self.is_due();
+        if leaves_a_cleanup { Ending::NeedsOperator } else { reason.into() }
+    }
+
+    /// The reason why the update cannot continue by itself. `watch` waits for a pause to be lifted.
+    fn halt(&self) -> Option<Reason> {
+        if self.state.broken.is_some() && !self.state.needs_a_person() && self.state.cancelled.is_none() {
+            return Some(Reason::Unreadable);
+        }
+        let is_held = is_paused(self.state) && !self.may_resume() && !self.is_ending();
+        let is_halted = self.needs_operator() || is_held && self.signals.goal != Goal::Watch;
+        (is_halted && !self.signals.stays).then_some(Reason::NeedsOperator)
+    }
+
+    /// Whether the update needs an operator, and a worker has had the chance to find otherwise. It may if a command has
+    /// arrived since the park, or if the cause was fixed while no worker ran.
+    fn needs_operator(&self) -> bool {
+        let state = self.state;
+        if !state.needs_a_person() || self.update.ends_despite_its_park() {
+            return false;
+        }
+        let parked_at = state.parked_at.filter(|_| state.parked.is_some() || state.was_parked_for_its_node());
+        let since = parked_at.max(state.awaited.as_ref().map(|awaited| awaited.revision));
+        let has_a_command = state.unanswered.iter().any(|command| Some(command.revision) > since);
+        let is_old = parked_at.is_some_and(|at| self.signals.first_revision.is_none_or(|first| at <= first));
+        let is_in_doubt = has_a_command || is_old && self.signals.goal != Goal::Watch;
+        let has_had_its_chance = self.holder().alive_at >= state.last_seen.map(|last| last.after(PARK_GRACE));
+        !is_in_doubt || has_had_its_chance && self.update.running_hook().is_none()
+    }
+
+    /// What keeps the command from exiting for a `reason` that has applied `since` then.
+    fn blocker(&self, since: Moment, reason: Reason) -> Option<Wait> {
+        if self.signals.goal == Goal::Guard && !self.holds_lease() && !self.is_due() && !self.must_pause(reason) {
+            return None;
+        }
+        if let Some(alive_at) = self.left_to_another() {
+            // That process may have died in the last few seconds.
+            return (alive_at < since).then_some(Wait::Heartbeat);
+        }
+        if self.node_is_down() {
+            return Some(Wait::Node(reason));
+        }
+        let needs_operator = self.needs_operator();
+        let waits_since = match reason {
+            Reason::Recovering => self.signals.halted_since.filter(|_| needs_operator),
+            Reason::Interrupted(_) | Reason::TimedOut | Reason::NeedsOperator | Reason::Unreadable => Some(since),
+        };
+        if waits_since.is_some_and(|since| self.now.since(since.max(self.signals.busy_at)) >= CLEANUP_TIMEOUT) {
+            return None;
+        }
+        let is_stuck = needs_operator && (self.update.hook_node().is_some() || self.is_ending());
+        let is_pending = match self.state.holder {
+            Some(_) => answer_command(self.state).is_some() || reason == Reason::Recovering && !self.is_at_rest(),
+            None => !self.has_had_time_for_admission(),
+        };
+        (is_pending || self.must_pause(reason) || self.is_due() && !is_stuck).then_some(Wait::Cleanup)
+    }
+
+    /// Whether no worker would take the next node out of service. A standing worker continues a parked update by itself
+    /// once the cause is gone.
+    fn is_at_rest(&self) -> bool {
+        self.state.paused.is_some() || self.state.needs_a_person() && !self.holder().is_standing
+    }
+
+    fn has_had_time_for_admission(&self) -> bool {
+        let since = self.signals.worker.started.or(self.has_standing_worker().then_some(self.signals.started));
+        since.is_some_and(|since| self.now.since(since) >= ADMISSION_TIMEOUT)
+    }
+
+    /// If the goal allows leaving the update to a live process, when that process was last known to be alive.
+    fn left_to_another(&self) -> Option<Moment> {
+        let standing = self.signals.standing_worker_at.filter(|_| self.has_standing_worker());
+        let holder = self.holder().alive_at.filter(|_| self.has_another_live_holder());
+        match self.signals.goal {
+            _ if self.holds_lease() || self.is_offered() => None,
+            Goal::Finish => standing,
+            Goal::Guard => standing.max(holder),
+            Goal::Recover | Goal::Watch => None,
+        }
+    }
+
+    /// Whether the reason calls for a pause that is not in the stream yet.
+    fn must_pause(&self, reason: Reason) -> bool {
+        // An update without a lease holder has not started, and must not start now.
+        let is_unassigned = self.state.holder.is_none();
+        let pauses = match (self.signals.goal, reason) {
+            (Goal::Watch, _) | (_, Reason::NeedsOperator | Reason::Unreadable) => false,
+            (Goal::Guard, _) => self.holds_lease() || is_unassigned && self.signals.worker.is_running(),
+            (Goal::Finish, _) => self.left_to_another().is_none() && !self.is_listening(),
+            // An update that another live `apply` runs is left to that command's user.
+            (Goal::Recover, Reason::Recovering) => is_unassigned || self.holds_lease() || self.holder().is_standing,
+            (Goal::Recover, _) => true,
+        };
+        pauses && !is_paused(self.state) && self.state.cancelled.is_none()
+    }
+
+    /// Whether the update has the pause of an earlier `apply`, which this one lifts.
+    fn may_resume(&self) -> bool {
+        self.signals.goal == Goal::Finish && is_paused_by_apply(self.state) && !self.signals.was_unpaused
+    }
+
+    /// Whether this process must run a worker. An unreadable heartbeat counts as a missing one, because a second worker
+    /// is safe, and relying on a dead one is not.
+    fn needs_own_worker(&self) -> bool {
+        let is_unattended = || self.left_to_another().is_none() && !self.is_listening();
+        let has_outage = self.signals.outage_since().is_some_and(|since| self.now.since(since) >= TICKET_AFTER);
+        match self.signals.goal {
+            Goal::Watch => false,
+            Goal::Finish => is_unattended(),
+            Goal::Recover => !self.has_standing_worker() || self.is_offered(),
+            Goal::Guard => is_unattended() && (self.is_due() || has_outage || self.holds_lease()),
+        }
+    }
+
+    /// `None` if a worker is running, or has just failed.
+    fn start_worker(&self) -> Option<Decision> {
+        let worker = &self.signals.worker;
+        let has_just_failed = matches!(worker.ended, Some((at, Some(_))) if self.now.since(at) < RESTART_DELAY);
+        (!worker.is_running() && !has_just_failed).then_some(Decision::StartWorker)
+    }
+
+    /// Whether it is too early to conclude that no standing worker runs. One would have taken over from an `apply`.
+    fn is_listening(&self) -> bool {
+        let is_held_by_apply = self.signals.holder.is_some_and(|holder| !holder.is_standing);
+        self.signals.goal != Goal::Recover
+            && self.signals.standing_worker_at.is_none()
+            && !is_held_by_apply
+            && self.now.since(self.signals.listening_since) < LISTEN_FOR
+    }
+
+    /// Adds that the node for which an exit waits will not return without an operator.
+    fn operator_wait(&self, wait: Option<Wait>) -> Option<Wait> {
+        let operator = Wait::Node(Reason::NeedsOperator);
+        (matches!(wait, Some(Wait::Node(_))) && wait != Some(operator) && self.needs_operator()).then_some(operator)
+    }
+
+    /// Why this process's worker does not act yet.
+    fn lease_wait(&self) -> Option<Wait> {
+        let holder = self.state.holder.as_ref().filter(|_| self.signals.worker.is_running() && self.is_unfinished())?;
+        if !self.holds_lease() {
+            let is_held = self.signals.holder.is_some_and(|holder| !holder.offers_the_lease);
+            return (is_held && !self.has_standing_worker()).then_some(Wait::Lease);
+        }
+        let is_quiet = holder.reason != AssignedBecause::Admitted && self.now.since(holder.seen) < TAKE_OVER_QUIET;
+        (is_quiet && !self.node_is_down()).then_some(Wait::Quiet)
+    }
+
+    fn has_a_fresh_read(&self) -> bool {
+        self.signals.outage.is_none() && self.signals.read_at.is_some_and(|at| self.now.since(at) <= READ_MAX_AGE)
+    }
+
+    fn is_unfinished(&self) -> bool {
+        self.state.end.is_none()
+    }
+
+    fn node_is_down(&self) -> bool {
+        self.active.node_is_out_of_service()
+    }
+
+    /// Whether the update ends, or is put on hold, without taking another node out of service.
+    fn is_ending(&self) -> bool {
+        let state = self.active.state();
+        let is_between_nodes = state.plan.is_some() && state.in_hand.is_none();
+        let will_be_held = state.held() && state.parked.is_none();
+        state.cancelled.is_some() || is_between_nodes && (state.has_no_node_left() || will_be_held)
+    }
+
+    /// Whether a worker has something to do now, even if the update is paused.
+    fn is_due(&self) -> bool {
+        self.node_is_down() || self.active.has_pending_cleanup() || self.is_ending()
+    }
+
+    fn holder(&self) -> HolderHeartbeat {
+        self.signals.holder.unwrap_or_default()
+    }
+
+    fn holds_lease(&self) -> bool {
+        self.state.holder.as_ref().is_some_and(|holder| self.signals.worker.incarnations.contains(&holder.incarnation))
+    }
+
+    /// Whether the lease holder asks for another process to do what is due, such as a start that it is not allowed.
+    fn is_offered(&self) -> bool {
+        self.holder().offers_the_lease && self.is_due()
+    }
+
+    fn is_recent(&self, heartbeat: Option<Moment>) -> bool {
+        heartbeat.is_some_and(|at| self.now.since(at) < LEASE)
+    }
+
+    fn has_standing_worker(&self) -> bool {
+        self.is_recent(self.signals.standing_worker_at)
+    }
+
+    fn has_another_live_holder(&self) -> bool {
+        !self.holds_lease() && !self.holder().offers_the_lease && self.is_recent(self.holder().alive_at)
+    }
+}

@@ -1,0 +1,65 @@
+//! The last condition of a successful exit: no member is down.
+
+use std::time::Duration;
+
+use super::{Decision, Ending};
+use crate::domain::time::Moment;
+
+/// How long a silent member is polled. By then its peers report it dead if it is, and a short outage has ended.
+const CONFIRMED_AFTER: Duration = Duration::from_secs(10);
+
+/// An older poll is not relied on, and does not continue a series. The process may have been suspended since.
+const MAX_AGE: Duration = Duration::from_secs(10);
+
+const POLL_EVERY: Duration = Duration::from_secs(1);
+
+/// The result of one poll of the nodes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Members {
+    /// Every member responds.
+    Up,
+    /// Some do not respond to this process, but their peers report them alive.
+    Unreachable,
+    Down,
+    /// No node responds, and EC2 reports none as stopped.
+    Unknown,
+}
+
+/// A series of polls.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct MemberChecks(Option<Series>);
+
+#[derive(Clone, Copy, Debug)]
+struct Series {
+    first: Moment,
+    latest: Moment,
+    result: Members,
+    /// When `result` was found.
+    found: Moment,
+}
+
+impl MemberChecks {
+    /// Adds a poll that was sent at `asked`. One that no node answers does not replace a recent result.
+    pub fn note(&mut self, result: Members, asked: Moment) {
+        let series = self.0.filter(|series| asked.since(series.latest) <= MAX_AGE);
+        let kept = series.filter(|series| result == Members::Unknown && asked.since(series.found) <= MAX_AGE);
+        let (result, found) = kept.map_or((result, asked), |series| (series.result, series.found));
+        self.0 = Some(Series { first: series.map_or(asked, |series| series.first), latest: asked, result, found });
+    }
+
+    /// The next step towards the exit. Only a poll that was sent at or after `since` counts.
+    pub fn decide(&self, since: Moment, now: Moment) -> Decision {
+        let Some(series) = self.0.filter(|series| series.latest >= since && now.since(series.latest) <= MAX_AGE) else {
+            return Decision::CheckMembers;
+        };
+        let is_confirmed = series.latest.since(series.first) >= CONFIRMED_AFTER;
+        match series.result {
+            Members::Up if series.found >= since => Decision::Exit(Ending::Completed),
+            Members::Unreachable if is_confirmed => Decision::Exit(Ending::Completed),
+            Members::Down if is_confirmed => Decision::Exit(Ending::NodeNotRunning),
+            Members::Unknown if is_confirmed => Decision::Exit(Ending::MembersUnknown),
+            _ if now.since(series.latest) < POLL_EVERY => Decision::Wait,
+            _ => Decision::CheckMembers,
+        }
+    }
+}

@@ -1,0 +1,151 @@
+//! Monitors the heartbeats of a cluster's standing workers, and of an update's lease holder.
+//!
+//! A subscription can deliver a heartbeat long after it was written, so it only discovers workers. That one is alive is
+//! shown by two reads of its stream: the new heartbeat was written after the first of them.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use crate::codec::{HandedOver, WorkerHeartbeat};
+use crate::domain::ids::{ClusterName, Revision, UpdateId, WORKER_PREFIX, WorkerName};
+use crate::domain::time::Moment;
+use crate::foreground::{HolderHeartbeat, LISTEN_FOR, Signals};
+use crate::heartbeat::heartbeat_of;
+use crate::lease::HEARTBEAT_EVERY;
+use crate::ports::{Clock, EventLog, Feed, StartFrom};
+use crate::update::state::Holder;
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// What is known about one worker.
+#[derive(Default)]
+struct Monitored {
+    /// When the last successful read was sent, and the revision that it found.
+    read: Option<(Moment, Option<Revision>)>,
+    heartbeat: Option<WorkerHeartbeat>,
+    /// The worker has written a heartbeat at or after this moment.
+    alive_at: Option<Moment>,
+}
+
+#[derive(Default)]
+struct Workers {
+    by_name: BTreeMap<WorkerName, Monitored>,
+    holder: Option<WorkerName>,
+}
+
+pub struct Heartbeats {
+    /// `None` if standing workers do not matter.
+    cluster: Option<ClusterName>,
+    since: Moment,
+    workers: Mutex<Workers>,
+}
+
+impl Heartbeats {
+    pub fn new(cluster: Option<ClusterName>, now: Moment) -> Self {
+        Self { cluster, since: now, workers: Mutex::default() }
+    }
+
+    fn workers(&self) -> MutexGuard<'_, Workers> {
+        self.workers.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn is_standing(&self, heartbeat: Option<&WorkerHeartbeat>) -> bool {
+        heartbeat.zip(self.cluster.as_ref()).is_some_and(|(heartbeat, cluster)| heartbeat.clusters.contains(cluster))
+    }
+
+    /// The standing worker that was alive most recently, and when.
+    pub fn standing_worker(&self) -> Option<(Moment, WorkerName)> {
+        let workers = self.workers();
+        let standing = workers.by_name.iter().filter(|(_, worker)| self.is_standing(worker.heartbeat.as_ref()));
+        standing.filter_map(|(name, worker)| Some((worker.alive_at?, name.clone()))).max()
+    }
+
+    /// Whether a standing worker may be running that has not been heard yet.
+    pub fn is_listening(&self, now: Moment) -> bool {
+        self.standing_worker().is_none() && now.since(self.since) < LISTEN_FOR
+    }
+
+    pub async fn monitor(&self, log: &dyn EventLog, clock: &dyn Clock) -> Infallible {
+        tokio::select! {
+            biased;
+            never = self.discover(log, clock), if self.cluster.is_some() => never,
+            never = self.poll(log, clock) => never,
+        }
+    }
+
+    async fn discover(&self, log: &dyn EventLog, clock: &dyn Clock) -> Infallible {
+        loop {
+            let asked = clock.now();
+            match log.end_of_log().await {
+                Ok(end) => {
+                    let from = end.map_or(StartFrom::Beginning, StartFrom::After);
+                    let mut feed = log.subscribe(from, &[WORKER_PREFIX]).await;
+                    while let Some(item) = feed.recv().await {
+                        let Feed::Event(event) = item else { continue };
+                        let heartbeat = heartbeat_of(Some(&event));
+                        if let Some(heartbeat) = heartbeat.filter(|heartbeat| self.is_standing(Some(heartbeat))) {
+                            let mut workers = self.workers();
+                            let worker = workers.by_name.entry(heartbeat.worker.clone()).or_default();
+                            worker.alive_at = worker.alive_at.max(Some(asked));
+                            worker.heartbeat.get_or_insert(heartbeat);
+                        }
+                    }
+                }
+                Err(error) => tracing::debug!(%error, "cannot listen for standing workers"),
+            }
+            tokio::time::sleep(HEARTBEAT_EVERY).await;
+        }
+    }
+
+    async fn poll(&self, log: &dyn EventLog, clock: &dyn Clock) -> Infallible {
+        loop {
+            let names: Vec<WorkerName> = {
+                let Workers { by_name, holder } = &mut *self.workers();
+                by_name.retain(|name, w| holder.as_ref() == Some(name) || self.is_standing(w.heartbeat.as_ref()));
+                by_name.keys().cloned().collect()
+            };
+            futures::future::join_all(names.iter().map(|name| self.read(name, log, clock))).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    async fn read(&self, name: &WorkerName, log: &dyn EventLog, clock: &dyn Clock) {
+        let asked = clock.now();
+        let last = match log.read_last(&name.stream()).await {
+            Ok(last) => last,
+            Err(error) => return tracing::debug!(%error, worker = %name, "cannot read the worker's heartbeat"),
+        };
+        let (mut workers, revision) = (self.workers(), last.as_ref().map(|last| last.revision));
+        let worker = workers.by_name.entry(name.clone()).or_default();
+        match worker.read {
+            // A former leader of the event store can return stale reads for a short time.
+            Some((_, known)) if revision < known => return,
+            Some((before, known)) if revision > known => worker.alive_at = worker.alive_at.max(Some(before)),
+            Some(_) | None => {}
+        }
+        (worker.read, worker.heartbeat) = (Some((asked, revision)), heartbeat_of(last.as_ref()));
+    }
+
+    /// Monitors this lease holder from now on.
+    pub(super) async fn add_holder(&self, name: &WorkerName, log: &dyn EventLog, clock: &dyn Clock) {
+        if self.workers().holder.replace(name.clone()).as_ref() != Some(name) {
+            self.workers().by_name.entry(name.clone()).or_default();
+            self.read(name, log, clock).await;
+        }
+    }
+
+    pub(super) fn report(&self, signals: &mut Signals, update: UpdateId, holder: Option<&Holder>) {
+        (signals.listening_since, signals.standing_worker_at) = (self.since, self.standing_worker().map(|(at, _)| at));
+        signals.holder = holder.and_then(|holder| {
+            let (workers, offer) = (self.workers(), HandedOver { update, incarnation: holder.incarnation });
+            let Monitored { read, heartbeat, alive_at } = workers.by_name.get(&holder.worker)?;
+            read.map(|_| HolderHeartbeat {
+                is_standing: heartbeat.as_ref().is_some_and(|heartbeat| !heartbeat.clusters.is_empty()),
+                offers_the_lease: heartbeat.as_ref().is_some_and(|heartbeat| heartbeat.handed_over.contains(&offer)),
+                alive_at: *alive_at,
+            })
+        });
+    }
+}

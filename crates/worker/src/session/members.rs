@@ -1,0 +1,93 @@
+//! Polls the nodes before a successful exit.
+
+use std::time::Duration;
+
+use super::POLL_INTERVAL;
+use crate::aggregate::History;
+use crate::domain::availability::{Availability, ClusterPoll};
+use crate::domain::ids::ClusterName;
+use crate::foreground::{Decision, Ending, MemberChecks, Members};
+use crate::ports::{Clock, NodeError};
+use crate::update::limits::NODE_CALL_TIMEOUT;
+use crate::views::status::{Status, VOTER_DOWN};
+use crate::{ClusterHandle, ClusterPoller};
+
+/// The time limit for asking EC2 about silent nodes.
+const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(2);
+
+pub struct MemberCheck<'a> {
+    cluster: ClusterName,
+    handle: &'a ClusterHandle,
+    poller: ClusterPoller,
+    has_asked_for_size: bool,
+}
+
+impl<'a> MemberCheck<'a> {
+    pub fn new(cluster: ClusterName, handle: &'a ClusterHandle) -> Self {
+        Self { cluster, handle, poller: ClusterPoller::of_handle(handle), has_asked_for_size: false }
+    }
+
+    /// The latest poll, if there has been one.
+    pub fn poll(&self) -> Option<&ClusterPoll> {
+        Some(self.poller.latest()).filter(|poll| !poll.nodes.is_empty())
+    }
+
+    /// Decides the exit of a command that has no update to attend to. `latest` is the cluster's latest planned update.
+    pub async fn confirm(&mut self, latest: &History, clock: &dyn Clock) -> Ending {
+        let (mut checks, since) = (MemberChecks::default(), clock.now());
+        loop {
+            match checks.decide(since, clock.now()) {
+                Decision::Exit(ending) => return ending,
+                Decision::CheckMembers => self.check(&mut checks, latest, clock).await,
+                _ => tokio::time::sleep(POLL_INTERVAL).await,
+            }
+        }
+    }
+
+    /// Asks the nodes, and EC2 about those that are silent.
+    pub(super) async fn check(&mut self, checks: &mut MemberChecks, history: &History, clock: &dyn Clock) {
+        let (asked, planned) = (clock.now(), history.state().plan.as_ref().map_or(&[][..], |plan| &plan.members));
+        self.poller.poll(planned, clock).await;
+        let described = self.poller.describe_silent(planned, &*self.handle.fleet);
+        if let result @ (Err(_) | Ok(Err(_))) = tokio::time::timeout(DESCRIBE_TIMEOUT, described).await {
+            tracing::debug!(?result, "cannot describe the instances of silent nodes");
+        }
+        let is_counted = self.count_voters().await;
+        let poll = self.poller.latest();
+        let members = classify(&Status::of(&self.cluster, Some(poll), history, clock.wall()), poll);
+        checks.note(if is_counted || members == Members::Down { members } else { Members::Unknown }, asked);
+    }
+
+    /// Asks for the cluster's size if a node is silent. That size decides whether the node is a former member, and the
+    /// configuration may lack it or be wrong. Returns `false` if the request got no response.
+    async fn count_voters(&mut self) -> bool {
+        let (responding, silent): (Vec<_>, Vec<_>) = self.poller.latest().nodes.iter().partition(|n| n.state.is_some());
+        if !self.has_asked_for_size
+            && !silent.is_empty()
+            && let Some(node) = responding.first()
+        {
+            match tokio::time::timeout(NODE_CALL_TIMEOUT, self.handle.admin.cluster_size(&node.address)).await {
+                Ok(Ok(Some(size))) => self.poller.set_voters(size),
+                Ok(Ok(None) | Err(NodeError::Status { status: 401 | 403 | 404, .. })) => {}
+                Ok(Err(_)) | Err(_) => return false,
+            }
+            self.has_asked_for_size = true;
+        }
+        true
+    }
+}
+
+fn classify(status: &Status, poll: &ClusterPoll) -> Members {
+    // Gossip keeps listing a retired replica for a while. It has no instance.
+    let members = || status.members.iter().filter(|member| member.voter || member.instance.is_some());
+    let lacks_voters = status.alerts().any(|alert| alert.code == VOTER_DOWN && alert.node.is_none());
+    if lacks_voters || members().any(|member| member.is_down()) {
+        Members::Down
+    } else if !poll.has_a_response() {
+        Members::Unknown
+    } else if members().all(|member| member.availability == Availability::Up) {
+        Members::Up
+    } else {
+        Members::Unreachable
+    }
+}

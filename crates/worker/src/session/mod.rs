@@ -1,0 +1,299 @@
+//! The loop of a command in the foreground: read the update → decide → start or stop a worker, append, or sleep.
+//!
+//! [`decide`] makes every decision. The loop prints nothing: it publishes a [`View`], so output cannot delay it.
+
+mod heartbeats;
+mod members;
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+pub use self::heartbeats::Heartbeats;
+pub use self::members::MemberCheck;
+use crate::aggregate::{History, Update};
+use crate::codec::encode_command_after;
+use crate::domain::availability::ClusterPoll;
+use crate::domain::ids::{ClusterName, NodeName, UpdateId};
+use crate::domain::instance::{FENCE_TAG, InstanceState, is_fence_of};
+use crate::domain::time::Moment;
+use crate::foreground::{BY_APPLY, Decision, Directive, Ending, Goal, Reason, Signals, Wait, WorkerFailure, decide};
+use crate::ports::{Clock, EventLog, Expected, FleetError, ReadError, Wanted};
+use crate::store::{fold_aggregate, read_entries};
+use crate::update::event::{Event, PauseRequested, ResumeRequested};
+use crate::update::limits::EC2_CALL_TIMEOUT;
+use crate::{ClusterHandle, Commands, Stop, Worker, WorkerError};
+
+/// The interval between reads of the update's stream. It is short enough that users notice no delay.
+pub const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// What `apply` needs to run an update, and `watch` lacks.
+pub struct Runner<'a> {
+    pub cluster: ClusterName,
+    pub handle: &'a ClusterHandle,
+    /// Creates a worker with a new name and incarnation.
+    pub new_worker: Box<dyn Fn() -> (Worker, Arc<dyn Commands>) + Send + Sync + 'a>,
+    /// The user's reason, which is recorded with a pause or a resumption.
+    pub why: Option<String>,
+}
+
+/// The options of [`Session::run`].
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Options {
+    pub goal: Goal,
+    /// Whether to keep running while the update needs an operator.
+    pub stays: bool,
+    pub deadline: Option<Moment>,
+}
+
+/// What a session shows its user.
+#[derive(Clone, Debug, Default)]
+pub struct View {
+    pub history: Arc<History>,
+    /// Since when the update has been unreadable, and the latest error.
+    pub outage: Option<(Moment, ReadError)>,
+    pub waits: Vec<Wait>,
+    /// The node that this update, or the one that it supersedes, has out of service.
+    pub node_out_of_service: Option<NodeName>,
+    pub holds_lease: bool,
+    pub has_standing_worker: bool,
+    /// Whether another process still watches the cluster if this one exits.
+    pub is_watched_by_another: bool,
+}
+
+/// A worker of this process. Dropping it aborts the worker.
+struct RunningWorker {
+    stop: watch::Sender<Stop>,
+    task: JoinSet<Result<(), WorkerError>>,
+}
+
+/// One command's attendance to one update.
+pub struct Session<'a> {
+    update: UpdateId,
+    history: Arc<History>,
+    /// The unfinished update that this one is waiting to supersede.
+    superseded: Option<(UpdateId, Update)>,
+    log: &'a dyn EventLog,
+    clock: &'a dyn Clock,
+    heartbeats: &'a Heartbeats,
+    runner: Option<Runner<'a>>,
+    signals: Signals,
+    worker: Option<RunningWorker>,
+    members: Option<MemberCheck<'a>>,
+    read_error: Option<ReadError>,
+    /// Why the worker ended, for [`Ending::WorkerFailed`].
+    pub worker_error: Option<WorkerError>,
+    view: watch::Sender<View>,
+}
+
+impl<'a> Session<'a> {
+    /// Creates a session that continues from `history`. The caller runs [`Heartbeats::monitor`] beside it. Without a
+    /// `runner`, it can only watch.
+    pub fn new(
+        (update, history): (UpdateId, History),
+        (log, clock): (&'a dyn EventLog, &'a dyn Clock),
+        heartbeats: &'a Heartbeats,
+        runner: Option<Runner<'a>>,
+    ) -> Self {
+        let history = Arc::new(history);
+        Self {
+            view: watch::Sender::new(View { history: history.clone(), ..View::default() }),
+            members: runner.as_ref().map(|runner| MemberCheck::new(runner.cluster.clone(), runner.handle)),
+            update,
+            history,
+            superseded: None,
+            log,
+            clock,
+            heartbeats,
+            runner,
+            signals: Signals::default(),
+            worker: None,
+            read_error: None,
+            worker_error: None,
+        }
+    }
+
+    pub fn view(&self) -> watch::Receiver<View> {
+        self.view.subscribe()
+    }
+
+    /// The latest poll of the nodes, if the exit depended on one.
+    pub fn poll(&self) -> Option<&ClusterPoll> {
+        self.members.as_ref()?.poll()
+    }
+
+    /// Pursues a goal until the command may exit. `interrupt` names the signal that has arrived, if any.
+    ///
+    /// If the future is dropped, the worker keeps running, and the next call continues with it.
+    pub async fn run(&mut self, options: Options, interrupt: impl Fn() -> Option<&'static str>) -> Ending {
+        self.signals.restart(if self.runner.is_some() { options.goal } else { Goal::Watch }, self.clock.now());
+        (self.signals.stays, self.signals.deadline) = (options.stays, options.deadline);
+        loop {
+            // Check the worker before the read, so that the state includes everything that the worker wrote.
+            self.collect_worker();
+            self.read().await;
+            let now = self.clock.now();
+            self.signals.interrupt = self.signals.interrupt.or(interrupt().map(|cause| (now, cause)));
+            self.heartbeats.report(&mut self.signals, self.update, self.history.state().holder.as_ref());
+            let superseded = self.superseded.as_ref().map(|(_, update)| update);
+            let directive = decide(self.history.update(), superseded, &self.signals, now);
+            self.publish(&directive);
+            match directive.decision {
+                Decision::Exit(ending) => return ending,
+                Decision::StartWorker => self.start_worker(),
+                Decision::StopWorker => self.stop_worker(),
+                Decision::Pause(reason) => self.append(self.pause(reason)).await,
+                Decision::Resume => {
+                    self.append(ResumeRequested { by: Some(BY_APPLY.into()), why: self.why() }.into()).await
+                }
+                Decision::CheckMembers => {
+                    if let Some(members) = &mut self.members {
+                        members.check(&mut self.signals.members, &self.history, self.clock).await;
+                    }
+                }
+                Decision::DescribeInstances => self.signals.stopped_node = Some((now, self.has_stopped_node().await)),
+                Decision::Wait => tokio::time::sleep(POLL_INTERVAL).await,
+            }
+        }
+    }
+
+    /// Guards the update for as long as the future is polled, such as while a question waits for its answer.
+    pub async fn guard(&mut self) -> Infallible {
+        loop {
+            self.run(Options { goal: Goal::Guard, ..Options::default() }, || None).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    async fn read(&mut self) {
+        let asked = self.clock.now();
+        self.read_error = self.read_streams().await.err();
+        match &self.read_error {
+            Some(error) => self.signals.note_failed_read(asked, !matches!(error, ReadError::Unavailable { .. })),
+            None => self.signals.note_read(self.history.update(), self.superseded.as_ref().map(|(_, old)| old), asked),
+        }
+    }
+
+    async fn read_streams(&mut self) -> Result<(), ReadError> {
+        if self.history.state().end.is_some() {
+            return Ok(());
+        }
+        let entries = read_entries(self.log, self.update, self.history.next_revision(), self.clock.now()).await?;
+        if !entries.is_empty() {
+            Arc::make_mut(&mut self.history).extend(entries);
+        }
+        let state = self.history.state();
+        let waits = self.runner.is_some() && state.holder.is_none() && state.end.is_none();
+        self.superseded = match state.request.as_ref().and_then(|request| request.supersedes).filter(|_| waits) {
+            Some(id) => Some((id, fold_aggregate(self.log, id, self.clock.now()).await?)),
+            None => None,
+        };
+        self.superseded.take_if(|(_, old)| old.state().holder.is_none() || old.state().end.is_some());
+        if let Some(holder) = &state.holder {
+            self.heartbeats.add_holder(&holder.worker, self.log, self.clock).await;
+        }
+        Ok(())
+    }
+
+    /// The update that may have a node out of service.
+    fn active(&self) -> (UpdateId, &Update) {
+        self.superseded.as_ref().map_or((self.update, self.history.update()), |(id, update)| (*id, update))
+    }
+
+    fn node_out_of_service(&self) -> Option<&NodeName> {
+        let (_, active) = self.active();
+        let is_out = active.node_is_out_of_service() && active.state().end.is_none();
+        active.state().in_hand.as_ref().filter(|_| is_out).map(|current| &current.node)
+    }
+
+    fn publish(&self, directive: &Directive) {
+        let holder = self.history.state().holder.as_ref();
+        self.view.send_replace(View {
+            history: self.history.clone(),
+            outage: self.signals.outage_since().zip(self.read_error.clone()),
+            waits: directive.waits.clone(),
+            node_out_of_service: self.node_out_of_service().cloned(),
+            holds_lease: holder.is_some_and(|holder| self.signals.worker.incarnations.contains(&holder.incarnation)),
+            has_standing_worker: directive.has_standing_worker,
+            is_watched_by_another: directive.is_watched_by_another,
+        });
+    }
+
+    fn start_worker(&mut self) {
+        let Some(runner) = &self.runner else { return };
+        let ((worker, commands), own) = ((runner.new_worker)(), &mut self.signals.worker);
+        own.incarnations.insert(worker.writer.incarnation);
+        (own.started, own.is_stopping, own.ended) = (Some(self.clock.now()), false, None);
+        let ((stop, stopped), mut task) = (watch::channel(Stop::No), JoinSet::new());
+        task.spawn(worker.run_update(commands, runner.cluster.clone(), self.update, stopped));
+        self.worker = Some(RunningWorker { stop, task });
+    }
+
+    fn stop_worker(&mut self) {
+        self.signals.worker.is_stopping = true;
+        self.worker.iter().for_each(|worker| _ = worker.stop.send_replace(Stop::AtSafePoint));
+    }
+
+    /// Notes that the worker has ended, if it has.
+    fn collect_worker(&mut self) {
+        let Some(ended) = self.worker.as_mut().and_then(|worker| worker.task.try_join_next()) else { return };
+        self.worker_error = ended.unwrap_or_else(|panic| Err(WorkerError::Died(panic.to_string()))).err();
+        let failure = self.worker_error.as_ref().map(|error| match error {
+            WorkerError::Store(_) | WorkerError::NoHeartbeat(_) => WorkerFailure::Store,
+            _ => WorkerFailure::Other,
+        });
+        (self.worker, self.signals.worker.ended) = (None, Some((self.clock.now(), failure)));
+    }
+
+    fn why(&self) -> Option<String> {
+        self.runner.as_ref()?.why.clone()
+    }
+
+    fn pause(&self, reason: Reason) -> Event {
+        let cause = match reason {
+            Reason::Interrupted(signal) => format!("interrupted by {signal}"),
+            Reason::TimedOut => "--timeout expired".to_owned(),
+            Reason::Recovering | Reason::NeedsOperator | Reason::Unreadable => {
+                "recovering from an interrupted run".into()
+            }
+        };
+        let why = self.why().map_or(cause.clone(), |why| format!("{cause} ({why})"));
+        PauseRequested { by: Some(BY_APPLY.into()), why: Some(why) }.into()
+    }
+
+    /// Appends a command at the revision that was folded. After a failure, the next decision may ask for it again.
+    async fn append(&self, command: Event) {
+        let (last, stream) = (self.history.state().last_revision(), self.update.stream());
+        let appended = match encode_command_after(self.update, &command, last, self.clock.wall()) {
+            Ok(event) => self.log.append(&stream, Expected::after(last), vec![event]).await.map_err(|e| e.to_string()),
+            Err(error) => Err(error.to_string()),
+        };
+        if let Err(error) = appended {
+            tracing::debug!(error, command = command.type_name(), "cannot append the command yet");
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Whether an instance is stopped or stopping because of the update. `None` if EC2 does not say.
+    async fn has_stopped_node(&self) -> Option<bool> {
+        let ((id, active), fleet) = (self.active(), &self.runner.as_ref()?.handle.fleet);
+        let current = active.current_node().filter(|current| current.is_restart_expected);
+        let describe = async {
+            let mut instances = fleet.find(&Wanted::Tag { key: FENCE_TAG.into(), values: vec!["*".into()] }).await?;
+            instances.retain(|instance| instance.fence().is_some_and(|tag| is_fence_of(tag, id)));
+            // The configuration may switch the tag off.
+            if let Some(current) = current.filter(|current| instances.iter().all(|i| i.id != *current.instance)) {
+                instances.extend(fleet.describe(std::slice::from_ref(current.instance)).await?);
+            }
+            Ok::<_, FleetError>(instances)
+        };
+        let instances = tokio::time::timeout(EC2_CALL_TIMEOUT, describe).await.ok()?;
+        let instances = instances.inspect_err(|error| tracing::debug!(%error, "cannot describe the instances")).ok()?;
+        // A pending instance may still fall back to stopped.
+        let states = [InstanceState::Stopping, InstanceState::Stopped, InstanceState::Pending];
+        (current.is_none() || !instances.is_empty()).then(|| instances.iter().any(|i| states.contains(&i.state)))
+    }
+}

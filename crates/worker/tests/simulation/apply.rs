@@ -1,0 +1,169 @@
+//! `apply` in the simulation: the product's session, with its own decisions, around the product's worker.
+
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
+use std::time::Duration;
+
+use esdb_rollout_core::domain::ids::{Incarnation, UpdateId};
+use esdb_rollout_core::foreground::{Ending, Goal};
+use esdb_rollout_sim::world::Random;
+use esdb_rollout_worker::session::{Heartbeats, Options, POLL_INTERVAL, Runner, Session};
+use esdb_rollout_worker::{Commands, Worker};
+use tokio::time::{sleep, timeout};
+
+use crate::invariants::{Exited, who};
+use crate::ports::{FaultyPorts, WorkerProcess};
+use crate::scenario::{Act, Command, Cue, Scenario, Side};
+
+/// How one `apply` is started.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Launch {
+    /// With `--yes`.
+    Finish,
+    /// With `--yes --stay`.
+    Stay,
+    /// With `--yes --timeout`.
+    Timeout(Duration),
+    Recover,
+    /// The user answers the question after this long.
+    Answer {
+        after: Duration,
+        confirms: bool,
+    },
+}
+
+/// In some seeds, some or all workers are `apply`. `ESDB_ROLLOUT_APPLY` makes that every seed that allows it. Seeds with
+/// a second update are excluded, because the checker expects any live worker to take over any update.
+pub fn draw(s: &mut Scenario) {
+    let mut r = Random::named(s.seed, "apply");
+    let acts = s.acts.iter().map(|(_, act)| act).chain(s.cued.iter().map(|(.., act)| act));
+    let requests = acts.filter(|act| matches!(act, Act::Command(Command::Supersede | Command::Rival))).count();
+    if !(r.percent(30) || std::env::var_os("ESDB_ROLLOUT_APPLY").is_some()) || requests > 0 {
+        return;
+    }
+    s.applies = 1 + r.below(s.workers as u64) as usize;
+    let end = s.heal_at.as_millis() as u64;
+    for _ in 0..r.below(8) {
+        let (limit, after, confirms) = (r.millis(1_000, 90_000), r.millis(0, 60_000), r.percent(50));
+        let launches =
+            [Launch::Finish, Launch::Stay, Launch::Timeout(limit), Launch::Recover, Launch::Answer { after, confirms }];
+        s.launches.extend(r.pick(&launches));
+    }
+    for _ in 0..r.below(4) {
+        let worker = r.below(s.applies as u64) as usize;
+        s.acts.push((r.millis(0, end), if r.percent(70) { Act::Interrupt(worker) } else { Act::CrashWorker(worker) }));
+    }
+    if s.applies < s.workers && r.percent(50) {
+        let delay = r.millis(0, 8_000);
+        s.cued.extend((s.applies..s.workers).map(|worker| (Cue::SecondNode, delay, Act::RetireWorker(worker))));
+        if r.percent(60) {
+            s.cued.push((
+                Cue::SecondNode,
+                delay,
+                if s.store_elsewhere { Act::StoreFreezes } else { Act::FreezeLeader },
+            ));
+            s.heal_at += Duration::from_secs(200);
+        }
+    }
+    s.acts.sort_by_key(|(at, _)| *at);
+    s.steered = true;
+}
+
+/// What the simulation can see of, and do to, a running `apply`.
+#[derive(Default)]
+pub struct Handle {
+    /// The latest worker. It is running for as long as something holds its ports.
+    worker: Mutex<Option<(Incarnation, Weak<FaultyPorts>)>>,
+    /// When the signal arrived, in the world's time.
+    pub interrupted: OnceLock<Duration>,
+}
+
+impl Handle {
+    pub fn worker(&self) -> Option<Incarnation> {
+        self.worker.lock().unwrap().as_ref().filter(|(_, ports)| ports.strong_count() > 0).map(|(worker, _)| *worker)
+    }
+}
+
+/// Creates the worker of an incarnation, and its ports.
+pub type Build = Box<dyn Fn(Arc<WorkerProcess>) -> (Worker, Arc<FaultyPorts>) + Send + Sync>;
+
+/// One `apply`.
+pub struct Process {
+    pub launch: Launch,
+    pub update: UpdateId,
+    /// The index among the scenario's workers.
+    pub slot: usize,
+    /// The identity of the session, whose requests the checker must not take for those of a worker.
+    pub life: Arc<WorkerProcess>,
+    /// The number of processes and workers that the slot has had.
+    pub lives: Arc<AtomicU32>,
+    pub build: Build,
+    pub handle: Arc<Handle>,
+}
+
+impl Process {
+    /// Runs until the process exits, and has its ending judged.
+    pub async fn run(self) {
+        let (own, ports) = (self.build)(self.life.clone());
+        let (log, clock, shared) = (&*own.log, &*own.clock, &ports.shared);
+        while !shared.checker(|c| c.histories.contains_key(&self.update.0)) {
+            sleep(POLL_INTERVAL).await;
+        }
+        let (started, workers) = (shared.cluster.with(|w| w.now()), Mutex::new(Vec::new()));
+        let new_worker = Box::new(|| {
+            let life = self.life.sibling(self.lives.fetch_add(1, Ordering::SeqCst) + 1);
+            let (worker, ports) = (self.build)(life.clone());
+            shared.note(format_args!("{} starts its worker {}", who(self.life.incarnation), who(life.incarnation)));
+            *self.handle.worker.lock().unwrap() = Some((life.incarnation, Arc::downgrade(&ports)));
+            workers.lock().unwrap().push(life.incarnation.0);
+            (worker, ports as Arc<dyn Commands>)
+        });
+        let (cluster, handle) = own.clusters.first_key_value().expect("one cluster");
+        let heartbeats = Heartbeats::new(Some(cluster.clone()), clock.now());
+        let runner = Runner { cluster: cluster.clone(), handle, new_worker, why: None };
+        let mut session = Session::new((self.update, Default::default()), (log, clock), &heartbeats, Some(runner));
+        let limit = if let Launch::Timeout(limit) = self.launch { Some(limit) } else { None };
+        let deadline = limit.map(|limit| clock.now().after(limit));
+        let options = |goal| Options { goal, stays: self.launch == Launch::Stay, deadline };
+        let interrupt = || self.handle.interrupted.get().map(|_| "SIGTERM");
+        let attend = async {
+            let goal = match self.launch {
+                Launch::Finish | Launch::Stay | Launch::Timeout(_) => Goal::Finish,
+                Launch::Recover => Goal::Recover,
+                Launch::Answer { after, confirms } => {
+                    let ending = session.run(options(Goal::Guard), interrupt).await;
+                    if ending != Ending::Completed {
+                        return (Goal::Guard, ending);
+                    }
+                    _ = timeout(after, session.guard()).await;
+                    if confirms { Goal::Finish } else { Goal::Guard }
+                }
+            };
+            (goal, session.run(options(goal), interrupt).await)
+        };
+        let (goal, ending) = tokio::select! {
+            biased;
+            never = heartbeats.monitor(log, clock) => match never {},
+            ended = attend => ended,
+        };
+        // A process that is suspended or dead does not exit.
+        ports.deliver(()).await;
+        if self.life.is_dead() {
+            return;
+        }
+        shared.note(format_args!("{} exits from {goal:?} as {ending:?}", who(self.life.incarnation)));
+        let (wire, is_cut) = (&shared.wire, |side| self.life.was_cut(side, Duration::from_secs(30)));
+        let exited = Exited {
+            update: self.update.0,
+            slot: self.slot,
+            session: self.life.incarnation,
+            workers: workers.lock().unwrap().clone(),
+            goal,
+            ending,
+            interrupted: self.handle.interrupted.get().copied(),
+            deadline: limit.map(|limit| started + limit),
+            sees_ec2: !is_cut(Side::Ec2) && wire.describe_fails + wire.describe_misses + wire.describe_stale == 0,
+        };
+        shared.observe(|c, w| c.check_exit(w, &exited));
+    }
+}

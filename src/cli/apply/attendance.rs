@@ -1,0 +1,191 @@
+//! Runs the session of `apply` beside its display, and reports how it ended.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use futures::FutureExt;
+use tokio::sync::watch;
+
+use super::interrupts::{self, Interrupt};
+use super::waits::WaitReporter;
+use super::{Apply, MEMBERS_UNKNOWN};
+use crate::app::admissions::queue_wait;
+use crate::app::tracked::Tracked;
+use crate::app::unfinished::recover_command;
+use crate::cli::display::UpdateDisplay;
+use crate::cli::failure::Failure;
+use crate::cli::follow::{Follow, Follower, UNREADABLE, store_lost};
+use crate::cli::note;
+use crate::cli::start::StartArgs;
+use crate::cli::worker::worker_failure;
+use crate::domain::ids::UpdateId;
+use crate::exit::Exit;
+use crate::foreground::{Ending, Goal, is_paused_by_an_operator};
+use crate::update::state::State;
+use crate::views::plain;
+use crate::worker::advance_checkpoint;
+use crate::worker::session::{Options, Runner, Session, View};
+
+/// The interval between checks of whether an update that has not started is queued.
+const QUEUE_CHECK_INTERVAL: Duration = Duration::from_secs(10);
+
+/// `apply`'s attendance to one update.
+pub(super) struct Attendance<'a> {
+    apply: &'a Apply<'a>,
+    session: Session<'a>,
+    view: watch::Receiver<View>,
+    follower: Follower,
+    waits: WaitReporter,
+}
+
+impl<'a> Attendance<'a> {
+    pub fn new(apply: &'a Apply<'a>, tracked: Tracked) -> Self {
+        let Apply { foreground, cluster, handle, heartbeats, .. } = apply;
+        let new_worker = Box::new(|| (foreground.new_worker(cluster), foreground.commands.clone()));
+        let runner = Runner { cluster: cluster.clone(), handle, new_worker, why: apply.args.reason() };
+        let (update, ports) = (tracked.update, (foreground.log(), foreground.clock()));
+        let session = Session::new((update, tracked.history.clone()), ports, heartbeats, Some(runner));
+        let StartArgs { timeout, stay, output, .. } = apply.args.start;
+        let follower = Follower::standby(Follow { update, timeout, stay, output, events_are_data: false }, tracked);
+        Self { apply, view: session.view(), session, waits: WaitReporter::new(update, &follower.display), follower }
+    }
+
+    /// The update as it was last displayed.
+    pub fn tracked(&self) -> &Tracked {
+        &self.follower.tracked
+    }
+
+    /// Pursues a goal, and shows the progress. A forced exit ends as interrupted.
+    pub async fn pursue(&mut self, goal: Goal) -> Ending {
+        let Self { apply, session, view, follower, waits } = self;
+        let (foreground, display, update) = (apply.foreground, follower.display.clone(), follower.tracked.update);
+        let (log, clock) = (foreground.log(), foreground.clock());
+        let finishes = goal == Goal::Finish;
+        let options = Options {
+            goal,
+            stays: finishes && apply.args.start.stay,
+            deadline: finishes.then(|| apply.deadline()).flatten(),
+        };
+        let advancing = advance_checkpoint(&foreground.worker).then(|()| std::future::pending::<Infallible>());
+        let ending = tokio::select! {
+            biased;
+            () = interrupts::wait_for(&foreground.interrupts, |i| i == Interrupt::Exit) => Ending::Interrupted,
+            ending = session.run(options, || foreground.interrupts.borrow().cause()) => ending,
+            _ = follower.show_changes(view.clone(), log, clock) => unreachable!("the events of `apply` go to stderr"),
+            never = waits.report(view.clone(), clock) => match never {},
+            never = report_queue(apply, update, view, &display) => match never {},
+            never = advancing, if goal != Goal::Guard => match never {},
+        };
+        self.catch_up();
+        ending
+    }
+
+    /// Guards the update until `other` completes. The terminal is left to `other`, which may be asking a question.
+    pub async fn guard_during<T>(&mut self, other: impl Future<Output = T>) -> T {
+        let Self { apply, session, view, waits, .. } = self;
+        let result = tokio::select! {
+            biased;
+            result = other => result,
+            never = session.guard() => match never {},
+            never = waits.report_recoveries(view.clone(), apply.foreground.clock()) => match never {},
+        };
+        self.catch_up();
+        result
+    }
+
+    fn catch_up(&mut self) {
+        let view = self.view.borrow().clone();
+        // The events go to stderr, whose errors are ignored.
+        drop(self.follower.show_events(&view));
+        self.follower.display.close();
+    }
+
+    /// Prints the final status, and what to do about an update that has not ended.
+    ///
+    /// # Errors
+    /// Fails if the event store is lost or the worker cannot continue.
+    pub async fn conclude(mut self, ending: Ending) -> Result<Exit, Failure> {
+        let (foreground, view) = (self.apply.foreground, self.view.borrow().clone());
+        let (log, clock) = (foreground.log(), foreground.clock());
+        let failure = match ending {
+            Ending::StoreLost => Some(store_lost(&view, clock)),
+            Ending::WorkerFailed => self.session.worker_error.take().map(worker_failure),
+            _ => None,
+        };
+        // After a forced exit, do not wait for the event store.
+        let is_forced = *foreground.interrupts.borrow() == Interrupt::Exit;
+        let poll = self.session.poll().filter(|_| ending != Ending::Completed);
+        if failure.is_none()
+            && !is_forced
+            && let Err(error) = self.follower.finish(poll, log, clock).await
+        {
+            // The terminal may be gone, which must not hide the update's exit code.
+            note(&format!("cannot print the final status: {error}"));
+        }
+        match ending {
+            Ending::MembersUnknown => note(MEMBERS_UNKNOWN),
+            Ending::Unreadable => note(UNREADABLE),
+            _ => {}
+        }
+        if let Some(node) = view.node_out_of_service.as_ref().filter(|_| !view.has_standing_worker || view.holds_lease)
+        {
+            let command = recover_command(&self.apply.cluster);
+            note(&plain(&match is_forced {
+                true => format!("WARNING: {node} is down. Unless a worker is running, bring it back: {command}"),
+                false => format!("WARNING: {node} was out of service when the update was last read; run: {command}"),
+            }));
+        }
+        self.note_next_step();
+        failure.map_or(Ok(Exit::of_ending(ending)), Err)
+    }
+
+    /// Says what to do about the update if it has not ended.
+    pub fn note_next_step(&self) {
+        if self.tracked().state().end.is_none() {
+            note(&next_step(self.tracked().update, self.tracked().state(), &self.view.borrow()));
+        }
+    }
+}
+
+/// What the user must know and do after an exit from an unfinished update.
+fn next_step(update: UpdateId, state: &State, view: &View) -> String {
+    let has_parked = state.parked.is_some() && state.cancelled.is_none();
+    let is_waiting = state.paused.is_some() || state.needs_a_person();
+    let run = format!("repeat its command or run: esdb-rollout apply --update {update}");
+    let step = if is_paused_by_an_operator(state) {
+        format!("apply did not pause the update, so first run `esdb-rollout resume {update}`. Then {run}")
+    } else if has_parked {
+        format!(
+            "the update is parked; first follow its remedy, including `esdb-rollout retry {update}` if the remedy \
+             names it. Then {run}"
+        )
+    } else if view.is_watched_by_another && !is_waiting {
+        format!("the update continues; to watch it: esdb-rollout watch {update}")
+    } else {
+        format!("the update has not ended; to continue it, {run}")
+    };
+    match view.is_watched_by_another {
+        true => step,
+        false => format!("{step}\nUntil then nothing watches the cluster, so a node that fails raises no alert."),
+    }
+}
+
+/// Reports if the update is queued behind others.
+async fn report_queue(
+    apply: &Apply<'_>,
+    update: UpdateId,
+    view: &watch::Receiver<View>,
+    display: &UpdateDisplay,
+) -> Infallible {
+    let (log, clock, mut reported) = (apply.foreground.log(), apply.foreground.clock(), None);
+    loop {
+        tokio::time::sleep(QUEUE_CHECK_INTERVAL).await;
+        let history = view.borrow().history.clone();
+        let wait = queue_wait(log, clock, apply.config, update, history.state(), note).await;
+        let line = wait.ok().flatten().filter(|why| why.code == "waitsForRoom").map(|why| plain(&why.line()));
+        if let Some(line) = line.filter(|line| reported.as_ref() != Some(line)) {
+            display.note(&format!("{line}; to see those updates: esdb-rollout list"));
+            reported = Some(line);
+        }
+    }
+}

@@ -1,0 +1,142 @@
+//! Writes to stdout and stderr. While the console is detached, a thread does the writing, so that a terminal or pipe
+//! that is not read never blocks the caller.
+
+use std::fs::File;
+use std::io::{self, Write};
+use std::os::fd::AsFd;
+use std::os::unix::fs::MetadataExt;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
+use std::time::Duration;
+
+/// The most messages that wait for stderr. Further ones are dropped.
+const MAX_MESSAGES: usize = 10_000;
+
+/// The same for redraws of a live display, each of which outdates the previous one.
+const MAX_REDRAWS: usize = 4;
+
+/// How long [`attach`] waits for a reader that takes nothing.
+const STALLED_AFTER: Duration = Duration::from_secs(3);
+
+const FLUSH_POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+type Job = Box<dyn FnOnce() + Send>;
+
+/// The writes that wait for one file.
+#[derive(Clone)]
+struct Queue {
+    jobs: mpsc::Sender<Job>,
+    pending: Arc<AtomicUsize>,
+}
+
+#[derive(Clone)]
+struct Queues {
+    stdout: Queue,
+    stderr: Queue,
+}
+
+static DETACHED: Mutex<Option<Queues>> = Mutex::new(None);
+
+fn detached() -> MutexGuard<'static, Option<Queues>> {
+    DETACHED.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Queue {
+    fn start() -> io::Result<Self> {
+        let ((jobs, received), pending) = (mpsc::channel::<Job>(), Arc::new(AtomicUsize::new(0)));
+        let counter = pending.clone();
+        std::thread::Builder::new().name("console".into()).spawn(move || {
+            for job in received {
+                job();
+                counter.fetch_sub(1, Ordering::SeqCst);
+            }
+        })?;
+        Ok(Self { jobs, pending })
+    }
+
+    fn pending(&self) -> usize {
+        self.pending.load(Ordering::SeqCst)
+    }
+
+    fn push(&self, limit: usize, job: Job) {
+        if self.pending() < limit {
+            self.pending.fetch_add(1, Ordering::SeqCst);
+            // The thread ends early only by a panic, which it has reported.
+            drop(self.jobs.send(job));
+        }
+    }
+}
+
+/// The device and inode of an open file.
+pub(super) fn identity(file: impl AsFd) -> Option<(u64, u64)> {
+    let metadata = File::from(file.as_fd().try_clone_to_owned().ok()?).metadata().ok()?;
+    Some((metadata.dev(), metadata.ino()))
+}
+
+/// Hands all further output to threads. If stdout and stderr are one file, they share a thread, which keeps the order.
+#[cfg_attr(not(all(feature = "esdb", feature = "ec2")), allow(dead_code, reason = "only `apply` detaches"))]
+pub(super) fn detach() -> io::Result<()> {
+    let stderr = Queue::start()?;
+    let stdout = if identity(io::stdout()) == identity(io::stderr()) { stderr.clone() } else { Queue::start()? };
+    *detached() = Some(Queues { stdout, stderr });
+    Ok(())
+}
+
+/// Waits until everything is written, and makes further output synchronous. If a reader has stalled, gives up and stays
+/// detached, so that the process can still exit.
+#[cfg_attr(not(all(feature = "esdb", feature = "ec2")), allow(dead_code, reason = "only `apply` detaches"))]
+pub(super) async fn attach() {
+    let Some(queues) = detached().clone() else { return };
+    let (mut before, mut stalled_for) = (0, Duration::ZERO);
+    while stalled_for < STALLED_AFTER {
+        let pending = queues.stdout.pending() + queues.stderr.pending();
+        if pending == 0 {
+            *detached() = None;
+            return;
+        }
+        stalled_for = if pending < before { Duration::ZERO } else { stalled_for + FLUSH_POLL_INTERVAL };
+        before = pending;
+        tokio::time::sleep(FLUSH_POLL_INTERVAL).await;
+    }
+}
+
+/// Writes data. It is never dropped. While detached, an error is reported on stderr instead of being returned.
+pub(super) fn write_stdout(text: String) -> io::Result<()> {
+    let write = move || {
+        let mut stdout = io::stdout().lock();
+        stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush())
+    };
+    let Some(queues) = detached().clone() else { return write() };
+    let job = move || match write() {
+        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
+            write_stderr(format!("cannot write to stdout: {error}\n").into_bytes());
+        }
+        Err(_) | Ok(()) => {}
+    };
+    queues.stdout.push(usize::MAX, Box::new(job));
+    Ok(())
+}
+
+/// Writes a message. Errors are ignored, because there is nowhere to report them.
+pub(super) fn write_stderr(bytes: Vec<u8>) {
+    on_stderr(Priority::Message, move || drop(io::stderr().lock().write_all(&bytes)));
+}
+
+/// How soon a write to stderr is dropped if the reader falls behind.
+#[derive(Clone, Copy)]
+pub(super) enum Priority {
+    Redraw,
+    Message,
+    Always,
+}
+
+/// Runs a function that writes to stderr, in order with the other writes.
+pub(super) fn on_stderr(priority: Priority, job: impl FnOnce() + Send + 'static) {
+    let Some(queues) = detached().clone() else { return job() };
+    let limit = match priority {
+        Priority::Redraw => MAX_REDRAWS,
+        Priority::Message => MAX_MESSAGES,
+        Priority::Always => usize::MAX,
+    };
+    queues.stderr.push(limit, Box::new(job));
+}

@@ -1,0 +1,173 @@
+//! What the exit codes of `apply` and `watch` promise about the cluster.
+
+use esdb_rollout::cli::Output;
+use esdb_rollout::cli::watch::{self as watch_command, WatchArgs};
+use esdb_rollout::domain::ids::StreamName;
+use esdb_rollout::ports::{Expected, NewEvent};
+use esdb_rollout::update::state::End;
+
+use super::*;
+
+impl Fixture {
+    fn scavenge(&self, options: &str) -> Process {
+        let request = self.files.path().join("scavenge.json");
+        std::fs::write(&request, r#"{ "strategy": "Scavenge", "scavenge": { "throttlePercent": 20 } }"#).unwrap();
+        self.apply(&format!("--from {} {options}", request.display()))
+    }
+
+    /// Three voters in the Auto Scaling group `db`, and an `apply` that was killed while it stopped one.
+    async fn killed_in_a_group(faults: Vec<Fault>) -> Self {
+        let mut fixture = Self::new(faults).await;
+        fixture.rig.world.with(|w| _ = w.add_to_group("db", 0..3));
+        fixture.rig.append(request("m6i.xlarge").into(), 9).await;
+        let _killed = fixture.apply_by_id();
+        fixture.voter_goes_down().await;
+        fixture
+    }
+
+    /// Starts a scavenge, and returns once it runs on the second node.
+    async fn scavenges(&mut self) -> Process {
+        let process = self.scavenge("--yes");
+        while self.updates().await.is_empty() {
+            sleep(Duration::from_secs(1)).await;
+        }
+        self.rig.update = self.updates().await[0];
+        self.rig.until("NodeUpdated", 1).await;
+        self.rig.until("TaskStarted", 2).await;
+        sleep(Duration::from_secs(10)).await;
+        process
+    }
+
+    async fn assert_nothing_is_left(&self) {
+        let ids: Vec<_> = self.rig.world.with(|w| (0..3).map(|n| w.instance_of(n).clone()).collect());
+        let is_tagged = self.rig.fleet.describe(&ids).await.unwrap().iter().any(|i| i.fence().is_some());
+        let is_suspended = self.rig.world.with(|w| w.groups().values().any(|group| !group.suspended.is_empty()));
+        let left = (self.not_running(), is_tagged, is_suspended, *self.drain.0.lock().unwrap());
+        assert_eq!(left, (vec![], false, false, 0), "{}", outline(&self.rig.history().await));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_following_command_starts_the_node_when_the_worker_and_the_store_are_lost() {
+    let mut fixture = Fixture::new(vec![]).await;
+    let (worker, _stop) = fixture.standing_worker();
+    let following = fixture.apply(RESIZE);
+    let down = fixture.voter_goes_down().await;
+    worker.abort();
+    let other = (down + 1) % 3;
+    fixture.rig.world.with(|w| w.shutdown(other));
+    sleep(Duration::from_secs(180)).await;
+    assert_eq!(fixture.not_running(), [0; 0]);
+    fixture.rig.world.with(|w| _ = w.reboot_instance(&w.instance_of(other).clone()));
+    assert!(following.result().await.is_ok() && fixture.state().await.end.is_some(), "it has taken over");
+}
+
+#[tokio::test(start_paused = true)]
+async fn recover_does_not_succeed_beside_a_terminated_voter() {
+    let fixture = Fixture::killed_in_a_group(vec![]).await;
+    fixture.rig.world.with(|w| w.group_mut("db").unwrap().suspended.clear());
+    timeout(PATIENCE, fixture.rig.world.until(|w| w.terminated_by_groups().first().copied())).await.unwrap();
+    assert_eq!(fixture.apply("--recover").result().await, Ok(Exit::NodeNotRunning));
+    assert!(matches!(fixture.state().await.end, Some(End::Failed(_))));
+    assert_eq!(fixture.apply("--recover").result().await, Ok(Exit::NodeNotRunning), "with nothing to recover");
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_command_succeeds_while_a_member_is_down_that_the_update_did_not_stop() {
+    let mut fixture = Fixture::new(vec![]).await;
+    let process = fixture.apply(RESIZE);
+    let down = fixture.voter_goes_down().await;
+    process.signals.send_replace(Interrupt::Pause("Ctrl-C"));
+    assert_eq!(process.result().await, Ok(Exit::Interrupted));
+    assert_eq!(fixture.apply("--recover").result().await, Ok(Exit::Completed));
+    fixture.rig.world.with(|w| w.freeze(down));
+    assert_eq!(fixture.apply("--recover").result().await, Ok(Exit::NodeNotRunning));
+    fixture.rig.world.with(|w| w.unfreeze(down));
+    assert_eq!(fixture.apply(RESIZE).result().await, Ok(Exit::Completed));
+    fixture.rig.world.with(|w| w.freeze(down));
+    assert_eq!(fixture.apply_by_id().result().await, Ok(Exit::NodeNotRunning));
+}
+
+#[tokio::test(start_paused = true)]
+async fn recover_finishes_an_update_that_is_ending() {
+    for is_cancelled in [false, true] {
+        let faults = (0..3).filter(|_| !is_cancelled).map(|node| Fault::ComesBackEmpty { node }).collect();
+        let fixture = Fixture::killed_in_a_group(faults).await;
+        if is_cancelled {
+            fixture.rig.append(CancelRequested::default().into(), 1).await;
+        }
+        assert_eq!(fixture.apply("--recover").result().await, Ok(Exit::Completed));
+        let end = if is_cancelled { Exit::Cancelled } else { Exit::Failed };
+        assert_eq!(Exit::of(&fixture.state().await), Some(end), "{}", outline(&fixture.rig.history().await));
+        fixture.assert_nothing_is_left().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn recover_ends_a_paused_scavenge_that_was_cancelled_since() {
+    let mut fixture = Fixture::new(vec![]).await;
+    let process = fixture.scavenges().await;
+    process.signals.send_replace(Interrupt::Pause("Ctrl-C"));
+    assert_eq!(process.result().await, Ok(Exit::Interrupted));
+    fixture.rig.append(CancelRequested::default().into(), 1).await;
+    assert_eq!(fixture.apply("--recover").result().await, Ok(Exit::Completed));
+    fixture.assert_nothing_is_left().await;
+    assert_eq!(Exit::of(&fixture.state().await), Some(Exit::Cancelled));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pause_from_elsewhere_ends_the_command_once_its_node_is_back() {
+    // The second is the pause of another `apply --recover`.
+    for by in ["ann", "apply"] {
+        let mut fixture = Fixture::new(vec![]).await;
+        let process = fixture.apply(RESIZE);
+        fixture.voter_goes_down().await;
+        fixture.rig.append(PauseRequested { by: Some(by.into()), why: None }.into(), 1).await;
+        assert_eq!(process.result().await, Ok(Exit::Waiting));
+        fixture.assert_paused_cleanly().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_repeated_scavenge_erases_what_was_deleted_since_the_first() {
+    let mut fixture = Fixture::new(vec![]).await;
+    let process = fixture.scavenges().await;
+    process.signals.send_replace(Interrupt::Pause("Ctrl-C"));
+    assert_eq!(process.result().await, Ok(Exit::Interrupted));
+    let (data, metadata) = (serde_json::json!("secret"), serde_json::Value::Null);
+    let secret = NewEvent { id: Uuid::from_u128(1), event_type: "written".into(), data, metadata };
+    fixture.rig.log.append(&StreamName::from("customer-1"), Expected::NoStream, vec![secret]).await.unwrap();
+    fixture.rig.tombstone("customer-1").await;
+    sleep(Duration::from_secs(5)).await;
+    let copies =
+        || fixture.rig.world.with(|w| (0..3).filter(|n| w.is_on_disk(*n, "customer-1", b"\"secret\"")).count());
+    assert_eq!(copies(), 3);
+
+    assert_eq!(fixture.scavenge("--yes --why erasure").result().await, Ok(Exit::Completed));
+    assert_eq!((copies(), Exit::of(&fixture.state().await)), (0, Some(Exit::Completed)));
+    fixture.rig.update = fixture.updates().await[1];
+    assert_eq!(fixture.state().await.request.unwrap().why.as_deref(), Some("erasure"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn watch_waits_for_the_cancellation_of_a_parked_update() {
+    let mut fixture = Fixture::new(vec![]).await;
+    let process = fixture.apply(RESIZE);
+    let down = fixture.voter_goes_down().await;
+    fixture.rig.until("NodeUpdated", 1).await;
+    fixture.rig.world.with(|w| _ = w.stop_instances(&[w.instance_of(down).clone()]));
+    assert_eq!(process.result().await, Ok(Exit::Waiting));
+    let Rig { log, clock, update, .. } = &fixture.rig;
+    let watch = async || {
+        let args = WatchArgs { id: *update, timeout: None, stay: false, output: Output::Json };
+        watch_command::run(args, &**log, &**clock).await.unwrap()
+    };
+    assert_eq!(watch().await, Exit::Waiting);
+
+    fixture.rig.append(CancelRequested::default().into(), 1).await;
+    let later = async {
+        sleep(Duration::from_secs(300)).await;
+        fixture.apply("--recover").result().await
+    };
+    assert_eq!(tokio::join!(watch(), later), (Exit::NodeNotRunning, Ok(Exit::NodeNotRunning)));
+}
