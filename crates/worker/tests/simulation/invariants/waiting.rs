@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use esdb_rollout_core::domain::capacity::ReservationState;
 use esdb_rollout_sim::world::World;
 
 use super::outages::responds;
@@ -35,7 +36,9 @@ impl Checker {
                 || is_open(&["TaskStarted", "TaskEnded"])
                 || is_open(&["HookStarted", "HookEnded"])
         };
-        if (0..self.nodes.len()).any(is_busy) {
+        // EC2 refuses to cancel a pending reservation.
+        let is_pending = w.reservations().iter().any(|reservation| reservation.state == ReservationState::Pending);
+        if is_pending || (0..self.nodes.len()).any(is_busy) {
             return None;
         }
         self.drain_or_reservation(w)
