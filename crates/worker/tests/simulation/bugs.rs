@@ -414,10 +414,10 @@ impl Bug {
                 s
             }
             Bug::SucceedsBeforeTheCleanup => {
-                let mut s = Scenario { hooks: Hooks::ALL, applies: 1, ..asked(seed, json!({})) };
-                s.request = json!({ "cluster": "prod", "strategy": "Scavenge", "scavenge": { "throttlePercent": 20 } });
-                (s.launches, s.respawn) =
-                    (vec![Launch::Timeout(Duration::from_secs(40)), Launch::Recover], Duration::ZERO);
+                // In some seed, the first `apply` dies between a node's drain and its stop.
+                let mut s = Scenario { hooks: Hooks::ALL, applies: 1, respawn: SECOND, ..asked(seed, json!({})) };
+                s.launches = vec![Launch::Finish, Launch::Recover];
+                s.acts = vec![(Duration::from_millis(15_000 + 500 * seed), Act::CrashWorker(0))];
                 s
             }
             Bug::FollowsADeadWorker => {
