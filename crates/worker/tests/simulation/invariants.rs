@@ -303,6 +303,8 @@ pub struct Checker {
     acknowledged_scavenges: BTreeSet<String>,
     /// Whether the request runs a command that declares no restart.
     pub command_leaves_nodes_serving: bool,
+    /// The workers whose configuration lacks the hooks.
+    pub without_hooks: BTreeSet<Incarnation>,
     /// Nodes whose `after_node` is recorded as skipped since they were last drained.
     skipped: BTreeSet<usize>,
     /// Each update in which a node lost its data, and that node, until an operator retries.
@@ -384,6 +386,7 @@ impl Checker {
             paused_idly_for: Duration::ZERO,
             acknowledged_scavenges: BTreeSet::new(),
             command_leaves_nodes_serving: false,
+            without_hooks: BTreeSet::new(),
             skipped: BTreeSet::new(),
             unreviewed_losses: Vec::new(),
             freezes: Vec::new(),

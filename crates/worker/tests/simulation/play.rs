@@ -445,6 +445,7 @@ impl Play {
         Box::new(move |life| {
             let now = shared.cluster.with(|w| w.now());
             shared.checker(|c| c.comes_up(life.incarnation, now, node));
+            shared.checker(|c| c.without_hooks.extend((s.hooks.missing_on == Some(i)).then_some(life.incarnation)));
             let ports = Arc::new(FaultyPorts {
                 shared: shared.clone(),
                 life: life.clone(),

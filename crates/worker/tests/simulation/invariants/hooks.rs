@@ -46,6 +46,12 @@ impl Checker {
         plan.is_some_and(|plan| plan.data["hooks"].get(hook).is_some())
     }
 
+    /// Whether an operator has overridden the hook, or has told a lease holder that lacks the hooks to continue.
+    fn may_skip(&self, hook: &str) -> bool {
+        let lacks_hooks = self.holder().is_some_and(|holder| self.without_hooks.contains(&holder));
+        is_overridden(self.history(), hook) || lacks_hooks && is_overridden(self.history(), "hooksMissing")
+    }
+
     /// Checks the start of `before_node` or `after_node`, and returns the index of the run.
     pub fn hook_begins(&mut self, now: Duration, me: Incarnation, hook: &'static str, n: usize, id: Uuid) -> usize {
         let (id, node) = (id.to_string(), self.names[n].clone());
@@ -85,7 +91,7 @@ impl Checker {
     pub(super) fn check_drained(&mut self, now: Duration, n: usize) {
         let last = self.runs.iter().rfind(|run| run.node == n && [BEFORE_NODE, AFTER_NODE].contains(&run.what));
         let is_drained = last.is_some_and(|run| run.what == BEFORE_NODE && run.succeeded());
-        if self.has_hook(BEFORE_NODE) && !is_drained && !is_overridden(self.history(), BEFORE_NODE) {
+        if self.has_hook(BEFORE_NODE) && !is_drained && !self.may_skip(BEFORE_NODE) {
             self.violation("drain", now, format!("{} is taken out of service, and is not drained", self.names[n]));
         }
     }
@@ -117,7 +123,7 @@ impl Checker {
                     if self.noticed_within == super::NOTICED_WITHIN { super::NOTICED_WITHIN } else { PROCESSED_WITHIN };
                 let is_heard = |poll: &&Poll| poll.healthy || poll.at + heard < sent;
                 let is_healthy = polls().filter(is_heard).rev().take(FAILED_POLLS).any(|poll| poll.healthy);
-                let may = is_healthy || is_rolling_back(self.history()) || is_overridden(self.history(), WHILE_OUT);
+                let may = is_healthy || is_rolling_back(self.history()) || self.may_skip(WHILE_OUT);
                 (!may).then(|| ("health", format!("{} is selected while the health check fails", entry.text("node"))))
             }
             _ if entry.is_end() && self.active == Some(update) => {
