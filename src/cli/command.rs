@@ -193,7 +193,12 @@ async fn note_missing_worker(tracked: &Tracked, log: &dyn EventLog, clock: &dyn 
     match progress.silence() {
         Some(_) if heard.has_exited() => note(&format!("Its `apply` has exited. {}", without_a_worker(update))),
         Some(silence) => note(&format!("{silence}\n{}", without_a_worker(update))),
-        None if state.end.is_none() && (state.holder.is_none() || heard.is_foreground()) => {
+        None if state.end.is_none() && heard.is_foreground() => {
+            note(&format!(
+                "If the `apply` that runs the update has been killed, run: esdb-rollout apply --update {update}"
+            ));
+        }
+        None if state.end.is_none() && state.holder.is_none() => {
             note(&format!("Nothing happens unless a worker or `apply` is running. {}", without_a_worker(update)));
         }
         None => {}

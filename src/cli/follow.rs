@@ -12,6 +12,7 @@ pub use crate::cli::compat::entry_points::show;
 use crate::cli::display::UpdateDisplay;
 use crate::cli::failure::{Failure, ignore_broken_pipe};
 use crate::cli::heard::Pulse;
+use crate::cli::start::without_a_worker;
 use crate::cli::{Output, note, print};
 use crate::domain::availability::ClusterPoll;
 use crate::domain::ids::{Incarnation, UpdateId};
@@ -146,8 +147,9 @@ impl Follower {
             if no_worker.should_report(has_worker || latest.outage.is_some(), clock.now()) {
                 display.note(&format!(
                     "no worker has picked up the update after {} s; check that a worker is configured for this event \
-                     store and cluster, or start one: esdb-rollout worker",
-                    NO_WORKER_WARNING_DELAY.as_secs()
+                     store and cluster, or start one: esdb-rollout worker\n{}",
+                    NO_WORKER_WARNING_DELAY.as_secs(),
+                    without_a_worker(tracked.update)
                 ));
             }
         }

@@ -128,8 +128,10 @@ pub(crate) async fn show(
     let refusal = futures::future::join(no_worker, permissions).map(|(no_worker, denial)| no_worker.or(denial));
     let planning =
         std::pin::pin!(make_plan(&submission, &spec, &commands, (cluster, neighbours), log, &clock, refusal));
-    let ((plan, sizes), ()) =
-        tokio::join!(with_progress(planning, &request.cluster), note_queued(&request.cluster, log, &*clock));
+    let ((plan, sizes), ()) = tokio::join!(
+        with_progress(planning, &request.cluster, PROGRESS_INTERVAL, standing_worker),
+        note_queued(&request.cluster, log, &*clock)
+    );
     let view = plan.view();
     let text = match args.output {
         Output::Table => {
@@ -204,13 +206,19 @@ fn start_line(typed: &[String], next: &str, digest: &str) -> Option<String> {
     Some(line.iter().map(|word| quoted(word)).collect::<Vec<_>>().join(" "))
 }
 
-/// Awaits `planning`, and prints a progress message on stderr at regular intervals.
-pub(super) async fn with_progress<T>(mut planning: impl Future<Output = T> + Unpin, cluster: &ClusterName) -> T {
+/// Awaits `planning`, and prints a progress message on stderr after `first`, and then at regular intervals.
+pub(super) async fn with_progress<T>(
+    mut planning: impl Future<Output = T> + Unpin,
+    cluster: &ClusterName,
+    mut first: Duration,
+    needs_a_worker: bool,
+) -> T {
+    let or_worker = if needs_a_worker { " or for a worker" } else { "" };
     loop {
-        match tokio::time::timeout(PROGRESS_INTERVAL, &mut planning).await {
+        match tokio::time::timeout(std::mem::replace(&mut first, PROGRESS_INTERVAL), &mut planning).await {
             Ok(found) => return found,
             Err(_) => note(&format!(
-                "still waiting for the nodes of {cluster} or for a worker (timeout: {} s)",
+                "still waiting for the nodes of {cluster}{or_worker} (timeout: {} s)",
                 SURVEY_TIMEOUT.as_secs()
             )),
         }

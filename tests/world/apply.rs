@@ -34,9 +34,9 @@ struct Line {
     args: ApplyArgs,
 }
 
-/// Hooks that take five seconds, and count the nodes that are drained.
+/// Hooks that take five seconds, and count the nodes that are drained. The undrain fails while the flag is set.
 #[derive(Default)]
-struct Drain(std::sync::Mutex<i32>);
+struct Drain(std::sync::Mutex<i32>, std::sync::atomic::AtomicBool);
 
 #[async_trait::async_trait]
 impl Commands for Drain {
@@ -58,6 +58,9 @@ impl Commands for Drain {
 
     async fn run(&self, job: Job) -> RunResult {
         sleep(Duration::from_secs(5)).await;
+        if job.run.command == "undrain" && self.1.load(std::sync::atomic::Ordering::SeqCst) {
+            return RunResult::new(Some("the proxy is down".into()), Vec::new());
+        }
         *self.0.lock().unwrap() += if job.run.command == "drain" { 1 } else { -1 };
         RunResult::default()
     }

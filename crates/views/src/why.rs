@@ -148,7 +148,7 @@ impl Source {
             Self::Operator => blocking_pause_or_approval(update, state),
             Self::Task => in_task(state, history, now),
             Self::Delay => delayed(state, now),
-            Self::Request => not_started(state, now),
+            Self::Request => not_started(update, state, now),
             Self::Step => current_step(state, now),
             Self::Ending => ending(state, &history.update().spec().operation),
         }
@@ -206,7 +206,7 @@ fn delayed(state: &State, now: jiff::Timestamp) -> Option<Why> {
     Some(closed.map_or_else(|| Why::of_delay(delay), |closed| Why::new(WINDOW_CLOSED, closed)))
 }
 
-fn not_started(state: &State, now: jiff::Timestamp) -> Option<Why> {
+fn not_started(update: UpdateId, state: &State, now: jiff::Timestamp) -> Option<Why> {
     if state.plan.is_some() {
         return None;
     }
@@ -219,7 +219,7 @@ fn not_started(state: &State, now: jiff::Timestamp) -> Option<Why> {
     let request = state.request.as_ref();
     if state.holder.is_none() {
         // Only the superseded update's own stream shows whether it has ended.
-        let Some(old) = request.and_then(|r| r.supersedes) else { return Some(no_worker(state, now)) };
+        let Some(old) = request.and_then(|r| r.supersedes) else { return Some(no_worker(&update, state, now)) };
         let waits = format!("requested {} ago; starts when update {old} has ended", waited(state, now));
         return Some(Why::new("waitsForSuperseded", waits).remedy(status_remedy(old)));
     }
@@ -251,10 +251,12 @@ pub const PAUSED_BY_APPLY: &str = crate::foreground::BY_APPLY;
 /// The code for an update that has no live worker.
 pub const NO_WORKER: &str = "noWorker";
 
-fn no_worker(state: &State, now: jiff::Timestamp) -> Why {
+fn no_worker(id: &dyn std::fmt::Display, state: &State, now: jiff::Timestamp) -> Why {
     Why::new(NO_WORKER, format!("no worker has picked up the update; requested {} ago", waited(state, now))).remedy(
-        "start a worker that is configured for this event store and this cluster: `esdb-rollout worker`; \
-             without a standing worker: `esdb-rollout apply --update ID`",
+        format!(
+            "start a worker that is configured for this event store and this cluster: `esdb-rollout worker`; without a \
+             standing worker: `esdb-rollout apply --update {id}`"
+        ),
     )
 }
 
@@ -274,7 +276,7 @@ pub fn awaiting_predecessor(
     let Some((old, old_state, history)) =
         active.filter(|(old, old_state, _)| *old == named || old_state.cancelled.is_some())
     else {
-        return Some(no_worker(state, now));
+        return Some(no_worker(&"ID", state, now));
     };
     let cancellation = if old_state.cancelled.is_some() { "is being cancelled" } else { "has not been cancelled yet" };
     let (activity, remedy) = match why_in(old, old_state, history, now) {

@@ -8,7 +8,7 @@ use tokio::sync::watch;
 
 use super::interrupts::{self, Interrupt};
 use super::waits::WaitReporter;
-use super::{Apply, MEMBERS_UNKNOWN};
+use super::{Apply, MEMBERS_UNKNOWN, prompt};
 use crate::app::admissions::queue_wait;
 use crate::app::tracked::Tracked;
 use crate::app::unfinished::recover_command;
@@ -28,6 +28,8 @@ use crate::worker::session::{Options, Runner, Session, View};
 
 /// The interval between checks of whether an update that has not started is queued.
 const QUEUE_CHECK_INTERVAL: Duration = Duration::from_secs(10);
+
+const NOT_SUSPENDED: &str = "Ctrl-Z does not suspend apply while it runs an update: it pauses the update and exits";
 
 /// `apply`'s attendance to one update.
 pub(super) struct Attendance<'a> {
@@ -67,8 +69,12 @@ impl<'a> Attendance<'a> {
             deadline: finishes.then(|| apply.deadline()).flatten(),
         };
         let advancing = advance_checkpoint(&foreground.worker).then(|()| std::future::pending::<Infallible>());
+        let suspension = interrupts::wait_for(&foreground.interrupts, |i| i == Interrupt::Pause(interrupts::CTRL_Z));
+        let suspension =
+            suspension.map(|()| display.note(NOT_SUSPENDED)).then(|()| std::future::pending::<Infallible>());
         let ending = tokio::select! {
             biased;
+            never = suspension => match never {},
             () = interrupts::wait_for(&foreground.interrupts, |i| i == Interrupt::Exit) => Ending::Interrupted,
             ending = session.run(options, || foreground.interrupts.borrow().cause()) => ending,
             _ = follower.show_changes(view.clone(), log, clock) => unreachable!("the events of `apply` go to stderr"),
@@ -87,7 +93,7 @@ impl<'a> Attendance<'a> {
             biased;
             result = other => result,
             never = session.guard() => match never {},
-            never = waits.report_recoveries(view.clone(), apply.foreground.clock()) => match never {},
+            never = waits.report_recoveries(view.clone(), apply.foreground.clock(), prompt::show_question) => match never {},
         };
         self.catch_up();
         result
@@ -159,6 +165,8 @@ fn next_step(update: UpdateId, state: &State, view: &View) -> String {
             "the update is parked; first follow its remedy, including `esdb-rollout retry {update}` if the remedy \
              names it. Then {run}"
         )
+    } else if let Some(awaited) = state.awaited.as_ref().filter(|_| state.cancelled.is_none()) {
+        format!("to approve the next step: `esdb-rollout approve {update} --answers {}`. Then {run}", awaited.revision)
     } else if view.is_watched_by_another && !is_waiting {
         format!("the update continues; to watch it: esdb-rollout watch {update}")
     } else {

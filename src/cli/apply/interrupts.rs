@@ -14,6 +14,8 @@ use crate::cli::note;
 /// terminal also delivers.
 const DUPLICATE_WINDOW: Duration = Duration::from_secs(1);
 
+pub(super) const CTRL_Z: &str = "Ctrl-Z";
+
 /// Whether the user has asked `apply` to stop, and how urgently.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -66,9 +68,6 @@ pub(in crate::cli) fn listen_with_suspension(
             return;
         };
         while signals.recv().await.is_some() {
-            note(
-                "\nCtrl-Z does not suspend apply while it runs an update: it pauses the update and exits, like SIGTERM",
-            );
             // Only the first signal counts.
             _ = suspension.try_send(());
         }
@@ -78,7 +77,7 @@ pub(in crate::cli) fn listen_with_suspension(
             _ = interrupt.recv() => "Ctrl-C",
             _ = terminate.recv() => "SIGTERM",
             _ = hangup.recv(), if heeds_hangup => "a closed terminal",
-            Some(()) = suspended.recv() => "Ctrl-Z",
+            Some(()) = suspended.recv() => CTRL_Z,
         };
         sender.send_replace(Interrupt::Pause(cause));
         let first = Instant::now();

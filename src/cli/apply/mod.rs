@@ -222,7 +222,7 @@ impl Apply<'_> {
         let queued = plan::note_queued(&self.cluster, log, clock).map(|()| None);
         let planning = make_plan(submission, spec, known_commands, cluster, log, &worker.clock, queued);
         let ((plan, sizes), expiry) = tokio::join!(
-            plan::with_progress(Box::pin(planning), &self.cluster),
+            plan::with_progress(Box::pin(planning), &self.cluster, waits::OBSERVATION, false),
             (self.foreground.credentials_expiry)(self.cluster.clone())
         );
         self.show(&plan::text(&plan, &sizes, request, self.args.display.verbose, clock.wall()))?;
@@ -237,7 +237,7 @@ impl Apply<'_> {
             note(warning);
         }
         let nodes = plan.steps.iter().filter(|step| step.already.is_none()).map(|step| step.out_of_service_seconds);
-        let is_announced = self.announce(request, nodes.collect(), expiry);
+        let is_announced = self.announce((request, spec), nodes.collect(), expiry);
         if checkpoint(log).await?.1.is_none() {
             note("The update is recorded in the event store, which this command will initialise first.");
         }
@@ -262,7 +262,7 @@ impl Apply<'_> {
 
     /// Continues an existing update. A node that is down is brought back before any question is asked.
     async fn continue_update(&self, tracked: Tracked) -> Result<(Attendance<'_>, Ending), Failure> {
-        let (update, state, spec) = (tracked.update, tracked.state(), tracked.history.update().spec());
+        let (update, state, spec) = (tracked.update, tracked.state(), tracked.history.update().spec().clone());
         let request = state.request.clone().filter(|_| state.end.is_none());
         if let Some((request, at)) = request.as_ref().zip(state.requested_at) {
             note(&format!("continuing update {update}: {}", self.headline(&tracked)));
@@ -274,7 +274,7 @@ impl Apply<'_> {
         let mut attendance = Attendance::new(self, tracked);
         let announce = async {
             let Some(request) = &request else { return };
-            self.announce(request, nodes, (self.foreground.credentials_expiry)(self.cluster.clone()).await);
+            self.announce((request, &spec), nodes, (self.foreground.credentials_expiry)(self.cluster.clone()).await);
         };
         if self.args.yes && !is_held {
             // Loading the credentials can take seconds, which a stopped node must not wait for.
@@ -315,6 +315,7 @@ impl Apply<'_> {
     async fn recover(&self, unfinished: Option<Tracked>) -> Result<Exit, Failure> {
         let Some(tracked) = unfinished else {
             note(&format!("cluster {} has no unfinished update, so there is nothing to recover", self.cluster));
+            plan::note_queued(&self.cluster, self.foreground.log(), self.foreground.clock()).await;
             let (exit, status) = self.check_members().await?;
             ignore_broken_pipe(print(&match self.args.start.output {
                 Output::Table => status.to_string(),
@@ -350,13 +351,22 @@ impl Apply<'_> {
 
     /// Says which process will run the update, and returns whether it is a standing worker. `nodes` holds each node's
     /// predicted time out of service, in seconds.
-    fn announce(&self, request: &UpdateRequested, nodes: Vec<Option<f64>>, expiry: Option<notice::Expiry>) -> bool {
+    fn announce(
+        &self,
+        (request, spec): (&UpdateRequested, &Spec),
+        nodes: Vec<Option<f64>>,
+        expiry: Option<notice::Expiry>,
+    ) -> bool {
         if self.announce_standing_worker() {
             return true;
         }
         let clock = self.foreground.clock();
         let is_certain = !self.heartbeats.is_listening(clock.now());
         let subject = if is_certain { "This process" } else { "Unless a standing worker is running, this process" };
+        if spec.operation.leaves_the_node_serving() {
+            note(&format!("{subject} runs the update. {}", notice::FOREGROUND_SCAVENGE));
+            return false;
+        }
         note(&format!("{subject} runs the update. {}", notice::FOREGROUND));
         let end = notice::estimated_end(request, nodes.into_iter(), clock.wall());
         expiry.and_then(|expiry| notice::credentials_warning(expiry, end, clock.wall())).iter().for_each(|w| note(w));

@@ -19,6 +19,11 @@ pub(super) const FOREGROUND: &str = "\
 If it is killed, or this machine sleeps or loses its network, nothing brings a stopped node back until you run the same \
 command again. Ctrl-C is safe: it brings the current node back and pauses the update.";
 
+/// The same for an operation that takes no node out of service.
+pub(super) const FOREGROUND_SCAVENGE: &str = "\
+If it is killed, the current node's scavenge keeps running until you run the same command again. Ctrl-C stops that \
+scavenge and pauses the update.";
+
 /// The expiry of temporary AWS credentials.
 #[derive(Clone, Copy, Debug)]
 #[cfg_attr(not(all(feature = "esdb", feature = "ec2")), allow(dead_code, reason = "only the EC2 adapter reports it"))]

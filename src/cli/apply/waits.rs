@@ -19,9 +19,12 @@ use crate::worker::session::View;
 /// A wait that ends within this time is not mentioned.
 pub(super) const BRIEF: Duration = Duration::from_secs(1);
 
+/// Observing a healthy cluster takes less time than this.
+pub(super) const OBSERVATION: Duration = Duration::from_secs(3);
+
 const STANDING_WORKER_LOST: &str = "\
-No standing worker is sending heartbeats, so this process will run the update. From now on, Ctrl-C and --timeout bring \
-the current node back and pause the update.";
+No standing worker is sending heartbeats, so this process takes its place. From now on, Ctrl-C and --timeout bring the \
+current node back and pause the update.";
 
 pub(super) fn listening() -> String {
     format!("listening for a standing worker, which takes up to {} s", LISTEN_FOR.as_secs())
@@ -42,36 +45,61 @@ impl WaitReporter {
     }
 
     /// Reports each wait once.
-    pub async fn report(&mut self, view: watch::Receiver<View>, clock: &dyn Clock) -> Infallible {
-        self.report_only(view, clock, |_| true).await
+    pub async fn report(&mut self, mut view: watch::Receiver<View>, clock: &dyn Clock) -> Infallible {
+        view.mark_unchanged();
+        while view.changed().await.is_ok() {
+            let view = view.borrow_and_update().clone();
+            self.report_changes(&view);
+            self.report_waits(&view, clock.now());
+        }
+        std::future::pending().await
     }
 
-    /// Reports only that this process is bringing a node back.
-    pub async fn report_recoveries(&mut self, view: watch::Receiver<View>, clock: &dyn Clock) -> Infallible {
-        self.report_only(view, clock, |wait| matches!(wait, Wait::Node(_) | Wait::StoppedNode)).await
-    }
-
-    async fn report_only(
+    /// Reports only what this process does for an update that has lost its worker. Calls `afterwards` when that is done.
+    pub async fn report_recoveries(
         &mut self,
         mut view: watch::Receiver<View>,
         clock: &dyn Clock,
-        is_wanted: impl Fn(Wait) -> bool,
+        afterwards: impl Fn(),
     ) -> Infallible {
+        let mut is_recovering = false;
         view.mark_unchanged();
         while view.changed().await.is_ok() {
-            let (view, now) = (view.borrow_and_update().clone(), clock.now());
-            self.report_changes(&view);
-            let waits = view.waits.iter().copied().filter(|wait| is_wanted(*wait)).map(|wait| {
-                let first = now.after(if matches!(wait, Wait::Node(_)) { Duration::ZERO } else { BRIEF });
-                let due = self.waits.iter().find(|(known, _)| *known == wait).map_or(Some(first), |(_, due)| *due);
-                if due.is_some_and(|due| due <= now) {
-                    self.display.note(&plain(&self.message(wait, &view)));
+            let view = view.borrow_and_update().clone();
+            (self.held_lease, self.had_standing_worker) = (view.holds_lease, view.has_standing_worker);
+            let is_needed = |wait| matches!(wait, Wait::Node(_) | Wait::StoppedNode);
+            if !is_recovering && view.waits.iter().copied().any(is_needed) {
+                is_recovering = true;
+                self.display.note(&format!("\nupdate {} has lost its worker", self.update));
+            }
+            if is_recovering {
+                self.report_waits(&view, clock.now());
+            }
+            if is_recovering && view.waits.is_empty() {
+                is_recovering = false;
+                if view.holds_lease && view.history.state().end.is_none() {
+                    self.display.note(&format!("update {} is paused, and no node is out of service", self.update));
                 }
-                (wait, due.filter(|due| *due > now))
-            });
-            self.waits = waits.collect();
+                afterwards();
+            }
         }
         std::future::pending().await
+    }
+
+    fn report_waits(&mut self, view: &View, now: Moment) {
+        let waits = view.waits.iter().copied().map(|wait| {
+            let first = now.after(match wait {
+                Wait::Node(_) => Duration::ZERO,
+                Wait::Plan => OBSERVATION,
+                _ => BRIEF,
+            });
+            let due = self.waits.iter().find(|(known, _)| *known == wait).map_or(Some(first), |(_, due)| *due);
+            if due.is_some_and(|due| due <= now) {
+                self.display.note(&plain(&self.message(wait, view)));
+            }
+            (wait, due.filter(|due| *due > now))
+        });
+        self.waits = waits.collect();
     }
 
     /// Reports that this process has become responsible for the update.
@@ -98,6 +126,7 @@ impl WaitReporter {
                 LEASE.as_secs(),
                 self.update
             ),
+            Wait::Plan => "checking the cluster again, before the plan is recorded".into(),
             Wait::Quiet => {
                 format!("waiting {} s, in case a call of the previous process is in flight", TAKE_OVER_QUIET.as_secs())
             }

@@ -1,5 +1,7 @@
 //! What the exit codes of `apply` and `watch` promise about the cluster.
 
+use std::sync::atomic::Ordering;
+
 use esdb_rollout::cli::Output;
 use esdb_rollout::cli::watch::{self as watch_command, WatchArgs};
 use esdb_rollout::domain::ids::StreamName;
@@ -170,4 +172,18 @@ async fn watch_waits_for_the_cancellation_of_a_parked_update() {
         fixture.apply("--recover").result().await
     };
     assert_eq!(tokio::join!(watch(), later), (Exit::NodeNotRunning, Ok(Exit::NodeNotRunning)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn recover_succeeds_only_once_a_failing_cleanup_has_run() {
+    let mut fixture = Fixture::new(vec![]).await;
+    fixture.drain.1.store(true, Ordering::SeqCst);
+    let process = fixture.apply(RESIZE);
+    fixture.voter_goes_down().await;
+    assert_eq!(process.result().await, Ok(Exit::Waiting));
+    assert_eq!(fixture.apply("--recover").result().await, Ok(Exit::Waiting));
+    // The resumption clears the park, which must not be recorded again without a new attempt.
+    fixture.drain.1.store(false, Ordering::SeqCst);
+    assert_eq!(fixture.apply(RESIZE).result().await, Ok(Exit::Completed));
+    fixture.assert_nothing_is_left().await;
 }

@@ -300,6 +300,9 @@ impl Deciding<'_> {
             let is_held = self.signals.holder.is_some_and(|holder| !holder.offers_the_lease);
             return (is_held && !self.has_standing_worker()).then_some(Wait::Lease);
         }
+        if self.state.plan.is_none() {
+            return self.state.request.as_ref().filter(|request| request.not_before.is_none()).map(|_| Wait::Plan);
+        }
         let is_quiet = holder.reason != AssignedBecause::Admitted && self.now.since(holder.seen) < TAKE_OVER_QUIET;
         (is_quiet && !self.node_is_down()).then_some(Wait::Quiet)
     }

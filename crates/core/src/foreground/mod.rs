@@ -120,6 +120,8 @@ pub enum Wait {
     Heartbeat,
     /// The expiry of another process's lease.
     Lease,
+    /// The plan, for which this process's worker checks the cluster.
+    Plan,
     /// The quiet period after a takeover.
     Quiet,
     /// The current node's return to service, before an exit for this reason.

@@ -177,6 +177,17 @@ mod tests {
     use crate::update::event::Window;
 
     #[test]
+    fn a_scavenge_states_its_cut_off_and_limits() {
+        let at = "2026-01-01T12:00:00Z".parse().unwrap();
+        let (all, scavenge) = (request(), Operation::Scavenge(Default::default()));
+        let some = UpdateRequested { nodes: Some(vec!["esdb-1".into()]), ..request() };
+        let [of_all, of_some] = [&all, &some].map(|request| erasure_cut_off(&scavenge, request, at).unwrap());
+        assert!(of_all.contains("before 2026-01-01 12:00:00 UTC; an erasure needs a hard delete"), "{of_all}");
+        assert!(of_some.contains("on the selected nodes only"), "{of_some}");
+        assert_eq!(erasure_cut_off(&Operation::Resize, &all, at), None);
+    }
+
+    #[test]
     fn a_freeze_blocks_only_an_update_that_is_due_before_it_ends() {
         let at = |text: &str| text.parse::<Timestamp>().unwrap();
         let found = Assessment {

@@ -150,6 +150,17 @@ async fn each_operation_is_rejected_only_by_the_checks_that_apply_to_it() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_stopped_node_is_not_planned_as_skipped_although_it_has_the_target_type() {
+    let rig = Rig::new(quick_world(463));
+    rig.world.with(|w| w.stop_instances(&[w.instance_of(3).clone()]).unwrap());
+    tokio::time::sleep(Duration::from_secs(30)).await;
+    let found = assess(&rig, &Spec::new(Operation::Resize).into(), json!({ "targetInstanceType": "m6i.large" })).await;
+    let updated: Vec<&str> =
+        found.steps.iter().filter(|step| step.already.is_none()).map(|s| s.node.as_str()).collect();
+    assert_eq!(updated, ["esdb-4"], "{found:?}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_scavenge_needs_disk_space_and_the_admin_endpoint_and_reports_auto_scavenge() {
     const GB: u64 = 1 << 30;
     let mut threaded = Scavenge::default();

@@ -209,7 +209,7 @@ impl Deciding<'_> {
         }
         let gate = Some(GateName::BeforeNode);
         if let Some((at, found)) = before.failure()
-            && (!self.is_parked(gate, HOOK_FAILED) || self.backs_off(Hook::BeforeNode, at, before))
+            && self.backs_off(Hook::BeforeNode, at, before)
         {
             let remedy = format!(
                 "fix the cause, and the update continues automatically; to select {node} without before_node: `esdb-rollout retry {}`",
@@ -277,14 +277,15 @@ impl Deciding<'_> {
             let gate = Some(GateName::AfterNode);
             // If the node lifecycle has its own reason to park, that takes precedence.
             let may_park = self.state.parked.is_none() || !matches!(self.proposal, Proposal::Wait(_));
-            if is_exhausted && may_park && !self.is_parked(gate, HOOK_FAILED) {
+            let backs_off = self.backs_off(Hook::AfterNode, at, after);
+            if backs_off && is_exhausted && may_park && !self.is_parked(gate, HOOK_FAILED) {
                 let remedy = format!(
                     "{node} may still be drained; fix the cause, and the update continues automatically; to continue without after_node: `esdb-rollout retry {}`",
                     self.observed.update
                 );
                 return Some(self.park(gate, HOOK_FAILED, found, remedy));
             }
-            if self.backs_off(Hook::AfterNode, at, after) {
+            if backs_off {
                 return Some(self.wait(Some(node), HOOK_FAILED, found));
             }
         }

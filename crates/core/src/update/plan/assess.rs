@@ -12,6 +12,7 @@ use super::waiver::Waiver;
 use super::{order, remedy};
 use crate::domain::cluster::{MemberEntry, NodeState};
 use crate::domain::ids::{Address, InstanceType, NodeName};
+use crate::domain::instance::InstanceState;
 use crate::domain::time::Moment;
 use crate::update::event::*;
 use crate::update::limits::SILENT_FOR;
@@ -263,7 +264,9 @@ fn steps(input: &CheckInput<'_>) -> Vec<ForetoldStep> {
     let step = |node: &NodeName| {
         let planned = input.planned(node)?;
         let instance = &input.survey.members.get(node)?.instance;
-        let already = input.change(node, instance, &planned.old_type).already;
+        // A node that is not running is started, even if it needs no change.
+        let is_running = instance.state == InstanceState::Running;
+        let already = input.change(node, instance, &planned.old_type).already.filter(|_| is_running);
         let leads = planned.role == Role::Leader && input.voters.is_some_and(|v| v.0 > 1);
         Some(ForetoldStep {
             node: node.clone(),
