@@ -163,14 +163,14 @@ fn setups() -> Vec<Setup> {
         if !matches!(operation, Scavenge | Inspect) {
             all.extend([0, combinations - 1].map(|bits| Setup { group: true, ..setup(bits) }));
         }
-        // `apply` does not affect how the options work, so one setup with all of them is enough.
+        // `apply` waits for the cleanups of every option, except the probe, which has none.
         let incidents: &[Apply] = match operation {
             Resize => &[Apply::Recovered, Apply::Interrupted, Apply::Doubled, Apply::Orphaned, Apply::Storeless],
             Scavenge | Patch => &[Apply::Recovered, Apply::TimedOut],
             Restart | Reboot | Inspect | Upgrade => &[Apply::Repeated],
         };
-        let group = operation == Resize;
-        all.extend(incidents.iter().map(|apply| Setup { apply: Some(*apply), group, ..setup(combinations - 1) }));
+        let (group, bits) = (operation == Resize, (combinations - 1) & !2);
+        all.extend(incidents.iter().map(|apply| Setup { apply: Some(*apply), group, ..setup(bits) }));
     }
     all
 }
