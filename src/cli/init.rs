@@ -127,15 +127,10 @@ async fn set_checkpoint(
 
 /// Converts an error from reading `$all`. If access was denied, adds the command that grants it to the worker's user.
 pub(super) fn may_not_read_all(error: ReadError) -> Failure {
-    user_may_not_read_all(error, None)
-}
-
-/// Like [`may_not_read_all`], with the user's name in the command.
-pub(super) fn user_may_not_read_all(error: ReadError, user: Option<&str>) -> Failure {
     match error {
         ReadError::Denied { .. } => Failure::other(anyhow::anyhow!(
             "{error}; an admin must grant the worker's user permission to read $all: `{}`",
-            init_command(user.unwrap_or("USER"), &Config::default())
+            init_command("USER", &Config::default())
         )),
         ReadError::Unavailable { .. } | ReadError::Refused { .. } => Failure::from(error),
     }

@@ -331,7 +331,7 @@ fn denied_writes_are_found_without_writing_and_the_advice_is_quoted() {
     site.set_default_acl(&json!({ "$w": "shop" }));
     let (before, config) = (site.events(), "--config 'my file.toml'");
     site.setup(ODD, config);
-    let output = site.run(&format!("{PLAN} {config}"), 0, &["write clusterUpdate-*", "the default ACL"]);
+    let output = site.run(&format!("{PLAN} {config}"), 3, &["write clusterUpdate-*", "the default ACL"]);
     site.run(&format!("{DOCTOR} {config}"), 1, &[advice(&output)]);
     assert_eq!(site.events(), before);
     site.run(advice(&output), 0, &[]);

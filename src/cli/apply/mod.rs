@@ -25,9 +25,10 @@ use crate::app::unfinished::{
     abandoned_request, is_same_request, latest_planned_update, node_out_of_service, read_even_without_leader,
     recover_command, unfinished_update,
 };
+use crate::cli::advice::init_command;
 use crate::cli::failure::{Failure, ignore_broken_pipe};
 use crate::cli::follow::show_account;
-use crate::cli::init::{initialise, user_may_not_read_all};
+use crate::cli::init::initialise;
 use crate::cli::status::ClusterOnly;
 use crate::cli::{Output, cluster_or_only, note, plan, print, start};
 use crate::config::Config;
@@ -35,6 +36,7 @@ use crate::domain::ids::ClusterName;
 use crate::domain::time::Moment;
 use crate::exit::Exit;
 use crate::foreground::{Ending, Goal, is_paused_by_an_operator};
+use crate::ports::ReadError;
 use crate::update::event::UpdateRequested;
 use crate::views::operation::erasure_cut_off;
 use crate::views::plain;
@@ -216,8 +218,7 @@ impl Apply<'_> {
         let (log, clock, request) = (self.foreground.log(), self.foreground.clock(), &submission.request);
         start::refuse_if_invalid(submission, spec, known_commands, log, clock).await?;
         // Permission to read `$all` is needed both to detect a standing worker and to initialise the event store.
-        let user = self.foreground.store_user.as_deref();
-        log.end_of_log().await.map_err(|error| user_may_not_read_all(error, user).during(NOTHING_STARTED))?;
+        log.end_of_log().await.map_err(|error| self.cannot_read_all(error).during(NOTHING_STARTED))?;
         let cluster = (self.handle, &neighbours(&worker.clusters, &self.cluster));
         let queued = plan::note_queued(&self.cluster, log, clock).map(|()| None);
         let planning = make_plan(submission, spec, known_commands, cluster, log, &worker.clock, queued);
@@ -388,6 +389,13 @@ impl Apply<'_> {
 
     async fn interrupted(&self) {
         interrupts::wait_for(&self.foreground.interrupts, |interrupt| interrupt != Interrupt::None).await;
+    }
+
+    /// Other streams have been read by now, so a denial is not due to a wrong password.
+    fn cannot_read_all(&self, error: ReadError) -> Failure {
+        let ReadError::Denied { .. } = error else { return error.into() };
+        let command = init_command(self.foreground.store_user.as_deref().unwrap_or("USER"), self.config);
+        Failure::other(anyhow::anyhow!("the event store's user cannot read $all; an admin must run once: {command}"))
     }
 
     /// The refusal of a request that differs from the cluster's unfinished update.
