@@ -93,6 +93,8 @@ fn status_checks(found: &InstanceStatus) -> StatusChecks {
     checks.instance = summary(&found.instance_status);
     checks.system = summary(&found.system_status);
     checks.ebs = found.attached_ebs_status.as_ref().and_then(|ebs| Some(ebs.status.as_ref()?.as_str().to_owned()));
+    let application = found.application_status.as_ref().and_then(|application| application.status.as_ref());
+    checks.application = application.map(|status| status.as_str().to_owned());
     checks
 }
 

@@ -24,6 +24,7 @@ use crate::domain::ids::{Address, NodeName};
 use crate::lease::Elders;
 use crate::update::event::{Event, PlannedMember, Role, UpdateParked};
 use crate::update::limits::TICKET_AFTER;
+use crate::update::plan::LEAVING_CHECK;
 use crate::update::react::next_start_after;
 use crate::update::state::{OTHER_OFF, Recorded, State, Step, TLS_FAILED};
 
@@ -479,6 +480,7 @@ fn title(
         ("approvalAwaited", _, true) => "the update is waiting for approval".to_owned(),
         (RESTART_NOT_SEEN, _, true) => format!("{node} has not restarted"),
         (GROUP_NOT_SUSPENDED, _, true) => "the Auto Scaling group is not suspended".to_owned(),
+        (LEAVING_CHECK, _, true) => "a voter is leaving its Auto Scaling group".to_owned(),
         (GROUP_NOT_RESUMED, _, true) => "the Auto Scaling group cannot be resumed".to_owned(),
         (GROUP_SUSPENSION_LIFTED, _, true) => "the Auto Scaling group was resumed during the update".to_owned(),
         (TLS_FAILED, _, true) => format!("TLS error with {node}"),

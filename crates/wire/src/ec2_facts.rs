@@ -40,8 +40,10 @@ pub(super) fn instance_status(world: &mut World, parameters: &Parameters) -> Res
             list += &element("item", &what);
         }
         let statuses = checks.get(&id).map(|checks| {
+            let application = checks.application.as_ref().map(|s| element("applicationStatus", &text("status", s)));
             element("systemStatus", &text("status", &checks.system))
                 + &element("instanceStatus", &text("status", &checks.instance))
+                + &application.unwrap_or_default()
         });
         let what = text("instanceId", &id.0)
             + &statuses.unwrap_or_default()

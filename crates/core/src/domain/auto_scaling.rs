@@ -104,6 +104,18 @@ impl Group {
         self.members.iter().filter(move |member| !is_ignored(&member.lifecycle))
     }
 
+    /// Why the group may take a member away although it serves, as the predicate of a sentence. An unrecognized lifecycle
+    /// state counts.
+    pub(crate) fn departure(&self, id: &InstanceId) -> Option<String> {
+        let (member, name) = (self.members.iter().find(|member| member.instance == *id)?, &self.name);
+        match member.lifecycle.as_str() {
+            "Standby" => None,
+            "InService" => (!member.is_healthy && !self.suspended.contains("ReplaceUnhealthy"))
+                .then(|| format!("is marked unhealthy in Auto Scaling group {name}, which will replace it")),
+            state => Some(format!("is {state} in Auto Scaling group {name}")),
+        }
+    }
+
     /// The load balancers whose health checks the group uses.
     pub fn checking_load_balancers(&self) -> &[LoadBalancer] {
         if self.health_checks.contains("ELB") { &self.load_balancers } else { &[] }
@@ -134,7 +146,10 @@ impl Group {
             return Some(format!("{id} is {}", checks.state));
         }
         let ebs = checks.ebs.as_ref().filter(|ebs| self.health_checks.contains("EBS") && *ebs != "not-applicable");
-        let results = [("system", Some(&checks.system)), ("instance", Some(&checks.instance)), ("EBS", ebs)];
+        // A group uses the application status check without any setting of its own.
+        let application = checks.application.as_ref().filter(|result| *result != "not-applicable");
+        let (system, instance) = (Some(&checks.system), Some(&checks.instance));
+        let results = [("system", system), ("instance", instance), ("EBS", ebs), ("application", application)];
         results.into_iter().find_map(|(check, result)| {
             Some(format!("the {check} status check of {id} is {}", result.filter(|result| *result != "ok")?))
         })
@@ -263,6 +278,9 @@ pub struct StatusChecks {
     pub system: String,
     /// `AttachedEbsStatus`, which only Nitro instances report.
     pub ebs: Option<String>,
+    /// `ApplicationStatus`, if the instance has such a check.
+    #[doc(hidden)]
+    pub application: Option<String>,
 }
 
 /// The status checks of several instances.
@@ -333,11 +351,13 @@ mod tests {
     #[test]
     fn a_member_passes_only_if_every_check_that_the_group_uses_is_known_to_pass() {
         type Change = fn(&mut Group, &mut StatusChecks, &mut TargetStates);
-        let rows: [(Change, &str); 11] = [
+        let rows: [(Change, &str); 13] = [
             (|_, _, _| {}, ""),
             (|_, status, _| status.state = InstanceState::Stopped, "i-1 is stopped"),
             (|_, status, _| status.system = "initializing".into(), "the system status check of i-1 is initializing"),
             (|_, status, _| status.instance = "impaired".into(), "the instance status check of i-1 is impaired"),
+            (|_, status, _| status.application = Some("not-applicable".into()), ""),
+            (|_, status, _| status.application = Some("initializing".into()), "the application status check of i-1"),
             (|group, _, _| _ = group.health_checks.insert("EBS".into()), "the EBS status check of i-1 is impaired"),
             (|group, _, _| _ = group.health_checks.insert("VPC_LATTICE".into()), "the worker cannot evaluate"),
             (|group, _, _| group.members[0].is_healthy = false, "i-1 is marked unhealthy"),
@@ -350,7 +370,7 @@ mod tests {
             let mut group =
                 Group { members: vec![GroupMember::new("i-1".into(), "InService", true)], ..Group::default() };
             let (instance, system, ebs) = ("ok".into(), "ok".into(), Some("impaired".into()));
-            let mut status = StatusChecks { state: InstanceState::Running, instance, system, ebs };
+            let mut status = StatusChecks { state: InstanceState::Running, instance, system, ebs, application: None };
             let mut targets = vec![("i-1".into(), "InService".into())];
             change(&mut group, &mut status, &mut targets);
             let balancer = LoadBalancer::Classic("db".into());

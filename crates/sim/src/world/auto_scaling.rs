@@ -68,11 +68,15 @@ pub(super) struct AutoScaling {
     volume_is_deleted: BTreeSet<NodeIx>,
     /// The nodes whose instance status check fails.
     impaired: BTreeSet<NodeIx>,
+    /// The nodes whose application status check fails. The other nodes have no such check.
+    impaired_applications: BTreeSet<NodeIx>,
 }
 
 #[derive(Debug, Default)]
 struct Member {
     group: String,
+    /// `LifecycleState`, if it is not `InService`.
+    lifecycle: Option<String>,
     /// When the group marked the member as unhealthy.
     marked_at: Option<Duration>,
     /// When the group last saw the instance in a state other than `running`.
@@ -139,6 +143,21 @@ impl World {
         set(&mut self.auto_scaling.impaired, n, is_impaired);
     }
 
+    /// Sets whether a node's application status check fails.
+    #[doc(hidden)]
+    pub fn impair_application(&mut self, n: NodeIx, is_impaired: bool) {
+        set(&mut self.auto_scaling.impaired_applications, n, is_impaired);
+    }
+
+    /// Sets a member's lifecycle state, such as `Terminating:Wait`. The node keeps serving, as it does until a lifecycle
+    /// hook ends.
+    #[doc(hidden)]
+    pub fn set_lifecycle_state(&mut self, n: NodeIx, state: &str) {
+        if let Some(member) = self.auto_scaling.members.get_mut(&n) {
+            member.lifecycle = Some(state.to_owned());
+        }
+    }
+
     /// Sets or clears the group's mark on a member, as `SetInstanceHealth` does.
     pub fn set_member_health(&mut self, n: NodeIx, is_healthy: bool) {
         if let Some(member) = self.auto_scaling.members.get_mut(&n) {
@@ -153,7 +172,7 @@ impl World {
             let state = self.instance_state(n);
             let runs = state == InstanceState::Running;
             let fails = !self.live(n) || self.reachability(n) != Reachability::Answers;
-            let AutoScaling { groups, members, impaired, .. } = &mut self.auto_scaling;
+            let AutoScaling { groups, members, impaired, impaired_applications, .. } = &mut self.auto_scaling;
             let Some(member) = members.get_mut(&n) else { continue };
             let Some(group) = groups.get(&member.group) else { continue };
             if !runs {
@@ -163,7 +182,8 @@ impl World {
                 (member.target_fails, member.target_confirmed_at) = (fails, now);
             }
             let is_active = |process: &str| !group.suspended.contains(process);
-            let is_unhealthy = !runs || impaired.contains(&n) || group.load_balancer && member.target_fails;
+            let is_impaired = impaired.contains(&n) || impaired_applications.contains(&n);
+            let is_unhealthy = !runs || is_impaired || group.load_balancer && member.target_fails;
             if is_unhealthy && is_active("HealthCheck") {
                 member.marked_at.get_or_insert(now);
             }
@@ -214,7 +234,8 @@ impl World {
         let found = self.groups().iter().enumerate().find(|(_, (known, _))| *known == name);
         Ok(found.map(|(index, (_, settings))| {
             let member = |(n, m): (NodeIx, &Member)| {
-                GroupMember::new(self.instance_of(n).clone(), "InService", m.marked_at.is_none())
+                let lifecycle = m.lifecycle.as_deref().unwrap_or("InService");
+                GroupMember::new(self.instance_of(n).clone(), lifecycle, m.marked_at.is_none())
             };
             let mut group = Group::default();
             group.name = name.to_owned();
@@ -306,6 +327,7 @@ impl World {
             .to_owned();
             let is_impaired = checks.system == "ok" && self.auto_scaling.impaired.contains(&n);
             checks.instance = if is_impaired { "impaired".to_owned() } else { checks.system.clone() };
+            checks.application = self.auto_scaling.impaired_applications.contains(&n).then(|| "impaired".to_owned());
             (self.instance_of(n).clone(), checks)
         };
         Ok(self.machines(ids)?.into_iter().map(of_node).collect())

@@ -132,6 +132,8 @@ pub enum Bug {
     ForgetsTheResume,
     /// Trusts a suspension without reading it back.
     OverlooksALift,
+    /// Ignores the lifecycle states of a group's members.
+    OverlooksATermination,
     /// Takes a gossip seed that is an alias of a node for another member.
     TakesAnAliasForAMember,
     /// Treats every voter as having the default priority.
@@ -228,6 +230,7 @@ impl Bug {
         (Bug::SkipsTheSuspension, "terminated"),
         (Bug::ForgetsTheResume, "resumed"),
         (Bug::OverlooksALift, "lifted"),
+        (Bug::OverlooksATermination, "leaving"),
         (Bug::TakesAnAliasForAMember, "members"),
         (Bug::OverlooksPriorities, "leader"),
         (Bug::OverlooksAnOutage, "outage"),
@@ -248,6 +251,12 @@ impl Bug {
             Bug::SkipsTheSuspension | Bug::ForgetsTheResume => {
                 Scenario { groups: Some(Groups::ONE), ..Scenario::calm(seed) }
             }
+            Bug::OverlooksATermination => Scenario {
+                groups: Some(Groups::ONE),
+                cued: vec![(Cue::SecondNode, Duration::from_secs(1), Act::GroupTerminates(seed as usize % 3))],
+                heal_at: Duration::from_secs(300),
+                ..Scenario::calm(seed)
+            },
             Bug::OverlooksALift => Scenario {
                 groups: Some(Groups::ONE),
                 cued: vec![(Cue::SecondNode, Duration::from_secs(1), Act::OperatorResumesGroups)],
@@ -889,6 +898,9 @@ impl Bug {
 
     /// Changes a group's description so that the worker's suspend and resume intents appear to have taken effect.
     pub fn describe_group(self, ports: &FaultyPorts, group: &mut Group) {
+        if self == Bug::OverlooksATermination {
+            group.members.iter_mut().for_each(|member| member.lifecycle = "InService".into());
+        }
         if !matches!(self, Bug::SkipsTheSuspension | Bug::ForgetsTheResume | Bug::OverlooksALift) {
             return;
         }

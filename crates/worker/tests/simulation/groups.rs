@@ -38,14 +38,20 @@ impl Groups {
 
 /// For some seeds, puts the nodes into groups. In some of those scenarios, an external change resumes the groups.
 /// `ESDB_ROLLOUT_GROUPS=1` gives every seed groups without that change, and `ESDB_ROLLOUT_GROUPS=lift` gives it groups
-/// with the change. Must be called after the other generators.
+/// with the change. With `leave`, a group starts to terminate a voter in every seed. Must be called after the other generators.
 pub fn draw(s: &mut Scenario) {
     let mut r = Random::named(s.seed, "groups");
     let (has_groups, is_lifted) = (r.percent(15), r.percent(30));
     match std::env::var("ESDB_ROLLOUT_GROUPS").as_deref() {
         Ok(value) => add(s, &mut r, value == "lift"),
         Err(_) if has_groups => add(s, &mut r, is_lifted),
-        Err(_) => {}
+        Err(_) => return,
+    }
+    let mut r = Random::named(s.seed, "leaving");
+    if !is_lifted && r.percent(30) || std::env::var("ESDB_ROLLOUT_GROUPS").as_deref() == Ok("leave") {
+        let (voter, after) = (r.below(s.world.voters as u64) as usize, r.millis(0, 30_000));
+        s.cued.push((Cue::SecondNode, after, Act::GroupTerminates(voter)));
+        s.cued.push((Cue::SecondNode, after + r.millis(20_000, 240_000), Act::GroupReplaces(voter)));
     }
 }
 

@@ -537,6 +537,8 @@ impl Play {
             Act::KillLeader => self.shared.cluster.with(|w| w.leader().into_iter().for_each(|l| w.kill(l))),
             Act::FreezeLeader => self.shared.cluster.with(|w| w.leader().into_iter().for_each(|l| w.freeze(l))),
             Act::OperatorResumesGroups => self.shared.observe(|c, w| c.lift_suspensions(w)),
+            Act::GroupTerminates(n) => self.shared.observe(|c, w| c.set_leaving(w, n, true)),
+            Act::GroupReplaces(n) => self.shared.observe(|c, w| c.set_leaving(w, n, false)),
             Act::OperatorStops(n) if !self.shared.observe(|c, w| c.is_shielded(w, n)) => {}
             // EC2's response to an external call does not matter.
             Act::OperatorStops(n) => drop(self.shared.cluster.with(|w| w.stop_instances(&[w.instance_of(n).clone()]))),
@@ -672,6 +674,7 @@ impl Play {
     /// Repairs faults. With `quorum_only`, repairs only a majority of the voters and the event store.
     fn heal(&mut self, quorum_only: bool) {
         self.shared.note(if quorum_only { "a majority is repaired" } else { "everything is repaired" });
+        self.shared.observe(|c, w| c.replace_leaving_members(w));
         let checker = &self.shared.checker;
         self.shared.cluster.with(|w| {
             w.cease_faults();

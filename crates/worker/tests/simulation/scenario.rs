@@ -37,6 +37,10 @@ pub enum Act {
     OperatorTerminates,
     /// Resumes all processes of every Auto Scaling group, as Terraform does.
     OperatorResumesGroups,
+    /// The node's group starts to terminate it. A lifecycle hook keeps it serving until the repair.
+    GroupTerminates(usize),
+    /// The node is `InService` again, which stands for its replacement.
+    GroupReplaces(usize),
     /// An installation with a different event store tags the instance, overwriting any existing tag.
     OperatorTags(usize),
     /// Removes the fencing tag, whichever update it belongs to.

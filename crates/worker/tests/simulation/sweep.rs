@@ -110,6 +110,8 @@ struct Setup {
     denied: bool,
     /// Whether the leader hangs for 50 s during the second node's update.
     outage: bool,
+    /// Whether the group holds a voter in a termination hook for 150 s, from the second node's update on.
+    leaving: bool,
 }
 
 /// An operator's command and its cue. The command is sent either while the worker is dead or during the second node
@@ -151,6 +153,7 @@ fn setups() -> Vec<Setup> {
             lost: false,
             denied: false,
             outage: false,
+            leaving: false,
         };
         all.extend((0..combinations).map(setup));
         all.extend(matches!(operation, Resize).then(|| Setup { pending: true, ..setup(4) }));
@@ -163,6 +166,7 @@ fn setups() -> Vec<Setup> {
         if !matches!(operation, Scavenge | Inspect) {
             all.extend([0, combinations - 1].map(|bits| Setup { group: true, ..setup(bits) }));
         }
+        all.extend(matches!(operation, Resize).then(|| Setup { group: true, leaving: true, ..setup(0) }));
         // `apply` waits for the cleanups of every option, except the probe, which has none.
         let incidents: &[Apply] = match operation {
             Resize => &[Apply::Recovered, Apply::Interrupted, Apply::Doubled, Apply::Orphaned, Apply::Storeless],
@@ -199,7 +203,7 @@ impl Apply {
 impl Case {
     /// The name of the case, such as `Patch+hooks+probe/Cancel@Crash/Call-17-CrashDuring`.
     fn name(&self) -> String {
-        let Setup { operation, hooks, probe, capacity, pending, group, apply, shaped, lost, denied, outage } =
+        let Setup { operation, hooks, probe, capacity, pending, group, apply, shaped, lost, denied, outage, leaving } =
             self.setup;
         let options = [
             (hooks, "+hooks"),
@@ -211,6 +215,7 @@ impl Case {
             (lost, "+lost"),
             (denied, "+denied"),
             (outage, "+outage"),
+            (leaving, "+leaving"),
         ];
         let options: String = options.iter().filter(|(is_on, _)| *is_on).map(|(_, name)| *name).collect();
         let steering = self.steering.map_or("alone".into(), |(command, cue)| format!("{command:?}@{cue:?}"));
@@ -269,6 +274,10 @@ impl Case {
         if self.setup.outage {
             s.cued.push((Cue::SecondNode, Duration::from_secs(1), Act::FreezeLeader));
             s.cued.extend((0..3).map(|n| (Cue::SecondNode, Duration::from_secs(51), Act::Thaw(n))));
+        }
+        if self.setup.leaving {
+            let at = |seconds, act| (Cue::SecondNode, Duration::from_secs(seconds), act);
+            s.cued.extend([at(1, Act::GroupTerminates(1)), at(151, Act::GroupReplaces(1))]);
         }
         if self.setup.hooks {
             s.hooks = Hooks::ALL;

@@ -11,7 +11,7 @@ use esdb_rollout_core::domain::ids::Revision;
 use esdb_rollout_core::domain::instance::{HOLD_TAG, InstanceState};
 use esdb_rollout_core::domain::time::Moment;
 use esdb_rollout_core::ports::{Expected, NewEvent};
-use esdb_rollout_core::update::event::{CancelRequested, CheckOutcome, RetryRequested};
+use esdb_rollout_core::update::event::{CancelRequested, CheckOutcome, CheckWaived, RetryRequested, RollbackRequested};
 use esdb_rollout_core::update::plan::Waiver;
 use esdb_rollout_core::update::react::verdict_word;
 use esdb_rollout_rig::access::Access;
@@ -23,6 +23,7 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 const GROUP: &str = "esdb-prod";
+const LEAVING: &str = "Terminating:Wait";
 const MINUTE: Duration = Duration::from_secs(60);
 const BY_OWNER: [&str; 2] = ["HealthCheck", "ReplaceUnhealthy"];
 
@@ -68,6 +69,11 @@ impl Resize {
         let (id, event_type) = (uuid::Uuid::from_u128(1), "UpdateRequested".into());
         let event = NewEvent { id, event_type, data, metadata: json!({}) };
         rig.log.append(&rig.update.stream(), Expected::NoStream, vec![event]).await.unwrap();
+        if access == GroupAccess::Refuse {
+            let (check, why) = (Some("autoScalingGroup".into()), Some("the owner suspends it".into()));
+            let waiver = CheckWaived { answers: Revision(0), check, node: None, until: None, by: None, why };
+            rig.append(waiver.into(), 99).await;
+        }
         let (_stop, stopped) = watch::channel(Stop::No);
         tokio::spawn(rig.worker(0).run_with(Arc::new(Access(access)), StartPoint::CheckpointOrBeginning, stopped));
         Self { rig, _stop }
@@ -232,7 +238,8 @@ async fn a_lift_just_before_the_stop_prevents_it() {
 #[tokio::test(start_paused = true)]
 async fn a_group_with_an_unhealthy_member_is_left_suspended_with_an_alert() {
     type Fault = fn(&mut World);
-    let faults: [(Fault, &str, &str); 3] = [
+    let faults: [(Fault, &str, &str); 4] = [
+        (|w| w.impair_application(3, true), "application status check", "completed"),
         (|w| w.impair_instance(3, true), "instance status check", "completed"),
         (|w| w.freeze(3), "is unhealthy in target group esdb-prod", "cancelled"),
         (|w| deny(w, "ResumeProcesses"), "AccessDenied", "completed"),
@@ -259,6 +266,47 @@ async fn a_group_with_an_unhealthy_member_is_left_suspended_with_an_alert() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn no_voter_is_stopped_once_another_is_leaving_its_group() {
+    for access in [GroupAccess::ReadOnly, GroupAccess::Refuse] {
+        let resize = Resize::start(access, |w| suspend(w, &BY_OWNER)).await;
+        // The replica is done, and the intent to stop the first voter is committed.
+        let intents = |w: &World| w.committed_from(0).filter(|e| e.event_type == "InstanceStopRequested").count();
+        let leader = resize.rig.world.until(|w| w.leader().filter(|_| intents(w) == 2));
+        let leader = tokio::time::timeout(5 * MINUTE, leader).await.unwrap();
+        resize.rig.world.with(|w| w.set_lifecycle_state(leader, LEAVING));
+        let history = resize.expect(5 * MINUTE, "autoScalingLeaving", 1, &BY_OWNER).await;
+        assert!(!history.update().node_is_out_of_service());
+        resize.retry().await;
+        resize.expect(5 * MINUTE, "autoScalingLeaving", 1, &BY_OWNER).await;
+        resize.rig.world.with(|w| w.set_lifecycle_state(leader, "InService"));
+        resize.expect(5 * MINUTE, "completed", 4, &BY_OWNER).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leaving_voter_blocks_the_stops_of_a_rollback_but_not_a_start() {
+    let resize = Resize::start(GroupAccess::ReadOnly, |w| suspend(w, &BY_OWNER)).await;
+    resize.rig.until("InstanceStopped", 2).await;
+    resize.rig.world.with(|w| w.set_lifecycle_state(w.leader().unwrap(), LEAVING));
+    resize.expect(5 * MINUTE, "autoScalingLeaving", 2, &BY_OWNER).await;
+    resize.rig.append(RollbackRequested::default().into(), 2).await;
+    sleep(5 * MINUTE).await;
+    let history = resize.history().await;
+    let has_new_type = resize.rig.world.with(|w| (0..3).any(|n| w.instance_type(n) == "m6i.xlarge"));
+    let parked = history.state().parked.as_ref().map(|parked| parked.code.as_str());
+    assert_eq!((parked, has_new_type), (Some("autoScalingLeaving"), true), "{}", lines(history.recorded()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_waived_group_need_not_be_readable() {
+    let resize = Resize::start(GroupAccess::Refuse, |w| {
+        suspend(w, &BY_OWNER);
+        deny(w, "DescribeAutoScalingGroups");
+    });
+    resize.await.expect(5 * MINUTE, "completed", 4, &BY_OWNER).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_instance_refresh_blocks_the_next_node() {
     let resize = Resize::start(GroupAccess::Suspend, |_| {}).await;
     resize.rig.until("InstanceStopped", 1).await;
@@ -271,8 +319,26 @@ async fn the_plan_reports_each_problem_of_a_group() {
     use GroupAccess::{ReadOnly, Refuse, Suspend};
     type Change = fn(&mut World);
     let deletes: Change = |w| w.delete_volume_on_termination(1, true);
+    fn marks(w: &mut World, suspended: &[&str]) {
+        suspend(w, suspended);
+        w.set_member_health(1, false);
+    }
     // The access, the change, the waived check, the checks that refuse the plan, and the warnings.
-    let rows: [(GroupAccess, Change, &str, &str, &str); 16] = [
+    let rows: [(GroupAccess, Change, &str, &str, &str); 24] = [
+        (Suspend, |w| w.set_lifecycle_state(1, LEAVING), "", "autoScalingLeaving", ""),
+        (Suspend, |w| w.set_lifecycle_state(1, "Pending:Wait"), "", "autoScalingLeaving", ""),
+        (Suspend, |w| w.set_lifecycle_state(1, "Standby"), "", "", ""),
+        (Suspend, |w| w.set_lifecycle_state(3, LEAVING), "", "", ""),
+        (
+            Refuse,
+            |w| w.set_lifecycle_state(1, LEAVING),
+            "autoScalingGroup",
+            "autoScalingLeaving",
+            "autoScalingNotSuspended",
+        ),
+        (Suspend, |w| marks(w, &["Terminate"]), "", "autoScalingLeaving", "autoScalingHealth"),
+        (ReadOnly, |w| marks(w, &BY_OWNER), "", "", ""),
+        (Suspend, |w| _ = (suspend(w, &["HealthCheck"]), w.impair_application(1, true)), "", "", "autoScalingHealth"),
         (Suspend, |_| {}, "", "", ""),
         (Refuse, |_| {}, "", "autoScalingGroup", "autoScalingNotSuspended"),
         (Refuse, |w| deny(w, "DescribeAutoScalingGroups"), "autoScalingGroup", "", ""),

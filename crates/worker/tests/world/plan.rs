@@ -543,6 +543,7 @@ const ELSEWHERE: &[(&str, &str)] = &[
     ("autoScalingNotSuspended", "crates/worker/tests/world/auto_scaling.rs"),
     ("autoScalingVolume", "crates/worker/tests/world/auto_scaling.rs"),
     ("autoScalingRefresh", "crates/worker/tests/world/auto_scaling.rs"),
+    ("autoScalingLeaving", "crates/worker/tests/world/auto_scaling.rs"),
     ("autoScalingHealth", "crates/worker/tests/world/auto_scaling.rs"),
     ("autoScalingSchedule", "crates/worker/tests/world/auto_scaling.rs"),
     ("autoScalingLifetime", "crates/worker/tests/world/auto_scaling.rs"),

@@ -10,12 +10,20 @@ use crate::domain::auto_scaling::{
 };
 use crate::domain::disk::Disk;
 use crate::domain::time::lasting;
+use crate::update::event::{PlannedMember, Role};
 
 /// The check that refuses members of a group, unless the cluster's configuration allows them.
 pub const GROUP_CHECK: &str = "autoScalingGroup";
 
 /// The check that the database survives a termination. A waiver of [`GROUP_CHECK`] covers it too.
 pub const VOLUME_CHECK: &str = "autoScalingVolume";
+
+/// The check that no voter is leaving its group. An update that waits for such a voter has the same code.
+#[doc(hidden)]
+pub const LEAVING_CHECK: &str = "autoScalingLeaving";
+
+pub(crate) const LEAVING_REMEDY: &str = "wait until the member is InService or has been replaced (`aws autoscaling \
+    describe-scaling-activities` shows the cause); clear a wrong mark with `aws autoscaling set-instance-health`";
 
 fn is_allowed(input: &CheckInput<'_>) -> bool {
     input.spec.group_access() != GroupAccess::Refuse
@@ -68,6 +76,18 @@ pub(super) fn unreadable(input: &CheckInput<'_>) -> Finding {
         must_be_known(input.with_response(response, &format!("{name} was"), |_| Finding::passed("read".into())))
     };
     Finding::worst(group_names(input).into_iter().filter(|_| is_allowed(input)).map(read))
+}
+
+/// Applies to every voter whose group could be read, even if the voter is not updated or [`GROUP_CHECK`] is waived.
+pub(super) fn leaving(input: &CheckInput<'_>) -> Finding {
+    let judge = |voter: &PlannedMember| {
+        let name = input.survey.members.get(&voter.node)?.instance.auto_scaling_group.as_ref()?;
+        let group = input.spec.group_survey().get(name)?.group.as_ref()?.as_ref().ok()?;
+        let found = group.departure(&voter.instance).map(|why| format!("{} of {} {why}", voter.instance, voter.node));
+        Some(Finding::unless(found, "none"))
+    };
+    let voters = input.members.iter().filter(|member| member.role != Role::ReadOnlyReplica);
+    voters.filter_map(judge).reduce(combine).unwrap_or(Finding::NOT_APPLICABLE)
 }
 
 pub(super) fn not_suspended(input: &CheckInput<'_>) -> Finding {

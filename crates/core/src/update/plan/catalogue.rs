@@ -284,6 +284,10 @@ pub const CATALOGUE: &[Check] = &[
         "no instance refresh in progress, because it replaces members",
         "wait for the refresh to finish, or cancel it (`aws autoscaling cancel-instance-refresh`); the worker needs \
          autoscaling:DescribeInstanceRefreshes to tell"]).only(Restarts),
+    check(Theme::Instance, auto_scaling::LEAVING_CHECK, Refuse, 0, Cluster(auto_scaling::leaving), [
+        "no voter is leaving its Auto Scaling group",
+        "voters that are InService or in Standby, and that their group is not about to replace",
+        auto_scaling::LEAVING_REMEDY]).only(Restarts),
     check(Theme::Instance, "autoScalingHealth", Warn, W, Cluster(auto_scaling::health), [
         "members pass the group's health checks",
         "members that are known to pass the group's health checks, because the worker resumes the group only then",

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use esdb_rollout_core::domain::ids::Incarnation;
 use esdb_rollout_core::domain::instance::InstanceState;
+use esdb_rollout_sim::model::Reachability;
 use esdb_rollout_sim::world::World;
 use serde_json::Value;
 use uuid::Uuid;
@@ -30,6 +31,8 @@ pub(super) struct GroupTruth {
     must_alert: bool,
     /// The nodes that the lift put at risk: the current one, and those that were down or had just returned.
     exposed: BTreeSet<usize>,
+    /// When each member that waits in a termination hook entered it.
+    leaving: BTreeMap<usize, Duration>,
 }
 
 fn is_protected(w: &World, group: &str) -> bool {
@@ -72,6 +75,32 @@ impl Checker {
         }
     }
 
+    /// Moves a member into a termination hook, or out of it.
+    pub fn set_leaving(&mut self, w: &mut World, n: usize, is_leaving: bool) {
+        w.set_lifecycle_state(n, if is_leaving { "Terminating:Wait" } else { "InService" });
+        self.groups.leaving.remove(&n);
+        self.groups.leaving.extend(is_leaving.then_some((n, w.now())));
+    }
+
+    pub fn replace_leaving_members(&mut self, w: &mut World) {
+        for n in std::mem::take(&mut self.groups.leaving).into_keys() {
+            self.set_leaving(w, n, false);
+        }
+    }
+
+    /// A voter that serves must stay up while another one is leaving. A change between the last read and the call
+    /// cannot be noticed.
+    fn check_no_voter_is_leaving(&mut self, w: &World, n: usize) {
+        let is_visible =
+            |(other, at): &(&usize, &Duration)| **other != n && **other < self.voters && w.now() > **at + ACT_WINDOW;
+        let leaving = self.groups.leaving.iter().find(is_visible).map(|(other, _)| self.names[*other].clone());
+        if let Some(other) =
+            leaving.filter(|_| n < self.voters && w.live(n) && w.reachability(n) == Reachability::Answers)
+        {
+            self.violation("leaving", w.now(), format!("{} is taken down while {other} is leaving", self.names[n]));
+        }
+    }
+
     pub(super) fn observe_groups(&mut self, w: &World) {
         let judged = std::mem::replace(&mut self.groups.terminated, w.terminated_by_groups().len());
         for &n in &w.terminated_by_groups()[judged..] {
@@ -108,6 +137,7 @@ impl Checker {
         if just_lifted || operation(self.history()) == "Scavenge" || self.command_leaves_nodes_serving {
             return;
         }
+        self.check_no_voter_is_leaving(w, n);
         if !is_protected(w, group) {
             self.violation("suspended", w.now(), format!("{} is taken down while {group} is active", self.names[n]));
         }

@@ -4,9 +4,11 @@
 //!
 //! - `protect.rs` suspends a group before its first member is selected, and reads the suspension back before every
 //!   call that takes a member down. It also detects a suspension that was *lifted*: resumed outside the update.
+//! - `leaving.rs` keeps a voter up while another one is leaving its group.
 //! - `resume.rs` is the cleanup that resumes the group before the update ends.
-//! - This file has what both need: the polls, and the calls with their outcomes.
+//! - This file has what they share: the polls, and the calls with their outcomes.
 
+mod leaving;
 mod protect;
 mod resume;
 
@@ -67,7 +69,8 @@ impl Deciding<'_> {
     pub(super) fn group_poll(&self, gates: &Gates<'_>) -> Option<GroupPoll> {
         let current = self.state.in_hand.as_ref();
         let next = gates.node.filter(|_| gates.reached(GateName::GroupSuspension));
-        let needed = current.map(|current| &current.node).or(next).and_then(|node| self.group_of(node));
+        let node = current.map(|current| &current.node).or(next).into_iter();
+        let needed = node.flat_map(|node| self.groups_of_other_voters(node).chain(self.group_of(node)));
         let recorded = self.update.groups.by_name.keys().map(String::as_str);
         let groups: BTreeSet<String> = recorded.chain(needed).map(str::to_owned).collect();
         let is_out = current.is_some_and(|current| current.step.out_of_service());

@@ -18,6 +18,7 @@ use crate::domain::instance::HOLD_TAG;
 use crate::update::event::{Event, ForeignChangeSeen, UpdateParked};
 use crate::update::limits::PERSON_AFTER;
 use crate::update::observed::{InstanceSeen, Observed};
+use crate::update::plan::LEAVING_CHECK;
 use crate::update::react::answer;
 use crate::update::state::{InHand, STOP_NOT_DONE, Step, TURNED_BACK};
 
@@ -52,11 +53,18 @@ impl Deciding<'_> {
 
     /// The gate before a node is selected.
     pub(in crate::aggregate::decide) fn group_gate(&self, node: &NodeName) -> Option<Decision> {
-        self.lift_blocks().or_else(|| self.takes_nodes_down().then(|| self.protect(node))?)
+        let unprotected = self.lift_blocks().or_else(|| self.takes_nodes_down().then(|| self.protect(node))?);
+        unprotected.or_else(|| self.leaving_voter_blocks(node))
+    }
+
+    /// Whether taking the current node down could cost the quorum a vote. Recovering a silent node does not.
+    fn may_be_voting(&self, current: &InHand) -> bool {
+        let own = self.observed.watch.node(&current.node).and_then(|track| track.own(self.now));
+        current.started_type.is_none() || own.is_some()
     }
 
     /// Returns the step to take instead of recording `event`, if that event would take the current node down while the
-    /// node's group is not protected.
+    /// node's group is not protected, or while another voter is leaving its group.
     pub(in crate::aggregate::decide) fn group_blocks(&self, current: &InHand, event: &Event) -> Option<Decision> {
         // Once the instance has been started, a further stop or reboot is part of the node's recovery.
         let is_first = current.started_type.is_none();
@@ -64,7 +72,9 @@ impl Deciding<'_> {
             // The instance is already stopped, and this intent only lists another type.
             Event::InstanceStopRequested(_) if current.step == Step::StartFailed => None,
             Event::InstanceStopRequested(_) if is_first => self.group_gate(&current.node),
-            Event::InstanceStopRequested(_) | Event::InstanceRebootRequested(_) => self.protect(&current.node),
+            Event::InstanceStopRequested(_) | Event::InstanceRebootRequested(_) => self
+                .protect(&current.node)
+                .or_else(|| self.may_be_voting(current).then(|| self.leaving_voter_blocks(&current.node))?),
             _ => None,
         }?;
         if is_first && current.step == Step::Stopping {
@@ -88,26 +98,37 @@ impl Deciding<'_> {
         Some(command.map_or(blocked, Decision::record_event))
     }
 
-    /// Confirms that the group is still suspended before a call takes the current node down. The group must have been
-    /// read after the call's intent was recorded. Returns `None` if the call may be made.
+    /// Confirms, before a call takes the current node down, that its group is still suspended and that no other voter is
+    /// leaving. The groups must have been read after the call's intent was recorded. Returns `None` if the call may be
+    /// made.
     pub(in crate::aggregate::decide) fn read_back(&self) -> Option<Decision> {
         let current = self.state.in_hand.as_ref()?;
-        let (name, recorded) = (self.group_of(&current.node)?, current.intent.as_ref()?.seen);
-        if let Some(step) = self.group_step() {
-            return Some(step);
-        }
-        let is_allowed = self.update.groups.lifted.is_none() || current.started_type.is_some();
-        let attempted = self.signals.groups.get(name).and_then(|reads| reads.attempted.as_ref());
-        match self.signals.groups.described_since(name, recorded) {
-            Some(group) if is_allowed && protects_members(&group.suspended) => return None,
-            None if attempted.is_none_or(|(at, _)| *at < recorded || self.now.since(*at) >= READ_RETRY_AFTER) => {
-                return Some(Decision::Observe(Query::Group(name.to_owned())));
+        let recorded = current.intent.as_ref()?.seen;
+        let confirm = |name: &str, is_safe: &dyn Fn(&Group) -> bool, code, subject: &str| {
+            let attempted = self.signals.groups.get(name).and_then(|reads| reads.attempted.as_ref());
+            match self.signals.groups.described_since(name, recorded) {
+                Some(group) if is_safe(group) => return None,
+                None if attempted.is_none_or(|(at, _)| *at < recorded || self.now.since(*at) >= READ_RETRY_AFTER) => {
+                    return Some(Decision::Observe(Query::Group(name.to_owned())));
+                }
+                Some(_) | None => {}
             }
-            Some(_) | None => {}
-        }
-        let detail =
-            format!("{} stays up, because the suspension of Auto Scaling group {name} is unconfirmed", current.node);
-        Some(self.wait(None, GROUP_NOT_SUSPENDED, detail))
+            let detail =
+                format!("{} stays up, because {subject} Auto Scaling group {name} is unconfirmed", current.node);
+            Some(self.wait(None, code, detail))
+        };
+        let is_allowed = self.update.groups.lifted.is_none() || current.started_type.is_some();
+        let is_protected = |group: &Group| is_allowed && protects_members(&group.suspended);
+        let unprotected = self.group_of(&current.node).and_then(|name| {
+            self.group_step().or_else(|| confirm(name, &is_protected, GROUP_NOT_SUSPENDED, "the suspension of"))
+        });
+        let voters = self.voters_to_confirm(&current.node);
+        unprotected.or_else(|| {
+            voters.iter().filter(|_| self.may_be_voting(current)).find_map(|(voter, name)| {
+                let stays = |group: &Group| group.departure(&voter.instance).is_none();
+                confirm(name, &stays, LEAVING_CHECK, &format!("the state of {} in", voter.node))
+            })
+        })
     }
 
     /// The next step towards protecting a node from its group. `None` if the node is protected or in no group.
@@ -135,7 +156,7 @@ impl Deciding<'_> {
         }
     }
 
-    fn unreadable(&self, node: &NodeName, name: &str, error: &str) -> Decision {
+    pub(super) fn unreadable(&self, node: &NodeName, name: &str, error: &str) -> Decision {
         let found = format!("{node} is not taken down, because Auto Scaling group {name} cannot be read: {error}");
         if !self.delayed_for(GROUP_NOT_SUSPENDED, PERSON_AFTER) {
             return self.delay(Some(node), GROUP_NOT_SUSPENDED, found);

@@ -1,0 +1,88 @@
+//! Keeps a voter up while another one is leaving its group. Under a lifecycle hook, a member that is being terminated
+//! serves for an hour by default, so neither gossip nor EC2 shows that the quorum is about to depend on the other voters.
+
+use std::time::Duration;
+
+use super::super::Deciding;
+use crate::aggregate::codes::GROUP_NOT_SUSPENDED;
+use crate::aggregate::{Decision, GateName};
+use crate::domain::auto_scaling::Group;
+use crate::domain::ids::NodeName;
+use crate::update::event::{PlannedMember, Role};
+use crate::update::limits::PERSON_AFTER;
+use crate::update::plan::{LEAVING_CHECK, LEAVING_REMEDY};
+
+/// The polling interval for a group that the worker cannot read and needs no permission for.
+const OPTIONAL_POLL_EVERY: Duration = Duration::from_secs(60);
+
+impl Deciding<'_> {
+    /// The voters that the quorum depends on while `node` is down, each with its group. Empty for a read-only replica.
+    fn other_voters_in_groups(&self, node: &NodeName) -> Vec<(&PlannedMember, &str)> {
+        let is_voter = |member: &PlannedMember| {
+            let own = self.observed.watch.node(&member.node).and_then(|track| track.last_own());
+            own.map_or(member.role != Role::ReadOnlyReplica, |own| !own.is_read_only_replica)
+        };
+        if !self.takes_nodes_down() || !self.state.member(node).is_some_and(is_voter) {
+            return Vec::new();
+        }
+        let members = self.state.plan.iter().flat_map(|plan| &plan.members);
+        let others = members.filter(|member| member.node != *node && is_voter(member));
+        let group = |member: &PlannedMember| {
+            self.observed.instances.get(&member.instance)?.instance.auto_scaling_group.as_deref()
+        };
+        others.filter_map(|member| Some((member, group(member)?))).collect()
+    }
+
+    /// Whether the last read of a voter's group failed, and the update may do without it. That is so if the check for
+    /// members of groups is waived.
+    fn is_unreadable_and_optional(&self, voter: &NodeName, name: &str) -> bool {
+        self.group_of(voter).is_none() && self.signals.groups.error(name).is_some()
+    }
+
+    /// The other voters whose groups must be read before `node` is taken down.
+    pub(super) fn voters_to_confirm(&self, node: &NodeName) -> Vec<(&PlannedMember, &str)> {
+        let mut voters = self.other_voters_in_groups(node);
+        voters.retain(|(voter, name)| !self.is_unreadable_and_optional(&voter.node, name));
+        voters
+    }
+
+    /// The groups to poll for [`Self::leaving_voter_blocks`].
+    pub(super) fn groups_of_other_voters(&self, node: &NodeName) -> impl Iterator<Item = &str> {
+        let is_due = |name: &str| {
+            let attempted = self.signals.groups.get(name).and_then(|reads| reads.attempted.as_ref());
+            attempted.is_none_or(|(at, _)| self.now.since(*at) >= OPTIONAL_POLL_EVERY)
+        };
+        let voters = self.other_voters_in_groups(node).into_iter();
+        let polled =
+            voters.filter(move |(voter, name)| !self.is_unreadable_and_optional(&voter.node, name) || is_due(name));
+        polled.map(|(_, name)| name)
+    }
+
+    /// The step to take instead of taking `node` down, unless every other voter is known to stay in its group.
+    pub(super) fn leaving_voter_blocks(&self, node: &NodeName) -> Option<Decision> {
+        self.voters_to_confirm(node).into_iter().find_map(|(voter, name)| {
+            match (self.current_description(name), self.signals.groups.error(name)) {
+                (Some(group), _) => self.await_voter(node, voter, group),
+                (None, Some(error)) => Some(self.unreadable(node, name, error)),
+                (None, None) => {
+                    Some(self.wait(Some(node), GROUP_NOT_SUSPENDED, format!("reading Auto Scaling group {name}")))
+                }
+            }
+        })
+    }
+
+    /// Waits while `voter` is leaving `group`, and then parks.
+    fn await_voter(&self, node: &NodeName, voter: &PlannedMember, group: &Group) -> Option<Decision> {
+        let departure = group.departure(&voter.instance)?;
+        let found = format!("{node} is not taken down, because {} of {} {departure}", voter.instance, voter.node);
+        let gate = Some(GateName::GroupSuspension);
+        Some(match self.is_parked(gate, LEAVING_CHECK) || self.delayed_for(LEAVING_CHECK, PERSON_AFTER) {
+            true => {
+                let cancel = format!("esdb-rollout cancel {}", self.observed.update);
+                let remedy = format!("{LEAVING_REMEDY}; this update cannot continue with a replacement: `{cancel}`");
+                self.park(gate, LEAVING_CHECK, found, remedy)
+            }
+            false => self.delay(Some(node), LEAVING_CHECK, found),
+        })
+    }
+}
