@@ -20,6 +20,9 @@ use crate::worker::{Neighbours, survey_members};
 
 const WITHOUT_DISCOVERY: &str = "to print the policy without discovery, pass --tag KEY=VALUE and --account ID";
 
+/// IAM's limit for all inline policies of a role, in characters other than white space.
+const INLINE_POLICY_MAX: usize = 10_240;
+
 /// The options of `policy`.
 #[derive(Args, Debug)]
 pub(crate) struct PolicyArgs {
@@ -133,6 +136,13 @@ pub(super) async fn run(args: &PolicyArgs, settings: &Settings) -> Result<Exit, 
         }
         PolicyDocument::for_clusters(&all)
     };
+    let size = serde_json::to_string(&policy).map_err(Failure::other)?.chars().count();
+    if size > INLINE_POLICY_MAX {
+        note(&format!(
+            "this policy has {size} characters, and IAM allows {INLINE_POLICY_MAX} in a role's inline policies; select \
+             the instances with --tag KEY=VALUE"
+        ));
+    }
     print(&serde_json::to_string_pretty(&policy).map_err(Failure::other)?)?;
     Ok(Exit::Completed)
 }
@@ -166,6 +176,12 @@ async fn access(
         fleet.region().ok_or_else(|| Failure::usage("no AWS region is configured; set `aws.region`"))?.into();
     let mut keys: BTreeSet<String> = args.kms_key.iter().cloned().collect();
     if let (Some(tag), Some(account)) = (args.tag.clone(), args.account.clone()) {
+        if keys.is_empty() && features.contains(&Feature::StopAndStart) {
+            note(&format!(
+                "{name}: if a volume has a customer managed key, add --kms-key ARN, or its instance will not start \
+                 again; `aws ec2 get-ebs-default-kms-key-id --region {region}` shows the default key"
+            ));
+        }
         // The policy must allow the current types, for a rollback. They are unknown here, so allow every type instead
         // of only `allowed_types`.
         let (instances, groups) = (Selection::Tagged(tag.clone()), Selection::Tagged(tag));
@@ -208,6 +224,7 @@ async fn discover(
     cluster_dns: Option<&str>,
     fleet: &Ec2Fleet,
 ) -> Result<Vec<Instance>, Failure> {
+    wire::load_credentials(fleet).await;
     let found = survey_members(&wire::handle(cluster, cluster_dns, fleet.clone())?, &Neighbours::new()).await;
     if let Some(reason) = found.reasons.first() {
         return Err(Failure::refused(format!("{}; {}; or, {WITHOUT_DISCOVERY}", reason.found, reason.remedy)));

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use futures::FutureExt;
 use tokio::sync::OnceCell;
@@ -34,8 +35,11 @@ use crate::update::limits::FIRST_ANSWER_TIMEOUT;
 use crate::update::observed::Policy;
 use crate::worker::{ClusterHandle, Neighbours, NodeMapping, Worker};
 
+/// A longer wait for the AWS credentials is reported.
+const CREDENTIALS_NOTE_AFTER: Duration = Duration::from_secs(2);
+
 /// How long a stopping worker waits for its pending notifications to be delivered.
-const NOTIFY_FLUSH_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
+const NOTIFY_FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Parses the process's arguments, and returns a future that runs the subcommand. On `--help` or a usage error, prints
 /// the message and exits.
@@ -120,6 +124,7 @@ async fn show_plan(
     let (submission, spec) = operation.request(&args.request, config)?;
     let cluster = plan::cluster_of(&submission, config)?;
     let fleet = fleet(cluster).await.map_err(|error| Failure::usage(error.message))?;
+    load_credentials(&fleet).await;
     let own = OwnInstance { configured: worker::own_instance_from_environment()?, ..OwnInstance::default() };
     let own = own.identify(&fleet).await;
     let cluster_dns = settings.cluster_dns(&submission.request.cluster);
@@ -156,7 +161,7 @@ async fn run_worker(
     let config = &settings.config;
     let served = serve.access().map_err(Failure::usage)?;
     let commands = Arc::new(Configured { clients: clients(config)?, ..Configured::of(settings) });
-    let mut worker = build_worker(settings, args, clock).await?;
+    let (mut worker, _) = build_worker(settings, args, clock).await?;
     if let Some((listen, access)) = served {
         worker = crate::serve::beside_with(worker, config, KnownCommands::of_worker(settings), listen, access);
     }
@@ -185,7 +190,7 @@ async fn run_apply(args: &apply::ApplyArgs, settings: &Settings, clock: SystemCl
         log_format: LogFormat::Text,
     };
     let commands = Arc::new(Configured { clients: clients(config)?, ..Configured::of(settings) });
-    let worker = build_worker(settings, &worker_args, clock).await?;
+    let (worker, fleets) = build_worker(settings, &worker_args, clock).await?;
     // The heartbeat URL monitors standing workers. If `apply` pinged it, the monitor would not notice that those
     // workers are down.
     let template = Notifier { heartbeat: None, ..notifier(settings.notify.clone(), &worker)? };
@@ -196,8 +201,7 @@ async fn run_apply(args: &apply::ApplyArgs, settings: &Settings, clock: SystemCl
     foreground.store_user = read_all::store_user(config);
     let warning = |name: &ClusterName| Some((name.clone(), probe_warning(settings, name)?));
     foreground.probe_warnings = config.clusters.keys().filter_map(warning).collect();
-    let clusters = config.clusters.clone();
-    foreground.credentials_expiry = Box::new(move |name| credentials_expiry(clusters.get(&name).cloned()).boxed());
+    foreground.credentials_expiry = Box::new(move |name| credentials_expiry(fleets.get(&name).cloned()).boxed());
     let notifying = Arc::new(Mutex::new(None));
     let current = notifying.clone();
     foreground.on_worker_start = Box::new(move |worker, cluster| {
@@ -218,8 +222,10 @@ async fn run_apply(args: &apply::ApplyArgs, settings: &Settings, clock: SystemCl
 }
 
 /// Returns when a cluster's AWS credentials expire. Credentials that cannot be loaded are reported by the plan.
-async fn credentials_expiry(cluster: Option<Cluster>) -> Option<Expiry> {
-    match crate::ec2::credentials_expiry(&aws_settings(&cluster?)).await? {
+async fn credentials_expiry(fleet: Option<Ec2Fleet>) -> Option<Expiry> {
+    let fleet = fleet?;
+    load_credentials(&fleet).await;
+    match fleet.credentials_expiry().await? {
         CredentialsExpiry::RenewedAt(at) => Some(Expiry::Renewable(at)),
         CredentialsExpiry::Fixed(at) => Some(Expiry::Fixed(at)),
         _ => None,
@@ -293,12 +299,12 @@ fn store_projections(config: &Config) -> Result<Projections, Failure> {
     created.map_err(|e| Failure::usage(e).during("the event store"))
 }
 
-/// Builds a worker that manages every configured cluster.
+/// Builds a worker that manages every configured cluster. Also returns its EC2 clients.
 pub(super) async fn build_worker(
     settings: &Settings,
     args: &worker::WorkerArgs,
     clock: SystemClock,
-) -> Result<Worker, Failure> {
+) -> Result<(Worker, BTreeMap<ClusterName, Ec2Fleet>), Failure> {
     let config = &settings.config;
     let (name, limits) = (args.worker_name(), args.limits(config));
     if config.clusters.is_empty() {
@@ -311,20 +317,21 @@ pub(super) async fn build_worker(
     let plain: String = name.as_str().chars().filter(|c| c.is_ascii_graphic()).collect();
     let log: Arc<dyn EventLog> = Arc::new(store(config, &format!("esdb-rollout worker {plain}"))?);
     let own = OwnInstance { configured: args.own_instance.clone(), ..OwnInstance::default() };
-    let mut clusters = BTreeMap::new();
+    let (mut clusters, mut fleets) = (BTreeMap::new(), BTreeMap::new());
     for (cluster, configured) in &config.clusters {
         let during = |e: Failure| e.during(format!("cluster {cluster}"));
         let fleet = fleet(configured).await.map_err(fleet_failure).map_err(during)?;
         // This check only warns, so it runs in the background. Startup must not wait for it, because a previous worker
         // may have left a node down.
         tokio::spawn(warn_if_denied(cluster.clone(), fleet.clone()));
+        fleets.insert(cluster.clone(), fleet.clone());
         let own = own.identify(&fleet).await;
         let handle = handle(configured, settings.cluster_dns(cluster), fleet.running_on(own));
         clusters.insert(cluster.clone(), handle.map_err(during)?);
     }
     let writer = Writer { worker: name, incarnation: Incarnation(fresh_id()) };
     let clusters: Arc<BTreeMap<ClusterName, ClusterHandle>> = Arc::new(clusters);
-    Ok(Worker { writer, clusters, log, clock: Arc::new(clock), limits })
+    Ok((Worker { writer, clusters, log, clock: Arc::new(clock), limits }, fleets))
 }
 
 /// Builds the notifier for a worker's clusters.
@@ -377,6 +384,14 @@ impl OwnInstance {
 /// Creates the EC2 client for a cluster. This validates its settings and resolves the region, without calling EC2.
 pub(super) async fn fleet(cluster: &Cluster) -> Result<Ec2Fleet, FleetError> {
     Ec2Fleet::connect(aws_settings(cluster)).await
+}
+
+/// Waits for the AWS credentials, so that a slow helper does not use up the time of the calls that need them.
+pub(super) async fn load_credentials(fleet: &Ec2Fleet) {
+    if tokio::time::timeout(CREDENTIALS_NOTE_AFTER, fleet.load_credentials()).await.is_err() {
+        note("waiting for the AWS credentials");
+        fleet.load_credentials().await;
+    }
 }
 
 fn aws_settings(cluster: &Cluster) -> AwsConfig {

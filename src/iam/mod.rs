@@ -131,6 +131,11 @@ impl ClusterAccess {
             Resource::Instances => self.instances.arns(&arn("ec2", "instance/")),
             Resource::Groups => self.groups.arns(&arn("autoscaling", "autoScalingGroup:*:autoScalingGroupName/")),
             Resource::Keys => (self.keys.clone(), None),
+            // Another account may own and share them.
+            Resource::Licenses => {
+                let kinds = [("license-manager", "license-configuration:*"), ("resource-groups", "group/*")];
+                (kinds.map(|(service, path)| format!("arn:{partition}:{service}:{region}:*:{path}")).into(), None)
+            }
             Resource::Reservations => (reservation("*"), None),
             Resource::DryRunReservation => (reservation(DRY_RUN_RESERVATION), None),
             // Documents that AWS owns have no account in their ARN.

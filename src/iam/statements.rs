@@ -2,7 +2,7 @@
 
 use Condition::{FenceTag, GrantForAwsResource, InstanceType, OnCreation, TaggedByUpdate, Unconditional};
 use Feature::{Always, Fence, HoldCapacity, ReadGroups, Reboot, Resize, Ssm, StopAndStart, SuspendGroups};
-use Resource::{Any, Documents, DryRunReservation, Groups, Instances, Keys, Reservations};
+use Resource::{Any, Documents, DryRunReservation, Groups, Instances, Keys, Licenses, Reservations};
 
 /// A feature that needs permissions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -35,6 +35,8 @@ pub(crate) enum Resource {
     Groups,
     /// The KMS keys of their volumes.
     Keys,
+    /// The license configurations and resource groups that a start also names if License Manager tracks the instance.
+    Licenses,
     /// All capacity reservations of the account and region.
     Reservations,
     /// The placeholder reservation that `plan` uses to test the permission to cancel reservations.
@@ -87,6 +89,8 @@ pub(crate) const STATEMENTS: &[Template] = &[
         "ec2:DescribeInstanceStatus", "ec2:DescribeVolumes"]),
     allow("DescribeAttributes", Always, Instances, Unconditional, &["ec2:DescribeInstanceAttribute"]),
     allow("StopAndStart", StopAndStart, Instances, Unconditional, &["ec2:StopInstances", "ec2:StartInstances"]),
+    // This starts no further instance, because a call needs a permission for each of its resources.
+    allow("StartLicensed", StopAndStart, Licenses, Unconditional, &["ec2:StartInstances"]),
     allow("Reboot", Reboot, Instances, Unconditional, &["ec2:RebootInstances"]),
     allow("ModifyInstanceTypeOnly", Resize, Instances, InstanceType, &["ec2:ModifyInstanceAttribute"]),
     allow("TagCurrentInstance", Fence, Instances, FenceTag, &["ec2:CreateTags", "ec2:DeleteTags"]),

@@ -185,6 +185,17 @@ async fn discovery_fills_in_the_account_instances_groups_keys_and_types() {
 }
 
 #[test]
+fn a_policy_that_may_lack_a_key_or_is_too_long_has_a_note() {
+    let note = |keys: usize| {
+        let keys: String = (0..keys).map(|n| format!(" --kms-key {KEY}{n}")).collect();
+        run(OFFLINE, &format!("{WITHOUT_DISCOVERY}{keys}")).2
+    };
+    assert!(note(0).contains("add --kms-key ARN"));
+    assert_eq!(note(1), "");
+    assert!(note(100).contains("IAM allows 10240"));
+}
+
+#[test]
 fn clusters_share_a_policy_only_if_they_share_a_role() {
     let second = format!("{OFFLINE}[clusters.china]\nseeds = ['127.0.0.1:2']\naws.region = 'cn-north-1'\n");
     let arns = ["arn:aws-cn:ec2:cn-north-1:123456789012:instance/*", "arn:aws:ec2:eu-west-1:123456789012:instance/*"];

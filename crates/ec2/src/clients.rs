@@ -1,10 +1,10 @@
-//! Creates and renews the SDK client. A client reads the profile only once, so rotated credentials need a new client.
+//! Creates the SDK's clients and connects them to their credentials.
 
-use std::fmt;
 use std::net::IpAddr;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use aws_config::identity::IdentityCache;
 use aws_config::meta::region::RegionProviderChain;
 use aws_config::profile::ProfileFileRegionProvider;
 use aws_config::provider_config::ProviderConfig;
@@ -12,13 +12,16 @@ use aws_config::retry::RetryConfig;
 use aws_config::sts::AssumeRoleProvider;
 use aws_config::timeout::TimeoutConfig;
 use aws_config::{ConfigLoader, Region};
+use aws_credential_types::provider::ProvideCredentials;
+use aws_credential_types::provider::error::CredentialsError;
 use aws_sdk_ec2::Client;
 use aws_sdk_ec2::config::SharedCredentialsProvider;
-use tokio::time::Instant;
 
 use super::AwsConfig;
+use super::credentials::CredentialsCache;
+use super::credentials_error::{LIST_PROFILES, Unavailable, undefined_profile};
 use super::fleet::{CALL_TIME, CONNECT_TIME, ours};
-use super::profile::ProfileCredentials;
+use super::profile::{self, ProfileCredentials};
 use super::region;
 use crate::ports::{CallClass, FleetError};
 
@@ -28,25 +31,27 @@ const READ_TRY_TIME: Duration = Duration::from_secs(4);
 const READ_TRIES: u32 = 3;
 /// The SDK's initial backoff between read attempts, which doubles and has jitter.
 const READ_RETRY_AFTER: Duration = Duration::from_millis(200);
-/// The minimum interval between client renewals, because rejected credentials are rarely replaced immediately.
-const MIN_RENEWAL_INTERVAL: Duration = Duration::from_secs(10);
 /// The environment variable that overrides the endpoint for EC2 only.
 const ENDPOINT_OF_EC2: &str = "AWS_ENDPOINT_URL_EC2";
 
 /// Creates the loader for credentials and for any setting that is not configured explicitly.
 pub(super) type Source = Box<dyn Fn() -> ConfigLoader + Send + Sync>;
 
-/// The current client, and the settings from which the next one is created.
+/// The clients of one account and region.
+#[derive(Debug)]
 pub(super) struct Ec2Clients {
-    config: AwsConfig,
-    source: Source,
+    region: String,
     /// Whether the EC2 endpoint is on loopback.
     pub(super) is_loopback: bool,
-    current: Mutex<CurrentClient>,
+    pub(super) services: Services,
+    /// The credentials from the environment, the profile or the instance.
+    pub(super) own: CredentialsCache,
+    /// The credentials that sign the calls: those of `role_arn`, or else the same.
+    pub(super) signing: CredentialsCache,
 }
 
 /// A client for each AWS service. They share their credentials.
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 pub(super) struct Services {
     pub ec2: Client,
     pub auto_scaling: aws_sdk_autoscaling::Client,
@@ -54,22 +59,18 @@ pub(super) struct Services {
     pub classic_load_balancers: aws_sdk_elasticloadbalancing::Client,
 }
 
-struct CurrentClient {
-    services: Services,
-    /// Whether EC2 rejected this client's credentials.
-    refused: bool,
-    /// When this client replaced the previous one.
-    renewed: Option<Instant>,
-}
-
 impl Ec2Clients {
-    /// Creates the first client.
+    /// Creates the clients, without loading credentials.
     ///
     /// # Errors
     /// Fails if the region is missing or invalid. The message includes the remedy.
     pub(super) async fn new(mut config: AwsConfig, source: Source) -> Result<Self, FleetError> {
         let shared = load(&config, &source).await;
         let Some(region) = shared.region() else {
+            if let Some(name) = profile::undefined(config.profile.as_deref()).await {
+                let message = format!("{}; {LIST_PROFILES}", undefined_profile(&name));
+                return Err(ours("LoadConfiguration", "NoCredentials", message));
+            }
             return Err(ours(
                 "LoadConfiguration",
                 "NoRegion",
@@ -85,70 +86,62 @@ impl Ec2Clients {
             return Err(ours("LoadConfiguration", "BadRegion", region::refusal(region.as_ref(), place)));
         }
         let is_loopback = endpoint.as_deref().is_some_and(is_this_machine);
-        // Pin the region, so that renewed clients do not resolve it again.
-        config.region = Some(region.to_string());
-        let services = services(&config, shared).await;
-        Ok(Self {
-            config,
-            source,
-            is_loopback,
-            current: Mutex::new(CurrentClient { services, refused: false, renewed: None }),
-        })
+        // Pin the region, so that loading the credentials does not resolve it again.
+        let region = config.region.insert(region.to_string()).clone();
+        let own = own_credentials(config.clone(), source);
+        let signing = config.role_arn.clone().map_or(own.clone(), |role| role_credentials(role, &shared, &own));
+        let shared = shared.into_builder().credentials_provider(SharedCredentialsProvider::new(signing.clone()));
+        let services = services(&config, shared.identity_cache(IdentityCache::no_cache()).build());
+        Ok(Self { region, is_loopback, services, own, signing })
     }
 
     /// The resolved region.
-    pub(super) fn region(&self) -> Option<&str> {
-        self.config.region.as_deref()
+    pub(super) fn region(&self) -> &str {
+        &self.region
     }
 
-    fn current(&self) -> MutexGuard<'_, CurrentClient> {
-        self.current.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// The client in use.
-    pub(super) fn get(&self) -> Client {
-        self.services().ec2
-    }
-
-    /// The clients in use, for all services.
-    pub(super) fn services(&self) -> Services {
-        self.current().services.clone()
-    }
-
-    /// Returns the current client, first recreating it from the profile if its credentials were rejected and a renewal
-    /// is due.
-    pub(super) async fn renewed(&self) -> Client {
-        let is_due = {
-            let mut current = self.current();
-            let is_due = current.refused && current.renewed.is_none_or(|at| at.elapsed() >= MIN_RENEWAL_INTERVAL);
-            if is_due {
-                (current.refused, current.renewed) = (false, Some(Instant::now()));
-            }
-            is_due
-        };
-        if is_due {
-            tracing::info!("recreating the EC2 client because its credentials were rejected");
-            let renewed = services(&self.config, load(&self.config, &self.source).await).await;
-            self.current().services = renewed;
-        }
-        self.get()
-    }
-
-    /// Marks the client for renewal if the error shows that its credentials were rejected.
+    /// Discards the credentials if the error shows that they were rejected.
     pub(super) fn note_error(&self, error: &FleetError) {
         if error.class == CallClass::Unauthenticated {
-            self.current().refused = true;
+            self.own.discard();
+            self.signing.discard();
         }
     }
 }
 
-impl fmt::Debug for Ec2Clients {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Clients").field("config", &self.config).finish_non_exhaustive()
-    }
+/// Each load creates a new provider, because a provider reads the profile only once.
+pub(super) fn own_credentials(config: AwsConfig, source: Source) -> CredentialsCache {
+    let settings = Arc::new((config, source));
+    CredentialsCache::new(move || {
+        let settings = settings.clone();
+        async move {
+            let (config, source) = &*settings;
+            let loaded = match load(config, source).await.credentials_provider() {
+                Some(provider) => provider.provide_credentials().await,
+                None => Err(CredentialsError::not_loaded_no_source()),
+            };
+            match loaded {
+                Ok(credentials) => Ok(credentials),
+                Err(error) => Err(Unavailable::of(&error, profile::in_use(config).await)),
+            }
+        }
+    })
 }
 
-pub(super) async fn load(config: &AwsConfig, source: &Source) -> aws_config::SdkConfig {
+fn role_credentials(role: String, shared: &aws_config::SdkConfig, own: &CredentialsCache) -> CredentialsCache {
+    let (shared, own) = (shared.clone(), own.clone());
+    CredentialsCache::new(move || {
+        // The SDK's cache would keep the first credentials that assumed the role, even after they were discarded.
+        let shared = shared.to_builder().identity_cache(IdentityCache::no_cache()).build();
+        let (role, own) = (AssumeRoleProvider::builder(&role).configure(&shared), own.clone());
+        async move {
+            let provider = role.session_name("esdb-rollout").build_from_provider(own.get().await?).await;
+            provider.provide_credentials().await.map_err(|error| Unavailable::of(&error, None))
+        }
+    })
+}
+
+async fn load(config: &AwsConfig, source: &Source) -> aws_config::SdkConfig {
     let time_outs = TimeoutConfig::builder()
         .connect_timeout(CONNECT_TIME)
         .operation_attempt_timeout(READ_TRY_TIME)
@@ -179,11 +172,7 @@ fn ec2_endpoint(config: &AwsConfig, shared: &aws_config::SdkConfig) -> Option<St
     named.or_else(|| shared.endpoint_url().map(str::to_owned))
 }
 
-async fn services(config: &AwsConfig, mut shared: aws_config::SdkConfig) -> Services {
-    if let Some(role) = &config.role_arn {
-        let provider = AssumeRoleProvider::builder(role).configure(&shared).session_name("esdb-rollout").build().await;
-        shared = shared.into_builder().credentials_provider(SharedCredentialsProvider::new(provider)).build();
-    }
+fn services(config: &AwsConfig, mut shared: aws_config::SdkConfig) -> Services {
     let mut builder = aws_sdk_ec2::config::Builder::from(&shared);
     if let Some(endpoint) = &config.endpoint {
         builder = builder.endpoint_url(endpoint);

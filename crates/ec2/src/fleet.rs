@@ -10,14 +10,13 @@ use async_trait::async_trait;
 use aws_config::BehaviorVersion;
 use aws_config::retry::RetryConfig;
 use aws_config::timeout::TimeoutConfig;
-use aws_credential_types::provider::error::CredentialsError;
 use aws_sdk_ec2::Client;
 use aws_sdk_ec2::error::{ProvideErrorMetadata, SdkError};
 use aws_sdk_ec2::operation::RequestId;
 use aws_sdk_ec2::types::{AttributeValue, Filter, InstanceStateName, LocationType, Tag};
-use aws_sdk_sts::operation::assume_role::AssumeRoleError;
 
 use super::clients::{Ec2Clients, Services, Source};
+use super::credentials_error::Unavailable;
 use super::{AwsConfig, OwnMachine, classify, details};
 use crate::domain::auto_scaling::{
     AttachedVolume, Group, InstanceRefresh, LaunchSource, LoadBalancer, ProcessNames, ScheduledAction,
@@ -29,7 +28,7 @@ use crate::domain::inspection::Inspection;
 use crate::domain::instance::{FENCE_TAG, Instance, InstanceState, TypeInfo};
 use crate::ports::{CallClass, Done, Fleet, FleetError, Wanted};
 
-/// The timeout for one call, including the SDK's retries (of reads only) and fetching credentials. EC2 responds within
+/// The timeout for one call, including the SDK's retries (of reads only). EC2 responds within
 /// a second or two. It must not exceed `EC2_CALL_TIMEOUT`, after which a worker assumes that a call has ended.
 pub(super) const CALL_TIME: Duration = Duration::from_secs(10);
 /// The connection timeout. It allows for two lost packets at a latency of a third of a second.
@@ -42,7 +41,7 @@ const LIVE_INSTANCE_STATES: [&str; 4] = ["pending", "running", "stopping", "stop
 /// The SDK retries reads. Mutating calls are sent once, because each retry needs its own recorded intent.
 #[derive(Clone, Debug)]
 pub struct Ec2Fleet {
-    clients: Arc<Ec2Clients>,
+    pub(super) clients: Arc<Ec2Clients>,
     own: OwnMachine,
 }
 
@@ -62,11 +61,11 @@ impl Ec2Fleet {
     }
 
     pub(super) fn client(&self) -> Client {
-        self.clients.get()
+        self.clients.services.ec2.clone()
     }
 
     pub(super) fn services(&self) -> Services {
-        self.clients.services()
+        self.clients.services.clone()
     }
 
     /// Whether the EC2 endpoint is on loopback. If so, the instances are simulated and no worker runs on them.
@@ -79,12 +78,21 @@ impl Ec2Fleet {
         Self { own, ..self }
     }
 
+    /// Waits for the credentials, which can take longer than any call may. A later call reports a failure.
+    #[doc(hidden)]
+    pub async fn load_credentials(&self) {
+        if let Err(error) = self.clients.signing.get().await {
+            tracing::debug!(%error, "cannot load the AWS credentials");
+        }
+    }
+
     /// Checks with a dry run that the credentials may describe instances. This proves nothing about mutating calls.
     ///
     /// # Errors
     /// Fails like any call. Missing permissions or credentials give [`CallClass::Denied`] or
     /// [`CallClass::Unauthenticated`], with a remedy.
     pub async fn check_credentials(&self) -> Result<(), FleetError> {
+        self.load_credentials().await;
         match self.client().describe_instances().dry_run(true).send().await {
             Ok(_) => Ok(()),
             // EC2 reports a successful dry run as an error.
@@ -97,13 +105,11 @@ impl Ec2Fleet {
     async fn matching(&self, ids: &[InstanceId], filters: Vec<Filter>) -> Result<Vec<Instance>, FleetError> {
         let ids = (!ids.is_empty()).then(|| ids.iter().map(|id| id.0.clone()).collect());
         let filters = (!filters.is_empty()).then_some(filters);
-        // The client is renewed only here, because instances are always described before any other call. A renewal
-        // during a mutating call would use up that call's time limit.
-        let ec2 = self.clients.renewed().await;
-        let request = ec2.describe_instances().set_instance_ids(ids).set_filters(filters);
+        let request = self.client().describe_instances().set_instance_ids(ids).set_filters(filters);
         let mut reservations = request.into_paginator().items().send();
         let mut instances = Vec::new();
         while let Some(reservation) = reservations.next().await {
+            // Rejected credentials are noticed only here, because instances are described before any other call.
             let reservation = reservation
                 .map_err(|e| failed("DescribeInstances", e))
                 .inspect_err(|error| self.clients.note_error(error))?;
@@ -233,11 +239,8 @@ where
     }
     let status = error.raw_response().map(|r| r.status().as_u16());
     let shown = chain(&error);
-    let (code, message) = match credentials_problem(&error) {
-        Some(code) => {
-            let cause = credentials_cause(&error);
-            (code, format!("no usable AWS credentials: {cause}; check the profile, the role and the environment"))
-        }
+    let (code, message) = match sources(&error).find_map(|e| e.downcast_ref::<Unavailable>()) {
+        Some(unavailable) => (unavailable.code, unavailable.to_string()),
         None if is_timeout(&error) => ("Timeout", shown),
         // This happens, for example, when the region does not exist.
         None if shown.contains("dns error") => (
@@ -257,7 +260,7 @@ where
     FleetError { request_id, ..ours(call, code, message) }
 }
 
-fn sources<'a>(error: &'a (dyn Error + 'static)) -> impl Iterator<Item = &'a (dyn Error + 'static)> {
+pub(super) fn sources<'a>(error: &'a (dyn Error + 'static)) -> impl Iterator<Item = &'a (dyn Error + 'static)> {
     let mut next = Some(error);
     std::iter::from_fn(move || {
         let error = next?;
@@ -266,50 +269,13 @@ fn sources<'a>(error: &'a (dyn Error + 'static)) -> impl Iterator<Item = &'a (dy
     })
 }
 
-fn chain(error: &(dyn Error + 'static)) -> String {
+pub(super) fn chain(error: &(dyn Error + 'static)) -> String {
     let texts: Vec<String> = sources(error).map(ToString::to_string).collect();
     texts.join(": ")
 }
 
 fn is_timeout<E: Error + 'static>(error: &SdkError<E>) -> bool {
     matches!(error, SdkError::TimeoutError(_)) || matches!(error, SdkError::DispatchFailure(d) if d.is_timeout())
-}
-
-/// Describes a failure to load credentials. If there are none, the SDK's own message lists every provider that it
-/// tried, so that message is only logged.
-fn credentials_cause(error: &(dyn Error + 'static)) -> String {
-    let problems: Vec<&CredentialsError> = sources(error).filter_map(|e| e.downcast_ref()).collect();
-    match problems.last() {
-        Some(CredentialsError::CredentialsNotLoaded(_)) => {
-            tracing::debug!(error = chain(error), "no provider has AWS credentials");
-            "none were found".to_owned()
-        }
-        Some(problem) => chain(*problem),
-        None => chain(error),
-    }
-}
-
-/// The error code for a failure to load credentials. It is retryable if the provider was only slow or unavailable.
-fn credentials_problem(error: &(dyn Error + 'static)) -> Option<&'static str> {
-    let problem = sources(error).find_map(|e| e.downcast_ref::<CredentialsError>())?;
-    let refused_by_sts = sources(problem).find_map(|e| e.downcast_ref::<SdkError<AssumeRoleError>>());
-    Some(match (problem, refused_by_sts) {
-        (CredentialsError::ProviderTimedOut(_), _) => "Timeout",
-        (_, Some(SdkError::ServiceError(refusal))) => match refusal.err().code().map(classify) {
-            Some(CallClass::Retry | CallClass::Unknown) => "ServiceUnavailable",
-            Some(
-                CallClass::Wait
-                | CallClass::Capacity
-                | CallClass::Terminal
-                | CallClass::Denied
-                | CallClass::Unauthenticated,
-            )
-            | None => "NoCredentials",
-        },
-        (_, Some(SdkError::TimeoutError(_))) => "Timeout",
-        (_, Some(SdkError::DispatchFailure(_) | SdkError::ResponseError(_))) => "Unreachable",
-        _ => "NoCredentials",
-    })
 }
 
 impl Ec2Fleet {
@@ -341,7 +307,7 @@ impl Fleet for Ec2Fleet {
     }
 
     fn region(&self) -> Option<&str> {
-        self.clients.region()
+        Some(self.clients.region())
     }
 
     async fn describe(&self, ids: &[InstanceId]) -> Result<Vec<Instance>, FleetError> {

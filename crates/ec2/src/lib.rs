@@ -5,6 +5,8 @@ use esdb_rollout_core::{domain, ports};
 mod auto_scaling;
 mod capacity;
 mod clients;
+mod credentials;
+mod credentials_error;
 mod details;
 mod expiry;
 mod fleet;
@@ -12,7 +14,6 @@ mod inspect;
 mod instance_identity;
 mod key;
 mod profile;
-mod prompt;
 mod region;
 #[cfg(test)]
 mod tests;
@@ -21,7 +22,7 @@ pub use crate::domain::ec2::classify;
 pub use expiry::{CredentialsExpiry, credentials_expiry};
 pub use fleet::Ec2Fleet;
 pub use instance_identity::{OwnMachine, own_machine};
-pub use prompt::may_prompt;
+pub use profile::may_prompt;
 pub use region::check_region;
 
 /// The region, identity and endpoint for EC2 calls. Unset values come from the SDK's default chain: environment,

@@ -1,16 +1,89 @@
-//! Gives a configured profile's credentials precedence. The SDK's default chain prefers keys in the environment even
-//! when a profile is named. Those keys may belong to another account, and if that account uses the same private
-//! addresses, the worker would stop its instances.
+//! Reads the profiles in AWS's configuration files.
 
 use aws_config::profile::{self, ProfileFileCredentialsProvider};
 use aws_config::provider_config::ProviderConfig;
 use aws_credential_types::provider::error::CredentialsError;
 use aws_credential_types::provider::{ProvideCredentials, SharedCredentialsProvider, future};
 
+use super::AwsConfig;
+use super::credentials_error::undefined_profile;
+
+/// The most profiles that are followed through `source_profile`, which may form a cycle.
+const CHAIN_MAX: usize = 16;
+
 /// The default profile, which need not be defined in any file.
 const DEFAULT: &str = "default";
 
+/// Where a profile's credentials come from, directly or through its `source_profile`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ProfileKind {
+    Undefined,
+    /// A role that needs an MFA code. The SDK ignores `mfa_serial`.
+    Mfa,
+    /// A `credential_process`.
+    Helper,
+    Sso,
+    /// A session of `aws login`.
+    Login,
+    Other,
+}
+
+/// The name of the selected profile, and the kinds of source that it uses. Empty if the files cannot be read.
+async fn kinds(selected: Option<&str>) -> Vec<(String, ProfileKind)> {
+    use ProfileKind::{Helper, Login, Mfa, Other, Sso, Undefined};
+    let (files, selected) = (Default::default(), selected.map(|name| name.to_owned().into()));
+    let Ok(profiles) = profile::load(&Default::default(), &Default::default(), &files, selected).await else {
+        return Vec::new();
+    };
+    let name = profiles.selected_profile();
+    let Some(first) = profiles.get_profile(name) else {
+        return vec![(name.to_owned(), if name == DEFAULT { Other } else { Undefined })];
+    };
+    let chain = std::iter::successors(Some(first), |profile| profiles.get_profile(profile.get("source_profile")?));
+    let keys = [
+        ("mfa_serial", Mfa),
+        ("credential_process", Helper),
+        ("sso_session", Sso),
+        ("sso_start_url", Sso),
+        ("login_session", Login),
+    ];
+    // The AWS CLI, too, uses `mfa_serial` only to assume a role.
+    let used = chain.take(CHAIN_MAX).flat_map(|profile| {
+        let applies = move |kind| kind != Mfa || profile.get("role_arn").is_some();
+        let found = keys.into_iter().filter(move |(key, kind)| profile.get(key).is_some() && applies(*kind));
+        found.map(|(_, kind)| (profile.name().to_owned(), kind))
+    });
+    used.collect()
+}
+
+/// Like [`kinds`], but empty if a key in the environment takes precedence over the profile.
+async fn kinds_in_use(config: &AwsConfig) -> Vec<(String, ProfileKind)> {
+    let has_key = config.profile.is_none() && std::env::var_os("AWS_ACCESS_KEY_ID").is_some_and(|id| !id.is_empty());
+    if has_key { Vec::new() } else { kinds(config.profile.as_deref()).await }
+}
+
+/// The profile that best explains a failure to load the credentials.
+pub(super) async fn in_use(config: &AwsConfig) -> Option<(String, ProfileKind)> {
+    kinds_in_use(config).await.into_iter().next()
+}
+
+/// The name of the selected profile, if no file defines it. It is defined as far as known if the files cannot be read,
+/// so that the SDK reports the real error.
+pub(super) async fn undefined(selected: Option<&str>) -> Option<String> {
+    kinds(selected).await.into_iter().find(|(_, kind)| *kind == ProfileKind::Undefined).map(|(name, _)| name)
+}
+
+/// Whether the credentials come from a `credential_process`. Such a helper may ask for a password or an MFA code, on the
+/// terminal or in a window. The SDK itself never asks.
+#[doc(hidden)]
+pub async fn may_prompt(config: &AwsConfig) -> bool {
+    kinds_in_use(config).await.iter().any(|(_, kind)| *kind == ProfileKind::Helper)
+}
+
 /// Provides a profile's credentials, or the default chain's if the profile has none (for example, only a region).
+///
+/// The default chain prefers keys in the environment even when a profile is named. Those keys may belong to another
+/// account, and if that account uses the same private addresses, the worker would stop its instances.
 #[derive(Debug)]
 pub(super) struct ProfileCredentials {
     name: String,
@@ -21,20 +94,14 @@ pub(super) struct ProfileCredentials {
 
 impl ProfileCredentials {
     pub(super) async fn new(name: &str, config: &ProviderConfig, chain: Option<SharedCredentialsProvider>) -> Self {
-        let (files, of) = (Default::default(), Some(name.to_owned().into()));
-        // If the files cannot be read, assume that they define the profile, so that the provider reports the real
-        // error.
-        let is_defined = profile::load(&Default::default(), &Default::default(), &files, of)
-            .await
-            .map_or(true, |profiles| profiles.get_profile(name).is_some());
+        let is_defined = undefined(Some(name)).await.is_none();
         let own = ProfileFileCredentialsProvider::builder().profile_name(name).configure(config).build();
-        Self { name: name.to_owned(), is_defined: is_defined || name == DEFAULT, own, chain }
+        Self { name: name.to_owned(), is_defined, own, chain }
     }
 
     async fn credentials(&self) -> aws_credential_types::provider::Result {
         if !self.is_defined {
-            let found = format!("AWS's configuration files have no profile `{}`", self.name);
-            return Err(CredentialsError::invalid_configuration(found));
+            return Err(CredentialsError::invalid_configuration(undefined_profile(&self.name)));
         }
         match (self.own.provide_credentials().await, &self.chain) {
             // If the error has no underlying cause (`source`), the profile's credentials are absent rather than

@@ -1,8 +1,11 @@
 //! Tests the adapter with the real SDK, against a minimal loopback server for EC2's Query protocol.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
+use super::credentials::wall_clock;
 use super::{AwsConfig, Ec2Fleet, OwnMachine};
 use crate::domain::ids::{InstanceId, InstanceType};
 use crate::domain::inspection::{IamAction, Right};
@@ -10,6 +13,7 @@ use crate::domain::instance::InstanceState;
 use crate::ports::{CallClass, Fleet, Wanted};
 use aws_config::profile::ProfileFileCredentialsProvider;
 use aws_config::{BehaviorVersion, defaults};
+use aws_credential_types::Credentials;
 use aws_credential_types::provider::error::CredentialsError;
 use aws_credential_types::provider::{ProvideCredentials, future};
 use axum::extract::State;
@@ -434,7 +438,7 @@ async fn credential_errors_are_classified_and_name_the_remedy() {
         (|| CredentialsError::not_loaded("none"), "NoCredentials", CallClass::Unauthenticated),
         (|| CredentialsError::invalid_configuration("loop"), "NoCredentials", CallClass::Unauthenticated),
         (|| CredentialsError::provider_error("expired login"), "NoCredentials", CallClass::Unauthenticated),
-        (|| CredentialsError::provider_timed_out(std::time::Duration::from_secs(1)), "Timeout", CallClass::Unknown),
+        (|| CredentialsError::provider_timed_out(Duration::from_secs(1)), "Timeout", CallClass::Unknown),
     ];
     for (problem, code, class) in rows {
         let source =
@@ -479,7 +483,96 @@ async fn credentials_that_are_renewed_in_the_profile_are_taken_up() {
     assert_eq!(calls.lock().unwrap().last().unwrap()["signed with"], "AKIDNEW");
 }
 
-/// Passes the endpoint to a child process that runs the test below with its own environment.
+/// Stands for a helper that takes 5 s. It numbers its keys, which are valid for 20 s.
+#[derive(Clone, Debug, Default)]
+struct SlowProvider(Arc<AtomicUsize>);
+
+impl ProvideCredentials for SlowProvider {
+    fn provide_credentials<'a>(&'a self) -> future::ProvideCredentials<'a>
+    where
+        Self: 'a,
+    {
+        future::ProvideCredentials::new(async {
+            let key = format!("AKID{}", self.0.fetch_add(1, Ordering::SeqCst));
+            tokio::time::sleep(Duration::from_secs(5)).await;
+            Ok(Credentials::new(key, "s", None, Some(wall_clock() + Duration::from_secs(20)), "slow"))
+        })
+    }
+}
+
+#[tokio::test]
+async fn slow_credentials_are_loaded_once_at_a_time_and_renewed_without_failing_a_call() {
+    let (endpoint, calls) = listen(|_, _| (200, reservations(&[], None))).await;
+    let provider = SlowProvider::default();
+    let loads = provider.0.clone();
+    let source = move || defaults(BehaviorVersion::latest()).credentials_provider(provider.clone());
+    let fleet = Ec2Fleet::with_source(config(&endpoint), Box::new(source)).await.unwrap();
+    let ids = [id("i-1")];
+    let (hurried, patient) = tokio::join!(fleet.describe(&ids), fleet.check_credentials());
+    patient.unwrap();
+    assert!(hurried.unwrap_err().message.contains("credentials are still loading"));
+    while calls.lock().unwrap().last().unwrap()["signed with"] == "AKID0" {
+        fleet.describe(&ids).await.unwrap();
+        tokio::time::sleep(Duration::from_millis(200)).await;
+    }
+    assert_eq!(loads.load(Ordering::SeqCst), 2);
+}
+
+#[tokio::test]
+async fn each_kind_of_profile_names_its_own_remedy() {
+    if let Ok(endpoint) = std::env::var(CHILD) {
+        for (profile, remedy) in [
+            ("vault", "`credential_process` of profile vault"),
+            ("sso", "`aws sso login --profile sso`"),
+            ("on-sso", "`aws sso login --profile sso`"),
+            ("mfa", "profile mfa needs an MFA code"),
+            ("prdo", "no profile `prdo`; `aws configure list-profiles`"),
+        ] {
+            let config = AwsConfig { profile: Some(profile.into()), ..config(&endpoint) };
+            let error = Ec2Fleet::connect(config).await.unwrap().check_credentials().await.unwrap_err();
+            assert!(error.class == CallClass::Unauthenticated && error.message.contains(remedy), "{profile}: {error}");
+        }
+        let without_region = AwsConfig { profile: Some("prdo".into()), region: None, ..config(&endpoint) };
+        let error = Ec2Fleet::connect(without_region).await.unwrap_err();
+        assert!(error.message.contains("no profile `prdo`"), "{error}");
+        return;
+    }
+    let denied =
+        |_, _: &Parameters| (403, "<ErrorResponse><Error><Code>AccessDenied</Code></Error></ErrorResponse>".into());
+    let (endpoint, _) = listen(denied).await;
+    let settings = "[profile vault]\ncredential_process = false\n\
+        [profile sso]\nsso_session = work\nsso_account_id = 1\nsso_role_name = r\n\
+        [sso-session work]\nsso_region = eu-west-1\nsso_start_url = https://work.example/start\n\
+        [profile on-sso]\nrole_arn = arn:aws:iam::2:role/x\nsource_profile = sso\n\
+        [profile mfa]\nrole_arn = arn:aws:iam::2:role/x\nsource_profile = prod\nmfa_serial = arn:aws:iam::1:mfa/me\n";
+    run_in_child("each_kind_of_profile_names_its_own_remedy", &endpoint, settings, &[]).await;
+}
+
+/// Runs a test again in a child process, which has only these variables, this configuration file and the keys of `prod`.
+async fn run_in_child(test: &str, endpoint: &str, settings: &str, variables: &[(&str, &str)]) {
+    let directory = tempfile::tempdir().unwrap();
+    let (file, keys) = (directory.path().join("config"), directory.path().join("credentials"));
+    std::fs::write(&file, settings).unwrap();
+    std::fs::write(&keys, "[prod]\naws_access_key_id = AKIDPROD\naws_secret_access_key = s\n").unwrap();
+    let mut child = std::process::Command::new(std::env::current_exe().unwrap());
+    child
+        .args(["--exact", &format!("tests::{test}")])
+        .env_clear()
+        .envs(std::env::var_os("PATH").map(|path| ("PATH", path)))
+        .env("HOME", directory.path())
+        .env(CHILD, endpoint)
+        .env("AWS_ENDPOINT_URL", endpoint)
+        .env("AWS_ENDPOINT_URL_STS", endpoint)
+        .env("AWS_EC2_METADATA_DISABLED", "true")
+        .env("AWS_CONFIG_FILE", &file)
+        .env("AWS_SHARED_CREDENTIALS_FILE", &keys)
+        .envs(variables.iter().copied());
+    let ended = tokio::task::spawn_blocking(move || child.output()).await.unwrap().unwrap();
+    let output = String::from_utf8_lossy(&ended.stdout) + String::from_utf8_lossy(&ended.stderr);
+    assert!(ended.status.success() && output.contains("1 passed"), "{output}");
+}
+
+/// Passes the endpoint to a child process that runs a test with its own environment.
 const CHILD: &str = "ESDB_ROLLOUT_TEST_ENDPOINT";
 
 /// The environment has the keys and region of a different account than the profiles.
@@ -513,31 +606,10 @@ async fn configured_profile_overrides_the_environment() {
         _ => (200, reservations(&[], None)),
     })
     .await;
-    let directory = tempfile::tempdir().unwrap();
-    let (settings, keys) = (directory.path().join("config"), directory.path().join("credentials"));
     let text = "[profile prod]\nregion = eu-west-3\n[profile place]\nregion = eu-north-1\n\
                 [profile chained]\nrole_arn = arn:aws:iam::2:role/x\nsource_profile = prod\n";
-    std::fs::write(&settings, text).unwrap();
-    std::fs::write(&keys, "[prod]\naws_access_key_id = AKIDPROD\naws_secret_access_key = s\n").unwrap();
-    let mut child = std::process::Command::new(std::env::current_exe().unwrap());
-    child
-        .args(["--exact", "tests::configured_profile_overrides_the_environment"])
-        .env(CHILD, &endpoint)
-        .env("AWS_ENDPOINT_URL", &endpoint)
-        .env("AWS_ENDPOINT_URL_STS", &endpoint)
-        .env("AWS_EC2_METADATA_DISABLED", "true")
-        .env("AWS_CONFIG_FILE", &settings)
-        .env("AWS_SHARED_CREDENTIALS_FILE", &keys)
-        .env("AWS_ACCESS_KEY_ID", "AKIDENV")
-        .env("AWS_SECRET_ACCESS_KEY", "s")
-        .env("AWS_REGION", "us-east-1");
-    let ended = tokio::task::spawn_blocking(move || child.output()).await.unwrap().unwrap();
-    assert!(
-        ended.status.success(),
-        "{}{}",
-        String::from_utf8_lossy(&ended.stdout),
-        String::from_utf8_lossy(&ended.stderr)
-    );
+    let variables = [("AWS_ACCESS_KEY_ID", "AKIDENV"), ("AWS_SECRET_ACCESS_KEY", "s"), ("AWS_REGION", "us-east-1")];
+    run_in_child("configured_profile_overrides_the_environment", &endpoint, text, &variables).await;
     let calls = calls.lock().unwrap();
     let made: Vec<[&str; 3]> =
         calls.iter().map(|c| ["Action", "signed with", "signed for"].map(|key| c[key].as_str())).collect();

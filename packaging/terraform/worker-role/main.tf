@@ -48,6 +48,14 @@ locals {
       Condition = local.in_cluster
     },
     {
+      Sid    = "StartLicensed"
+      Action = ["ec2:StartInstances"]
+      Resource = [
+        "arn:${local.partition}:license-manager:${local.region}:*:license-configuration:*",
+        "arn:${local.partition}:resource-groups:${local.region}:*:group/*",
+      ]
+    },
+    {
       Sid       = "Reboot"
       Action    = ["ec2:RebootInstances"]
       Resource  = local.instances

@@ -222,10 +222,9 @@ impl Apply<'_> {
         let cluster = (self.handle, &neighbours(&worker.clusters, &self.cluster));
         let queued = plan::note_queued(&self.cluster, log, clock).map(|()| None);
         let planning = make_plan(submission, spec, known_commands, cluster, log, &worker.clock, queued);
-        let ((plan, sizes), expiry) = tokio::join!(
-            plan::with_progress(Box::pin(planning), &self.cluster, waits::OBSERVATION, false),
-            (self.foreground.credentials_expiry)(self.cluster.clone())
-        );
+        // This loads the credentials, which may take longer than the plan's checks allow.
+        let expiry = (self.foreground.credentials_expiry)(self.cluster.clone()).await;
+        let (plan, sizes) = plan::with_progress(Box::pin(planning), &self.cluster, waits::OBSERVATION, false).await;
         self.show(&plan::text(&plan, &sizes, request, self.args.display.verbose, clock.wall()))?;
         let plan = plan.view().clone();
         if plan.verdict == "refused" || !plan.has_work() {

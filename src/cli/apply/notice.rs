@@ -59,7 +59,7 @@ pub(super) fn credentials_warning(expiry: Expiry, end: Timestamp, now: Timestamp
         ),
         Expiry::Fixed(at) => (
             at.map_or("are temporary, with an unknown expiry".into(), |at| format!("expire at {}", time(at))),
-            "This process cannot renew them, so use a profile that it can renew, or a session that lasts long enough",
+            "This process cannot renew them. It reads a credentials file again if you renew that, but not its environment",
         ),
     };
     Some(format!(

@@ -50,7 +50,7 @@ pub async fn assemble(config: &Config, args: &WorkerArgs, clock: crate::ports::S
         None => Settings::default(),
         file => Settings::load(&crate::config::Overrides { file, ..Default::default() })?,
     };
-    wire::build_worker(&Settings { config: config.clone(), ..written }, args, clock).await
+    Ok(wire::build_worker(&Settings { config: config.clone(), ..written }, args, clock).await?.0)
 }
 
 impl RequestArgs {

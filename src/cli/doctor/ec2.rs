@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::findings::{Findings, list};
-use crate::cli::wire::{fleet, handle, neighbours};
+use crate::cli::wire::{fleet, handle, load_credentials, neighbours};
 use crate::config::Settings;
 use crate::domain::auto_scaling::GroupAccess;
 use crate::domain::ids::{Address, ClusterName};
@@ -28,9 +28,13 @@ pub(super) async fn check(
         Ok(fleet) => fleet,
         // If the file sets an invalid region, the configuration checks have already reported it.
         Err(_) if cluster.aws.region.is_some() => return,
+        Err(error) if error.code == "NoCredentials" => {
+            return findings.fail("aws", error.message, "correct `aws.profile` or AWS_PROFILE");
+        }
         Err(error) => return findings.fail("aws", error.message, "set `aws.region`"),
     };
     let region = fleet.region().unwrap_or_default().to_owned();
+    load_credentials(&fleet).await;
     if let Err(error) = fleet.check_credentials().await {
         let fix = match error.class {
             CallClass::Denied => APPLY_POLICY,

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::nodes::Nodes;
 use super::{SetupArgs, prompt};
 use crate::cli::failure::Failure;
-use crate::cli::wire::{fleet, handle};
+use crate::cli::wire::{fleet, handle, load_credentials};
 use crate::config::{Aws, Cluster, DEFAULT_MAX_REPLICATION_DELAY};
 use crate::domain::ids::{Address, NodeName};
 use crate::domain::membership::StaleEntry;
@@ -50,6 +50,7 @@ pub(super) async fn discover(args: &SetupArgs, nodes: &Nodes) -> Result<Instance
         let (problem, remedy) = match fleet(&cluster).await {
             Ok(fleet) => {
                 let region = fleet.region().unwrap_or_default().to_owned();
+                load_credentials(&fleet).await;
                 fleet.check_credentials().await.map_err(|error| ec2_failure(&error, &region))?;
                 let handle = handle(&cluster, nodes.cluster_dns.as_deref(), fleet)?;
                 let (survey, stale) = survey_with_stale_entries(&handle, &Neighbours::new()).await;
@@ -67,6 +68,7 @@ pub(super) async fn discover(args: &SetupArgs, nodes: &Nodes) -> Result<Instance
             }
             Err(error) => match (error.code.as_str(), &cluster.aws.region) {
                 ("NoRegion", _) => ("no AWS region is set in AWS_REGION or the profile".to_owned(), SET_REGION),
+                ("NoCredentials", _) => return Err(Failure::usage(plain(&error.message))),
                 ("BadRegion", Some(region)) => (format!("`{region}` is not an AWS region"), SET_REGION),
                 _ => (error.message, SET_REGION),
             },
@@ -100,6 +102,7 @@ fn region_in_host_name(node: &Address) -> Option<String> {
 fn ec2_failure(error: &FleetError, region: &str) -> Failure {
     let message = plain(&format!("cannot describe the instances in {region}: {}", error.message));
     match error.class {
+        _ if error.code == "NoCredentials" => Failure::usage(format!("{message}; --profile selects a profile")),
         CallClass::Denied | CallClass::Unauthenticated => {
             Failure::usage(format!("{message}; setup needs ec2:DescribeInstances, and --profile selects a profile"))
         }

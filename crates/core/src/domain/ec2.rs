@@ -64,7 +64,7 @@ pub const CODES: &[(&str, CallClass)] = codes! {
         "InvalidInstanceID.Malformed" "OperationNotPermitted" "InvalidHostState" "AttachmentLimitExceeded"
         "TagLimitExceeded"
         "TagPolicyViolation" "DryRunOperation" "typeNotModified" "Client.InternalError" "Client.VolumeLimitExceeded"
-        "Client.InvalidSnapshot.NotFound";
+        "Client.InvalidSnapshot.NotFound" "Client.InvalidKMSKey.InvalidState";
 };
 
 /// The state reasons of a stopped or terminated instance, with their causes. Only CloudTrail identifies the user.
@@ -87,6 +87,11 @@ const START_FAILURES: &[(&str, &str, Option<&str>)] = &[
     (
         "Client.InternalError",
         "the caller probably lacks permission to use the KMS key of the instance's volumes",
+        Some("allow the worker's role to use that key, also in the key policy, and make sure that the key is enabled"),
+    ),
+    (
+        "Client.InvalidKMSKey.InvalidState",
+        "the KMS key of the instance's volumes is disabled, or the caller may not use it",
         Some("allow the worker's role to use that key, also in the key policy, and make sure that the key is enabled"),
     ),
     (
@@ -227,6 +232,7 @@ mod tests {
             ["Client.InternalError", "UnauthorizedOperation", "InsufficientInstanceCapacity", "SomethingNew"]
                 .map(|code| repair_of_start(code).is_some());
         assert_eq!(repaired, [true, true, false, false]);
+        assert_eq!(repair_of_start("Client.InvalidKMSKey.InvalidState"), repair_of_start("Client.InternalError"));
         assert_eq!(why_no_start("SomethingNew"), "SomethingNew");
     }
 

@@ -1,0 +1,103 @@
+//! Explains why the AWS credentials could not be loaded, and names the remedy for their kind of source.
+
+use std::error::Error;
+use std::fmt;
+use std::time::Duration;
+
+use aws_credential_types::provider::error::CredentialsError;
+use aws_sdk_ec2::error::{ProvideErrorMetadata, SdkError};
+use aws_sdk_sts::operation::assume_role::AssumeRoleError;
+
+use super::classify;
+use super::fleet::{chain, sources};
+use super::profile::ProfileKind;
+use crate::ports::CallClass;
+
+const CHECK_THE_SOURCES: &str = "check the profile, the role and the environment";
+const CHECK_THE_HELPER: &str = "a `credential_process` may be waiting for input";
+
+/// A failure to load credentials. Unlike the SDK's error, it can be given to every call that needs them.
+#[derive(Clone, Debug)]
+pub(super) struct Unavailable {
+    /// The code of the calls that fail for this reason.
+    pub code: &'static str,
+    message: String,
+}
+
+impl Unavailable {
+    /// `profile` is the selected profile, if the credentials come from it.
+    pub(super) fn of(error: &CredentialsError, profile: Option<(String, ProfileKind)>) -> Self {
+        let code = code(error);
+        let remedy = profile.filter(|_| code == "NoCredentials").and_then(|(name, kind)| remedy(&name, kind));
+        let remedy = remedy.as_deref().unwrap_or(CHECK_THE_SOURCES);
+        Self { code, message: format!("no usable AWS credentials: {}; {remedy}", cause(error)) }
+    }
+
+    pub(super) fn still_loading() -> Self {
+        Self { code: "Timeout", message: format!("the AWS credentials are still loading; {CHECK_THE_HELPER}") }
+    }
+
+    pub(super) fn timed_out(after: Duration) -> Self {
+        let message = format!("the AWS credentials did not load within {} s; {CHECK_THE_HELPER}", after.as_secs());
+        Self { code: "NoCredentials", message }
+    }
+}
+
+impl fmt::Display for Unavailable {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.message)
+    }
+}
+
+impl Error for Unavailable {}
+
+pub(super) fn undefined_profile(name: &str) -> String {
+    format!("AWS's configuration files have no profile `{name}`")
+}
+
+pub(super) const LIST_PROFILES: &str = "`aws configure list-profiles` lists the profiles";
+
+fn remedy(name: &str, kind: ProfileKind) -> Option<String> {
+    let is_plain = name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c));
+    let word = if is_plain { name } else { "NAME" };
+    let export = format!("aws configure export-credentials --profile {word}");
+    Some(match kind {
+        ProfileKind::Undefined => LIST_PROFILES.to_owned(),
+        ProfileKind::Mfa => format!(
+            "profile {name} needs an MFA code, which only the AWS CLI can ask for; use another profile that has \
+             `credential_process = {export}`"
+        ),
+        ProfileKind::Helper => format!("check the `credential_process` of profile {name}: `{export}` runs it"),
+        ProfileKind::Sso => format!("the SSO session may have expired: run `aws sso login --profile {word}`"),
+        ProfileKind::Login => format!(
+            "only the AWS CLI can read a session of `aws login`; use another profile that has `credential_process = \
+             {export}`"
+        ),
+        ProfileKind::Other => return None,
+    })
+}
+
+/// If there are no credentials, the SDK's own message lists every provider that it tried, so it is only logged.
+fn cause(error: &CredentialsError) -> String {
+    match sources(error).filter_map(|e| e.downcast_ref::<CredentialsError>()).last().unwrap_or(error) {
+        CredentialsError::CredentialsNotLoaded(_) => {
+            tracing::debug!(error = chain(error), "no provider has AWS credentials");
+            "none were found".to_owned()
+        }
+        problem => chain(problem),
+    }
+}
+
+/// The code is that of a retryable error if the provider was only slow or unavailable.
+fn code(error: &CredentialsError) -> &'static str {
+    match (error, sources(error).find_map(|e| e.downcast_ref::<SdkError<AssumeRoleError>>())) {
+        (CredentialsError::ProviderTimedOut(_), _) | (_, Some(SdkError::TimeoutError(_))) => "Timeout",
+        (_, Some(SdkError::ServiceError(refusal)))
+            if matches!(refusal.err().code().map(classify), Some(CallClass::Retry | CallClass::Unknown)) =>
+        {
+            "ServiceUnavailable"
+        }
+        (_, Some(SdkError::DispatchFailure(_) | SdkError::ResponseError(_))) => "Unreachable",
+        _ => "NoCredentials",
+    }
+}
