@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
+use std::sync::LazyLock;
 
 use esdb_rollout::domain::ids::Address;
 use esdb_rollout::sim::model::WorldConfig;
@@ -24,6 +25,15 @@ pub const PLAN: [&str; 3] = ["plan", "--target-type", "m6i.xlarge"];
 
 /// The library that makes a process resolve host names from the file that `NSS_WRAPPER_HOSTS` names.
 const RESOLVER: &str = "libnss_wrapper.so";
+
+/// [`RESOLVER`], behind the library that makes it safe for concurrent lookups.
+static PRELOAD: LazyLock<String> = LazyLock::new(|| {
+    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/program/serial_lookup.c");
+    let library = format!("{}/serial_lookup-{}.so", env!("CARGO_TARGET_TMPDIR"), std::process::id());
+    let built = Command::new("cc").args(["-shared", "-fPIC", "-pthread", "-o", &library, source, "-ldl"]).status();
+    assert!(built.unwrap().success(), "cannot compile {source}");
+    format!("{library} {RESOLVER}")
+});
 
 pub fn has_resolver() -> bool {
     let is_installed = Command::new("true").env("LD_PRELOAD", RESOLVER).output().unwrap().stderr.is_empty();
@@ -101,7 +111,7 @@ impl Site {
     pub fn program(&self, program: &str, line: &[&str]) -> Command {
         let mut command = Command::new(program);
         command.args(line).current_dir(self.dir.path()).env_clear().stdin(Stdio::null());
-        command.env("HOME", self.dir.path()).env("LD_PRELOAD", RESOLVER).env("NSS_WRAPPER_HOSTS", self.path("hosts"));
+        command.env("HOME", self.dir.path()).env("LD_PRELOAD", &*PRELOAD).env("NSS_WRAPPER_HOSTS", self.path("hosts"));
         command.env("AWS_EC2_METADATA_DISABLED", "true").env("AWS_ENDPOINT_URL", self.ec2());
         command.env("AWS_ACCESS_KEY_ID", "simulated").env("AWS_SECRET_ACCESS_KEY", "simulated");
         command.env("AWS_REGION", "eu-west-1");
