@@ -28,9 +28,14 @@ impl Unavailable {
     /// `profile` is the selected profile, if the credentials come from it.
     pub(super) fn of(error: &CredentialsError, profile: Option<(String, ProfileKind)>) -> Self {
         let code = code(error);
+        let cause = match &profile {
+            Some((name, ProfileKind::Undefined)) => undefined_profile(name),
+            Some((name, ProfileKind::Login)) => format!("profile {name} has a session of `aws login`"),
+            _ => cause(error),
+        };
         let remedy = profile.filter(|_| code == "NoCredentials").and_then(|(name, kind)| remedy(&name, kind));
         let remedy = remedy.as_deref().unwrap_or(CHECK_THE_SOURCES);
-        Self { code, message: format!("no usable AWS credentials: {}; {remedy}", cause(error)) }
+        Self { code, message: format!("no usable AWS credentials: {cause}; {remedy}") }
     }
 
     pub(super) fn still_loading() -> Self {
@@ -70,7 +75,7 @@ fn remedy(name: &str, kind: ProfileKind) -> Option<String> {
         ProfileKind::Helper => format!("check the `credential_process` of profile {name}: `{export}` runs it"),
         ProfileKind::Sso => format!("the SSO session may have expired: run `aws sso login --profile {word}`"),
         ProfileKind::Login => format!(
-            "only the AWS CLI can read a session of `aws login`; use another profile that has `credential_process = \
+            "only the AWS CLI can read it, so use another profile that has `credential_process = \
              {export}`"
         ),
         ProfileKind::Other => return None,

@@ -526,6 +526,7 @@ async fn each_kind_of_profile_names_its_own_remedy() {
             ("sso", "`aws sso login --profile sso`"),
             ("on-sso", "`aws sso login --profile sso`"),
             ("mfa", "profile mfa needs an MFA code"),
+            ("login", "credentials: profile login has a session of `aws login`; only the AWS CLI"),
             ("prdo", "no profile `prdo`; `aws configure list-profiles`"),
         ] {
             let config = AwsConfig { profile: Some(profile.into()), ..config(&endpoint) };
@@ -543,6 +544,7 @@ async fn each_kind_of_profile_names_its_own_remedy() {
     let settings = "[profile vault]\ncredential_process = false\n\
         [profile sso]\nsso_session = work\nsso_account_id = 1\nsso_role_name = r\n\
         [sso-session work]\nsso_region = eu-west-1\nsso_start_url = https://work.example/start\n\
+        [profile login]\nlogin_session = arn:aws:iam::1:user/me\n\
         [profile on-sso]\nrole_arn = arn:aws:iam::2:role/x\nsource_profile = sso\n\
         [profile mfa]\nrole_arn = arn:aws:iam::2:role/x\nsource_profile = prod\nmfa_serial = arn:aws:iam::1:mfa/me\n";
     run_in_child("each_kind_of_profile_names_its_own_remedy", &endpoint, settings, &[]).await;
