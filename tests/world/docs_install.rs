@@ -296,6 +296,13 @@ fn the_policy_is_limited_to_tagged_instances_their_type_and_the_fencing_tag() {
             assert_eq!((&statement["Resource"], condition), (&serde_json::json!(["*"]), &Value::Null));
             continue;
         }
+        if statement["Sid"] == "StartLicensed" {
+            assert!(
+                actions == ["StartInstances"] && !statement["Resource"].to_string().contains(":ec2:"),
+                "{statement}"
+            );
+            continue;
+        }
         assert!(statement["Resource"][0].as_str().is_some_and(|arn| arn.ends_with(":instance/*")), "{statement}");
         let tags = condition["StringEquals"].as_object().expect("a tag").keys();
         let tags: Vec<&str> = tags.filter_map(|key| key.strip_prefix("aws:ResourceTag/")).collect();

@@ -111,7 +111,7 @@ fn entries(page: &str) -> BTreeMap<&str, usize> {
 #[test]
 fn each_code_has_one_entry_and_each_entry_a_code() {
     let mut needed = codes_in(&UPDATES);
-    needed.insert(Blocker::Leads.code().to_owned());
+    needed.extend([Blocker::Leads.code(), esdb_rollout::update::plan::LEAVING_CHECK].map(str::to_owned));
     let checks: BTreeSet<&str> = code_spans(CHECKS).collect();
     needed.extend(codes_in(&REQUESTS).into_iter().filter(|code| !checks.contains(code.as_str())));
     assert!(needed.len() > 80, "{} codes were found", needed.len());

@@ -61,7 +61,7 @@ impl Ec2Fleet {
     }
 
     pub(super) fn client(&self) -> Client {
-        self.clients.services.ec2.clone()
+        self.services().ec2
     }
 
     pub(super) fn services(&self) -> Services {
