@@ -107,8 +107,11 @@ impl Judged<'_> {
                 self.has_company(true) && (goal != Goal::Recover || is_new)
                     || self.has_company(false) && (goal == Goal::Guard || is_new)
             }
-            // Another process has stopped the node, and this one can learn that from neither source.
-            None => !sees_ec2 && self.checker.holder().is_some_and(|holder| !self.exited.workers.contains(&holder.0)),
+            // Another process has stopped the node. This one cannot read EC2 either, or has read it just before the stop.
+            None => {
+                (!sees_ec2 || is_new)
+                    && self.checker.holder().is_some_and(|holder| !self.exited.workers.contains(&holder.0))
+            }
         };
         (!is_excused).then(|| format!("{} is stopped", self.checker.names[n]))
     }
