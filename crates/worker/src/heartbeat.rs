@@ -25,7 +25,7 @@ const OUTAGE_AFTER: Duration = Duration::from_secs(30);
 /// The minimum pause between heartbeats.
 const MIN_PAUSE: Duration = Duration::from_millis(500);
 
-/// The number of acknowledged heartbeat ids to remember: five hours' worth, since a leader may hang for that long.
+/// The number of heartbeat ids to remember: five hours' worth, since a leader may hang for that long.
 const MAX_REMEMBERED_IDS: usize = 4096;
 
 /// Decodes a stored heartbeat.
@@ -97,7 +97,7 @@ struct OwnHeartbeats {
     written: Option<Revision>,
     /// The id and first send time of the last heartbeat sent.
     sent: Option<(Uuid, Moment)>,
-    /// The ids of recently acknowledged heartbeats.
+    /// The ids of recent heartbeats that were acknowledged, or may have been stored.
     stored_ids: VecDeque<Uuid>,
     /// The previous incarnation with this worker's name, and the revision of its latest heartbeat.
     previous: Option<(Incarnation, Revision)>,
@@ -230,8 +230,12 @@ impl OwnHeartbeats {
         // Measure from the first send. Even a slow event store acknowledges a retry immediately if it has already
         // stored the earlier attempt.
         let sent = self.sent.filter(|(of, _)| *of == id).map_or(now, |(_, first)| first);
-        self.sent = Some((id, sent));
+        let previous = self.sent.replace((id, sent)).filter(|(previous, _)| *previous != id);
         let appended = log.append(&self.stream, Expected::after(revision), vec![event]).await;
+        // The previous heartbeat may have been stored although its response was lost.
+        if let Some((previous, _)) = previous {
+            self.remember(previous);
+        }
         match appended {
             // After a hung leader is replaced, it returns stale reads for a short time. A heartbeat built from a stale
             // read gets the same id as a stored heartbeat, so the event store acknowledges it at the old revision.
@@ -246,10 +250,7 @@ impl OwnHeartbeats {
             }
             Ok(appended) => {
                 self.written = Some(appended.last);
-                self.stored_ids.push_back(id);
-                if self.stored_ids.len() > MAX_REMEMBERED_IDS {
-                    self.stored_ids.pop_front();
-                }
+                self.remember(id);
                 self.grace_period = GracePeriod::default();
                 self.note_attempt(sent, true);
                 self.acknowledged.send_modify(|a| (a.beats, a.published) = (a.beats + 1, slot_state));
@@ -260,6 +261,15 @@ impl OwnHeartbeats {
             Err(error) => self.failed(error.into(), sent)?,
         }
         Ok(())
+    }
+
+    fn remember(&mut self, id: Uuid) {
+        if self.stored_ids.back() != Some(&id) {
+            self.stored_ids.push_back(id);
+        }
+        if self.stored_ids.len() > MAX_REMEMBERED_IDS {
+            self.stored_ids.pop_front();
+        }
     }
 
     /// Sets the stream's `$maxCount` so that only the last heartbeat is kept. Correctness does not depend on this.
