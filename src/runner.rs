@@ -12,6 +12,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 
 use self::aws::AwsEnvironment;
+pub(crate) use self::process::is_executable;
 use crate::config::Settings;
 use crate::config::commands::{ConfiguredCommand, Hooks, RestartPolicy};
 use crate::domain::auto_scaling::GroupAccess;

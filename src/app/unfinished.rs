@@ -96,17 +96,23 @@ pub(crate) fn recover_command(cluster: &ClusterName) -> String {
     format!("esdb-rollout apply --recover --cluster {}", quoted(cluster.as_str()))
 }
 
-/// Whether an update does what `request` and `spec` ask for. The requester, the reason and the plan digest may differ,
-/// because they change between two runs of the same command.
+/// Whether an update does what `request` and `spec` ask for, or retries that. The requester, the reason and the plan
+/// digest may differ, because they change between two runs of the same command.
 pub(crate) fn is_same_request(tracked: &Tracked, request: &UpdateRequested, spec: &Spec) -> bool {
-    let comparable =
-        |request: &UpdateRequested| UpdateRequested { by: None, why: None, plan_digest: None, ..request.clone() };
+    let comparable = |request: &UpdateRequested| UpdateRequested {
+        by: None,
+        why: None,
+        plan_digest: None,
+        resumes: None,
+        ..request.clone()
+    };
     tracked.history.update().spec() == spec
         && tracked.state().request.as_ref().is_some_and(|stored| comparable(stored) == comparable(request))
 }
 
-/// Finds a recent request for the same plan that no worker has picked up. Such a request is left behind if a process is
-/// killed right after submitting it. A worker that is installed later would pick it up and repeat the update.
+/// Finds a recent request that no worker has picked up, for the same plan or for any. Such a request is left behind by
+/// `retry` without a worker, or if a process is killed right after submitting it. A worker that is installed later
+/// would pick it up and repeat the update.
 pub(crate) async fn abandoned_request(
     log: &dyn EventLog,
     clock: &dyn Clock,
@@ -119,7 +125,8 @@ pub(crate) async fn abandoned_request(
         let Ok(tracked) = read else { continue };
         let state = tracked.state();
         let is_untouched = state.holder.is_none() && state.end.is_none() && state.cancelled.is_none();
-        let has_same_plan = state.request.as_ref().is_some_and(|stored| stored.plan_digest == request.plan_digest);
+        let digest = state.request.as_ref().and_then(|stored| stored.plan_digest.as_ref());
+        let has_same_plan = digest.is_none() || digest == request.plan_digest.as_ref();
         if is_untouched && has_same_plan && is_same_request(&tracked, request, spec) {
             return Ok(Some(update));
         }

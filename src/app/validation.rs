@@ -3,17 +3,18 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::aggregate::{HookNames, ResolvedSpec, Spec};
+use crate::aggregate::{HookNames, Operation, ResolvedSpec, Spec};
 use crate::app::request::Submission;
 use crate::app::tracked::Tracked;
 use crate::config::Settings;
 use crate::domain::auto_scaling::GroupAccess;
 use crate::domain::ids::ClusterName;
 use crate::ports::{Clock, EventLog};
-use crate::runner::Configured;
+use crate::runner::{Configured, is_executable};
 use crate::update::event::Reason;
 use crate::update::plan::waiver_refusal;
 use crate::update::plan::{GROUP_CHECK, VOLUME_CHECK};
+use crate::update::task::Run;
 use crate::worker::{Commands, configured_hooks, resolve_spec, rollback_dropped};
 
 /// The worker's commands and hooks, as far as this process knows them.
@@ -22,6 +23,8 @@ pub(crate) struct KnownCommands {
     commands: Arc<dyn Commands>,
     /// The clusters for which commands can be validated.
     clusters: BTreeSet<ClusterName>,
+    /// The commands that would run on this machine, which lacks their programs.
+    not_installed: BTreeSet<String>,
 }
 
 /// Knows no commands, and therefore validates none.
@@ -42,7 +45,18 @@ impl KnownCommands {
     /// unknown.
     pub fn of_client(settings: &Settings) -> Self {
         let clusters = settings.config.clusters.keys().filter(|_| !settings.commands.is_empty());
-        Self { commands: Arc::new(Configured::of(settings)), clusters: clusters.cloned().collect() }
+        let missing =
+            settings.commands.iter().filter(|(_, command)| !settings.standing_worker && !is_executable(command));
+        let not_installed = missing.map(|(name, _)| name.clone()).collect();
+        Self { commands: Arc::new(Configured::of(settings)), clusters: clusters.cloned().collect(), not_installed }
+    }
+
+    /// A warning if `apply` could not start the spec's command. It is no refusal, because a worker elsewhere may.
+    pub fn missing_program(&self, spec: &Spec) -> Option<String> {
+        let Operation::Run(Run { command, .. }) = &spec.operation else { return None };
+        self.not_installed.contains(command).then(|| {
+            format!("warning: `apply` cannot run the program of command `{command}`; for the fix: esdb-rollout doctor")
+        })
     }
 
     /// Resolves the spec's command, if the cluster's commands are known.
@@ -93,6 +107,22 @@ pub(crate) async fn validate(
 mod tests {
     use super::*;
     use crate::app::request::parse_waiver;
+
+    #[test]
+    fn a_missing_program_is_reported_only_if_apply_would_run_it() {
+        for (standing_worker, program, warns) in
+            [(false, "/missing", true), (false, "sh", false), (true, "/missing", false)]
+        {
+            let text = format!(
+                "standing_worker = {standing_worker}\n[clusters.prod]\nseeds = ['a:1']\n\
+                 [commands.patch]\ncommand = '{program}'\nrestarts = 'nothing'"
+            );
+            let commands = KnownCommands::of_client(&Settings::parse("x.toml".as_ref(), &text).unwrap());
+            let mut spec = Spec::default();
+            spec.operation = Operation::Run(Run::of("patch"));
+            assert_eq!(commands.missing_program(&spec).is_some(), warns, "{text}");
+        }
+    }
 
     #[test]
     fn a_request_that_relies_on_a_suspension_has_no_waiver_that_an_older_worker_accepts() {

@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
-use jiff::{Span, SpanRelativeTo, Timestamp};
+use jiff::Timestamp;
 use serde::Serialize;
 
 use crate::app::freeze::{lift_freeze, replace_freeze};
 use crate::cli::command::ByAndWhy;
 use crate::cli::failure::Failure;
 use crate::cli::request::moment;
-use crate::cli::{cluster_or_only, note};
+use crate::cli::{cluster_or_only, note, span};
 use crate::config::Config;
 use crate::domain::ids::ClusterName;
 use crate::exit::Exit;
@@ -59,11 +59,7 @@ pub struct ThawArgs {
 /// Parses `--until`. A duration needs a unit, because a bare number could be an incomplete date.
 fn end_time(text: &str, now: Timestamp) -> Result<Timestamp, String> {
     let text = text.trim();
-    let after = |span: Span| {
-        let duration = span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?;
-        Timestamp::from_second(now.checked_add(duration).ok()?.as_second()).ok()
-    };
-    match text.parse().ok().and_then(after) {
+    match span(text).and_then(|span| Timestamp::from_second(now.checked_add(span).ok()?.as_second()).ok()) {
         Some(end) => Ok(end),
         None => moment(text).map_err(|error| format!("{error}; or a duration, such as 90m, 2h or 3d")),
     }

@@ -115,7 +115,7 @@ pub enum Output {
     Json,
 }
 
-/// Parses a duration such as `90`, `90s`, `15m` or `2h`.
+/// Parses a duration such as `90`, `90s`, `15m`, `1h30m` or `2d`.
 pub fn duration(text: &str) -> Result<Duration, String> {
     let (number, unit) = match text.strip_suffix(['s', 'm', 'h']) {
         Some(number) => (number, &text[number.len()..]),
@@ -126,10 +126,16 @@ pub fn duration(text: &str) -> Result<Duration, String> {
         "m" => 60.0,
         _ => 1.0,
     };
-    let seconds = f64::from_str(number).ok().map(|n| n * factor).filter(|s| s.is_finite() && (0.0..1e9).contains(s));
+    let seconds = f64::from_str(number).ok().map(|n| n * factor).or_else(|| Some(span(text)?.as_secs_f64()));
     seconds
+        .filter(|s| s.is_finite() && (0.0..1e9).contains(s))
         .map(Duration::from_secs_f64)
-        .ok_or_else(|| "expected seconds, or a number with s, m or h, such as 90, 15m or 2h".into())
+        .ok_or_else(|| "expected seconds, or a duration with units, such as 90, 15m or 1h30m".into())
+}
+
+/// Parses a duration with units, of which days are the largest.
+fn span(text: &str) -> Option<jiff::SignedDuration> {
+    text.parse::<jiff::Span>().ok()?.to_duration(jiff::SpanRelativeTo::days_are_24_hours()).ok()
 }
 
 /// Prints data to stdout, followed by exactly one newline.
@@ -184,10 +190,12 @@ mod tests {
         let id = "6f1c2a34-0000-4000-8000-000000000001";
         assert_eq!(update_id(id), update_id(&format!("clusterUpdate-{id}")));
         assert!(update_id("prod").unwrap_err().contains("list"));
-        for (text, seconds) in [("90", 90.0), ("1.5s", 1.5), ("15m", 900.0), ("2h", 7200.0)] {
+        for (text, seconds) in
+            [("90", 90.0), ("1.5s", 1.5), ("15m", 900.0), ("1h30m", 5400.0), ("1m00s", 60.0), ("1d", 86400.0)]
+        {
             assert_eq!(duration(text), Ok(Duration::from_secs_f64(seconds)));
         }
-        for text in ["", "m", "-1", "1d", "inf"] {
+        for text in ["", "m", "-1", "-1d", "1mo", "inf"] {
             assert!(duration(text).is_err(), "{text}");
         }
     }

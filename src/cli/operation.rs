@@ -70,11 +70,7 @@ pub struct TaskArgs {
 
 /// Parses the value of `--max-write-gap`.
 pub(crate) fn gap(text: &str) -> Result<Duration, String> {
-    let text = text.trim();
-    let gap = match text.strip_suffix("ms") {
-        Some(number) => number.parse().ok().map(Duration::from_millis),
-        None => duration(text).ok(),
-    };
+    let gap = duration(text.trim()).ok();
     let allowed = Duration::from_millis(100)..=Duration::from_secs(3600);
     gap.filter(|gap| allowed.contains(gap)).ok_or_else(|| "expected a duration from 100ms to 1h, such as 5s".to_owned())
 }

@@ -120,7 +120,7 @@ fn seconds(text: &str) -> Result<f64, String> {
 
 /// Parses the length of a window. A bare number is in minutes.
 fn whole_minutes(text: &str) -> Option<u32> {
-    if !text.ends_with(['s', 'm', 'h']) {
+    if !text.ends_with(char::is_alphabetic) {
         return text.parse().ok();
     }
     let millis = (duration(text).ok()?.as_secs_f64() * 1000.0).round() as u64;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use jiff::{SignedDuration, Timestamp};
 use maud::{Markup, html};
 
-use super::elections::{leader_transfers, voters_out_without_a_quorum};
+use super::elections::{LeaderTransfer, leader_transfers, voters_out_without_a_quorum};
 use super::node_updates::NodeUpdate;
 use super::operator_actions::{gate_position, operator_action};
 use super::text::{capitalize, list, quotation, who};
@@ -195,23 +195,25 @@ fn note_of(wait: &Wait) -> Option<Note> {
 }
 
 /// Each leader with the start and end of its term. After an election that the update did not cause, the new leader
-/// appears only once the update selects it as the current node.
-pub fn leads(history: &[Recorded], now: Timestamp) -> Vec<(&NodeName, Timestamp, Timestamp)> {
-    let mut leads: Vec<(&NodeName, Timestamp, Timestamp)> = Vec::new();
-    for (recorded, event) in events(history) {
-        let leader = match event {
-            Event::UpdatePlanned(plan) => plan.members.iter().find(|m| m.role == Role::Leader).map(|m| &m.node),
-            Event::NodeSelected(e) if e.role == Role::Leader => Some(&e.node),
-            Event::LeadershipTransferred(e) => Some(&e.new_leader),
-            _ => None,
-        };
-        let Some(leader) = leader.filter(|node| leads.last().is_none_or(|(last, ..)| last != node)) else { continue };
-        if let Some((_, _, until)) = leads.last_mut() {
-            *until = recorded.at;
-        }
-        leads.push((leader, recorded.at, now));
-    }
-    leads
+/// appears only once an event names it.
+pub fn leads(history: &History, now: Timestamp) -> Vec<(&NodeName, Timestamp, Timestamp)> {
+    let selected = events(history.recorded()).filter_map(|(recorded, event)| match event {
+        Event::UpdatePlanned(e) => Some((&e.members.iter().find(|m| m.role == Role::Leader)?.node, recorded.at)),
+        Event::NodeSelected(e) if e.role == Role::Leader => Some((&e.node, recorded.at)),
+        _ => None,
+    });
+    let observed = history.recorded().iter().filter_map(|recorded| match history.extension(recorded.revision)? {
+        Extension::LeaderMeasured(e) => Some((&e.node, recorded.at)),
+        Extension::CanaryStarted(e) => Some((&e.node, recorded.at)),
+        Extension::CanaryReplaced(e) => Some((&e.node, recorded.at)),
+        _ => None,
+    });
+    let elected = leader_transfers(history).into_iter().map(|transfer| (transfer.to, transfer.seen));
+    let mut leaders: Vec<(&NodeName, Timestamp)> = selected.chain(observed).chain(elected).collect();
+    leaders.sort_by_key(|(_, since)| *since);
+    leaders.dedup_by_key(|(leader, _)| *leader);
+    let ends = leaders.iter().skip(1).map(|(_, since)| *since).chain([now]);
+    leaders.iter().zip(ends).map(|((leader, since), until)| (*leader, *since, until)).collect()
 }
 
 /// The duration of an event store outage, if this delay records one that has ended.
@@ -221,11 +223,11 @@ pub fn store_outage_seconds(delay: &StepDelayed) -> Option<f64> {
 
 /// The periods in which the cluster may have accepted no writes: leadership transfers, recorded event store outages,
 /// and stops of a voter that the quorum needed.
-pub fn write_outages(state: &State, node_updates: &[NodeUpdate], history: &[Recorded]) -> Vec<(Timestamp, Timestamp)> {
+pub fn write_outages(state: &State, node_updates: &[NodeUpdate], history: &History) -> Vec<(Timestamp, Timestamp)> {
     let changes = leader_transfers(history)
         .into_iter()
         .filter_map(|change| Some((earlier(change.seen, change.within?), change.seen)));
-    let outages = events(history).filter_map(|(recorded, event)| {
+    let outages = events(history.recorded()).filter_map(|(recorded, event)| {
         let Event::StepDelayed(delay) = event else { return None };
         Some((earlier(recorded.at, store_outage_seconds(delay)?), recorded.at))
     });
@@ -266,6 +268,9 @@ pub fn notes(progress: &Overview, full_history: &History, waits: &[Wait]) -> Vec
     let description =
         waits.iter().enumerate().filter(|(n, wait)| wait.kind != WaitKind::Delay || first_delay == Some(*n));
     let mut notes: Vec<Note> = description.filter_map(|(_, wait)| note_of(wait)).collect();
+    notes.extend(leader_transfers(full_history).into_iter().map(|LeaderTransfer { from, to, seen, .. }| {
+        Note::new(seen, html! { "Leadership moved from " bdi { (from) } " to " bdi { (to) } })
+    }));
     for (recorded, event) in events(history) {
         let description = match event {
             Event::UpdateRequested(e) if recorded.revision == Revision(0) => Some(
@@ -277,9 +282,6 @@ pub fn notes(progress: &Overview, full_history: &History, waits: &[Wait]) -> Vec
             }
             Event::WorkerAssigned(e) if e.reason == AssignedBecause::Silent => {
                 Some(html! { "Worker " bdi { (e.worker) } " took over after the previous worker’s lease expired" })
-            }
-            Event::LeadershipTransferred(e) => {
-                Some(html! { "Leadership moved from " bdi { (e.node) } " to " bdi { (e.new_leader) } })
             }
             Event::InstanceStartFailed(e) if failed.insert((&e.node, &e.instance_type)) => {
                 Some(html! { bdi { (e.node) } " failed to start as " (e.instance_type) ": " (e.code) })
@@ -322,8 +324,8 @@ pub fn notes(progress: &Overview, full_history: &History, waits: &[Wait]) -> Vec
     notes
 }
 
-/// A note for a skipped hook, a failing health check, an unsuccessful task, a restart that was not observed, or a
-/// change to an Auto Scaling group.
+/// A note for a skipped hook, a failing health check, an unsuccessful task, a restart that was not observed, a change
+/// to an Auto Scaling group, or a canary's verdict.
 fn note_of_added(recorded: &Recorded, history: &History) -> Option<Note> {
     let is_trouble = match history.extension(recorded.revision)? {
         Extension::HookSkipped(_) | Extension::RestartNotSeen(_) => true,
@@ -332,6 +334,13 @@ fn note_of_added(recorded: &Recorded, history: &History) -> Option<Note> {
         Extension::GroupSuspended(e) => e.outcome != Outcome::Succeeded,
         Extension::GroupResumed(e) => e.outcome != Outcome::Succeeded,
         Extension::HealthChanged(e) if !e.healthy => false,
+        Extension::CanaryPassed(e) => {
+            return Some(Note::new(recorded.at, html! { "The canary " bdi { (e.node) } " passed" }));
+        }
+        Extension::CanaryFailed(e) => {
+            let description = html! { "The canary " bdi { (e.node) } " failed: " (e.found) };
+            return Some(Note { at: recorded.at, description, is_trouble: true });
+        }
         _ => return None,
     };
     let Line { at, node, essence, .. } = Line::in_history(recorded, history);

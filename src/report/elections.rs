@@ -3,9 +3,10 @@
 use jiff::Timestamp;
 use maud::{Markup, html};
 
-use super::annotations::store_outage_seconds;
+use super::annotations::{later, store_outage_seconds};
 use super::node_updates::{NodeUpdate, Outage};
 use super::text::{capitalize, since};
+use crate::aggregate::{Extension, History};
 use crate::domain::ids::NodeName;
 use crate::domain::words::count;
 use crate::update::event::{Event, Role, StepDelayed};
@@ -18,25 +19,35 @@ use crate::views::why::numbers;
 pub struct LeaderTransfer<'a> {
     pub from: &'a NodeName,
     pub to: &'a NodeName,
-    /// When all voters were observed to follow the new leader.
+    /// When the new leader was observed.
     pub seen: Timestamp,
     /// Seconds since the first resignation request. `None` if a worker with a different clock took over in between.
     pub within: Option<f64>,
 }
 
-pub fn leader_transfers(history: &[Recorded]) -> Vec<LeaderTransfer<'_>> {
-    let mut requested_at: Option<Timestamp> = None;
+pub fn leader_transfers(history: &History) -> Vec<LeaderTransfer<'_>> {
+    let (mut requested_at, mut resigning): (Option<Timestamp>, Option<&NodeName>) = (None, None);
     let mut leader_transfers = Vec::new();
-    for recorded in history {
-        let Body::Event(event) = &recorded.body else { continue };
-        if let Event::ResignationRequested(_) = &**event {
-            requested_at.get_or_insert(recorded.at);
-        } else if let Event::LeadershipTransferred(e) = &**event {
-            let within =
-                requested_at.take().map(|requested_at| recorded.at.duration_since(requested_at).as_secs_f64().max(0.0));
-            leader_transfers.push(LeaderTransfer { from: &e.node, to: &e.new_leader, seen: recorded.at, within });
-        } else if let Event::WorkerAssigned(_) | Event::NodeSelected(_) = &**event {
-            requested_at = None;
+    for recorded in history.recorded() {
+        let event = if let Body::Event(event) = &recorded.body { Some(&**event) } else { None };
+        match (event, history.extension(recorded.revision)) {
+            (Some(Event::ResignationRequested(_)), _) => _ = requested_at.get_or_insert(recorded.at),
+            (Some(Event::LeadershipTransferred(e)), _) => {
+                let within = requested_at.take().map(|at| recorded.at.duration_since(at).as_secs_f64().max(0.0));
+                leader_transfers.push(LeaderTransfer { from: &e.node, to: &e.new_leader, seen: recorded.at, within });
+            }
+            (Some(Event::WorkerAssigned(_) | Event::NodeSelected(_)), _) => requested_at = None,
+            (_, Some(Extension::ElectionRequested(e))) => {
+                (requested_at, resigning) = (Some(recorded.at), Some(&e.node))
+            }
+            // This event follows the election by some seconds.
+            (_, Some(Extension::ElectionEnded(e))) => {
+                let timed = requested_at.take().zip(e.seconds);
+                let (seen, within) = timed.map_or((recorded.at, None), |(at, took)| (later(at, took), Some(took)));
+                let from = resigning.take().filter(|from| **from != e.node);
+                leader_transfers.extend(from.map(|from| LeaderTransfer { from, to: &e.node, seen, within }));
+            }
+            _ => {}
         }
     }
     leader_transfers
@@ -68,7 +79,7 @@ pub fn voters_out_without_a_quorum<'a>(
 pub fn elections(
     progress: &Overview,
     state: &State,
-    history: &[Recorded],
+    history: &History,
     node_updates: &[NodeUpdate],
     started: Timestamp,
 ) -> Markup {
@@ -99,7 +110,7 @@ pub fn elections(
                     (short_seconds(without_quorum)) " in total."
                 }
             }
-            @for outage in outages(history) {
+            @for outage in outages(history.recorded()) {
                 p {
                     (capitalize(&outage.detail)) " (" (numbers(&outage.numbers)) ")"
                     @if let Some(node) = &outage.node { ", during the update of " bdi { (node) } } "."

@@ -74,7 +74,7 @@ pub(crate) fn render(account: &Account, full_history: &History, at: Timestamp, z
                         section aria-labelledby="timeline" { h2 #timeline { "Timeline" } (picture) }
                     }
                     (nodes::nodes(progress, &state, full_history, &node_updates, began))
-                    (elections::elections(progress, &state, history, &node_updates, began))
+                    (elections::elections(progress, &state, full_history, &node_updates, began))
                     (operator_actions::operator_actions(history, began))
                     (checks::checks(&state))
                     (events::events(full_history))

@@ -245,7 +245,7 @@ fn writes(context: &ChartContext<'_>) -> Markup {
             ("Longest write gap", span.into_iter().collect(), at_most(writes.longest_gap_seconds))
         }
         None => {
-            let spans = write_outages(context.state, context.node_updates, context.history.recorded());
+            let spans = write_outages(context.state, context.node_updates, context.history);
             if spans.is_empty() {
                 return html! {};
             }
@@ -286,7 +286,7 @@ pub fn chart(
         node_updates,
         axis,
         expandable,
-        leads: leads(history, to),
+        leads: leads(full_history, to),
         waits: &waits,
     };
     let axis = &context.axis;

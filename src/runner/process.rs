@@ -94,7 +94,7 @@ pub(super) fn not_started(reason: String) -> RunResult {
 ///
 /// Exit codes 126 and 127 alone do not show that the program never ran: a script may return them after it has
 /// scheduled a reboot.
-fn is_executable(command: &ConfiguredCommand) -> bool {
+pub(crate) fn is_executable(command: &ConfiguredCommand) -> bool {
     let is_executable_file =
         |path: &Path| path.metadata().is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o111 != 0);
     match (command.line.first(), command.environment.get("PATH")) {

@@ -373,6 +373,18 @@ async fn supersede_brings_the_node_back_even_if_its_own_request_is_refused() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_retry_that_waits_for_a_worker_is_run_instead_of_a_second_update() {
+    let fixture = Fixture::new(vec![]).await;
+    let done = serde_json::json!([{ "node": "esdb-1", "done": true }]);
+    let mut retry = request("m6i.xlarge");
+    (retry.resumes, retry.target_instance_type) = (serde_json::from_value(done).unwrap(), None);
+    retry.strategy = serde_json::from_str(r#""Ec2InstanceRestart""#).unwrap();
+    fixture.rig.append(retry.into(), 1).await;
+    assert_eq!(fixture.apply("--strategy Ec2InstanceRestart --yes").result().await, Ok(Exit::Completed));
+    assert_eq!((fixture.updates().await, fixture.truth.check()), (vec![fixture.rig.update], vec![0, 1, 1]));
+}
+
+#[tokio::test(start_paused = true)]
 async fn other_requests_are_left_to_a_standing_worker() {
     let mut fixture = Fixture::new(vec![]).await;
     let process = fixture.apply(RESIZE);

@@ -154,7 +154,10 @@ impl Apply<'_> {
             initialise(log, clock).await?;
         }
         let update = match abandoned_request(log, clock, &submission.request, spec).await? {
-            Some(update) => update,
+            Some(update) => {
+                note("the same request is already waiting for a worker, so this command runs that one");
+                update
+            }
             None => submit(&submission, spec, log, clock).await?,
         };
         note(&format!("update {update}"));
@@ -233,6 +236,7 @@ impl Apply<'_> {
             }
             return Ok(if plan.verdict == "refused" { Confirmation::Refused } else { Confirmation::NothingToDo });
         }
+        known_commands.missing_program(spec).iter().for_each(|warning| note(warning));
         if let Some(warning) = self.foreground.probe_warnings.get(&self.cluster).filter(|_| spec.probe.is_some()) {
             note(warning);
         }

@@ -296,6 +296,20 @@ async fn a_node_is_down_while_it_reboots() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_report_shows_a_canarys_election_and_verdict() {
+    let request = json!({ "targetInstanceType": "m6i.xlarge", "canary": { "seconds": 10 } });
+    let running = Running::start(Rig::new(quick_world(510)), request, None).await;
+    running.status_at("completed").await;
+    let canary = running.rig.world.with(|w| w.config().names[w.leader().unwrap()].clone());
+    let report = running.text("/api/updates/ID/report").await;
+    assert_contains(
+        &report,
+        &[&format!("</bdi> to <bdi>{canary}</bdi>"), &format!("canary <bdi>{canary}</bdi> passed")],
+    );
+    assert!(report.matches("<rect class=\"leads\"").count() > 1, "{report}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_missing_restart_is_awaited_and_then_reported_as_a_warning() {
     let mut request = command("patch");
     request["nodes"] = json!([FIRST.0]);

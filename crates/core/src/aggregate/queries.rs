@@ -228,7 +228,7 @@ impl Update {
             (_, Some(Extension::RestartNotSeen(e))) => {
                 let waited = lasting(super::fold::duration(e.waited_seconds));
                 let message = format!(
-                    "{} did not restart within {waited} after command `{}`; a restart may still be scheduled on it",
+                    "{} did not restart within {waited} after command `{}` exited; a restart may still be scheduled on it",
                     e.node, e.task
                 );
                 (RESTART_NOT_SEEN, &e.node, message)
