@@ -1,7 +1,8 @@
 //! Monitors the heartbeats of a cluster's standing workers, and of an update's lease holder.
 //!
 //! A subscription can deliver a heartbeat long after it was written, so it only discovers workers. That one is alive is
-//! shown by two reads of its stream: the new heartbeat was written after the first of them.
+//! shown by two reads of its stream: the new heartbeat was written after the first of them. A heartbeat that follows a
+//! gap as long as the lease shows nothing, because a frozen event store can write it long after its worker has died.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -13,7 +14,7 @@ use crate::domain::ids::{ClusterName, Revision, UpdateId, WORKER_PREFIX, WorkerN
 use crate::domain::time::Moment;
 use crate::foreground::{HolderHeartbeat, LISTEN_FOR, Signals};
 use crate::heartbeat::heartbeat_of;
-use crate::lease::HEARTBEAT_EVERY;
+use crate::lease::{HEARTBEAT_EVERY, LEASE};
 use crate::ports::{Clock, EventLog, Feed, StartFrom};
 use crate::update::state::Holder;
 
@@ -24,6 +25,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 struct Monitored {
     /// When the last successful read was sent, and the revision that it found.
     read: Option<(Moment, Option<Revision>)>,
+    /// When the last read that found an earlier revision was sent, or else the first read.
+    changed_at: Moment,
     heartbeat: Option<WorkerHeartbeat>,
     /// The worker has written a heartbeat at or after this moment.
     alive_at: Option<Moment>,
@@ -77,7 +80,6 @@ impl Heartbeats {
 
     async fn discover(&self, log: &dyn EventLog, clock: &dyn Clock) -> Infallible {
         loop {
-            let asked = clock.now();
             match log.end_of_log().await {
                 Ok(end) => {
                     let from = end.map_or(StartFrom::Beginning, StartFrom::After);
@@ -88,7 +90,7 @@ impl Heartbeats {
                         if let Some(heartbeat) = heartbeat.filter(|heartbeat| self.is_standing(Some(heartbeat))) {
                             let mut workers = self.workers();
                             let worker = workers.by_name.entry(heartbeat.worker.clone()).or_default();
-                            worker.alive_at = worker.alive_at.max(Some(asked));
+                            worker.alive_at = worker.alive_at.max(Some(self.since));
                             worker.heartbeat.get_or_insert(heartbeat);
                         }
                     }
@@ -122,8 +124,12 @@ impl Heartbeats {
         match worker.read {
             // A former leader of the event store can return stale reads for a short time.
             Some((_, known)) if revision < known => return,
-            Some((before, known)) if revision > known => worker.alive_at = worker.alive_at.max(Some(before)),
-            Some(_) | None => {}
+            Some((_, known)) if revision == known => {}
+            Some((before, _)) => {
+                let is_timely = before.since(worker.changed_at) < LEASE;
+                (worker.alive_at, worker.changed_at) = (worker.alive_at.max(is_timely.then_some(before)), before);
+            }
+            None => worker.changed_at = asked,
         }
         (worker.read, worker.heartbeat) = (Some((asked, revision)), heartbeat_of(last.as_ref()));
     }
@@ -140,7 +146,7 @@ impl Heartbeats {
         (signals.listening_since, signals.standing_worker_at) = (self.since, self.standing_worker().map(|(at, _)| at));
         signals.holder = holder.and_then(|holder| {
             let (workers, offer) = (self.workers(), HandedOver { update, incarnation: holder.incarnation });
-            let Monitored { read, heartbeat, alive_at } = workers.by_name.get(&holder.worker)?;
+            let Monitored { read, heartbeat, alive_at, .. } = workers.by_name.get(&holder.worker)?;
             read.map(|_| HolderHeartbeat {
                 is_standing: heartbeat.as_ref().is_some_and(|heartbeat| !heartbeat.clusters.is_empty()),
                 offers_the_lease: heartbeat.as_ref().is_some_and(|heartbeat| heartbeat.handed_over.contains(&offer)),

@@ -1,5 +1,6 @@
 //! Several workers and clusters on one event store: concurrency limits and admission.
 
+mod heartbeats;
 mod leases;
 
 use std::collections::BTreeMap;

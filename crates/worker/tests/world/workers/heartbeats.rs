@@ -1,0 +1,37 @@
+//! What a command in the foreground concludes from the heartbeats of a standing worker.
+
+use std::time::Duration;
+
+use esdb_rollout_core::domain::ids::ClusterName;
+use esdb_rollout_core::ports::{Expected, NewEvent};
+use esdb_rollout_rig::{Rig, quick_world};
+use esdb_rollout_worker::session::Heartbeats;
+use tokio::time::sleep;
+use uuid::Uuid;
+
+#[tokio::test(start_paused = true)]
+async fn a_heartbeat_that_arrives_long_after_the_previous_one_does_not_show_a_live_worker() {
+    let rig = Rig::new(quick_world(77));
+    let heartbeats = Heartbeats::new(Some(ClusterName::from("prod")), rig.clock.now());
+    let scenario = async {
+        let (worker, _stop) = rig.spawn(0);
+        sleep(Duration::from_secs(12)).await;
+        worker.abort();
+        sleep(Duration::from_secs(60)).await;
+        let (died, name) = heartbeats.standing_worker().unwrap();
+        let alive_after_another = async || {
+            let last = rig.log.read_last(&name.stream()).await.unwrap().unwrap();
+            let (kind, data, metadata) = (last.event_type.clone(), last.data.clone(), last.metadata.clone());
+            let event = NewEvent { id: Uuid::new_v4(), event_type: kind, data, metadata };
+            rig.log.append(&name.stream(), Expected::after(Some(last.revision)), vec![event]).await.unwrap();
+            sleep(Duration::from_secs(5)).await;
+            heartbeats.standing_worker().unwrap().0
+        };
+        assert_eq!(alive_after_another().await, died, "a frozen event store may have delayed this one");
+        assert!(rig.clock.now().since(alive_after_another().await) < Duration::from_secs(20));
+    };
+    tokio::select! {
+        never = heartbeats.monitor(&*rig.log, &*rig.clock) => match never {},
+        () = scenario => {}
+    }
+}
