@@ -73,12 +73,12 @@ impl Heartbeats {
     pub async fn monitor(&self, log: &dyn EventLog, clock: &dyn Clock) -> Infallible {
         tokio::select! {
             biased;
-            never = self.discover(log, clock), if self.cluster.is_some() => never,
+            never = self.discover(log), if self.cluster.is_some() => never,
             never = self.poll(log, clock) => never,
         }
     }
 
-    async fn discover(&self, log: &dyn EventLog, clock: &dyn Clock) -> Infallible {
+    async fn discover(&self, log: &dyn EventLog) -> Infallible {
         loop {
             match log.end_of_log().await {
                 Ok(end) => {
