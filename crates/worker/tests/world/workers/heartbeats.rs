@@ -22,7 +22,7 @@ async fn a_heartbeat_that_arrives_long_after_the_previous_one_does_not_show_a_li
         let alive_after_another = async || {
             let last = rig.log.read_last(&name.stream()).await.unwrap().unwrap();
             let (kind, data, metadata) = (last.event_type.clone(), last.data.clone(), last.metadata.clone());
-            let event = NewEvent { id: Uuid::new_v4(), event_type: kind, data, metadata };
+            let event = NewEvent { id: Uuid::from_u128(last.revision.0.into()), event_type: kind, data, metadata };
             rig.log.append(&name.stream(), Expected::after(Some(last.revision)), vec![event]).await.unwrap();
             sleep(Duration::from_secs(5)).await;
             heartbeats.standing_worker().unwrap().0
