@@ -7,11 +7,11 @@ use std::time::Duration;
 use super::{Extension, Update};
 use crate::domain::availability::{Availability, peers_report_alive};
 use crate::domain::cluster::NodeState;
-use crate::domain::ids::{InstanceId, NodeName};
+use crate::domain::ids::{Address, InstanceId, NodeName};
 use crate::domain::instance::InstanceState;
 use crate::domain::time::Moment;
 use crate::domain::watch::ClusterWatch;
-use crate::update::event::{PlannedMember, Role};
+use crate::update::event::Role;
 use crate::update::limits::{NODE_CALL_TIMEOUT, SILENT_FOR};
 use crate::update::observed::InstanceSeen;
 
@@ -21,6 +21,10 @@ const PERIODS_MAX: usize = 8;
 /// How long peers must list a silent member as alive to end its outage. A peer that has hung keeps its old view until
 /// it happens to pick that member for gossip, which can take many rounds.
 const LISTED_FOR: Duration = Duration::from_secs(60);
+
+/// How long a poll that was lost takes to time out and be repeated. Until a peer has responded for this long, a silent
+/// member may only have been cut off from this process together with that peer.
+const POLLED_AGAIN_WITHIN: Duration = NODE_CALL_TIMEOUT.saturating_add(Duration::from_secs(1));
 
 /// The observed outages of each member, and of the quorum under the key `None`.
 #[derive(Debug, Default)]
@@ -63,18 +67,19 @@ enum Finding {
 }
 
 fn finding(
-    member: &PlannedMember,
+    node: &NodeName,
+    address: &Address,
+    instance: Option<&InstanceSeen>,
     watch: &ClusterWatch,
-    instances: &BTreeMap<InstanceId, InstanceSeen>,
     now: Moment,
 ) -> Finding {
-    let Some(track) = watch.node(&member.node) else { return Finding::Unknown };
+    let Some(track) = watch.node(node) else { return Finding::Unknown };
     let Some(since) = track.silent_since else {
         return if track.own(now).is_some() { Finding::Running } else { Finding::Unknown };
     };
-    let by_peers = peers_report_alive(&member.address, watch.nodes().filter_map(|(_, peer)| peer.fresh_view(now)));
-    let instance_state =
-        instances.get(&member.instance).filter(|seen| seen.at >= since).map(|seen| seen.instance.state);
+    let by_peers = peers_report_alive(address, watch.nodes().filter_map(|(_, peer)| peer.fresh_view(now)));
+    let by_peers = by_peers.filter(|is_alive| *is_alive || watch.silent_for(node, now) >= POLLED_AGAIN_WITHIN);
+    let instance_state = instance.filter(|seen| seen.at >= since).map(|seen| seen.instance.state);
     let instance_state = instance_state.filter(|state| *state != InstanceState::Unrecognized);
     match Availability::of_silent(by_peers, instance_state) {
         // One lost request proves nothing.
@@ -103,7 +108,7 @@ impl OutageWatch {
         let (mut down, mut running) = (Vec::new(), 0);
         for member in &plan.members {
             let (node, is_voter) = (&member.node, member.role != Role::ReadOnlyReplica);
-            let found = finding(member, watch, instances, now);
+            let found = finding(node, &member.address, instances.get(&member.instance), watch, now);
             let Observations { listed_since, periods, .. } = self.of(Some(node));
             let is_down = periods.back().is_some_and(|period| period.is_confirmed && period.until.is_none());
             let trusted_after =
@@ -192,5 +197,28 @@ impl Observations {
         period.until = None;
         period.is_confirmed |= now.since(period.since) >= confirmed_after;
         period
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::domain::cluster::View;
+    use crate::domain::cluster::tests::entry;
+    use crate::domain::watch::Answer;
+
+    /// A node that has just started lists no peer as alive, and may be the first to respond after a partition.
+    #[test]
+    fn a_peer_confirms_an_outage_only_after_the_member_could_have_responded_too() {
+        let (own, silent) = (entry(1, NodeState::Unknown, 1, 5, 5), entry(2, NodeState::Follower, 1, 5, 5));
+        let (peer, node, at) = (NodeName::from("a"), NodeName::from("b"), |s| Moment(Duration::from_secs(s)));
+        let mut watch = ClusterWatch::new([peer.clone(), node.clone()]);
+        watch.absorb(&node, at(10), Answer::Silent { why: "no answer".into() });
+        let is_down = [70, 73, 74].map(|s| {
+            let view = View { server: own.address.clone(), members: vec![own.clone()] };
+            watch.absorb(&peer, at(s), Answer::View { view, live: None });
+            matches!(finding(&node, &silent.address, None, &watch, at(s)), Finding::Down { .. })
+        });
+        assert_eq!(is_down, [false, false, true]);
     }
 }
