@@ -606,6 +606,7 @@
             legal(b.remove ? h.fenced && !outOfService(h.step) : h.step < STOPPING);
             legal(b.instance === h.instance);
             h.fenced = true;
+            if (!b.remove) { h.taggedAt = s.revision; }
             go(h, b.remove ? UNTAGGING : TAGGING, true, at);
         },
         Tagged: function (s, h, b, at) { legal(h.step === TAGGING && h.fenced); go(h, TAGGED, false, at); },
@@ -720,7 +721,8 @@
     function parkedForItsNode(s) {
         var h = s.inHand;
         if (!h || h.step < STOPPING || h.step >= REJOINED || h.ticket === null || s.parkedAt === null) { return false; }
-        return s.parkedAt > h.ticket || (h.step < STARTED && has(h.marks, STEPS[STARTED]));
+        var again = h.step < STARTED && has(h.marks, STEPS[STARTED]);
+        return s.parkedAt > (again ? h.taggedAt || 0 : h.ticket);
     }
 
     var TASK_PHASES = { command: "running the command", scavenge: "scavenging" };

@@ -126,6 +126,21 @@ async fn an_update_that_parks_for_a_restart_continues_after_a_retry_or_the_resta
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_park_for_an_earlier_node_does_not_count_when_the_current_node_is_stopped_again() {
+    let rig = Rig::new(quick_world(504));
+    let terms = machine().with_restart_wait(seconds(60)).parking_on_restart_timeout();
+    let shell = Shell::with(&rig, terms, |_, _| RunResult::default());
+    start(&rig, &patch()).await;
+    let _worker = shell.worker(&rig, 0, &[]);
+    rig.until("UpdateParked", 1).await;
+    retry(&rig, 2).await;
+    rig.until("TaskEnded", 2).await;
+    rig.world.with(|w| w.stop_instances(&[shell.runs("patch")[1].instance.clone()])).unwrap();
+    let stream = Stream::until(&rig, "ForeignChangeSeen").await;
+    assert!(!stream.0.state().needs_a_person(), "{stream}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_node_that_is_unresponsive_as_its_command_ends_has_not_restarted() {
     let rig = Rig::new(quick_world(505));
     let shell = Shell::with(&rig, Terms::new(TIMEOUT, false), |_, _| RunResult::default());
