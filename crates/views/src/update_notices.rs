@@ -90,7 +90,8 @@ fn erasure(state: &State, update: &Update) -> Option<Notice> {
         [] => String::new(),
         nodes => format!("; any secondary indexes on {} keep their entries", names(nodes)),
     };
-    Some(info("erasureCutOff", format!("the scavenge {verb} {cut_off}{indexes}")))
+    let copies = "backups, snapshots and events that projections emitted keep their copies (docs/scavenge.md)";
+    Some(info("erasureCutOff", format!("the scavenge {verb} {cut_off}{indexes}; {copies}")))
 }
 
 fn kept_node(state: &State) -> Option<Notice> {

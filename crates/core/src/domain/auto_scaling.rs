@@ -128,14 +128,8 @@ impl Group {
         let unsupported = unsupported.map(|kind| format!("the worker cannot evaluate {kind} health checks"));
         let of_members = self.checked_members().filter_map(|member| {
             let id = &member.instance;
-            if !member.is_healthy {
-                return Some(format!(
-                    "{id} is marked unhealthy (if it is healthy: `aws autoscaling set-instance-health \
-                     --instance-id {id} --health-status Healthy`)"
-                ));
-            }
             let in_balancers = || targets.iter().find_map(|(balancer, states)| target_problem(id, balancer, states));
-            self.status_problem(id, status.get(id)).or_else(in_balancers)
+            member.unhealthy_mark().or_else(|| self.status_problem(id, status.get(id))).or_else(in_balancers)
         });
         unsupported.chain(of_members).collect()
     }
@@ -182,6 +176,13 @@ pub struct GroupMember {
 }
 
 impl GroupMember {
+    /// Describes the member's unhealthy mark, if it has one, and how to clear it.
+    pub(crate) fn unhealthy_mark(&self) -> Option<String> {
+        let id = &self.instance;
+        let clear = format!("aws autoscaling set-instance-health --instance-id {id} --health-status Healthy");
+        (!self.is_healthy).then(|| format!("{id} is marked unhealthy (if it is healthy: `{clear}`)"))
+    }
+
     /// Creates a member from the fields of AWS's response.
     pub fn new(instance: InstanceId, lifecycle: impl Into<String>, is_healthy: bool) -> Self {
         Self { instance, lifecycle: lifecycle.into(), is_healthy }

@@ -346,7 +346,7 @@ async fn the_plan_reports_each_problem_of_a_group() {
             "autoScalingNotSuspended",
         ),
         (Suspend, |w| marks(w, &["Terminate"]), "", "autoScalingLeaving", "autoScalingHealth"),
-        (ReadOnly, |w| marks(w, &BY_OWNER), "", "", ""),
+        (ReadOnly, |w| marks(w, &BY_OWNER), "", "", "autoScalingHealth"),
         (Suspend, |w| _ = (suspend(w, &["HealthCheck"]), w.impair_application(1, true)), "", "", "autoScalingHealth"),
         (Suspend, |_| {}, "", "", ""),
         (Refuse, |_| {}, "", "autoScalingGroup", "autoScalingNotSuspended"),

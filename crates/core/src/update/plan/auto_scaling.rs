@@ -6,8 +6,8 @@ use super::check::{CheckInput, NodeInput};
 use super::finding::{CheckVerdict, Finding};
 use super::resolved::Disruption;
 use crate::domain::auto_scaling::{
-    AttachedVolume, Group, GroupAccess, GroupInspection, REPLACING_PROCESSES, REQUIRED_PROCESSES, processes_command,
-    protects_members,
+    AttachedVolume, Group, GroupAccess, GroupInspection, GroupMember, REPLACING_PROCESSES, REQUIRED_PROCESSES,
+    processes_command, protects_members,
 };
 use crate::domain::disk::Disk;
 use crate::domain::time::lasting;
@@ -214,8 +214,11 @@ pub(super) fn lifetime(input: &CheckInput<'_>) -> Finding {
 
 pub(super) fn health(input: &CheckInput<'_>) -> Finding {
     each_allowed_group(input, |group, found| match found.health.as_ref() {
-        // The worker resumes only a group that it has suspended.
-        None => Finding::NOT_APPLICABLE,
+        // The operator resumes this group, and the worker may lack the permissions to read more than the marks.
+        None => match group.checked_members().filter_map(GroupMember::unhealthy_mark).collect::<Vec<_>>() {
+            marks if marks.is_empty() => Finding::NOT_APPLICABLE,
+            marks => Finding::failed(format!("resuming {} would replace a member: {}", group.name, marks.join("; "))),
+        },
         response => input.with_response(response, &format!("{} was", group.name), |problems| {
             let found = (!problems.is_empty()).then(|| format!("in {}, {}", group.name, problems.join("; ")));
             Finding::unless(found, "all members pass")

@@ -304,8 +304,8 @@ pub const CATALOGUE: &[Check] = &[
         auto_scaling::LEAVING_REMEDY]).only(Restarts),
     check(Theme::Instance, "autoScalingHealth", Warn, W, Cluster(auto_scaling::health), [
         "members pass the group's health checks",
-        "members that are known to pass the group's health checks, because the worker resumes the group only then",
-        "fix the member or the worker's read permissions; otherwise the group is left suspended"]).only(Restarts),
+        "members that are known to pass the group's health checks, because the group replaces any other once it is resumed",
+        "fix the member or the worker's read permissions; until then, the group must stay suspended"]).only(Restarts),
     check(Theme::Instance, "autoScalingSchedule", Warn, W, Cluster(auto_scaling::schedule), [
         "no scheduled scaling actions",
         "no scheduled action that changes the group's size during the update",

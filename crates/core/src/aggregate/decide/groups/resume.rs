@@ -91,7 +91,7 @@ impl Deciding<'_> {
 
     /// Waits for a group that cannot be resumed, then sends an alert, and finally leaves the group suspended.
     fn not_resumed(&self, name: &str, state: &GroupState, reason: String, completes: bool) -> Decision {
-        let found = format!("Auto Scaling group {name} is still suspended: {reason}");
+        let found = format!("Auto Scaling group {name} is still suspended; last recorded cause: {reason}");
         let waited = self.update.groups.resume_delayed_at.map_or(Duration::ZERO, |since| self.now.since(since));
         let gate = Some(GateName::GroupResume);
         let is_parked = self.is_parked(gate, GROUP_NOT_RESUMED);
