@@ -257,6 +257,12 @@ impl Deciding<'_> {
             .map(|cycle| &cycle.node)
     }
 
+    /// Reports a node that stays drained during a pause. Outside the window, the recorded delay must remain that one.
+    pub(super) fn drained_during_pause(&self, gates: &Gates<'_>) -> Option<Decision> {
+        let node = self.node_left_drained(gates).filter(|_| self.state.paused.is_some())?;
+        Some(self.hooks_are_missing(node, Hook::AfterNode.key()))
+    }
+
     /// The cleanup that runs `after_node`. Returns `None` if the hook is not due or has already run.
     pub(super) fn after_node(&self, gates: &Gates<'_>) -> Option<Decision> {
         let HookCycle { node, number, after, .. } =

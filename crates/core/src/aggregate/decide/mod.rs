@@ -150,8 +150,9 @@ impl Deciding<'_> {
                 None => {}
             }
         }
+        let blocker = blocker.filter(|_| needs_cleanups).or_else(|| self.drained_during_pause(&gates));
         // Groups are resumed last, because a node that is still drained may fail the health checks.
-        let blocker = blocker.filter(|_| needs_cleanups).or_else(|| self.resume_groups()).or(gates.into_blocker());
+        let blocker = blocker.or_else(|| self.resume_groups()).or(gates.into_blocker());
         blocker.or_else(|| self.select_canary()).or_else(|| self.task_step()).unwrap_or_else(|| self.lifecycle_step())
     }
 

@@ -154,6 +154,28 @@ async fn a_worker_without_the_hooks_only_brings_the_current_node_back() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_paused_update_alerts_if_no_worker_can_undo_the_drain() {
+    let rig = Rig::new(quick_world(516));
+    let shell = Shell::new(&rig);
+    start(&rig, &Spec::default()).await;
+    let first = shell.worker(&rig, 0, PROXY);
+    rig.until("InstanceStopped", 1).await;
+    drop(first);
+    rig.append(PauseRequested::default().into(), 2).await;
+    let second = shell.worker(&rig, 1, &[]);
+    sleep(seconds(900)).await;
+    let stream = Stream::read(&rig).await;
+    assert_eq!(stream.0.state().parked.as_ref().map(|parked| &*parked.code), Some("hooksMissing"), "{stream}");
+    second.terminate().await;
+    let _third = shell.worker(&rig, 2, PROXY);
+    sleep(seconds(120)).await;
+    let stream = Stream::read(&rig).await;
+    assert_eq!((shell.drained(), stream.count("NodeSelected")), (vec![], 1), "{stream}");
+    rig.append(ResumeRequested::default().into(), 3).await;
+    assert_eq!(Stream::ended(&rig).await.verdict(), "completed");
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_hooks_of_a_rollback_have_ids_of_their_own() {
     let rig = Rig::new(quick_world(517));
     let shell = Shell::new(&rig);
