@@ -249,11 +249,11 @@ impl Play {
             let said_all = Arc::strong_count(&self.under_way) == 1;
             self.shared.observe(|_, _| ());
             if self.whole_second(tick) {
-                let holder = self.holder_access();
+                let (holder, has_hooks) = (self.holder_access(), self.a_live_process_has_the_hooks());
                 self.shared.observe(|c, w| {
                     status.compare(c, w);
                     c.check_outages_recorded(w, holder);
-                    c.check_waiting(w, holder);
+                    c.check_waiting(w, holder, has_hooks);
                 });
             }
             self.answer().await;
@@ -376,6 +376,11 @@ impl Play {
             && !life.is_cut(Side::Store)
             && self.shared.checker(|c| c.serves(holder));
         HolderAccess { observes, records }
+    }
+
+    fn a_live_process_has_the_hooks(&self) -> bool {
+        let mut lives = self.workers.iter().filter_map(|w| w.running.as_ref()).map(|r| &r.life);
+        lives.any(|life| !life.is_dead() && self.scenario.hooks.missing_on != Some(life.slot()))
     }
 
     fn whole_second(&self, tick: Instant) -> bool {

@@ -12,9 +12,12 @@ use super::{AFTER_NODE, BEFORE_NODE, Checker, Entry, HolderAccess};
 const UNDONE_WITHIN: Duration = Duration::from_secs(60);
 
 impl Checker {
-    /// Must be called once per second.
-    pub fn check_waiting(&mut self, w: &World, holder: HolderAccess) {
-        let Some(left) = self.left_by_pause(w).filter(|_| holder.records) else {
+    /// Must be called once per second. Unless a live process `has_hooks`, a drain can only be reported.
+    pub fn check_waiting(&mut self, w: &World, holder: HolderAccess, has_hooks: bool) {
+        let mut since_the_drain = self.history().iter().rev().take_while(|e| e.kind != "HookStarted");
+        let is_reported = since_the_drain.any(|e| e.text("reason") == "hooksMissing");
+        let is_excused = !has_hooks && is_reported && w.reservations().is_empty();
+        let Some(left) = self.left_by_pause(w).filter(|_| holder.records && !is_excused) else {
             self.paused_idly_for = Duration::ZERO;
             return;
         };
