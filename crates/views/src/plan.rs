@@ -21,7 +21,7 @@ pub fn not_yet(request: &UpdateRequested, now: jiff::Timestamp) -> Option<String
     match &request.window {
         Some(window) if !window::is_open(window, earliest) => {
             let at = window::next_opening(window, earliest)?;
-            Some(format!("no node is stopped until the maintenance window opens: {}", window::in_words(&at, now)))
+            Some(format!("no node is updated until the maintenance window opens: {}", window::in_words(&at, now)))
         }
         _ if earliest > now => {
             let at = earliest.to_zoned(jiff::tz::TimeZone::UTC);
@@ -545,7 +545,7 @@ note     diskUnknown: unknown: x
         let now: jiff::Timestamp = "2026-12-21T12:00:00Z".parse().unwrap();
         let window = |cron: &str| Some(Window { cron: cron.into(), minutes: 180, time_zone: "Europe/Madrid".into() });
         let at = |text: &str| Some(text.parse::<jiff::Timestamp>().unwrap());
-        let opens = |when: &str| Some(format!("no node is stopped until the maintenance window opens: {when}"));
+        let opens = |when: &str| Some(format!("no node is updated until the maintenance window opens: {when}"));
         let rows = [
             (None, None, None),
             (window("0 * * * *"), None, None),
