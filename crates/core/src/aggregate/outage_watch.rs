@@ -4,14 +4,14 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use super::{Extension, Update};
+use super::{Extension, NewEntry, Update};
 use crate::domain::availability::{Availability, peers_report_alive};
 use crate::domain::cluster::NodeState;
 use crate::domain::ids::{Address, InstanceId, NodeName};
 use crate::domain::instance::InstanceState;
 use crate::domain::time::Moment;
 use crate::domain::watch::ClusterWatch;
-use crate::update::event::Role;
+use crate::update::event::{Event, Role, UpdatePlanned};
 use crate::update::limits::{NODE_CALL_TIMEOUT, SILENT_FOR};
 use crate::update::observed::InstanceSeen;
 
@@ -26,9 +26,14 @@ const LISTED_FOR: Duration = Duration::from_secs(60);
 /// member may only have been cut off from this process together with that peer.
 const POLLED_AGAIN_WITHIN: Duration = NODE_CALL_TIMEOUT.saturating_add(Duration::from_secs(1));
 
-/// The observed outages of each member, and of the quorum under the key `None`.
+/// The observed outages of each member and of the quorum.
 #[derive(Debug, Default)]
-pub struct OutageWatch(BTreeMap<Option<NodeName>, Observations>);
+pub struct OutageWatch {
+    /// The key `None` stands for the quorum.
+    by_subject: BTreeMap<Option<NodeName>, Observations>,
+    /// The last plan that this process has sent. A lost quorum can prevent the acknowledgement of a stored plan.
+    sent_plan: Option<UpdatePlanned>,
+}
 
 #[derive(Debug, Default)]
 pub(super) struct Observations {
@@ -92,7 +97,7 @@ fn finding(
 
 impl OutageWatch {
     pub(super) fn subjects(&self) -> impl Iterator<Item = (Option<&NodeName>, &Observations)> {
-        self.0.iter().map(|(node, observations)| (node.as_ref(), observations))
+        self.by_subject.iter().map(|(node, observations)| (node.as_ref(), observations))
     }
 
     /// Evaluates the observations, the latest of which was made at `now`.
@@ -103,7 +108,32 @@ impl OutageWatch {
         instances: &BTreeMap<InstanceId, InstanceSeen>,
         now: Moment,
     ) {
-        let Some(plan) = &update.state.plan else { return };
+        let sent_plan = self.sent_plan.take().filter(|_| update.state.plan.is_none());
+        if let Some(plan) = update.state.plan.as_ref().or(sent_plan.as_ref()) {
+            self.observe_members(plan, update, watch, instances, now);
+        }
+        self.sent_plan = sent_plan;
+    }
+
+    /// Keeps the plan among these entries, which are about to be appended, and forgets the members that it lacks.
+    pub fn note_sent(&mut self, entries: &[NewEntry]) {
+        for event in entries.iter().filter_map(NewEntry::event) {
+            if let Event::UpdatePlanned(plan) = event {
+                let is_planned = |node: &NodeName| plan.members.iter().any(|member| member.node == *node);
+                self.by_subject.retain(|node, _| node.as_ref().is_none_or(is_planned));
+                self.sent_plan = Some(plan.clone());
+            }
+        }
+    }
+
+    fn observe_members(
+        &mut self,
+        plan: &UpdatePlanned,
+        update: &Update,
+        watch: &ClusterWatch,
+        instances: &BTreeMap<InstanceId, InstanceSeen>,
+        now: Moment,
+    ) {
         let expected = update.current_node().filter(|current| current.is_restart_expected).map(|current| current.node);
         let (mut down, mut running) = (Vec::new(), 0);
         for member in &plan.members {
@@ -147,7 +177,7 @@ impl OutageWatch {
     }
 
     fn of(&mut self, node: Option<&NodeName>) -> &mut Observations {
-        self.0.entry(node.cloned()).or_default()
+        self.by_subject.entry(node.cloned()).or_default()
     }
 
     /// Forgets the outage whose end this event records.
@@ -157,7 +187,7 @@ impl OutageWatch {
             Extension::QuorumRestored(_) => None,
             _ => return,
         };
-        let Some(Observations { periods, .. }) = self.0.get_mut(&node.cloned()) else { return };
+        let Some(Observations { periods, .. }) = self.by_subject.get_mut(&node.cloned()) else { return };
         if update.outages().iter().rfind(|outage| outage.node.as_ref() == node).is_some_and(|last| last.is_flapping) {
             periods.retain(|period| period.until.is_none());
         } else if periods.front().is_some_and(|period| period.until.is_some()) {

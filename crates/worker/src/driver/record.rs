@@ -38,6 +38,7 @@ impl Driver {
         };
         let ids: Vec<Uuid> = events.iter().map(|e| e.id).collect();
         let first_sent = self.intent.send(&ids, sent);
+        self.signals.outages.note_sent(&facts);
         let expected = Expected::after(self.aggregate.state().last_revision());
         match self.worker.log.append(&self.update.stream(), expected, events).await {
             Ok(_) => {

@@ -38,7 +38,7 @@ impl Update {
             Decision::Record(entries) => entries.iter().filter_map(NewEntry::event).any(Event::ends_the_update),
             _ => false,
         };
-        if !is_due || self.state.end.is_some() {
+        if !is_due || self.state.plan.is_none() || self.state.end.is_some() {
             return decision;
         }
         let is_ending = matches!(decision, Decision::Record(_));
