@@ -37,7 +37,7 @@ use crate::update::action::Call;
 use crate::update::event::{Event, PlannedMember, Role, UpdateParked};
 use crate::update::limits::TAKE_OVER_QUIET;
 use crate::update::observed::Observed;
-use crate::update::react::{Proposal, Waiting, answer, propose, waiting};
+use crate::update::react::{Proposal, UpdateContext, Waiting, answer, propose, waiting};
 use crate::update::state::{State, Step, WINDOW_CLOSED};
 
 /// The lifecycle's waits for an operator.
@@ -169,6 +169,10 @@ impl Deciding<'_> {
         }
         let outcome = self.hook_outcome().or_else(|| self.reservation_outcome());
         outcome.or_else(|| self.write_gap_violation()).or_else(|| self.health_change())
+    }
+
+    fn lifecycle(&self) -> Option<UpdateContext<'_>> {
+        UpdateContext::of(self.state, &self.update.spec.operation, None, self.observed, self.now)
     }
 
     /// The events that the lifecycle proposes.

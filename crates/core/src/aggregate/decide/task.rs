@@ -15,6 +15,7 @@ use crate::domain::time::Moment;
 use crate::update::event::{Evidence, TaskEnded};
 use crate::update::observed::InstanceSeen;
 use crate::update::react::{Proposal, is_put_off};
+use crate::update::safety::stop_blockers;
 use crate::update::state::{INTERRUPTED, InHand, NOT_BEGUN, OUTCOME_UNKNOWN, PUT_OFF, TASK_RUNS};
 
 /// Backoff before a task is retried after a transient refusal.
@@ -82,11 +83,13 @@ impl Deciding<'_> {
         Some(OpenTask { name: self.update.spec.operation.task_name()?, current, run })
     }
 
-    /// The start of the task, unless the update was paused or cancelled after `TaskStarted`.
+    /// The start of the task, unless the update was paused or cancelled after `TaskStarted`, or a pre-stop check has
+    /// failed since. The intent then expires, and the step starts over.
     pub(super) fn due_task(&self) -> Option<Execution> {
         let OpenTask { current, run, .. } = self.open_task().filter(|_| !is_put_off(self.state, self.observed))?;
-        let node = &current.node;
+        let (node, cluster) = (&current.node, self.lifecycle()?.cluster);
         self.if_due(run.announced, node, || match &self.update.spec.operation {
+            _ if !stop_blockers(&cluster, node).is_empty() => None,
             // Each run of a scavenge has an intent of its own.
             Operation::Resize | Operation::Restart | Operation::Scavenge(_) => None,
             Operation::Reboot => Some(SideEffect::Reboot(current.instance.clone())),

@@ -8,6 +8,7 @@ mod outages;
 mod recovery;
 mod restarts;
 mod scavenges;
+mod slow_store;
 mod waiting;
 
 use std::collections::BTreeSet;

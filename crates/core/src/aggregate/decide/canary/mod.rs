@@ -12,7 +12,7 @@ use crate::aggregate::codes::{CANARY, CANARY_STILL_LEADS};
 use crate::aggregate::{Canary, CanaryReplaced, CanarySelected, Decision, ElectionPurpose, Update, resign_by_hand};
 use crate::update::event::{ApprovalAwaited, Event, Gate};
 use crate::update::limits::PERSON_AFTER;
-use crate::update::react::{Proposal, UpdateContext, Waiting, waiting};
+use crate::update::react::{Proposal, Waiting, waiting};
 use crate::update::state::{WINDOW_CLOSED, round_ms};
 
 /// The canary's next step.
@@ -70,10 +70,6 @@ impl Deciding<'_> {
     /// Whether the canary is being watched as the leader.
     pub(super) fn canary_leads(&self) -> bool {
         self.awaits_canary() && self.update.canary().is_some_and(|canary| canary.started.is_some())
-    }
-
-    fn lifecycle(&self) -> Option<UpdateContext<'_>> {
-        UpdateContext::of(self.state, &self.update.spec.operation, None, self.observed, self.now)
     }
 
     /// Selects the canary. The cleanups of its node must have finished.
