@@ -52,18 +52,18 @@ impl<'a> MemberCheck<'a> {
         if let result @ (Err(_) | Ok(Err(_))) = tokio::time::timeout(DESCRIBE_TIMEOUT, described).await {
             tracing::debug!(?result, "cannot describe the instances of silent nodes");
         }
-        let is_counted = self.count_voters().await;
+        let is_counted = self.count_voters(!planned.is_empty()).await;
         let poll = self.poller.latest();
         let members = classify(&Status::of(&self.cluster, Some(poll), history, clock.wall()), poll);
         checks.note(if is_counted || members == Members::Down { members } else { Members::Unknown }, asked);
     }
 
-    /// Asks for the cluster's size if a node is silent. That size decides whether the node is a former member, and the
-    /// configuration may lack it or be wrong. Returns `false` if the request got no response.
-    async fn count_voters(&mut self) -> bool {
+    /// Asks for the cluster's size, which the configuration may lack or have wrong. It decides whether a silent node is a
+    /// former member and, without a plan, whether gossip omits a voter. Returns `false` if the request got no response.
+    async fn count_voters(&mut self, has_plan: bool) -> bool {
         let (responding, silent): (Vec<_>, Vec<_>) = self.poller.latest().nodes.iter().partition(|n| n.state.is_some());
         if !self.has_asked_for_size
-            && !silent.is_empty()
+            && (!silent.is_empty() || !has_plan)
             && let Some(node) = responding.first()
         {
             match tokio::time::timeout(NODE_CALL_TIMEOUT, self.handle.admin.cluster_size(&node.address)).await {

@@ -2,6 +2,7 @@
 
 mod heartbeats;
 mod leases;
+mod members;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
