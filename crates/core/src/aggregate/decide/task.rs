@@ -89,9 +89,9 @@ impl Deciding<'_> {
         let OpenTask { current, run, .. } = self.open_task().filter(|_| !is_put_off(self.state, self.observed))?;
         let (node, cluster) = (&current.node, self.lifecycle()?.cluster);
         self.if_due(run.announced, node, || match &self.update.spec.operation {
-            _ if !stop_blockers(&cluster, node).is_empty() => None,
             // Each run of a scavenge has an intent of its own.
             Operation::Resize | Operation::Restart | Operation::Scavenge(_) => None,
+            _ if !stop_blockers(&cluster, node).is_empty() => None,
             Operation::Reboot => Some(SideEffect::Reboot(current.instance.clone())),
             Operation::Run(command) => {
                 Some(SideEffect::RunTask(CommandJob { id: run.id, run: command.clone(), node: node.clone() }))
