@@ -20,8 +20,8 @@ use super::scope::Scope;
 use super::slots::WorkerSlots;
 use super::{ClusterHandle, HeartbeatStatus, Worker, WorkerError};
 use crate::aggregate::StoppedInstances;
-use crate::domain::ids::{ClusterName, UpdateId};
-use crate::domain::instance::{FENCE_TAG, Instance};
+use crate::domain::ids::ClusterName;
+use crate::domain::instance::{FENCE_TAG, FenceValue, Instance};
 use crate::ports::{FleetError, Wanted};
 use crate::update::action::Call;
 use crate::update::limits::TICKET_AFTER;
@@ -71,7 +71,7 @@ async fn start_stopped_nodes(
     let requested_at = worker.clock.now();
     let tagged = cluster.fleet.find(&Wanted::Tag { key: FENCE_TAG.into(), values: vec!["*".into()] }).await?;
     for instance in tagged.into_iter().filter(|instance| belongs_to_cluster(instance, name, cluster)) {
-        let is_ours = instance.fence().and_then(update_of).is_some_and(|update| slots.contains(update));
+        let is_ours = fence_value(&instance).update.is_some_and(|update| slots.contains(update));
         if stopped.should_start(&instance, is_ours, writes_fail_for(worker, beats), requested_at, worker.clock.now()) {
             tracing::warn!(cluster = %name, instance = %instance.id, "starting a node that an update left stopped, because the event store is not accepting writes");
             let start = Call::StartInstance { instance: instance.id.clone() };
@@ -82,16 +82,15 @@ async fn start_stopped_nodes(
     Ok(())
 }
 
-/// Parses the update id from the value of a fencing tag.
-fn update_of(tag: &str) -> Option<UpdateId> {
-    uuid::Uuid::parse_str(tag.split('@').next()?).ok().map(UpdateId)
+fn fence_value(instance: &Instance) -> FenceValue<'_> {
+    instance.fence().map(FenceValue::parse).unwrap_or_default()
 }
 
 /// Whether an instance belongs to the cluster, according to its fencing tag. Tags written by older versions name no
 /// cluster. An instance with such a tag belongs to the cluster only if the configuration lists it.
 fn belongs_to_cluster(instance: &Instance, name: &ClusterName, cluster: &ClusterHandle) -> bool {
-    match instance.fence().and_then(|tag| tag.split_once(" of ")) {
-        Some((_, named)) => named == name.as_str(),
+    match fence_value(instance).cluster {
+        Some(named) => named == name.as_str(),
         None => cluster.nodes.values().any(|node| node.instance == instance.id),
     }
 }

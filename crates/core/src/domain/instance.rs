@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
-use super::ids::{InstanceId, InstanceType, UpdateId};
+use super::ids::{InstanceId, InstanceType, Revision, UpdateId};
 use super::stored::shown_as_stored;
 
 /// The state of an EC2 instance.
@@ -79,10 +79,32 @@ pub const FENCE_TAG: &str = "esdb-rollout:update";
 /// The key of the hold tag. An operator sets it to keep an instance stopped for a while after an update stops it.
 pub const HOLD_TAG: &str = "esdb-rollout:hold";
 
-/// Whether a fencing tag value belongs to this update. The format is `<update>@<revision> of <cluster>`; older versions
-/// omit the cluster.
+/// The parts of a fencing tag's value, `<update>@<revision> of <cluster>`. Older versions omit the cluster, and anybody
+/// can set the tag to any text.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct FenceValue<'a> {
+    pub update: Option<UpdateId>,
+    /// The revision of the intent to write the tag, which precedes the node's first stop or task.
+    pub revision: Option<Revision>,
+    pub cluster: Option<&'a str>,
+}
+
+impl<'a> FenceValue<'a> {
+    pub fn parse(value: &'a str) -> Self {
+        let (intent, cluster) = value.split_once(" of ").map_or((value, None), |(intent, name)| (intent, Some(name)));
+        let (update, revision) = intent.split_once('@').unzip();
+        Self {
+            update: update.and_then(|id| id.parse().ok()).map(UpdateId),
+            revision: revision.and_then(|number| number.parse().ok()).map(Revision),
+            cluster,
+        }
+    }
+}
+
+/// Whether a fencing tag value belongs to this update.
 pub fn is_fence_of(value: &str, update: UpdateId) -> bool {
-    value.split_once('@').is_some_and(|(of, _)| of == update.to_string())
+    FenceValue::parse(value).update == Some(update)
 }
 
 impl Instance {

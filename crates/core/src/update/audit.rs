@@ -26,7 +26,7 @@ use super::state::{InHand, State, Step};
 use crate::domain::capacity::Reservation;
 use crate::domain::cluster::{MemberEntry, NodeState};
 use crate::domain::ids::{InstanceType, NodeName, Revision};
-use crate::domain::instance::{InstanceState, is_fence_of};
+use crate::domain::instance::{FenceValue, InstanceState, is_fence_of};
 use crate::domain::time::Moment;
 
 /// The maximum age of a description that is used to verify an instance's tag.
@@ -343,9 +343,8 @@ fn tag_matches_intent(input: &AuditInput<'_>) -> Result<(), String> {
         let to_remove = input.current.fence.as_ref().and_then(|fence| fence.remove.as_ref());
         to_remove == Some(value) && is_fence_of(value, input.observed.update) && !input.current.step.out_of_service()
     } else if let (Some(Call::Tag { value, .. }), Warrant::Intent(revision)) = (input.call, input.warrant) {
-        // The tag's value starts with this prefix, which may be followed by the cluster name.
-        let by_this_intent = format!("{}@{revision}", input.observed.update);
-        let matches_intent = value.split(' ').next() == Some(&by_this_intent);
+        let value = FenceValue::parse(value);
+        let matches_intent = value.update == Some(input.observed.update) && value.revision == Some(revision);
         input.current.step == Step::Tagging && input.observed.policy.fence && matches_intent
     } else {
         false

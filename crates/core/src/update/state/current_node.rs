@@ -40,13 +40,6 @@ pub struct Fence {
     pub remove: Option<String>,
 }
 
-impl Fence {
-    /// The revision of the intent to write the tag, which precedes the node's first stop or task.
-    pub(super) fn revision(&self) -> Option<Revision> {
-        self.value.split_once('@')?.1.split(' ').next()?.parse().ok().map(Revision)
-    }
-}
-
 /// A failed attempt to start the instance.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FailedStart {

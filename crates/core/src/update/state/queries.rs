@@ -1,10 +1,9 @@
 //! Values derived from the state of an update.
 
 use super::super::event::*;
-use super::{
-    CANARY_FAILED, DATA_LOST, Fence, INSTANCE_TERMINATED, InHand, OTHER_TERMINATED, State, Step, WINDOW_CLOSED,
-};
+use super::{CANARY_FAILED, DATA_LOST, INSTANCE_TERMINATED, InHand, OTHER_TERMINATED, State, Step, WINDOW_CLOSED};
 use crate::domain::ids::{InstanceType, NodeName, Revision};
+use crate::domain::instance::FenceValue;
 
 impl State {
     /// The expected revision of the next append.
@@ -96,8 +95,8 @@ impl State {
             && self.in_hand.as_ref().filter(down).is_some_and(|current| {
                 // A node that started but did not rejoin has been stopped a second time.
                 let again = current.step < Step::Started && current.marks.contains_key(&Step::Started);
-                let since = if again { current.fence.as_ref().and_then(Fence::revision) } else { current.ticket };
-                self.parked_at > since
+                let tagged_at = current.fence.as_ref().and_then(|fence| FenceValue::parse(&fence.value).revision);
+                self.parked_at > if again { tagged_at } else { current.ticket }
             })
     }
 
