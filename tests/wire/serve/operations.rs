@@ -3,14 +3,14 @@
 
 mod outputs;
 
-use std::net::IpAddr;
 use std::sync::Mutex;
 
 use esdb_rollout::cli::heard::told;
 use esdb_rollout::config::notify::Occasion;
 use esdb_rollout::domain::auto_scaling::GroupAccess;
-use esdb_rollout::domain::cluster::{ReplicaSubscription, View};
+use esdb_rollout::domain::cluster::View;
 use esdb_rollout::domain::ids::Address;
+use esdb_rollout::domain::membership::Gossip;
 use esdb_rollout::notify::{Addressee, Message, NotTaken, Notifier, Receiver};
 use esdb_rollout::ports::{ClusterAdmin, NewEvent, NodeError};
 use esdb_rollout::sim::model::{Fault, WorldConfig};
@@ -19,6 +19,7 @@ use esdb_rollout::update::event::{CancelRequested, Reason};
 use esdb_rollout::update::task::Run;
 use esdb_rollout::views::trouble::Account;
 use esdb_rollout::worker::{AroundNode, Commands, Job, RunResult, Terms};
+use esdb_rollout_core::ports::wrapper::AdminWrapper;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
@@ -423,35 +424,19 @@ struct Distrusting {
     distrusted: Mutex<Option<Address>>,
 }
 
-#[async_trait]
-impl ClusterAdmin for Distrusting {
+impl AdminWrapper for Distrusting {
+    fn inner(&self) -> &dyn ClusterAdmin {
+        &*self.nodes
+    }
     async fn gossip(&self, node: &Address) -> Result<View, NodeError> {
-        let view = self.nodes.gossip(node).await?;
+        Ok(AdminWrapper::gossip_with_placeholders(self, node).await?.view)
+    }
+    async fn gossip_with_placeholders(&self, node: &Address) -> Result<Gossip, NodeError> {
+        let gossip = self.nodes.gossip_with_placeholders(node).await?;
         if self.distrusted.lock().unwrap().as_ref() == Some(node) {
             return Err(NodeError::Tls { node: node.clone(), found: "invalid peer certificate: UnknownIssuer".into() });
         }
-        Ok(view)
-    }
-    async fn live(&self, node: &Address) -> Result<bool, NodeError> {
-        self.nodes.live(node).await
-    }
-    async fn cluster_size(&self, node: &Address) -> Result<Option<u32>, NodeError> {
-        self.nodes.cluster_size(node).await
-    }
-    async fn replication(&self, node: &Address) -> Result<Vec<ReplicaSubscription>, NodeError> {
-        self.nodes.replication(node).await
-    }
-    async fn scavenge(&self, node: &Address) -> Result<Option<String>, NodeError> {
-        self.nodes.scavenge(node).await
-    }
-    async fn set_priority(&self, node: &Address, priority: i32) -> Result<(), NodeError> {
-        self.nodes.set_priority(node, priority).await
-    }
-    async fn resign(&self, node: &Address) -> Result<(), NodeError> {
-        self.nodes.resign(node).await
-    }
-    async fn resolve(&self, host: &str) -> Result<Vec<IpAddr>, NodeError> {
-        self.nodes.resolve(host).await
+        Ok(gossip)
     }
 }
 

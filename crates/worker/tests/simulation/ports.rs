@@ -2,7 +2,7 @@
 //! reports appends and calls to the checker.
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -12,13 +12,12 @@ use esdb_rollout_core::domain::auto_scaling::{
     AttachedVolume, Group, GroupAccess, InstanceRefresh, LaunchSource, LoadBalancer, ProcessNames, ScheduledAction,
     StatusByInstance, TargetStates,
 };
-use esdb_rollout_core::domain::capacity::{Reservation, ReservationInspection, WantedPlace};
+use esdb_rollout_core::domain::capacity::{Reservation, WantedPlace};
 use esdb_rollout_core::domain::cluster::{NodeState, ReplicaSubscription, View};
 use esdb_rollout_core::domain::disk::Disk;
 use esdb_rollout_core::domain::ec2::classify;
 use esdb_rollout_core::domain::ids::{Address, Incarnation, InstanceId, InstanceType, Revision, StreamName, UpdateId};
-use esdb_rollout_core::domain::inspection::Inspection;
-use esdb_rollout_core::domain::instance::{Instance, TypeInfo};
+use esdb_rollout_core::domain::instance::Instance;
 use esdb_rollout_core::domain::membership::Gossip;
 use esdb_rollout_core::domain::scavenge::{AutoScavenge, LastScavenge, Scavenge, Scavenged};
 use esdb_rollout_core::domain::time::Moment;
@@ -792,8 +791,11 @@ enum CallFault<T> {
     Twice(Duration),
 }
 
-#[async_trait]
-impl EventLog for FaultyPorts {
+impl wrapper::LogWrapper for FaultyPorts {
+    fn inner(&self) -> &dyn EventLog {
+        &*self.log
+    }
+
     async fn append(&self, s: &StreamName, e: Expected, v: Vec<NewEvent>) -> Result<Appended, AppendError> {
         let kinds: Vec<String> = v.iter().map(|e| e.event_type.clone()).collect();
         let sent = Instant::now();
@@ -864,10 +866,6 @@ impl EventLog for FaultyPorts {
         answer
     }
 
-    async fn read_back(&self, p: &[&str], max: usize, look: usize) -> Result<(Vec<StoredEvent>, usize), ReadError> {
-        self.log.read_back(p, max, look).await
-    }
-
     async fn subscribe(&self, from: StartFrom, p: &[&str]) -> mpsc::Receiver<Feed> {
         let mut inner = self.log.subscribe(from, p).await;
         let (to, feed) = mpsc::channel(64);
@@ -894,10 +892,6 @@ impl EventLog for FaultyPorts {
             }
         });
         feed
-    }
-
-    async fn let_read_all(&self, user: &str) -> Result<bool, AppendError> {
-        self.log.let_read_all(user).await
     }
 
     async fn set_max_count(&self, s: &StreamName, n: u64) -> Result<bool, AppendError> {
@@ -1083,8 +1077,15 @@ impl ClusterAdmin for FaultyPorts {
     }
 }
 
-#[async_trait]
-impl Fleet for FaultyPorts {
+impl wrapper::FleetWrapper for FaultyPorts {
+    fn inner(&self) -> &dyn Fleet {
+        &*self.fleet
+    }
+
+    async fn around<R: wrapper::Response>(&self, _: wrapper::Call<'_>, response: impl Future<Output = R> + Send) -> R {
+        self.deliver(response.await).await
+    }
+
     fn own_instance(&self) -> Option<&InstanceId> {
         self.runs_on.as_ref().filter(|_| self.shared.bug != Some(Bug::StopsItsOwnMachine))
     }
@@ -1141,25 +1142,11 @@ impl Fleet for FaultyPorts {
         self.deliver(answer).await
     }
 
-    async fn find_by_public_ip(&self, ip: Ipv4Addr) -> Result<Vec<Instance>, FleetError> {
-        self.deliver(self.fleet.find_by_public_ip(ip).await).await
-    }
-
     async fn client_tokens(&self, ids: &[InstanceId]) -> Result<BTreeMap<InstanceId, String>, FleetError> {
         if self.shared.bug == Some(Bug::OverlooksTheClientToken) {
             return Ok(BTreeMap::new());
         }
         self.deliver(self.fleet.client_tokens(ids).await).await
-    }
-
-    async fn type_info(&self, t: &InstanceType) -> Result<Option<TypeInfo>, FleetError> {
-        let answer = self.fleet.type_info(t).await;
-        self.deliver(answer).await
-    }
-
-    async fn inspect(&self, instances: &BTreeMap<InstanceId, Vec<InstanceType>>) -> Inspection {
-        let answer = self.fleet.inspect(instances).await;
-        self.deliver(answer).await
     }
 
     async fn stop(&self, id: &InstanceId) -> Result<Done, FleetError> {
@@ -1196,10 +1183,6 @@ impl Fleet for FaultyPorts {
             Some(bug) if bug.forgets(&call) => Ok(Done { request_id: None }),
             Some(_) | None => self.fleet_call(call).await,
         }
-    }
-
-    async fn inspect_reservations(&self, places: &[WantedPlace]) -> Result<Option<ReservationInspection>, FleetError> {
-        self.deliver(self.fleet.inspect_reservations(places).await).await
     }
 
     async fn reserve(&self, place: &WantedPlace) -> Result<Done, FleetError> {

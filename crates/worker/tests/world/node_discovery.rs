@@ -1,16 +1,16 @@
 //! Node discovery (the survey), which maps each cluster member to one EC2 instance. An ambiguous mapping or an EC2
 //! error rejects the update before any change.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
-use esdb_rollout_core::domain::cluster::{ReplicaSubscription, View};
-use esdb_rollout_core::domain::ids::{Address, InstanceId, InstanceType};
-use esdb_rollout_core::domain::inspection::Inspection;
-use esdb_rollout_core::domain::instance::{Instance, TypeInfo};
-use esdb_rollout_core::ports::{CallClass, ClusterAdmin, Done, Fleet, FleetError, NodeError, Wanted};
+use esdb_rollout_core::domain::cluster::View;
+use esdb_rollout_core::domain::ids::{Address, InstanceId};
+use esdb_rollout_core::domain::instance::Instance;
+use esdb_rollout_core::domain::membership::Gossip;
+use esdb_rollout_core::ports::wrapper::{AdminWrapper, Call, FleetWrapper, Kind, Response};
+use esdb_rollout_core::ports::{CallClass, ClusterAdmin, Fleet, FleetError, NodeError, Wanted};
 use esdb_rollout_core::update::state::End;
 use esdb_rollout_sim::model::WorldConfig;
 use esdb_rollout_worker::{ClusterHandle, NodeMapping, StartPoint, Stop, neighbours, preview, preview_among, survey};
@@ -23,40 +23,19 @@ struct AlteredEc2 {
     find: fn(Vec<Instance>) -> Result<Vec<Instance>, FleetError>,
 }
 
-#[async_trait]
-impl Fleet for AlteredEc2 {
+impl FleetWrapper for AlteredEc2 {
+    fn inner(&self) -> &dyn Fleet {
+        &*self.inner
+    }
+    async fn around<R: Response>(&self, call: Call<'_>, response: impl Future<Output = R> + Send) -> R {
+        assert!(call.kind != Kind::Ec2Change, "discovery called {} on {}", call.name, call.target);
+        response.await
+    }
     fn region(&self) -> Option<&str> {
         Some("eu-west-1")
     }
-    async fn describe(&self, ids: &[InstanceId]) -> Result<Vec<Instance>, FleetError> {
-        self.inner.describe(ids).await
-    }
     async fn find(&self, w: &Wanted) -> Result<Vec<Instance>, FleetError> {
         (self.find)(self.inner.find(w).await?)
-    }
-    async fn type_info(&self, t: &InstanceType) -> Result<Option<TypeInfo>, FleetError> {
-        self.inner.type_info(t).await
-    }
-    async fn inspect(&self, instances: &BTreeMap<InstanceId, Vec<InstanceType>>) -> Inspection {
-        self.inner.inspect(instances).await
-    }
-    async fn stop(&self, id: &InstanceId) -> Result<Done, FleetError> {
-        panic!("{id} is stopped")
-    }
-    async fn modify_type(&self, id: &InstanceId, _: &InstanceType) -> Result<Done, FleetError> {
-        panic!("{id} is modified")
-    }
-    async fn start(&self, id: &InstanceId) -> Result<Done, FleetError> {
-        panic!("{id} is started")
-    }
-    async fn reboot(&self, id: &InstanceId) -> Result<Done, FleetError> {
-        panic!("{id} is rebooted")
-    }
-    async fn tag(&self, id: &InstanceId, _: &str) -> Result<Done, FleetError> {
-        panic!("{id} is tagged")
-    }
-    async fn untag(&self, id: &InstanceId, _: &str) -> Result<Done, FleetError> {
-        panic!("{id} is untagged")
     }
 }
 
@@ -351,33 +330,24 @@ async fn member_names_that_do_not_resolve_are_reported_as_such() {
 /// Nodes that do not report the cluster size. Only those that match the predicate resolve.
 struct LimitedNodes(Arc<dyn ClusterAdmin>, fn(&Address) -> bool);
 
-#[async_trait]
-impl ClusterAdmin for LimitedNodes {
+impl AdminWrapper for LimitedNodes {
+    fn inner(&self) -> &dyn ClusterAdmin {
+        &*self.0
+    }
+    async fn around<R: Response>(&self, call: Call<'_>, response: impl Future<Output = R> + Send) -> R {
+        assert!(call.kind != Kind::NodeChange, "discovery called {} on {}", call.name, call.target);
+        response.await
+    }
     async fn gossip(&self, n: &Address) -> Result<View, NodeError> {
+        Ok(AdminWrapper::gossip_with_placeholders(self, n).await?.view)
+    }
+    async fn gossip_with_placeholders(&self, n: &Address) -> Result<Gossip, NodeError> {
         if !self.1(n) {
             return Err(NodeError::Other { node: n.clone(), what: "GET /gossip".into(), found: "no such name".into() });
         }
-        self.0.gossip(n).await
-    }
-    async fn live(&self, n: &Address) -> Result<bool, NodeError> {
-        self.0.live(n).await
+        self.0.gossip_with_placeholders(n).await
     }
     async fn cluster_size(&self, _: &Address) -> Result<Option<u32>, NodeError> {
         Ok(None)
-    }
-    async fn replication(&self, n: &Address) -> Result<Vec<ReplicaSubscription>, NodeError> {
-        self.0.replication(n).await
-    }
-    async fn scavenge(&self, n: &Address) -> Result<Option<String>, NodeError> {
-        self.0.scavenge(n).await
-    }
-    async fn set_priority(&self, n: &Address, _: i32) -> Result<(), NodeError> {
-        panic!("discovery changed the priority of {n}")
-    }
-    async fn resign(&self, n: &Address) -> Result<(), NodeError> {
-        panic!("discovery asked {n} to resign")
-    }
-    async fn resolve(&self, h: &str) -> Result<Vec<std::net::IpAddr>, NodeError> {
-        self.0.resolve(h).await
     }
 }

@@ -5,15 +5,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
 use std::time::Duration;
 
-use async_trait::async_trait;
-use esdb_rollout_core::domain::cluster::{NodeState, ReplicaSubscription, View};
+use esdb_rollout_core::domain::cluster::{NodeState, View};
 use esdb_rollout_core::domain::disk::Disk;
 use esdb_rollout_core::domain::ec2::classify;
 use esdb_rollout_core::domain::ids::{Address, InstanceId, InstanceType, NodeName, ProcessId, Revision, UpdateId};
 use esdb_rollout_core::domain::inspection::{IamAction, Inspection, ScheduledEvent, Unanswered, Volume};
 use esdb_rollout_core::domain::instance::{FENCE_TAG, HOLD_TAG, InstanceDetails, TypeDetails, TypeInfo};
+use esdb_rollout_core::domain::membership::Gossip;
 use esdb_rollout_core::domain::quorum::Voters;
-use esdb_rollout_core::ports::wrapper::FleetWrapper;
+use esdb_rollout_core::ports::wrapper::{AdminWrapper, Call, FleetWrapper, Kind, Response};
 use esdb_rollout_core::ports::{ClusterAdmin, Fleet, FleetError, NodeError};
 use esdb_rollout_core::update::event::{
     CancelRequested, CheckOutcome, CheckWaived, Event, OnSilentNode, PlannedCheck, Role, Severity, UpdateRequested,
@@ -98,22 +98,22 @@ struct AlteredNodes {
     cluster_size: Option<u32>,
 }
 
-#[async_trait]
-impl ClusterAdmin for AlteredNodes {
-    async fn gossip(&self, n: &Address) -> Result<View, NodeError> {
-        self.inner.gossip(n).await.map(self.view)
+impl AdminWrapper for AlteredNodes {
+    fn inner(&self) -> &dyn ClusterAdmin {
+        &*self.inner
     }
-    async fn live(&self, n: &Address) -> Result<bool, NodeError> {
-        self.inner.live(n).await
+    async fn around<R: Response>(&self, call: Call<'_>, response: impl Future<Output = R> + Send) -> R {
+        assert!(call.kind != Kind::NodeChange, "preflight called {} on {}", call.name, call.target);
+        response.await
+    }
+    async fn gossip(&self, n: &Address) -> Result<View, NodeError> {
+        Ok(AdminWrapper::gossip_with_placeholders(self, n).await?.view)
+    }
+    async fn gossip_with_placeholders(&self, n: &Address) -> Result<Gossip, NodeError> {
+        self.inner.gossip(n).await.map(self.view).map(Gossip::from)
     }
     async fn cluster_size(&self, n: &Address) -> Result<Option<u32>, NodeError> {
         self.inner.cluster_size(n).await.map(|size| self.cluster_size.or(size))
-    }
-    async fn is_in_memory(&self, n: &Address) -> Result<Option<bool>, NodeError> {
-        self.inner.is_in_memory(n).await
-    }
-    async fn replication(&self, n: &Address) -> Result<Vec<ReplicaSubscription>, NodeError> {
-        self.inner.replication(n).await
     }
     async fn scavenge(&self, n: &Address) -> Result<Option<String>, NodeError> {
         match &self.scavenge {
@@ -125,15 +125,6 @@ impl ClusterAdmin for AlteredNodes {
         // The disk arrives after everything else that a plan needs.
         tokio::time::sleep(std::time::Duration::from_millis(1900)).await;
         self.inner.disk(n).await
-    }
-    async fn usage(&self, n: &Address) -> Result<Option<esdb_rollout_core::domain::usage::Usage>, NodeError> {
-        self.inner.usage(n).await
-    }
-    async fn set_priority(&self, n: &Address, _: i32) -> Result<(), NodeError> {
-        panic!("preflight changed the priority of {n}")
-    }
-    async fn resign(&self, n: &Address) -> Result<(), NodeError> {
-        panic!("preflight asked {n} to resign")
     }
     async fn resolve(&self, h: &str) -> Result<Vec<std::net::IpAddr>, NodeError> {
         self.inner.resolve(if h == ALIAS { "10.0.1.4" } else { h }).await

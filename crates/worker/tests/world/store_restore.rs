@@ -4,10 +4,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use esdb_rollout_core::codec::encode_admission;
 use esdb_rollout_core::domain::ids::{ClusterName, Revision, StreamName, UpdateId};
 use esdb_rollout_core::domain::instance::InstanceState;
+use esdb_rollout_core::ports::wrapper::LogWrapper;
 use esdb_rollout_core::ports::*;
 use esdb_rollout_core::update::event::{Admission, AdmissionEvent, PauseRequested};
 use esdb_rollout_core::update::state::End;
@@ -26,12 +26,6 @@ struct Restored {
     is_restored: watch::Receiver<bool>,
 }
 
-impl Restored {
-    fn log(&self) -> &dyn EventLog {
-        if *self.is_restored.borrow() { &*self.after } else { &*self.before }
-    }
-}
-
 /// Forwards a subscription, and tracks the position from which to resume.
 async fn forward(mut feed: mpsc::Receiver<Feed>, from: &mut StartFrom, out: &mpsc::Sender<Feed>) {
     while let Some(item) = feed.recv().await {
@@ -46,22 +40,9 @@ async fn forward(mut feed: mpsc::Receiver<Feed>, from: &mut StartFrom, out: &mps
     }
 }
 
-#[async_trait]
-impl EventLog for Restored {
-    async fn append(&self, s: &StreamName, e: Expected, v: Vec<NewEvent>) -> Result<Appended, AppendError> {
-        self.log().append(s, e, v).await
-    }
-    async fn read(&self, s: &StreamName, from: Revision, max: usize) -> Result<Vec<StoredEvent>, ReadError> {
-        self.log().read(s, from, max).await
-    }
-    async fn read_last(&self, s: &StreamName) -> Result<Option<StoredEvent>, ReadError> {
-        self.log().read_last(s).await
-    }
-    async fn end_of_log(&self) -> Result<Option<Position>, ReadError> {
-        self.log().end_of_log().await
-    }
-    async fn read_back(&self, p: &[&str], max: usize, look: usize) -> Result<(Vec<StoredEvent>, usize), ReadError> {
-        self.log().read_back(p, max, look).await
+impl LogWrapper for Restored {
+    fn inner(&self) -> &dyn EventLog {
+        if *self.is_restored.borrow() { &*self.after } else { &*self.before }
     }
     async fn subscribe(&self, from: StartFrom, p: &[&str]) -> mpsc::Receiver<Feed> {
         let (out, feed) = mpsc::channel(16);
@@ -83,18 +64,6 @@ impl EventLog for Restored {
             forward(after.subscribe(from, &prefixes).await, &mut from, &out).await;
         });
         feed
-    }
-    async fn set_max_count(&self, s: &StreamName, n: u64) -> Result<bool, AppendError> {
-        self.log().set_max_count(s, n).await
-    }
-    async fn let_read_all(&self, user: &str) -> Result<bool, AppendError> {
-        self.log().let_read_all(user).await
-    }
-    async fn read_everywhere(&self, s: &StreamName) -> Vec<LocalRead> {
-        self.log().read_everywhere(s).await
-    }
-    async fn probe(&self) -> StoreProbe {
-        self.log().probe().await
     }
 }
 

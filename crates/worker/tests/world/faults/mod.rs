@@ -9,11 +9,12 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use esdb_rollout_core::domain::cluster::{NodeState, ReplicaSubscription, View};
+use esdb_rollout_core::domain::cluster::{NodeState, View};
 use esdb_rollout_core::domain::ec2::classify;
 use esdb_rollout_core::domain::ids::{Address, InstanceId, InstanceType};
 use esdb_rollout_core::domain::instance::{Instance, InstanceState};
-use esdb_rollout_core::ports::wrapper::FleetWrapper;
+use esdb_rollout_core::domain::membership::Gossip;
+use esdb_rollout_core::ports::wrapper::{AdminWrapper, FleetWrapper};
 use esdb_rollout_core::ports::{ClusterAdmin, Done, Fleet, FleetError, NodeError};
 use esdb_rollout_core::update::event::*;
 use esdb_rollout_core::update::state::{Body, End, Recorded, State, Step, fold};
@@ -144,29 +145,18 @@ struct FaultyNodes {
     resolves: bool,
 }
 
-#[async_trait]
-impl ClusterAdmin for FaultyNodes {
+impl AdminWrapper for FaultyNodes {
+    fn inner(&self) -> &dyn ClusterAdmin {
+        &*self.inner
+    }
     async fn gossip(&self, node: &Address) -> Result<View, NodeError> {
+        Ok(AdminWrapper::gossip_with_placeholders(self, node).await?.view)
+    }
+    async fn gossip_with_placeholders(&self, node: &Address) -> Result<Gossip, NodeError> {
         if self.unreachable.lock().unwrap().as_ref() == Some(node) {
             return Err(NodeError::TimedOut { node: node.clone(), after_ms: 3_000 });
         }
-        self.inner.gossip(node).await
-    }
-
-    async fn live(&self, node: &Address) -> Result<bool, NodeError> {
-        self.inner.live(node).await
-    }
-
-    async fn cluster_size(&self, node: &Address) -> Result<Option<u32>, NodeError> {
-        self.inner.cluster_size(node).await
-    }
-
-    async fn replication(&self, node: &Address) -> Result<Vec<ReplicaSubscription>, NodeError> {
-        self.inner.replication(node).await
-    }
-
-    async fn scavenge(&self, node: &Address) -> Result<Option<String>, NodeError> {
-        self.inner.scavenge(node).await
+        self.inner.gossip_with_placeholders(node).await
     }
 
     async fn set_priority(&self, node: &Address, priority: i32) -> Result<(), NodeError> {
@@ -191,10 +181,6 @@ impl ClusterAdmin for FaultyNodes {
                 Err(NodeError::Status { node: node.clone(), what: "priority".into(), status: 403 })
             }
         }
-    }
-
-    async fn resign(&self, node: &Address) -> Result<(), NodeError> {
-        self.inner.resign(node).await
     }
 
     async fn resolve(&self, host: &str) -> Result<Vec<IpAddr>, NodeError> {
