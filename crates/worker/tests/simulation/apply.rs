@@ -121,8 +121,14 @@ impl Process {
         let (cluster, handle) = own.clusters.first_key_value().expect("one cluster");
         let heartbeats = Heartbeats::new(Some(cluster.clone()), clock.now());
         let runner = Runner { cluster: cluster.clone(), handle, new_worker, why: None };
-        // `apply` has read the update before its session starts.
-        let history = esdb_rollout_worker::read_history(log, self.update, clock.now()).await.unwrap_or_default();
+        // `apply` has read the update before its session starts, from single nodes if the event store has no leader.
+        let history = match esdb_rollout_worker::read_history(log, self.update, clock.now()).await {
+            Ok(history) => history,
+            Err(_) => {
+                let copy = esdb_rollout_worker::read_without_leader(log, clock, self.update, Duration::ZERO).await;
+                copy.map(|(history, _)| history).unwrap_or_default()
+            }
+        };
         let mut session = Session::new((self.update, history), (log, clock), &heartbeats, Some(runner));
         let limit = if let Launch::Timeout(limit) = self.launch { Some(limit) } else { None };
         let deadline = limit.map(|limit| clock.now().after(limit));
