@@ -231,4 +231,6 @@ submit_job </dev/null
 END_OF_JOB"
 }
 
+command -v aws >/dev/null ||
+    refuse "the AWS CLI is not in $PATH; install it, or set PATH in the command's \`environment\`"
 assume_role

@@ -2,7 +2,7 @@
 
 import unittest
 
-from sandbox import SCRIPTS, UPDATE, Node, Result, write
+from sandbox import BASE, SCRIPTS, UPDATE, Node, Result, write
 
 PATCH = "ssm-patch.sh"
 
@@ -44,6 +44,16 @@ class SystemsManager(unittest.TestCase):
                 self.assertIn("esdb-rollout start --run NAME", result.output)
                 self.assertEqual(result.succeeded, bool(options))
         self.assertEqual(self.count("send-command"), 0)
+
+    def test_missing_aws_cli_is_explained_without_a_wait(self) -> None:
+        directory = self.node.sandbox / "without-aws"
+        directory.mkdir()
+        for program in (BASE / "bin").iterdir():
+            if program.name != "aws":
+                (directory / program.name).symlink_to(program)
+        result = self.node.run(PATCH, env={"PATH": str(directory)})
+        self.assertIn("the AWS CLI is not in", result.last_line, result.output)
+        self.assertEqual((result.succeeded, result.signalled), (False, True))
 
     def test_nodes_share_one_patch_snapshot(self) -> None:
         earlier = UPDATE.replace("1", "2")
