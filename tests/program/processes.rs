@@ -226,7 +226,7 @@ fn line_by_line(command: impl Fn(&Stage) -> Command) {
 }
 
 /// Reads an environment variable. If it is unset, the test is skipped locally and fails in CI.
-fn required_in_ci(variable: &str) -> Option<String> {
+pub fn required_in_ci(variable: &str) -> Option<String> {
     let value = std::env::var(variable).ok();
     if value.is_none() {
         assert!(std::env::var_os("CI").is_none(), "{variable} is not set");

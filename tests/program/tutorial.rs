@@ -6,12 +6,15 @@
 
 use std::fs::{self, File};
 use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
 use std::process::{Command, Stdio};
 use std::thread;
 
+use crate::processes::required_in_ci;
 use crate::processes::stage::net;
 
 const PAGE: &str = include_str!("../../docs/tutorial.md");
+const SCRIPTS: &str = include_str!("../../docs/scripts.md");
 const INSTALL: &str = include_str!("../../docs/install.md");
 
 /// The simulator's default addresses, which the page uses.
@@ -95,6 +98,26 @@ fn every_command_exits_as_documented() {
             scope.spawn(move || run(&format!("{set_up}{commands}{clean_up}")));
         }
     });
+}
+
+/// The first patch reboots every node, and a second one finds nothing to install.
+#[test]
+fn the_packaged_patch_works_on_the_simulated_cluster() {
+    let Some(python) = required_in_ci("ESDB_ROLLOUT_PYTHON") else { return };
+    let aws_cli = Path::new(&python).parent().unwrap().display();
+    let (_, section) = SCRIPTS.split_once("## Patch the operating system").unwrap();
+    let block =
+        |language: &str| section.split_once(&format!("```{language}\n")).unwrap().1.split_once("```").unwrap().0;
+    let config = block("toml").replace("/usr/share/esdb-rollout", concat!(env!("CARGO_MANIFEST_DIR"), "/packaging"));
+    let config = format!("{config}environment = {{ PATH = '{aws_cli}:/usr/bin:/bin' }}\n");
+    let restarts = |count: usize| {
+        let ended = "esdb-rollout history --output json | tr -d ' \\n' | grep -o '\"restarted\":[a-z]*'";
+        format!("[ $({ended} | grep -c true) = {count} ]\n")
+    };
+    let (set_up, apply) = (&sections()[0].1, block("sh"));
+    let (first, second) = (restarts(4), restarts(0));
+    let again = apply.replace('\n', " --nodes esdb-4\n");
+    run(&format!("{set_up}cat >> esdb-rollout.toml <<'END'\n{config}END\n{apply}{first}{again}{second}"));
 }
 
 #[test]

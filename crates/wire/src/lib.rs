@@ -20,6 +20,7 @@ pub mod proto;
 mod read;
 mod scavenge;
 mod security;
+mod ssm;
 mod status;
 mod stream_access;
 mod streams;
@@ -111,7 +112,7 @@ pub async fn serve_with(
     let ec2 = listener.local_addr()?;
     let mut cluster = serve_nodes(world.clone(), options).await?;
     cluster.ec2 = Some(ec2);
-    let server = NodeListener::begin(listener, None, ec2::router(world));
+    let server = NodeListener::begin(listener, None, ssm::add_to(ec2::router(world.clone()), world));
     let mut stopped = cluster.stop.subscribe();
     cluster.tasks.spawn(async move {
         shutdown_requested(&mut stopped).await;

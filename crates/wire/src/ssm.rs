@@ -1,0 +1,188 @@
+//! The part of Systems Manager that the packaged patch script uses, served on the EC2 endpoint in AWS JSON 1.1.
+//!
+//! Every instance lacks patches at first. The first `AWS-RunPatchBaseline` on it therefore reboots it, and later ones
+//! change nothing. No other document is accepted, because a simulated node has no shell.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use axum::Router;
+use axum::body::Bytes;
+use axum::extract::{FromRequest, Request, State};
+use axum::http::StatusCode;
+use axum::http::header::CONTENT_TYPE;
+use axum::middleware::{Next, from_fn_with_state};
+use axum::response::{IntoResponse, Response};
+use esdb_rollout_core::domain::instance::InstanceState;
+use esdb_rollout_sim::model::{Ec2Fault, fault};
+use esdb_rollout_sim::world::{SimWorld, World};
+use serde::Deserialize;
+use serde_json::{Value, json};
+use uuid::Uuid;
+
+const PATCH_DOCUMENT: &str = "AWS-RunPatchBaseline";
+
+/// The fields of all supported requests.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Parameters {
+    instance_id: Option<String>,
+    instance_ids: Vec<String>,
+    command_id: Option<String>,
+    document_name: String,
+    comment: String,
+    parameters: Value,
+    filters: Vec<Filter>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+struct Filter {
+    key: String,
+    values: Vec<String>,
+}
+
+/// A command for one instance.
+struct Command {
+    id: String,
+    node: usize,
+    comment: String,
+    output: &'static str,
+    /// When its reboot is over, in the world's time.
+    ends_at: Duration,
+    is_cancelled: bool,
+}
+
+impl Command {
+    fn status(&self, world: &World) -> &'static str {
+        match (self.is_cancelled, world.now() < self.ends_at) {
+            (true, _) => "Cancelled",
+            (false, true) => "InProgress",
+            (false, false) => "Success",
+        }
+    }
+
+    fn as_command(&self, world: &World) -> Value {
+        json!({
+            "CommandId": self.id, "DocumentName": PATCH_DOCUMENT, "Comment": self.comment,
+            "InstanceIds": [world.instance_of(self.node)], "Status": self.status(world),
+        })
+    }
+
+    fn as_invocation(&self, world: &World) -> Value {
+        let status = self.status(world);
+        let output = if status == "Success" { self.output } else { "" };
+        json!({
+            "CommandId": self.id, "DocumentName": PATCH_DOCUMENT, "Comment": self.comment,
+            "InstanceId": world.instance_of(self.node), "Status": status, "StatusDetails": status,
+            "CommandPlugins": [{ "Name": "PatchLinux", "Status": status, "Output": output }],
+        })
+    }
+}
+
+#[derive(Default)]
+struct SystemsManager {
+    commands: Vec<Command>,
+    patched: BTreeSet<usize>,
+}
+
+impl SystemsManager {
+    fn perform(&mut self, world: &mut World, action: &str, request: Parameters) -> Result<Value, Ec2Fault> {
+        let is_selected = |command: &Command| {
+            request.command_id.as_ref().is_none_or(|id| *id == command.id)
+                && request.instance_id.as_ref().is_none_or(|id| id == world.instance_of(command.node).as_str())
+        };
+        let newest_first = self.commands.iter().rev().filter(|command| is_selected(command));
+        match action {
+            "DescribeInstanceInformation" => instance_information(world, &request.filters),
+            "ListCommands" => Ok(json!({ "Commands": Value::from_iter(newest_first.map(|c| c.as_command(world))) })),
+            "ListCommandInvocations" => {
+                Ok(json!({ "CommandInvocations": Value::from_iter(newest_first.map(|c| c.as_invocation(world))) }))
+            }
+            "CancelCommand" => {
+                let command = self.commands.iter_mut().find(|c| request.command_id.as_ref() == Some(&c.id));
+                let command = command.ok_or_else(|| fault("InvalidCommandId", "no command has this ID"))?;
+                command.is_cancelled |= world.now() < command.ends_at;
+                Ok(json!({}))
+            }
+            "SendCommand" => self.send(world, request),
+            _ => Err(unsupported(format!("does not support {action}"))),
+        }
+    }
+
+    fn send(&mut self, world: &mut World, request: Parameters) -> Result<Value, Ec2Fault> {
+        let option = |name: &str| request.parameters[name][0].as_str();
+        if request.document_name != PATCH_DOCUMENT
+            || option("Operation") != Some("Install")
+            || option("RebootOption") == Some("NoReboot")
+        {
+            return Err(unsupported(format!("runs only {PATCH_DOCUMENT}, with Install and RebootIfNeeded")));
+        }
+        let [instance] = &request.instance_ids[..] else {
+            return Err(unsupported("sends a command to exactly one instance ID".to_owned()));
+        };
+        let node = (0..world.node_count()).find(|n| world.instance_of(*n).as_str() == instance && is_online(world, *n));
+        let node = node.ok_or_else(|| fault("InvalidInstanceId", format!("{instance} is not a running instance")))?;
+        let (output, takes) = if self.patched.insert(node) {
+            world.restart_from_inside(node, world.config().boot);
+            ("installed the simulated patches and rebooted", world.config().boot)
+        } else {
+            ("no simulated patch is missing", Duration::ZERO)
+        };
+        let id = Uuid::from_u128(self.commands.len() as u128 + 1).to_string();
+        let ends_at = world.now() + takes;
+        let command = Command { id, node, comment: request.comment, output, ends_at, is_cancelled: false };
+        let response = json!({ "Command": command.as_command(world) });
+        self.commands.push(command);
+        Ok(response)
+    }
+}
+
+fn is_online(world: &World, node: usize) -> bool {
+    world.instance_state(node) == InstanceState::Running
+}
+
+fn instance_information(world: &World, filters: &[Filter]) -> Result<Value, Ec2Fault> {
+    if filters.iter().any(|filter| filter.key != "InstanceIds") {
+        return Err(unsupported("filters only by InstanceIds".to_owned()));
+    }
+    let is_selected = |n: &usize| filters.iter().all(|filter| filter.values.contains(&world.instance_of(*n).0));
+    let instances = (0..world.node_count()).filter(is_selected).map(|n| {
+        let ping = if is_online(world, n) { "Online" } else { "ConnectionLost" };
+        json!({ "InstanceId": world.instance_of(n), "PingStatus": ping })
+    });
+    Ok(json!({ "InstanceInformationList": Value::from_iter(instances) }))
+}
+
+fn unsupported(limit: String) -> Ec2Fault {
+    fault("ValidationException", format!("the simulated cluster's Systems Manager {limit}"))
+}
+
+/// Adds Systems Manager to the router of the other AWS services.
+pub(super) fn add_to(router: Router, world: SimWorld) -> Router {
+    router.layer(from_fn_with_state((world, Arc::default()), respond))
+}
+
+async fn respond(
+    State((world, service)): State<(SimWorld, Arc<Mutex<SystemsManager>>)>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let target = request.headers().get("x-amz-target").and_then(|target| target.to_str().ok());
+    let Some(action) = target.and_then(|target| target.strip_prefix("AmazonSSM.")).map(str::to_owned) else {
+        return next.run(request).await;
+    };
+    let body = Bytes::from_request(request, &()).await.map_err(|error| error.to_string());
+    let result = body
+        .and_then(|body| serde_json::from_slice(&body).map_err(|error| error.to_string()))
+        .map_err(|error| fault("SerializationException", error))
+        .and_then(|parameters| {
+            world.with(|w| service.lock().unwrap_or_else(PoisonError::into_inner).perform(w, &action, parameters))
+        });
+    let (status, body) = match result {
+        Ok(body) => (StatusCode::OK, body),
+        Err(fault) => (StatusCode::BAD_REQUEST, json!({ "__type": fault.code, "message": fault.message })),
+    };
+    (status, [(CONTENT_TYPE, "application/x-amz-json-1.1")], body.to_string()).into_response()
+}
