@@ -156,15 +156,19 @@ fn next_step(update: UpdateId, state: &State, view: &View) -> String {
     let has_parked = state.parked.is_some() && state.cancelled.is_none();
     let is_waiting = state.paused.is_some() || state.needs_a_person();
     let run = format!("repeat its command or run: esdb-rollout apply --update {update}");
+    let then = match view.has_standing_worker {
+        true => format!("The standing worker then continues; to watch it: esdb-rollout watch {update}"),
+        false => format!("Then {run}"),
+    };
     let step = if is_paused_by_an_operator(state) {
-        format!("apply did not pause the update, so first run `esdb-rollout resume {update}`. Then {run}")
+        format!("apply did not pause the update, so first run `esdb-rollout resume {update}`. {then}")
     } else if has_parked {
         format!(
             "the update is parked; first follow its remedy, including `esdb-rollout retry {update}` if the remedy \
-             names it. Then {run}"
+             names it. {then}"
         )
     } else if let Some(awaited) = state.awaited.as_ref().filter(|_| state.cancelled.is_none()) {
-        format!("to approve the next step: `esdb-rollout approve {update} --answers {}`. Then {run}", awaited.revision)
+        format!("to approve the next step: `esdb-rollout approve {update} --answers {}`. {then}", awaited.revision)
     } else if view.is_watched_by_another && !is_waiting {
         format!("the update continues; to watch it: esdb-rollout watch {update}")
     } else {
@@ -187,6 +191,23 @@ async fn report_queue(apply: &Apply<'_>, update: UpdateId, view: &watch::Receive
         if let Some(line) = line.filter(|line| reported.as_ref() != Some(line)) {
             note(&format!("{line}; to see those updates: esdb-rollout list"));
             reported = Some(line);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::update::event::UpdateParked;
+
+    #[test]
+    fn a_parked_update_needs_another_apply_only_without_a_standing_worker() {
+        let parked = UpdateParked { code: "nodeSilent".into(), found: String::new(), remedy: String::new() };
+        let state = State { parked: Some(parked), ..State::default() };
+        for has_standing_worker in [false, true] {
+            let view = View { has_standing_worker, is_watched_by_another: true, ..View::default() };
+            let text = next_step(UpdateId(uuid::Uuid::nil()), &state, &view);
+            assert_eq!(text.contains("apply --update"), !has_standing_worker, "{text}");
         }
     }
 }

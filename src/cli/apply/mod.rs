@@ -366,7 +366,12 @@ impl Apply<'_> {
         }
         let clock = self.foreground.clock();
         let is_certain = !self.heartbeats.is_listening(clock.now());
-        let subject = if is_certain { "This process" } else { "Unless a standing worker is running, this process" };
+        let subject = match is_certain {
+            true => "This process",
+            false => {
+                "If a standing worker is running, it runs the update, and Ctrl-C does not pause that. Otherwise this process"
+            }
+        };
         if spec.operation.leaves_the_node_serving() {
             note(&format!("{subject} runs the update. {}", notice::FOREGROUND_SCAVENGE));
             return false;
