@@ -686,8 +686,8 @@ async fn a_healthy_cluster_passes_and_each_check_reports_only_its_own_fault() {
             "instanceState" => ["instanceState", "memberDown", "scavengeRunning"].into(),
             // A node that claims to be the leader does not count as a caught-up follower.
             "leaderNotAgreed" => ["leaderNotAgreed", "notCaughtUp", "quorumMargin"].into(),
-            // A frozen node reports neither its options nor its scavenges.
-            "memberDown" => ["memberDown", "inMemoryDatabase", "scavengeRunning"].into(),
+            // A frozen node reports neither its options, its license nor its scavenges.
+            "memberDown" => ["memberDown", "inMemoryDatabase", "licensedMachineChanges", "scavengeRunning"].into(),
             // An overloaded leader replicates late.
             "typeTooSmall" => ["typeTooSmall", "notCaughtUp", "quorumMargin"].into(),
             code => [code].into(),
