@@ -450,7 +450,7 @@ pub const CATALOGUE: &[Check] = &[
     check(Theme::Type, "canaryImpossible", Refuse, 0, Cluster(scaling_down::canary_impossible), [
         "a voter can be the canary",
         "a resized voter, and another voter to compare it with",
-        "select a voter of a cluster that has several, or omit --canary"]).only(Stops),
+        "select a voter that still needs the new type, in a cluster of several, or omit --canary"]).only(Stops),
     check(Theme::Type, "licensedMachineChanges", Warn, W | G, Changed(server::licensed_machine_changes), [
         "licensed machines keep their size",
         "the same vCPUs and memory on every node that has a server license",

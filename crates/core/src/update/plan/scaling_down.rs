@@ -68,8 +68,10 @@ pub(super) fn type_too_small(input: &CheckInput<'_>) -> Finding {
 }
 
 pub(super) fn canary_impossible(input: &CheckInput<'_>) -> Finding {
-    if input.spec.spec().canary.is_none() || !input.updates_a_node() || input.members.len() < input.survey.members.len()
-    {
+    // A repeated request has nothing left to do, unless a voter's type may still be unproven.
+    let is_uniform = input.voting().all(|a| input.voting().all(|b| a.old_type == b.old_type));
+    let is_done = !input.updates_a_node() && is_uniform;
+    if input.spec.spec().canary.is_none() || is_done || input.members.len() < input.survey.members.len() {
         return Finding::NOT_APPLICABLE;
     }
     let problem = match resized_voters(input).next() {

@@ -172,9 +172,23 @@ async fn a_remote_probes_late_report_of_the_election_does_not_fail_the_canary() 
 async fn a_canary_without_a_resized_voter_is_refused() {
     let rig = Rig::new(quick_world(634));
     let handle = rig.worker(1).clusters.values().next().unwrap().clone();
-    for (node, is_refused) in [("esdb-4", true), ("esdb-1", false)] {
+    // In the last two cases, the selected voter has the target type already.
+    for (node, target, is_mixed, is_refused) in [
+        ("esdb-4", "m6i.xlarge", false, true),
+        ("esdb-1", "m6i.xlarge", false, false),
+        ("esdb-1", "m6i.large", false, false),
+        ("esdb-1", "m6i.large", true, true),
+    ] {
+        if is_mixed {
+            let other = rig.world.with(|w| w.instance_of(2).clone());
+            rig.fleet.stop(&other).await.unwrap();
+            sleep(seconds(60)).await;
+            rig.fleet.modify_type(&other, &"m6i.xlarge".into()).await.unwrap();
+            rig.fleet.start(&other).await.unwrap();
+            sleep(seconds(600)).await;
+        }
         let mut data = request_data(10);
-        (data["targetInstanceType"], data["nodes"]) = (json!("m6i.xlarge"), json!([node]));
+        (data["targetInstanceType"], data["nodes"]) = (json!(target), json!([node]));
         let spec = ResolvedSpec::from(Spec::take(&mut data).unwrap());
         let request = serde_json::from_value(data).unwrap();
         let plan = preview_for(&handle, &Neighbours::new(), &*rig.log, &rig.clock, &spec, &request, &[]).await;
