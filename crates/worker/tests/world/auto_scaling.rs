@@ -182,6 +182,27 @@ async fn the_alert_of_a_lift_stays_open_until_it_is_acknowledged() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_lift_stops_a_canarys_elections_and_parks_with_the_priority_restored() {
+    for (event, count) in [("InstanceStopped", 2), ("ElectionPriorityRequested", 1)] {
+        let mut request = request();
+        request["canary"] = json!({ "seconds": 10 });
+        let resize = Resize::of(request, GroupAccess::Suspend, |w| group(w).load_balancer = false).await;
+        let position = |history: &History, name: &str| lines(history.recorded()).rfind(name);
+        while lines(resize.history().await.recorded()).matches(event).count() < count {
+            sleep(Duration::from_millis(100)).await;
+        }
+        resize.rig.world.with(|w| suspend(w, &[]));
+        let history = resize.expect(5 * MINUTE, "groupSuspensionLifted", 2, &OURS).await;
+        let (story, lifted) = (lines(history.recorded()), position(&history, "GroupSuspensionLifted"));
+        assert!(position(&history, "ElectionRequested") < lifted, "{story}");
+        assert!(position(&history, "ElectionPriorityRestored") < story.find("UpdateParked"), "{story}");
+        resize.rig.world.with(|w| w.set_member_health(0, true));
+        resize.retry().await;
+        resize.expect(15 * MINUTE, "completed", 4, &[]).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_second_lift_before_the_new_suspension_is_confirmed_is_undone_too() {
     for event in ["InstanceStopped", "NodeUpdated"] {
         let mut request = request();

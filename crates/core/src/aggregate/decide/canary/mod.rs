@@ -104,7 +104,7 @@ impl Deciding<'_> {
             waiting.delay |= self.state.delayed.as_ref().is_some_and(|delay| delay.reason == WINDOW_CLOSED);
         }
         // A pause is acknowledged only when the priority is restored, or an alert says that it is not.
-        let is_restored = self.update.canary.priority.is_none() || self.state.parked.is_some();
+        let is_restored = !self.must_restore_priority();
         let yields =
             matches!(step, Decision::Wait(_)) && is_restored && self.proposed().first().is_some_and(only_reports);
         (!yields).then_some(step)
@@ -134,7 +134,7 @@ impl Deciding<'_> {
             },
             None => None,
         };
-        let gates = self.freeze().or_else(|| self.hooks_are_configured(node));
+        let gates = self.lift_blocks().or_else(|| self.freeze()).or_else(|| self.hooks_are_configured(node));
         let gates = gates.or_else(|| self.write_gap()).or_else(|| self.health(node));
         if let Some(blocked) = gates.or_else(|| lifecycle.election_blocked(leader.unwrap_or(node)).map(Decision::from))
         {

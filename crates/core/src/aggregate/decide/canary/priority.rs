@@ -24,6 +24,11 @@ impl Deciding<'_> {
         })
     }
 
+    /// Whether a changed priority must be restored before the update parks. No node is out of service meanwhile.
+    pub(in crate::aggregate::decide) fn must_restore_priority(&self) -> bool {
+        self.update.canary.priority.is_some() && self.state.parked.is_none() && self.state.in_hand.is_none()
+    }
+
     /// When the latest call for this change returned, or can no longer be made. `None` until then.
     fn priority_call_ended(&self, change: &PriorityChange) -> Option<Moment> {
         match self.status(change.intent) {

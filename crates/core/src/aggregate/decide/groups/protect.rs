@@ -221,14 +221,15 @@ impl Deciding<'_> {
             return None;
         }
         let alert = parked_at(Some(GateName::GroupLifted), self.lift_alert(name, &processes));
+        let alert = Some(alert).filter(|_| !self.must_restore_priority());
         // An operator who was alerted that the worker cannot resume the group may resume it manually.
         let again = self.suspension_request(group).filter(|_| self.update.parked_gate() != Some(GateName::GroupResume));
         let lifted = GroupSuspensionLifted { group: name.to_owned(), processes }.into();
-        Some(Decision::Record([lifted].into_iter().chain(again).chain([alert]).collect()))
+        Some(Decision::Record([lifted].into_iter().chain(again).chain(alert).collect()))
     }
 
     /// Parks the update after a suspension was lifted, until an operator acknowledges the change.
-    pub(super) fn lift_blocks(&self) -> Option<Decision> {
+    pub(in crate::aggregate::decide) fn lift_blocks(&self) -> Option<Decision> {
         let (name, processes) = self.update.groups.lifted.as_ref()?;
         let UpdateParked { found, remedy, .. } = self.lift_alert(name, processes);
         Some(self.park(Some(GateName::GroupLifted), GROUP_SUSPENSION_LIFTED, found, remedy))
@@ -241,7 +242,7 @@ impl Deciding<'_> {
         let is_back = self.state.in_hand.as_ref().is_none_or(|current| current.step == Step::Rejoined);
         let may_park = is_back && self.state.parked.is_none() && self.observed.store.away_since.is_none();
         match decision {
-            Decision::Wait(_) if may_park => self.lift_blocks().unwrap_or(decision),
+            Decision::Wait(_) if may_park && !self.must_restore_priority() => self.lift_blocks().unwrap_or(decision),
             _ => decision,
         }
     }
