@@ -237,6 +237,11 @@ impl World {
                 self.refresh(n);
             } else if state != NodeState::PreLeader {
                 self.become_pre_leader(n, leader);
+            } else if p.accepts {
+                // Another node may have written a higher epoch meanwhile, and would later win with a stale log.
+                p.accepts = false;
+                let (term, generation) = (p.term, self.nodes[n].generation);
+                self.schedule(Duration::ZERO, Event::Inaugurate { n, generation, term });
             }
         } else if !same
             || matches!(

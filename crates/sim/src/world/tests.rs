@@ -553,6 +553,26 @@ fn ec2_returns_the_real_states_and_error_codes() {
 }
 
 /// Kills, freezes and resigns nodes at random during writes. Every node must then have each acknowledged write once.
+/// Two voters take turns to win without committing, because the third has a hanging volume.
+#[test]
+fn a_pre_leader_that_wins_again_starts_a_new_epoch() {
+    for seed in 0..10 {
+        let mut w = World::new(WorldConfig { load_bytes_per_second: 50_000, ..config(seed) });
+        let first = w.leader().unwrap();
+        let (second, hanging) = ((first + 1) % 3, (first + 2) % 3);
+        w.hang_volume(hanging);
+        w.pass(5.0);
+        for (frozen, thawed) in [(first, second), (second, first), (first, second)] {
+            w.freeze(frozen);
+            w.pass(15.0);
+            w.unfreeze(thawed);
+            w.pass(30.0);
+        }
+        let epoch = |n: NodeIx| w.nodes[n].log.epoch().unwrap().number;
+        assert!(epoch(second) > epoch(first), "seed {seed}: the stale leader would win the next election");
+    }
+}
+
 #[test]
 fn acknowledged_writes_survive_random_failures() {
     let mut exits = 0;
