@@ -3,7 +3,6 @@
 //! Every instance lacks patches at first. The first `AWS-RunPatchBaseline` on it therefore reboots it, and later ones
 //! change nothing. No other document is accepted, because a simulated node has no shell.
 
-use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -84,7 +83,6 @@ impl Command {
 #[derive(Default)]
 struct SystemsManager {
     commands: Vec<Command>,
-    patched: BTreeSet<usize>,
 }
 
 impl SystemsManager {
@@ -124,7 +122,7 @@ impl SystemsManager {
         };
         let node = (0..world.node_count()).find(|n| world.instance_of(*n).as_str() == instance && is_online(world, *n));
         let node = node.ok_or_else(|| fault("InvalidInstanceId", format!("{instance} is not a running instance")))?;
-        let (output, takes) = if self.patched.insert(node) {
+        let (output, takes) = if self.commands.iter().all(|command| command.node != node) {
             world.restart_from_inside(node, world.config().boot);
             ("installed the simulated patches and rebooted", world.config().boot)
         } else {

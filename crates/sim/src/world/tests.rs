@@ -552,7 +552,6 @@ fn ec2_returns_the_real_states_and_error_codes() {
     assert_eq!(w.reachability(0), Reachability::Answers);
 }
 
-/// Kills, freezes and resigns nodes at random during writes. Every node must then have each acknowledged write once.
 /// Two voters take turns to win without committing, because the third has a hanging volume.
 #[test]
 fn a_pre_leader_that_wins_again_starts_a_new_epoch() {
@@ -573,6 +572,7 @@ fn a_pre_leader_that_wins_again_starts_a_new_epoch() {
     }
 }
 
+/// Kills, freezes and resigns nodes at random during writes. Every node must then have each acknowledged write once.
 #[test]
 fn acknowledged_writes_survive_random_failures() {
     let mut exits = 0;
