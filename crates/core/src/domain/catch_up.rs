@@ -396,6 +396,31 @@ pub fn judge_data(
     result(DataKept::Yes, format!("{log}; {by_leader}"))
 }
 
+/// A smaller difference between the bytes missed and the bytes sent is noise: a node replicates until it shuts down.
+const UNACCOUNTED_MIN: i64 = 64 * 1024;
+
+/// Casts doubt on a node that was stopped, and may have started while no worker polled it.
+///
+/// If the node was already replicating at its first poll, the leader's count is the only evidence. That count starts
+/// again with each subscription. If it is less than half of what the node missed, an earlier subscription delivered the
+/// rest, and may have delivered the whole log.
+pub(crate) fn doubt_unobserved_start(
+    baseline: &Baseline,
+    first: &FirstSeen,
+    sent: &Sent,
+    leader_writer_now: i64,
+) -> Option<DataJudgement> {
+    let (missed, sent) = (leader_writer_now - baseline.node_writer, i64::try_from(sent.bytes).ok()?);
+    (is_replicating(first.state) && missed - sent > sent.max(UNACCOUNTED_MIN)).then(|| {
+        let (sent, missed) = (size(sent), size(missed));
+        let how = format!(
+            "the node was already replicating at its first poll, and the leader accounts for only {sent} of the {missed} \
+             that it missed"
+        );
+        DataJudgement { kept: DataKept::Unknown, how }
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use uuid::Uuid;

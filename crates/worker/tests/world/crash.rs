@@ -2,9 +2,12 @@
 
 use std::time::Duration;
 
+use esdb_rollout_core::domain::catch_up::DataKept;
 use esdb_rollout_core::domain::ids::WorkerName;
 use esdb_rollout_core::domain::instance::InstanceState;
-use esdb_rollout_core::update::state::End;
+use esdb_rollout_core::update::event::Event;
+use esdb_rollout_core::update::state::{Body, End};
+use esdb_rollout_sim::model::{Fault, WorldConfig};
 use esdb_rollout_worker::{StartPoint, Stop};
 use tokio::sync::watch;
 
@@ -138,5 +141,28 @@ async fn workers_that_crash_every_few_seconds_bring_a_node_back() {
             println!("{shown}");
             assert!(stopped < 60.0 && announced < 120.0, "{shown}");
         }
+    }
+}
+
+/// The leader's count reveals this only if the node was stopped for longer than it has run since.
+#[tokio::test(start_paused = true)]
+async fn a_node_that_refills_and_restarts_during_a_takeover_is_not_reported_as_intact() {
+    let emptied = vec![Fault::ComesBackEmpty { node: 0 }, Fault::ExitsOnceAfterRejoining { node: 0 }];
+    for (faults, expected) in [(emptied, DataKept::Unknown), (vec![], DataKept::Yes)] {
+        let rig = Rig::new(WorldConfig { faults, ec2_start: Duration::from_secs(20), ..quick_world(600) });
+        rig.world.with(|w| w.hide_disk(0));
+        rig.append(request("m6i.xlarge").into(), 1).await;
+        let (worker, _stop) = rig.spawn(0);
+        rig.until("InstanceStarted", 2).await;
+        worker.abort();
+        tokio::time::sleep(Duration::from_secs(10)).await;
+        let (_successor, _stop) = rig.spawn(1);
+        rig.until("CaughtUp", 2).await;
+        let history = rig.history().await;
+        let caught_up = history.iter().rev().find_map(|recorded| match &recorded.body {
+            Body::Event(event) if let Event::CaughtUp(e) = &**event => Some(e),
+            _ => None,
+        });
+        assert_eq!(caught_up.unwrap().data_kept.kept, expected, "{caught_up:?}\n{}", lines(&history));
     }
 }

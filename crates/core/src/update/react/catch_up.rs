@@ -11,7 +11,7 @@ use super::super::state::{DATA_LOST, FOREIGN_STOP, round_ms};
 use super::unresponsive::{BOOTING, NODE_SILENT};
 use super::{NodeContext, Proposal, record};
 use crate::domain::agreement::{Agreement, in_words};
-use crate::domain::catch_up::{DataJudgement, DataKept, Delay, NotCaughtUp, judge_data, level};
+use crate::domain::catch_up::{DataJudgement, DataKept, Delay, NotCaughtUp, doubt_unobserved_start, judge_data, level};
 use crate::domain::cluster::NodeState;
 use crate::domain::ec2::attributed;
 use crate::domain::instance::InstanceState;
@@ -212,9 +212,20 @@ impl NodeContext<'_> {
             return DataJudgement { kept: DataKept::Yes, how: "its process did not restart".into() };
         }
         let by_log = judge_data(self.current.baseline.as_ref(), first.as_ref(), track.sent.as_ref(), samples.writer());
-        let Some(how) = self.volume_missing() else { return by_log };
+        let Some(how) = self.volume_missing() else {
+            return self.doubt_after_takeover(track).filter(|_| by_log.kept == DataKept::Yes).unwrap_or(by_log);
+        };
         let may_be_moved = self.operation.may_move_the_database() && by_log.kept != DataKept::No;
         DataJudgement { kept: if may_be_moved { DataKept::Unknown } else { DataKept::No }, how }
+    }
+
+    /// A whole process of the node can start and exit during a takeover. A task is not covered, because its node may
+    /// replicate for any length of time before it restarts.
+    fn doubt_after_takeover(&self, track: &NodeTrack) -> Option<DataJudgement> {
+        let stop = self.current.ticket.filter(|_| self.current.has_stop_intent())?;
+        self.state.holder.as_ref().filter(|holder| holder.revision > stop)?;
+        let (baseline, leader) = (self.current.baseline.as_ref()?, self.observed.watch.samples().writer()?);
+        doubt_unobserved_start(baseline, &self.first_seen()?, track.sent.as_ref()?, leader)
     }
 
     /// Whether the node has made no progress for [`CATCH_UP_STALL`]. A node that rebuilds its index makes progress
