@@ -1,11 +1,13 @@
 //! Starts a node that an update stopped, when the event store no longer accepts writes. The event store may be the
 //! cluster being updated, and may need that node for its quorum.
 //!
-//! The guard runs in every worker, independently of the drivers, and reads no history. It starts an instance of a
-//! configured cluster, without changing its type, when both of these have been true for a minute:
+//! The guard runs in every worker, independently of the drivers. It starts an instance of a configured cluster, without
+//! changing its type, when both of these have been true for a minute:
 //!
 //! - The event store has accepted no heartbeat from this worker in time.
 //! - EC2 reports that the instance is stopped and has an update's fencing tag.
+//!
+//! It leaves the instance stopped if a node's copy of the stream shows that the update has finished with it.
 //!
 //! The guard skips updates whose lease this worker holds, because their drivers have the full history and start the
 //! node themselves. If another worker holds the lease, both may start the node, which is harmless.
@@ -18,8 +20,9 @@ use tokio::sync::watch;
 use super::perform::perform;
 use super::scope::Scope;
 use super::slots::WorkerSlots;
+use super::store::read_longest_copy;
 use super::{ClusterHandle, HeartbeatStatus, Worker, WorkerError};
-use crate::aggregate::StoppedInstances;
+use crate::aggregate::{StoppedInstances, has_leftover_tag};
 use crate::domain::ids::ClusterName;
 use crate::domain::instance::{FENCE_TAG, FenceValue, Instance};
 use crate::ports::{FleetError, Wanted};
@@ -28,6 +31,9 @@ use crate::update::limits::TICKET_AFTER;
 
 /// The interval between checks.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+
+/// How long a start may be delayed by the read of the update's stream.
+const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Guards the nodes of the clusters in `scope`. Never returns.
 pub(super) async fn run(
@@ -73,6 +79,10 @@ async fn start_stopped_nodes(
     for instance in tagged.into_iter().filter(|instance| belongs_to_cluster(instance, name, cluster)) {
         let is_ours = fence_value(&instance).update.is_some_and(|update| slots.contains(update));
         if stopped.should_start(&instance, is_ours, writes_fail_for(worker, beats), requested_at, worker.clock.now()) {
+            if is_finished_with(worker, &instance).await {
+                tracing::warn!(cluster = %name, instance = %instance.id, "not starting a tagged node, because its update did not stop it");
+                continue;
+            }
             tracing::warn!(cluster = %name, instance = %instance.id, "starting a node that an update left stopped, because the event store is not accepting writes");
             let start = Call::StartInstance { instance: instance.id.clone() };
             let outcome = perform(&start, &*cluster.admin, &*cluster.fleet).await;
@@ -80,6 +90,14 @@ async fn start_stopped_nodes(
         }
     }
     Ok(())
+}
+
+/// Whether the tag's update is known to have finished with the instance.
+async fn is_finished_with(worker: &Worker, instance: &Instance) -> bool {
+    let Some(update) = fence_value(instance).update else { return false };
+    let read = read_longest_copy(&*worker.log, &*worker.clock, update);
+    let copy = tokio::time::timeout(READ_TIMEOUT, read).await.ok().flatten();
+    copy.is_some_and(|(history, _)| has_leftover_tag(instance, history.recorded()))
 }
 
 fn fence_value(instance: &Instance) -> FenceValue<'_> {

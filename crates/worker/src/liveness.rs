@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use super::heartbeat::{beat_of, heartbeat_of, previous_incarnations};
-use crate::aggregate::{Entry, History};
+use super::store::read_longest_copy;
+use crate::aggregate::History;
 use crate::codec::{WorkerHeartbeat, written_at};
-use crate::domain::ids::{Address, UPDATE_PREFIX, UpdateId};
+use crate::domain::ids::{UPDATE_PREFIX, UpdateId};
 use crate::lease::{HEARTBEAT_EVERY, LEASE};
 use crate::ports::{Clock, EventLog, StoredEvent};
 use crate::update::state::State;
@@ -66,10 +67,7 @@ pub async fn read_without_leader(
     update: UpdateId,
     away: Duration,
 ) -> Option<(History, Heard)> {
-    let copies = log.read_everywhere(&update.stream()).await;
-    let responding: Vec<Address> = copies.iter().map(|copy| copy.node.clone()).collect();
-    let events = copies.into_iter().map(|copy| copy.events).max_by_key(Vec::len).filter(|events| !events.is_empty())?;
-    let history: History = events.iter().map(|event| Entry::decode(event, clock.now())).collect();
+    let (history, responding) = read_longest_copy(log, clock, update).await?;
     let away = away.max(last_heartbeat_age(history.state(), log, clock).await);
     let heard = Heard::with_store_away(away).answered_by(history.state(), &responding);
     Some((history, heard))

@@ -2,9 +2,9 @@
 
 use crate::aggregate::{Entry, History, Update};
 use crate::codec::{Admissions, decode};
-use crate::domain::ids::{ClusterName, Revision, StreamName, UpdateId};
+use crate::domain::ids::{Address, ClusterName, Revision, StreamName, UpdateId};
 use crate::domain::time::Moment;
-use crate::ports::{EventLog, ReadError, StoredEvent};
+use crate::ports::{Clock, EventLog, ReadError, StoredEvent};
 use crate::update::state::{Recorded, State};
 
 /// The number of events per read. A whole page is held in memory, and each event can be up to 1 MiB.
@@ -125,4 +125,17 @@ pub async fn read_entries(
 /// Reads and folds all events of an update.
 pub async fn read_history(log: &dyn EventLog, update: UpdateId, seen: Moment) -> Result<History, ReadError> {
     Ok(read_entries(log, update, Revision(0), seen).await?.into_iter().collect())
+}
+
+/// Reads an update from each node of the event store, without its leader. Returns the longest copy, and the nodes that
+/// responded.
+pub(crate) async fn read_longest_copy(
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+    update: UpdateId,
+) -> Option<(History, Vec<Address>)> {
+    let copies = log.read_everywhere(&update.stream()).await;
+    let responding = copies.iter().map(|copy| copy.node.clone()).collect();
+    let events = copies.into_iter().map(|copy| copy.events).max_by_key(Vec::len).filter(|events| !events.is_empty())?;
+    Some((events.iter().map(|event| Entry::decode(event, clock.now())).collect(), responding))
 }

@@ -1,5 +1,5 @@
 //! Decides when any worker starts an instance that an update left stopped, while the event store accepts no writes.
-//! No stream can be read or written then, so the decision rests on the fencing tag, and the start is not recorded.
+//! The decision rests on the fencing tag, because the update's stream may be unreadable. The start is not recorded.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,7 +7,25 @@ use std::time::Duration;
 use crate::domain::ids::InstanceId;
 use crate::domain::instance::{Instance, InstanceState};
 use crate::domain::time::Moment;
+use crate::update::event::Event;
 use crate::update::limits::{EC2_CALL_TIMEOUT, TICKET_AFTER_REPLACEMENT};
+use crate::update::state::{Body, Recorded};
+
+/// Whether the last intent for this instance was to remove the tag that it still has. The update has then finished
+/// with the instance, and somebody else stopped it.
+///
+/// `history` may be a node's outdated copy. Each tag has a unique value, so an earlier removal never matches it.
+pub fn has_leftover_tag(instance: &Instance, history: &[Recorded]) -> bool {
+    let is_removal = |recorded: &Recorded| {
+        let Body::Event(event) = &recorded.body else { return None };
+        match &**event {
+            Event::TagRequested(e) if e.instance == instance.id => Some(e.remove && instance.fence() == Some(&e.value)),
+            Event::InstanceStopRequested(e) if e.instance == instance.id => Some(false),
+            _ => None,
+        }
+    };
+    history.iter().rev().find_map(is_removal) == Some(true)
+}
 
 /// The tagged instances that are stopped, and when EC2 first reported each as stopped.
 #[derive(Debug, Default)]

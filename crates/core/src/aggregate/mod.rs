@@ -38,6 +38,8 @@ pub use fold::{Canary, Outage};
 pub use group_events::*;
 pub use group_watch::GroupWatch;
 pub use guard::StoppedInstances;
+#[doc(hidden)]
+pub use guard::has_leftover_tag;
 pub use history::{History, describe_foreign_change};
 pub use outage_events::*;
 #[doc(hidden)]

@@ -283,7 +283,7 @@ async fn the_node_is_brought_back_by_a_successor_that_reaches_all_but_the_leader
     }
 }
 
-/// The guard reads no history. It identifies the instance's cluster by the fencing tag.
+/// The guard needs no history. It identifies the instance's cluster by the fencing tag.
 #[tokio::test(start_paused = true)]
 async fn the_guard_starts_only_instances_that_an_update_of_its_cluster_left_stopped() {
     const TAG: &str = "11111111-2222-4333-8444-555555555555@8";
@@ -336,6 +336,32 @@ async fn the_guard_starts_only_instances_that_an_update_of_its_cluster_left_stop
             assert_eq!(runs, is_started && is_unreachable, "{what}; event store unreachable: {is_unreachable}");
             running.abort();
         }
+    }
+}
+
+/// EC2 refuses to remove the tags, and an operator later stops a node.
+#[tokio::test(start_paused = true)]
+async fn the_guard_ignores_a_tag_that_its_update_tried_to_remove() {
+    for is_tagged_again in [false, true] {
+        let rig = Rig::new(quick_world(28));
+        rig.append(request("m6i.xlarge").into(), 1).await;
+        let (first, _stop) = rig.spawn(0);
+        rig.until("InstanceStopRequested", 1).await;
+        rig.world.with(|w| w.facts_mut().denied.extend(["DeleteTags".to_owned()]));
+        rig.until("UpdateParked", 1).await;
+        first.abort();
+        rig.world.with(|w| {
+            let tag = w.facts_mut().instances[3].details.tags.get_mut(FENCE_TAG).unwrap();
+            if is_tagged_again {
+                // The intent is missing from the nodes' copies.
+                *tag = format!("{}@900 of prod", rig.update);
+            }
+            let id = w.instance_of(3).clone();
+            w.stop_instances(&[id]).unwrap();
+        });
+        let (_second, _stop) = tapped(&rig, Arc::new(LeaderUnreachable(AtomicBool::new(true)))).spawn(1);
+        tokio::time::sleep(Duration::from_secs(120)).await;
+        assert_eq!(rig.world.with(|w| w.instance_state(3)) == InstanceState::Running, is_tagged_again);
     }
 }
 
