@@ -612,7 +612,11 @@ async fn an_alert_is_sent_from_memory_while_the_store_is_unavailable() {
     let after = world.clock.now().since(started);
     assert!(after < Duration::from_secs(90), "{after:?}\n{}", alert.text);
     assert_eq!((alert.code.as_deref(), alert.incident), (Some("storeAway"), Some(Incident::Trigger)));
-    assert!(alert.command.starts_with("aws ec2 start-instances --instance-ids i-"), "{}", alert.text);
+    assert!(
+        alert.command.starts_with("aws ec2 start-instances --region eu-west-1 --instance-ids i-"),
+        "{}",
+        alert.text
+    );
     // The workers cannot coordinate, so each sends the alert once.
     tokio::time::sleep(2 * QUIET).await;
     let sent = |moment: &str| mailbox.moments().iter().filter(|m| **m == moment).count();

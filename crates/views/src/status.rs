@@ -17,6 +17,7 @@ use crate::domain::cluster::NodeState;
 use crate::domain::ids::{ClusterName, NodeName};
 use crate::domain::instance::InstanceState;
 use crate::domain::words::count;
+use crate::update::state::State;
 
 pub const QUORUM_LOST: &str = "quorumLost";
 pub const VOTER_DOWN: &str = "voterDown";
@@ -117,9 +118,13 @@ impl fmt::Display for Status {
     }
 }
 
-pub(crate) fn start_command(poll: Option<&ClusterPoll>, instances: &[&str]) -> String {
+pub(crate) fn start_command(poll: Option<&ClusterPoll>, state: &State, instances: &[&str]) -> String {
     let region = poll.and_then(|poll| poll.region.as_ref()).map(|region| format!(" --region {region}"));
-    format!("aws ec2 start-instances{} --instance-ids {}", region.unwrap_or_default(), instances.join(" "))
+    format!(
+        "aws ec2 start-instances{} --instance-ids {}",
+        region.unwrap_or_else(|| state.region_option()),
+        instances.join(" ")
+    )
 }
 
 /// What the headline and the cluster's notices are derived from.
@@ -266,7 +271,7 @@ impl Facts<'_> {
             };
             let stopped = down.iter().filter(may_be_stopped).filter_map(|member| member.instance.as_ref());
             let stopped: Vec<&str> = stopped.map(|instance| instance.as_str()).collect();
-            let command = start_command(self.poll, &stopped);
+            let command = start_command(self.poll, self.history.state(), &stopped);
             return match stopped.len() {
                 0 => ("start the instance".to_owned(), None),
                 count => (format!("start {}: `{command}`", if count == 1 { "it" } else { "them" }), Some(command)),

@@ -197,7 +197,7 @@ pub(crate) fn next_command(
         (STORE_AWAY, _) if current.is_none() && heard.mute.is_empty() => {
             unproven_leader(history.update()).map(|canary| resign_by_hand(&canary.selected.resign_url).1)
         }
-        (STORE_AWAY, _) => current.filter(is_stopped).map(|current| start_command(&current, heard)),
+        (STORE_AWAY, _) => current.filter(is_stopped).map(|current| start_command(&current, state, heard)),
         ("paused", _) => Some(resume_command(update, state)),
         ("approvalAwaited", Some(awaited)) => {
             Some(format!("esdb-rollout approve {update} --answers {}", awaited.revision))
@@ -222,8 +222,8 @@ fn is_stopped(current: &CurrentNode<'_>) -> bool {
     current.activity == Activity::Restarting
 }
 
-fn start_command(current: &CurrentNode<'_>, heard: &Heard) -> String {
-    super::status::start_command(heard.poll.as_ref(), &[current.instance.as_str()])
+fn start_command(current: &CurrentNode<'_>, state: &State, heard: &Heard) -> String {
+    super::status::start_command(heard.poll.as_ref(), state, &[current.instance.as_str()])
 }
 
 impl Trouble {
@@ -237,9 +237,10 @@ impl Trouble {
         now: Timestamp,
     ) -> Option<Self> {
         let current = CurrentNode::of(state, history.update());
-        // A node that the update left down may be back in service.
+        // A node that the stream records as down may be back in service.
         let serves = |node: &NodeName| status.members.iter().any(|member| member.name == *node && member.serves);
-        if state.end.is_some() && progress.not_running.iter().all(serves) {
+        let down: Vec<NodeName> = progress.not_running.iter().filter(|node| !serves(node)).cloned().collect();
+        if state.end.is_some() && down.is_empty() {
             return None;
         }
         let observed =
@@ -264,12 +265,13 @@ impl Trouble {
         let key = format!("{code} {of}").trim_end().to_owned();
         let next_try = if lasted.is_none() { next_try(state, history.recorded(), now) } else { None };
         // After the update has ended, an operator may have started the node.
-        let down = progress.not_running.first().filter(|_| state.end.is_none());
-        let since = down.and_then(|down| current_node::down_since(history, down));
+        let since =
+            down.first().filter(|_| state.end.is_none()).and_then(|down| current_node::down_since(history, down));
         if let Some(outage) = stopped.and_then(|node| status.outage_of(&node)) {
             return Some(Self { why, key, ..Self::of_outage(outage, now) });
         }
-        let (title, lasted) = (title(progress, history, &heard.mute, node.as_ref(), &why), lasted.unwrap_or_default());
+        let (title, lasted) =
+            (title(progress, history, &down, &heard.mute, node.as_ref(), &why), lasted.unwrap_or_default());
         Some(Self { title, node, since, next_try, why, key, lasted, at: now })
     }
 
@@ -402,7 +404,7 @@ fn store_problem(
             "{repair}. The worker starts {} automatically after 10 s without a leader, or after a minute \
              without writes; if it is still not running, start it manually: `{}`",
             current.node,
-            start_command(&current, heard)
+            start_command(&current, state, heard)
         ),
         None => repair.to_owned(),
     };
@@ -485,12 +487,12 @@ fn next_try(state: &State, history: &[Recorded], now: Timestamp) -> Option<Times
 fn title(
     progress: &Progress,
     history: &History,
+    down: &[NodeName],
     unresponsive: &[NodeName],
     node: Option<&NodeName>,
     why: &Why,
 ) -> String {
     let node = node.map_or("a node", NodeName::as_str);
-    let down = &progress.not_running;
     let (is, was) = if down.len() == 1 { ("is", "was") } else { ("are", "were") };
     match (why.code.as_str(), unresponsive.is_empty(), down.is_empty()) {
         (STORE_AWAY, false, true) => not_responding(unresponsive),
@@ -512,5 +514,30 @@ fn title(
         // The update has ended, and an operator may have started the nodes since.
         (_, _, false) if progress.waiting.is_none() => format!("{} {was} left DOWN", names(down)),
         (_, _, false) => format!("{} {is} DOWN", names(down)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::domain::availability::PolledNode;
+    use crate::domain::cluster::NodeState;
+    use crate::test_history::{HistoryBuilder, UPDATE};
+
+    #[test]
+    fn a_stalled_update_reports_its_node_as_down_only_while_it_does_not_serve() {
+        let mut builder = HistoryBuilder::planned();
+        builder.select("esdb-2", Role::Follower).stop("esdb-2").advance(40);
+        let history: History = builder.history.iter().cloned().map(crate::aggregate::Entry::from_recorded).collect();
+        let headline = |state| {
+            let mut node = PolledNode::silent(history.state().member(&"esdb-2".into()).unwrap().address.clone());
+            node.state = state;
+            let mut poll = ClusterPoll::default();
+            poll.nodes.push(node);
+            let heard = Heard { silent: Some(40.0), ..Heard::default() }.with_poll(history.state(), Some(&poll));
+            Account::in_history(UPDATE, &history, &heard, builder.now()).trouble.unwrap().headline()
+        };
+        assert!(headline(None).starts_with("esdb-2 is DOWN ("), "{}", headline(None));
+        assert_eq!(headline(Some(NodeState::Follower)), "the update is stalled: its worker is down");
     }
 }

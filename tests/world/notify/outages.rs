@@ -37,7 +37,12 @@ async fn a_voter_that_goes_down_during_a_pause_is_alerted_once_and_resolves_itse
         let (alert, node) = (mailbox.until("needsPerson").await, format!("esdb-{}", follower + 1));
         assert!(alert.subject.starts_with(&format!("prod: {node} is DOWN")), "{}", alert.subject);
         assert_eq!(alert.down[0].node.as_str(), node);
-        assert_eq!(alert.command.starts_with("aws ec2 start-instances"), is_stopped, "{}", alert.text);
+        assert_eq!(
+            alert.command.starts_with("aws ec2 start-instances --region eu-west-1"),
+            is_stopped,
+            "{}",
+            alert.text
+        );
         sleep(QUIET).await;
         match is_stopped {
             true => drop(rig.fleet.start(&instance).await.unwrap()),
