@@ -9,10 +9,10 @@ use super::current_node::down_since;
 use super::old_streams::lacks_added_fields;
 use super::operation::noun;
 use super::trouble::ongoing_park;
-use super::{seconds_between, short_seconds};
+use super::{names, seconds_between, short_seconds};
 use crate::aggregate::codes::{HOOK_RUNS, NODE_SILENT, RESTART_AWAITED};
 use crate::aggregate::{Activity, CurrentNode, History, Operation, Service};
-use crate::domain::ids::UpdateId;
+use crate::domain::ids::{NodeName, UpdateId};
 use crate::update::event::{Gate, Number, StepDelayed, UpdateParked};
 use crate::update::measurement::Measurement;
 use crate::update::state::{HISTORY_ILLEGAL_REMEDY, InHand, State, Step, TASK_RUNS, WINDOW_CLOSED};
@@ -429,9 +429,17 @@ fn awaited(update: UpdateId, state: &State) -> Option<Why> {
     let is_canary = |node| awaited.gate == Gate::BeforeLeader && state.results.contains_key(node);
     let before = |n| if is_canary(n) { format!(" before the canary {n} is elected") } else { format!(" before {n}") };
     let node = awaited.node.as_ref().map(before).unwrap_or_default();
+    let unverified: Vec<NodeName> = state.data_unknown.iter().map(|(_, node)| node.clone()).collect();
+    let (doubt, check) = match awaited.gate == Gate::DataUnknown && !unverified.is_empty() {
+        true => (
+            format!(": cannot confirm that {} kept its data", names(&unverified)),
+            "first check that its volume is mounted, and compare its database size with the other nodes'; ",
+        ),
+        false => (String::new(), ""),
+    };
     Some(
-        Why::new("approvalAwaited", format!("approval required{node} (gate {})", awaited.gate))
-            .remedy(format!("to approve: `esdb-rollout approve {update} --answers {}`", awaited.revision)),
+        Why::new("approvalAwaited", format!("approval required{node} (gate {}){doubt}", awaited.gate))
+            .remedy(format!("{check}to approve: `esdb-rollout approve {update} --answers {}`", awaited.revision)),
     )
 }
 
@@ -564,6 +572,10 @@ mod tests {
         assert_eq!(of(&back).code, "rollingBack");
         back.push(awaited(Gate::DataUnknown));
         assert_eq!(of(&back).code, "approvalAwaited");
+        let mut unverified = fold(&back.history);
+        unverified.data_unknown.push((back.last(), "esdb-2".into()));
+        let shown = held_by_a_person(test_history::UPDATE, &unverified).unwrap().line();
+        assert!(shown.contains("cannot confirm that esdb-2 kept its data; first check"), "{shown}");
     }
 
     #[test]

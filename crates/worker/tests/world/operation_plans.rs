@@ -198,6 +198,9 @@ async fn a_scavenge_needs_disk_space_and_the_admin_endpoint_and_reports_auto_sca
         let reasons: String = found.reasons.iter().map(|reason| reason.code.as_str()).collect();
         let warnings: String = found.warnings().map(|check| check.code.as_str()).collect();
         assert_eq!((reasons.as_str(), warnings.as_str()), (refused, warned), "case {number}");
+        for unknown in found.warnings().filter(|check| check.code == "scavengeRunning") {
+            assert!(unknown.remedy.as_ref().is_some_and(|remedy| remedy.contains("--waive")), "{unknown:?}");
+        }
     }
 }
 

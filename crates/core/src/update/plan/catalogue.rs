@@ -130,7 +130,8 @@ pub const CATALOGUE: &[Check] = &[
     check(Theme::Cluster, "memberDown", Warn, W, Member(cluster::member_down), [
         "members are up",
         "every member up",
-        "start the node; otherwise a voter that is down is updated first"]),
+        "start the node; otherwise a voter that is down is updated first, and the update may then wait for your \
+         approval, because the data of a node that was down cannot be verified"]),
     check(Theme::Cluster, "notCaughtUp", Warn, W, Member(cluster::not_caught_up), [
         "members have caught up",
         "every member caught up with the leader",
@@ -332,7 +333,7 @@ pub const CATALOGUE: &[Check] = &[
         "no AWS scheduled events",
         "no AWS scheduled event for any instance of the cluster within a day, or at any time if the update has a \
          maintenance window or an approval gate",
-        "move the node to another host first with `start --strategy Ec2InstanceRestart --nodes NODE`, or for a \
+        "move the node to another host first with `apply --strategy Ec2InstanceRestart --nodes NODE`, or for a \
          scheduled reboot use Ec2InstanceReboot; waive this check if the event is due, or wait until it is over"]).only(Restarts),
     check(Theme::Instance, "fence", Refuse, W | D, Member(instance::fence), [
         "no fencing tag from another update",
@@ -409,12 +410,12 @@ pub const CATALOGUE: &[Check] = &[
         "ENA is enabled if required",
         "ENA enabled if the target type requires it",
         "choose a type that does not require ENA, or install the driver and enable ENA while an update keeps the \
-         instance stopped"]),
+         instance stopped, which needs a standing worker"]),
     check(Theme::Type, "ebsOptimizedUnsupported", Refuse, D, Node(instance_type::ebs_optimized), [
         "EBS optimization is supported",
         "an instance type that supports EBS optimization if the instance has it enabled",
         "choose a newer type, which is EBS-optimized by default, or disable the setting while an update keeps the \
-         instance stopped"]),
+         instance stopped, which needs a standing worker"]),
     check(Theme::Type, "tooManyInterfaces", Refuse, D | A, Node(instance_type::too_many_interfaces), [
         "network interfaces are within the limit",
         "an instance type that supports all attached network interfaces",

@@ -19,6 +19,7 @@ pub(super) fn of(check: &Check, input: &CheckInput<'_>, node: Option<&NodeName>)
         "infrastructureAsCode" => types_to_set(input),
         "autoScalingNotSuspended" => Some(format!("{}: `{}`", check.remedy, suspend_commands(input))),
         "votersDiffer" => too_many_voters(input),
+        "scavengeRunning" => node.and_then(|node| scavenge_unknown(input, node)),
         _ => node
             .zip(instance)
             .and_then(|(node, id)| Some(format!("{}: `{}`", check.remedy, command(check.code, input, node, id)?))),
@@ -91,5 +92,12 @@ fn too_many_voters(input: &CheckInput<'_>) -> Option<String> {
              replaced is ignored once all other voters are up",
             addresses.join(", ")
         )
+    })
+}
+
+/// The remedy for a node that does not report its scavenges. Waiting would not clear the warning.
+fn scavenge_unknown(input: &CheckInput<'_>, node: &NodeName) -> Option<String> {
+    input.survey.scavenges.get(node)?.is_err().then(|| {
+        format!("check in the log of {node} that no scavenge runs, then add `--waive scavengeRunning --why REASON`")
     })
 }
