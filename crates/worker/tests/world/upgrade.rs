@@ -30,10 +30,10 @@ use replay::{Scripts, recorded_world, replay};
 
 const LIMIT: Duration = Duration::from_secs(3600);
 
-const RELEASES: [&str; 2] = ["725c8da", "bd844a1f"];
+const RELEASES: [&str; 3] = ["725c8da", "bd844a1f", "87b04854"];
 
-/// The stream that only the last release has.
-const IN_GROUP: &str = "bd844a1f/resize-in-group";
+/// The streams of the releases that support Auto Scaling groups.
+const IN_GROUP: [&str; 2] = ["bd844a1f/resize-in-group", "87b04854/resize-in-group"];
 
 /// Each stream that every release has, with its spec.
 fn streams() -> [(&'static str, Value); 10] {
@@ -98,8 +98,9 @@ fn summary(state: &State) -> String {
 #[test]
 fn every_prefix_folds_as_it_did_in_its_release() {
     let of = |release| streams().map(|(name, spec)| (format!("{release}/{name}"), spec));
-    let in_group = (IN_GROUP.to_owned(), json!({ "operation": { "name": "resize" } }));
-    for (name, spec) in RELEASES.into_iter().flat_map(of).chain([in_group]) {
+    let resizes = IN_GROUP.into_iter().chain(["87b04854/resize-with-outage"]);
+    let resizes = resizes.map(|name| (name.to_owned(), json!({ "operation": { "name": "resize" } })));
+    for (name, spec) in RELEASES.into_iter().flat_map(of).chain(resizes) {
         let (events, folded) = recorded(&name);
         let (history, mut update) = (decoded(&events), Update::default());
         for (at, then) in folded.iter().enumerate() {
@@ -113,6 +114,16 @@ fn every_prefix_folds_as_it_did_in_its_release() {
         }
         assert_eq!(update.warnings(), [], "{name}");
     }
+}
+
+#[test]
+fn every_prefix_of_a_canary_folds_as_it_did_in_its_release() {
+    let ((events, folded), mut update) = (recorded("87b04854/resize-with-canary"), Update::default());
+    for (event, then) in events.iter().zip(folded) {
+        update.evolve(&Entry::decode(event, Moment::default()));
+        assert_eq!(summary(update.state()), then, "{}", event.revision);
+    }
+    assert!(update.canary().is_some_and(|canary| canary.baseline.is_some()) && update.due_canary().is_none());
 }
 
 /// The expected effect of an operation on each node.
@@ -152,7 +163,7 @@ async fn is_finished_from_each_append(name: &str, effect: Effect) {
 
 async fn is_finished(name: &str, events: &[StoredEvent], cut: usize, effect: Effect) {
     let rig = recorded_world();
-    if name == IN_GROUP {
+    if IN_GROUP.contains(&name) {
         rig.world.with(|w| _ = w.add_to_group("esdb-prod", 0..3));
     }
     let (truth, scripts) = (rig.watch_truth(), Scripts::new(&rig, name.ends_with("hooks")));
@@ -252,7 +263,9 @@ async fn an_update_with_hooks_is_finished_and_leaves_no_node_drained() {
 
 #[tokio::test(start_paused = true)]
 async fn an_update_in_an_auto_scaling_group_is_finished_and_resumes_the_group() {
-    is_finished_from_each_append(IN_GROUP, RESIZE).await;
+    for name in IN_GROUP {
+        is_finished_from_each_append(name, RESIZE).await;
+    }
 }
 
 /// Fields that the release reads as enumerations.
