@@ -6,6 +6,7 @@
 
 mod compat;
 mod license;
+mod replicas;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
