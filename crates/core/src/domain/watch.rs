@@ -24,6 +24,9 @@ use super::time::Moment;
 /// The age at which a response is stale: the polling interval plus the call timeout (3 s), with a margin.
 pub const ANSWER_MAX_AGE: Duration = Duration::from_secs(4);
 
+/// How long a node must be unresponsive to count as down.
+pub(crate) const DOWN_AFTER: Duration = Duration::from_secs(10);
+
 /// After this long without a license query, the next one begins a new wait for a valid license.
 const LICENSE_GAP: Duration = Duration::from_secs(30);
 

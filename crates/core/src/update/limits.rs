@@ -101,7 +101,7 @@ pub const LASTING: Duration = Duration::from_secs(60);
 pub const DELAY_CALLS_AFTER: Duration = Duration::from_secs(10 * 60);
 
 /// How long a node must be unresponsive to count as down rather than slow: three consecutive call timeouts.
-pub const SILENT_FOR: Duration = Duration::from_secs(10);
+pub const SILENT_FOR: Duration = crate::domain::watch::DOWN_AFTER;
 
 /// How long a voter must have been up, after a restart outside this update, before the next voter is stopped. This is
 /// longer than a node's usual downtime. A process that crashes every few minutes therefore crashes before the stop, not
