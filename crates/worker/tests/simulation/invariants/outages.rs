@@ -25,8 +25,8 @@ pub(super) struct OutageTruth {
     misrecorded: Vec<Duration>,
     /// How long the lease holder has been able to see that the quorum is lost.
     without_quorum: Duration,
-    /// Whether the lease holder must record a lost quorum before the update ends.
-    owes_quorum: bool,
+    /// Since when the lease holder must record a lost quorum before it ends the update.
+    owes_quorum: Option<Duration>,
 }
 
 /// What the lease holder is able to do at the moment.
@@ -108,7 +108,9 @@ impl Checker {
         };
         let wrong: Vec<bool> = (0..self.nodes.len()).map(|n| holder.records && is_misrecorded(n)).collect();
         self.outages.without_quorum = if lacks_quorum { self.outages.without_quorum + second } else { Duration::ZERO };
-        self.outages.owes_quorum |= self.outages.without_quorum == QUORUM_NOTICED_WITHIN;
+        if self.outages.without_quorum == QUORUM_NOTICED_WITHIN {
+            self.outages.owes_quorum.get_or_insert(now);
+        }
         for (n, is_wrong) in wrong.into_iter().enumerate() {
             let lasted = &mut self.outages.misrecorded[n];
             *lasted = if is_wrong { *lasted + second } else { Duration::ZERO };
@@ -133,9 +135,12 @@ impl Checker {
                 self.outages.misrecorded.clear();
                 None
             }
-            _ if entry.is_end() && entry.kind != "UpdateRejected" && std::mem::take(&mut self.outages.owes_quorum) => {
+            _ if entry.is_end() && entry.kind != "UpdateRejected" => {
+                // A final event that was sent before the quorum was lost can be stored afterwards.
+                let sent = self.sent.get(&entry.id).map_or(entry.at, |(at, _)| *at);
+                let is_owed = self.outages.owes_quorum.take().is_some_and(|since| since <= sent);
                 let is_recorded = self.history().iter().any(|e| e.kind == "QuorumLost");
-                (!is_recorded).then_some("the quorum was lost, and no event says so")
+                (is_owed && !is_recorded).then_some("the quorum was lost, and no event says so")
             }
             _ => None,
         };
