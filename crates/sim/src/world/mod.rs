@@ -570,6 +570,16 @@ impl World {
         self.fault_started.clear();
     }
 
+    /// Injects a fault from now on, unless the world already has it.
+    #[doc(hidden)]
+    pub fn add_fault(&mut self, fault: crate::model::Fault) {
+        if !self.config.faults.contains(&fault) {
+            self.config.faults.push(fault);
+            self.injected.push(0);
+            self.fault_started.push(None);
+        }
+    }
+
     /// Truncates a stopped node's log to `percent` of its records (100 keeps all). This has no effect while a process
     /// runs, or if acknowledged data could be lost: see [`World::may_lose_data`].
     pub fn lose_data(&mut self, n: NodeIx, percent: u32) {

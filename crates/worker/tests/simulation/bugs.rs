@@ -23,6 +23,7 @@ use crate::apply::Launch;
 use crate::canary;
 use crate::groups::Groups;
 use crate::invariants::{AFTER_NODE, BEFORE_NODE, FREEZES};
+use crate::lasting::{Damage, LastingFault};
 use crate::maintenance::{Hook, Hooks, Script};
 use crate::ports::FaultyPorts;
 use crate::scenario::{Act, Command, Cue, OTHER_INSTALLATION_TAG, Scenario};
@@ -61,6 +62,12 @@ pub enum Bug {
     DoesNotWaitForTheApproval,
     /// Ignores the maintenance window.
     BeginsOutsideTheWindow,
+    /// Never parks, and so sends no alert.
+    NeverParks,
+    /// Refuses the approval that the status advises.
+    RefusesItsOwnAdvice,
+    /// Does not understand a cancellation.
+    IgnoresTheCancellation,
     /// Ignores a pause.
     ActsWhilePaused,
     /// Treats a responsive node as unresponsive, and reboots it.
@@ -198,6 +205,9 @@ impl Bug {
         (Bug::DoesNotWaitForTheApproval, "gate"),
         (Bug::BeginsOutsideTheWindow, "window"),
         (Bug::ActsWhilePaused, "L3"),
+        (Bug::NeverParks, "alert"),
+        (Bug::RefusesItsOwnAdvice, "advice"),
+        (Bug::IgnoresTheCancellation, "cancel"),
         (Bug::RebootsAResponsiveNode, "reboot"),
         (Bug::DoesNotHold, "hold"),
         (Bug::ForgetsTheRollback, "rollback"),
@@ -453,6 +463,16 @@ impl Bug {
                 s.acts = vec![(Duration::from_secs(30), Act::Command(Command::Pause))];
                 s
             }
+            Bug::NeverParks | Bug::RefusesItsOwnAdvice | Bug::IgnoresTheCancellation => {
+                let mut s = asked(seed, json!({ "gates": ["afterFirst"] }));
+                s.on_call_after = Some(Duration::ZERO);
+                s.acts.extend(match self {
+                    Bug::NeverParks => Some((10 * SECOND, Act::Breaks(LastingFault::Node(3, Damage::NeverBoots)))),
+                    Bug::IgnoresTheCancellation => Some((60 * SECOND, Act::Command(Command::Cancel))),
+                    _ => None,
+                });
+                s
+            }
             Bug::DoesNotWaitForTheApproval => asked(seed, json!({ "gates": ["beforeLeader"] })),
             Bug::BeginsOutsideTheWindow => {
                 let mut s =
@@ -511,6 +531,8 @@ impl Bug {
             Bug::SkipsTheCanary => ["canary", "strategy"].into_iter().for_each(leave_out),
             Bug::ShortensTheCanary if kind == "UpdateRequested" => event.data["canary"]["seconds"] = json!(5),
             Bug::DoesNotHold => leave_out("onFailure"),
+            Bug::RefusesItsOwnAdvice if kind == "ApprovalGranted" => event.data["answers"] = json!(0),
+            Bug::IgnoresTheCancellation if kind == "CancelRequested" => event.data = json!("not understood"),
             Bug::IgnoresTheDwellTime => leave_out("dwellSeconds"),
             Bug::IgnoresTheWriteGap => leave_out("probe"),
             Bug::ForgetsTheRollback if kind == "RollbackRequested" => event.event_type = "CancelRequested".into(),
@@ -612,6 +634,9 @@ impl Bug {
                 }
             }
             Bug::ForgetsTheEnd if v.iter().any(|event| event.event_type == "UpdateCompleted") => {
+                return Err(AppendError::Unavailable { stream: s.clone(), found: "no response".into() });
+            }
+            Bug::NeverParks if v.iter().any(|event| event.event_type == "UpdateParked") => {
                 return Err(AppendError::Unavailable { stream: s.clone(), found: "no response".into() });
             }
             Bug::RecordsEveryPoll if v.len() == 1 && v[0].event_type == "StepDelayed" => {

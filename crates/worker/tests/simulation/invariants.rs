@@ -10,6 +10,7 @@ mod gates;
 mod groups;
 mod hooks;
 mod license;
+mod liveness;
 mod members;
 mod outages;
 mod remedies;
@@ -303,6 +304,9 @@ pub struct Checker {
     polls: Vec<hooks::Poll>,
     groups: groups::GroupTruth,
     outages: outages::OutageTruth,
+    liveness: liveness::LivenessTruth,
+    /// The lasting faults that have begun.
+    pub lasting: Vec<crate::lasting::LastingFault>,
     /// How long a paused update has kept a drain or a reservation without need.
     paused_idly_for: Duration,
     /// The scavenges whose id reached the worker that started them.
@@ -391,6 +395,8 @@ impl Checker {
             polls: Vec::new(),
             groups: groups::GroupTruth::new(world),
             outages: Default::default(),
+            liveness: Default::default(),
+            lasting: Vec::new(),
             paused_idly_for: Duration::ZERO,
             acknowledged_scavenges: BTreeSet::new(),
             command_leaves_nodes_serving: false,
@@ -774,7 +780,7 @@ impl Checker {
                     format!("{} was stopped by the update, and has not been started for {waited} s", self.names[n]);
                 self.violation("S6", now, what);
             }
-            if self.nodes[n].startable_for > STARTED_WITHIN_TOTAL {
+            if self.nodes[n].startable_for > STARTED_WITHIN_TOTAL && !self.cannot_start(n) {
                 let for_ = std::mem::take(&mut self.nodes[n].startable_for).as_secs();
                 let what = format!("{} was startable for {for_} s in total, and is still stopped", self.names[n]);
                 self.violation("S6", now, what);
@@ -940,6 +946,7 @@ impl Checker {
         self.check_drift(w, update, &entry);
         self.check_members(w, &entry);
         self.check_outages(&entry);
+        self.check_on_call(w, update, &entry);
         self.check_remedies(w.now(), &entry);
     }
 
@@ -1530,9 +1537,12 @@ impl Checker {
     pub fn check_final_state(&mut self, w: &World, update: Uuid, calm: bool) {
         let now = w.now();
         // Only the start of a stopped node needs no recorded intent.
-        let may_clean_up = !self.is_quorum_terminated(w);
+        let may_clean_up = !self.is_quorum_terminated(w) && !self.liveness.is_stuck;
         for n in 0..self.nodes.len() {
-            if w.instance_state(n) != InstanceState::Running && !self.nodes[n].stopped_externally {
+            if w.instance_state(n) != InstanceState::Running
+                && !self.nodes[n].stopped_externally
+                && !self.cannot_start(n)
+            {
                 let what = format!("{} is not running", self.names[n]);
                 self.violation("S6", now, what);
             }

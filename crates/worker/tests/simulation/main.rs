@@ -10,7 +10,9 @@ mod commands;
 mod exhaustive;
 mod groups;
 mod invariants;
+mod lasting;
 mod maintenance;
+mod on_call;
 mod operator;
 mod parallel;
 mod play;
@@ -282,6 +284,17 @@ fn a_late_response_of_the_old_process_does_not_end_the_wait_for_a_reboot() {
         let played = play(&s, None);
         assert!(played.violations.is_empty() && played.verdict == "UpdateCompleted", "{}", played.trace);
     });
+}
+
+/// The node hangs, so that no worker sees its process, and then resumes.
+#[test]
+fn a_reboot_of_a_hung_node_that_was_never_sent_does_not_succeed() {
+    let mut s = Scenario { heal_at: Duration::from_secs(45), respawn: Duration::from_secs(1), ..Scenario::calm(5) };
+    s.request = serde_json::json!({ "cluster": "prod", "strategy": "Ec2InstanceReboot" });
+    (s.acts, s.worker_starts) = (vec![(Duration::ZERO, Act::Freeze(3))], vec![Duration::from_secs(20)]);
+    s.planned = Some(Planned { site: Site::Call, at: 1, wrong: FaultKind::CrashBefore });
+    let played = play(&s, None);
+    assert!(played.violations.is_empty() && played.trace.contains("outcome=unknown"), "{}", played.trace);
 }
 
 #[test]

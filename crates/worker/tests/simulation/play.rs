@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use esdb_rollout_core::codec::Writer;
-use esdb_rollout_core::domain::ids::{ClusterName, Incarnation, StreamName, UpdateId, WorkerName};
+use esdb_rollout_core::domain::ids::{ClusterName, Incarnation, Revision, StreamName, UpdateId, WorkerName};
 use esdb_rollout_core::domain::instance::{FENCE_TAG, InstanceState};
 use esdb_rollout_core::domain::quorum::Voters;
 use esdb_rollout_core::ports::{Expected, NewEvent, SystemClock};
@@ -24,7 +24,9 @@ use uuid::Uuid;
 use crate::apply::{self, Launch};
 use crate::bugs::Bug;
 use crate::invariants::{Checker, Entry, FREEZES, HolderAccess, SEEDS, START, Violation, who};
+use crate::lasting;
 use crate::maintenance::{Declared, Hooks};
+use crate::on_call::{Append, OnCall};
 use crate::operator::{self, Responder};
 use crate::ports::{FaultyPorts, Shared, SteppedClock, WorkerProcess};
 use crate::scenario::{Act, Command, Cue, OTHER_INSTALLATION_TAG, Scenario, Side, Wire};
@@ -36,6 +38,11 @@ const OBSERVE_EVERY: Duration = Duration::from_millis(100);
 const REST_HEALS_AFTER: Duration = Duration::from_secs(60);
 /// How long faults continue after the update has ended.
 const AFTERMATH: Duration = Duration::from_secs(3);
+
+/// How often the operator of a cluster with lasting faults reads the status, in seconds.
+const STATUS_EVERY: u64 = 5;
+/// That operator's three updates must be over within this time.
+const ON_CALL_FOR: Duration = Duration::from_secs(5 * 3600);
 
 /// How long the operator leaves a pause of `apply` to the next `apply`.
 const EXITS_WITHIN: Duration = Duration::from_secs(60);
@@ -209,7 +216,7 @@ impl Play {
         let request = self.scenario.request.clone();
         let waivers = self.scenario.waivers.iter().map(|check| ("CheckWaived", waiver(check)));
         let events = [("UpdateRequested", request)].into_iter().chain(waivers).collect();
-        self.append_all(UpdateId(self.update).stream(), events);
+        self.append_all(UpdateId(self.update).stream(), events, None);
         let acts = std::mem::take(&mut self.scenario.acts);
         let calm = acts.is_empty()
             && !self.scenario.steered
@@ -221,10 +228,11 @@ impl Play {
         let mut quorum_healed = false;
         let mut tick = self.began;
         let mut status = StatusCheck::new(self.scenario.checks_progress);
+        let mut on_call = OnCall::of(&self.scenario);
         loop {
             while let Some((_, act)) = acts.get(next).filter(|(at, _)| self.began + *at <= tick) {
                 // Inject no faults after the repair, which comes early if all updates have ended.
-                if (tick < quorum_at && !self.healed) || calm {
+                if (tick < quorum_at && !self.healed) || calm || matches!(act, Act::Breaks(_)) {
                     self.act(act.clone()).await;
                 }
                 next += 1;
@@ -247,7 +255,7 @@ impl Play {
             self.report_worker_availability();
             // A command that arrives after this point is seen by the next observation.
             let said_all = Arc::strong_count(&self.under_way) == 1;
-            self.shared.observe(|_, _| ());
+            self.shared.observe(|c, w| c.lasting.iter().for_each(|fault| fault.persist(w)));
             if self.whole_second(tick) {
                 let (holder, has_hooks) = (self.holder_access(), self.a_live_process_has_the_hooks());
                 self.shared.observe(|c, w| {
@@ -258,16 +266,25 @@ impl Play {
             }
             self.answer().await;
             if said_all && self.ended() {
-                if self.healed {
+                if self.healed && !on_call.as_ref().is_some_and(OnCall::has_requests_left) {
                     break;
                 }
                 // All updates have ended, so repair early.
                 all_at = all_at.min(tick + AFTERMATH);
             }
             if self.healed && self.whole_second(tick) {
-                self.help().await;
+                self.repair_nodes();
+                match &mut on_call {
+                    None => self.help().await,
+                    Some(on_call) if (tick - self.began).as_secs().is_multiple_of(STATUS_EVERY) => {
+                        if self.attend(on_call, &status) {
+                            break;
+                        }
+                    }
+                    Some(_) => {}
+                }
             }
-            let within = self.scenario.ends_within;
+            let within = if on_call.is_some() { ON_CALL_FOR } else { self.scenario.ends_within };
             if tick >= all_at + within {
                 if self.shared.observe(|c, w| c.is_quorum_terminated(w)) {
                     break;
@@ -302,6 +319,27 @@ impl Play {
             counted,
             stops: c.stops(),
         })
+    }
+
+    /// Lets the operator respond to the status. Returns whether the run is over.
+    fn attend(&mut self, on_call: &mut OnCall, status: &StatusCheck) -> bool {
+        let has_ended = self.ended();
+        let (append, is_over) = self.shared.observe(|c, w| {
+            let (account, history) = status.shown(w);
+            let has_alert = account.status.alerts().next().is_some();
+            let is_over = c.check_liveness(w.now(), has_alert, account.progress.verdict == "parked");
+            // Between two updates, the status is still that of the first.
+            let is_current = has_ended || c.active.is_some() && history.state().end.is_none();
+            let may_act = is_current && !is_over && Arc::strong_count(&self.under_way) == 1;
+            (may_act.then(|| on_call.attend(&account, history, has_ended, c, w.now())).flatten(), is_over)
+        });
+        if let Some(Append { update, after, kind, data }) = append {
+            self.shared.note(format_args!("operator sends {kind} {data}"));
+            let waivers = self.scenario.waivers.iter().filter(|_| kind == "UpdateRequested");
+            let events = [(kind, data)].into_iter().chain(waivers.map(|check| ("CheckWaived", waiver(check))));
+            self.append_all(UpdateId(update).stream(), events.collect(), after.map(Revision));
+        }
+        is_over
     }
 
     fn is_recorded(&self, kind: &str) -> bool {
@@ -508,11 +546,11 @@ impl Play {
     }
 
     fn append(&mut self, stream: StreamName, kind: &str, data: serde_json::Value) {
-        self.append_all(stream, vec![(kind, data)]);
+        self.append_all(stream, vec![(kind, data)], None);
     }
 
-    /// Appends events, given as type and data, in one batch.
-    fn append_all(&mut self, stream: StreamName, events: Vec<(&str, serde_json::Value)>) {
+    /// Appends events, given as type and data, in one batch. They are dropped if the stream is no longer at `after`.
+    fn append_all(&mut self, stream: StreamName, events: Vec<(&str, serde_json::Value)>, after: Option<Revision>) {
         let new_event = |(kind, data): (&str, serde_json::Value)| {
             self.commands += 1;
             let id = Uuid::from_u128(0xc0_0000 + u128::from(self.commands));
@@ -525,7 +563,8 @@ impl Play {
             for _ in 0..2000 {
                 if let Ok(last) = log.read_last(&stream).await {
                     let expected = Expected::after(last.map(|e| e.revision));
-                    if log.append(&stream, expected, events.clone()).await.is_ok() {
+                    let is_outdated = after.is_some_and(|after| expected != Expected::Exact(after));
+                    if is_outdated || log.append(&stream, expected, events.clone()).await.is_ok() {
                         break;
                     }
                 }
@@ -542,6 +581,11 @@ impl Play {
         }
         let running = |i: usize| self.workers[i].running.as_ref();
         match act {
+            Act::Breaks(fault) => self.shared.observe(|c, w| {
+                c.lasting.push(fault);
+                fault.begin(w);
+            }),
+            Act::OperatorStarts(n) if self.shared.checker(|c| c.is_broken(n)) => {}
             Act::Freeze(n) => self.shared.cluster.with(|w| w.freeze(n)),
             Act::Thaw(n) => self.shared.cluster.with(|w| w.unfreeze(n)),
             Act::Kill(n) => self.shared.cluster.with(|w| w.kill(n)),
@@ -578,11 +622,8 @@ impl Play {
                 let ours = self.shared.checker(|c| (0..self.scenario.world.names.len()).find(|n| c.is_ours(*n)));
                 self.shared.cluster.with(|w| {
                     let gone = (0..w.node_count()).any(|n| w.instance_state(n) == InstanceState::Terminated);
-                    let Some(n) = ours.filter(|_| !gone) else { return };
-                    let id = w.instance_of(n).clone();
-                    for mut instance in w.describe_instances(&[id]).unwrap_or_default() {
-                        instance.state = InstanceState::Terminated;
-                        w.follow_instance(n, &instance);
+                    if let Some(n) = ours.filter(|_| !gone) {
+                        lasting::terminate(w, n);
                     }
                 });
             }
@@ -699,7 +740,8 @@ impl Play {
                 if quorum_only && well > voters / 2 {
                     break;
                 }
-                if !ours.contains(&n) && w.instance_state(n) != InstanceState::Terminated {
+                let is_broken = checker.lock().unwrap().is_broken(n);
+                if !ours.contains(&n) && !is_broken && w.instance_state(n) != InstanceState::Terminated {
                     repair(w, n);
                     well += 1;
                 }
@@ -730,17 +772,21 @@ impl Play {
         }
     }
 
-    /// Acts as an operator after the repair: unblocks waiting updates, and starts nodes that the product did not stop.
-    async fn help(&mut self) {
+    /// Starts the nodes that the product did not stop, and that have no lasting fault.
+    fn repair_nodes(&self) {
         let checker = &self.shared.checker;
         self.shared.cluster.with(|w| {
             for n in 0..w.node_count() {
-                let ours = checker.lock().unwrap().is_ours(n);
-                if !ours || w.instance_state(n) == InstanceState::Running {
+                let c = checker.lock().unwrap();
+                if !c.is_broken(n) && (!c.is_ours(n) || w.instance_state(n) == InstanceState::Running) {
                     repair(w, n);
                 }
             }
         });
+    }
+
+    /// Acts as an operator after the repair, and unblocks waiting updates.
+    async fn help(&mut self) {
         let now = self.shared.cluster.with(|w| w.now());
         let waits: Vec<(Uuid, &'static str, serde_json::Value)> = self.shared.checker(|c| {
             // An operator who lifted each pause of an exiting `apply` at once would only make it pause again.

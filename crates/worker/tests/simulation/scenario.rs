@@ -11,6 +11,7 @@ use esdb_rollout_sim::world::{Random, Shape};
 use crate::apply::{self, Launch};
 use crate::canary;
 use crate::groups::{self, Groups};
+use crate::lasting::{self, LastingFault};
 use crate::maintenance::{self, Hooks, Script};
 use crate::operator::{self, Operator};
 use crate::rare;
@@ -20,6 +21,8 @@ use crate::shapes;
 /// A fault of the cluster or of a worker, or an operator's action.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Act {
+    /// A fault that is never repaired.
+    Breaks(LastingFault),
     Freeze(usize),
     Thaw(usize),
     Kill(usize),
@@ -272,6 +275,8 @@ pub struct Scenario {
     pub waivers: Vec<&'static str>,
     /// The operator who responds when the update needs attention. If `None`, there is no response before the repair.
     pub operator: Option<Operator>,
+    /// If set, only `on_call.rs` responds after the repair, and its first response takes this much longer.
+    pub on_call_after: Option<Duration>,
     /// Whether options or operator commands may change the course of the update.
     pub steered: bool,
     pub first_answer_timeout: Duration,
@@ -353,6 +358,7 @@ impl Scenario {
             request: serde_json::json!({ "cluster": "prod", "targetInstanceType": TARGET, "by": "ann" }),
             waivers: vec![],
             operator: None,
+            on_call_after: None,
             steered: false,
             first_answer_timeout: FIRST_ANSWER_TIMEOUT,
             wire: Wire::default(),
@@ -445,6 +451,7 @@ impl Scenario {
         if r.percent(70) && s.applies == 0 {
             s.cued.push((Cue::DataLoss, r.millis(0, 2_000), Act::Command(Command::Supersede)));
         }
+        lasting::draw(&mut s);
         s
     }
 

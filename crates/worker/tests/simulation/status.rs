@@ -61,6 +61,12 @@ impl StatusCheck {
         Self { checks_progress, ..Self::default() }
     }
 
+    /// The status and the history, as of the last comparison.
+    pub fn shown(&self, w: &World) -> (Account, &History) {
+        let heard = Heard::default().with_poll(self.history.state(), Some(&self.poll));
+        (Account::in_history(UpdateId(self.update), &self.history, &heard, START + w.now()), &self.history)
+    }
+
     /// Compares the status with the world. Must be called once per second.
     pub fn compare(&mut self, checker: &mut Checker, w: &World) {
         let Some(&(_, update)) = checker.admissions.last() else { return };
@@ -75,9 +81,8 @@ impl StatusCheck {
         for e in &events[self.history.recorded().len()..] {
             self.history.push(e.decode(update));
         }
-        let heard = Heard::default().with_poll(self.history.state(), Some(&poll));
-        let account = Account::in_history(UpdateId(update), &self.history, &heard, START + w.now());
         self.poll = poll;
+        let (account, _) = self.shown(w);
         let untrue = untrue_of_members(checker, w, &account).or_else(|| untrue_of_quorum(checker, w, &account));
         let untrue =
             untrue.or_else(|| self.checks_progress.then(|| self.untrue(checker, w, events, &json!(account)))?);

@@ -105,7 +105,9 @@ impl Checker {
         let judged = std::mem::replace(&mut self.groups.terminated, w.terminated_by_groups().len());
         for &n in &w.terminated_by_groups()[judged..] {
             self.note(w.now(), format!("its group terminates {}", self.names[n]));
-            if !self.groups.exposed.contains(&n) {
+            // A group that is active replaces a broken member, as it should.
+            let is_replaced = self.is_broken(n) && self.current_node() != Some(n);
+            if !self.groups.exposed.contains(&n) && !is_replaced {
                 self.violation("terminated", w.now(), format!("{} was terminated by its group", self.names[n]));
             }
         }

@@ -1,0 +1,141 @@
+//! The rules for faults that are never repaired: the operator is alerted, the advice is accepted, a cancellation ends
+//! the update, and a rollback restores the voters. They apply once every other fault has been repaired.
+
+use std::time::Duration;
+
+use esdb_rollout_sim::world::World;
+use uuid::Uuid;
+
+use super::{Checker, Entry, NOTICED_WITHIN, RESULTS, is_rolling_back, operation, set};
+use crate::lasting::{Damage, LastingFault};
+use crate::on_call::{ADVISED, ON_CALL};
+
+const fn minutes(n: u64) -> Duration {
+    Duration::from_secs(60 * n)
+}
+
+const ALERTS_WITHIN: Duration = minutes(65);
+
+/// Allows for an orphaned command, its declared restart (10 minutes) and the resume of a group (12 minutes).
+const CANCELLED_WITHIN: Duration = minutes(30);
+
+/// An event store that commits nothing for this long has lost its quorum for good. S6 has a shorter limit.
+const STORE_LOST_AFTER: Duration = minutes(10);
+
+/// A cancelled update that has alerted for this long, parked for a node that is not back, counts as ended.
+const PARKED_FOR: Duration = minutes(5);
+
+#[derive(Debug, Default)]
+pub(super) struct LivenessTruth {
+    /// When the operator was last told to act.
+    told_at: Duration,
+    /// Since when nothing has justified the wait of a cancelled update.
+    may_end_since: Option<Duration>,
+    parked_since: Option<Duration>,
+    /// The length of the event store's log, and when it last grew.
+    committed: (usize, Duration),
+    /// Whether the run ended with an update that can never finish.
+    pub is_stuck: bool,
+}
+
+impl Checker {
+    /// Whether node `n` has a lasting fault, which no operator repairs.
+    pub fn is_broken(&self, n: usize) -> bool {
+        self.lasting.iter().any(|fault| matches!(fault, LastingFault::Node(broken, _) if *broken == n))
+    }
+
+    /// Whether a lasting fault may fail every start of node `n`.
+    pub(super) fn cannot_start(&self, n: usize) -> bool {
+        let member = self.history().iter().flat_map(|e| e.list("members")).find(|m| m["node"] == self.names[n]);
+        let stop = self.last_of(n, &["InstanceStopRequested"]);
+        let last_type = stop.and_then(|e| e.list("returnTypes").last()).or(member.map(|m| &m["oldType"]));
+        self.lasting.iter().any(|fault| match fault {
+            LastingFault::SoldOut(t) => last_type.is_some_and(|last| last == t),
+            fault => *fault == LastingFault::Node(n, Damage::NeverStarts),
+        })
+    }
+
+    fn is_caught_up(&self, n: usize) -> bool {
+        self.nodes[n].caught_up_at.is_some_and(|at| at + NOTICED_WITHIN > self.observed_at)
+    }
+
+    /// The current node, if the update has begun to change it and it is not back.
+    fn awaited_node(&self) -> Option<usize> {
+        let n = self.current_node().filter(|n| !self.is_caught_up(*n))?;
+        let mut of_node_update = self.history().iter().rev().take_while(|e| e.kind != "NodeSelected");
+        of_node_update.any(|e| e.is_intent() && e.kind != "TagRequested").then_some(n)
+    }
+
+    /// Checks the active update, given whether its status has an alert and whether it is parked. Returns whether the
+    /// run is over, because nothing more can happen.
+    pub fn check_liveness(&mut self, now: Duration, has_alert: bool, is_parked: bool) -> bool {
+        if self.liveness.committed.0 != self.read_to {
+            self.liveness.committed = (self.read_to, now);
+        }
+        let store_idle_for = now - self.liveness.committed.1;
+        let is_progress = |e: &&Entry| e.is_command() || e.is_end() || RESULTS.contains(&e.kind.as_str());
+        let progress = self.histories.values().filter_map(|history| history.iter().rfind(is_progress));
+        let progressed_at = progress.map(|e| e.at).max().unwrap_or_default();
+        let is_cancelled = self.history().iter().any(|e| e.kind == "CancelRequested");
+        let (is_awaited, has_store) = (self.awaited_node().is_some(), store_idle_for < minutes(1));
+        let has_broken_voter = (0..self.voters).any(|n| self.is_broken(n));
+
+        let truth = &mut self.liveness;
+        truth.told_at = if has_alert { now } else { truth.told_at.max(progressed_at) };
+        set(&mut truth.may_end_since, is_cancelled && !is_awaited && has_store, now);
+        set(&mut truth.parked_since, is_cancelled && is_awaited && is_parked && has_alert, now);
+        let lasts = |since: Option<Duration>, limit| since.is_some_and(|since| now - since > limit);
+        truth.is_stuck = has_broken_voter && store_idle_for > STORE_LOST_AFTER || lasts(truth.parked_since, PARKED_FOR);
+        if lasts(truth.may_end_since, CANCELLED_WITHIN) {
+            self.violation(
+                "cancel",
+                now,
+                "the update was cancelled, has no node to wait for, and has not ended".into(),
+            );
+        } else if now - truth.told_at > ALERTS_WITHIN {
+            self.violation("alert", now, "the update has made no progress for 65 minutes, without an alert".into());
+        }
+        self.liveness.is_stuck || !self.violations.is_empty()
+    }
+
+    /// Checks the responses to the operator's commands.
+    pub(super) fn check_on_call(&mut self, w: &World, update: Uuid, entry: &Entry) {
+        let history = &self.histories[&update];
+        let refused = entry.data["command"]["revision"].as_u64().and_then(|revision| history.get(revision as usize));
+        if let Some(command) = refused.filter(|command| command.text("why") == ADVISED) {
+            self.violation("advice", entry.at, format!("the advised {} is refused: {}", command.kind, entry.data));
+        } else if let Some(voter) = self.unrestored_voter(w, history, entry) {
+            let what = format!("only replicas are broken, and the rollback left {voter} unrestored: {}", entry.data);
+            self.violation("rollback", entry.at, what);
+        }
+    }
+
+    /// A voter that the operator's rollback has not restored when it ends, or when the operator has to give it up.
+    fn unrestored_voter(&self, w: &World, history: &[Entry], entry: &Entry) -> Option<&str> {
+        let gives_up = |e: &Entry| e.kind == "CancelRequested" || e.is_end();
+        history.iter().find(|e| gives_up(e)).filter(|first| first.revision == entry.revision)?;
+        let is_follow_up = history[0].data.get("rollbackOf").is_some();
+        let command = history.iter().position(|e| e.kind == "RollbackRequested" && e.text("by") == ON_CALL);
+        let is_own = command.is_some_and(|at| is_rolling_back(&history[..=at]) && !is_rolling_back(&history[..at]));
+        let of_replica = |fault: &LastingFault| matches!(fault, LastingFault::Node(n, _) if *n >= self.voters);
+        let are_voters_well = self.voters > 2 && (0..self.voters).all(|n| self.is_caught_up(n));
+        // The update never abandons a replica that it has taken out of service.
+        let applies = self.lasting.iter().all(of_replica) && are_voters_well && self.awaited_node().is_none();
+        if !(is_follow_up || is_own) || !applies || operation(history) != "Ec2InstanceTypeUpdate" {
+            return None;
+        }
+        let results = crate::policy::results(history);
+        let is_unrestored = |n: &usize| {
+            let name = self.names[*n].as_str();
+            if is_follow_up {
+                let request = &history[0];
+                return request.list("nodes").any(|node| node == name)
+                    && w.instance_type(*n) != request.text("targetInstanceType");
+            }
+            let member = history.iter().flat_map(|e| e.list("members")).find(|member| member["node"] == name);
+            results.get(name).is_some_and(|result| result.kind == "NodeUpdated")
+                && member.is_some_and(|member| member["oldType"] != w.instance_type(*n))
+        };
+        (0..self.voters).find(is_unrestored).map(|n| self.names[n].as_str())
+    }
+}

@@ -1,0 +1,107 @@
+//! Faults that are never repaired. They affect any replicas, a minority of the voters, and the capacity of a type.
+
+use std::time::Duration;
+
+use esdb_rollout_core::domain::instance::InstanceState;
+use esdb_rollout_sim::model::Fault;
+use esdb_rollout_sim::world::{Random, World};
+
+use crate::scenario::{Act, OLD, Scenario, TARGET};
+
+/// The percentage of seeds with lasting faults, unless `ESDB_ROLLOUT_LASTING` gives another.
+const SHARE: u32 = 20;
+
+/// Longer than gossip keeps a dead member.
+const FORGOTTEN_AFTER: Duration = Duration::from_secs(32 * 60);
+
+/// What happens to a node. An update may repair the first two by restarting the instance, but no operator does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Damage {
+    Killed,
+    Stopped,
+    Terminated,
+    /// Its server exits at every start.
+    NeverBoots,
+    /// Its instance is stopped, and its volume fails every start.
+    NeverStarts,
+    /// Its volume hangs, also after a restart.
+    VolumeHangs,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LastingFault {
+    Node(usize, Damage),
+    SoldOut(&'static str),
+}
+
+impl LastingFault {
+    pub fn begin(self, w: &mut World) {
+        match self {
+            Self::Node(n, Damage::Killed) => w.shutdown(n),
+            // EC2 refuses to stop a pending instance, which is then not damaged.
+            Self::Node(n, Damage::Stopped | Damage::NeverStarts) => drop(w.stop_instances(&[w.instance_of(n).clone()])),
+            Self::Node(n, Damage::Terminated) => terminate(w, n),
+            Self::Node(_, Damage::NeverBoots | Damage::VolumeHangs) | Self::SoldOut(_) => {}
+        }
+    }
+
+    /// Renews the fault after a restart, or after the repair of the other faults.
+    pub fn persist(self, w: &mut World) {
+        match self {
+            Self::Node(n, Damage::NeverBoots) => w.shutdown(n),
+            Self::Node(n, Damage::VolumeHangs) => w.hang_volume(n),
+            Self::Node(n, Damage::NeverStarts) => {
+                let reason = "Client.InvalidSnapshot.NotFound".to_owned();
+                w.add_fault(Fault::FallsBackToStopped { node: Some(n), reason, times: u32::MAX });
+            }
+            Self::SoldOut(t) => w.sell_out(t, true),
+            Self::Node(_, Damage::Killed | Damage::Stopped | Damage::Terminated) => {}
+        }
+    }
+}
+
+pub fn terminate(w: &mut World, n: usize) {
+    for mut instance in w.describe_instances(&[w.instance_of(n).clone()]).unwrap_or_default() {
+        instance.state = InstanceState::Terminated;
+        w.follow_instance(n, &instance);
+    }
+}
+
+/// Adds lasting faults to some seeds. Must be called after the other generators.
+pub fn draw(s: &mut Scenario) {
+    use Damage::*;
+    let mut r = Random::named(s.seed, "lasting");
+    let share = std::env::var("ESDB_ROLLOUT_LASTING").map_or(SHARE, |share| share.parse().expect("a percentage"));
+    // The rules' time limits do not allow for the seeds in which a node takes hours to start or to catch up.
+    if !r.percent(share) || s.ends_within > Scenario::calm(s.seed).ends_within {
+        return;
+    }
+    let (voters, count) = (s.world.voters, s.world.names.len());
+    let mut nodes: Vec<usize> = (voters..count).filter(|_| r.percent(75)).collect();
+    if r.percent(if nodes.is_empty() { 80 } else { 25 }) {
+        let first = r.below(voters as u64) as usize;
+        nodes.extend((0..(voters - 1) / 2).filter(|i| *i == 0 || r.percent(50)).map(|i| (first + i) % voters));
+    }
+    let damages = [Killed, Killed, Stopped, Stopped, Terminated, Terminated, NeverBoots, NeverStarts, VolumeHangs];
+    let damage = |n| LastingFault::Node(n, r.pick(&damages).expect("the list is not empty"));
+    let mut faults: Vec<LastingFault> = nodes.into_iter().map(damage).collect();
+    if faults.is_empty() || r.percent(10) {
+        faults.push(LastingFault::SoldOut(if r.percent(75) { TARGET } else { OLD }));
+    }
+
+    // Further terminations or data losses could affect a majority.
+    s.acts.retain(|(_, act)| *act != Act::OperatorTerminates);
+    if faults.iter().any(|fault| matches!(fault, LastingFault::Node(n, _) if *n < voters)) {
+        s.acts.retain(|(_, act)| !matches!(act, Act::LoseData(..)));
+        s.world.faults.retain(|fault| !matches!(fault, Fault::ComesBackEmpty { .. }));
+    }
+    let end = s.heal_at.as_millis().min(100_000) as u64;
+    s.acts.extend(faults.into_iter().map(|f| (r.millis(0, end) * u32::from(r.percent(85)), Act::Breaks(f))));
+    s.acts.sort_by_key(|(at, _)| *at);
+    // An `apply` runs only one update.
+    (s.applies, s.steered) = (0, true);
+    s.on_call_after = Some(if r.percent(12) { FORGOTTEN_AFTER } else { Duration::ZERO });
+    if r.percent(80) {
+        s.first_answer_timeout = s.first_answer_timeout.min(Duration::from_secs(150));
+    }
+}

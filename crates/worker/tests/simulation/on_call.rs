@@ -1,0 +1,162 @@
+//! The operator of a cluster with lasting faults, who sees only what `status` shows. It runs the next command where
+//! the world allows that, and otherwise cancels, rolls back or supersedes the update.
+
+use std::time::Duration;
+
+use esdb_rollout_core::aggregate::History;
+use esdb_rollout_sim::world::Random;
+use esdb_rollout_views::trouble::Account;
+use serde_json::{Value, json};
+use uuid::Uuid;
+
+use crate::invariants::Checker;
+use crate::operator::APPROVER;
+use crate::scenario::Scenario;
+
+/// The operator's own requests, after the scenario's.
+const REQUESTS: u128 = 2;
+
+/// How many next commands it runs for one update, before it concludes that they do not help.
+const COMMANDS_MAX: u32 = 12;
+
+/// The `why` of a command that the status advised.
+pub const ADVISED: &str = "advised";
+
+/// The `by` of its cancellations, rollbacks and requests.
+pub const ON_CALL: &str = "bob";
+
+/// An event to append, at exactly the revision that the operator saw.
+pub struct Append {
+    pub update: Uuid,
+    pub after: Option<u64>,
+    pub kind: &'static str,
+    pub data: Value,
+}
+
+pub struct OnCall {
+    random: Random,
+    /// The scenario's request, and the type that the instances had at first.
+    request: Value,
+    old_type: String,
+    /// The time that the first response takes, in addition to the usual one.
+    absence: Duration,
+    /// When it responds, if the status still calls for that.
+    due: Option<Duration>,
+    requests: u128,
+    commands: u32,
+    has_rolled_back: bool,
+}
+
+impl OnCall {
+    pub fn of(s: &Scenario) -> Option<Self> {
+        Some(Self {
+            random: Random::named(s.seed, "on call"),
+            request: s.request.clone(),
+            old_type: s.world.instance_type.clone(),
+            absence: s.on_call_after?,
+            due: None,
+            requests: 0,
+            commands: 0,
+            has_rolled_back: false,
+        })
+    }
+
+    pub fn has_requests_left(&self) -> bool {
+        self.requests < REQUESTS
+    }
+
+    /// Reads the status of the latest update. As in the CLI, `history` supplies the revision that `retry` refers to.
+    pub fn attend(
+        &mut self,
+        account: &Account,
+        history: &History,
+        has_ended: bool,
+        c: &mut Checker,
+        now: Duration,
+    ) -> Option<Append> {
+        let (status, progress) = (&account.status, &account.progress);
+        let has_alert = status.alerts().next().is_some();
+        if !has_ended && !has_alert && status.next_command().is_none() {
+            self.due = None;
+            return None;
+        }
+        let takes = || now + std::mem::take(&mut self.absence) + self.random.millis(0, 60_000);
+        if now < *self.due.get_or_insert_with(takes) {
+            return None;
+        }
+        self.due = None;
+        if has_ended {
+            return self.next_request(account, None);
+        }
+        let (update, state) = (progress.update.0, history.state());
+        let append = |kind, data| Some(Append { update, after: state.last_revision().map(|last| last.0), kind, data });
+        let answer = |revision: Option<u64>| json!({ "answers": revision, "by": APPROVER, "why": ADVISED });
+        // Some operators prefer a rollback to the advice.
+        let obeys = self.commands < COMMANDS_MAX && (self.has_rolled_back || self.random.percent(80));
+        if let Some(command) = status.next_command().filter(|_| obeys) {
+            let words: Vec<&str> = command.split(' ').collect();
+            self.commands += u32::from(words[0] == "esdb-rollout");
+            match words[..] {
+                ["esdb-rollout", "resume", _] => return append("ResumeRequested", json!({ "why": ADVISED })),
+                ["esdb-rollout", "retry", _] => {
+                    return append("RetryRequested", answer(state.parked_at.map(|at| at.0)));
+                }
+                ["esdb-rollout", "approve", _, "--answers", at] => {
+                    return append("ApprovalGranted", answer(at.parse().ok()));
+                }
+                // The instances that can be started are started anyway, so this one cannot.
+                ["aws", "ec2", "start-instances", ..] => {}
+                _ => c.violation("advice", now, format!("the operator cannot run `{command}`")),
+            }
+        }
+        let is_blocked = has_alert || progress.paused;
+        if !is_blocked || progress.cancelling {
+            return None;
+        }
+        match self.random.below(4) {
+            0 | 1 if !std::mem::replace(&mut self.has_rolled_back, true) => {
+                // A rollback gets some time to clear the alert.
+                self.absence = Duration::from_secs(90);
+                append("RollbackRequested", json!({ "by": ON_CALL }))
+            }
+            2 if self.has_requests_left() => self.next_request(account, Some(update)),
+            _ => append("CancelRequested", json!({ "by": ON_CALL })),
+        }
+    }
+
+    /// Repeats the request for all nodes, for those that are up or with a larger type, or rolls the update back.
+    fn next_request(&mut self, account: &Account, supersedes: Option<Uuid>) -> Option<Append> {
+        if !self.has_requests_left() {
+            return None;
+        }
+        (self.requests, self.commands, self.has_rolled_back) = (self.requests + 1, 0, false);
+        let mut data = self.request.clone();
+        let is_resize = data.get("targetInstanceType").is_some();
+        let resized = account.progress.nodes.iter().filter(|node| node.instance_type.0 != self.old_type);
+        let resized: Vec<_> = resized.map(|node| &node.name).collect();
+        let up = account.progress.nodes.iter().map(|node| &node.name);
+        let up: Vec<_> =
+            up.filter(|node| account.status.members.iter().any(|m| m.name == **node && m.serves)).collect();
+        match self.random.below(4) {
+            0 | 1 if is_resize && supersedes.is_none() && !resized.is_empty() => {
+                self.has_rolled_back = true;
+                let (undone, accepts) = (account.progress.update, data["acceptDowntime"] == true);
+                data = json!({ "cluster": "prod", "targetInstanceType": self.old_type, "nodes": resized });
+                (data["rollbackOf"], data["acceptDowntime"]) = (json!(undone), json!(accepts));
+            }
+            0 | 2 if !up.is_empty() => data["nodes"] = json!(up),
+            1 if is_resize && data.get("fallbackTypes").is_none() => data["targetInstanceType"] = json!("m6i.2xlarge"),
+            _ => {}
+        }
+        data["by"] = json!(ON_CALL);
+        if let Some(update) = supersedes {
+            data["supersedes"] = json!(update);
+        }
+        Some(Append {
+            update: Uuid::from_u128(0xabc0_0002 + self.requests),
+            after: None,
+            kind: "UpdateRequested",
+            data,
+        })
+    }
+}
