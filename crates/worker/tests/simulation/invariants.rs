@@ -1383,16 +1383,9 @@ impl Checker {
         if let Call::StopInstance { .. } = call
             && !self.nodes[n].ours
         {
-            // Stopping a voter has stricter requirements on the other voters, which are checked below. A sole voter is
-            // exempt: nothing is served while it is down, and if it is unhealthy it goes first. A replica that was not
-            // a member at planning time is ignored, because the plan only warns about it.
-            let alone = n < self.voters && self.voters == 1;
-            let plan = self.active.and_then(|update| self.histories.get(&update));
-            let planned =
-                |m: &usize| plan.is_some_and(|p| p.iter().flat_map(Entry::planned).any(|of| of == self.names[*m]));
-            let beside = (0..self.nodes.len())
-                .filter(|m| *m != n && !alone && (n >= self.voters || *m >= self.voters))
-                .filter(planned);
+            // Stopping a voter has stricter requirements on the other voters, which are checked below. An unresponsive
+            // replica blocks no stop.
+            let beside = (0..self.voters).filter(|_| n >= self.voters);
             let silent = |m: &usize| {
                 self.nodes[*m]
                     .unresponsive_since
