@@ -229,7 +229,7 @@
         UpdateParked: obj({
             code: str, found: str, remedy: str, unresponsive: def(list(str)),
             gate: def(one("freeze", "checks", "hooksMissing", "writeGap", "whileOut", "capacity", "beforeNode", "afterNode", "restart",
-                "groupSuspension", "groupLifted", "groupResume", "dataLoss", "canary"))
+                "groupSuspension", "groupLifted", "groupResume", "dataLoss", "canary", "replicaFailed"))
         }),
         UpdateCompleted: end({ lowPriorityLeader: lowPriorityLeader }), UpdateFailed: end({ code: str, remedy: str, lowPriorityLeader: lowPriorityLeader }),
         UpdateCancelled: end({ by: opt(str), why: opt(str), lowPriorityLeader: lowPriorityLeader }), UpdateSuperseded: end({ supersededBy: uuid })
@@ -245,6 +245,7 @@
         GroupSuspensionLifted: obj({ group: str, processes: list(str) }),
         GroupLeftSuspended: obj({ group: str, node: str, processes: list(str), reason: str }),
         MemberDown: obj({ node: str, since: time, instanceState: opt(instanceState), flapping: def(bool) }), MemberUp: obj({ node: str, until: time }),
+        ReplicaLeftOut: obj({ node: str, skipped: bool }),
         QuorumLost: obj({ nodes: list(str), since: time, flapping: def(bool) }), QuorumRestored: obj({ until: time }),
         CanarySelected: obj({ node: str, type: str, resignUrl: str }), CanaryStarted: obj({ node: str, process: uuid, epoch: i32 }),
         LeaderMeasured: obj({ node: str, machine: str, seconds: num, medianSeconds: num, load: opt(num), memoryBytes: opt(revision) }),
@@ -359,6 +360,8 @@
 
     function warn(s, code, n) { if (s.warnings.length < WARNINGS_MOST) { s.warnings.push(take(s, { code: code, node: n })); } }
 
+    function isReplica(s, n) { return !!member(s, n) && member(s, n).role === "ReadOnlyReplica"; }
+
     function added(s, type, body) {
         if (/^(Canary|LeaderMeasured$|ElectionRequested$|ElectionPriorityRestored$)/.test(type)) { s.delayed = s.parked = null; }
         if (type === "ElectionEnded" && body.outcome === "succeeded") { s.elections += 1; }
@@ -367,6 +370,13 @@
         if (type === "GroupSuspensionLifted") {
             var affected = s.inHand || (s.plan && s.plan.members[0]);
             if (affected) { warn(s, "groupSuspensionLifted", affected.node); }
+        }
+        if (type === "ReplicaLeftOut") {
+            warn(s, "replicaLeftOut", body.node);
+            if (body.skipped && isReplica(s, body.node) && !s.inHand && !s.end && mayTake(s, body.node)) {
+                taken(s, { node: body.node, role: "ReadOnlyReplica" });
+                settle(s, body.node, has(s.results, body.node) ? "failed" : "pending", "down, and left out");
+            }
         }
         if (type === "HookSkipped") { warn(s, "hookSkipped", body.node); }
         if (type === "RestartNotSeen") { warn(s, "restartNotSeen", body.node); }
@@ -567,6 +577,7 @@
             legal((h.step <= STOPPING || h.step === START_FAILED || back) && b.instance === h.instance);
             h.rebooted = h.rebooted || back;
             h.returnTypes = b.returnTypes;
+            h.served = h.served || Boolean(b.baseline);
             h.ticket = s.revision;
             go(h, STOPPING, true, at);
         },
@@ -590,6 +601,7 @@
         InstanceRebooted: function (s, h, b, at) { legal(h.step === REBOOTING); h.notRestarted = false; go(h, STARTED, false, at); },
         TaskStarted: function (s, h, b, at) {
             legal((h.step < STOPPING || (h.step === REBOOTING && h.ticket === null)) && b.instance === h.instance);
+            h.served = h.served || Boolean(b.baseline);
             go(h, REBOOTING, true, at);
         },
         TaskEnded: function (s, h, b, at) {
@@ -603,7 +615,8 @@
             go(h, STARTED, false, at);
         },
         TagRequested: function (s, h, b, at) {
-            legal(b.remove ? h.fenced && !outOfService(h.step) : h.step < STOPPING);
+            var mayBeGivenUp = s.roles[b.node] === "ReadOnlyReplica" && h.served === false && [START_FAILED, STARTED, REJOINED].indexOf(h.step) >= 0;
+            legal(b.remove ? h.fenced && (!outOfService(h.step) || mayBeGivenUp) : h.step < STOPPING);
             legal(b.instance === h.instance);
             h.fenced = true;
             if (!b.remove) { h.taggedAt = s.revision; }
@@ -650,8 +663,9 @@
         },
         NodeFailed: function (s, h, b, at) {
             legal(((!h.intent || h.step < STOPPING) && !h.fenced) || b.code === TERMINATED);
-            s.rollbackFailed = s.rollbackFailed || h.rollingBack;
-            fail(s, b);
+            var isLostReplica = s.roles[b.node] === "ReadOnlyReplica" && ["replicaLeftOut", TERMINATED].indexOf(b.code) >= 0;
+            s.rollbackFailed = s.rollbackFailed || (h.rollingBack && !isLostReplica);
+            if (b.code === "replicaLeftOut") { warn(s, b.code, b.node); } else { fail(s, b); }
             done(s, b.node, at);
             settle(s, b.node, "failed", b.leftIn);
         }
@@ -737,7 +751,7 @@
         s.status = s.end ? ENDS[s.end.type] : needsPerson ? "parked" : "running";
         if (s.inHand) { s.inHand.phase = phase(s, s.inHand); }
         s.counts = { events: s.revision + 1, planned: s.plan ? s.plan.order.length : 0, skipped: 0, updated: 0, rolledBack: 0, failed: 0 };
-        for (var n in s.results) { s.counts[s.results[n].result] += 1; }
+        for (var n in s.results) { if (has(s.counts, s.results[n].result)) { s.counts[s.results[n].result] += 1; } }
         s.waiting = waiting(s);
     }
 

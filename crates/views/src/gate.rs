@@ -20,6 +20,7 @@ pub fn gate_name(gate: GateName) -> &'static str {
         GateName::GroupResume => "group resume",
         GateName::DataLoss => "earlier data loss",
         GateName::Canary => "canary",
+        GateName::ReplicaFailed => "failed replica",
         _ => "unnamed",
     }
 }
@@ -61,6 +62,10 @@ impl Override {
             GateName::DataLoss => (
                 "the stop after a data loss",
                 "this update and later ones stop voters, although a node has lost its data".to_owned(),
+            ),
+            GateName::ReplicaFailed => (
+                "the wait for the replica",
+                "the update continues without the read-only replicas that are down".to_owned(),
             ),
             _ => return None,
         };

@@ -92,7 +92,9 @@ pub(crate) fn of(poll: Option<&ClusterPoll>, history: &History) -> Vec<Member> {
         }
     }
     if Some(members.iter().filter(|member| member.voter && member.serves).count()) == voters {
-        members.retain(|member| !(member.voter && member.is_down()));
+        // A dead voter is then a former one, unless an update is still waiting for it.
+        let is_awaited = |member: &Member| is_unfinished && state.member(&member.name).is_some();
+        members.retain(|member| !(member.voter && member.is_down()) || is_awaited(member));
     }
     members.sort_by(|a, b| a.name.cmp(&b.name));
     members

@@ -18,7 +18,7 @@ use super::status::{QUORUM_LOST, Status, VOTER_DOWN, is_of_the_cluster};
 use super::why::{NO_WORKER, Why, held_by_a_person, resume_command};
 use super::{events, names, plain, quoted, seconds_between, short_seconds};
 use crate::aggregate::codes::{GROUP_NOT_RESUMED, GROUP_NOT_SUSPENDED, GROUP_SUSPENSION_LIFTED};
-use crate::aggregate::codes::{HOOK_FAILED, HOOKS_MISSING, RESTART_NOT_SEEN};
+use crate::aggregate::codes::{HOOK_FAILED, HOOKS_MISSING, REPLICA_FAILED, RESTART_NOT_SEEN};
 use crate::aggregate::{Activity, CanarySelected, CurrentNode, History, Service, resign_by_hand};
 use crate::domain::availability::{Availability, ClusterPoll};
 use crate::domain::ids::{Address, NodeName};
@@ -504,6 +504,7 @@ fn title(
         (LEAVING_CHECK, _, true) => "a voter is leaving its Auto Scaling group".to_owned(),
         (GROUP_NOT_RESUMED, _, true) => "the Auto Scaling group cannot be resumed".to_owned(),
         (GROUP_SUSPENSION_LIFTED, _, true) => "the Auto Scaling group was resumed during the update".to_owned(),
+        (REPLICA_FAILED, _, true) => "a read-only replica has failed".to_owned(),
         (TLS_FAILED, _, true) => format!("TLS error with {node}"),
         (HOOKS_MISSING, _, true) => "a required hook is not configured on the worker".to_owned(),
         (HOOK_FAILED, _, true) => match history.update().parked_gate() {

@@ -9,6 +9,7 @@ use super::why::resume_command;
 use super::{canary, names, seconds_between, short_seconds};
 use crate::aggregate::{Activity, History, Outage, Update, Warning};
 use crate::domain::ids::UpdateId;
+use crate::update::event::NodeResult;
 use crate::update::plan::INDEXES_CHECK;
 use crate::update::state::{End, State};
 
@@ -79,9 +80,10 @@ pub(crate) fn unwatched(id: UpdateId) -> Notice {
 
 /// The cut-off of a scavenge that has completed or may still do so.
 fn erasure(state: &State, update: &Update) -> Option<Notice> {
+    let skips_a_node = state.results.values().any(|outcome| outcome.result == NodeResult::Pending);
     let verb = match state.end {
         Some(End::Completed(_)) => "erased",
-        None if state.cancelled.is_none() && state.failure.is_none() => "erases",
+        None if state.cancelled.is_none() && state.failure.is_none() && !skips_a_node => "erases",
         Some(_) | None => return None,
     };
     let cut_off = erasure_cut_off(&update.spec().operation, state.request.as_ref()?, state.requested_at?)?;

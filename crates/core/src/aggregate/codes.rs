@@ -49,3 +49,10 @@ pub(crate) const CANARY_NOT_ELECTED: &str = "canaryNotElected";
 pub(crate) const CANARY_STILL_LEADS: &str = "canaryStillLeads";
 /// The probe that a canary needs cannot write.
 pub(crate) const CANARY_NOT_MEASURED: &str = "canaryNotMeasured";
+
+/// A selected read-only replica has failed during the update.
+#[doc(hidden)]
+pub const REPLICA_FAILED: &str = "replicaFailed";
+
+/// The next node is a voter whose instance has just been started from outside the update.
+pub(crate) const VOTER_STARTING: &str = "voterStarting";

@@ -76,6 +76,8 @@ stored! {
         DataLoss,
         /// The canary was not elected. A retry allows further elections.
         Canary,
+        /// A selected read-only replica has failed during the update. A retry continues without it.
+        ReplicaFailed,
     }
 
     /// What a command restarts.
@@ -573,7 +575,7 @@ extensions! {
         GroupObserved GroupSuspendRequested GroupSuspended GroupSuspensionLifted GroupResumeRequested
         GroupResumed GroupLeftSuspended
     }
-    members { MemberDown MemberUp }
+    members { MemberDown MemberUp ReplicaLeftOut }
     cluster { QuorumLost QuorumRestored }
 }
 

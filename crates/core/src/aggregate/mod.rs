@@ -79,6 +79,7 @@ pub struct Update {
     delays: fold::RecordedDelays,
     silence: fold::RecordedSilence,
     outages: fold::Outages,
+    down_members: fold::DownMembers,
     warnings: Vec<Warning>,
     seconds_per_node: Option<f64>,
     managed: Vec<ManagedNode>,
@@ -122,6 +123,7 @@ impl Update {
             self.overrides.evolve(folded, &self.state);
             self.license.evolve(folded);
             self.versions.evolve(folded);
+            self.down_members.evolve(folded, &mut self.state);
             self.note_warning(folded);
         }
     }

@@ -28,6 +28,15 @@ stored! {
         until: jiff::Timestamp,
     }
 
+    /// The update continues without a read-only replica that is down, after a retry or in a rollback.
+    #[non_exhaustive]
+    struct ReplicaLeftOut {
+        /// The replica.
+        node: NodeName,
+        /// Whether its update or rollback was still due, and is now skipped.
+        skipped: bool,
+    }
+
     /// Fewer than a majority of the voters were running. If the cluster is the event store, this is recorded afterwards.
     #[non_exhaustive]
     struct QuorumLost {

@@ -45,6 +45,8 @@ pub(super) struct Observations {
     up_until: Moment,
     /// Since when it has been silent, and listed as alive by a peer.
     listed_since: Option<Moment>,
+    /// Whether its instance has been seen in another state than running, outside its own update.
+    was_off: bool,
 }
 
 #[derive(Debug)]
@@ -100,6 +102,10 @@ impl OutageWatch {
         self.by_subject.iter().map(|(node, observations)| (node.as_ref(), observations))
     }
 
+    pub(super) fn saw_instance_off(&self, node: &NodeName) -> bool {
+        self.by_subject.get(&Some(node.clone())).is_some_and(|observations| observations.was_off)
+    }
+
     /// Evaluates the observations, the latest of which was made at `now`.
     pub fn observe(
         &mut self,
@@ -138,8 +144,11 @@ impl OutageWatch {
         let (mut down, mut running) = (Vec::new(), 0);
         for member in &plan.members {
             let (node, is_voter) = (&member.node, member.role != Role::ReadOnlyReplica);
-            let found = finding(node, &member.address, instances.get(&member.instance), watch, now);
-            let Observations { listed_since, periods, .. } = self.of(Some(node));
+            let instance = instances.get(&member.instance);
+            let found = finding(node, &member.address, instance, watch, now);
+            let Observations { listed_since, periods, was_off, .. } = self.of(Some(node));
+            *was_off |=
+                expected != Some(node) && instance.is_some_and(|seen| seen.instance.state != InstanceState::Running);
             let is_down = periods.back().is_some_and(|period| period.is_confirmed && period.until.is_none());
             let trusted_after =
                 if is_down || update.open_outage(Some(node)).is_some() { LISTED_FOR } else { SILENT_FOR };

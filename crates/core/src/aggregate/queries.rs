@@ -8,8 +8,8 @@ use super::codes::{
 };
 use super::fold::Folded;
 use super::{
-    DeclaredRestart, Extension, GateName, Hook, HookNames, HookStarted, LowPriorityLeader, ManagedNode, Outcome,
-    TaskResult, Update,
+    DeclaredRestart, Extension, GateName, Hook, HookNames, HookStarted, LowPriorityLeader, ManagedNode, Operation,
+    Outcome, TaskResult, Update,
 };
 use crate::domain::auto_scaling::processes_command;
 use crate::domain::ids::{InstanceType, NodeName};
@@ -17,7 +17,7 @@ use crate::domain::time::lasting;
 use crate::domain::words::shell_word;
 use crate::domain::writes::ProbedWrites;
 use crate::update::event::{CheckOutcome, Event, NodeResult};
-use crate::update::state::{End, OUTCOME_UNKNOWN, SCAVENGE_ARCHIVER, SERVER_LICENSE, Step};
+use crate::update::state::{End, OUTCOME_UNKNOWN, REPLICA_LEFT_OUT, SCAVENGE_ARCHIVER, SERVER_LICENSE, Step};
 
 /// The most warnings that are kept: several for each node of the largest cluster.
 const WARNINGS_MAX: usize = 1000;
@@ -78,6 +78,11 @@ impl Update {
     /// The members whose instance type is also defined by infrastructure code or by a launch template.
     pub fn managed_nodes(&self) -> &[ManagedNode] {
         &self.managed
+    }
+
+    /// Whether the update is rolling back, or is the rollback of a finished update.
+    pub(super) fn is_rollback(&self) -> bool {
+        self.state.goes_back() || self.spec.rolls_back.is_some()
     }
 
     /// The gate at which the update is parked. `RetryRequested` overrides only this gate.
@@ -250,6 +255,18 @@ impl Update {
                     e.group
                 );
                 (GROUP_SUSPENSION_LIFTED, node, message)
+            }
+            (_, Some(Extension::ReplicaLeftOut(e))) => {
+                let consequence = match (e.skipped, &self.spec.operation) {
+                    (false, _) => "the update continued without it",
+                    (true, Operation::Scavenge(_)) => "it was not scavenged, so deleted data stays there",
+                    (true, _) if self.is_rollback() => "it was not rolled back",
+                    (true, _) => "it was not updated",
+                };
+                (REPLICA_LEFT_OUT, &e.node, format!("the replica {} was down, and {consequence}", e.node))
+            }
+            (Some(Event::NodeFailed(e)), _) if e.code == REPLICA_LEFT_OUT => {
+                (REPLICA_LEFT_OUT, &e.node, e.remedy.clone())
             }
             (_, Some(Extension::HookSkipped(e))) => {
                 let check = if e.hook == Hook::AfterNode { "; check that the node is back in use" } else { "" };

@@ -1,4 +1,5 @@
-//! Decides whether a cluster agrees on its leader. Stopping a node, resigning and catching up all depend on this.
+//! Decides whether a cluster agrees on its leader. Stopping a node and resigning need every voter, and catching up a
+//! majority.
 //!
 //! Only each voter's own gossip entry counts. It is correct within 1.5 s of a leader change, whereas entries about
 //! *other* nodes lag by up to 6.4 s on a voter and 9.4 s on a read-only replica (measured on 23.10.5). Read-only
@@ -9,6 +10,7 @@ use std::fmt;
 
 use super::cluster::NodeState;
 use super::ids::{NodeName, ProcessId};
+use super::quorum::Voters;
 use super::time::Moment;
 use super::watch::ClusterWatch;
 
@@ -79,6 +81,17 @@ impl Agreement {
             Agreement::No(doubts) | Agreement::Unknown(doubts) => doubts,
         }
     }
+}
+
+/// The leader's epoch, if that leader and its followers in that epoch are a majority of the `voters`. The leader is
+/// the one against which lag is measured.
+pub(crate) fn majority_epoch(watch: &ClusterWatch, voters: Voters, now: Moment) -> Option<i32> {
+    let (leader, epoch) = watch.samples().leader()?;
+    let entries = || watch.nodes().filter_map(|(_, track)| track.own(now)).filter(|own| own.is_alive);
+    let mut leaders = entries().filter(|own| own.state == NodeState::Leader && own.epoch >= epoch);
+    let leads = leaders.next().is_some_and(|own| own.process == leader) && leaders.next().is_none();
+    let followers = entries().filter(|own| own.state == NodeState::Follower && own.epoch == epoch).count();
+    (leads && voters.is_majority(followers + 1)).then_some(epoch)
 }
 
 /// Evaluates agreement among `expected`, ignoring `excepted` (the current node while it is out of service, and members

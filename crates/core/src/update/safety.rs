@@ -114,6 +114,16 @@ impl PlannedMember {
     }
 }
 
+impl UpdatePlanned {
+    /// Whether `member` is down, and certainly a read-only replica.
+    #[doc(hidden)]
+    pub fn has_unresponsive_replica(&self, member: &PlannedMember, watch: &ClusterWatch, now: Moment) -> bool {
+        let other_voters = self.members.iter().filter(|other| other.node != member.node && other.is_voter(watch));
+        let (node, voters) = ((&member.node, &member.address), self.voters.0 as usize);
+        member.role == Role::ReadOnlyReplica && watch.is_unresponsive_replica(node, other_voters.count(), voters, now)
+    }
+}
+
 /// The input of the pre-stop checks: the update's state and plan, and the observations of the cluster.
 #[derive(Clone, Copy)]
 pub struct Scene<'a> {
@@ -140,14 +150,19 @@ impl<'a> Scene<'a> {
         self.plan.members.iter().map(|m| &m.node).filter(move |n| *n != node && self.is_voter(n))
     }
 
-    /// Whether all expected members except `excepted` agree on the leader.
+    /// Whether all expected members agree on the leader, except `excepted` and any unresponsive replicas.
     pub fn agreement(&self, excepted: Option<&NodeName>) -> Agreement {
         self.agreement_without(&excepted.into_iter().cloned().collect())
     }
 
     /// Like [`Self::agreement`], but excludes a set of members.
     pub fn agreement_without(&self, excepted: &BTreeSet<NodeName>) -> Agreement {
-        agreement::judge(self.watch, &self.expected(), excepted, self.now)
+        let needed = self.plan.members.iter().filter(|member| !self.is_unresponsive_replica(member));
+        agreement::judge(self.watch, &needed.map(|member| member.node.clone()).collect(), excepted, self.now)
+    }
+
+    pub(crate) fn is_unresponsive_replica(&self, member: &PlannedMember) -> bool {
+        self.plan.has_unresponsive_replica(member, self.watch, self.now)
     }
 
     /// Whether a node is responding.

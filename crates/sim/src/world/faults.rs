@@ -105,7 +105,7 @@ impl Fault {
             "data-lost" => "failed dataLost",
             "store-lost" | "store-hangs" | "store-slow" => "failed storeLost",
             "foreign-type" | "foreign-stop" => "paused",
-            "scheduled-stop" => "parked otherInstanceOff",
+            "scheduled-stop" => "parked replicaFailed",
             _ => "completed",
         }
     }

@@ -125,8 +125,12 @@ impl Observations {
             }
             PollResult::Instances(at, Ok(found)) => {
                 // An instance that EC2 omits may still exist, so treat it as unobserved, not as gone.
-                let planned =
-                    state.plan.iter().flat_map(|p| &p.members).map(|m| &m.instance).filter(|id| id.is_known());
+                let needed = state.plan.iter().flat_map(|plan| plan.members.iter().map(move |member| (plan, member)));
+                let needed = needed.filter(|(plan, member)| {
+                    state.restarting_node() == Some(&member.node)
+                        || !plan.has_unresponsive_replica(member, &self.watch, at)
+                });
+                let planned = needed.map(|(_, member)| &member.instance).filter(|id| id.is_known());
                 // EC2 stops listing a terminated instance within an hour.
                 let gone = |id: &&InstanceId| self.instances.get(*id).is_some_and(InstanceSeen::is_gone);
                 let missing = planned.filter(|id| !found.iter().any(|i| i.id == **id) && !gone(id));
@@ -277,8 +281,11 @@ impl Observations {
             let address = m.address.clone();
             Some((m.node.clone(), SurveyedMember { address, resolved: vec![], instance, is_own_machine: None }))
         };
+        let is_forgotten = |m: &&PlannedMember| {
+            !self.instances.contains_key(&m.instance) && plan.has_unresponsive_replica(m, &self.watch, now)
+        };
         // Skip the survey until EC2 has described every instance. The update changes no node before then anyway.
-        if let Some(members) = plan.members.iter().map(member).collect() {
+        if let Some(members) = plan.members.iter().filter(|m| !is_forgotten(m)).map(member).collect() {
             let (handle, spec) = (handle.clone(), spec.clone());
             self.running_survey.spawn(async move {
                 let found = survey_planned(&handle, &left_to_do, spec.operation(), members).await;

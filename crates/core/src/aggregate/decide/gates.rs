@@ -18,9 +18,10 @@ use crate::update::state::{FROZEN, Step};
 type GateCheck = fn(&Deciding<'_>, &NodeName) -> Option<Decision>;
 
 /// Read-only gates come first, because a reservation costs money and a drain takes the node out of use.
-const GATES: [(GateName, GateCheck); 9] = [
+const GATES: [(GateName, GateCheck); 10] = [
     (GateName::Freeze, |d, _| d.freeze()),
-    (GateName::Checks, |d, _| d.checks()),
+    (GateName::ReplicaFailed, |d, node| d.failed_replicas(node)),
+    (GateName::Checks, |d, node| d.starting_voter(node).or_else(|| d.checks())),
     (GateName::DataLoss, |d, node| d.data_loss(node)),
     (GateName::HooksMissing, |d, node| d.command_is_configured(node).or_else(|| d.hooks_are_configured(node))),
     (GateName::WriteGap, |d, _| d.write_gap()),
@@ -101,7 +102,7 @@ impl Deciding<'_> {
 
     /// The freeze gate. It does not block a rollback, whether of this update or of a finished one.
     pub(super) fn freeze(&self) -> Option<Decision> {
-        if self.state.goes_back() || self.update.spec.rolls_back.is_some() {
+        if self.update.is_rollback() {
             return None;
         }
         let freeze = match &self.signals.freeze {

@@ -8,6 +8,7 @@ mod capacity;
 mod command;
 mod data_loss;
 mod delays;
+mod down_members;
 mod gates;
 mod groups;
 mod handover;
@@ -172,7 +173,7 @@ impl Deciding<'_> {
     }
 
     fn lifecycle(&self) -> Option<UpdateContext<'_>> {
-        UpdateContext::of(self.state, &self.update.spec.operation, None, self.observed, self.now)
+        UpdateContext::of(self.state, &self.update.spec, None, self.observed, self.now)
     }
 
     /// The events that the lifecycle proposes.

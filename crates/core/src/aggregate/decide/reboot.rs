@@ -32,7 +32,10 @@ impl Deciding<'_> {
             _ => (task.run.announced.seen, false),
         };
         let node = &task.current.node;
-        let end = if self.has_restarted(task.current) {
+        // A node that did not respond before may have been restarted from outside, or may only have hung.
+        let end = if self.has_restarted(task.current) && !accepted && !task.run.node_responded {
+            self.interrupted("it is unknown whether EC2 received the call, and the node was already unresponsive")
+        } else if self.has_restarted(task.current) {
             RunEnd::succeeded()
         } else if self.now.since(called) < REBOOTS_WITHIN {
             return self.task_waits(task, if accepted { "is in progress" } else { "may be in progress" });

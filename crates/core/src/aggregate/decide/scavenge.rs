@@ -13,16 +13,17 @@ use super::Deciding;
 use super::task::{OpenTask, RunEnd, instance_was_stopped};
 use crate::aggregate::codes::{NODE_SILENT, SCAVENGE_RUNNING, SCAVENGE_UNVERIFIED};
 use crate::aggregate::fold::duration;
-use crate::aggregate::{Decision, Outcome, Query, ScavengePoll, ScavengeRequested, ScavengeStep};
+use crate::aggregate::{Decision, Operation, Outcome, Query, ScavengePoll, ScavengeRequested, ScavengeStep};
 use crate::domain::catch_up::Behind;
 use crate::domain::cluster::{MemberEntry, NodeState};
 use crate::domain::ids::NodeName;
 use crate::domain::scavenge::reclaimed;
 use crate::domain::time::{Moment, lasting};
-use crate::update::event::{Event, UpdateCompleted, UpdateFailed};
+use crate::update::event::{Event, NodeResult, UpdateCompleted, UpdateFailed};
 use crate::update::limits::{DELAY_CALLS_AFTER, LASTING, SILENT_FOR};
 use crate::update::react::is_put_off;
 use crate::update::spec::SCAVENGE_TIMEOUT;
+use crate::update::state::REPLICA_LEFT_OUT;
 use crate::update::state::TASK_RUNS;
 
 const POLL_EVERY: Duration = Duration::from_secs(5);
@@ -147,11 +148,25 @@ impl Deciding<'_> {
         RunEnd::failed(format!("its time limit of {} has passed", lasting(self.time_limit())))
     }
 
-    /// The failure that replaces `UpdateCompleted` if a worker of an earlier release scavenged some of the nodes.
+    /// The failure that replaces `UpdateCompleted` if a selected node was left out, or if a worker of an earlier
+    /// release scavenged some of the nodes.
     pub(super) fn unverified_scavenge_end(&self, event: &Event) -> Option<Event> {
         let Event::UpdateCompleted(UpdateCompleted { seconds, nodes, elections, not_running }) = event.clone() else {
             return None;
         };
+        let left_out =
+            nodes.iter().filter(|outcome| matches!(outcome.result, NodeResult::Pending | NodeResult::Failed));
+        let left_out: Vec<&str> = left_out.map(|outcome| outcome.node.as_str()).collect();
+        if matches!(self.update.spec.operation, Operation::Scavenge(_)) && !left_out.is_empty() {
+            let (left_out, id) = (left_out.join(", "), self.observed.update);
+            let remedy = format!(
+                "deleted data stays on {left_out}, which the scavenge left out; repair it, then scavenge again: \
+                 `esdb-rollout retry {id}`"
+            );
+            return Some(
+                UpdateFailed { code: REPLICA_LEFT_OUT.into(), remedy, seconds, nodes, elections, not_running }.into(),
+            );
+        }
         let unverified: Vec<&str> = self.update.unverified_scavenges().map(NodeName::as_str).collect();
         let remedy = format!(
             "an earlier release scavenged {}, and may have left deleted data there; to scavenge again: `esdb-rollout \

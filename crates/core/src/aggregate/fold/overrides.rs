@@ -26,6 +26,7 @@ impl Overrides {
             (Some(event), _) if ends_a_node_update(event) || matches!(event, Event::NodeSelected(_)) => {
                 self.granted.clear()
             }
+            (_, Some(Extension::ReplicaLeftOut(_))) => _ = self.granted.remove(&GateName::ReplicaFailed),
             // `after_node` closes the hook cycle, so overrides of that cycle's hooks no longer apply.
             (_, Some(Extension::HookSkipped(e))) if e.hook == Hook::AfterNode => self.revoke_hooks(),
             (_, Some(Extension::HookEnded(e))) if e.hook == Hook::AfterNode && e.outcome == Outcome::Succeeded => {

@@ -86,6 +86,7 @@ pub(super) fn extended(mut generator: SchemaGenerator) -> Definitions {
         define::<GroupLeftSuspended>(g),
         define::<MemberDown>(g),
         define::<MemberUp>(g),
+        define::<ReplicaLeftOut>(g),
         define::<QuorumLost>(g),
         define::<QuorumRestored>(g),
     ];

@@ -53,3 +53,6 @@ pub use waiver::{Waiver, answer as answer_waiver, refusal as waiver_refusal};
 pub use self::ForetoldStep as Step;
 #[doc(hidden)]
 pub use scaling_down::may_scale_down;
+
+/// The check that names each member that is down at planning time.
+pub(crate) const MEMBER_DOWN: &str = "memberDown";

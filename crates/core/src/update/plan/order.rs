@@ -53,7 +53,7 @@ impl Standing {
 
     /// Nodes are updated in ascending order of this key, then by name.
     pub fn sort_key(&self) -> (bool, bool, u8, bool) {
-        // Within a role, nodes that are down come first, because a replica that is down would block the other replicas.
+        // Within a role, nodes that are down come first, because the restart may repair them.
         (!self.is_ill(), !self.is_ill() && !self.restarted, rank(self.role), !self.is_down)
     }
 }

@@ -25,7 +25,7 @@ impl UpdateContext<'_> {
             let by = paused.by.as_ref().map(|b| format!(" by {b}")).unwrap_or_default();
             let detail = format!("paused{by}; to continue: `esdb-rollout resume {}`", observed.update);
             // Even while paused, record that a node was stopped externally, and that it is running again.
-            return match (self.externally_stopped_node(None), &state.delayed) {
+            return match (self.externally_stopped_voter(None), &state.delayed) {
                 (Some((member, found)), _) => self.delayed_by_node(&member.node, OTHER_OFF, found, vec![]),
                 (None, Some(recorded)) if recorded.reason == OTHER_OFF => self.delayed("paused", detail, vec![]),
                 (None, _) => self.wait("paused", detail, vec![]),
@@ -66,7 +66,7 @@ impl UpdateContext<'_> {
     fn hold_remedy(&self, failure: &str) -> String {
         let id = self.observed.update;
         let is_gone = [INSTANCE_TERMINATED, OTHER_TERMINATED].contains(&failure);
-        let first = if is_gone || self.terminated_members().next().is_some() {
+        let first = if is_gone || self.terminated_voters().next().is_some() {
             "replace the node whose instance was terminated before you stop any other node"
         } else if failure == UNEXPECTED_MEMBER {
             "identify the new member before you stop or restart any node"

@@ -10,7 +10,7 @@ use super::super::safety;
 use super::super::state::{DATA_LOST, FOREIGN_STOP, round_ms};
 use super::unresponsive::{BOOTING, NODE_SILENT};
 use super::{NodeContext, Proposal, record};
-use crate::domain::agreement::{Agreement, in_words};
+use crate::domain::agreement::{in_words, majority_epoch};
 use crate::domain::catch_up::{DataJudgement, DataKept, Delay, NotCaughtUp, doubt_unobserved_start, judge_data, level};
 use crate::domain::cluster::NodeState;
 use crate::domain::ec2::attributed;
@@ -73,7 +73,7 @@ impl NodeContext<'_> {
             .then(|| format!("{node}'s database is now on {now}, but was on {before}: is the volume mounted?"))
     }
 
-    /// Waits until the node has caught up, all members agree on the leader, and the node reports that it is ready.
+    /// Waits until the node has caught up, a majority agrees on the leader, and the node reports that it is ready.
     pub(super) fn rejoined(&self) -> Proposal {
         let Some(seen) = self.description() else { return self.no_description() };
         if let Some(next) = self.external_stop_or_termination(seen) {
@@ -89,14 +89,14 @@ impl NodeContext<'_> {
                 Some(_) if self.needs_rollback_restart(seen) => self.stop_for_rollback(seen),
                 Some((code, found, remedy)) => {
                     let or_back = self.rollback_hint(seen).map(|back| format!("; or {back}")).unwrap_or_default();
-                    self.parked(code, found, &format!("{remedy}{or_back}"))
+                    let displaced = self.unplanned_voter_remedy().filter(|_| code != DATA_LOST);
+                    self.parked(code, found, &displaced.unwrap_or_else(|| format!("{remedy}{or_back}")))
                 }
             };
         }
-        // Do not wait for terminated members: the current node is finished without them.
-        let gone = self.terminated_members().map(|m| m.node.clone()).collect();
-        let agreement = self.cluster.agreement_without(&gone);
-        let Agreement::Yes { epoch, .. } = agreement else { return self.agreement_awaited(&agreement, since) };
+        let Some(epoch) = majority_epoch(self.observed.watch, self.cluster.plan.voters, self.now) else {
+            return self.agreement_awaited(since);
+        };
         let numbers = vec![Measurement::Seconds.of(since.as_secs_f64())];
         if track.live.map(|(_, live)| live) != Some(true) {
             let detail = "the node has caught up, but does not report ready yet (/health/live)";
@@ -130,13 +130,13 @@ impl NodeContext<'_> {
         Proposal::Wait(self.waiting(code, detail, vec![Measurement::Seconds.of(since.as_secs_f64())], since > LASTING))
     }
 
-    fn agreement_awaited(&self, agreement: &Agreement, since: Duration) -> Proposal {
+    fn agreement_awaited(&self, since: Duration) -> Proposal {
         // Agreement may be impossible because a member was stopped externally.
-        let off = self.externally_stopped_node(Some(&self.current.node));
+        let off = self.externally_stopped_voter(Some(&self.current.node));
         if let Some((member, found)) = off.filter(|_| since > LASTING) {
             return self.park_until_started(member, found);
         }
-        self.wait_then_record("agreementAwaited", in_words(agreement.doubts()), since)
+        self.wait_then_record("agreementAwaited", in_words(self.cluster.agreement(None).doubts()), since)
     }
 
     /// The code, finding and remedy if the node appears unable to catch up.

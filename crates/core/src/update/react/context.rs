@@ -10,7 +10,7 @@ use super::super::observed::{InstanceSeen, Observed};
 use super::super::old_streams::refusal_by_text;
 use super::super::refusal::Refusal;
 use super::super::safety::Scene;
-use super::super::spec::Operation;
+use super::super::spec::{Operation, Spec};
 use super::super::state::{InHand, State, Step, round_ms};
 use super::parking::parked;
 use super::{Proposal, Waiting, waiting};
@@ -25,6 +25,8 @@ use crate::domain::time::{Moment, lasting};
 pub(crate) struct UpdateContext<'a> {
     pub state: &'a State,
     pub operation: &'a Operation,
+    /// Whether the update is rolling back, or is the rollback of a finished update.
+    pub is_rollback: bool,
     /// The last refusal in the stream, unless an older worker recorded it.
     pub refusal: Option<&'a Refusal>,
     pub observed: &'a Observed<'a>,
@@ -36,13 +38,22 @@ impl<'a> UpdateContext<'a> {
     /// Returns `None` if the update has no plan.
     pub(crate) fn of(
         state: &'a State,
-        operation: &'a Operation,
+        spec: &'a Spec,
         refusal: Option<&'a Refusal>,
         observed: &'a Observed<'a>,
         now: Moment,
     ) -> Option<Self> {
         let (plan, watch, max_delay) = (state.plan.as_ref()?, observed.watch, observed.policy.max_replication_delay);
-        Some(Self { state, operation, refusal, observed, cluster: Scene { state, plan, watch, max_delay, now }, now })
+        let (operation, is_rollback) = (&spec.operation, state.goes_back() || spec.rolls_back.is_some());
+        Some(Self {
+            state,
+            operation,
+            is_rollback,
+            refusal,
+            observed,
+            cluster: Scene { state, plan, watch, max_delay, now },
+            now,
+        })
     }
 
     pub(super) fn waiting(&self, code: &'static str, detail: String, numbers: Vec<Number>, delay: bool) -> Waiting {
@@ -107,6 +118,9 @@ impl NodeContext<'_> {
             return next;
         }
         let next = self.decide_step();
+        if let Some(gives_up) = self.give_up_replica(&next) {
+            return gives_up;
+        }
         match next {
             Proposal::Wait(waiting) if step.out_of_service() && step < Step::Started => {
                 self.escalate_if_undescribed(waiting)

@@ -100,7 +100,8 @@ pub(super) fn await_descriptions_before_end(next: Proposal, at: &UpdateContext<'
     {
         return next;
     }
-    let mut known = at.cluster.plan.members.iter().filter(|m| m.instance.is_known());
+    let mut known =
+        at.cluster.plan.members.iter().filter(|m| m.instance.is_known() && !at.cluster.is_unresponsive_replica(m));
     let described = known.all(|m| at.observed.instances.contains_key(&m.instance));
     let trouble = at.observed.fleet_trouble.map(|trouble| &*trouble.why);
     match trouble.or((!described).then_some("EC2 has not described every instance yet")) {

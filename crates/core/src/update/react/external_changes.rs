@@ -11,6 +11,7 @@ use super::{Proposal, UpdateContext};
 use crate::domain::ec2::attributed;
 use crate::domain::ids::NodeName;
 use crate::domain::instance::InstanceState;
+use crate::update::event::Role;
 
 /// Describes the external change that has this `what` and `found`.
 pub(crate) fn describe_change(what: &str, found: &str) -> String {
@@ -34,10 +35,13 @@ pub(super) fn is_off(state: InstanceState) -> bool {
 
 /// Whether this instance was stopped externally, and that stop has not been recorded yet. This applies only to an
 /// instance that is known to have run: at planning time, or after its update. A terminated instance is excluded,
-/// because a termination fails the update instead of pausing it.
+/// because a termination fails the update instead of pausing it. So is a replica, which has a gate of its own.
 pub(super) fn is_unrecorded_external_stop(state: &State, member: &PlannedMember, seen: &InstanceSeen) -> bool {
     let ran = state.results.contains_key(&member.node) || member.instance_state == Some(InstanceState::Running);
-    ran && is_off(seen.instance.state) && !seen.is_gone() && !state.foreign_nodes.contains(&member.node)
+    ran && member.role != Role::ReadOnlyReplica
+        && is_off(seen.instance.state)
+        && !seen.is_gone()
+        && !state.foreign_nodes.contains(&member.node)
 }
 
 /// Evidence that points to CloudTrail, because EC2 does not report who made a change.
@@ -104,9 +108,10 @@ impl<'a> UpdateContext<'a> {
         })
     }
 
-    /// A node other than `next` whose instance was stopped externally, with a description of its state.
-    pub(super) fn externally_stopped_node(&self, next: Option<&NodeName>) -> Option<(&'a PlannedMember, String)> {
-        let mut others = self.cluster.plan.members.iter().filter(|m| Some(&m.node) != next);
+    /// A voter other than `next` whose instance was stopped externally, with a description of its state.
+    pub(super) fn externally_stopped_voter(&self, next: Option<&NodeName>) -> Option<(&'a PlannedMember, String)> {
+        let mut others =
+            self.cluster.plan.members.iter().filter(|m| Some(&m.node) != next && self.cluster.is_voter(&m.node));
         others.find_map(|m| {
             let seen = self.observed.instances.get(&m.instance).filter(|seen| seen.times >= 2)?;
             let off = matches!(seen.instance.state, InstanceState::Stopping | InstanceState::Stopped);

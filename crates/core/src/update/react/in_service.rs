@@ -19,7 +19,7 @@ impl NodeContext<'_> {
     /// Decides the next step for a node in service. Until the stop, the node can be abandoned without downtime.
     pub(super) fn in_service(&self) -> Proposal {
         let recorded = self.state.delayed.as_ref().is_some_and(|d| d.reason == WINDOW_CLOSED);
-        let mut next = self.take_out_of_service();
+        let mut next = self.replica_given_up().unwrap_or_else(|| self.take_out_of_service());
         // The node timeout is suspended as long as the last recorded delay says that the window is closed. Record the
         // next wait as a delay too, so that the timeout resumes.
         if let Proposal::Wait(waiting) = &mut next {

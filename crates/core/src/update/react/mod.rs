@@ -20,6 +20,7 @@ mod outcome;
 mod parking;
 mod pre_stop_checks;
 mod preflight;
+mod replica;
 mod request;
 mod select;
 mod start;
@@ -130,7 +131,7 @@ pub(crate) fn propose(
     if holder.incarnation != observed.me {
         return Proposal::Done(Verdict::HeldByAnother);
     }
-    let update = UpdateContext::of(state, spec.operation(), refusal, observed, now);
+    let update = UpdateContext::of(state, spec.spec(), refusal, observed, now);
     let current = state.in_hand.as_ref().zip(update).map(|(current, update)| NodeContext { current, update });
     // Recovering a node comes before acknowledging commands: the event store may refuse the append or be unavailable,
     // and the commands are already in effect. Parking recovers nothing, so pending commands are acknowledged before it.

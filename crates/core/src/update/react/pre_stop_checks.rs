@@ -56,7 +56,7 @@ impl<'a> UpdateContext<'a> {
     /// Blocks if the update was resumed while a node other than `next` is still stopped externally. The update does not
     /// start that node, and stops no other until it is running.
     fn blocked_by_external_stop(&self, next: &NodeName) -> Option<Proposal> {
-        let (member, found) = self.externally_stopped_node(Some(next))?;
+        let (member, found) = self.externally_stopped_voter(Some(next))?;
         let is_recorded = |d: &StepDelayed| d.reason == OTHER_OFF && d.node.as_ref() == Some(&member.node);
         self.state.foreign_nodes.contains(&member.node).then(|| {
             match self.state.delayed.as_ref().is_some_and(is_recorded) {
@@ -145,15 +145,15 @@ impl<'a> UpdateContext<'a> {
         }
     }
 
-    /// The members whose instances have been terminated.
-    pub(super) fn terminated_members(&self) -> impl Iterator<Item = &'a PlannedMember> {
+    /// The voters whose instances have been terminated.
+    pub(super) fn terminated_voters(&self) -> impl Iterator<Item = &'a PlannedMember> {
         let is_gone = |m: &&PlannedMember| self.observed.instances.get(&m.instance).is_some_and(InstanceSeen::is_gone);
-        self.cluster.plan.members.iter().filter(is_gone)
+        self.cluster.plan.members.iter().filter(is_gone).filter(|m| m.is_voter(self.observed.watch))
     }
 
-    /// The remedy if a member has been terminated, in which case no further node can be stopped.
+    /// The remedy if a voter has been terminated, in which case no further node can be stopped.
     fn termination_remedy(&self) -> Option<String> {
-        let gone = self.terminated_members().map(|m| format!("{} of {} was terminated", m.instance, m.node));
+        let gone = self.terminated_voters().map(|m| format!("{} of {} was terminated", m.instance, m.node));
         let gone: Vec<String> = gone.collect();
         let (gone, id) = (Some(gone.join(", ")).filter(|gone| !gone.is_empty())?, self.observed.update);
         Some(format!("{gone}; replace that node, then update the remaining ones: `esdb-rollout retry {id}`"))
@@ -164,7 +164,15 @@ impl<'a> UpdateContext<'a> {
         let restarted = safety::restarted_voters(&self.cluster, node).filter(|found| !self.is_waived(found));
         let found = restarted.min_by_key(|found| found.runs_for)?;
         let minutes = RESTART_REST.as_secs() / 60;
-        let detail = format!("{found}; waiting until it has been up for {minutes} min before {step} {node}");
+        let mut detail = format!("{found}; waiting until it has been up for {minutes} min before {step} {node}");
+        if !self.preceded_the_plan(&found) {
+            detail += &format!(
+                "; neither a waiver nor a retry skips this, because another crash while {node} is down could lose the \
+                 quorum; if it keeps crashing, reduce the load or fix the cause, or end the update: `esdb-rollout \
+                 cancel {}`",
+                self.observed.update
+            );
+        }
         let left = RESTART_REST.saturating_sub(found.runs_for);
         let left = vec![Measurement::SecondsLeft.of(left.as_secs_f64())];
         Some(self.delayed_by_node(&found.node, VOTER_RESTARTED, detail, left))
@@ -174,9 +182,14 @@ impl<'a> UpdateContext<'a> {
     /// are the ones that the operator could see.
     fn is_waived(&self, restarted: &Restarted) -> bool {
         let wall = self.observed.wall;
+        self.preceded_the_plan(restarted)
+            && self.state.waivers.iter().any(|waiver| waiver.covers(VOTER_RESTARTED, Some(&restarted.node), wall))
+    }
+
+    fn preceded_the_plan(&self, restarted: &Restarted) -> bool {
+        let wall = self.observed.wall;
         let since_plan = self.state.accepted_at.and_then(|at| Duration::try_from(wall.duration_since(at)).ok());
         since_plan.is_some_and(|since_plan| restarted.runs_for >= since_plan)
-            && self.state.waivers.iter().any(|waiver| waiver.covers(VOTER_RESTARTED, Some(&restarted.node), wall))
     }
 
     /// Waits for `blocker` to clear, and reports the related measurements. `what` names the blocked step.

@@ -64,13 +64,24 @@ impl UpdateContext<'_> {
         let left: BTreeSet<&NodeName> =
             if rolling_back { state.to_roll_back().collect() } else { state.remaining().collect() };
         let members: Vec<&PlannedMember> = cluster.plan.members.iter().filter(|m| left.contains(&m.node)).collect();
+        // EC2 may have forgotten the instance of a dead replica. The gate for failed replicas leaves such a one out.
+        let has_answered = observed.fleet_trouble.is_none() && !observed.instances.is_empty();
+        let is_forgotten = |m: &&PlannedMember| {
+            has_answered && !observed.instances.contains_key(&m.instance) && cluster.is_unresponsive_replica(m)
+        };
+        if let Some(forgotten) = members.iter().copied().find(is_forgotten) {
+            let (node, because) = (forgotten.node.clone(), "EC2 no longer describes its instance".to_owned());
+            return record(NodeSelected { node, attempt: 1, role: forgotten.role, because, observed: vec![] });
+        }
         let candidates: Vec<Candidate<'_>> =
             members.iter().filter_map(|m| Candidate::of(m, observed, cluster)).collect();
         if candidates.len() < members.len() {
             let why = observed.fleet_trouble.map_or("not described yet", |trouble| &trouble.why);
             return self.delayed("describingInstances", why, vec![]);
         }
-        let first = candidates.iter().min_by_key(|c| (c.standing.sort_key(), &c.member.node));
+        // A rollback restores the voters before it tries to restart a dead replica.
+        let is_last = |c: &Candidate<'_>| self.is_rollback && cluster.is_unresponsive_replica(c.member);
+        let first = candidates.iter().min_by_key(|c| (is_last(c), c.standing.sort_key(), &c.member.node));
         let (Some(next), Some(request)) = (first, &state.request) else {
             return self.wait("nothingLeft", "no node is left", vec![]);
         };
@@ -95,16 +106,20 @@ impl UpdateContext<'_> {
             })
     }
 
-    /// Skips a node that needs no change, once it is known to be healthy.
+    /// Skips a node that needs no change, once it is known to be healthy or to be a dead replica.
     fn skip(&self, next: &Candidate<'_>, already: &str) -> Proposal {
         let (node, agreement) = (next.member.node.clone(), self.cluster.agreement(None));
-        if let Err(why) = &next.standing.level {
+        let is_dead_replica = self.cluster.is_unresponsive_replica(next.member);
+        if let (Err(why), false) = (&next.standing.level, is_dead_replica) {
             return self.delayed("nodeNotReady", format!("{node} {why}"), vec![]);
         }
         if !matches!(agreement, Agreement::Yes { .. }) {
             return self.wait("agreementAwaited", in_words(agreement.doubts()), vec![]);
         }
-        let because = format!("{already}, and it is running and has caught up");
+        let because = format!(
+            "{already}, {}",
+            if is_dead_replica { "but it is not responding" } else { "and it is running and has caught up" }
+        );
         let observed = safety::evidence(&self.cluster);
         record(NodeSkipped { node, attempt: 1, role: next.standing.role, because, observed })
     }

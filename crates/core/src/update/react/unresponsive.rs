@@ -275,8 +275,26 @@ impl NodeContext<'_> {
         }
     }
 
+    /// The remedy if a voter outside the plan is alive. A leader that has enough voters drops any other that joins.
+    pub(super) fn unplanned_voter_remedy(&self) -> Option<String> {
+        let (node, planned) = (&self.current.node, &self.cluster.plan.members);
+        let views = self.observed.watch.nodes().filter_map(|(_, track)| track.fresh_view(self.now));
+        let mut voters = views.flat_map(|view| &view.members).filter(|m| m.is_alive && !m.is_read_only_replica);
+        let other = &voters.find(|voter| planned.iter().all(|member| member.address != voter.address))?.address;
+        self.cluster.is_voter(node).then(|| {
+            format!(
+                "the voter at {other} is not in the plan, and has probably taken the place of {node}, which the leader \
+                 then drops at each start; stop the server at {other} while the other voters are up, and start that of \
+                 {node}; the update then continues automatically"
+            )
+        })
+    }
+
     /// The remedy for an unresponsive node.
     fn unresponsive_remedy(&self, seen: &InstanceSeen) -> String {
+        if let Some(remedy) = self.unplanned_voter_remedy() {
+            return remedy;
+        }
         if !allows_a_stop(self.cluster.plan, &self.current.node) {
             return "check the node's log, and start its process if it has exited; the preflight checks found that \
                  stopping its instance is unsafe"

@@ -23,6 +23,10 @@ pub const NOT_RUNNING: &str = "instanceNotRunning";
 pub const NODE_ANSWERS: &str = "nodeAnswers";
 /// Delay and park code: a node is running, but its TLS handshake with the worker fails. The delay names the node.
 pub const TLS_FAILED: &str = "tlsFailed";
+/// Node outcome and warning: the update continued or ended without a read-only replica that is down. This fails only a
+/// scavenge.
+pub(crate) const REPLICA_LEFT_OUT: &str = "replicaLeftOut";
+
 /// Node failure: the node rejoined without its data.
 pub const DATA_LOST: &str = "dataLost";
 /// A node lost its data in an earlier update, and no operator has reviewed that.

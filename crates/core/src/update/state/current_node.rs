@@ -122,6 +122,16 @@ impl InHand {
         !self.return_types.is_empty()
     }
 
+    /// Whether the node is a read-only replica that did not respond when its stop or task was requested.
+    pub(crate) fn is_replica_that_was_down(&self) -> bool {
+        self.role == Role::ReadOnlyReplica && self.baseline.is_none() && self.stop_seen.is_some()
+    }
+
+    /// Whether the node's update may end although the node is out of service.
+    pub(crate) fn may_be_given_up(&self) -> bool {
+        self.is_replica_that_was_down() && matches!(self.step, Step::StartFailed | Step::Started | Step::Rejoined)
+    }
+
     /// The last failed start, if EC2 refused it for the caller's permissions or credentials, and only another caller or
     /// a repair can help. A denied type change does not count while another type is left to try.
     pub(crate) fn refused_caller(&self) -> Option<&FailedStart> {

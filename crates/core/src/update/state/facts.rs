@@ -78,6 +78,16 @@ impl State {
         Ok(())
     }
 
+    /// Takes a read-only replica off the nodes that are still to be updated or rolled back.
+    pub(crate) fn leave_out(&mut self, node: &NodeName) {
+        let is_replica = self.member(node).is_some_and(|member| member.role == Role::ReadOnlyReplica);
+        if is_replica && self.in_hand.is_none() && self.end.is_none() && self.may_select(node) {
+            self.note_selection(node, Role::ReadOnlyReplica);
+            let result = if self.results.contains_key(node) { NodeResult::Failed } else { NodeResult::Pending };
+            self.settle(node, result, Some("down, and left out".to_owned()));
+        }
+    }
+
     /// Records a delay. Consecutive delays share one start time, even if their reasons differ. A closed window, the
     /// delay between nodes and a change freeze are intentional, so they reset that time.
     pub(super) fn delay(&mut self, e: &StepDelayed, seen: Moment) {

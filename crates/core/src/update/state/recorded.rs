@@ -39,6 +39,7 @@ pub(crate) const ADDED_TYPES: &[&str] = &[
     "GroupLeftSuspended",
     "MemberDown",
     "MemberUp",
+    "ReplicaLeftOut",
     "QuorumLost",
     "QuorumRestored",
 ];

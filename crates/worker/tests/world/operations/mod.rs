@@ -4,6 +4,7 @@
 mod canary;
 mod data_loss;
 mod hooks;
+mod lasting_faults;
 mod outages;
 mod recovery;
 mod restarts;

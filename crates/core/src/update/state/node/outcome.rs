@@ -2,7 +2,8 @@
 
 use super::super::super::event::*;
 use super::super::{
-    CANCELLED, FOREIGN_CHANGE, FOREIGN_TYPE, ForeignChange, InHand, ROLLED_BACK, Recorded, State, Step,
+    CANCELLED, FOREIGN_CHANGE, FOREIGN_TYPE, ForeignChange, INSTANCE_TERMINATED, InHand, REPLICA_LEFT_OUT, ROLLED_BACK,
+    Recorded, State, Step,
 };
 use crate::domain::ids::{ProcessId, Revision};
 
@@ -48,8 +49,14 @@ impl State {
     }
 
     pub(super) fn node_failed(&mut self, e: &NodeFailed, revision: Revision) {
-        self.rollback_failed |= self.in_hand.take().is_some_and(|current| current.rolling_back);
-        self.fail(&e.code, &e.remedy, revision);
+        // A replica that cannot be restored is no reason to leave the voters unrestored.
+        let is_lost = |current: &InHand| {
+            current.role == Role::ReadOnlyReplica && [REPLICA_LEFT_OUT, INSTANCE_TERMINATED].contains(&&*e.code)
+        };
+        self.rollback_failed |= self.in_hand.take().is_some_and(|current| current.rolling_back && !is_lost(&current));
+        if e.code != REPLICA_LEFT_OUT {
+            self.fail(&e.code, &e.remedy, revision);
+        }
         self.settle(&e.node, NodeResult::Failed, Some(e.left_in.clone()));
     }
 }

@@ -15,8 +15,8 @@ impl InHand {
             Event::LeadershipTransferred(_) => at == Step::Resigning,
             Event::PriorityRestorationRequested(_) => is_lowered && !at.out_of_service(),
             Event::PriorityRestored(_) => is_lowered,
-            // Tags are not changed while the node is out of service.
-            Event::TagRequested(e) if e.remove => is_tagged && !at.out_of_service(),
+            // Tags are not changed while the update waits for the node to return.
+            Event::TagRequested(e) if e.remove => is_tagged && (!at.out_of_service() || self.may_be_given_up()),
             Event::TagRequested(_) => at < Step::Stopping,
             Event::Tagged(_) => is_tagged && at == Step::Tagging,
             Event::Untagged(_) => is_tagged && !at.out_of_service(),

@@ -1,0 +1,101 @@
+//! The gates for members that are down: a read-only replica that has failed, and a voter that is starting.
+
+use std::time::Duration;
+
+use super::Deciding;
+use crate::aggregate::codes::{REPLICA_FAILED, VOTER_STARTING};
+use crate::aggregate::{Decision, GateName, Operation, ReplicaLeftOut};
+use crate::domain::catch_up::level;
+use crate::domain::ids::NodeName;
+use crate::domain::instance::InstanceState;
+use crate::domain::time::lasting;
+use crate::update::event::{NodeResult, PlannedMember, Role};
+use crate::update::plan::MEMBER_DOWN;
+
+/// How long a voter that was started from outside may take to catch up, before it counts as down and goes first.
+const STARTS_WITHIN: Duration = Duration::from_secs(5 * 60);
+
+impl Deciding<'_> {
+    /// Parks if a selected replica has failed during the update, because the change may be the cause. A rollback does
+    /// not park, and skips a replica whose instance is gone.
+    pub(super) fn failed_replicas(&self, next: &NodeName) -> Option<Decision> {
+        let cluster = self.lifecycle()?.cluster;
+        let selected = cluster.plan.members.iter().filter(|member| cluster.plan.order.contains(&member.node));
+        let mut down = selected.filter(|member| cluster.is_unresponsive_replica(member));
+        if self.update.is_rollback() {
+            let gone = down.find(|member| member.node == *next && self.has_no_instance(member))?;
+            return Some(Decision::record(ReplicaLeftOut { node: gone.node.clone(), skipped: true }));
+        }
+        let leave_out =
+            |node: &NodeName| ReplicaLeftOut { node: node.clone(), skipped: !self.state.results.contains_key(node) };
+        let failed: Vec<ReplicaLeftOut> = down.filter(|m| self.has_failed(m)).map(|m| leave_out(&m.node)).collect();
+        if failed.is_empty() {
+            return None;
+        }
+        if self.is_overridden(GateName::ReplicaFailed) {
+            return Some(Decision::Record(failed.into_iter().map(Into::into).collect()));
+        }
+        let describe = |e: &ReplicaLeftOut| {
+            format!("the replica {} went down {} its turn", e.node, if e.skipped { "before" } else { "after" })
+        };
+        let (id, operation) = (self.observed.update, &self.update.spec.operation);
+        let leaves_data = matches!(operation, Operation::Scavenge(_)) && failed.iter().any(|e| e.skipped);
+        let cost = if leaves_data { ", although deleted data stays there and the scavenge then fails" } else { "" };
+        let (verb, end) = if operation.is_reversible() { ("undo", "rollback") } else { ("end", "cancel") };
+        let remedy = format!(
+            "repair it, and the update continues automatically; to continue without it{cost}: `esdb-rollout retry \
+             {id}`; to {verb} the update: `esdb-rollout {end} {id}`"
+        );
+        let found = failed.iter().map(describe).collect::<Vec<_>>().join("; ");
+        Some(self.park(Some(GateName::ReplicaFailed), REPLICA_FAILED, found, remedy))
+    }
+
+    /// Whether an unresponsive replica is in a worse state than the plan showed, and no operator has accepted that.
+    fn has_failed(&self, replica: &PlannedMember) -> bool {
+        let mut checks = self.state.plan.iter().flat_map(|plan| &plan.checks);
+        let was_down = checks.any(|check| check.code == MEMBER_DOWN && check.node.as_ref() == Some(&replica.node));
+        match self.state.results.get(&replica.node) {
+            None => !was_down || self.has_no_instance(replica),
+            Some(outcome) if outcome.result == NodeResult::Skipped && was_down => false,
+            Some(_) => !self.update.down_members.left_out.contains(&replica.node),
+        }
+    }
+
+    /// Whether the member's instance was terminated. EC2 stops describing it an hour later.
+    fn has_no_instance(&self, member: &PlannedMember) -> bool {
+        let state = self.observed.instances.get(&member.instance).map(|seen| seen.instance.state);
+        matches!(state, None | Some(InstanceState::ShuttingDown | InstanceState::Terminated))
+    }
+
+    /// Lets a voter whose instance has just been started catch up, once in an update. Its data could not be verified
+    /// if it were stopped now.
+    pub(super) fn starting_voter(&self, node: &NodeName) -> Option<Decision> {
+        let (member, watch) = (self.state.member(node)?, self.observed.watch);
+        let is_exempt =
+            member.role == Role::ReadOnlyReplica || self.update.is_rollback() || self.state.in_hand.is_some();
+        let max_delay = self.observed.policy.max_replication_delay;
+        if is_exempt || level(watch.node(node)?, watch.samples(), max_delay, self.now).is_ok() {
+            return None;
+        }
+        let waited = match self.update.down_members.start_awaited.get(node) {
+            // Only the wall clock spans a takeover.
+            Some(first) => self
+                .now
+                .since(first.seen)
+                .max(self.observed.wall.duration_since(first.at).try_into().unwrap_or_default()),
+            None => self.since_start_of(member)?,
+        };
+        let detail = format!("{node} was just started; waiting up to {} for it to catch up", lasting(STARTS_WITHIN));
+        (waited < STARTS_WITHIN).then(|| self.delay(Some(node), VOTER_STARTING, detail))
+    }
+
+    /// How long the member's instance has been pending or running, if it is known to have been stopped before.
+    fn since_start_of(&self, member: &PlannedMember) -> Option<Duration> {
+        let seen = self.observed.instances.get(&member.instance)?;
+        let recorded = self.update.open_outage(Some(&member.node)).and_then(|outage| outage.instance_state);
+        let was_off = self.signals.outages.saw_instance_off(&member.node)
+            || recorded.or(member.instance_state).is_some_and(|state| state != InstanceState::Running);
+        let is_on = matches!(seen.instance.state, InstanceState::Pending | InstanceState::Running);
+        (was_off && is_on).then(|| self.now.since(seen.state_since))
+    }
+}

@@ -1,0 +1,38 @@
+//! What the update has decided about members that are down.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{Folded, IntentRecord};
+use crate::aggregate::Extension;
+use crate::aggregate::codes::VOTER_STARTING;
+use crate::domain::ids::NodeName;
+use crate::update::event::Event;
+use crate::update::state::State;
+
+#[derive(Clone, Debug, Default)]
+pub(in crate::aggregate) struct DownMembers {
+    /// The read-only replicas without which the update continues.
+    pub left_out: BTreeSet<NodeName>,
+    /// The first wait for each voter that was starting.
+    pub start_awaited: BTreeMap<NodeName, IntentRecord>,
+}
+
+impl DownMembers {
+    /// Folds one event. `state` must already include it.
+    pub fn evolve(&mut self, folded: Folded<'_>, state: &mut State) {
+        match (folded.event, folded.extension) {
+            (_, Some(Extension::ReplicaLeftOut(e))) if state.member(&e.node).is_some() => {
+                self.left_out.insert(e.node.clone());
+                if e.skipped {
+                    state.leave_out(&e.node);
+                }
+            }
+            (Some(Event::StepDelayed(delay)), _) if delay.reason == VOTER_STARTING => {
+                if let Some(member) = delay.node.as_ref().and_then(|node| state.member(node)) {
+                    self.start_awaited.entry(member.node.clone()).or_insert(folded.intent_record());
+                }
+            }
+            _ => {}
+        }
+    }
+}

@@ -1,0 +1,48 @@
+//! Gives up a read-only replica that was already down before its stop, and that the restart has not repaired. Such a
+//! replica would otherwise block a cancellation or a rollback indefinitely. No other node is ever given up.
+
+use super::context::NodeContext;
+use super::{Proposal, record};
+use crate::domain::instance::InstanceState;
+use crate::update::event::{Event, NodeFailed};
+use crate::update::limits::DELAY_CALLS_AFTER;
+use crate::update::safety;
+use crate::update::state::{REPLICA_LEFT_OUT, Step};
+
+impl NodeContext<'_> {
+    /// Replaces `next` if only an operator could still bring such a replica back.
+    pub(super) fn give_up_replica(&self, next: &Proposal) -> Option<Proposal> {
+        let state = self.state;
+        if !self.current.may_be_given_up() || !(self.is_rollback || self.is_abandoned()) || state.broken.is_some() {
+            return None;
+        }
+        // A cancellation leaves no instance stopped that was running.
+        let was_running = state.member(&self.current.node)?.instance_state == Some(InstanceState::Running);
+        if self.current.step == Step::StartFailed && was_running && !self.is_rollback && state.rollback.is_none() {
+            return None;
+        }
+        let needs_an_operator = match next {
+            Proposal::Wait(waiting) if waiting.delay => {
+                state.delayed.is_some() && state.delayed_seen.is_some_and(|at| self.now.since(at) > DELAY_CALLS_AFTER)
+            }
+            Proposal::Wait(waiting) => state.parked.as_ref().is_some_and(|parked| parked.code == waiting.code),
+            Proposal::Record(events, _) => matches!(events[..], [Event::UpdateParked(_)]),
+            Proposal::Act(_) | Proposal::Done(_) => false,
+        };
+        needs_an_operator.then(|| self.remove_tag(vec![]).unwrap_or_else(|| self.replica_not_repaired()))
+    }
+
+    /// Ends the node update of a replica that was given up, once its tag is removed.
+    pub(super) fn replica_given_up(&self) -> Option<Proposal> {
+        let was_tried = [Step::Started, Step::StartFailed].iter().any(|step| self.current.marks.contains_key(step));
+        (self.current.is_replica_that_was_down() && was_tried).then(|| self.replica_not_repaired())
+    }
+
+    fn replica_not_repaired(&self) -> Proposal {
+        let Some(seen) = self.description() else { return self.no_description() };
+        let (node, code) = (self.node(), REPLICA_LEFT_OUT.into());
+        let left_in = format!("{} as {}, and not in service", seen.instance.state, seen.instance.instance_type);
+        let remedy = format!("the replica {node} was already down, and could not be restarted; repair or replace it");
+        record(NodeFailed { node, attempt: 1, code, remedy, left_in, observed: safety::evidence(&self.cluster) })
+    }
+}

@@ -1,0 +1,287 @@
+//! Members that fail during an update and are never repaired.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use esdb_rollout_core::domain::cluster::{MemberEntry, View};
+use esdb_rollout_core::domain::ids::{Address, InstanceId};
+use esdb_rollout_core::domain::instance::{Instance, InstanceState};
+use esdb_rollout_core::ports::wrapper::{AdminWrapper, FleetWrapper};
+use esdb_rollout_core::ports::{ClusterAdmin, Expected, Fleet, FleetError, NodeError};
+use esdb_rollout_core::update::event::{CancelRequested, ResumeRequested, RetryRequested, RollbackRequested};
+use esdb_rollout_rig::{Rig, quick_world, world};
+use esdb_rollout_sim::model::{Fault, WorldConfig};
+use esdb_rollout_sim::world::World;
+use serde_json::{Value, json};
+use tokio::time::sleep;
+
+use super::{Process, Shell, Stream, append, seconds};
+
+const REPLICA: usize = 3;
+const OLD: &str = "m6i.large";
+const NEW: &str = "m6i.xlarge";
+
+fn kill(w: &mut World, n: usize) {
+    w.shutdown(n);
+}
+
+fn stop(w: &mut World, n: usize) {
+    w.stop_instances(&[w.instance_of(n).clone()]).unwrap();
+}
+
+fn terminate(w: &mut World, n: usize) {
+    let mut instance = w.describe_instances(&[w.instance_of(n).clone()]).unwrap().remove(0);
+    instance.state = InstanceState::Terminated;
+    w.follow_instance(n, &instance);
+}
+
+fn break_volume(w: &mut World, n: usize) {
+    stop(w, n);
+    let reason = "Client.InvalidSnapshot.NotFound".to_owned();
+    w.add_fault(Fault::FallsBackToStopped { node: Some(n), reason, times: u32::MAX });
+}
+
+/// Starts a resize, or the strategy in `options`, with drain hooks.
+async fn start(rig: &Rig, mut options: Value) -> (Arc<Shell>, Process) {
+    options["cluster"] = json!("prod");
+    if options.get("strategy").is_none() {
+        options["targetInstanceType"] = json!(NEW);
+    }
+    append(rig, rig.update.stream().as_str(), Expected::NoStream, "UpdateRequested", options).await;
+    let shell = Shell::new(rig);
+    let worker = shell.worker(rig, 0, &["drain", "refill"]);
+    (shell, worker)
+}
+
+fn sized(voters: usize, replicas: usize, config: WorldConfig) -> Rig {
+    let addresses = (1..=voters + replicas).map(|n| Address::new(format!("10.0.1.{n}"), 2113)).collect();
+    let names = (1..=voters + replicas).map(|n| format!("esdb-{n}")).collect();
+    Rig::new(WorldConfig { voters, replicas, addresses, names, ..config })
+}
+
+fn types(rig: &Rig) -> Vec<String> {
+    rig.world.with(|w| (0..w.node_count()).map(|n| w.instance_type(n).to_owned()).collect())
+}
+
+fn last_follower(rig: &Rig) -> usize {
+    rig.world.with(|w| (0..w.config().voters).rfind(|n| w.leader() != Some(*n)).unwrap())
+}
+
+async fn ended_within(rig: &Rig, minutes: u64) -> Stream {
+    rig.ended(seconds(60 * minutes)).await;
+    Stream::read(rig).await
+}
+
+/// Waits for the park after a replica's failure, and runs the `retry` that the status advises.
+async fn retry_without_the_replica(rig: &Rig) -> Stream {
+    let stream = Stream::until(rig, "UpdateParked").await;
+    let alert = &stream.status(rig)["notices"][0];
+    assert_eq!(alert["code"], "replicaFailed", "{stream}");
+    assert_eq!(alert["command"], format!("esdb-rollout retry {}", rig.update));
+    let retry: RetryRequested = serde_json::from_value(json!({ "answers": stream.0.state().parked_at })).unwrap();
+    rig.append(retry.into(), 7).await;
+    stream
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_voter_is_finished_beside_a_dead_replica_and_retry_continues_without_it() {
+    for damage in [kill, stop, terminate] {
+        let rig = Rig::new(quick_world(750));
+        let (shell, _worker) = start(&rig, json!({})).await;
+        rig.until("InstanceStopped", 2).await;
+        rig.world.with(|w| damage(w, REPLICA));
+        sleep(seconds(120)).await;
+        let stream = Stream::read(&rig).await;
+        let counts = ["NodeSelected", "NodeUpdated", "Untagged"].map(|event| stream.count(event));
+        assert_eq!((counts, shell.drained()), ([2; 3], vec![]), "{stream}");
+        retry_without_the_replica(&rig).await;
+        let stream = ended_within(&rig, 10).await;
+        assert_eq!((stream.verdict(), stream.warnings()), ("completed", vec!["replicaLeftOut"]), "{stream}");
+        assert_eq!(types(&rig), [NEW; 4]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_returns_with_a_majority_but_the_next_one_needs_every_voter() {
+    let rig = sized(5, 0, quick_world(751));
+    let (shell, _worker) = start(&rig, json!({ "nodes": ["esdb-2", "esdb-3"] })).await;
+    rig.until("InstanceStarted", 1).await;
+    let follower = last_follower(&rig);
+    rig.world.with(|w| kill(w, follower));
+    sleep(seconds(300)).await;
+    let stream = Stream::read(&rig).await;
+    assert_eq!(
+        (stream.count("NodeSelected"), stream.count("NodeUpdated"), shell.drained()),
+        (1, 1, vec![]),
+        "{stream}"
+    );
+    rig.append(CancelRequested::default().into(), 2).await;
+    assert_eq!(ended_within(&rig, 1).await.verdict(), "cancelled");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failed_canary_resigns_beside_a_dead_replica() {
+    let rig = Rig::new(WorldConfig { instance_type: "m6i.2xlarge".into(), ..quick_world(752) });
+    rig.world.with(|w| w.set_leader_load(8.0));
+    let _running = start(&rig, json!({ "canary": { "seconds": 20 } })).await;
+    Stream::until(&rig, "CanaryStarted").await;
+    rig.world.with(|w| kill(w, REPLICA));
+    Stream::until(&rig, "CanaryFailed").await;
+    sleep(seconds(40)).await;
+    assert_eq!(types(&rig)[rig.world.with(|w| w.leader()).unwrap()], "m6i.2xlarge", "{}", Stream::read(&rig).await);
+    ended_within(&rig, 5).await;
+    assert_eq!(types(&rig)[..3], ["m6i.2xlarge"; 3]);
+}
+
+/// EC2 an hour after a termination.
+struct ForgetsTerminated(Arc<dyn Fleet>);
+
+impl FleetWrapper for ForgetsTerminated {
+    fn inner(&self) -> &dyn Fleet {
+        &*self.0
+    }
+
+    async fn describe(&self, ids: &[InstanceId]) -> Result<Vec<Instance>, FleetError> {
+        Ok(self.0.describe(ids).await?.into_iter().filter(|found| found.state != InstanceState::Terminated).collect())
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rollback_restores_every_voter_and_names_a_replica_that_it_cannot_start() {
+    let cases = [(kill as fn(&mut World, usize), true), (stop, true), (terminate, false), (break_volume, false)];
+    for (damage, is_repaired) in cases {
+        let rig = Rig::new(quick_world(753));
+        let rig = Rig { fleet: Arc::new(ForgetsTerminated(rig.fleet.clone())), ..rig };
+        let (shell, worker) = start(&rig, json!({ "gates": ["beforeLeader"] })).await;
+        rig.until("ApprovalAwaited", 1).await;
+        sleep(seconds(30)).await;
+        drop(worker);
+        rig.world.with(|w| damage(w, REPLICA));
+        let _worker = shell.worker(&rig, 1, &["drain", "refill"]);
+        sleep(seconds(90)).await;
+        rig.append(RollbackRequested::default().into(), 2).await;
+        let stream = ended_within(&rig, 15).await;
+        assert_eq!((stream.verdict(), stream.count("UpdateParked")), ("cancelled", 0), "{stream}");
+        assert_eq!(types(&rig), [OLD, OLD, OLD, if is_repaired { OLD } else { NEW }], "{stream}");
+        let named = stream.0.update().warnings().iter().any(|w| w.code == "replicaLeftOut" && w.node.0 == "esdb-4");
+        assert_eq!((named, stream.count("Tagged")), (!is_repaired, stream.count("Untagged")), "{stream}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_scavenge_that_leaves_a_replica_out_does_not_complete() {
+    let rig = sized(3, 2, quick_world(754));
+    let _running = start(&rig, json!({ "strategy": "Scavenge" })).await;
+    rig.until("TaskStarted", 1).await;
+    rig.world.with(|w| kill(w, 4));
+    let parked = retry_without_the_replica(&rig).await;
+    assert!(parked.0.state().parked.as_ref().unwrap().remedy.contains("deleted data stays"), "{parked}");
+    let stream = ended_within(&rig, 15).await;
+    let status = stream.status(&rig);
+    assert_eq!((stream.verdict(), stream.count("NodeUpdated")), ("failed", 4), "{stream}");
+    assert!(
+        status["remedy"].as_str().unwrap().contains("esdb-5") && !status.to_string().contains("erased"),
+        "{status}"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn cancel_gives_up_only_a_replica_that_was_down_before_its_stop() {
+    for was_down in [true, false] {
+        let rig = Rig::new(quick_world(755));
+        if was_down {
+            rig.world.with(|w| kill(w, REPLICA));
+            sleep(seconds(30)).await;
+        }
+        let _running = start(&rig, json!({})).await;
+        rig.until("InstanceStopped", 1).await;
+        rig.append(CancelRequested::default().into(), 2).await;
+        for _ in 0..2 * 45 * 60 {
+            rig.world.with(|w| kill(w, REPLICA));
+            sleep(seconds(1) / 2).await;
+        }
+        let stream = Stream::read(&rig).await;
+        assert_eq!(stream.verdict(), if was_down { "cancelled" } else { "parked" }, "{stream}");
+        assert_eq!(
+            (rig.world.with(|w| w.instance_state(REPLICA)), &*types(&rig)[REPLICA]),
+            (InstanceState::Running, OLD)
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_voter_that_an_operator_has_started_gets_five_minutes() {
+    for boots in [true, false] {
+        let rig = Rig::new(WorldConfig { boot: seconds(60), ..world(756) });
+        let _running = start(&rig, json!({})).await;
+        rig.until("CaughtUp", 1).await;
+        let follower = last_follower(&rig);
+        rig.world.with(|w| stop(w, follower));
+        rig.until("UpdatePaused", 1).await;
+        sleep(seconds(30)).await;
+        rig.world.with(|w| {
+            if !boots {
+                w.add_fault(Fault::StaysSilent { node: follower, for_: None });
+            }
+            w.start_instances(&[w.instance_of(follower).clone()]).unwrap()
+        });
+        let started = rig.clock.now();
+        rig.append(ResumeRequested::default().into(), 2).await;
+        rig.until("NodeSelected", 2).await;
+        let (waited, expected) = (rig.clock.now().since(started).as_secs(), if boots { 85..130 } else { 300..340 });
+        assert!(expected.contains(&waited), "{waited} s\n{}", Stream::read(&rig).await);
+        if boots {
+            assert_eq!(ended_within(&rig, 20).await.count("ApprovalAwaited"), 0);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_wait_for_two_crashing_voters_says_why_nothing_overrides_it() {
+    let rig = Rig::new(quick_world(757));
+    let _running = start(&rig, json!({})).await;
+    rig.until("InstanceStopped", 1).await;
+    for n in [1, 2, 1, 2, 1, 2] {
+        rig.world.with(|w| w.kill(n));
+        sleep(seconds(15)).await;
+    }
+    sleep(seconds(65)).await;
+    let waiting = Stream::read(&rig).await.status(&rig)["waiting"].to_string();
+    assert!(
+        ["voterRestarted", "lose the quorum", "esdb-rollout cancel"].iter().all(|part| waiting.contains(part)),
+        "{waiting}"
+    );
+}
+
+/// Gossip that lists one more live voter once the flag is set.
+struct FourthVoter(Arc<dyn ClusterAdmin>, AtomicBool);
+
+impl AdminWrapper for FourthVoter {
+    fn inner(&self) -> &dyn ClusterAdmin {
+        &*self.0
+    }
+
+    async fn gossip(&self, node: &Address) -> Result<View, NodeError> {
+        let mut view = self.0.gossip(node).await?;
+        let voter = view.own().filter(|own| !own.is_read_only_replica && self.1.load(Ordering::SeqCst)).cloned();
+        view.members.extend(voter.map(|voter| MemberEntry { address: Address::new("10.0.1.9", 2113), ..voter }));
+        Ok(view)
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_remedy_names_a_voter_that_has_taken_the_place_of_the_current_node() {
+    let rig = sized(3, 0, quick_world(758));
+    let admin = Arc::new(FourthVoter(rig.admin.clone(), AtomicBool::new(false)));
+    let (follower, rig) = (last_follower(&rig), Rig { admin: admin.clone(), ..rig });
+    let _running = start(&rig, json!({ "nodes": [format!("esdb-{}", follower + 1)] })).await;
+    rig.until("NodeRejoined", 1).await;
+    admin.1.store(true, Ordering::SeqCst);
+    for _ in 0..10 {
+        rig.world.with(|w| w.kill(follower));
+        sleep(seconds(3)).await;
+    }
+    let stream = Stream::read(&rig).await;
+    let remedy = &stream.0.state().parked.as_ref().unwrap_or_else(|| panic!("{stream}")).remedy;
+    assert!(remedy.contains("10.0.1.9:2113") && !remedy.contains("esdb-rollout rollback"), "{remedy}");
+}
