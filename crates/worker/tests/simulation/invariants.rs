@@ -218,6 +218,8 @@ struct NodeTruth {
     caught_up_at: Option<Duration>,
     /// Whether the product stopped it and it has not caught up since.
     ours: bool,
+    /// Whether it was already unresponsive before that stop.
+    was_down: bool,
     /// Since when the product, which stopped the instance, has been free to start it.
     startable_since: Option<Duration>,
     /// The total time since the stop during which the product was free to start it.
@@ -744,6 +746,9 @@ impl Checker {
                 truth.is_emptied = false;
                 truth.stopped_externally = truth.stop_called.is_none();
                 if truth.stop_called.take().is_some() {
+                    if !truth.ours {
+                        truth.was_down = truth.unresponsive_since.is_some_and(|since| since + NOTICED_WITHIN < now);
+                    }
                     truth.ours = true;
                     stopped = true;
                 }
@@ -982,6 +987,13 @@ impl Checker {
             }
             return;
         };
+        // A broken replica that the update did not take out of service may be given up.
+        let is_beyond_repair = n >= self.voters && self.nodes[n].was_down;
+        if entry.kind == "TagRequested" && entry.removes() && is_beyond_repair && may_give_up(&self.histories[&update])
+        {
+            let is_off = w.instance_state(n) != InstanceState::Running;
+            (self.nodes[n].ours, self.nodes[n].stopped_externally) = (false, is_off);
+        }
         if entry.kind == "NodeSelected" {
             self.check_order(update, n, entry);
         }
@@ -1497,7 +1509,8 @@ impl Checker {
             .take_while(|(kind, _)| *kind != "NodeSelected")
             .find(|(kind, what)| matches!(*kind, "CaughtUp" | "InstanceStopRequested") || *what == "stopNotDone")
             .is_some_and(|(kind, _)| kind == "InstanceStopRequested");
-        if down {
+        let is_given_up = n >= self.voters && !self.nodes[n].ours && may_give_up(history);
+        if down && !is_given_up {
             self.violation("fence", now, format!("{call}: {} is out of service", self.names[n]));
         }
     }
@@ -1751,6 +1764,12 @@ pub fn is_rolling_back(history: &[Entry]) -> bool {
         .any(|e| e.kind == "NodeFailed" || e.kind == "NodeRolledBack" && e.text("code") != "foreignChange");
     let holds = history.first().is_some_and(|e| e.text("onFailure") == "hold");
     by_command || policy && failed || !holds && history.iter().any(|e| e.kind == "CanaryFailed")
+}
+
+/// Whether the update is cancelled, is rolling back, or is the rollback of another.
+fn may_give_up(history: &[Entry]) -> bool {
+    is_rolling_back(history)
+        || history.iter().any(|e| e.kind == "CancelRequested" || e.data.get("rollbackOf").is_some())
 }
 
 fn set(since: &mut Option<Duration>, holds: bool, now: Duration) {

@@ -266,7 +266,10 @@ fn check_rollback(history: &[Entry], end: &Entry, broken: &mut Vec<(&'static str
     let old: BTreeMap<&str, &str> =
         members.filter_map(|m| Some((m.get("node")?.as_str()?, m.get("oldType")?.as_str()?))).collect();
     for (node, result) in results(history) {
-        if result.kind == "NodeUpdated" && old.get(node) != Some(&result.text("type")) {
+        // The rule `replica` checks that such a node is a replica that is down.
+        let is_left_out =
+            history.iter().any(|e| e.kind == "ReplicaLeftOut" && e.text("node") == node && e.data["skipped"] == true);
+        if result.kind == "NodeUpdated" && !is_left_out && old.get(node) != Some(&result.text("type")) {
             broken.push(("rollback", format!("{node} was left as {}", result.text("type"))));
         }
     }
