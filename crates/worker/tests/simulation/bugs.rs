@@ -68,6 +68,10 @@ pub enum Bug {
     RefusesItsOwnAdvice,
     /// Does not understand a cancellation.
     IgnoresTheCancellation,
+    /// Continues after a replica has failed.
+    OverlooksAFailedReplica,
+    /// Stops a voter that an operator has just started.
+    StopsAStartingVoter,
     /// Ignores a pause.
     ActsWhilePaused,
     /// Treats a responsive node as unresponsive, and reboots it.
@@ -205,6 +209,8 @@ impl Bug {
         (Bug::DoesNotWaitForTheApproval, "gate"),
         (Bug::BeginsOutsideTheWindow, "window"),
         (Bug::ActsWhilePaused, "L3"),
+        (Bug::OverlooksAFailedReplica, "replica"),
+        (Bug::StopsAStartingVoter, "starting"),
         (Bug::NeverParks, "alert"),
         (Bug::RefusesItsOwnAdvice, "advice"),
         (Bug::IgnoresTheCancellation, "cancel"),
@@ -473,6 +479,14 @@ impl Bug {
                 });
                 s
             }
+            Bug::OverlooksAFailedReplica => {
+                Scenario { cued: vec![(Cue::SecondNode, SECOND, Act::Exit(3))], ..asked(seed, json!({})) }
+            }
+            Bug::StopsAStartingVoter => {
+                let mut s = Scenario::calm(seed);
+                crate::rare::add_starting_voter(&mut s, 100 * SECOND);
+                s
+            }
             Bug::DoesNotWaitForTheApproval => asked(seed, json!({ "gates": ["beforeLeader"] })),
             Bug::BeginsOutsideTheWindow => {
                 let mut s =
@@ -531,6 +545,10 @@ impl Bug {
             Bug::SkipsTheCanary => ["canary", "strategy"].into_iter().for_each(leave_out),
             Bug::ShortensTheCanary if kind == "UpdateRequested" => event.data["canary"]["seconds"] = json!(5),
             Bug::DoesNotHold => leave_out("onFailure"),
+            // A rollback has neither gate.
+            Bug::OverlooksAFailedReplica | Bug::StopsAStartingVoter if kind == "UpdateRequested" => {
+                event.data["rollbackOf"] = json!(Uuid::from_u128(1));
+            }
             Bug::RefusesItsOwnAdvice if kind == "ApprovalGranted" => event.data["answers"] = json!(0),
             Bug::IgnoresTheCancellation if kind == "CancelRequested" => event.data = json!("not understood"),
             Bug::IgnoresTheDwellTime => leave_out("dwellSeconds"),

@@ -4,6 +4,7 @@
 
 mod canary;
 mod data_loss;
+mod down_members;
 mod drift;
 mod exits;
 mod gates;
@@ -951,6 +952,7 @@ impl Checker {
         self.check_drift(w, update, &entry);
         self.check_members(w, &entry);
         self.check_outages(&entry);
+        self.check_down_members(&entry);
         self.check_on_call(w, update, &entry);
         self.check_remedies(w.now(), &entry);
     }

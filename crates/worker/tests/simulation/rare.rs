@@ -112,9 +112,22 @@ fn draw_restarts(s: &mut Scenario) {
     s.acts.sort_by_key(|(at, _)| *at);
 }
 
+/// Stops a follower during the first node's update, and starts it again. It then takes `boot` to respond.
+pub fn add_starting_voter(s: &mut Scenario, boot: Duration) {
+    s.world.faults.push(Fault::StaysSilent { node: 2, for_: Some(boot) });
+    let acts = [(8, Act::OperatorStops(2)), (80, Act::OperatorStarts(2)), (120, Act::Command(Command::Resume))];
+    s.acts.extend(acts.map(|(at, act)| (Duration::from_secs(at), act)));
+    s.acts.sort_by_key(|(at, _)| *at);
+    (s.heal_at, s.steered) = (s.heal_at.max(Duration::from_secs(150)), true);
+}
+
 /// Adds unexpected restarts and the rarest faults to a scenario.
 pub fn draw_rarest(s: &mut Scenario) {
     draw_restarts(s);
+    let mut r = Random::named(s.seed, "starting voter");
+    if r.percent(4) && s.world.voters > 2 {
+        add_starting_voter(s, r.millis(10_000, 400_000));
+    }
     let mut r = Random::named(s.seed, "rarest");
     let (voters, count) = (s.world.voters, s.world.voters + s.world.replicas);
     let node = |r: &mut Random| r.below(count as u64) as usize;
