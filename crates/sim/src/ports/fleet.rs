@@ -76,12 +76,12 @@ impl Fleet for SimPorts {
                 tag.is_some_and(|value| values.contains(value) || *values == ["*"])
             }
         };
-        Ok(all.into_iter().filter(fits).collect())
+        Ok(all.into_iter().filter(|instance| fits(instance) && !instance.state.is_gone()).collect())
     }
 
     async fn find_by_public_ip(&self, ip: Ipv4Addr) -> Result<Vec<Instance>, FleetError> {
         let (all, _) = self.ec2("DescribeInstances", |w| w.describe_instances(&[])).await?;
-        Ok(all.into_iter().filter(|instance| instance.details.public_ip == Some(ip.into())).collect())
+        Ok(all.into_iter().filter(|i| i.details.public_ip == Some(ip.into()) && !i.state.is_gone()).collect())
     }
 
     async fn client_tokens(&self, ids: &[InstanceId]) -> Result<BTreeMap<InstanceId, String>, FleetError> {
