@@ -284,7 +284,7 @@ impl Sources<'_> {
         let deadline = self.clock.now().after(POLL_TIMEOUT);
         let mut poller =
             self.poller(name)?.inspect_err(|error| note(&format!("cannot ask the nodes of {name}: {error}"))).ok()?;
-        if poller.poll(planned, self.clock).await.nodes.iter().any(|node| node.state.is_none()) {
+        if poller.poll(planned, self.clock).await.unresponsive().next().is_some() {
             let describe = async {
                 let fleet = self.clients?.fleet(self.config.clusters.get(name)?).await?;
                 poller.describe_silent(planned, &*fleet).await.err()

@@ -115,7 +115,7 @@ impl Publisher {
             };
             let poll = poller.poll(&plan.members, &*self.clock).await;
             let mut others = plan.members.iter().filter(|member| Some(&member.node) != read.expected_down());
-            let has_silent = others.any(|member| poll.node(&member.address).is_some_and(|node| node.state.is_none()));
+            let has_silent = others.any(|member| poll.unresponsive().any(|node| node.address == member.address));
             if has_silent && described.is_none_or(|at| self.clock.now().since(at) >= DESCRIBE_INTERVAL) {
                 described = Some(self.clock.now());
                 let result =

@@ -83,13 +83,22 @@ pub(crate) fn of(poll: Option<&ClusterPoll>, history: &History) -> Vec<Member> {
 
     // Gossip drops a dead node after a while. After the update, only a missing voter is certainly not a retired node.
     let voters = expected_voters(poll, history);
+    let absent = || poll.iter().flat_map(|poll| &poll.absent);
     for forgotten in planned.iter().filter(|member| poll.is_none_or(|poll| poll.node(&member.address).is_none())) {
         let lacks_voters = Some(members.iter().filter(|member| member.voter).count()) < voters;
         if is_unfinished || poll.is_some() && lacks_voters && forgotten.role != Role::ReadOnlyReplica {
-            let mut polled = PolledNode::silent(forgotten.address.clone());
+            let polled = absent().find(|node| node.address == forgotten.address).cloned();
+            let mut polled = polled.unwrap_or_else(|| PolledNode::silent(forgotten.address.clone()));
             polled.by_peers = has_a_response.then_some(false);
             members.push(combine(&polled, Some(forgotten), history, has_a_response));
         }
+    }
+    // As in a plan, the only configured node that is absent is the only voter that is missing.
+    let configured = absent().filter(|node| node.name.is_some() && planned.iter().all(|m| m.address != node.address));
+    if let [dropped] = Vec::from_iter(configured)[..]
+        && Some(members.iter().filter(|member| member.voter).count() + 1) == voters
+    {
+        members.push(combine(dropped, None, history, has_a_response));
     }
     if Some(members.iter().filter(|member| member.voter && member.serves).count()) == voters {
         members.retain(|member| !(member.voter && member.is_down()));

@@ -3,7 +3,8 @@
 use super::{names, quoted, short_seconds};
 use crate::aggregate::{Operation, Outcome, ScavengeStep, Spec, Update};
 use crate::domain::ids::NodeName;
-use crate::update::event::UpdateRequested;
+use crate::update::event::{CheckOutcome, PlannedCheck, UpdatePlanned, UpdateRequested};
+use crate::update::plan::MISSING_MEMBER;
 
 /// The operation as a noun, without arguments: `reboot`, ``command `upgrade` ``.
 pub fn noun(operation: &Operation) -> String {
@@ -40,8 +41,24 @@ pub fn with_arguments(operation: &Operation) -> String {
 /// What a scavenge that is requested `at` this time erases, worded to follow "erases". `None` for other operations.
 #[doc(hidden)]
 pub fn erasure_cut_off(operation: &Operation, request: &UpdateRequested, at: jiff::Timestamp) -> Option<String> {
+    planned_erasure(operation, request, None, at)
+}
+
+/// Like [`erasure_cut_off`], and names the nodes that the plan reaches if a configured one is missing.
+#[doc(hidden)]
+pub fn planned_erasure(
+    operation: &Operation,
+    request: &UpdateRequested,
+    plan: Option<&UpdatePlanned>,
+    at: jiff::Timestamp,
+) -> Option<String> {
     let Operation::Scavenge(scavenge) = operation else { return None };
-    let nodes = if request.nodes.is_some() { ", on the selected nodes only" } else { "" };
+    let is_missing = |check: &PlannedCheck| check.code == MISSING_MEMBER && check.outcome == Some(CheckOutcome::Failed);
+    let nodes = match plan.filter(|plan| plan.checks.iter().any(is_missing)) {
+        Some(plan) => format!(", only on {}", super::names(&plan.order)),
+        None if request.nodes.is_some() => ", on the selected nodes only".to_owned(),
+        None => String::new(),
+    };
     let skips_chunks = scavenge.server_threshold().is_some_and(i64::is_positive);
     let chunks = if skips_chunks { ", except in chunks below the threshold" } else { "" };
     Some(format!(

@@ -213,7 +213,14 @@ impl Facts<'_> {
 
     fn missing_voters(&self) -> Option<Notice> {
         let missing = Some(self.unlisted_voters()).filter(|missing| *missing > 0)?;
-        let message = format!("gossip lists only {} of {} voters", self.listed_voters(), self.voters());
+        let mut message = format!("gossip lists only {} of {} voters", self.listed_voters(), self.voters());
+        let absent = self.poll.iter().flat_map(|poll| &poll.absent);
+        for node in absent.filter(|node| self.members.iter().all(|member| member.address != node.address)) {
+            let name = node.name.as_ref().map_or_else(|| format!("seed {}", node.address), ToString::to_string);
+            message += &format!("; {name} is missing");
+            let instance = node.instance.as_ref().zip(node.instance_state);
+            message.extend(instance.map(|(id, state)| format!(", and its instance {id} is {state}")));
+        }
         Some(Notice {
             title: Some(format!("{} DOWN", if missing == 1 { "a voter is" } else { "voters are" })),
             remedy: Some("check the cluster's instances, and `voters` in the configuration".to_owned()),

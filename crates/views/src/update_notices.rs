@@ -3,7 +3,7 @@
 use jiff::Timestamp;
 
 use super::notice::{Notice, Severity};
-use super::operation::erasure_cut_off;
+use super::operation::planned_erasure;
 use super::overview::Overview;
 use super::why::resume_command;
 use super::{canary, names, seconds_between, short_seconds};
@@ -84,7 +84,8 @@ fn erasure(state: &State, update: &Update) -> Option<Notice> {
         None if state.cancelled.is_none() && state.failure.is_none() => "erases",
         Some(_) | None => return None,
     };
-    let cut_off = erasure_cut_off(&update.spec().operation, state.request.as_ref()?, state.requested_at?)?;
+    let cut_off =
+        planned_erasure(&update.spec().operation, state.request.as_ref()?, state.plan.as_ref(), state.requested_at?)?;
     let checks = state.plan.iter().flat_map(|plan| &plan.checks).filter(|check| check.code == INDEXES_CHECK);
     let indexes = match Vec::from_iter(checks.filter_map(|check| check.node.clone())).as_slice() {
         [] => String::new(),

@@ -17,7 +17,7 @@ use crate::domain::instance::{Instance, InstanceState};
 use crate::domain::membership::Gossip;
 use crate::domain::time::Moment;
 use crate::ports::{Clock, ClusterAdmin, Fleet, FleetError, NodeError, Wanted};
-use crate::update::event::PlannedMember;
+use crate::update::event::{PlannedMember, Role};
 
 /// How long a poll waits for the nodes. A stopped instance never responds, not even with an error.
 const TIMEOUT: Duration = Duration::from_millis(1200);
@@ -76,8 +76,9 @@ impl ClusterPoller {
     pub async fn poll(&mut self, planned: &[PlannedMember], clock: &dyn Clock) -> &ClusterPoll {
         let (started, wall) = (clock.now(), clock.wall());
         let known = self.latest.nodes.iter().map(|node| &node.address);
+        let expected = self.seeds.iter().chain(self.configured.keys()).chain(planned.iter().map(|m| &m.address));
         let first = self.seeds.iter().chain(planned.iter().map(|member| &member.address)).chain(known.clone());
-        let Responses { views, tls_errors } = ask(&*self.admin, first.cloned().collect(), clock).await;
+        let Responses { views, responded, tls_errors } = ask(&*self.admin, first.cloned().collect(), clock).await;
         let entries = || views.iter().flat_map(|view| &view.members);
         let mut addresses: BTreeSet<&Address> = entries().map(|entry| &entry.address).collect();
         if views.is_empty() {
@@ -91,7 +92,7 @@ impl ClusterPoller {
             let mut node = PolledNode::silent(address.clone());
             let own = views.iter().filter_map(View::own).find(|own| own.address == *address);
             (node.name, node.instance) = self.configured.get(address).cloned().unzip();
-            let before = self.latest.node(address);
+            let before = self.latest.nodes.iter().chain(&self.latest.absent).find(|node| node.address == *address);
             let entry = own.or_else(|| entries().find(|entry| entry.address == *address));
             node.is_voter = entry.map(|entry| !entry.is_read_only_replica).or(before.and_then(|node| node.is_voter));
             node.state = own.map(|own| own.state);
@@ -103,7 +104,13 @@ impl ClusterPoller {
             }
             node
         };
-        self.latest.nodes = addresses.into_iter().take(MAX_ADDRESSES).map(node).collect();
+        let nodes: Vec<PolledNode> = addresses.iter().copied().take(MAX_ADDRESSES).map(node).collect();
+        let planned_voters = planned.iter().filter(|member| member.role != Role::ReadOnlyReplica).count();
+        let voters = self.latest.voters.map_or(planned_voters, |voters| voters as usize);
+        let lacks_voters = !views.is_empty() && nodes.iter().filter(|n| n.is_voter == Some(true)).count() < voters;
+        let absent = expected.filter(|at| lacks_voters && !addresses.contains(at) && !responded.contains(at));
+        let absent = BTreeSet::from_iter(absent).into_iter().map(node).collect();
+        (self.latest.nodes, self.latest.absent) = (nodes, absent);
         self.polled_at = Some(started);
         &self.latest
     }
@@ -111,7 +118,7 @@ impl ClusterPoller {
     /// Asks EC2 about the nodes that did not respond to the latest poll.
     pub async fn describe_silent(&mut self, planned: &[PlannedMember], fleet: &dyn Fleet) -> Result<(), FleetError> {
         self.latest.region = self.latest.region.take().or_else(|| fleet.region().map(str::to_owned));
-        let silent = self.latest.nodes.iter_mut().filter(|node| node.state.is_none());
+        let silent = self.latest.nodes.iter_mut().chain(&mut self.latest.absent).filter(|node| node.state.is_none());
         let described = futures::future::join_all(silent.map(|node| async move {
             if let Some(instance) = instance_of(node, planned, fleet).await? {
                 node.silent_since = node.silent_since.or_else(|| stopped_at(&instance));
@@ -126,6 +133,7 @@ impl ClusterPoller {
 #[derive(Default)]
 struct Responses {
     views: Vec<View>,
+    responded: BTreeSet<Address>,
     tls_errors: BTreeMap<Address, String>,
 }
 
@@ -152,6 +160,7 @@ async fn ask(admin: &dyn ClusterAdmin, mut asked: BTreeSet<Address>, clock: &dyn
                     }
                 }
                 responses.views.push(view);
+                responses.responded.insert(address);
             }
             Err(error @ NodeError::Tls { .. }) => drop(responses.tls_errors.insert(address, error.to_string())),
             Err(error) => tracing::debug!(%address, %error, "the node does not respond"),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::ClusterHandle;
 use super::store::{read_update, recent_admissions};
 use super::survey::SurveyRequest;
-use crate::aggregate::{Entry, Operation};
+use crate::aggregate::{Entry, Operation, Spec};
 use crate::domain::ids::{Address, ClusterName, InstanceId, InstanceType, NodeName, Revision};
 use crate::domain::inspection::{Asked, Unanswered};
 use crate::domain::instance::Instance;
@@ -58,10 +58,10 @@ pub(super) async fn inspect(
 /// Queries the nodes for running scavenges, and the event store for the durations of past updates.
 pub(super) async fn query_scavenges_and_history(
     cluster: &ClusterHandle,
-    (request, operation, log): SurveyRequest<'_>,
+    (request, Spec { operation, .. }, log): SurveyRequest<'_>,
     survey: &mut Survey,
 ) {
-    for (name, member) in &survey.members {
+    for (name, member) in survey.members.iter().filter(|(_, member)| !member.instance.state.is_off()) {
         let response = cluster.admin.scavenge(&member.address).await;
         if let (Operation::Scavenge(_), Err(error @ NodeError::Status { status: 404, .. })) = (operation, &response)
             && operation.updates(request, name, &member.instance)

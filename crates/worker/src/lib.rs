@@ -75,7 +75,7 @@ pub use store::{read_all, read_entries, read_history, read_update};
 pub use supersede::{heir, rollback_dropped};
 pub use survey::survey_members;
 #[doc(hidden)]
-pub use survey::{read_membership, survey_with_stale_entries};
+pub use survey::{instance_at, read_membership, survey_with_stale_entries};
 
 // The name under which this type was first released.
 #[doc(hidden)]

@@ -58,7 +58,7 @@ pub async fn preview_for(
     }
     let (update, since) = (Update::default(), clock.now());
     loop {
-        observations.survey_unplanned(cluster, neighbours, clock, Some((request, spec.operation(), log)), &spec).await;
+        observations.survey_unplanned(cluster, neighbours, clock, Some((request, spec.spec(), log)), &spec).await;
         spec.set_group_survey(&observations.groups);
         observations.set_cadence(&update);
         while let Some(result) = observations.waiting() {

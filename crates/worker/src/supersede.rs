@@ -49,7 +49,8 @@ async fn read(log: &dyn EventLog, clock: &dyn Clock, update: UpdateId) -> Result
     }
 }
 
-fn claim(recorded: &Recorded) -> Option<UpdateId> {
+/// The request that claims the cluster with this event.
+pub(super) fn claim(recorded: &Recorded) -> Option<UpdateId> {
     let Body::Event(event) = &recorded.body else { return None };
     let Event::CancelRequested(CancelRequested { superseded_by, .. }) = &**event else { return None };
     *superseded_by

@@ -66,12 +66,13 @@ pub(super) async fn survey_details(
         }
     }
     if let Operation::Scavenge(_) = operation {
-        for (name, member) in &survey.members {
+        let members = || survey.members.iter().filter(|(_, member)| !member.instance.state.is_off());
+        for (name, member) in members() {
             let response = cluster.admin.is_archiver(&member.address).await.map_err(|error| error.to_string());
             details.archivers.extend(response.transpose().map(|response| (name.clone(), response)));
         }
         // Every node forwards this request to the leader, so the first response is enough.
-        for member in survey.members.values() {
+        for (_, member) in members() {
             let response = cluster.admin.auto_scavenge(&member.address).await;
             if details.auto_scavenge.insert(response.map_err(|error| error.to_string())).is_ok() {
                 break;

@@ -16,7 +16,9 @@ use crate::domain::ids::{InstanceType, NodeName};
 use crate::domain::time::lasting;
 use crate::domain::words::shell_word;
 use crate::domain::writes::ProbedWrites;
-use crate::update::event::{CheckOutcome, Event, NodeResult};
+use crate::update::event::{CheckOutcome, Event, NodeResult, PlannedCheck};
+use crate::update::plan::{MISSING_MEMBER, REPLICA_LEFT_OUT, data_stays};
+use crate::update::spec::Operation;
 use crate::update::state::{End, OUTCOME_UNKNOWN, SCAVENGE_ARCHIVER, SERVER_LICENSE, Step};
 
 /// The most warnings that are kept: several for each node of the largest cluster.
@@ -62,6 +64,24 @@ pub fn resign_by_hand(url: &str) -> (String, String) {
     };
     let command = format!("curl {login}-X POST -d '' {}", shell_word(url));
     (format!("to make it resign: `{command}`{ca}"), command)
+}
+
+/// The warning for a finding of the plan that limits what the update achieves.
+fn warning_of_check(check: &PlannedCheck, operation: &Operation) -> Option<Warning> {
+    // Only a check that has not passed names a node.
+    let node = check.node.clone()?;
+    let (code, message) = match check.code.as_str() {
+        SCAVENGE_ARCHIVER => {
+            let is = if check.outcome == Some(CheckOutcome::Failed) { "is" } else { "may be" };
+            (SCAVENGE_ARCHIVER, format!("{node} {is} an archiver, on which a scavenge erases no deleted data"))
+        }
+        MISSING_MEMBER => {
+            (MISSING_MEMBER, format!("{node} is left out{} (when planned: {})", data_stays(operation), check.found))
+        }
+        REPLICA_LEFT_OUT => (REPLICA_LEFT_OUT, check.found.clone()),
+        _ => return None,
+    };
+    Some(Warning { code, node, message })
 }
 
 impl Update {
@@ -215,15 +235,8 @@ impl Update {
     pub(super) fn note_warning(&mut self, folded: Folded<'_>) {
         let (code, node, message) = match (folded.event, folded.extension) {
             (Some(Event::UpdatePlanned(plan)), _) => {
-                // Only a check that has not passed names a node.
-                let archivers =
-                    plan.checks.iter().filter(|check| check.code == SCAVENGE_ARCHIVER).filter_map(|check| {
-                        let node = check.node.clone()?;
-                        let is = if check.outcome == Some(CheckOutcome::Failed) { "is" } else { "may be" };
-                        let message = format!("{node} {is} an archiver, on which a scavenge erases no deleted data");
-                        Some(Warning { code: SCAVENGE_ARCHIVER, node, message })
-                    });
-                return self.warnings.extend(archivers.take(WARNINGS_MAX));
+                let warnings = plan.checks.iter().filter_map(|check| warning_of_check(check, &self.spec.operation));
+                return self.warnings.extend(warnings.take(WARNINGS_MAX));
             }
             (_, Some(Extension::RestartNotSeen(e))) => {
                 let waited = lasting(super::fold::duration(e.waited_seconds));

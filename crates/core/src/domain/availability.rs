@@ -39,6 +39,9 @@ pub fn peers_report_alive<'a>(address: &Address, views: impl IntoIterator<Item =
 pub struct ClusterPoll {
     /// The members that gossip lists. If no node responds, the addresses that were tried.
     pub nodes: Vec<PolledNode>,
+    /// If gossip lacks a voter: the seeds, and the configured and planned nodes, that it does not list.
+    #[doc(hidden)]
+    pub absent: Vec<PolledNode>,
     /// The configured number of voters.
     pub voters: Option<u32>,
     /// The AWS region, for suggested commands.
@@ -100,6 +103,12 @@ impl PolledNode {
 impl ClusterPoll {
     pub fn node(&self, address: &Address) -> Option<&PolledNode> {
         self.nodes.iter().find(|node| node.address == *address)
+    }
+
+    /// The members and absent nodes that do not respond.
+    #[doc(hidden)]
+    pub fn unresponsive(&self) -> impl Iterator<Item = &PolledNode> {
+        self.nodes.iter().chain(&self.absent).filter(|node| node.state.is_none())
     }
 
     pub fn has_a_response(&self) -> bool {

@@ -33,6 +33,20 @@ pub enum InstanceState {
 
 shown_as_stored!(InstanceState);
 
+impl InstanceState {
+    /// Whether the instance can never run again.
+    #[doc(hidden)]
+    pub fn is_gone(self) -> bool {
+        matches!(self, Self::ShuttingDown | Self::Terminated)
+    }
+
+    /// Whether the instance has stopped or been terminated, or is about to.
+    #[doc(hidden)]
+    pub fn is_off(self) -> bool {
+        matches!(self, Self::Stopping | Self::Stopped) || self.is_gone()
+    }
+}
+
 /// The fields of `DescribeInstances` that an update needs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Instance {

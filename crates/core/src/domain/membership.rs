@@ -7,7 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::cluster::{MemberEntry, NodeState, View};
-use super::ids::Address;
+use super::ids::{Address, NodeName};
+use super::instance::Instance;
 use super::quorum::Voters;
 
 /// One node's gossip, separated into members and placeholders.
@@ -92,8 +93,19 @@ impl Membership {
         !member.is_alive && !self.own.contains_key(&member.address)
     }
 
+    #[doc(hidden)]
+    pub fn is_dead_replica(&self, address: &Address) -> bool {
+        self.member(address).is_some_and(|member| member.is_read_only_replica && self.is_dead(member))
+    }
+
     pub fn dead_voters(&self) -> impl Iterator<Item = &Address> {
         self.members().filter(|m| !m.is_read_only_replica && self.is_dead(m)).map(|member| &member.address)
+    }
+
+    /// Whether gossip lists all but one of the `voters`, dead or alive.
+    #[doc(hidden)]
+    pub fn lacks_one_voter(&self, voters: Voters) -> bool {
+        self.members().filter(|member| !member.is_read_only_replica).count() + 1 == voters.0 as usize
     }
 
     /// Decides whether the dead voters still belong to a cluster of `voters`.
@@ -140,6 +152,30 @@ pub fn unreachable_clients_address(membership: &Membership) -> Option<(String, S
          reaches"
     );
     Some((found, remedy))
+}
+
+/// What a survey found about the nodes that do not respond, or that gossip does not list.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default)]
+pub struct Absences {
+    /// The peers' entry for each member that did not respond. Gossip may drop it before the plan is complete.
+    pub unresponsive: BTreeMap<Address, MemberEntry>,
+    /// The member that is taken to be the one voter that gossip lacks.
+    pub dropped_voter: Option<Address>,
+    pub missing: Vec<MissingNode>,
+    /// The read-only replicas of earlier plans that are no members now.
+    pub former_replicas: BTreeSet<NodeName>,
+}
+
+/// A configured seed or node that is no member.
+#[doc(hidden)]
+#[derive(Clone, Debug)]
+pub struct MissingNode {
+    pub name: NodeName,
+    pub address: Option<Address>,
+    pub instance: Option<Instance>,
+    /// Its description in `Survey::absent`.
+    pub found: String,
 }
 
 /// A gossip entry that an update leaves out.

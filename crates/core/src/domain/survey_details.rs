@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::capacity::ReservationInspection;
 use super::ids::{InstanceId, NodeName};
 use super::inspection::Asked;
-use super::membership::StaleEntry;
+use super::membership::{Absences, StaleEntry};
 use super::scavenge::AutoScavenge;
 use super::stored::stored;
 use super::usage::Usage;
@@ -45,4 +45,6 @@ pub struct SurveyDetails {
     /// The gossip entries that are not members.
     #[doc(hidden)]
     pub stale_entries: Vec<StaleEntry>,
+    #[doc(hidden)]
+    pub absences: Absences,
 }

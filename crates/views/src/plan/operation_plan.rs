@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::{PlanView, Wording, node_label};
 use crate::aggregate::{Disruption, Hook, HookNames, Operation, ResolvedSpec};
-use crate::operation::{erasure_cut_off, with_arguments};
+use crate::operation::{planned_erasure, with_arguments};
 use crate::plain;
 use crate::server_versions::ServerVersions;
 use crate::update::event::{Reason, UpdateRequested};
@@ -81,7 +81,7 @@ impl OperationPlan {
         let binding = freeze.as_ref().filter(|_| spec.spec().rolls_back.is_none());
         refused.extend(binding.and_then(|freeze| freeze.blocks(request, now)));
         let server_versions = ServerVersions::of(found.plan.as_ref(), |_| None);
-        let erases = erasure_cut_off(spec.operation(), request, now);
+        let erases = planned_erasure(spec.operation(), request, found.plan.as_ref(), now);
         Self {
             view: PlanView::of(request, found, refused),
             spec,

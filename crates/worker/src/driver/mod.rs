@@ -202,8 +202,8 @@ impl Driver {
             if self.time_until_start().is_none() {
                 self.load_known_restarts().await;
                 load_data_losses(&mut self.signals.setup.spec, &self.cluster, &*self.worker.log).await;
-                let (request, operation) = (self.aggregate.state().request.as_ref(), &self.aggregate.spec().operation);
-                let survey_request = request.map(|request| (request, operation, &*self.worker.log));
+                let (request, spec) = (self.aggregate.state().request.as_ref(), self.aggregate.spec());
+                let survey_request = request.map(|request| (request, spec, &*self.worker.log));
                 let other_clusters = neighbours(&self.worker.clusters, &self.cluster);
                 self.observations
                     .survey_unplanned(

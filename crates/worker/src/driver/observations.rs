@@ -22,8 +22,8 @@ use crate::ports::{Clock, Fleet};
 use crate::survey::{SurveyRequest, survey_for, survey_planned};
 use crate::survey_details::survey_details;
 use crate::update::action::Call;
-use crate::update::event::{PlannedMember, UpdatePlanned, UpdateRequested};
-use crate::update::limits::SURVEY_TIMEOUT;
+use crate::update::event::{PlannedMember, Role, UpdatePlanned, UpdateRequested};
+use crate::update::limits::{SILENT_FOR, SURVEY_TIMEOUT};
 use crate::update::observed::{FleetTrouble, InstanceSeen, Survey, SurveyedMember};
 use crate::update::state::Step;
 use crate::{ClusterHandle, Neighbours};
@@ -269,7 +269,10 @@ impl Observations {
             return;
         }
         let member = |m: &PlannedMember| {
+            let is_down_replica = m.role == Role::ReadOnlyReplica && self.watch.silent_for(&m.node, now) > SILENT_FOR;
             let instance = match self.instances.get(&m.instance) {
+                // EC2 fails the queries about a terminated instance, and stops describing it.
+                seen if is_down_replica && seen.is_none_or(InstanceSeen::is_gone) => Instance::not_of_ec2(),
                 Some(seen) => seen.instance.clone(),
                 None if m.instance.is_known() => return None,
                 None => Instance::not_of_ec2(),
@@ -302,7 +305,7 @@ impl Observations {
         if self.survey.as_ref().is_some_and(is_fresh) {
             return;
         }
-        let (mut found, stale_entries) = survey_for(handle, neighbours, request).await;
+        let (mut found, (stale_entries, absences)) = survey_for(handle, neighbours, request).await;
         let details = match request {
             Some((request, ..)) => survey_details(handle, (request, spec.spec()), clock.wall(), &mut found).await,
             None => None,
@@ -313,14 +316,19 @@ impl Observations {
             let instances = found.members.values().map(|m| m.instance.id.clone()).collect();
             self.start_observers(nodes, instances, clock, handle);
         }
-        if request.is_some_and(|(_, operation, _)| !operation.leaves_the_node_serving()) {
+        if request.is_some_and(|(_, spec, _)| !spec.operation.leaves_the_node_serving()) {
             for (node, member) in &found.members {
-                let is_valid = has_license(&*handle.admin, &member.address).await;
+                let is_valid = match member.instance.state {
+                    state if state.is_off() => Err(format!("the instance is {state}")),
+                    _ => has_license(&*handle.admin, &member.address).await,
+                };
                 self.watch.absorb_license(node, clock.now(), is_valid);
             }
         }
-        if let Some(mut details) = details {
-            details.stale_entries = stale_entries;
+        // An incomplete survey is also assessed, and must not refuse a request for a node that is known to be absent.
+        let known = || Some(self.watch.survey_details().clone()).filter(|_| !found.members.is_empty());
+        if let Some(mut details) = details.or_else(known) {
+            (details.stale_entries, details.absences) = (stale_entries, absences);
             self.watch.set_survey_details(details);
         }
         let found = found.or_before(self.survey.take().map(|(_, before)| before));

@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use super::{Resolved, list, resolve};
+use super::earlier::EarlierPlans;
+use super::{Resolved, SurveyRequest, is_configured, list, resolve};
 use crate::ClusterHandle;
 use crate::domain::cluster::MemberEntry;
 use crate::domain::ids::{Address, InstanceId, NodeName};
@@ -13,16 +14,20 @@ use crate::own_instance::is_own_instance;
 use crate::ports::{FleetError, Wanted};
 use crate::update::event::Reason;
 use crate::update::observed::{Survey, SurveyedMember};
-use crate::update::plan::reason;
+use crate::update::plan::{or_leave_out, reason};
 
-/// Adds each member and its instance to `survey`. `chosen` lists the requested nodes, or is `None` for all. Other nodes
-/// are not changed, so they need no instance. Leaves out and returns the `optional` members that have no instance.
+const RETIRE_REPLICA: &str = "replace the replica, or remove it from the worker's configuration";
+
+/// Adds each member and its instance to `survey`. A node that the request does not select needs no instance. Leaves out
+/// and returns the dead replicas that have no instance and are not configured.
 pub(super) async fn match_instances(
     cluster: &ClusterHandle,
     (membership, members): (&Membership, &Resolved),
-    (chosen, optional): (Option<&[NodeName]>, &BTreeSet<&Address>),
+    (for_request, earlier): (Option<SurveyRequest<'_>>, &EarlierPlans),
     survey: &mut Survey,
 ) -> Result<Vec<Address>, FleetError> {
+    let chosen = for_request.and_then(|(request, ..)| request.nodes.as_deref());
+    let is_chosen = |node: &NodeName| chosen.is_none_or(|chosen| chosen.contains(node));
     let all_ips: Vec<IpAddr> = members.values().flatten().copied().collect::<BTreeSet<_>>().into_iter().collect();
     // EC2's filters are case-sensitive, and its own names are in lower case.
     let spellings = |address: &Address| [address.bare_host().to_owned(), address.bare_host().to_ascii_lowercase()];
@@ -49,20 +54,31 @@ pub(super) async fn match_instances(
     let (mut without, mut left_out) = (Vec::new(), Vec::new());
     for (address, resolved) in members {
         let by_config = cluster.nodes.values().find(|n| n.address.as_ref() == Some(address));
-        let matching: Vec<Instance> = match by_config {
+        let mut matching: Vec<Instance> = match by_config {
             Some(node) => candidates.get(&node.instance).into_iter().cloned().collect(),
             None => instances_at(cluster, address, resolved, &candidates).await?,
         };
-        if matching.is_empty() && optional.contains(address) {
+        let is_dead_replica = membership.is_dead_replica(address);
+        matching.retain(|instance| !(is_dead_replica && instance.state.is_gone()));
+        if matching.is_empty() && is_dead_replica && !is_configured(cluster, address) {
             left_out.push(address.clone());
             continue;
         }
-        if matching.is_empty() && chosen.is_some_and(|chosen| !chosen.contains(&name_by_address(cluster, address))) {
+        // Whether the request selects a dead replica is decided once the members have their names.
+        let is_deferred = is_dead_replica && for_request.is_some();
+        if matching.is_empty() && (is_deferred || !is_chosen(&name_by_address(cluster, address))) {
             matched.push((address, Instance::not_of_ec2()));
             continue;
         }
         let instance = match matching.as_slice() {
             [instance] => instance,
+            [] if membership.member(address).is_none() => {
+                survey.reasons.push(gone(
+                    address,
+                    "replace the node, or correct its instance_id in the worker's configuration".into(),
+                ));
+                continue;
+            }
             [] => {
                 without.push(address);
                 continue;
@@ -100,7 +116,8 @@ pub(super) async fn match_instances(
         let reason = |(member, of_peers)| without_instance(membership, member, of_peers);
         survey.reasons.extend(explained.into_iter().map(reason));
     }
-    for (name, (address, instance)) in names(cluster, &matched).into_iter().zip(matched) {
+    let earlier_name = |at: &Address| Some(&earlier.member(at).filter(|_| membership.is_dead_replica(at))?.node);
+    for (name, (address, instance)) in names(cluster, &matched, earlier_name).into_iter().zip(matched) {
         let member = SurveyedMember {
             address: address.clone(),
             resolved: members.get(address).cloned().unwrap_or_default(),
@@ -109,7 +126,21 @@ pub(super) async fn match_instances(
         };
         survey.members.insert(name, member);
     }
+    // The plan of a rollback leaves out a replica without an instance.
+    if let Some((_, spec, _)) = for_request.filter(|(_, spec, _)| spec.rolls_back.is_none()) {
+        let selected = || survey.members.iter().filter(|(name, _)| is_chosen(name));
+        let others = selected().filter(|(_, m)| !membership.is_dead_replica(&m.address)).map(|(name, _)| name);
+        let remedy = format!("{RETIRE_REPLICA}{}", or_leave_out(&spec.operation, others));
+        let refused = survey.members.extract_if(.., |name, member| is_chosen(name) && !member.instance.id.is_known());
+        survey.reasons.extend(refused.map(|(_, member)| gone(&member.address, remedy.clone())));
+    }
     Ok(left_out)
+}
+
+/// The rejection reason for a node that is down and has no instance. EC2 reports no address of a terminated one.
+fn gone(address: &Address, remedy: String) -> Reason {
+    let found = format!("no instance for {address}: the node is down, and its instance appears to be terminated");
+    Reason { remedy, ..reason("noInstance", found) }
 }
 
 /// The instances that have an address: as a private address, or else as a public one, or else as their name.
@@ -187,16 +218,21 @@ fn wrong_region_or_account(cluster: &ClusterHandle, nodes: usize) -> Reason {
 
 fn without_instance(membership: &Membership, member: &MemberEntry, of_peers: Option<InstanceId>) -> Reason {
     let (address, peers) = (&member.address, &member.replication.host);
-    let remedy = if membership.is_dead(member) {
+    if membership.is_dead(member) {
         let retire = match member.is_read_only_replica {
-            true => "remove it from the worker's configuration",
-            false => "start all other voters, and check that the cluster's `voters` does not count it",
+            true => RETIRE_REPLICA,
+            false => {
+                "replace the node; if it was retired, start all other voters, and check that the cluster's \
+                      `voters` does not count it"
+            }
         };
-        format!(
-            "the node is down; if it was retired, {retire}; otherwise restore it, or map it: \
-             [clusters.<name>.nodes.<node>] with instance_id and address in the worker's configuration"
-        )
-    } else if let Some(instance) = of_peers {
+        let remedy = format!(
+            "{retire}; if its instance exists, map it: [clusters.<name>.nodes.<node>] with instance_id and address in \
+             the worker's configuration"
+        );
+        return gone(address, remedy);
+    }
+    let remedy = if let Some(instance) = of_peers {
         format!(
             "the node gives this address to clients (AdvertiseHostToClientAs), and its peers use {peers}, which \
              {instance} has; if that is the node's instance, map it in the worker's configuration: \
@@ -221,7 +257,12 @@ fn name_by_address(cluster: &ClusterHandle, address: &Address) -> NodeName {
 
 /// Names each member. A configured name is preferred, then the instance's `Name` tag if that is unique, and then the
 /// address. Names must be unique, or a request for one node could select a different one.
-fn names(cluster: &ClusterHandle, members: &[(&Address, Instance)]) -> Vec<NodeName> {
+/// A dead replica without an instance keeps its `earlier` name.
+fn names<'a>(
+    cluster: &ClusterHandle,
+    members: &[(&Address, Instance)],
+    earlier: impl Fn(&Address) -> Option<&'a NodeName>,
+) -> Vec<NodeName> {
     fn tag(instance: &Instance) -> Option<&str> {
         instance.name_tag.as_deref().filter(|t| !t.is_empty())
     }
@@ -235,7 +276,9 @@ fn names(cluster: &ClusterHandle, members: &[(&Address, Instance)]) -> Vec<NodeN
     let name = |(address, instance): &(&Address, Instance)| {
         let configured = cluster.nodes.iter().find(|(_, n)| n.instance == instance.id).map(|(name, _)| name.clone());
         let tagged = || tag(instance).filter(|t| times.get(*t) == Some(&1)).map(NodeName::from);
-        configured.or_else(tagged).unwrap_or_else(|| name_by_address(cluster, address))
+        let is_unnamed = !instance.id.is_known() && cluster.nodes.values().all(|n| n.address.as_ref() != Some(address));
+        let kept = || earlier(address).filter(|name| is_unnamed && !times.contains_key(name.as_str())).cloned();
+        configured.or_else(tagged).or_else(kept).unwrap_or_else(|| name_by_address(cluster, address))
     };
     members.iter().map(name).collect()
 }

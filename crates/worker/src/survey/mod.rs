@@ -1,26 +1,31 @@
 //! Surveys a cluster before planning: its members, their EC2 instances, and the inputs of the preflight checks.
 
+mod earlier;
 mod instances;
+mod missing;
 mod nodes;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use self::earlier::EarlierPlans;
 use self::instances::match_instances;
-use self::nodes::{Unresponsive, discover};
+use self::missing::{dropped_voter, missing_nodes};
+use self::nodes::discover;
 use super::ClusterHandle;
 use super::inspect::{inspect, query_scavenges_and_history};
 use super::shared_instances::{Neighbours, shared_instances};
-use crate::aggregate::Operation;
+use crate::aggregate::{Operation, Spec};
 use crate::domain::ids::{Address, NodeName};
 use crate::domain::inspection::Inspection;
-use crate::domain::membership::{Membership, StaleEntry};
+use crate::domain::membership::{Absences, Membership, StaleEntry};
 use crate::ports::{CallClass, EventLog, FleetError};
 use crate::update::event::UpdateRequested;
 use crate::update::limits::SURVEY_TIMEOUT;
 use crate::update::observed::{Survey, SurveyedMember};
 use crate::update::plan::reason;
 
+pub use self::missing::instance_at;
 pub use self::nodes::read_membership;
 
 /// Surveys a cluster, and checks for instances shared with the other clusters in `neighbours`. In the result, `missing`
@@ -32,53 +37,61 @@ pub async fn survey_members(cluster: &ClusterHandle, neighbours: &Neighbours) ->
 /// Like [`survey_members`], and also returns the gossip entries that are not members.
 #[doc(hidden)]
 pub async fn survey_with_stale_entries(cluster: &ClusterHandle, neighbours: &Neighbours) -> (Survey, Vec<StaleEntry>) {
-    survey_for(cluster, neighbours, None).await
+    let (survey, (stale, _)) = survey_for(cluster, neighbours, None).await;
+    (survey, stale)
 }
 
-/// A request, its operation, and the event store that holds the cluster's past updates.
-pub(super) type SurveyRequest<'a> = (&'a UpdateRequested, &'a Operation, &'a dyn EventLog);
+/// A request, its spec, and the event store that holds the cluster's past updates.
+pub(super) type SurveyRequest<'a> = (&'a UpdateRequested, &'a Spec, &'a dyn EventLog);
 
 /// Like [`survey_with_stale_entries`], and also collects the inputs of the request's preflight checks.
 pub(super) async fn survey_for(
     cluster: &ClusterHandle,
     neighbours: &Neighbours,
     for_request: Option<SurveyRequest<'_>>,
-) -> (Survey, Vec<StaleEntry>) {
+) -> (Survey, (Vec<StaleEntry>, Absences)) {
     let mut survey = empty_survey(cluster, BTreeMap::new());
-    let chosen = for_request.and_then(|(request, ..)| request.nodes.as_deref());
-    let Some(stale) = find_members(cluster, neighbours, chosen, &mut survey).await else { return (survey, Vec::new()) };
-    if let Some(for_request @ (request, operation, _)) = for_request {
+    let Some(others) = find_members(cluster, neighbours, for_request, &mut survey).await else {
+        return (survey, Default::default());
+    };
+    if let Some(for_request @ (request, Spec { operation, .. }, _)) = for_request {
         query_ec2(cluster, request, operation, &mut survey).await;
         // Skip the remaining queries if the request will be rejected or the survey must be repeated anyway.
         if survey.reasons.is_empty() && survey.missing.is_empty() {
             query_scavenges_and_history(cluster, for_request, &mut survey).await;
         }
     }
-    (survey, stale)
+    (survey, others)
 }
 
-/// Adds the members and their instances to `survey`, and returns the other gossip entries. Returns `None` if the
-/// members are not known, for a reason that `survey` then has.
+/// Adds the members and their instances to `survey`, and returns the other gossip entries and the absent nodes. Returns
+/// `None` if the members are not known, for a reason that `survey` then has.
 async fn find_members(
     cluster: &ClusterHandle,
     neighbours: &Neighbours,
-    chosen: Option<&[NodeName]>,
+    for_request: Option<SurveyRequest<'_>>,
     survey: &mut Survey,
-) -> Option<Vec<StaleEntry>> {
-    let (membership, unresponsive, mut stale) = discover(cluster, survey).await?;
+) -> Option<(Vec<StaleEntry>, Absences)> {
+    let (membership, mut unresponsive, mut stale) = discover(cluster, survey).await?;
+    let earlier = earlier_plans(for_request, survey).await?;
+    let (mut cluster, mut absences) = (cluster.clone(), Absences::default());
+    if survey.voters.is_some_and(|voters| membership.lacks_one_voter(voters))
+        && let Some((name, voter)) = dropped_voter(&cluster, &membership, &earlier, &mut unresponsive).await
+    {
+        absences.dropped_voter.clone_from(&voter.address);
+        cluster.nodes.insert(name, voter);
+    }
+    let cluster = &cluster;
     let addresses = membership.members().map(|member| &member.address).filter(|address| !is_former(&stale, address));
-    let addresses: Vec<&Address> = addresses.collect();
+    let addresses: Vec<&Address> = addresses.chain(&absences.dropped_voter).collect();
     let mut members = Resolved::new();
     for address in addresses {
         // A name that does not resolve here may still match an instance's private DNS name or `Name` tag.
         members.insert(address.clone(), resolve(cluster, address).await);
     }
-    let dead_replicas =
-        membership.members().filter(|m| m.is_read_only_replica && membership.is_dead(m)).map(|m| &m.address);
-    let optional: BTreeSet<&Address> = dead_replicas.filter(|address| !is_configured(cluster, address)).collect();
     // A member cannot be queried if its host name does not resolve on this machine.
     let is_unknown = |(address, ips): &(&Address, &Vec<IpAddr>)| {
-        ips.is_empty() && unresponsive.contains_key(address) && !optional.contains(address)
+        ips.is_empty() && unresponsive.contains_key(address) && !membership.is_dead_replica(address)
     };
     let unknown: Vec<&str> = members.iter().filter(is_unknown).map(|(address, _)| address.host.as_str()).collect();
     if !unknown.is_empty() {
@@ -88,14 +101,39 @@ async fn find_members(
         ));
         return None;
     }
-    let matched = match_instances(cluster, (&membership, &members), (chosen, &optional), survey).await;
+    let matched = match_instances(cluster, (&membership, &members), (for_request, &earlier), survey).await;
     stale.extend(matched.map_err(|error| fleet_failed(error, survey)).ok()?.into_iter().map(StaleEntry::Replica));
     let shared = shared_instances(cluster, neighbours, survey).await;
     survey.reasons.extend(shared);
-    let unresponsive = unresponsive.into_iter().filter(|(address, _)| !is_former(&stale, address)).collect();
-    survey.absent = absent(cluster, &members, unresponsive, &survey.members).await;
+    unresponsive.retain(|address, _| !is_former(&stale, address));
+    let entries = membership.members().filter(|member| unresponsive.contains_key(&member.address));
+    absences.unresponsive = entries.map(|entry| (entry.address.clone(), entry.clone())).collect();
+    absences.former_replicas = earlier.replicas().filter(|node| !survey.members.contains_key(node)).cloned().collect();
+    let missing = missing_nodes(cluster, &members, unresponsive, &survey.members).await;
+    let Ok(missing) = missing.map_err(|error| fleet_failed(error, survey)) else {
+        survey.members.clear();
+        return None;
+    };
+    absences.missing = missing;
+    survey.absent = absences.missing.iter().map(|node| node.found.clone()).collect();
     stale.extend(unmatched_seeds(cluster, &membership, &survey.members).await);
-    Some(stale)
+    Some((stale, absences))
+}
+
+/// Returns `None` if the plans cannot be read, and the request depends on them. For any other they only name nodes.
+async fn earlier_plans(for_request: Option<SurveyRequest<'_>>, survey: &mut Survey) -> Option<EarlierPlans> {
+    let Some(for_request @ (request, spec, _)) = for_request else { return Some(EarlierPlans::default()) };
+    match EarlierPlans::read(for_request).await {
+        Ok(plans) => Some(plans),
+        Err(error) if request.supersedes.or(spec.rolls_back).is_some() || request.resumes.is_some() => {
+            survey.missing.push(format!("cannot read the cluster's earlier updates: {error}"));
+            None
+        }
+        Err(error) => {
+            tracing::debug!(%error, "cannot read the cluster's earlier updates");
+            Some(EarlierPlans::default())
+        }
+    }
 }
 
 fn is_former(stale: &[StaleEntry], address: &Address) -> bool {
@@ -194,33 +232,4 @@ async fn unmatched_seeds(
         }
     }
     unmatched
-}
-
-/// Lists the configured seeds and nodes that are missing from gossip. Gossip drops a dead member after half an hour
-/// (the server's `DeadMemberRemovalPeriodSec`) or when the other members restart. Without this check, the update would
-/// silently omit that member.
-async fn absent(
-    cluster: &ClusterHandle,
-    members: &Resolved,
-    unresponsive: Unresponsive,
-    surveyed: &BTreeMap<NodeName, SurveyedMember>,
-) -> Vec<String> {
-    let mut absent = Vec::new();
-    for (seed, error) in unresponsive.into_iter().filter(|(seed, _)| !members.contains_key(seed)) {
-        // A seed may be an alias of a member, so compare IP addresses. A seed that does not resolve matches no member.
-        let own = resolve(cluster, &seed).await;
-        if !members.iter().any(|(member, ips)| member.port == seed.port && ips.iter().any(|ip| own.contains(ip))) {
-            absent.push(format!("seed {seed} is not in gossip and did not respond: {error}"));
-        }
-    }
-    for (name, node) in &cluster.nodes {
-        let is_member = match &node.address {
-            Some(address) => members.contains_key(address),
-            None => surveyed.values().any(|member| member.instance.id == node.instance),
-        };
-        if !is_member {
-            absent.push(format!("configured node {name} ({}) is not in gossip", node.instance));
-        }
-    }
-    absent
 }

@@ -575,6 +575,9 @@ const ELSEWHERE: &[(&str, &str)] = &[
     ("voterRestarted", "crates/worker/tests/world/voter_restart.rs"),
     ("licensedMachineChanges", "crates/worker/tests/world/servers.rs"),
     ("secondaryIndexes", "crates/worker/tests/world/servers.rs"),
+    ("droppedVoter", "crates/worker/tests/world/operations/missing_nodes.rs"),
+    ("replicaLeftOut", "crates/worker/tests/world/operations/missing_nodes.rs"),
+    ("scavengeReplicaDown", "crates/worker/tests/world/operations/missing_nodes.rs"),
     ("staleGossipEntry", "crates/worker/tests/world/shapes.rs"),
     ("earlierDataLoss", "crates/worker/tests/world/operations/data_loss.rs"),
     ("expectedVersionDiffers", "crates/worker/tests/world/servers.rs"),
@@ -683,7 +686,7 @@ async fn a_healthy_cluster_passes_and_each_check_reports_only_its_own_fault() {
         let codes: BTreeSet<&str> = findings.iter().map(|c| c.code.as_str()).collect();
         let allowed: BTreeSet<&str> = match *code {
             // A node whose instance is stopped is down.
-            "instanceState" => ["instanceState", "memberDown", "scavengeRunning"].into(),
+            "instanceState" => ["instanceState", "memberDown", "licensedMachineChanges"].into(),
             // A node that claims to be the leader does not count as a caught-up follower.
             "leaderNotAgreed" => ["leaderNotAgreed", "notCaughtUp", "quorumMargin"].into(),
             // A frozen node reports neither its options, its license nor its scavenges.
@@ -1043,9 +1046,8 @@ async fn an_extra_voter_is_reported_and_not_accepted() {
     );
 }
 
-/// All other members must respond before a stop, so a member that stays down would block the update forever.
 #[tokio::test(start_paused = true)]
-async fn a_replica_that_is_down_is_updated_first_or_fails_preflight() {
+async fn replicas_that_hang_block_no_plan() {
     let assess = |nodes: &'static [&'static str], replicas: usize| async move {
         let mut scenario = Scenario::healthy();
         (scenario.config.voters, scenario.config.replicas, scenario.request.accept_downtime) =
@@ -1056,8 +1058,8 @@ async fn a_replica_that_is_down_is_updated_first_or_fails_preflight() {
         found.reasons.iter().map(|r| r.code.clone()).collect::<Vec<_>>()
     };
     assert_eq!(assess(&["esdb-1", "esdb-4"], 1).await, Vec::<String>::new());
-    assert_eq!(assess(&["esdb-1", "esdb-2"], 1).await, ["leaderNotAgreed"]);
-    assert_eq!(assess(&["esdb-1", "esdb-3", "esdb-4"], 2).await, ["leaderNotAgreed"], "each waits for the other");
+    assert_eq!(assess(&["esdb-1", "esdb-2"], 1).await, Vec::<String>::new());
+    assert_eq!(assess(&["esdb-1", "esdb-3", "esdb-4"], 2).await, Vec::<String>::new());
 }
 
 /// An EC2 whose inspection results are scripted per call.

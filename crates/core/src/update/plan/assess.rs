@@ -4,14 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::catalogue::{self, CATALOGUE, reason};
 use super::check::{Check, CheckInput, Evaluation, NodeInput};
+use super::cluster::is_off;
 use super::digest::{DigestTexts, digest};
 use super::estimate::exposure;
 use super::finding::{CheckVerdict, Finding};
 use super::resolved::{Disruption, ResolvedSpec};
 use super::waiver::Waiver;
-use super::{order, remedy};
-use crate::domain::cluster::{MemberEntry, NodeState};
-use crate::domain::ids::{Address, InstanceType, NodeName};
+use super::{order, remedy, replicas};
+use crate::domain::cluster::NodeState;
+use crate::domain::ids::{InstanceType, NodeName};
 use crate::domain::instance::InstanceState;
 use crate::domain::time::Moment;
 use crate::update::event::*;
@@ -112,8 +113,14 @@ impl ResolvedSpec {
         now: Moment,
     ) -> Assessment {
         let mut missing = survey.missing.clone();
+        let narrowed = self.spec().rolls_back.map(|_| {
+            narrow_rollback(&check_input(self, request, survey, observed, since, now, &mut Vec::new()), waivers)
+        });
+        let (narrowed, left_out) = narrowed.unzip();
+        let request = narrowed.as_ref().unwrap_or(request);
         let mut input = check_input(self, request, survey, observed, since, now, &mut missing);
         let mut checks = request_checks(&input);
+        checks.extend(left_out.into_iter().flatten());
         let (results, digest_texts) = run_checks(|_| true, &input, waivers, &mut missing);
         checks.extend(results);
         if survey.voters.is_none() && survey.reasons.is_empty() {
@@ -146,6 +153,21 @@ impl ResolvedSpec {
         });
         Assessment { checks, reasons, missing, plan, steps, cluster_id: cluster.join(",") }
     }
+}
+
+/// The request of a rollback without the replicas that are down and would refuse it, and a warning for each of them.
+fn narrow_rollback(input: &CheckInput<'_>, waivers: &[Waiver]) -> (UpdateRequested, Vec<PlannedCheck>) {
+    let (checks, _) = run_checks(Check::is_of_updated_nodes, input, waivers, &mut Vec::new());
+    let mut nodes = input.request.nodes.clone().unwrap_or_else(|| input.survey.members.keys().cloned().collect());
+    let mut warnings = Vec::new();
+    nodes.retain(|node| {
+        let refusal = checks.iter().filter(|check| check.node.as_ref() == Some(node)).find_map(as_reason);
+        let Some(found) = replicas::why_left_out(input, node, refusal.as_ref().map(|r| &*r.found)) else { return true };
+        let check = refused(&reason(replicas::REPLICA_LEFT_OUT, found));
+        warnings.push(PlannedCheck { severity: Some(Severity::Warn), node: Some(node.clone()), ..check });
+        false
+    });
+    (UpdateRequested { nodes: Some(nodes), ..input.request.clone() }, warnings)
 }
 
 /// Repeats the checks that can start to fail during an update. Returns the reasons that block the next node, and the
@@ -212,16 +234,21 @@ fn members(
 ) -> Vec<PlannedMember> {
     let mut members = Vec::new();
     for (node, m) in &survey.members {
-        let Some(own) = gossip_entry(observed, node, &m.address, now) else {
+        let own = observed.watch.node(node).and_then(|track| track.own(now));
+        let mut views = observed.watch.nodes().filter_map(|(_, track)| track.fresh_view(now)).peekable();
+        let is_silent = views.peek().is_some() && observed.watch.polls_failed_for(node, now) > SILENT_FOR;
+        let absences = &observed.watch.survey_details().absences;
+        let entry = own.or_else(|| views.find_map(|v| v.member(&m.address))).or(absences.unresponsive.get(&m.address));
+        // A member that is down is described by its peers, or else it is the voter that they have dropped.
+        let is_described = entry.is_some() || absences.dropped_voter.as_ref() == Some(&m.address);
+        if own.is_none() && !(is_described && (is_silent || is_off(survey, observed, node, now))) {
             missing.push(format!("{node} has not responded"));
             continue;
-        };
-        let role = if own.state == NodeState::Leader {
-            Role::Leader
-        } else if own.is_read_only_replica {
-            Role::ReadOnlyReplica
-        } else {
-            Role::Follower
+        }
+        let role = match entry {
+            Some(entry) if entry.state == NodeState::Leader => Role::Leader,
+            Some(entry) if entry.is_read_only_replica => Role::ReadOnlyReplica,
+            Some(_) | None => Role::Follower,
         };
         let change = operation.change(request, node, &m.instance, &m.instance.instance_type);
         members.push(PlannedMember {
@@ -232,30 +259,13 @@ fn members(
             zone: m.instance.zone.clone(),
             old_type: m.instance.instance_type.clone(),
             new_type: change.new_type,
-            priority: own.priority,
-            version: own.version.clone(),
+            priority: entry.map_or(0, |entry| entry.priority),
+            version: entry.and_then(|entry| entry.version.clone()),
             instance_state: Some(m.instance.state),
             stale_fence: None,
         });
     }
     members
-}
-
-/// Returns a member's own gossip entry. Once it has been unresponsive for [`SILENT_FOR`], falls back to another node's
-/// entry for it.
-fn gossip_entry<'a>(
-    observed: &'a Observed<'_>,
-    node: &NodeName,
-    address: &Address,
-    now: Moment,
-) -> Option<&'a MemberEntry> {
-    let track = observed.watch.node(node)?;
-    let second_hand = || {
-        let silent = track.silent_since.is_some_and(|since| now.since(since) > SILENT_FOR);
-        let mut views = observed.watch.nodes().filter_map(|(_, t)| t.fresh_view(now));
-        silent.then(|| views.find_map(|view| view.member(address))).flatten()
-    };
-    track.own(now).or_else(second_hand)
 }
 
 fn steps(input: &CheckInput<'_>) -> Vec<ForetoldStep> {
@@ -288,13 +298,20 @@ fn request_checks(input: &CheckInput<'_>) -> Vec<PlannedCheck> {
     });
     let known = &input.survey.members;
     let wanted = input.request.wanted_types();
-    let named = input.request.nodes.iter().flatten().chain(resumed().map(|r| &r.node));
-    let named = named.chain(wanted.iter().filter_map(|(node, _)| node.as_ref()));
+    // A retry or rollback may describe a replica that has left since. That matters only if it is selected.
+    let former = &input.observed.watch.survey_details().absences.former_replicas;
+    let described = resumed().map(|r| &r.node).chain(wanted.iter().filter_map(|(node, _)| node.as_ref()));
+    let named = input.request.nodes.iter().flatten().chain(described.filter(|node| !former.contains(*node)));
     // Node names cannot be validated until the survey has found members.
     let unknown: BTreeSet<&NodeName> = named.filter(|node| !known.is_empty() && !known.contains_key(*node)).collect();
-    let unknown = unknown.into_iter().map(|node| Reason {
-        wanted: format!("one of {}", known.keys().map(NodeName::as_str).collect::<Vec<_>>().join(", ")),
-        ..reason("unknownNode", node.to_string())
+    let missing = &input.observed.watch.survey_details().absences.missing;
+    let unknown = unknown.into_iter().map(|node| {
+        let mut reason = reason("unknownNode", node.to_string());
+        reason.wanted = format!("one of {}", known.keys().map(NodeName::as_str).collect::<Vec<_>>().join(", "));
+        if former.contains(node) || missing.iter().any(|missing| missing.name == *node) {
+            reason.remedy = format!("{node} is no longer a member; restore it{}", replicas::or_leave_them_out(input));
+        }
+        reason
     });
     left_lowered.chain(unknown).map(|reason| refused(&reason)).collect()
 }
@@ -346,6 +363,7 @@ fn run_check(
         Evaluation::Survey if input.survey.members.is_empty() => return,
         Evaluation::Survey => vec![(None, Finding::passed(check.holds.into()))],
         Evaluation::Cluster(find) => vec![(None, find(input))],
+        Evaluation::Several(find) => find(input),
         Evaluation::Member(find) => each_node(input, find, |_| true),
         Evaluation::Node(find) => each_node(input, find, |n| n.to_be_done),
         Evaluation::Changed(find) => each_node(input, find, |n| n.to_be_done && !n.new_types.is_empty()),
@@ -366,6 +384,11 @@ fn run_check(
             CheckVerdict::Warned(text) => (CheckOutcome::Failed, check.severity.max(Severity::Warn), text),
             CheckVerdict::Failed(text) => (CheckOutcome::Failed, check.severity, text),
         };
+        let mut remedy = remedy::of(check, input, node);
+        let is_avoidable = check.is_of_updated_nodes() && node.is_some_and(|node| replicas::seems_down(input, node));
+        if severity == Severity::Refuse && is_avoidable {
+            remedy += &replicas::or_leave_them_out(input);
+        }
         digest_texts.extend(digest_text.map(|text| ((check.code.to_owned(), node.cloned()), text)));
         into.push(PlannedCheck {
             code: check.code.into(),
@@ -374,7 +397,7 @@ fn run_check(
             severity: Some(severity),
             node: node.cloned(),
             wanted: Some(check.wanted.into()),
-            remedy: Some(remedy::in_region(input, &remedy::of(check, input, node))),
+            remedy: Some(remedy::in_region(input, &remedy)),
             ..PlannedCheck::default()
         });
     }

@@ -3,11 +3,11 @@
 use super::check::Applies::{
     Always, Boots, HeldCapacity, Restarts, RestartsOrScavenges, Scavenges, ShutsDown, Stops, Tasks,
 };
-use super::check::Evaluation::{self, Changed, Cluster, External, Member, Node, Survey};
+use super::check::Evaluation::{self, Changed, Cluster, External, Member, Node, Several, Survey};
 use super::check::{Check, Theme};
 use super::{
-    account, auto_scaling, automation, cluster, estimate, instance, instance_type, mapping, recovery, request,
-    reservations, scaling_down, scavenge, server,
+    account, auto_scaling, automation, cluster, estimate, instance, instance_type, mapping, missing, recovery,
+    replicas, request, reservations, scaling_down, scavenge, server,
 };
 use crate::domain::inspection::IamAction;
 use crate::update::event::Reason;
@@ -117,11 +117,19 @@ pub const CATALOGUE: &[Check] = &[
         "no live members other than the discovered ones",
         "identify the process at that address before you restart any node, because it may be a voter; if it belongs \
          to the cluster, try again"]),
-    check(Theme::Cluster, "missingMember", Warn, W, Cluster(cluster::missing_member), [
+    check(Theme::Cluster, missing::MISSING_MEMBER, Warn, W, Several(missing::missing_members), [
         "no missing members",
         "every configured seed and node in the member list",
-        "start the node and try again, or the update skips it; if it was decommissioned, remove it from the \
-         worker's configuration"]),
+        "start the node and try again, or remove it from the worker's configuration if it was decommissioned; \
+         otherwise the update leaves it out"]),
+    check(Theme::Cluster, missing::DROPPED_VOTER, Warn, W, Member(missing::dropped_voter), [
+        "gossip lists every voter",
+        "every voter in gossip",
+        "confirm that this is the voter's instance; no other voter is stopped until it reports itself a voter"]),
+    check(Theme::Cluster, replicas::REPLICA_LEFT_OUT, Warn, 0, External, [
+        "no replica is left out",
+        "replicas that a rollback can restore",
+        "repair or replace the replica, then resize it with --nodes"]),
     check(Theme::Cluster, "staleGossipEntry", Info, 0, Cluster(cluster::stale_gossip_entry), [
         "no stale gossip entries",
         "a member for every gossip entry; the update ignores other entries",
@@ -184,6 +192,10 @@ pub const CATALOGUE: &[Check] = &[
         "scavenge endpoint is enabled",
         "the endpoint /admin/scavenge on every node to be scavenged",
         "set DisableAdminUi to false on the node and restart it, or let the proxy pass /admin/"]).only(Scavenges),
+    check(Theme::Cluster, "scavengeReplicaDown", Refuse, 0, Node(replicas::needed_by_a_scavenge), [
+        "selected replicas are up",
+        "every selected replica up",
+        "start the replica"]).only(Scavenges),
     check(Theme::Cluster, "scavengeDiskSpace", Refuse, W | A, Node(scavenge::disk_space), [
         "enough disk space to scavenge",
         "free space for the files that a scavenge copies before it deletes the originals",

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
+use super::cluster::is_off;
 use super::finding::Finding;
 use super::resolved::{Disruption, ResolvedSpec};
 use crate::domain::ids::{InstanceType, NodeName};
@@ -50,6 +51,9 @@ impl fmt::Display for Theme {
     }
 }
 
+/// Findings, each with its node if it has one.
+pub(super) type NodeFindings<'a> = Vec<(Option<&'a NodeName>, Finding)>;
+
 /// How a check is evaluated.
 #[derive(Clone, Copy)]
 pub(super) enum Evaluation {
@@ -61,6 +65,8 @@ pub(super) enum Evaluation {
     Changed(fn(&CheckInput<'_>, &NodeInput<'_>) -> Finding),
     /// For every member.
     Member(fn(&CheckInput<'_>, &NodeInput<'_>) -> Finding),
+    /// Once, with findings that may be about nodes that are no members.
+    Several(for<'a> fn(&'a CheckInput<'_>) -> NodeFindings<'a>),
     /// By the survey. The check passes unless the survey reported a reason with its code.
     Survey,
     /// Outside the catalogue's functions, for example in request validation. It is listed only if it fails.
@@ -142,6 +148,11 @@ impl Check {
         !matches!(self.find, Evaluation::Survey)
     }
 
+    /// Whether the check concerns only the nodes that are updated.
+    pub(super) fn is_of_updated_nodes(&self) -> bool {
+        matches!(self.find, Evaluation::Node(_) | Evaluation::Changed(_))
+    }
+
     /// Restricts the check to some operations.
     pub(super) const fn only(self, applies: Applies) -> Self {
         Self { applies, ..self }
@@ -194,9 +205,12 @@ impl CheckInput<'_> {
         self.members.iter().filter(|m| m.role != Role::ReadOnlyReplica)
     }
 
-    /// Whether an unhealthy cluster still has time to recover before checks fail.
+    /// Whether an unhealthy cluster still has time to recover before checks fail. Stopped instances do not recover.
     pub fn in_grace_period(&self) -> bool {
-        self.now.since(self.since) <= GRACE_PERIOD
+        let is_off = |m: &&PlannedMember| is_off(self.survey, self.observed, &m.node, self.now);
+        let off = self.voting().filter(is_off).count();
+        let lacks_quorum = self.voters.is_some_and(|v| off > 0 && !v.is_majority((v.0 as usize).saturating_sub(off)));
+        self.now.since(self.since) <= GRACE_PERIOD && !lacks_quorum
     }
 
     /// Returns a pending finding during the grace period, and `finding(found)` afterwards.

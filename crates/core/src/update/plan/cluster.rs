@@ -5,16 +5,20 @@ use std::time::Duration;
 
 use super::check::{CheckInput, NodeInput};
 use super::finding::Finding;
+use super::replicas;
 use crate::domain::agreement::{self, Agreement};
+use crate::domain::availability::peers_report_alive;
 use crate::domain::catch_up::{NotCaughtUp, level};
 use crate::domain::cluster::MemberEntry;
 use crate::domain::data_loss;
 use crate::domain::disk::{Disk, gigabytes};
 use crate::domain::ids::{Address, NodeName};
 use crate::domain::membership::unreachable_from_here;
+use crate::domain::time::Moment;
 use crate::domain::words::count;
-use crate::update::event::Role;
+use crate::update::event::{PlannedMember, Role};
 use crate::update::limits::{RESTART_REST, SILENT_FOR};
+use crate::update::observed::{Observed, Survey};
 use crate::update::safety::recent_external_restart;
 
 /// How long a node that responds has to report its disk.
@@ -37,6 +41,12 @@ fn health(input: &CheckInput<'_>, node: &NodeName) -> Health {
         return Health::Unobserved(format!("{node} has not been polled"));
     };
     if track.own(input.now).is_none() {
+        if let Some(member) = input.survey.members.get(node)
+            && is_off(input.survey, input.observed, node, input.now)
+        {
+            let (id, state) = (&member.instance.id, member.instance.state);
+            return Health::Down(format!("{node} is down: its instance {id} is {state}"));
+        }
         let silent = input.observed.watch.silent_for(node, input.now);
         return if silent > SILENT_FOR {
             Health::Down(format!("{node} has not responded for {} s", silent.as_secs()))
@@ -60,10 +70,18 @@ fn health(input: &CheckInput<'_>, node: &NodeName) -> Health {
 
 /// Whether the other nodes also report a member as down, which rules out a network problem at the worker.
 pub(super) fn is_down_for_all(input: &CheckInput<'_>, node: &NodeName) -> bool {
-    let address = input.planned(node).map(|m| &m.address);
-    let views = || input.observed.watch.nodes().filter_map(|(_, track)| track.fresh_view(input.now));
-    let mut entries = views().filter_map(|view| view.member(address?)).peekable();
-    matches!(health(input, node), Health::Down(_)) && entries.peek().is_some() && entries.all(|entry| !entry.is_alive)
+    let is_dead = |member: &PlannedMember| is_dead_for_peers(input.observed, &member.address, input.now);
+    matches!(health(input, node), Health::Down(_)) && input.planned(node).is_some_and(is_dead)
+}
+
+fn is_dead_for_peers(observed: &Observed<'_>, address: &Address, now: Moment) -> bool {
+    peers_report_alive(address, observed.watch.nodes().filter_map(|(_, track)| track.fresh_view(now))) == Some(false)
+}
+
+/// Whether EC2 and the other nodes agree that a member is down, so that there is no need to wait for its response.
+pub(super) fn is_off(survey: &Survey, observed: &Observed<'_>, node: &NodeName, now: Moment) -> bool {
+    let member = survey.members.get(node).filter(|member| member.instance.state.is_off());
+    member.is_some_and(|member| is_dead_for_peers(observed, &member.address, now))
 }
 
 pub(super) fn member_down(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
@@ -113,19 +131,20 @@ pub(super) fn voter_restarted(input: &CheckInput<'_>, node: &NodeInput<'_>) -> F
 }
 
 pub(super) fn leader_not_agreed(input: &CheckInput<'_>) -> Finding {
-    let expected: BTreeSet<NodeName> = input.survey.members.keys().cloned().collect();
+    let expected: BTreeSet<NodeName> =
+        input.survey.members.keys().filter(|node| !replicas::is_down(input, node)).cloned().collect();
     // A voter that is still catching up is excluded from leader agreement, like one that is down.
     let fetches = |n: &NodeName| input.observed.watch.node(n).is_some_and(|t| t.fetches(input.now));
     let is_out = |n: &&NodeName| matches!(health(input, n), Health::Down(_)) || fetches(n);
     let down: BTreeSet<&NodeName> = expected.iter().filter(is_out).collect();
-    // No node is stopped while another is unresponsive, so a node that is down normally fails this check. There are two
+    // No node is stopped while a voter is unresponsive, so a voter that is down normally fails this check. There are two
     // exceptions. If only one node is down and the request selects it, that node is updated first. If the update
     // includes voters, `quorumMargin` already reports any voter that is down.
     let is_replica = |n: &NodeName| input.members.iter().any(|m| m.node == *n && m.role == Role::ReadOnlyReplica);
     let only_replicas = input.order.iter().all(is_replica);
     let is_updated_first = |n: &NodeName| down.len() == 1 && input.order.contains(n);
     let excepted: BTreeSet<NodeName> =
-        down.iter().copied().filter(|n| is_updated_first(n) || !(is_replica(n) || only_replicas)).cloned().collect();
+        down.iter().copied().filter(|n| !is_replica(n) && (is_updated_first(n) || !only_replicas)).cloned().collect();
     let sole_voter_down = input.voters.is_some_and(|v| v.0 == 1) && input.voting().any(|m| excepted.contains(&m.node));
     if expected.is_empty() || sole_voter_down {
         return Finding::NOT_APPLICABLE;
@@ -216,16 +235,6 @@ pub(super) fn unknown_member(input: &CheckInput<'_>) -> Finding {
     Finding::passed(format!("{}, no others reported", count(expected.len(), "member")))
 }
 
-pub(super) fn missing_member(input: &CheckInput<'_>) -> Finding {
-    if input.survey.members.is_empty() {
-        return Finding::NOT_APPLICABLE;
-    }
-    match input.survey.absent.as_slice() {
-        [] => Finding::passed("every configured seed and node is a member".into()),
-        absent => Finding::failed(absent.join("; ")),
-    }
-}
-
 pub(super) fn stale_gossip_entry(input: &CheckInput<'_>) -> Finding {
     match input.observed.watch.survey_details().stale_entries.as_slice() {
         [] => Finding::NOT_APPLICABLE,
@@ -243,7 +252,8 @@ pub(super) fn earlier_data_loss(input: &CheckInput<'_>) -> Finding {
 
 pub(super) fn mixed_versions(input: &CheckInput<'_>) -> Finding {
     let mut versions: BTreeMap<Option<&str>, Vec<&str>> = BTreeMap::new();
-    for m in &input.members {
+    let dropped = input.observed.watch.survey_details().absences.dropped_voter.as_ref();
+    for m in input.members.iter().filter(|m| m.version.is_some() || Some(&m.address) != dropped) {
         versions.entry(m.version.as_deref()).or_default().push(m.node.as_str());
     }
     let mut distinct = versions.keys();

@@ -6,6 +6,7 @@ use jiff::SignedDuration;
 
 use super::check::{CheckInput, NodeInput};
 use super::finding::{Finding, not_reported};
+use super::replicas;
 use crate::domain::inspection::{Attributes, Ec2Answer, ScheduledEvent};
 use crate::domain::instance::{FENCE_TAG, HOLD_TAG, InstanceState};
 use crate::domain::words::count;
@@ -131,6 +132,8 @@ pub(super) fn scheduled_event(input: &CheckInput<'_>, node: &NodeInput<'_>) -> F
         };
         let found = describe("at an unspecified time", "; this node is not being updated");
         let finding = match (e.not_before, latest_end(input)) {
+            // A replica that is down has no service to lose.
+            _ if replicas::seems_down(input, node.name) => Finding::warned(found),
             (Some(at), Some(until)) if at > until => Finding::warned(found),
             // The update of this single node ends before the event, so the event cannot coincide with another outage.
             (Some(at), Some(_)) if is_alone && at.duration_since(input.observed.wall) > MOVES_WITHIN => {

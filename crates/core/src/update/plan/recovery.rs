@@ -21,7 +21,11 @@ pub(super) fn stop_unsafe(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Findi
     let mut findings = skipped.filter(|check| check.applies.to_a_restart()).filter_map(|check| match check.find {
         Evaluation::Node(find) => Some(find(input, node)),
         Evaluation::Cluster(find) => Some(naming(node.name, find(input))),
-        Evaluation::Changed(_) | Evaluation::Member(_) | Evaluation::Survey | Evaluation::External => None,
+        Evaluation::Changed(_)
+        | Evaluation::Member(_)
+        | Evaluation::Several(_)
+        | Evaluation::Survey
+        | Evaluation::External => None,
     });
     let first = findings.find_map(|finding| match finding.verdict {
         CheckVerdict::Failed(found) => Some(Finding::failed(found)),

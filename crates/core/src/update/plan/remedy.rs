@@ -4,21 +4,33 @@ use super::auto_scaling::suspend_commands;
 use super::automation::types_to_set;
 use super::check::{Check, CheckInput};
 use super::cluster::is_down_for_all;
+use super::missing::{MISSING_MEMBER, missing_member_remedy, one_voter_missing};
+use super::replicas;
 use crate::domain::ids::{InstanceId, NodeName};
-use crate::domain::instance::{FENCE_TAG, HOLD_TAG};
+use crate::domain::instance::{FENCE_TAG, HOLD_TAG, InstanceState};
 use crate::update::event::PlannedMember;
 use crate::update::region::{region_of, with_region};
+use crate::update::spec::Operation;
 
 /// The remedy for a check that did not pass, for the cluster or for one node.
 pub(super) fn of(check: &Check, input: &CheckInput<'_>, node: Option<&NodeName>) -> String {
     let instance = node.and_then(|node| input.survey.members.get(node)).map(|member| &member.instance.id);
+    let state = node.and_then(|node| input.survey.members.get(node)).map(|member| member.instance.state);
     let found = match check.code {
         "quorumMargin" => without_quorum(input),
         "leaderNotAgreed" => without_quorum(input)
             .map(|_| "no leader can be elected while a majority of voters is down; restore them first".into()),
         "infrastructureAsCode" => types_to_set(input),
         "autoScalingNotSuspended" => Some(format!("{}: `{}`", check.remedy, suspend_commands(input))),
-        "votersDiffer" => too_many_voters(input),
+        "votersDiffer" => too_many_voters(input).or_else(|| one_voter_missing(input)),
+        MISSING_MEMBER => Some(missing_member_remedy(input, check.remedy)),
+        "memberDown" | "instanceState" if state.is_some_and(InstanceState::is_gone) => {
+            Some("a terminated instance cannot be started, so replace the node".into())
+        }
+        "memberDown" => node.filter(|node| replicas::is_down(input, node)).map(|node| replica_down(input, node)),
+        "instanceState" => instance
+            .filter(|_| state == Some(InstanceState::Stopped))
+            .map(|id| format!("start the instance: `aws ec2 start-instances --instance-ids {id}`")),
         "scavengeRunning" => node.and_then(|node| scavenge_unknown(input, node)),
         _ => node
             .zip(instance)
@@ -55,6 +67,16 @@ fn command(code: &str, input: &CheckInput<'_>, node: &NodeName, id: &InstanceId)
         "ebsOptimizedUnsupported" => while_stopped("--no-ebs-optimized"),
         _ => return None,
     })
+}
+
+fn replica_down(input: &CheckInput<'_>, node: &NodeName) -> String {
+    let operation = input.spec.operation();
+    if !input.request.selects(node) {
+        let stays = replicas::data_stays(operation);
+        return format!("start or replace the replica; the update runs without it{stays}");
+    }
+    let or_update = if matches!(operation, Operation::Scavenge(_)) { "" } else { ", or let the update take it first" };
+    format!("start the replica{or_update}{}", replicas::or_leave_them_out(input))
 }
 
 /// The remedy for a cluster that has lost its quorum. Such a cluster has no availability left to protect, so the

@@ -1,6 +1,7 @@
 //! Finishes a node that has caught up: removes its tag, and records its outcome and any side effects of its restart.
 
 use super::super::event::*;
+use super::super::plan::was_dropped;
 use super::super::safety;
 use super::super::state::{
     CANCELLED, DATA_LOST, FOREIGN_CHANGE, FOREIGN_TYPE, FailedStart, Lowered, PRIORITY_LOST, PROJECTIONS_STOPPED,
@@ -172,6 +173,13 @@ impl NodeContext<'_> {
     fn changed_by_restart(&self) -> Vec<Event> {
         let own = self.observed.watch.node(&self.current.node).and_then(|track| track.last_own());
         let Some((own, planned)) = own.zip(self.state.member(&self.current.node)) else { return Vec::new() };
+        if was_dropped(self.cluster.plan, &planned.node) {
+            // Its earlier priority and version are unknown, so it only has to match the other members.
+            let versions = self.cluster.plan.members.iter().filter_map(|member| member.version.clone());
+            let version = versions.max_by_key(|version| is_same_release(Some(version), own.version.as_deref()));
+            let assumed = PlannedMember { version, ..planned.clone() };
+            return self.version_changed(own, &assumed).into_iter().chain(self.projections_stopped()).collect();
+        }
         let changes =
             [self.version_changed(own, planned), self.priority_lost(own, planned), self.projections_stopped()];
         changes.into_iter().flatten().collect()

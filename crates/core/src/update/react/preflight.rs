@@ -57,7 +57,8 @@ pub(crate) fn held_by_checks_for(
             vec![],
         ));
     };
-    let (reasons, unanswered) = plan::check_again_for(spec, &request, survey, &state.waivers, observed, now);
+    let (request, survey) = plan::without_down_replicas((request, survey), state.plan.as_ref()?, observed.watch, now);
+    let (reasons, unanswered) = plan::check_again_for(spec, &request, &survey, &state.waivers, observed, now);
     let is_recorded = |code: &str| state.delayed.as_ref().is_some_and(|delayed| delayed.reason == code);
     if let Some((first, check)) = reasons.iter().find_map(|r| Some((r, plan::find(&r.code)?))) {
         let others: Vec<&str> = reasons.iter().filter(|r| *r != first).map(|r| r.code.as_str()).collect();

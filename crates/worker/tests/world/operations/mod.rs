@@ -4,6 +4,7 @@
 mod canary;
 mod data_loss;
 mod hooks;
+mod missing_nodes;
 mod outages;
 mod recovery;
 mod restarts;

@@ -1,0 +1,66 @@
+//! Preflight checks of the nodes that gossip no longer lists.
+
+use super::check::{CheckInput, NodeFindings, NodeInput};
+use super::finding::Finding;
+use super::replicas::data_stays;
+use crate::domain::ids::NodeName;
+use crate::domain::membership::MissingNode;
+use crate::update::event::UpdatePlanned;
+
+/// The warning that a configured node is no member. The result repeats it.
+#[doc(hidden)]
+pub const MISSING_MEMBER: &str = "missingMember";
+
+pub(super) const DROPPED_VOTER: &str = "droppedVoter";
+
+pub(super) fn missing_members<'a>(input: &'a CheckInput<'_>) -> NodeFindings<'a> {
+    let named = &input.observed.watch.survey_details().absences.missing;
+    let name = |found: &String| named.iter().find(|node| node.found == *found).map(|node| &node.name);
+    match input.survey.absent.as_slice() {
+        _ if input.survey.members.is_empty() => Vec::new(),
+        [] => vec![(None, Finding::passed("every configured seed and node is a member".into()))],
+        absent => absent.iter().map(|found| (name(found), Finding::failed(found.clone()))).collect(),
+    }
+}
+
+pub(super) fn missing_member_remedy(input: &CheckInput<'_>, remedy: &str) -> String {
+    format!("{remedy}{}", data_stays(input.spec.operation()))
+}
+
+pub(super) fn dropped_voter(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
+    let watch = input.observed.watch;
+    let has_responded = watch.node(node.name).is_some_and(|track| track.own(input.now).is_some());
+    if watch.survey_details().absences.dropped_voter.as_ref() != Some(&node.member.address) || has_responded {
+        return Finding::NOT_APPLICABLE;
+    }
+    Finding::failed(format!("gossip lacks one voter, and {node} is taken to be that voter"))
+}
+
+/// Whether a member was planned without a gossip entry, so that its priority and version were unknown.
+pub(crate) fn was_dropped(plan: &UpdatePlanned, node: &NodeName) -> bool {
+    plan.checks.iter().any(|check| check.code == DROPPED_VOTER && check.node.as_ref() == Some(node))
+}
+
+/// The remedy if gossip lacks exactly one voter, which an update can repair once the configuration identifies it.
+pub(super) fn one_voter_missing(input: &CheckInput<'_>) -> Option<String> {
+    input.voters.filter(|voters| voters.0 as usize == input.voting().count() + 1)?;
+    let line = |node: &MissingNode| {
+        let (address, instance) = (node.address.as_ref()?, node.instance.as_ref().filter(|i| !i.state.is_gone())?);
+        let (key, id, state) = (toml_key(node.name.as_str()), &instance.id, instance.state);
+        Some(format!("`nodes.{key} = {{ instance_id = \"{id}\", address = \"{address}\" }}` (it is {state})"))
+    };
+    let lines = match Vec::from_iter(input.observed.watch.survey_details().absences.missing.iter().filter_map(line)) {
+        none if none.is_empty() => "`nodes.NAME = { instance_id = \"ID\", address = \"HOST:PORT\" }`".to_owned(),
+        lines => lines.join(" or "),
+    };
+    Some(format!(
+        "start the missing voter, or replace it if it was terminated; to let an update repair it, make it the only \
+         missing node under [clusters.{}] in the worker's configuration, with the address that it advertises: {lines}",
+        toml_key(input.request.cluster.as_str())
+    ))
+}
+
+fn toml_key(name: &str) -> String {
+    let is_bare = name.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c));
+    if is_bare { name.to_owned() } else { serde_json::json!(name).to_string() }
+}

@@ -1,0 +1,100 @@
+//! Keeps a read-only replica that is down from blocking the update of the other nodes.
+
+use std::borrow::Cow;
+use std::collections::BTreeSet;
+
+use super::check::{CheckInput, NodeInput};
+use super::finding::Finding;
+use crate::domain::ids::NodeName;
+use crate::domain::quorum::Voters;
+use crate::domain::time::Moment;
+use crate::domain::watch::ClusterWatch;
+use crate::domain::words::shell_word;
+use crate::update::event::{PlannedMember, Role, UpdatePlanned, UpdateRequested};
+use crate::update::observed::Survey;
+use crate::update::spec::Operation;
+
+/// The warning that a rollback does not restore a replica. The result repeats it.
+pub(crate) const REPLICA_LEFT_OUT: &str = "replicaLeftOut";
+
+fn unresponsive<'a>(
+    members: &'a [PlannedMember],
+    voters: Voters,
+    watch: &ClusterWatch,
+    now: Moment,
+) -> BTreeSet<&'a NodeName> {
+    let found = members.iter().filter(|m| m.is_voter(watch)).count();
+    let replicas = members.iter().filter(|m| m.role == Role::ReadOnlyReplica);
+    let down = replicas.filter(|m| watch.is_unresponsive_replica((&m.node, &m.address), found, voters.0 as usize, now));
+    down.map(|m| &m.node).collect()
+}
+
+/// Whether a node has been unresponsive for some time, and is certainly no voter.
+pub(super) fn is_down(input: &CheckInput<'_>, node: &NodeName) -> bool {
+    let watch = input.observed.watch;
+    input.voters.is_some_and(|voters| unresponsive(&input.members, voters, watch, input.now).contains(node))
+}
+
+/// Like [`is_down`], and also true for a replica that has not responded since the survey. A request is refused without
+/// waiting for its nodes, whereas no plan is complete until this is certain.
+pub(super) fn seems_down(input: &CheckInput<'_>, node: &NodeName) -> bool {
+    let watch = input.observed.watch;
+    let member = input.survey.members.get(node);
+    let entry = member.and_then(|member| watch.survey_details().absences.unresponsive.get(&member.address));
+    let has_responded = watch.node(node).is_some_and(|track| track.last_view.is_some());
+    entry.is_some_and(|entry| entry.is_read_only_replica) && !has_responded || is_down(input, node)
+}
+
+/// The request and survey for the checks that are repeated during an update, without the replicas that are down.
+pub(crate) fn without_down_replicas<'a>(
+    (mut request, survey): (UpdateRequested, &'a Survey),
+    plan: &UpdatePlanned,
+    watch: &ClusterWatch,
+    now: Moment,
+) -> (UpdateRequested, Cow<'a, Survey>) {
+    let mut survey = Cow::Borrowed(survey);
+    for node in unresponsive(&plan.members, plan.voters, watch, now) {
+        survey.to_mut().members.remove(node);
+    }
+    let is_checked = |node: &NodeName| survey.members.get(node).is_some_and(|member| member.instance.id.is_known());
+    request.nodes.iter_mut().for_each(|nodes| nodes.retain(is_checked));
+    (request, survey)
+}
+
+/// Why a rollback leaves out a selected node, if it does. `refusal` is a finding that would refuse the node's update.
+pub(super) fn why_left_out(input: &CheckInput<'_>, node: &NodeName, refusal: Option<&str>) -> Option<String> {
+    let is_former = input.observed.watch.survey_details().absences.former_replicas.contains(node);
+    let why = match input.survey.members.get(node) {
+        None => is_former.then_some("it is no longer a member")?,
+        Some(member) if !member.instance.id.is_known() => "its instance is gone",
+        Some(_) => refusal.filter(|_| seems_down(input, node))?,
+    };
+    Some(format!("the read-only replica {node} is down, and is not rolled back: {why}"))
+}
+
+pub(super) fn needed_by_a_scavenge(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
+    match is_down(input, node.name) {
+        true => Finding::failed(format!("the read-only replica {} is down", node.name)),
+        false => Finding::NOT_APPLICABLE,
+    }
+}
+
+/// The advice to leave out a node that cannot be updated, to follow a remedy. Empty if there are no `others`.
+#[doc(hidden)]
+pub fn or_leave_out<'a>(operation: &Operation, others: impl Iterator<Item = &'a NodeName>) -> String {
+    match others.map(NodeName::as_str).collect::<Vec<_>>().join(",") {
+        none if none.is_empty() => none,
+        others => format!("; or leave it out with `--nodes {}`{}", shell_word(&others), data_stays(operation)),
+    }
+}
+
+/// What it means for an erasure that a node is left out, to follow a clause about that node.
+pub(crate) fn data_stays(operation: &Operation) -> &'static str {
+    if matches!(operation, Operation::Scavenge(_)) { ", so that deleted data stays there" } else { "" }
+}
+
+/// [`or_leave_out`], for all replicas that are down.
+pub(super) fn or_leave_them_out(input: &CheckInput<'_>) -> String {
+    let others = input.survey.members.keys().filter(|node| input.request.selects(node) && !seems_down(input, node));
+    or_leave_out(input.spec.operation(), others)
+}

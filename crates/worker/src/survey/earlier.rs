@@ -1,0 +1,62 @@
+//! Reads what earlier plans know about the nodes that are down or that gossip has dropped.
+
+use super::SurveyRequest;
+use crate::domain::ids::{Address, NodeName, Revision, UpdateId};
+use crate::domain::time::Moment;
+use crate::ports::{EventLog, ReadError};
+use crate::store::{read_update, recent_admissions};
+use crate::supersede::claim;
+use crate::update::event::{PlannedMember, Role};
+use crate::update::state::{Recorded, fold};
+
+#[derive(Default)]
+pub(super) struct EarlierPlans {
+    /// The members of the update that is rolled back, and then those of the cluster's latest plan.
+    members: Vec<PlannedMember>,
+    /// The voters of the unfinished update that the request supersedes.
+    pub superseded_voters: Vec<PlannedMember>,
+}
+
+impl EarlierPlans {
+    /// Reads the plans, if the request follows an earlier update or names nodes.
+    pub async fn read((request, spec, log): SurveyRequest<'_>) -> Result<Self, ReadError> {
+        let mut plans = Self::default();
+        if let Some(undone) = spec.rolls_back {
+            plans.members.extend(fold(&read(log, undone).await?).plan.into_iter().flat_map(|plan| plan.members));
+        }
+        if request.supersedes.is_none() && request.resumes.is_none() && request.nodes.is_none() {
+            return Ok(plans);
+        }
+        let admissions = recent_admissions(log, &request.cluster).await?;
+        for update in admissions.ever.iter().rev() {
+            let history = read(log, *update).await?;
+            let state = fold(&history);
+            let Some(plan) = state.plan else { continue };
+            // A worker plans a request after the update that it has claimed has ended.
+            let was_unfinished = history.iter().filter_map(claim).any(|claimant| Some(claimant) == admissions.active);
+            if request.supersedes == Some(*update) && (state.end.is_none() || was_unfinished) {
+                let voters = plan.members.iter().filter(|m| m.role != Role::ReadOnlyReplica && m.instance.is_known());
+                plans.superseded_voters = voters.cloned().collect();
+            }
+            plans.members.extend(plan.members);
+            break;
+        }
+        Ok(plans)
+    }
+
+    pub fn member(&self, address: &Address) -> Option<&PlannedMember> {
+        self.members.iter().find(|member| member.address == *address)
+    }
+
+    pub fn replicas(&self) -> impl Iterator<Item = &NodeName> {
+        self.members.iter().filter(|member| member.role == Role::ReadOnlyReplica).map(|member| &member.node)
+    }
+}
+
+/// An update's events. A deleted stream has none.
+async fn read(log: &dyn EventLog, update: UpdateId) -> Result<Vec<Recorded>, ReadError> {
+    match read_update(log, update, Revision(0), Moment::default()).await {
+        Err(ReadError::Refused { .. }) => Ok(Vec::new()),
+        read => read,
+    }
+}
