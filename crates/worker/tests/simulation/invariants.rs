@@ -309,6 +309,8 @@ pub struct Checker {
     acknowledged_scavenges: BTreeSet<String>,
     /// Whether the request runs a command that declares no restart.
     pub command_leaves_nodes_serving: bool,
+    /// Whether the configuration has the instance and address of every node.
+    pub maps_nodes: bool,
     /// Whether the scenario has no fault of the cluster.
     pub is_undisturbed: bool,
     /// The workers whose configuration lacks the hooks.
@@ -394,6 +396,7 @@ impl Checker {
             paused_idly_for: Duration::ZERO,
             acknowledged_scavenges: BTreeSet::new(),
             command_leaves_nodes_serving: false,
+            maps_nodes: false,
             is_undisturbed: false,
             without_hooks: BTreeSet::new(),
             skipped: BTreeSet::new(),

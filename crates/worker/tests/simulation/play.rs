@@ -148,6 +148,7 @@ impl Play {
         };
         scenario.groups.iter().for_each(|groups| cluster.with(|w| groups.create(w)));
         let mut checker = cluster.with(|w| Checker::new(w));
+        checker.maps_nodes = scenario.maps_nodes;
         checker.command_leaves_nodes_serving =
             scenario.script.declared == Declared::Nothing && scenario.request.get("run").is_some();
         if scenario.world.faults.iter().any(|f| matches!(f, Fault::SomebodyChangesType { .. })) {
@@ -478,7 +479,7 @@ impl Play {
             let handle = ClusterHandle {
                 seeds: shared.cluster.with(|w| (0..w.node_count().min(SEEDS)).map(|n| w.address(n).clone()).collect()),
                 voters: (!s.ask_voters).then(|| Voters(u32::try_from(voters).expect("the voter count is small"))),
-                nodes: BTreeMap::new(),
+                nodes: shared.cluster.with(|w| crate::shapes::configured_nodes(&s, w)),
                 policy: Policy {
                     allowed_types: vec![],
                     max_replication_delay: Duration::from_secs(5),
@@ -546,7 +547,8 @@ impl Play {
             Act::Thaw(n) => self.shared.cluster.with(|w| w.unfreeze(n)),
             Act::Kill(n) => self.shared.cluster.with(|w| w.kill(n)),
             Act::Exit(n) => self.shared.cluster.with(|w| w.shutdown(n)),
-            Act::NeverJoined(n) => self.shared.cluster.with(|w| w.never_joined(n)),
+            // The checker must have seen the first process, to recognise the next one as a restart.
+            Act::NeverJoined(n) => self.shared.observe(|_, w| w.never_joined(n)),
             Act::KillLeader => self.shared.cluster.with(|w| w.leader().into_iter().for_each(|l| w.kill(l))),
             Act::FreezeLeader => self.shared.cluster.with(|w| w.leader().into_iter().for_each(|l| w.freeze(l))),
             Act::OperatorResumesGroups => self.shared.observe(|c, w| c.lift_suspensions(w)),

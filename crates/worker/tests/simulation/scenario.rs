@@ -267,6 +267,8 @@ pub struct Scenario {
     pub ask_voters: bool,
     /// The `voters` in the configuration, if it is wrong.
     pub configured_voters: Option<usize>,
+    /// Whether the configuration has the instance and address of every node.
+    pub maps_nodes: bool,
     pub request: serde_json::Value,
     /// The checks that are waived in the same append as the request.
     pub waivers: Vec<&'static str>,
@@ -350,6 +352,7 @@ impl Scenario {
             may_not_start: None,
             ask_voters: false,
             configured_voters: None,
+            maps_nodes: false,
             request: serde_json::json!({ "cluster": "prod", "targetInstanceType": TARGET, "by": "ann" }),
             waivers: vec![],
             operator: None,

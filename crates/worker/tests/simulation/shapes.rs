@@ -1,10 +1,13 @@
 //! Varies how the servers are configured: gossip seeds, advertised addresses, former members, the gossip interval and
 //! priorities.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use esdb_rollout_core::domain::ids::NodeName;
 use esdb_rollout_sim::world::Spelling::{AbsoluteName, Name, Private, Public, UpperCaseName};
-use esdb_rollout_sim::world::{Random, Shape};
+use esdb_rollout_sim::world::{Random, Shape, World};
+use esdb_rollout_worker::NodeMapping;
 
 use crate::scenario::{Act, Scenario};
 
@@ -36,7 +39,29 @@ pub fn draw(s: &mut Scenario) {
     // An Auto Scaling group would terminate nodes that are down before the update has suspended it.
     if s.world.voters == 5 && s.groups.is_none() && r.percent(50) {
         two_of_five_down(s, &mut r);
+    } else if s.world.voters >= 3 && s.groups.is_none() && r.percent(15) {
+        let n = r.below(s.world.names.len() as u64) as usize;
+        drop_from_gossip(s, n);
+        s.maps_nodes = r.percent(80);
+        if r.percent(50) {
+            s.acts.insert(1, (Duration::ZERO, Act::OperatorStops(n)));
+        }
     }
+}
+
+/// A node is down from the start, and only the configuration knows it.
+pub fn drop_from_gossip(s: &mut Scenario, n: usize) {
+    s.acts.insert(0, (Duration::ZERO, Act::NeverJoined(n)));
+    s.maps_nodes = true;
+}
+
+/// The `nodes` in the configuration.
+pub fn configured_nodes(s: &Scenario, w: &World) -> BTreeMap<NodeName, NodeMapping> {
+    let node = |n: usize| {
+        let (instance, address) = (w.instance_of(n).clone(), Some(w.address(n).clone()));
+        (NodeName(s.world.names[n].clone()), NodeMapping { instance, address, address_translated: false })
+    };
+    (0..w.node_count()).filter(|_| s.maps_nodes).map(node).collect()
 }
 
 /// Two voters are down from the start, as dead members or only as placeholders. The operator may have counted three.

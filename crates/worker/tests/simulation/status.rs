@@ -67,7 +67,10 @@ impl StatusCheck {
         if update != self.update {
             *self = Self { update, earlier_stops: checker.stops(), ..Self::new(self.checks_progress) };
         }
-        let (Some(events), poll) = (checker.histories.get(&update), poll(w)) else { return };
+        let (Some(events), mut poll) = (checker.histories.get(&update), poll(w)) else { return };
+        for (node, name) in poll.nodes.iter_mut().zip(&w.config().names).filter(|_| checker.maps_nodes) {
+            node.name = Some(name.as_str().into());
+        }
         let is_timed = self.checks_progress && (0..w.node_count()).any(|n| !responds(w, n));
         if poll == self.poll && events.len() == self.history.recorded().len() && !is_timed {
             return;

@@ -105,6 +105,8 @@ struct Setup {
     apply: Option<Apply>,
     /// Whether gossip has placeholders and former members, and the voters have priorities.
     shaped: bool,
+    /// Whether a voter is down, and gossip has dropped it.
+    dropped: bool,
     /// Whether a voter loses its data, and a second update follows.
     lost: bool,
     /// Whether the first of two workers may not start instances.
@@ -175,6 +177,7 @@ fn setups() -> Vec<Setup> {
             group: false,
             apply: None,
             shaped: false,
+            dropped: false,
             lost: false,
             denied: false,
             outage: false,
@@ -184,6 +187,7 @@ fn setups() -> Vec<Setup> {
         all.extend((0..combinations).map(setup));
         all.extend(matches!(operation, Resize).then(|| Setup { pending: true, ..setup(4) }));
         all.extend(matches!(operation, Resize | Scavenge | Upgrade).then(|| Setup { shaped: true, ..setup(0) }));
+        all.extend(matches!(operation, Resize).then(|| Setup { dropped: true, ..setup(0) }));
         all.extend(matches!(operation, Resize).then(|| Setup { lost: true, ..setup(0) }));
         all.extend(matches!(operation, Restart).then(|| Setup { denied: true, ..setup(0) }));
         all.extend(matches!(operation, Restart | Inspect).then(|| Setup { outage: true, ..setup(0) }));
@@ -243,6 +247,7 @@ impl Case {
             group,
             apply,
             shaped,
+            dropped,
             lost,
             denied,
             outage,
@@ -256,6 +261,7 @@ impl Case {
             (pending, "+pending"),
             (group, "+group"),
             (shaped, "+shaped"),
+            (dropped, "+dropped"),
             (lost, "+lost"),
             (denied, "+denied"),
             (outage, "+outage"),
@@ -307,6 +313,11 @@ impl Case {
         s.groups = self.setup.group.then_some(Groups::ONE);
         if self.setup.shaped {
             s.shape = shapes::hardest();
+        }
+        if self.setup.dropped {
+            shapes::drop_from_gossip(&mut s, 1);
+            // The data of a node that was down cannot be verified, which needs an approval.
+            s.operator = Some(Operator { after: (5_000, 10_000), twice: 0, old: 0, silent: 0 });
         }
         if self.setup.denied {
             (s.workers, s.worker_starts, s.may_not_start) = (2, vec![Duration::ZERO, Duration::from_secs(5)], Some(0));

@@ -2,7 +2,7 @@
 
 use esdb_rollout_sim::world::World;
 
-use super::{Checker, Entry};
+use super::{Checker, Entry, responds};
 
 impl Checker {
     pub(super) fn check_members(&mut self, w: &World, entry: &Entry) {
@@ -16,6 +16,28 @@ impl Checker {
             if !has_every_voter || !are_real || entry.data["voters"] != self.voters {
                 let what = format!("the plan has {} voters, and the members {planned:?}", entry.data["voters"]);
                 self.violation("members", w.now(), what);
+            }
+            for n in 0..w.node_count() {
+                let names_it = |c: &serde_json::Value| c["code"] == "missingMember" && c["node"] == self.names[n];
+                let is_right = match entry.list("members").find(|member| address(member) == self.addresses[n]) {
+                    Some(member) => (member["role"] == "ReadOnlyReplica") == (n >= self.voters),
+                    None => !self.maps_nodes || entry.list("checks").any(names_it),
+                };
+                if !is_right {
+                    let what = format!("the plan gives {} another role, or omits it without a warning", self.names[n]);
+                    self.violation("members", w.now(), what);
+                }
+            }
+        }
+        if entry.kind == "UpdateRejected" && self.maps_nodes {
+            let lacks_one = format!("{} voting members, {} configured", self.voters - 1, self.voters);
+            let down: Vec<usize> = (0..w.node_count()).filter(|n| !responds(w, *n)).collect();
+            if matches!(down[..], [n] if n < self.voters) && entry.list("reasons").any(|r| r["found"] == lacks_one) {
+                self.violation(
+                    "members",
+                    w.now(),
+                    "the only missing voter is configured, and was not planned".to_owned(),
+                );
             }
         }
         // In every scenario, each node has an instance of its own, and a dead replica without one is not configured.
