@@ -203,7 +203,9 @@ pub(super) fn quorum_margin(input: &CheckInput<'_>) -> Finding {
 
 pub(super) fn voters_differ(input: &CheckInput<'_>) -> Finding {
     let Some(voters) = input.voters else { return Finding::NOT_APPLICABLE };
-    if input.members.len() < input.survey.members.len() || input.members.is_empty() {
+    // A member that could not be mapped to its instance is not in the survey, although it is not missing.
+    let is_partial = !input.survey.reasons.is_empty() || input.members.len() < input.survey.members.len();
+    if is_partial || input.members.is_empty() {
         return Finding::NOT_APPLICABLE;
     }
     let voting = input.voting().count();
