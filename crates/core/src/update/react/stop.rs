@@ -114,7 +114,9 @@ impl NodeContext<'_> {
         let settled = !matches!(self.intent(), IntentStatus::Unresolved { settled: false });
         let requested_at = self.current.intent.as_ref().map_or(self.current.step_seen, |i| i.seen);
         let is_conclusive = settled && seen.at.since(requested_at) >= ACT_WINDOW + EC2_CALL_TIMEOUT + 2 * SETTLE_AFTER;
-        if is_conclusive && self.has_run()
+        // A node that was down before the request will not respond either way, and another stop costs it nothing.
+        let was_down = self.current.process_before.is_none();
+        if is_conclusive && (self.has_run() || was_down)
             || settled && seen.times >= 2 && self.own_entry().is_some() && self.refreshed_since_intent()
         {
             return None;
