@@ -105,6 +105,12 @@ impl StatusCheck {
         }
         let current = self.history.update().current_node().filter(|current| current.service != Service::Down);
         let current = current.and_then(|current| names.iter().position(|name| name == current.node.as_str()));
+        // A node that was down before the update touched it is recorded as an outage.
+        let has_outage = |n: usize| {
+            let mut outages = events.iter().filter(|e| e.kind.starts_with("Member") && e.text("node") == names[n]);
+            !checker.is_ours(n) && outages.next_back().is_some_and(|e| e.kind == "MemberDown")
+        };
+        let current = current.filter(|n| !has_outage(*n));
         self.unrecorded = if current.is_some_and(|n| !responds(w, n)) { self.unrecorded + 1 } else { 0 };
         if self.unrecorded > RECORDED_WITHIN {
             return Some("the current node is down, and the stream does not say so".into());
