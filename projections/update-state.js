@@ -169,6 +169,7 @@
             hooks: def(obj({ beforeNode: opt(str), afterNode: opt(str), whileOut: opt(str) })), secondsPerNode: opt(num),
             licensed: def(list(str)), dataLosses: def(list(obj({ node: str, update: uuid, at: time }))),
             managed: def(list(obj({ node: str, tool: opt(str), autoScalingGroup: opt(str) }))),
+            adoptedGroups: def(list(obj({ group: str, nodes: list(str), processes: list(str) }))),
             voters: u32, order: list(name), digest: str, checks: list(obj({
                 code: str, found: str, outcome: opt(one("passed", "failed", "unknown")), severity: opt(one("refuse", "warn", "info")),
                 node: opt(str), wanted: opt(str), remedy: opt(str), waivedBy: opt(str), why: opt(str), until: opt(time)
@@ -243,7 +244,8 @@
         GroupSuspended: obj({ group: str, outcome: outcome, processes: list(str), reason: opt(str) }),
         GroupResumed: obj({ group: str, outcome: outcome, processes: list(str), reason: opt(str) }),
         GroupSuspensionLifted: obj({ group: str, processes: list(str) }),
-        GroupLeftSuspended: obj({ group: str, node: str, processes: list(str), reason: str }),
+        GroupLeftSuspended: obj({ group: str, node: str, processes: list(str), reason: str, successor: opt(uuid) }),
+        GroupSuspensionRestored: obj({ group: str, calledAt: time, outcome: outcome, processes: list(str), reason: opt(str) }),
         MemberDown: obj({ node: str, since: time, instanceState: opt(instanceState), flapping: def(bool) }), MemberUp: obj({ node: str, until: time }),
         QuorumLost: obj({ nodes: list(str), since: time, flapping: def(bool) }), QuorumRestored: obj({ until: time }),
         CanarySelected: obj({ node: str, type: str, resignUrl: str }), CanaryStarted: obj({ node: str, process: uuid, epoch: i32 }),

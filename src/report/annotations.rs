@@ -332,6 +332,7 @@ fn note_of_added(recorded: &Recorded, history: &History) -> Option<Note> {
         Extension::TaskEnded(result) if matches!(result.outcome, Outcome::Failed | Outcome::Unknown) => true,
         Extension::GroupSuspensionLifted(_) | Extension::GroupLeftSuspended(_) => true,
         Extension::GroupSuspended(e) => e.outcome != Outcome::Succeeded,
+        Extension::GroupSuspensionRestored(e) => e.outcome != Outcome::Succeeded,
         Extension::GroupResumed(e) => e.outcome != Outcome::Succeeded,
         Extension::HealthChanged(e) if !e.healthy => false,
         Extension::CanaryPassed(e) => {

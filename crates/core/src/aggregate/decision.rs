@@ -1,12 +1,12 @@
 //! The output of [`Update::decide`](super::Update::decide): the driver's next step, and the polls to keep running.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
 use uuid::Uuid;
 
-use super::NewEntry;
+use super::{NewEntry, SuspensionPermit};
 use crate::domain::auto_scaling::ProcessNames;
 use crate::domain::capacity::{Reservation, WantedPlace};
 use crate::domain::ids::{Address, InstanceId, NodeName, Revision};
@@ -193,6 +193,9 @@ pub struct GroupPoll {
     pub every: Duration,
     /// Whether to also find out if the members would pass the group's health checks.
     pub with_health: bool,
+    /// The groups that may be suspended again without the event store.
+    #[doc(hidden)]
+    pub permits: BTreeMap<String, SuspensionPermit>,
 }
 
 /// How often the probe writes.

@@ -138,6 +138,9 @@ stored! {
         /// The members that infrastructure code or an Auto Scaling group manages, if the update stops instances.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         managed: Vec<ManagedNode>,
+        /// The Auto Scaling groups that the superseded update left for this one to resume.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        adopted_groups: Vec<AdoptedGroup>,
         /// The nodes whose server license is checked after their update.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         licensed: Vec<NodeName>,
@@ -571,7 +574,7 @@ extensions! {
     }
     groups {
         GroupObserved GroupSuspendRequested GroupSuspended GroupSuspensionLifted GroupResumeRequested
-        GroupResumed GroupLeftSuspended
+        GroupResumed GroupLeftSuspended GroupSuspensionRestored
     }
     members { MemberDown MemberUp }
     cluster { QuorumLost QuorumRestored }

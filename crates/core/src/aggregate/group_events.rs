@@ -1,7 +1,7 @@
 //! The events about Auto Scaling groups. Like those in `events.rs`, they are a storage contract.
 
 use super::Outcome;
-use crate::domain::ids::NodeName;
+use crate::domain::ids::{NodeName, UpdateId};
 use crate::domain::stored::stored;
 
 stored! {
@@ -22,7 +22,7 @@ stored! {
     struct GroupSuspendRequested {
         /// The group's name.
         group: String,
-        /// The processes to suspend. Those that are already suspended are left out.
+        /// The processes to suspend. Those that were found suspended are left out.
         processes: Vec<String>,
     }
 
@@ -49,6 +49,22 @@ stored! {
         processes: Vec<String>,
     }
 
+    /// The lease holder tried to suspend processes again while the event store had no leader, and so without an intent.
+    #[doc(hidden)]
+    #[non_exhaustive]
+    struct GroupSuspensionRestored {
+        /// The group's name.
+        group: String,
+        /// When the last such call was made.
+        called_at: jiff::Timestamp,
+        /// Whether AWS accepted that call.
+        outcome: Outcome,
+        /// The processes that the calls suspended, or may have, and that the update must therefore resume.
+        processes: Vec<String>,
+        /// Why the last call did not succeed.
+        reason?: String,
+    }
+
     /// Intent: resume the processes that the update suspended. Every member passes the group's health checks.
     #[non_exhaustive]
     struct GroupResumeRequested {
@@ -71,7 +87,7 @@ stored! {
         reason?: String,
     }
 
-    /// The update ends without resuming an Auto Scaling group. An operator must resume it.
+    /// The update ends without resuming an Auto Scaling group. Its successor or an operator must resume it.
     #[non_exhaustive]
     struct GroupLeftSuspended {
         /// The group's name.
@@ -82,5 +98,19 @@ stored! {
         processes: Vec<String>,
         /// Why the group was not resumed.
         reason: String,
+        /// The superseding update, which adopts the processes if it is planned.
+        successor?: UpdateId,
+    }
+
+    /// Processes that a superseded update left suspended, and that its successor must resume.
+    #[doc(hidden)]
+    #[non_exhaustive]
+    struct AdoptedGroup {
+        /// The group's name.
+        group: String,
+        /// The nodes that are members of the group.
+        nodes: Vec<NodeName>,
+        /// The processes to resume.
+        processes: Vec<String>,
     }
 }

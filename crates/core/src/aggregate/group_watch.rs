@@ -1,7 +1,9 @@
-//! The latest reads of an update's Auto Scaling groups.
+//! The latest reads of an update's Auto Scaling groups, and the recovery suspensions that await their record.
 
 use std::collections::BTreeMap;
 
+use super::Update;
+use super::group_recovery::{RecoverySuspension, UnrecordedSuspension};
 use crate::domain::auto_scaling::Group;
 use crate::domain::time::Moment;
 
@@ -18,6 +20,7 @@ pub(super) struct GroupReads {
     pub attempted: Option<(Moment, Option<String>)>,
     /// The reasons why members would fail the group's health checks. Empty if all would pass.
     pub health: Option<(Moment, Vec<String>)>,
+    unrecorded: Option<UnrecordedSuspension>,
 }
 
 impl GroupWatch {
@@ -37,6 +40,29 @@ impl GroupWatch {
     /// Records the result of [`Group::health_problems`], for reads that started at `sent`.
     pub fn observe_health(&mut self, name: &str, sent: Moment, problems: Vec<String>) {
         self.0.entry(name.to_owned()).or_default().health = Some((sent, problems));
+    }
+
+    /// Notes the start or the outcome of a recovery suspension.
+    #[doc(hidden)]
+    pub fn observe_recovery(&mut self, name: &str, call: RecoverySuspension) {
+        let reads = self.0.entry(name.to_owned()).or_default();
+        reads.unrecorded = Some(UnrecordedSuspension::after(reads.unrecorded.take(), call));
+    }
+
+    /// Forgets the recovery suspensions that are in the stream.
+    pub(super) fn prune(&mut self, update: &Update) {
+        for (name, reads) in &mut self.0 {
+            let recorded = update.groups.by_name.get(name).and_then(|group| group.restored_at);
+            reads.unrecorded.take_if(|unrecorded| Some(unrecorded.event.called_at) == recorded);
+        }
+    }
+
+    pub(super) fn unrecorded(&self, name: &str) -> Option<&UnrecordedSuspension> {
+        self.get(name)?.unrecorded.as_ref()
+    }
+
+    pub(super) fn has_unrecorded(&self) -> bool {
+        self.0.values().any(|reads| reads.unrecorded.is_some())
     }
 
     pub(super) fn get(&self, name: &str) -> Option<&GroupReads> {

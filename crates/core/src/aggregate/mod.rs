@@ -16,6 +16,7 @@ mod events;
 mod fold;
 mod group_audit;
 mod group_events;
+mod group_recovery;
 mod group_watch;
 mod guard;
 mod history;
@@ -36,6 +37,8 @@ pub use events::*;
 #[doc(hidden)]
 pub use fold::{Canary, Outage};
 pub use group_events::*;
+#[doc(hidden)]
+pub use group_recovery::{RecoverySuspension, SuspensionPermit};
 pub use group_watch::GroupWatch;
 pub use guard::StoppedInstances;
 #[doc(hidden)]
@@ -53,8 +56,10 @@ pub use signals::{
     ReservationWatch, ScavengePoll, Signals, WorkerSetup,
 };
 
+use crate::domain::ids::UpdateId;
 #[doc(hidden)]
 pub use crate::update::canary::CanarySpec;
+use crate::update::event::Event;
 pub use crate::update::plan::resolved::{Disruption, ResolvedSpec};
 pub use crate::update::spec::{Operation, ProbeSpec, Spec};
 use crate::update::state::{Body, State};
@@ -79,6 +84,8 @@ pub struct Update {
     delays: fold::RecordedDelays,
     silence: fold::RecordedSilence,
     outages: fold::Outages,
+    /// The latest request to supersede this update. `State` keeps only the first cancellation.
+    successor: Option<UpdateId>,
     warnings: Vec<Warning>,
     seconds_per_node: Option<f64>,
     managed: Vec<ManagedNode>,
@@ -100,6 +107,9 @@ impl Update {
         // Capacity must be released, groups resumed, and measurements and data losses kept even if the history is
         // illegal.
         let retried = self.overrides.retried_gate(folded, &self.state);
+        if let Some(Event::CancelRequested(cancel)) = event {
+            self.successor = cancel.superseded_by.or(self.successor);
+        }
         self.capacity.evolve(folded);
         self.groups.evolve(folded, retried);
         self.data_losses.evolve(folded, &self.state, retried);

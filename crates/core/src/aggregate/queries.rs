@@ -248,10 +248,14 @@ impl Update {
             }
             (_, Some(Extension::GroupLeftSuspended(e))) => {
                 let (group, resume) = (&e.group, processes_command("resume", &e.group, &e.processes));
-                let message = format!(
-                    "Auto Scaling group {group} was left suspended ({}); once every member is healthy, run: `{resume}`",
-                    e.reason
-                );
+                let (reason, advice) = (&e.reason, format!("once every member is healthy, run: `{resume}`"));
+                let message = match e.successor {
+                    None => format!("Auto Scaling group {group} was left suspended ({reason}); {advice}"),
+                    Some(successor) => format!(
+                        "Auto Scaling group {group} was left suspended for update {successor} to resume; only if that \
+                         update ends without a plan, and {advice}; cause: {reason}"
+                    ),
+                };
                 (GROUP_NOT_RESUMED, &e.node, self.state.with_region(&message))
             }
             (_, Some(Extension::GroupSuspensionLifted(e))) => {

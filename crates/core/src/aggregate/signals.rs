@@ -7,7 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::{
-    CanaryWatch, CommandTerms, GroupWatch, Hook, OutageWatch, ProbeInterval, RecoveryStart, ResolvedSpec, Update,
+    AdoptedGroup, CanaryWatch, CommandTerms, GroupWatch, Hook, OutageWatch, ProbeInterval, RecoveryStart, ResolvedSpec,
+    Update,
 };
 use crate::domain::capacity::Reservation;
 use crate::domain::ids::{InstanceType, NodeName, Revision};
@@ -88,6 +89,9 @@ pub struct Signals {
     pub probe: ProbeWatch,
     pub reservations: ReservationWatch,
     pub groups: GroupWatch,
+    /// The groups that the superseded update left to this one, or the read error. `None` until a read is attempted.
+    #[doc(hidden)]
+    pub groups_to_adopt: Option<Result<Vec<AdoptedGroup>, String>>,
     #[doc(hidden)]
     pub outages: OutageWatch,
     #[doc(hidden)]
@@ -103,6 +107,7 @@ impl Signals {
     /// Drops inputs that the update no longer needs.
     pub fn prune(&mut self, update: &Update) {
         self.attempts.0.retain(|revision, _| update.open_intents().any(|open| open == *revision));
+        self.groups.prune(update);
         if update.capacity.node.is_none() {
             self.reservations.last_listed.clear();
             self.reservations.cancelled.clear();

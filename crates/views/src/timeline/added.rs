@@ -76,6 +76,10 @@ pub(super) fn essence(extension: &Extension) -> String {
         Extension::GroupSuspensionLifted(e) => {
             format!("WARNING: {}", group(&e.group, "resumed outside this update:", &e.processes))
         }
+        Extension::GroupSuspensionRestored(e) => {
+            let (at, result) = (e.called_at.strftime("%T"), outcome(e.outcome));
+            group(&e.group, &format!("suspension without the event store at {at} {result}{}", because(&e.reason)), &[])
+        }
         Extension::GroupResumeRequested(e) => group(&e.group, "all members are healthy; resume", &e.processes),
         Extension::GroupResumed(e) => {
             group(&e.group, &format!("resume {}{}", outcome(e.outcome), because(&e.reason)), &[])

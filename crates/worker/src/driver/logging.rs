@@ -47,6 +47,7 @@ fn level_of_extension(added: &Extension) -> Level {
     let is_warning = match added {
         Extension::HookEnded(ended) => ended.outcome != Outcome::Succeeded,
         Extension::GroupSuspended(e) => e.outcome != Outcome::Succeeded,
+        Extension::GroupSuspensionRestored(e) => e.outcome != Outcome::Succeeded,
         Extension::GroupResumed(e) => e.outcome != Outcome::Succeeded,
         Extension::GroupSuspensionLifted(_) | Extension::GroupLeftSuspended(_) => true,
         Extension::HealthChanged(changed) => !changed.healthy,

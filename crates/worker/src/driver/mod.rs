@@ -2,6 +2,7 @@
 //! decision; the driver only performs the I/O.
 
 mod calls;
+mod group_recovery;
 mod groups;
 mod hooks_and_effects;
 mod intent;
@@ -63,6 +64,7 @@ pub(super) struct Driver {
     commands: Vec<(Revision, hooks_and_effects::RunningCommand)>,
     health: polls::HealthPoller,
     groups: groups::GroupPollers,
+    group_recoveries: group_recovery::GroupRecoveries,
     probes: probing::Probes,
     superseding: superseding::SupersedingRequest,
 }
@@ -108,6 +110,7 @@ impl Driver {
             commands: Vec::new(),
             health: Default::default(),
             groups: Default::default(),
+            group_recoveries: Default::default(),
             probes: Default::default(),
             superseding: Default::default(),
         }
@@ -190,6 +193,7 @@ impl Driver {
                 self.observations.forget();
                 self.signals.outages = Default::default();
                 self.run_probe(None);
+                self.permit_suspensions(None);
                 if self.aggregate.state().end.is_some() {
                     return self.finish().await;
                 }
@@ -200,6 +204,7 @@ impl Driver {
         if self.aggregate.state().plan.is_none() && self.aggregate.state().end.is_none() {
             // Do not survey before the scheduled start, because the results would be stale by then.
             if self.time_until_start().is_none() {
+                self.load_groups_to_adopt().await;
                 self.load_known_restarts().await;
                 load_data_losses(&mut self.signals.setup.spec, &self.cluster, &*self.worker.log).await;
                 let (request, spec) = (self.aggregate.state().request.as_ref(), self.aggregate.spec());
@@ -247,6 +252,7 @@ impl Driver {
             self.observations.collect_survey(self.now());
             self.signals.setup.spec.set_group_survey(&self.observations.groups);
             self.collect_groups();
+            self.collect_recovery_suspensions();
             self.collect_writes();
             let directive = self.aggregate.decide(&self.inputs(), self.now());
             match directive.decision {

@@ -95,6 +95,7 @@ impl Driver {
         if let Some(groups) = &polls.groups {
             self.poll_groups(groups);
         }
+        self.permit_suspensions(polls.groups.as_ref().map(|groups| &groups.permits));
         self.run_probe(polls.probe);
     }
 

@@ -1,9 +1,10 @@
-//! Reads the request of a superseding update when the aggregate needs it.
+//! Reads what a superseded update and its successor need from each other.
 
 use super::Driver;
 use crate::aggregate::History;
 use crate::domain::ids::{InstanceType, UpdateId};
-use crate::store::read_page;
+use crate::ports::ReadError;
+use crate::store::{fold_aggregate, read_page};
 
 /// The superseding update, and the instance type that it requests for the current node.
 #[derive(Default)]
@@ -28,6 +29,20 @@ impl Driver {
             }
             Err(error) => tracing::debug!(%error, "cannot read the superseding request yet"),
         }
+    }
+
+    /// Reads, once, the groups that the superseded update left to this one.
+    pub(super) async fn load_groups_to_adopt(&mut self) {
+        let superseded = self.aggregate.state().request.as_ref().and_then(|request| request.supersedes);
+        let Some(superseded) = superseded.filter(|_| !matches!(self.signals.groups_to_adopt, Some(Ok(_)))) else {
+            return;
+        };
+        self.signals.groups_to_adopt = Some(match fold_aggregate(&*self.worker.log, superseded, self.now()).await {
+            Ok(update) => Ok(update.groups_left_to(self.update)),
+            // Its stream was deleted.
+            Err(ReadError::Refused { .. }) => Ok(Vec::new()),
+            Err(error @ (ReadError::Denied { .. } | ReadError::Unavailable { .. })) => Err(error.to_string()),
+        });
     }
 
     /// The instance type that the superseding update requests for the current node.

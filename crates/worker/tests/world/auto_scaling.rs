@@ -1,6 +1,8 @@
 //! Members of Auto Scaling groups: the preflight checks, the suspension, a lifted suspension, and the resume. Unless it
 //! is suspended, the simulated group terminates any member that is down.
 
+mod members_down;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;

@@ -67,14 +67,14 @@ impl Update {
             .map(|announced| announced.revision)
     }
 
-    /// Whether this process has yet to record a hook's outcome or a scavenge's id. No other process knows either of
-    /// them. A worker that took over now would have to wait for the hook's timeout, or would be unable to stop the
-    /// scavenge.
+    /// Whether this process has yet to record a hook's outcome, a scavenge's id or a recovery suspension. No other
+    /// process knows them. A worker that took over now would have to wait for the hook's timeout, or would be unable to
+    /// stop the scavenge.
     pub(super) fn awaits_own_record(&self, signals: &Signals, now: Moment) -> bool {
         let hook = self.hooks.open_attempt().map(|(announced, _)| announced);
         let scavenge = self.task.scavenge.run.as_ref().filter(|run| run.started.is_none()).map(|run| &run.announced);
         let mut statuses = hook.into_iter().chain(scavenge).map(|intent| signals.attempts.status(intent.revision, now));
-        statuses.any(|status| !matches!(status, EffectStatus::OtherProcess))
+        signals.groups.has_unrecorded() || statuses.any(|status| !matches!(status, EffectStatus::OtherProcess))
     }
 
     /// The last check before a call or effect, using the latest observations. It is independent of `decide`.

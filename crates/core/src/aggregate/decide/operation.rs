@@ -32,6 +32,10 @@ impl Deciding<'_> {
             Ok(losses) => (self.configured_hooks(), losses),
             Err(wait) => return *wait,
         };
+        let adopted_groups = match self.groups_to_adopt() {
+            Ok(groups) => groups,
+            Err(wait) => return *wait,
+        };
         let extension = |event: &Event| match event {
             Event::UpdateAccepted(_) => Some(Extension::Accepted(AcceptedFields { spec: self.update.spec.clone() })),
             Event::UpdatePlanned(plan) => {
@@ -41,7 +45,14 @@ impl Deciding<'_> {
                 let details = self.observed.watch.survey_details();
                 let managed = survey.map(|survey| managed_nodes(survey, details)).unwrap_or_default();
                 let (hooks, data_losses) = (hooks.clone(), data_losses.clone());
-                let fields = PlannedFields { hooks, seconds_per_node, managed, licensed, data_losses };
+                let fields = PlannedFields {
+                    hooks,
+                    seconds_per_node,
+                    managed,
+                    adopted_groups: adopted_groups.clone(),
+                    licensed,
+                    data_losses,
+                };
                 (fields != PlannedFields::default()).then_some(Extension::Planned(fields))
             }
             _ => None,

@@ -4,15 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Folded, IntentRecord};
 use crate::aggregate::codes::GROUP_NOT_RESUMED;
-use crate::aggregate::{Extension, GateName, Outcome};
+use crate::aggregate::{AdoptedGroup, Extension, GateName, Outcome, Update};
 use crate::domain::auto_scaling::protects_members;
-use crate::domain::ids::NodeName;
+use crate::domain::ids::{NodeName, UpdateId};
 use crate::domain::time::Moment;
 use crate::update::event::Event;
 
 #[derive(Clone, Debug, Default)]
 pub(in crate::aggregate) struct GroupsState {
-    /// The groups that have a `GroupObserved` event, by name.
+    /// The groups that have a `GroupObserved` event or were adopted, by name.
     pub by_name: BTreeMap<String, GroupState>,
     /// The group whose suspension was lifted, and the processes that were resumed. Cleared when an operator
     /// acknowledges the change.
@@ -34,6 +34,10 @@ pub(in crate::aggregate) struct GroupState {
     pub changed_at: Moment,
     /// The number of consecutive calls that did not succeed, and the reason for the last one.
     pub failures: Option<(u32, String)>,
+    /// The time of the last recorded recovery suspension.
+    pub restored_at: Option<jiff::Timestamp>,
+    /// The superseding update to which processes were left, and those processes.
+    left_to: Option<(UpdateId, Vec<String>)>,
 }
 
 /// An intent to suspend or resume processes.
@@ -55,6 +59,13 @@ impl GroupsState {
             }
             (Some(Event::NodeSelected(_)), _) => self.resume_delayed_at = None,
             _ => {}
+        }
+        if let Some(Extension::Planned(planned)) = folded.extension {
+            for adopted in &planned.adopted_groups {
+                let group = self.by_name.entry(adopted.group.clone()).or_default();
+                (group.nodes, group.changed_at) = (adopted.nodes.clone(), folded.recorded.seen);
+                group.ours.extend(adopted.processes.iter().cloned());
+            }
         }
         let Some((name, extension)) = folded.extension.and_then(|e| Some((e.group()?, e))) else { return };
         if let Extension::GroupObserved(_) = extension {
@@ -96,7 +107,14 @@ impl GroupState {
                 self.ours.retain(|process| !e.processes.contains(process));
                 self.close(e.outcome, e.reason.as_deref());
             }
-            Extension::GroupLeftSuspended(_) => (self.ours, self.open, self.is_protected) = Default::default(),
+            Extension::GroupSuspensionRestored(e) => {
+                self.ours.extend(e.processes.iter().cloned());
+                self.restored_at = Some(e.called_at);
+            }
+            Extension::GroupLeftSuspended(e) => {
+                (self.ours, self.open, self.is_protected) = Default::default();
+                self.left_to = e.successor.map(|successor| (successor, e.processes.clone()));
+            }
             _ => {}
         }
     }
@@ -110,5 +128,17 @@ impl GroupState {
     /// The processes that this update has suspended, or may have.
     pub fn to_resume(&self) -> BTreeSet<&String> {
         self.ours.iter().chain(self.open.iter().flat_map(|call| &call.processes)).collect()
+    }
+}
+
+impl Update {
+    /// The groups that this update left for `successor` to resume.
+    #[doc(hidden)]
+    pub fn groups_left_to(&self, successor: UpdateId) -> Vec<AdoptedGroup> {
+        let left = self.groups.by_name.iter().filter_map(|(name, group)| {
+            let (_, processes) = group.left_to.clone().filter(|(update, _)| *update == successor)?;
+            Some(AdoptedGroup { group: name.clone(), nodes: group.nodes.clone(), processes })
+        });
+        left.collect()
     }
 }

@@ -84,6 +84,7 @@ pub(super) fn extended(mut generator: SchemaGenerator) -> Definitions {
         define::<GroupResumeRequested>(g),
         define::<GroupResumed>(g),
         define::<GroupLeftSuspended>(g),
+        define::<GroupSuspensionRestored>(g),
         define::<MemberDown>(g),
         define::<MemberUp>(g),
         define::<QuorumLost>(g),

@@ -37,6 +37,7 @@ pub(crate) const ADDED_TYPES: &[&str] = &[
     "GroupResumeRequested",
     "GroupResumed",
     "GroupLeftSuspended",
+    "GroupSuspensionRestored",
     "MemberDown",
     "MemberUp",
     "QuorumLost",

@@ -4,12 +4,14 @@
 //!
 //! - `protect.rs` suspends a group before its first member is selected, and reads the suspension back before every
 //!   call that takes a member down. It also detects a suspension that was *lifted*: resumed outside the update.
+//! - `recovery.rs` allows a suspension while the event store has no leader, and records it afterwards.
 //! - `leaving.rs` keeps a voter up while another one is leaving its group.
 //! - `resume.rs` is the cleanup that resumes the group before the update ends.
 //! - This file has what they share: the polls, and the calls with their outcomes.
 
 mod leaving;
 mod protect;
+mod recovery;
 mod resume;
 
 use std::collections::BTreeSet;
@@ -77,7 +79,12 @@ impl Deciding<'_> {
         let is_changing = self.update.groups.by_name.values().any(|group| group.open.is_some());
         let is_idle = !is_out && !is_changing && (self.state.parked.is_some() || self.state.stands_still());
         let every = if is_idle { IDLE_POLL_EVERY } else { POLL_EVERY };
-        (!groups.is_empty()).then(|| GroupPoll { groups, every, with_health: self.ends_the_update() })
+        (!groups.is_empty()).then(|| GroupPoll {
+            groups,
+            every,
+            with_health: self.ends_the_update(),
+            permits: self.suspension_permits(),
+        })
     }
 
     /// The call whose intent was just recorded.
@@ -99,6 +106,9 @@ impl Deciding<'_> {
     pub(super) fn group_step(&self) -> Option<Decision> {
         if self.observed.store.away_since.is_some() {
             return None;
+        }
+        if let Some(record) = self.record_recovery_suspension() {
+            return Some(record);
         }
         let step = self.update.groups.by_name.iter().find_map(|(name, state)| match &state.open {
             Some(call) => self.call_outcome(name, call).map(Decision::record),

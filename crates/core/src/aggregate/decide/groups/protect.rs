@@ -7,8 +7,8 @@ use super::super::{Deciding, parked_at};
 use crate::aggregate::codes::{GROUP_NOT_SUSPENDED, GROUP_SUSPENSION_LIFTED};
 use crate::aggregate::fold::GroupState;
 use crate::aggregate::{
-    Decision, Disruption, Extension, GateName, GroupObserved, GroupSuspendRequested, GroupSuspensionLifted, NewEntry,
-    Query, Refusal, Update,
+    Decision, Disruption, Extension, GateName, GroupObserved, GroupSuspendRequested, GroupSuspensionLifted,
+    GroupSuspensionRestored, NewEntry, Query, Refusal, Update,
 };
 use crate::domain::auto_scaling::{
     Group, GroupAccess, REPLACING_PROCESSES, REQUIRED_PROCESSES, processes_command, protects_members,
@@ -47,7 +47,7 @@ impl Deciding<'_> {
         self.signals.setup.spec.disruption() >= Disruption::Process
     }
 
-    fn may_suspend(&self) -> bool {
+    pub(super) fn may_suspend(&self) -> bool {
         self.signals.setup.spec.group_access() == GroupAccess::Suspend
     }
 
@@ -213,11 +213,21 @@ impl Deciding<'_> {
     /// Records a lifted suspension. The alert and the intent to suspend again are in the same append, because a member
     /// that is down may be seconds from its termination.
     pub(super) fn lifted_suspension(&self, name: &str, state: &GroupState) -> Option<Decision> {
-        let group = self.current_description(name).filter(|_| state.is_protected)?;
+        self.lift_entries(name, state, self.current_description(name)?, None).map(Decision::Record)
+    }
+
+    /// The events for a lift, if `group` shows one. `restored` is the recovery suspension that followed that read.
+    pub(super) fn lift_entries(
+        &self,
+        name: &str,
+        state: &GroupState,
+        group: &Group,
+        restored: Option<&GroupSuspensionRestored>,
+    ) -> Option<Vec<NewEntry>> {
         let is_expected = |process: &&str| REQUIRED_PROCESSES.contains(process) || state.ours.contains(*process);
         let lifted = REPLACING_PROCESSES.into_iter().filter(is_expected).filter(|p| !group.suspended.contains(*p));
         let processes: Vec<String> = lifted.map(str::to_owned).collect();
-        if processes.is_empty() {
+        if processes.is_empty() || !state.is_protected {
             return None;
         }
         let alert = parked_at(Some(GateName::GroupLifted), self.lift_alert(name, &processes));
@@ -225,7 +235,7 @@ impl Deciding<'_> {
         // An operator who was alerted that the worker cannot resume the group may resume it manually.
         let again = self.suspension_request(group).filter(|_| self.update.parked_gate() != Some(GateName::GroupResume));
         let lifted = GroupSuspensionLifted { group: name.to_owned(), processes }.into();
-        Some(Decision::Record([lifted].into_iter().chain(again).chain(alert).collect()))
+        Some([lifted].into_iter().chain(restored.cloned().map(NewEntry::from)).chain(again).chain(alert).collect())
     }
 
     /// Parks the update after a suspension was lifted, until an operator acknowledges the change.

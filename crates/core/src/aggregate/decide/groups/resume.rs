@@ -6,12 +6,12 @@
 use std::time::Duration;
 
 use super::super::Deciding;
-use crate::aggregate::codes::GROUP_NOT_RESUMED;
+use crate::aggregate::codes::{GROUP_NOT_RESUMED, STORE_AWAY};
 use crate::aggregate::fold::GroupState;
-use crate::aggregate::{Decision, GateName, GroupLeftSuspended, GroupResumeRequested};
+use crate::aggregate::{AdoptedGroup, Decision, GateName, GroupLeftSuspended, GroupResumeRequested};
 use crate::domain::auto_scaling::processes_command;
 use crate::update::event::Event;
-use crate::update::limits::PERSON_AFTER;
+use crate::update::limits::{PERSON_AFTER, TAKE_OVER_QUIET};
 
 /// The update parks if a group cannot be resumed for this long. EC2's status checks and a load balancer's default
 /// threshold each need about three minutes after a start.
@@ -32,6 +32,14 @@ enum Resumption {
 }
 
 impl Deciding<'_> {
+    /// The groups that the plan adopts from the superseded update. `Err`: the wait while they are unknown.
+    pub(in crate::aggregate::decide) fn groups_to_adopt(&self) -> Result<Vec<AdoptedGroup>, Box<Decision>> {
+        let groups = self.signals.groups_to_adopt.clone().unwrap_or(Ok(Vec::new()));
+        groups.map_err(|error| {
+            Box::new(self.wait(None, STORE_AWAY, format!("cannot read the superseded update: {error}")))
+        })
+    }
+
     /// The next step in resuming the groups, which must be done before the update's final event. `None` if the update
     /// is not about to end, or if nothing is left to do.
     pub(in crate::aggregate::decide) fn resume_groups(&self) -> Option<Decision> {
@@ -58,6 +66,9 @@ impl Deciding<'_> {
     }
 
     fn resumption(&self, name: &str, state: &GroupState) -> Resumption {
+        if self.signals.groups.unrecorded(name).is_some() {
+            return Resumption::Pending;
+        }
         if state.ours.is_empty() && state.open.is_none() {
             return Resumption::Done;
         }
@@ -89,7 +100,8 @@ impl Deciding<'_> {
         self.wait(None, GROUP_NOT_RESUMED, format!("resuming Auto Scaling group {name}"))
     }
 
-    /// Waits for a group that cannot be resumed, then sends an alert, and finally leaves the group suspended.
+    /// Waits for a group that cannot be resumed, then sends an alert, and finally leaves the group suspended. A superseded
+    /// update does not wait, because its successor may be the repair of the unhealthy member. Its end sends the alert.
     fn not_resumed(&self, name: &str, state: &GroupState, reason: String, completes: bool) -> Decision {
         let found = format!("Auto Scaling group {name} is still suspended; last recorded cause: {reason}");
         let waited = self.update.groups.resume_delayed_at.map_or(Duration::ZERO, |since| self.now.since(since));
@@ -98,9 +110,14 @@ impl Deciding<'_> {
         // A cancelled or failed update must free its cluster, so it ends once the alert has had time to be sent.
         let gives_up = !completes && is_parked && waited > PARKS_AFTER + PERSON_AFTER;
         let processes = state.to_resume().into_iter().cloned().collect();
-        if gives_up || self.is_overridden(GateName::GroupResume) {
+        let successor = self.update.successor;
+        let is_in_flight = state.open.as_ref().is_some_and(|call| self.now.since(call.intent.seen) < TAKE_OVER_QUIET);
+        if successor.is_some() && is_in_flight {
+            return self.await_resume(name);
+        }
+        if successor.is_some() || gives_up || self.is_overridden(GateName::GroupResume) {
             let node = state.nodes.first().cloned().unwrap_or_default();
-            return Decision::record(GroupLeftSuspended { group: name.to_owned(), node, processes, reason });
+            return Decision::record(GroupLeftSuspended { group: name.to_owned(), node, processes, reason, successor });
         }
         if waited < PARKS_AFTER && !is_parked {
             let minutes = PARKS_AFTER.as_secs() / 60;

@@ -1,0 +1,118 @@
+//! The recovery suspension. While the current node is out of service and the event store has no leader, the lease holder
+//! suspends a group again that was resumed from outside. Like the recovery start, it has no intent of its own, and is
+//! recorded afterwards.
+
+use super::{GroupSuspensionRestored, Outcome};
+use crate::domain::auto_scaling::{Group, ProcessNames, protects_members};
+use crate::domain::ec2::in_its_words;
+use crate::domain::ids::{InstanceId, UpdateId};
+use crate::domain::instance::{Instance, InstanceState, is_fence_of};
+use crate::domain::time::Moment;
+use crate::update::action::CallOutcome;
+use crate::update::limits::ACT_WINDOW;
+
+/// These prevent every termination. The update's other processes stay active until an intent can be recorded, so the
+/// next lease holder still finds the lift if this one dies first.
+const PROCESSES: [&str; 3] = ["HealthCheck", "ReplaceUnhealthy", "Terminate"];
+
+/// Allows recovery suspensions until the next decision. It is given in advance, because a failing call to the event
+/// store delays that decision for longer than a group needs to terminate a member.
+#[derive(Clone, Debug)]
+pub struct SuspensionPermit {
+    pub(super) update: UpdateId,
+    /// The current node's instance.
+    pub instance: InstanceId,
+    /// When the permit takes effect. While the event store responds, the next decision comes sooner.
+    pub from: Moment,
+}
+
+impl SuspensionPermit {
+    /// The processes to suspend in a group that was read at `read_at`. `None` if it is protected, or the read is too old.
+    pub fn processes(&self, group: &Group, read_at: Moment, now: Moment) -> Option<ProcessNames> {
+        let is_due = now.since(read_at) <= ACT_WINDOW && !protects_members(&group.suspended);
+        ProcessNames::new(PROCESSES.into_iter().filter(|process| is_due && !group.suspended.contains(*process)))
+    }
+
+    /// Whether the event store counts as having no leader, if `answered` of its `voters` respond. `instances` has the
+    /// current node's instance, if EC2 has just described it.
+    ///
+    /// A leader without a majority is still reported for seconds, which a member that is down does not have. But a worker
+    /// that reaches no majority may just be cut off, and another may have ended the update and resumed the group. EC2
+    /// must then show that the update has not finished with its node.
+    pub fn has_no_leader(&self, (answered, voters): (u32, u32), leader_reported: bool, instances: &[Instance]) -> bool {
+        answered > 0 && !leader_reported || answered <= voters / 2 && instances.iter().any(|i| self.is_still_out(i))
+    }
+
+    fn is_still_out(&self, instance: &Instance) -> bool {
+        let is_down =
+            matches!(instance.state, InstanceState::Stopping | InstanceState::Stopped | InstanceState::Pending);
+        instance.id == self.instance && instance.fence().map_or(is_down, |tag| is_fence_of(tag, self.update))
+    }
+}
+
+/// One call under a [`SuspensionPermit`].
+#[derive(Clone, Debug)]
+pub struct RecoverySuspension {
+    /// The read that found the lift, and when it was sent.
+    pub found: (Moment, Group),
+    pub processes: ProcessNames,
+    pub called_at: jiff::Timestamp,
+    /// `None` while the call is in flight.
+    pub outcome: Option<CallOutcome>,
+}
+
+/// The recovery suspensions of a group that are not in the stream yet.
+#[derive(Debug)]
+pub(super) struct UnrecordedSuspension {
+    /// The read that first found the lift.
+    pub found: (Moment, Group),
+    pub event: GroupSuspensionRestored,
+    pub is_in_flight: bool,
+}
+
+impl UnrecordedSuspension {
+    /// Adds a call to the `earlier` ones.
+    pub fn after(earlier: Option<Self>, call: RecoverySuspension) -> Self {
+        let (found, mut processes) = earlier.map_or((call.found, Vec::new()), |e| (e.found, e.event.processes));
+        let is_in_flight = call.outcome.is_none();
+        let (outcome, reason) = match call.outcome {
+            None => (Outcome::Unknown, None),
+            Some(CallOutcome::Accepted { .. }) => (Outcome::Succeeded, None),
+            Some(CallOutcome::Refused { code, message, .. }) => (Outcome::Failed, Some(in_its_words(&code, &message))),
+            Some(CallOutcome::Unknown { message }) => (Outcome::Unknown, Some(message)),
+        };
+        if !is_in_flight && outcome != Outcome::Failed {
+            processes.extend_from_slice(call.processes.as_slice());
+            processes.sort();
+            processes.dedup();
+        }
+        let (group, called_at) = (found.1.name.clone(), call.called_at);
+        Self { found, event: GroupSuspensionRestored { group, called_at, outcome, processes, reason }, is_in_flight }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_worker_that_may_be_cut_off_needs_proof_that_its_node_is_out() {
+        use InstanceState::{Running, Stopped};
+        for (answered, leader_reported, state, expected) in [
+            (2, true, Stopped, false),
+            (2, false, Running, true),
+            (1, true, Stopped, true),
+            (1, true, Running, false),
+            (0, false, Stopped, true),
+            (0, false, Running, false),
+        ] {
+            let (instance, update) = (Instance { state, ..Instance::not_of_ec2() }, UpdateId(uuid::Uuid::nil()));
+            let permit = SuspensionPermit { update, instance: instance.id.clone(), from: Moment::default() };
+            assert_eq!(
+                permit.has_no_leader((answered, 3), leader_reported, &[instance]),
+                expected,
+                "{answered} {state}"
+            );
+        }
+    }
+}
