@@ -120,7 +120,7 @@ impl FaultyPorts {
                 fleet.resume_processes(&name, &names).await
             }
         };
-        let me = self.life.incarnation;
+        let me = (self.life.incarnation, self.life.was_cut(Side::Store, Duration::from_secs(5)));
         self.other_aws_call(
             what,
             |checker, now| checker.changes_group(now, me, suspends, group, processes.as_slice()),

@@ -7,6 +7,7 @@ mod data_loss;
 mod drift;
 mod exits;
 mod gates;
+mod group_recovery;
 mod groups;
 mod hooks;
 mod license;
@@ -302,6 +303,7 @@ pub struct Checker {
     restarts: Vec<restarts::Restarts>,
     polls: Vec<hooks::Poll>,
     groups: groups::GroupTruth,
+    group_recovery: group_recovery::RecoveryTruth,
     outages: outages::OutageTruth,
     /// How long a paused update has kept a drain or a reservation without need.
     paused_idly_for: Duration,
@@ -392,6 +394,7 @@ impl Checker {
             restarts: vec![Default::default(); count],
             polls: Vec::new(),
             groups: groups::GroupTruth::new(world),
+            group_recovery: Default::default(),
             outages: Default::default(),
             paused_idly_for: Duration::ZERO,
             acknowledged_scavenges: BTreeSet::new(),
@@ -665,6 +668,7 @@ impl Checker {
                 self.free_at.insert(kind, cluster.now());
             }
         }
+        self.observe_store_leader(cluster.now(), store);
         self.observe_groups(cluster);
         self.observe_nodes(cluster);
         self.observe_processes(cluster);

@@ -119,13 +119,25 @@ impl Checker {
     }
 
     /// Checks a call that suspends or resumes processes.
-    pub fn changes_group(&mut self, now: Duration, me: Incarnation, suspends: bool, group: &str, processes: &[String]) {
+    pub fn changes_group(
+        &mut self,
+        now: Duration,
+        (me, is_cut_off): (Incarnation, bool),
+        suspends: bool,
+        group: &str,
+        processes: &[String],
+    ) {
         let kind = if suspends { "GroupSuspendRequested" } else { "GroupResumeRequested" };
-        let last = self.history().iter().rfind(|e| e.text("group") == group);
-        let intent = last.filter(|e| {
+        let last = self.history().iter().rfind(|e| e.text("group") == group && e.kind != "GroupSuspensionRestored");
+        let intent = last.cloned().filter(|e| {
             e.kind == kind && e.list("processes").map(Value::as_str).eq(processes.iter().map(|p| Some(&**p)))
         });
-        self.needs_intent(now, me, &format!("a change of {group}"), intent.cloned(), true);
+        let is_unused = intent.as_ref().is_some_and(|e| e.incarnation == Some(me.0) && !self.called.contains(&e.id));
+        let follows_a_lift = suspends && self.groups.lifted_at.is_some();
+        if follows_a_lift && !is_unused && self.allows_recovery_suspension(now, (me, is_cut_off), group, processes) {
+            return;
+        }
+        self.needs_intent(now, me, &format!("a change of {group}"), intent, true);
     }
 
     /// Checks a call that takes node `n` down.
@@ -158,6 +170,7 @@ impl Checker {
 
     /// Checks the groups after every update has ended.
     pub(super) fn check_groups_restored(&mut self, w: &World) {
+        self.check_recovery_suspensions_recorded(w.now());
         let lifted_from = self.groups.lifted_from.as_ref().filter(|_| self.groups.must_alert);
         if lifted_from.is_some_and(|(update, _)| !self.histories[update].iter().any(is_alert)) {
             self.violation("lifted", w.now(), "a suspension was lifted, and no alert was sent".into());
@@ -170,7 +183,8 @@ impl Checker {
             // Only a lifted suspension can leave a member marked as unhealthy. The scenario's repairs never clear that
             // mark.
             let is_excused = self.groups.lifted_at.is_some() && self.histories.values().any(reports);
-            if group.suspended != self.groups.by_owner[name] && !is_excused {
+            let mut changed = group.suspended.symmetric_difference(&self.groups.by_owner[name]);
+            if changed.any(|process| !self.is_suspended_unknown_to_the_stream(name, process)) && !is_excused {
                 let what =
                     format!("{name} ends with {:?} suspended, not {:?}", group.suspended, self.groups.by_owner[name]);
                 self.violation("resumed", w.now(), what);
