@@ -940,6 +940,7 @@ impl Checker {
         self.check_runs(w, update, &entry);
         self.check_pending_restarts(&entry);
         self.check_hooks(update, &entry);
+        self.check_adoption(update, &entry);
         self.check_gates(&entry);
         self.check_canary(w, &entry);
         self.check_earlier_losses(update, &entry);

@@ -168,6 +168,31 @@ impl Checker {
         }
     }
 
+    /// Checks the newest event. A superseded update does not wait for its group, and only its successor adopts it.
+    pub(super) fn check_adoption(&mut self, update: Uuid, entry: &Entry) {
+        let history = &self.histories[&update];
+        let claims = history.iter().filter(|e| e.kind == "CancelRequested").map(|e| e.text("supersededBy"));
+        let successor = claims.rev().find(|id| !id.is_empty()).unwrap_or_default();
+        let waits = [entry.text("reason"), entry.text("code")].contains(&"groupNotResumed");
+        let untrue = match entry.kind.as_str() {
+            "StepDelayed" | "UpdateParked" if waits && !successor.is_empty() => {
+                "a superseded update waits for its group"
+            }
+            "GroupLeftSuspended" if entry.text("successor") != successor => "a group is left to the wrong update",
+            "UpdatePlanned" => {
+                let id = update.to_string();
+                let left = self.histories.values().flatten().filter(|e| e.text("successor") == id).map(|e| &e.data);
+                let duty = |of: &Value| format!("{} {}", of["group"], of["processes"]);
+                if BTreeSet::from_iter(left.map(duty)) == entry.list("adoptedGroups").map(duty).collect() {
+                    return;
+                }
+                "the plan does not adopt exactly what was left to it"
+            }
+            _ => return,
+        };
+        self.violation("adopted", entry.at, untrue.into());
+    }
+
     /// Checks the groups after every update has ended.
     pub(super) fn check_groups_restored(&mut self, w: &World) {
         self.check_recovery_suspensions_recorded(w.now());
@@ -183,6 +208,13 @@ impl Checker {
             // Only a lifted suspension can leave a member marked as unhealthy. The scenario's repairs never clear that
             // mark.
             let is_excused = self.groups.lifted_at.is_some() && self.histories.values().any(reports);
+            // The alert of a superseded update stands if its successor never gets a plan.
+            let is_unplanned = |h: &Vec<Entry>| h.iter().all(|e| e.kind != "UpdatePlanned");
+            let is_unadopted = self.histories.values().flatten().any(|e| {
+                let successor = e.text("successor").parse().ok().and_then(|id: Uuid| self.histories.get(&id));
+                e.kind == "GroupLeftSuspended" && e.text("group") == name && successor.is_some_and(is_unplanned)
+            });
+            let is_excused = is_excused || is_unadopted;
             let mut changed = group.suspended.symmetric_difference(&self.groups.by_owner[name]);
             if changed.any(|process| !self.is_suspended_unknown_to_the_stream(name, process)) && !is_excused {
                 let what =
