@@ -63,10 +63,6 @@ pub fn draw(s: &mut Scenario) {
                 if s.store_elsewhere { Act::StoreFreezes } else { Act::FreezeLeader },
             ));
             s.heal_at += Duration::from_secs(200);
-            // Keep the restriction of `groups::add`: an active group would terminate the hung leader.
-            if !s.store_elsewhere && s.cued.iter().any(|(.., act)| matches!(act, Act::OperatorResumesGroups)) {
-                s.groups.iter_mut().for_each(|groups| groups.load_balancer = false);
-            }
         }
     }
     s.acts.sort_by_key(|(at, _)| *at);

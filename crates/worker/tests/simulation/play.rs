@@ -254,6 +254,8 @@ impl Play {
                 self.shared.observe(|c, w| {
                     status.compare(c, w);
                     c.check_outages_recorded(w, holder);
+                    let Wire { ec2_refused, ec2_late, .. } = self.scenario.wire;
+                    c.check_suspended_again(w, holder.observes && ec2_refused + ec2_late == 0);
                     c.check_waiting(w, holder, has_hooks);
                 });
             }

@@ -4,17 +4,26 @@ use std::time::Duration;
 
 use esdb_rollout_core::domain::cluster::NodeState;
 use esdb_rollout_core::domain::ids::Incarnation;
+use esdb_rollout_core::domain::instance::InstanceState;
 use esdb_rollout_sim::world::World;
 use uuid::Uuid;
 
+use super::groups::is_protected;
 use super::outages::responds;
 use super::{ACT_WINDOW, Checker, Entry, who};
+
+/// A lease holder that reaches AWS suspends a group again within this time.
+const SUSPENDS_WITHIN: Duration = Duration::from_secs(8);
 
 #[derive(Debug, Default)]
 pub(super) struct RecoveryTruth {
     /// When the event store last lacked a leader with a majority.
     leaderless_at: Option<Duration>,
     calls: Vec<RecoveryCall>,
+    /// Whether the lease holder is dead, or a fault affects its calls.
+    is_hindered: bool,
+    /// Since when a recovery suspension has been both needed and possible.
+    due_since: Option<Duration>,
 }
 
 #[derive(Debug)]
@@ -33,6 +42,31 @@ impl Checker {
         let responding = || (0..voters).filter(|n| responds(store, *n));
         if responding().count() <= voters / 2 || responding().all(|n| store.own_state(n) != NodeState::Leader) {
             self.group_recovery.leaderless_at = Some(now);
+        }
+    }
+
+    /// Whether nothing can undo a lift now: the event store has no leader, and no lease holder can act without it.
+    pub(super) fn cannot_suspend(&self, now: Duration) -> bool {
+        self.store_is_leaderless(now) && (self.group_recovery.is_hindered || !self.has_a_node_out())
+    }
+
+    fn store_is_leaderless(&self, now: Duration) -> bool {
+        self.group_recovery.leaderless_at == Some(now)
+    }
+
+    /// Checks that the group of the node that the update stopped does not stay active for lack of the event store.
+    pub fn check_suspended_again(&mut self, w: &World, holder_reaches_aws: bool) {
+        let is_off = |n: &usize| w.instance_state(*n) != InstanceState::Running;
+        let stopped = self.current_node().filter(is_off).filter(|_| self.has_a_node_out());
+        let group = stopped.and_then(|n| w.facts().instances[n].auto_scaling_group.as_ref());
+        let is_due = holder_reaches_aws
+            && self.store_is_leaderless(w.now())
+            && group.is_some_and(|group| !is_protected(w, group));
+        self.group_recovery.is_hindered = !holder_reaches_aws;
+        let since = is_due.then(|| self.group_recovery.due_since.unwrap_or(w.now()));
+        self.group_recovery.due_since = since;
+        if since.is_some_and(|since| w.now() >= since + SUSPENDS_WITHIN) {
+            self.violation("lifted", w.now(), "the group is not suspended again without the event store".into());
         }
     }
 
@@ -62,6 +96,11 @@ impl Checker {
         let call = update.map(|update| RecoveryCall { update, by: me, at: now, group: group.to_owned(), unlisted });
         self.group_recovery.calls.extend(call);
         update.is_some()
+    }
+
+    fn has_a_node_out(&self) -> bool {
+        let steps = ["NodeSelected", "InstanceStopRequested", "TaskStarted", "CaughtUp"];
+        self.current_node().and_then(|n| self.last_of(n, &steps)).is_some_and(|e| e.is_intent())
     }
 
     fn unrecorded_calls(&self) -> impl Iterator<Item = &RecoveryCall> {

@@ -29,13 +29,14 @@ pub(super) struct GroupTruth {
     /// Whether that update had a node down, and so must send an alert. Once the node is back, a lift may be
     /// indistinguishable from the update's own resume.
     must_alert: bool,
-    /// The nodes that the lift put at risk: the current one, and those that were down or had just returned.
+    /// The nodes that the lift put at risk: the current one, and those that were down or had just returned. Also
+    /// those that failed while no worker could undo the lift.
     exposed: BTreeSet<usize>,
     /// When each member that waits in a termination hook entered it.
     leaving: BTreeMap<usize, Duration>,
 }
 
-fn is_protected(w: &World, group: &str) -> bool {
+pub(super) fn is_protected(w: &World, group: &str) -> bool {
     ["HealthCheck", "ReplaceUnhealthy"].iter().all(|process| w.groups()[group].suspended.contains(*process))
 }
 
@@ -102,6 +103,12 @@ impl Checker {
     }
 
     pub(super) fn observe_groups(&mut self, w: &World) {
+        if self.groups.lifted_at.is_some() && self.cannot_suspend(w.now()) {
+            let is_active =
+                |n: &usize| w.facts().instances[*n].auto_scaling_group.as_ref().is_some_and(|g| !is_protected(w, g));
+            let fails = |n: &usize| !w.live(*n) || w.reachability(*n) != Reachability::Answers;
+            self.groups.exposed.extend((0..self.nodes.len()).filter(is_active).filter(fails));
+        }
         let judged = std::mem::replace(&mut self.groups.terminated, w.terminated_by_groups().len());
         for &n in &w.terminated_by_groups()[judged..] {
             self.note(w.now(), format!("its group terminates {}", self.names[n]));
