@@ -9,7 +9,7 @@ use esdb_rollout_sim::world::{Random, World};
 
 use crate::bugs::Bug;
 use crate::ports::FaultyPorts;
-use crate::scenario::{Act, Cue, Scenario, Side};
+use crate::scenario::{Act, Command, Cue, Scenario, Side};
 
 /// The groups of a scenario. Every node is in one of them.
 #[derive(Clone, Debug, PartialEq)]
@@ -36,6 +36,30 @@ impl Groups {
     }
 }
 
+/// What happens to a suspended group while the second node is down.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Incident {
+    /// The update is superseded, and so ends before that node passes the group's health checks.
+    Superseded,
+    /// The event store hangs, and the group is then resumed from outside.
+    LiftedWithoutStore,
+}
+
+impl Incident {
+    pub fn add_to(self, s: &mut Scenario, after: Duration) {
+        let at = |delay, act| (Cue::SecondNode, Duration::from_secs(1) + delay, act);
+        s.steered = true;
+        match self {
+            Self::Superseded => s.cued.push(at(after, Act::Command(Command::Supersede))),
+            Self::LiftedWithoutStore => {
+                let hangs = if s.store_elsewhere { Act::StoreFreezes } else { Act::FreezeLeader };
+                s.cued.retain(|(.., act)| *act != Act::OperatorResumesGroups);
+                s.cued.extend([at(Duration::ZERO, hangs), at(after, Act::OperatorResumesGroups)]);
+            }
+        }
+    }
+}
+
 /// For some seeds, puts the nodes into groups. In some of those scenarios, an external change resumes the groups.
 /// `ESDB_ROLLOUT_GROUPS=1` gives every seed groups without that change, and `ESDB_ROLLOUT_GROUPS=lift` gives it groups
 /// with the change. With `leave`, a group starts to terminate a voter in every seed. Must be called after the other generators.
@@ -46,6 +70,12 @@ pub fn draw(s: &mut Scenario) {
         Ok(value) => add(s, &mut r, value == "lift"),
         Err(_) if has_groups => add(s, &mut r, is_lifted),
         Err(_) => return,
+    }
+    let mut r = Random::named(s.seed, "group incident");
+    let has_lift = s.cued.iter().any(|(.., act)| *act == Act::OperatorResumesGroups);
+    if r.percent(if has_lift { 40 } else { 20 }) {
+        let incident = if has_lift { Incident::LiftedWithoutStore } else { Incident::Superseded };
+        incident.add_to(s, r.millis(0, 8_000));
     }
     let mut r = Random::named(s.seed, "leaving");
     if !is_lifted && r.percent(30) || std::env::var("ESDB_ROLLOUT_GROUPS").as_deref() == Ok("leave") {

@@ -33,7 +33,7 @@ use esdb_rollout_sim::world::Random;
 use serde_json::json;
 
 use apply::Launch;
-use groups::Groups;
+use groups::{Groups, Incident};
 use maintenance::{Hooks, Script, add_option};
 use operator::Operator;
 use parallel::on_all_processors;
@@ -101,6 +101,7 @@ struct Setup {
     pending: bool,
     /// Whether the nodes are in an Auto Scaling group.
     group: bool,
+    incident: Option<Incident>,
     /// If the worker is an `apply`, what else happens to it.
     apply: Option<Apply>,
     /// Whether gossip has placeholders and former members, and the voters have priorities.
@@ -175,6 +176,7 @@ fn setups() -> Vec<Setup> {
             capacity: bits & 4 != 0,
             pending: false,
             group: false,
+            incident: None,
             apply: None,
             shaped: false,
             dropped: false,
@@ -198,6 +200,8 @@ fn setups() -> Vec<Setup> {
         }
         all.extend(matches!(operation, Resize).then(|| Setup { group: true, leaving: true, ..setup(0) }));
         if operation == Resize {
+            let incidents = [Incident::Superseded, Incident::LiftedWithoutStore];
+            all.extend(incidents.map(|incident| Setup { group: true, incident: Some(incident), ..setup(0) }));
             let canaries =
                 [(Canary::Passes, 1), (Canary::TooSmall, 1), (Canary::PassesOfFive, 0), (Canary::TooSmallOfFive, 0)];
             all.extend(canaries.map(|(canary, bits)| Setup { canary: Some(canary), ..setup(bits) }));
@@ -245,6 +249,7 @@ impl Case {
             capacity,
             pending,
             group,
+            incident,
             apply,
             shaped,
             dropped,
@@ -268,6 +273,7 @@ impl Case {
             (leaving, "+leaving"),
         ];
         let options: String = options.iter().filter(|(is_on, _)| *is_on).map(|(_, name)| *name).collect();
+        let options = options + &incident.map(|incident| format!("{incident:?}")).unwrap_or_default();
         let steering = self.steering.map_or("alone".into(), |(command, cue)| format!("{command:?}@{cue:?}"));
         let crash = self.crash.map_or("none".into(), |p| format!("{:?}-{}-{:?}", p.site, p.at, p.wrong));
         let apply = apply.map(|apply| format!("+apply{apply:?}")).unwrap_or_default();
@@ -347,6 +353,11 @@ impl Case {
             }
         }
         (s.heal_at, s.ends_within, s.respawn) = (ENDS_WITHIN, Duration::ZERO, Duration::from_secs(3));
+        self.setup.incident.iter().for_each(|incident| incident.add_to(&mut s, Duration::from_secs(2)));
+        if self.setup.incident == Some(Incident::LiftedWithoutStore) {
+            // A lift needs an operator.
+            (s.heal_at, s.ends_within) = (Duration::from_secs(150), ENDS_WITHIN);
+        }
         (s.planned, s.steered, s.checks_progress) = (self.crash, true, true);
         s
     }
@@ -364,6 +375,13 @@ impl Case {
             let is_right = played.verdict == "UpdateFailed dataLost" && was_parked && played.stops == [1, 1, 1];
             let found = format!("ended as {}, with {:?} stops", played.verdict, played.stops);
             return (command.is_none() && !is_right).then_some(found);
+        }
+        if let Some(incident) = self.setup.incident {
+            // The invariants judge the group. A crash or a command may avoid the incident, or lose the race.
+            let event = if incident == Incident::Superseded { "GroupLeftSuspended" } else { "GroupSuspensionRestored" };
+            let is_right = played.trace.contains(event) && !played.trace.contains("its group terminates");
+            let is_due = command.is_none() && self.crash.is_none();
+            return (is_due && !is_right).then(|| format!("{event} is not recorded, or a member was terminated"));
         }
         if self.setup.apply == Some(Apply::Storeless) {
             // The lost quorum may fail the update.
