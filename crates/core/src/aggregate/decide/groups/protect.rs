@@ -204,8 +204,12 @@ impl Deciding<'_> {
         let lifted = self.update.groups.lifted.as_ref().filter(|_| !self.ends_the_update());
         let names = [down.and_then(|current| self.group_of(&current.node)), lifted.map(|(name, _)| name.as_str())];
         names.into_iter().flatten().find_map(|name| {
-            self.update.groups.by_name.get(name).filter(|state| state.open.is_none() && self.may_call(state))?;
-            let group = self.current_description(name).filter(|group| !protects_members(&group.suspended))?;
+            let state =
+                self.update.groups.by_name.get(name).filter(|state| state.open.is_none() && self.may_call(state))?;
+            // A recovery suspension leaves some processes active.
+            let is_partial = state.restored_at.is_some() && !state.is_protected;
+            let group =
+                self.current_description(name).filter(|group| is_partial || !protects_members(&group.suspended))?;
             self.suspension_request(group).map(Decision::record)
         })
     }
