@@ -109,6 +109,16 @@ impl Checker {
             let fails = |n: &usize| !w.live(*n) || w.reachability(*n) != Reachability::Answers;
             self.groups.exposed.extend((0..self.nodes.len()).filter(is_active).filter(fails));
         }
+        for &n in &w.terminated_by_groups()[self.groups.terminated..] {
+            // A group that no update has reached replaces a member that hangs, as it would without an update.
+            let group = w.facts().instances[n].auto_scaling_group.as_deref();
+            let reaches = |e: &Entry| {
+                Some(e.text("group")) == group || e.kind == "NodeSelected" && e.text("node") == self.names[n]
+            };
+            if !self.histories.values().flatten().any(reaches) {
+                self.groups.exposed.insert(n);
+            }
+        }
         let judged = std::mem::replace(&mut self.groups.terminated, w.terminated_by_groups().len());
         for &n in &w.terminated_by_groups()[judged..] {
             self.note(w.now(), format!("its group terminates {}", self.names[n]));
