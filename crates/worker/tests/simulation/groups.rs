@@ -39,7 +39,7 @@ impl Groups {
 /// What happens to a suspended group while the second node is down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Incident {
-    /// The update is superseded, and so ends before that node passes the group's health checks.
+    /// The update is superseded while a member fails the group's health checks.
     Superseded,
     /// The event store hangs, and the group is then resumed from outside.
     LiftedWithoutStore,
@@ -50,7 +50,11 @@ impl Incident {
         let at = |delay, act| (Cue::SecondNode, Duration::from_secs(1) + delay, act);
         s.steered = true;
         match self {
-            Self::Superseded => s.cued.push(at(after, Act::Command(Command::Supersede))),
+            Self::Superseded => s.cued.extend([
+                at(Duration::ZERO, Act::Impairs(true)),
+                at(after, Act::Command(Command::Supersede)),
+                at(Duration::from_secs(150), Act::Impairs(false)),
+            ]),
             Self::LiftedWithoutStore => {
                 let hangs = if s.store_elsewhere { Act::StoreFreezes } else { Act::FreezeLeader };
                 s.cued.retain(|(.., act)| *act != Act::OperatorResumesGroups);

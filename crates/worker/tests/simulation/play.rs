@@ -555,6 +555,7 @@ impl Play {
             Act::FreezeLeader => self.shared.cluster.with(|w| w.leader().into_iter().for_each(|l| w.freeze(l))),
             Act::OperatorResumesGroups => self.shared.observe(|c, w| c.lift_suspensions(w)),
             Act::GroupTerminates(n) => self.shared.observe(|c, w| c.set_leaving(w, n, true)),
+            Act::Impairs(fails) => self.shared.observe(|c, w| w.impair_instance(0, fails && c.is_shielded(w, 0))),
             Act::GroupReplaces(n) => self.shared.observe(|c, w| c.set_leaving(w, n, false)),
             Act::OperatorStops(n) if !self.shared.observe(|c, w| c.is_shielded(w, n)) => {}
             // EC2's response to an external call does not matter.
@@ -695,6 +696,7 @@ impl Play {
         let checker = &self.shared.checker;
         self.shared.cluster.with(|w| {
             w.cease_faults();
+            w.impair_instance(0, false);
             let voters = w.config().voters;
             let ours: Vec<usize> = (0..w.node_count()).filter(|n| checker.lock().unwrap().is_ours(*n)).collect();
             // The product itself must bring back a node that it stopped.

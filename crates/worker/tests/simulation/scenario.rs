@@ -42,6 +42,8 @@ pub enum Act {
     GroupTerminates(usize),
     /// The node is `InService` again, which stands for its replacement.
     GroupReplaces(usize),
+    /// The first instance starts or ceases to fail its status check.
+    Impairs(bool),
     /// An installation with a different event store tags the instance, overwriting any existing tag.
     OperatorTags(usize),
     /// Removes the fencing tag, whichever update it belongs to.

@@ -138,7 +138,8 @@ impl StatusCheck {
             };
             return Some(format!("{} {untrue}", names[n]));
         }
-        let verdict = end.map(|e| e.kind.trim_start_matches("Update").to_lowercase());
+        let verdict =
+            end.map(|e| e.kind.trim_start_matches("Update").replace("Superseded", "Cancelled").to_lowercase());
         let is_open = ["running", "parked"].iter().any(|open| status["verdict"] == *open);
         verdict.map_or(!is_open, |verdict| status["verdict"] != verdict).then(|| "the verdict is wrong".to_owned())
     }
