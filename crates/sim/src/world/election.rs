@@ -138,6 +138,11 @@ impl World {
             .map(|&n| (self.random.election.below(if Some(n) == first { 250 } else { 1000 }), n))
             .collect();
         responders.sort_unstable();
+        // As recorded, the others decide without a winner that they could not connect to, despite its higher epoch.
+        responders.sort_by_key(|&(_, n)| {
+            let node = &self.nodes[n];
+            node.replication_is_closed && node.log.epoch().is_some_and(|epoch| epoch.leader == self.process_id(n))
+        });
         let responders: Vec<NodeIx> = responders.into_iter().take(self.majority()).map(|(_, n)| n).collect();
 
         let resigned = electors.iter().copied().find(|&n| self.resigning.contains(&self.process_id(n)));

@@ -146,6 +146,7 @@ impl World {
                 licensed_vcpus: None,
                 volume: Volume::default(),
                 volume_hangs: false,
+                replication_is_closed: false,
                 unwritten: Vec::new(),
                 index_rebuild: None,
                 deferred: Vec::new(),
@@ -565,6 +566,7 @@ impl World {
     /// Stops injecting the configured faults. Their effects so far are not undone.
     pub fn cease_faults(&mut self) {
         self.capacity.sold_out.clear();
+        self.nodes.iter_mut().for_each(|node| node.replication_is_closed = false);
         self.config.faults.clear();
         self.injected.clear();
         self.fault_started.clear();

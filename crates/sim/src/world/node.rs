@@ -31,6 +31,8 @@ pub(super) struct Node {
     /// The HTTP address for the other nodes.
     pub peer_address: Address,
     pub replication: Address,
+    /// Whether new connections to the replication port fail. Only a leader receives any.
+    pub replication_is_closed: bool,
     /// The server version that the next process will run.
     pub installed: String,
     /// The most vCPUs that the license key allows, or `None` if the node has no key.

@@ -22,6 +22,14 @@ const FIRST_BURST: u64 = 64 * 1024;
 const PUMP: Duration = Duration::from_millis(10);
 
 impl World {
+    /// Closes the replication port of every node but the leader, until [`World::cease_faults`]. Such a voter follows
+    /// normally. Once elected, it gets no followers, loses to the previous leader, and exits to truncate its log.
+    #[doc(hidden)]
+    pub fn close_followers_replication_ports(&mut self) {
+        let Some(leader) = self.leader() else { return };
+        self.nodes.iter_mut().enumerate().for_each(|(n, node)| node.replication_is_closed = n != leader);
+    }
+
     /// Makes a process a replica of `leader` and schedules its first connection attempt.
     pub(super) fn follow(&mut self, n: NodeIx, leader: (NodeIx, ProcessId)) {
         self.disconnect_replica(n);
@@ -67,7 +75,8 @@ impl World {
         match self.reachability(leader) {
             Reachability::Answers if self.process_id(leader) == process => {
                 let promised = self.nodes[n].promised;
-                if self.nodes[leader].process.as_ref().is_some_and(|p| p.accepts && p.won >= promised) {
+                let accepts = self.nodes[leader].process.as_ref().is_some_and(|p| p.accepts && p.won >= promised);
+                if accepts && !self.nodes[leader].replication_is_closed {
                     self.subscribe(n, leader);
                 } else {
                     self.plan_connect(n, RETRY);
