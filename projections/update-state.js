@@ -82,6 +82,7 @@
     var FRACTION = new RegExp('"(?:acknowledged|answers|attempt|availableBytes|bytesFreed|commit|doubled|elections|epoch|errors|exitCode|freezeRevision|leaderCommit|leaderWriter|memoryBytes|minutes|missing|nodeCommit|nodeWriter|original|' +
         'originalPriority|places|port|priority|request|revision|threshold|throttlePercent|voters|totalBytes|writer)"\\s*:\\s*-?[0-9]+[.eE]');
 
+    var followers = def(list(obj({ node: str, process: uuid })));
     var role = one("Leader", "Follower", "ReadOnlyReplica"), gate = one("beforeLeader", "afterFirst", "eachNode", "dataUnknown");
     var reason = obj({ code: str, found: str, wanted: str, remedy: str });
     var evidence = def(list(obj({ what: str, by: str, ageSeconds: num })));
@@ -168,6 +169,7 @@
         UpdatePlanned: obj({
             hooks: def(obj({ beforeNode: opt(str), afterNode: opt(str), whileOut: opt(str) })), secondsPerNode: opt(num),
             licensed: def(list(str)), dataLosses: def(list(obj({ node: str, update: uuid, at: time }))),
+            dataDoubts: def(list(obj({ node: str, update: uuid, at: time }))),
             managed: def(list(obj({ node: str, tool: opt(str), autoScalingGroup: opt(str) }))),
             adoptedGroups: def(list(obj({ group: str, nodes: list(str), processes: list(str) }))),
             voters: u32, order: list(name), digest: str, checks: list(obj({
@@ -182,7 +184,7 @@
         CommandRefused: obj({ command: obj({ type: str, revision: revision }), reasons: list(reason) }),
         NodeSelected: node({ role: role, because: str }), NodeSkipped: node({ role: role, because: str }),
         PriorityLoweringRequested: node({ original: i32, priority: i32 }), PriorityLowered: node({ original: i32, priority: i32 }),
-        ResignationRequested: node({ from: uuid, epoch: opt(i32) }), LeadershipTransferred: node({ newLeader: str, epoch: i32 }),
+        ResignationRequested: node({ from: uuid, epoch: opt(i32), followers: followers }), LeadershipTransferred: node({ newLeader: str, epoch: i32 }),
         InstanceStopRequested: node({
             instance: str, returnTypes: list(str), process: opt(uuid), disk: def(disk),
             baseline: opt(obj({ nodeWriter: i64, nodeCommit: i64, leaderWriter: i64, leaderCommit: i64 }))
@@ -251,7 +253,8 @@
         CanarySelected: obj({ node: str, type: str, resignUrl: str }), CanaryStarted: obj({ node: str, process: uuid, epoch: i32 }),
         LeaderMeasured: obj({ node: str, machine: str, seconds: num, medianSeconds: num, load: opt(num), memoryBytes: opt(revision) }),
         ElectionPriorityRequested: obj({ node: str, priority: i32, original: i32 }), ElectionPriorityRestored: obj({ node: str, priority: i32 }),
-        ElectionRequested: obj({ node: str, epoch: i32, purpose: one("canary", "baseline", "recovery"), attempt: u32 }),
+        ElectionRequested: obj({ node: str, epoch: i32, purpose: one("canary", "baseline", "recovery"), attempt: u32, followers: followers }),
+        FailoverFailed: obj({ node: str, replication: obj({ host: str, port: whole(0, 65535) }), leader: str }),
         ElectionEnded: obj({ node: str, outcome: outcome, seconds: opt(num), reason: opt(str) }),
         CanaryPassed: obj({ node: str }), CanaryReplaced: obj({ node: str, seconds: num }),
         CanaryFailed: obj({ node: str, fault: one("slowWrites", "writeGap", "whileOut", "restarted", "lostLeadership"), found: str, remedy: str }),
@@ -364,6 +367,8 @@
     function added(s, type, body) {
         if (/^(Canary|LeaderMeasured$|ElectionRequested$|ElectionPriorityRestored$)/.test(type)) { s.delayed = s.parked = null; }
         if (type === "ElectionEnded" && body.outcome === "succeeded") { s.elections += 1; }
+        if (type === "ElectionPriorityRequested") { s.changedPriority = take(s, { node: body.node }); }
+        if (type === "ElectionPriorityRestored") { delete s.changedPriority; }
         if (type === "CanaryFailed") { fail(s, { code: "canaryFailed", remedy: body.remedy }); }
         if (type === "GroupLeftSuspended") { warn(s, "groupNotResumed", body.node); }
         if (type === "GroupSuspensionLifted") {
@@ -462,6 +467,7 @@
         if (type === "CancelRequested" && !s.cancelled) { s.cancelled = take(s, body); }
         if (type === "ApprovalGranted" && s.awaited && s.awaited.revision === body.answers) {
             s.granting.push(s.revision);
+            if (s.doubts && s.awaited.gate === "dataUnknown") { s.doubts = s.doubts.filter(function (d) { return d.revision > body.answers; }); }
             s.awaited = null;
         }
         if (type === "CheckWaived" && !s.plan) { s.waivers.push(take(s, { revision: s.revision, data: only(WAIVER, body) })); }
@@ -482,7 +488,10 @@
     }
 
     function finish(s, type, body, at) {
-        legal(!s.inHand || (!outOfService(s.inHand.step) && !(s.inHand.intent && s.inHand.step >= STOPPING) && !s.inHand.fenced));
+        var h = s.inHand, changed = h && h.lowered ? h : s.changedPriority;
+        legal(!h || (!outOfService(h.step) && (!h.intent || h.step < STOPPING || (h.step === RESTORING && s.cancelled)) && !h.fenced));
+        (s.doubts || []).map(function (d) { return d.node; }).sort().forEach(function (n) { warn(s, "dataUnknown", n); });
+        if (changed) { warn(s, "priorityNotRestored", changed.node); }
         Object.keys(s.spans).forEach(function (n) { if (s.spans[n].to === null) { s.spans[n].to = at; } });
         s.inHand = null;
         s.end = take(s, { type: type, data: body });
@@ -619,6 +628,9 @@
         CaughtUp: function (s, h, b, at) {
             legal(h.step === REJOINED);
             if (b.license && b.license !== "valid") { warn(s, "serverLicense", b.node); }
+            if (b.dataKept.kept === "unknown") {
+                s.doubts = (s.doubts || []).filter(function (d) { return d.node !== b.node; }).concat([{ node: b.node, revision: s.revision }]);
+            }
             go(h, CAUGHT_UP, false, at);
         },
         ForeignChangeSeen: function (s, h, b, at) {

@@ -31,7 +31,7 @@ pub(crate) fn seconds_left(update: &Update, now: Timestamp) -> f64 {
     match (&canary.baseline, &canary.started) {
         _ if !canary.is_undecided() => 0.0,
         (_, Some(_)) => (spec.seconds - canary.measured_seconds - unrecorded).max(0.0),
-        (Some(_), None) => spec.seconds,
+        (Some(_), None) => (spec.seconds - canary.measured_seconds).max(0.0),
         (None, None) => period - unrecorded + spec.seconds,
     }
 }

@@ -60,7 +60,7 @@ impl Override {
             }
             GateName::DataLoss => (
                 "the stop after a data loss",
-                "this update and later ones stop voters, although a node has lost its data".to_owned(),
+                "this update and later ones stop voters, although a node has lost its data, or may have".to_owned(),
             ),
             _ => return None,
         };

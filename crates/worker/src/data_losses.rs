@@ -1,8 +1,8 @@
-//! Reads the data losses that bind a cluster's next update.
+//! Reads the data losses and doubts that bind a cluster's next update.
 
 use crate::aggregate::ResolvedSpec;
 use crate::codec::Admissions;
-use crate::domain::data_loss::DataLoss;
+use crate::domain::data_loss::Unreviewed;
 use crate::domain::ids::ClusterName;
 use crate::domain::time::Moment;
 use crate::ports::{EventLog, ReadError};
@@ -16,7 +16,7 @@ pub(crate) async fn load_data_losses(spec: &mut ResolvedSpec, cluster: &ClusterN
 }
 
 /// The last planned update knows them all, because its plan lists the earlier ones.
-async fn unreviewed(cluster: &ClusterName, log: &dyn EventLog) -> Result<Vec<DataLoss>, ReadError> {
+async fn unreviewed(cluster: &ClusterName, log: &dyn EventLog) -> Result<Unreviewed, ReadError> {
     for updates in [RECENT_UPDATES, usize::MAX] {
         let admitted = Admissions::fold(&read_recent_admissions(log, cluster, updates).await?).ever;
         for id in admitted.iter().rev() {
@@ -31,5 +31,5 @@ async fn unreviewed(cluster: &ClusterName, log: &dyn EventLog) -> Result<Vec<Dat
             break;
         }
     }
-    Ok(Vec::new())
+    Ok(Unreviewed::default())
 }

@@ -1,6 +1,6 @@
 //! The events of a canary leader. **A storage contract**, like `events`.
 
-use super::Outcome;
+use super::{FollowerProcess, Outcome};
 use crate::domain::ids::{InstanceType, NodeName, ProcessId};
 use crate::domain::stored::stored;
 
@@ -76,6 +76,9 @@ stored! {
         purpose: ElectionPurpose,
         /// The attempt, from 1.
         attempt: u32,
+        /// The other voters, to detect one that restarts after the election.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        followers: Vec<FollowerProcess>,
     }
 
     /// An election has had a winner for five seconds, and remote probes have reported them; or it was not held.
@@ -91,7 +94,7 @@ stored! {
         reason?: String,
     }
 
-    /// The canary is the leader, and is watched from now on.
+    /// The canary is the leader, and is watched from now on. Recorded again after a pause.
     #[non_exhaustive]
     struct CanaryStarted {
         /// The canary.

@@ -49,3 +49,5 @@ pub(crate) const CANARY_NOT_ELECTED: &str = "canaryNotElected";
 pub(crate) const CANARY_STILL_LEADS: &str = "canaryStillLeads";
 /// The probe that a canary needs cannot write.
 pub(crate) const CANARY_NOT_MEASURED: &str = "canaryNotMeasured";
+/// The update ended, and no operator has reviewed a node whose data could not be verified.
+pub(crate) const DATA_UNKNOWN: &str = "dataUnknown";

@@ -6,9 +6,10 @@ use serde_json::Value;
 use uuid::Uuid;
 
 use super::canary_events::*;
+use super::failover_events::*;
 use super::group_events::*;
 use super::outage_events::*;
-use crate::domain::data_loss::DataLoss;
+use crate::domain::data_loss::{DataDoubt, DataLoss};
 use crate::domain::disk::Disk;
 use crate::domain::ids::{InstanceType, NodeName, ProcessId, Revision};
 use crate::domain::stored::stored;
@@ -72,7 +73,7 @@ stored! {
         GroupLifted,
         /// An Auto Scaling group cannot be resumed safely.
         GroupResume,
-        /// A node lost its data in an earlier update.
+        /// A node lost its data in an earlier update, or may have.
         DataLoss,
         /// The canary was not elected. A retry allows further elections.
         Canary,
@@ -147,6 +148,9 @@ stored! {
         /// The data losses of earlier updates that no operator has reviewed.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         data_losses: Vec<DataLoss>,
+        /// The nodes whose data earlier updates could not verify, and that no operator has reviewed.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        data_doubts: Vec<DataDoubt>,
     }
 
     /// What a node reports about its server license.
@@ -564,13 +568,14 @@ extensions! {
         Completed(EndFields): "UpdateCompleted" if "lowPriorityLeader",
         Failed(EndFields): "UpdateFailed" if "lowPriorityLeader",
         Cancelled(EndFields): "UpdateCancelled" if "lowPriorityLeader",
+        Resignation(ResignationFields): "ResignationRequested" if "followers",
     }
     types {
         HookStarted HookEnded HookSkipped HealthChanged
         RestartAwaited RestartSeen RestartNotSeen
         ScavengeRequested ScavengeStarted ScavengeEnded TaskStopRequested CapacityReserved
         CanarySelected LeaderMeasured ElectionPriorityRequested ElectionPriorityRestored ElectionRequested
-        ElectionEnded CanaryStarted CanaryPassed CanaryFailed CanaryReplaced
+        ElectionEnded CanaryStarted CanaryPassed CanaryFailed CanaryReplaced FailoverFailed
     }
     groups {
         GroupObserved GroupSuspendRequested GroupSuspended GroupSuspensionLifted GroupResumeRequested

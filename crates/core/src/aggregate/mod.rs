@@ -12,7 +12,9 @@ mod compat;
 mod current_node;
 mod decide;
 mod decision;
+mod end_warnings;
 mod events;
+mod failover_events;
 mod fold;
 mod group_audit;
 mod group_events;
@@ -34,6 +36,8 @@ pub use canary_watch::CanaryWatch;
 pub use current_node::{Activity, CurrentNode, Service, means_down};
 pub use decision::*;
 pub use events::*;
+#[doc(hidden)]
+pub use failover_events::*;
 #[doc(hidden)]
 pub use fold::{Canary, Outage};
 pub use group_events::*;
@@ -76,6 +80,7 @@ pub struct Update {
     groups: fold::GroupsState,
     probe: fold::ProbeState,
     canary: fold::CanaryState,
+    failovers: fold::Failovers,
     overrides: fold::Overrides,
     license: fold::LicenseState,
     data_losses: fold::DataLosses,
@@ -98,6 +103,7 @@ impl Update {
         if self.state.last_revision().is_some_and(|last| recorded.revision <= last) {
             return;
         }
+        let changed_priority = self.changed_priority();
         let counts = self.state.try_evolve(recorded);
         if let Some(spec) = spec {
             self.spec = spec.clone();
@@ -132,6 +138,10 @@ impl Update {
             self.overrides.evolve(folded, &self.state);
             self.license.evolve(folded);
             self.versions.evolve(folded);
+            self.failovers.evolve(folded, retried);
+            if event.is_some_and(|event| event.ends_the_update()) {
+                self.note_end_warnings(changed_priority);
+            }
             self.note_warning(folded);
         }
     }

@@ -1,4 +1,5 @@
-//! A node that an update found without its data. The finding binds later updates until an operator has reviewed it.
+//! A node that an update found without its data, or whose data it could not verify. Either finding binds later updates
+//! until an operator has reviewed it.
 
 use std::fmt;
 
@@ -17,6 +18,18 @@ stored! {
         /// When the loss was recorded.
         at: jiff::Timestamp,
     }
+
+    /// A node that may have lost its data during an update, and that no operator has reviewed yet.
+    #[derive(Eq)]
+    #[non_exhaustive]
+    struct DataDoubt {
+        /// The node.
+        node: NodeName,
+        /// The update that could not verify its data.
+        update: UpdateId,
+        /// When that was recorded.
+        at: jiff::Timestamp,
+    }
 }
 
 impl fmt::Display for DataLoss {
@@ -25,7 +38,31 @@ impl fmt::Display for DataLoss {
     }
 }
 
-/// Describes several losses in one sentence.
-pub(crate) fn describe<'a>(losses: impl IntoIterator<Item = &'a DataLoss>) -> String {
-    losses.into_iter().map(ToString::to_string).collect::<Vec<_>>().join(", and ")
+impl fmt::Display for DataDoubt {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} may have lost its data in update {}", self.node, self.update)
+    }
+}
+
+/// The findings that no operator has reviewed.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Unreviewed {
+    pub losses: Vec<DataLoss>,
+    pub doubts: Vec<DataDoubt>,
+}
+
+impl Unreviewed {
+    /// The node and time of each finding.
+    pub(crate) fn findings(&self) -> impl Iterator<Item = (&NodeName, jiff::Timestamp)> {
+        let losses = self.losses.iter().map(|loss| (&loss.node, loss.at));
+        losses.chain(self.doubts.iter().map(|doubt| (&doubt.node, doubt.at)))
+    }
+}
+
+impl fmt::Display for Unreviewed {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let all = self.losses.iter().map(ToString::to_string).chain(self.doubts.iter().map(ToString::to_string));
+        f.write_str(&all.collect::<Vec<_>>().join(", and "))
+    }
 }

@@ -67,6 +67,9 @@ pub(super) fn essence(extension: &Extension) -> String {
         Extension::CanaryPassed(_) => "stays the leader".to_owned(),
         Extension::CanaryFailed(e) => format!("FAILED: {}", e.found),
         Extension::CanaryReplaced(e) => format!("leads {:.1} s after the canary's failure", e.seconds),
+        Extension::FailoverFailed(e) => {
+            format!("WARNING: restarted, and {} leads again; replication address {}", e.leader, e.replication)
+        }
         Extension::GroupObserved(e) if e.suspended.is_empty() => group(&e.group, "nothing is suspended", &[]),
         Extension::GroupObserved(e) => group(&e.group, "already suspended:", &e.suspended),
         Extension::GroupSuspendRequested(e) => group(&e.group, "suspend", &e.processes),

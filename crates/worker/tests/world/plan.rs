@@ -579,6 +579,7 @@ const ELSEWHERE: &[(&str, &str)] = &[
     ("replicaLeftOut", "crates/worker/tests/world/operations/missing_nodes.rs"),
     ("scavengeReplicaDown", "crates/worker/tests/world/operations/missing_nodes.rs"),
     ("staleGossipEntry", "crates/worker/tests/world/shapes.rs"),
+    ("earlierDataUnknown", "crates/worker/tests/world/operations/data_loss.rs"),
     ("earlierDataLoss", "crates/worker/tests/world/operations/data_loss.rs"),
     ("expectedVersionDiffers", "crates/worker/tests/world/servers.rs"),
     ("scavengeArchiver", "crates/worker/tests/world/servers.rs"),

@@ -8,6 +8,7 @@ mod capacity;
 mod command;
 mod data_loss;
 mod delays;
+mod failover;
 mod gates;
 mod groups;
 mod handover;
@@ -63,7 +64,9 @@ impl Update {
         let for_lifecycle =
             Observed { instances: unheld.as_ref().unwrap_or(inputs.observed.instances), ..inputs.observed.clone() };
         let refusal = self.current.refusal.as_ref();
-        let proposal = propose(&self.state, &inputs.signals.setup.spec, refusal, &for_lifecycle, now);
+        let no_failover = self.cannot_fail_over().map(|(found, check)| format!("{found}; {check}"));
+        let proposal =
+            propose(&self.state, &inputs.signals.setup.spec, refusal, no_failover.as_deref(), &for_lifecycle, now);
         let proposal = self.held_for_canary(proposal);
         let Inputs { observed, signals, .. } = inputs;
         let deciding =
@@ -167,7 +170,7 @@ impl Deciding<'_> {
         if self.observed.store.away_since.is_some() {
             return None;
         }
-        let outcome = self.hook_outcome().or_else(|| self.reservation_outcome());
+        let outcome = self.hook_outcome().or_else(|| self.reservation_outcome()).or_else(|| self.failover_failure());
         outcome.or_else(|| self.write_gap_violation()).or_else(|| self.health_change())
     }
 

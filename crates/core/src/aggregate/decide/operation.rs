@@ -8,7 +8,7 @@ use crate::aggregate::codes::TASK_FAILED;
 use crate::aggregate::signals::with_last_line;
 use crate::aggregate::{
     AcceptedFields, Decision, Ec2Explanation, Extension, LastRun, NewEntry, Operation, Outcome, PlannedFields, Refusal,
-    StopFields, TaskFields,
+    ResignationFields, StopFields, TaskFields,
 };
 use crate::domain::disk::Disk;
 use crate::domain::ids::{InstanceId, NodeName};
@@ -28,7 +28,7 @@ impl Deciding<'_> {
         if !self.proposed().iter().any(|event| matches!(event, Event::UpdatePlanned(_))) {
             return self.proposal.clone().into();
         }
-        let (hooks, data_losses) = match self.earlier_data_losses() {
+        let (hooks, earlier) = match self.earlier_data_losses() {
             Ok(losses) => (self.configured_hooks(), losses),
             Err(wait) => return *wait,
         };
@@ -44,7 +44,7 @@ impl Deciding<'_> {
                 let survey = self.observed.survey.filter(|_| self.update.spec.operation.stops_the_instance());
                 let details = self.observed.watch.survey_details();
                 let managed = survey.map(|survey| managed_nodes(survey, details)).unwrap_or_default();
-                let (hooks, data_losses) = (hooks.clone(), data_losses.clone());
+                let (hooks, data_losses, data_doubts) = (hooks.clone(), earlier.losses.clone(), earlier.doubts.clone());
                 let fields = PlannedFields {
                     hooks,
                     seconds_per_node,
@@ -52,6 +52,7 @@ impl Deciding<'_> {
                     adopted_groups: adopted_groups.clone(),
                     licensed,
                     data_losses,
+                    data_doubts,
                 };
                 (fields != PlannedFields::default()).then_some(Extension::Planned(fields))
             }
@@ -115,6 +116,10 @@ impl Deciding<'_> {
             (Event::InstanceRebooted(reboot), _) => {
                 let explanation = reboot.code.as_ref().and_then(|code| self.ec2_explanation(&reboot.instance, code));
                 NewEntry::Released(Box::new(reboot.into()), explanation.map(Extension::RebootRefused))
+            }
+            (Event::ResignationRequested(resignation), _) => {
+                let followers = self.followers(&resignation.node);
+                NewEntry::extended(resignation, Extension::Resignation(ResignationFields { followers }))
             }
             (change @ Event::ForeignChangeSeen(_), _) => NewEntry::with_refusal(change, refusal),
             (Event::CaughtUp(caught_up), _) => self.with_license(caught_up)?,

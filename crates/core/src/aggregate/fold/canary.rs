@@ -22,7 +22,7 @@ pub struct Canary {
     pub selected: CanarySelected,
     /// The leader that the canary is compared with.
     pub baseline: Option<LeaderMeasured>,
-    /// Present from when the canary leads, until the update makes it resign.
+    /// Present from when the canary leads, until the update makes it resign or is paused.
     pub started: Option<CanaryStarted>,
     /// The canary's measurement with the highest median.
     pub slowest: Option<LeaderMeasured>,
@@ -34,7 +34,9 @@ pub struct Canary {
     pub has_passed: bool,
     pub failed: Option<CanaryFailed>,
     pub replaced: Option<CanaryReplaced>,
-    /// When this process first saw that event.
+    /// The leadership that a pause has interrupted, until the canary is watched again or an election starts.
+    pub(in crate::aggregate) interrupted: Option<CanaryStarted>,
+    /// When this process first saw the last event that starts a measurement.
     pub(in crate::aggregate) measuring_seen: Moment,
     pub(in crate::aggregate) failed_at: Timestamp,
     /// How the write gap limit was violated while the canary led.
@@ -90,6 +92,7 @@ impl CanaryState {
                 selected: selected.clone(),
                 baseline: None,
                 started: None,
+                interrupted: None,
                 slowest: None,
                 measured_seconds: 0.0,
                 is_elected: false,
@@ -117,13 +120,19 @@ impl CanaryState {
                 (canary.measuring_since, canary.measuring_seen) = (at, seen);
                 canary.add(measured);
             }
+            (Some(Event::UpdatePaused(_)), _) if canary.is_undecided() && canary.started.is_some() => {
+                (canary.interrupted, canary.is_elected) = (canary.started.take(), true);
+            }
             (_, Some(Extension::CanaryStarted(started))) => {
+                if canary.interrupted.take().as_ref() != Some(started) {
+                    canary.start_over();
+                }
                 (canary.measuring_since, canary.measuring_seen) = (at, seen);
                 (canary.started, self.resignations) = (Some(started.clone()), None);
             }
-            (_, Some(Extension::ElectionRequested(e))) if e.purpose == ElectionPurpose::Baseline => {
-                (canary.baseline, canary.started, canary.slowest) = (None, None, None);
-                (canary.measured_seconds, canary.violation) = (0.0, None);
+            (_, Some(Extension::ElectionRequested(e))) if e.purpose != ElectionPurpose::Recovery => {
+                canary.baseline.take_if(|_| e.purpose == ElectionPurpose::Baseline);
+                canary.start_over();
             }
             (_, Some(Extension::ElectionEnded(ended))) => canary.is_elected = ended.node == canary.selected.node,
             (_, Some(Extension::CanaryPassed(_))) => {
@@ -177,6 +186,12 @@ impl CanaryState {
 }
 
 impl Canary {
+    /// Discards the measurements of an earlier leadership.
+    fn start_over(&mut self) {
+        (self.started, self.interrupted, self.slowest) = (None, None, None);
+        (self.measured_seconds, self.violation) = (0.0, None);
+    }
+
     fn add(&mut self, measured: &LeaderMeasured) {
         if measured.node != self.selected.node {
             self.baseline = Some(measured.clone());

@@ -1,22 +1,24 @@
-//! The data losses that no operator has reviewed. Each plan lists those of all earlier updates, so the next update
-//! needs to read only the last one that was planned.
+//! The data losses and doubts that no operator has reviewed. Each plan lists those of all earlier updates, so the next
+//! update needs to read only the last one that was planned.
 
 use std::collections::BTreeMap;
 
 use super::Folded;
 use crate::aggregate::{Extension, GateName, Update};
 use crate::domain::catch_up::DataKept;
-use crate::domain::data_loss::DataLoss;
+use crate::domain::data_loss::{DataDoubt, DataLoss, Unreviewed};
 use crate::domain::ids::{NodeName, UpdateId};
 use crate::update::event::Event;
 use crate::update::state::State;
 
 #[derive(Clone, Debug, Default)]
 pub(in crate::aggregate) struct DataLosses {
-    /// The losses of earlier updates, until an operator retries this update at their gate.
-    pub earlier: Vec<DataLoss>,
+    /// The findings of earlier updates, until an operator retries this update at their gate.
+    pub earlier: Unreviewed,
     /// The losses of this update, until an operator retries it while it is on hold.
     own: BTreeMap<NodeName, jiff::Timestamp>,
+    /// The doubts of this update, until an operator approves at the gate `dataUnknown`.
+    pub own_doubts: BTreeMap<NodeName, jiff::Timestamp>,
     is_on_hold: bool,
 }
 
@@ -24,11 +26,18 @@ impl DataLosses {
     /// Folds one event. `state` must already include it. `retried` is the gate that the event overrides.
     pub fn evolve(&mut self, folded: Folded<'_>, state: &State, retried: Option<GateName>) {
         match (folded.event, folded.extension) {
-            (_, Some(Extension::Planned(planned))) => self.earlier.clone_from(&planned.data_losses),
-            (Some(Event::CaughtUp(e)), _) if e.data_kept.kept == DataKept::No && state.member(&e.node).is_some() => {
-                self.own.insert(e.node.clone(), folded.recorded.at);
+            (_, Some(Extension::Planned(planned))) => {
+                self.earlier = Unreviewed { losses: planned.data_losses.clone(), doubts: planned.data_doubts.clone() };
             }
-            _ if retried == Some(GateName::DataLoss) => self.earlier.clear(),
+            (Some(Event::CaughtUp(e)), _) if e.data_kept.kept != DataKept::Yes && state.member(&e.node).is_some() => {
+                let own = if e.data_kept.kept == DataKept::No { &mut self.own } else { &mut self.own_doubts };
+                own.insert(e.node.clone(), folded.recorded.at);
+            }
+            // An approval after the end is refused.
+            (Some(Event::ApprovalGranted(_)), _) if state.end.is_none() && state.broken.is_none() => {
+                self.own_doubts.retain(|node, _| state.data_unknown.iter().any(|(_, unknown)| unknown == node));
+            }
+            _ if retried == Some(GateName::DataLoss) => self.earlier = Unreviewed::default(),
             _ if self.is_on_hold && state.failure.is_none() => self.own.clear(),
             _ => {}
         }
@@ -37,11 +46,15 @@ impl DataLosses {
 }
 
 impl Update {
-    /// The losses that bind the next update, with the latest one of each node. `id` is this update's id.
+    /// The findings that bind the next update, with each node's latest loss and doubt. `id` is this update's id.
     #[doc(hidden)]
-    pub fn unreviewed_data_losses(&self, id: UpdateId) -> Vec<DataLoss> {
-        let DataLosses { earlier, own, .. } = &self.data_losses;
-        let earlier = earlier.iter().filter(|loss| !own.contains_key(&loss.node)).cloned();
-        earlier.chain(own.iter().map(|(node, at)| DataLoss { node: node.clone(), update: id, at: *at })).collect()
+    pub fn unreviewed_data_losses(&self, id: UpdateId) -> Unreviewed {
+        let DataLosses { earlier, own, own_doubts, .. } = &self.data_losses;
+        let Unreviewed { mut losses, mut doubts } = earlier.clone();
+        losses.retain(|loss| !own.contains_key(&loss.node));
+        losses.extend(own.iter().map(|(node, at)| DataLoss { node: node.clone(), update: id, at: *at }));
+        doubts.retain(|doubt| !own_doubts.contains_key(&doubt.node));
+        doubts.extend(own_doubts.iter().map(|(node, at)| DataDoubt { node: node.clone(), update: id, at: *at }));
+        Unreviewed { losses, doubts }
     }
 }

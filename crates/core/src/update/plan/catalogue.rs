@@ -6,13 +6,15 @@ use super::check::Applies::{
 use super::check::Evaluation::{self, Changed, Cluster, External, Member, Node, Several, Survey};
 use super::check::{Check, Theme};
 use super::{
-    account, auto_scaling, automation, cluster, estimate, instance, instance_type, mapping, missing, recovery,
-    replicas, request, reservations, scaling_down, scavenge, server,
+    account, auto_scaling, automation, cluster, data_loss, estimate, instance, instance_type, mapping, missing,
+    recovery, replicas, request, reservations, scaling_down, scavenge, server,
 };
 use crate::domain::inspection::IamAction;
 use crate::update::event::Reason;
 use crate::update::event::Severity::{self, Info, Refuse, Warn};
-use crate::update::state::{CAPACITY_NOT_HELD, EARLIER_DATA_LOSS, SCAVENGE_ARCHIVER, VOTER_RESTARTED};
+use crate::update::state::{
+    CAPACITY_NOT_HELD, EARLIER_DATA_LOSS, EARLIER_DATA_UNKNOWN, SCAVENGE_ARCHIVER, VOTER_RESTARTED,
+};
 
 /// The check can be waived.
 const W: u8 = 1;
@@ -43,6 +45,8 @@ const fn check(
 
 const MAP_EXPLICITLY: &str = "map the node explicitly: set instance_id and address under [clusters.<name>.nodes.<node>] in the worker's \
      configuration";
+const REVIEW_DATA: &str = "check that every node has its volume mounted (findmnt, /etc/fstab), then waive this check; \
+     otherwise the update parks before it stops another voter or elects a canary, until you retry it";
 const REPLACE: &str = "replace the instance instead";
 const ANOTHER_TYPE: &str = "choose another instance type";
 const RESERVATION_POLICY: &str = "give the worker's role the policy that `esdb-rollout policy --hold-capacity` prints";
@@ -149,11 +153,14 @@ pub const CATALOGUE: &[Check] = &[
         "five minutes of uptime on a voter before another voter is stopped",
         "let the update wait; or, if the restart was intended, as on a new cluster, add \
          `--waive voterRestarted --why REASON`"]),
-    check(Theme::Cluster, EARLIER_DATA_LOSS, Warn, 0, Cluster(cluster::earlier_data_loss), [
+    check(Theme::Cluster, EARLIER_DATA_LOSS, Warn, W, Several(data_loss::losses), [
         "no unreviewed data loss",
         "an operator's decision before another voter is stopped",
-        "check that every node has its volume mounted (findmnt, /etc/fstab); the update parks before it stops another \
-         voter, until you retry it"]).only(Restarts),
+        REVIEW_DATA]).only(Restarts),
+    check(Theme::Cluster, EARLIER_DATA_UNKNOWN, Warn, W, Several(data_loss::doubts), [
+        "no unverified data",
+        "an operator's review of unverified data",
+        REVIEW_DATA]).only(Restarts),
     check(Theme::Cluster, "leaderNotAgreed", Refuse, 0, Cluster(cluster::leader_not_agreed), [
         "single leader",
         "one leader that all members agree on",

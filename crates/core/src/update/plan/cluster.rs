@@ -10,7 +10,6 @@ use crate::domain::agreement::{self, Agreement};
 use crate::domain::availability::peers_report_alive;
 use crate::domain::catch_up::{NotCaughtUp, level};
 use crate::domain::cluster::MemberEntry;
-use crate::domain::data_loss;
 use crate::domain::disk::{Disk, gigabytes};
 use crate::domain::ids::{Address, NodeName};
 use crate::domain::membership::unreachable_from_here;
@@ -241,14 +240,6 @@ pub(super) fn stale_gossip_entry(input: &CheckInput<'_>) -> Finding {
     match input.observed.watch.survey_details().stale_entries.as_slice() {
         [] => Finding::NOT_APPLICABLE,
         stale => Finding::failed(stale.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")),
-    }
-}
-
-pub(super) fn earlier_data_loss(input: &CheckInput<'_>) -> Finding {
-    match input.spec.data_losses().filter(|_| input.spec.spec().rolls_back.is_none()) {
-        Some(Ok(losses)) if !losses.is_empty() => Finding::failed(data_loss::describe(losses)),
-        Some(Err(why)) => Finding::unknown(why.clone()),
-        Some(Ok(_)) | None => Finding::NOT_APPLICABLE,
     }
 }
 

@@ -10,6 +10,7 @@ mod catalogue;
 mod check;
 mod cluster;
 mod compat;
+mod data_loss;
 mod digest;
 mod estimate;
 mod finding;

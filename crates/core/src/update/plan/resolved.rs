@@ -4,7 +4,7 @@ use super::catalogue::reason;
 use super::digest;
 use super::request::check_request_for;
 use crate::domain::auto_scaling::{GroupAccess, GroupSurvey};
-use crate::domain::data_loss::DataLoss;
+use crate::domain::data_loss::Unreviewed;
 use crate::domain::inspection::Asked;
 use crate::update::event::{Reason, UpdateRequested};
 use crate::update::spec::{Operation, Spec};
@@ -32,8 +32,8 @@ pub struct ResolvedSpec {
     group_access: GroupAccess,
     /// The survey of the Auto Scaling groups. It is kept here because the released `Survey` cannot grow.
     group_survey: GroupSurvey,
-    /// The unreviewed data losses of the cluster's earlier updates, once the read has been attempted.
-    data_losses: Option<Asked<Vec<DataLoss>>>,
+    /// The unreviewed data losses and doubts of the cluster's earlier updates, once the read has been attempted.
+    data_losses: Option<Asked<Unreviewed>>,
 }
 
 impl From<Spec> for ResolvedSpec {
@@ -71,14 +71,14 @@ impl ResolvedSpec {
         &self.group_survey
     }
 
-    /// Sets the data losses that the plan must report and record, or why they could not be read.
+    /// Sets the data losses and doubts that the plan must report and record, or why they could not be read.
     #[doc(hidden)]
-    pub fn set_data_losses(&mut self, losses: Asked<Vec<DataLoss>>) {
+    pub fn set_data_losses(&mut self, losses: Asked<Unreviewed>) {
         self.data_losses = Some(losses);
     }
 
     #[doc(hidden)]
-    pub fn data_losses(&self) -> Option<&Asked<Vec<DataLoss>>> {
+    pub fn data_losses(&self) -> Option<&Asked<Unreviewed>> {
         self.data_losses.as_ref()
     }
 

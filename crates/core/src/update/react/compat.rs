@@ -42,7 +42,7 @@ fn spec(state: &State) -> ResolvedSpec {
 
 /// Decides the next step.
 pub fn react(state: &State, observed: &Observed<'_>, now: Moment) -> Next {
-    released(propose(state, &spec(state), None, observed, now))
+    released(propose(state, &spec(state), None, None, observed, now))
 }
 
 /// Whether `next` selects, tags, demotes or stops a node that is in service.

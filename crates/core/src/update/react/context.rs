@@ -87,6 +87,8 @@ impl<'a> UpdateContext<'a> {
 pub(super) struct NodeContext<'a> {
     pub current: &'a InHand,
     pub update: UpdateContext<'a>,
+    /// Why the node must not resign again, if its resignations have restarted other voters.
+    pub no_failover: Option<&'a str>,
 }
 
 impl<'a> Deref for NodeContext<'a> {

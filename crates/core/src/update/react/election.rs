@@ -15,7 +15,12 @@ impl UpdateContext<'_> {
     pub(crate) fn resignation_blocked(&self, leader: &NodeName) -> Option<Proposal> {
         self.takeover_quiet_period().or_else(|| {
             let blockers = safety::resign_blockers(&self.cluster, leader);
-            Some(self.blocked(blockers.first()?, "waiting to transfer leadership"))
+            let mut next = self.blocked(blockers.first()?, "waiting to transfer leadership");
+            // The wait for a voter that is down is not one of those that end within seconds.
+            if let Proposal::Wait(waiting) = &mut next {
+                waiting.delay |= self.cluster.other_voters(leader).any(|voter| self.cluster.is_down(voter));
+            }
+            Some(next)
         })
     }
 

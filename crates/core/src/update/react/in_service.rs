@@ -77,7 +77,7 @@ impl NodeContext<'_> {
         if let Some(found) = &self.current.fence_refused {
             return Some(self.why_not_tagged(&self.recorded_refusal(found)));
         }
-        self.is_timed_out().then(|| ("nodeTimedOut", self.timeout_remedy()))
+        self.failover_failure().or_else(|| self.is_timed_out().then(|| ("nodeTimedOut", self.timeout_remedy())))
     }
 
     pub(super) fn request_stop(&self, seen: &InstanceSeen) -> Proposal {

@@ -7,11 +7,12 @@ use super::super::limits::{LASTING, PERSON_AFTER, PRIORITY_TRIES_MAX, RESIGNATIO
 use super::super::measurement::Measurement;
 use super::super::observed::InstanceSeen;
 use super::super::safety;
-use super::super::state::{Lowered, Step};
+use super::super::state::{CANCELLED, Lowered, Step};
 use super::intent::IntentStatus;
-use super::{NodeContext, Proposal, record, record_all};
+use super::{NodeContext, Proposal, UpdateContext, record, record_all};
 use crate::domain::agreement::{Agreement, in_words};
 use crate::domain::cluster::NodeState;
+use crate::domain::ids::NodeName;
 use crate::domain::instance::InstanceState;
 
 /// Park code: the node's original priority cannot be restored.
@@ -22,6 +23,15 @@ const PRIORITY_NOT_LOWERED: &str = "priorityNotLowered";
 
 /// Failure code: the node is still the leader after the last resignation.
 const LEADER_DOES_NOT_RESIGN: &str = "leaderDoesNotResign";
+
+impl UpdateContext<'_> {
+    /// Whether a node has been unresponsive for too long to wait for the restoration of its priority. Its process has
+    /// probably ended, and the changed priority with it.
+    pub(crate) fn is_priority_unrestorable(&self, node: &NodeName) -> bool {
+        let is_parked = self.state.parked.as_ref().is_some_and(|parked| parked.code == PRIORITY_NOT_RESTORED);
+        is_parked && self.cluster.is_down(node) || self.observed.watch.polls_failed_for(node, self.now) > PERSON_AFTER
+    }
+}
 
 impl NodeContext<'_> {
     /// Tags the leader, lowers its priority, and makes it resign. Tagging comes first, so that the stop can follow the
@@ -92,6 +102,11 @@ impl NodeContext<'_> {
             );
             (LEADER_DOES_NOT_RESIGN, remedy)
         })
+    }
+
+    /// The failure code and remedy if the cluster cannot fail over. They do not wait for the voter that has restarted.
+    pub(super) fn failover_failure(&self) -> Option<(&'static str, String)> {
+        Some((LEADER_DOES_NOT_RESIGN, format!("{}, then {}", self.no_failover?, self.try_again())))
     }
 
     pub(super) fn priority_lowered(&self) -> Option<Proposal> {
@@ -183,6 +198,10 @@ impl NodeContext<'_> {
             return Some(self.terminated(seen));
         }
         let Some(own) = self.own_entry() else {
+            if self.state.cancelled.is_some() && self.is_priority_unrestorable(&self.current.node) {
+                let end = || record(self.abandon_event(CANCELLED, &self.unchanged_remedy()));
+                return Some(self.remove_tag(vec![]).unwrap_or_else(end));
+            }
             let since = self.now.since(self.current.step_seen);
             if since <= PERSON_AFTER {
                 let numbers = vec![Measurement::Seconds.of(since.as_secs_f64())];

@@ -121,6 +121,7 @@ pub(crate) fn propose(
     state: &State,
     spec: &ResolvedSpec,
     refusal: Option<&Refusal>,
+    no_failover: Option<&str>,
     observed: &Observed<'_>,
     now: Moment,
 ) -> Proposal {
@@ -131,7 +132,8 @@ pub(crate) fn propose(
         return Proposal::Done(Verdict::HeldByAnother);
     }
     let update = UpdateContext::of(state, spec.operation(), refusal, observed, now);
-    let current = state.in_hand.as_ref().zip(update).map(|(current, update)| NodeContext { current, update });
+    let current =
+        state.in_hand.as_ref().zip(update).map(|(current, update)| NodeContext { current, update, no_failover });
     // Recovering a node comes before acknowledging commands: the event store may refuse the append or be unavailable,
     // and the commands are already in effect. Parking recovers nothing, so pending commands are acknowledged before it.
     let next_for_node = match current.map(|current| (current.is_down(), current.react())) {

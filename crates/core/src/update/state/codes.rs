@@ -27,6 +27,8 @@ pub const TLS_FAILED: &str = "tlsFailed";
 pub const DATA_LOST: &str = "dataLost";
 /// A node lost its data in an earlier update, and no operator has reviewed that.
 pub(crate) const EARLIER_DATA_LOSS: &str = "earlierDataLoss";
+/// Check and park code: an earlier update could not verify a node's data, and no operator has reviewed that.
+pub(crate) const EARLIER_DATA_UNKNOWN: &str = "earlierDataUnknown";
 /// A preflight check and a warning: a scavenge leaves deleted data on an archiver.
 pub(crate) const SCAVENGE_ARCHIVER: &str = "scavengeArchiver";
 /// `ForeignChangeSeen::what`: a requested stop did not happen and will not.

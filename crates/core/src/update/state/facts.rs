@@ -187,7 +187,9 @@ impl State {
         // The checks below do not apply to an invalid history, so that the update can still be cancelled. The next plan
         // detects anything that is left behind on a node in service.
         let trusted = self.in_hand.as_ref().filter(|_| self.broken.is_none());
-        if trusted.is_some_and(|h| h.intent.is_some() && h.step >= Step::Stopping) {
+        // A cancellation does not wait for the priority of a node that stays unresponsive.
+        let may_stay_open = |step| step < Step::Stopping || step == Step::RestoringPriority && self.cancelled.is_some();
+        if trusted.is_some_and(|h| h.intent.is_some() && !may_stay_open(h.step)) {
             return Err("a final event while an intent is unresolved".into());
         }
         if trusted.is_some_and(|h| h.fence.is_some()) {

@@ -30,6 +30,7 @@ pub(crate) const ADDED_TYPES: &[&str] = &[
     "CanaryPassed",
     "CanaryFailed",
     "CanaryReplaced",
+    "FailoverFailed",
     "GroupObserved",
     "GroupSuspendRequested",
     "GroupSuspended",

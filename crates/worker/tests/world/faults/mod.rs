@@ -378,8 +378,9 @@ async fn an_unresponsive_leader_with_a_lowered_priority_parks_the_update() {
         rig.until("ResignationRequested", 1).await;
         let leader = rig.world.with(|w| w.leader().unwrap());
         rig.world.with(|w| w.freeze(leader));
-        rig.append(cancel(), 2).await;
+        rig.append(RollbackRequested::default().into(), 2).await;
         parked(&rig, "priorityNotRestored").await;
+        rig.world.with(|w| w.cease_faults());
         rig.world.with(|w| w.unfreeze(leader));
     };
     let found = play(&rig, request(TARGET), freezes).await;

@@ -3,7 +3,7 @@
 use esdb_rollout_core::aggregate::{ResolvedSpec, Spec};
 use esdb_rollout_core::domain::ids::NodeName;
 use esdb_rollout_core::ports::Expected;
-use esdb_rollout_core::update::event::{ApprovalGranted, CancelRequested, PauseRequested};
+use esdb_rollout_core::update::event::{ApprovalGranted, CancelRequested, PauseRequested, ResumeRequested};
 use esdb_rollout_rig::{Rig, quick_world};
 use esdb_rollout_sim::model::WorldConfig;
 use esdb_rollout_views::trouble::{Account, Heard};
@@ -15,7 +15,7 @@ use super::{Shell, Stream, append, seconds};
 use crate::write_probe::{report, retry};
 
 /// Three voters of eight vCPUs, whose leader needs `load`.
-fn cluster(seed: u64, load: f64) -> Rig {
+pub(super) fn cluster(seed: u64, load: f64) -> Rig {
     cluster_in(quick_world(seed), load)
 }
 
@@ -28,15 +28,15 @@ fn cluster_in(world: WorldConfig, load: f64) -> Rig {
     rig
 }
 
-fn request_data(canary_seconds: u64) -> Value {
+pub(super) fn request_data(canary_seconds: u64) -> Value {
     json!({ "cluster": "prod", "targetInstanceType": "m6i.large", "canary": { "seconds": canary_seconds } })
 }
 
-async fn request(rig: &Rig, data: Value) {
+pub(super) async fn request(rig: &Rig, data: Value) {
     append(rig, rig.update.stream().as_str(), Expected::NoStream, "UpdateRequested", data).await;
 }
 
-fn notice(status: &Value, code: &str) -> String {
+pub(super) fn notice(status: &Value, code: &str) -> String {
     let found = status["notices"].as_array().unwrap().iter().find(|notice| notice["code"] == code);
     found.unwrap_or_else(|| panic!("no {code} in {status:#}")).to_string()
 }
@@ -193,5 +193,25 @@ async fn a_canary_without_a_resized_voter_is_refused() {
         let request = serde_json::from_value(data).unwrap();
         let plan = preview_for(&handle, &Neighbours::new(), &*rig.log, &rig.clock, &spec, &request, &[]).await;
         assert_eq!(plan.assessment.reasons.iter().any(|reason| reason.code == "canaryImpossible"), is_refused);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_canary_that_resigns_during_a_pause_is_elected_again_but_one_that_crashes_has_failed() {
+    for (crashes, verdict) in [(false, "completed"), (true, "failed")] {
+        let rig = cluster(638, 2.0);
+        request(&rig, request_data(10)).await;
+        let _worker = Shell::new(&rig).worker(&rig, 0, &[]);
+        Stream::until(&rig, "CanaryStarted").await;
+        rig.append(PauseRequested::default().into(), 2).await;
+        let elections = Stream::until(&rig, "UpdatePaused").await.count("ElectionRequested");
+        let canary = rig.world.with(|w| w.leader().unwrap());
+        while rig.world.with(|w| w.leader()) == Some(canary) {
+            rig.world.with(|w| if crashes { w.kill(canary) } else { w.resign(canary) });
+            sleep(seconds(30)).await;
+        }
+        rig.append(ResumeRequested::default().into(), 3).await;
+        let stream = Stream::ended(&rig).await;
+        assert_eq!((stream.verdict(), stream.count("ElectionRequested") > elections), (verdict, !crashes), "{stream}");
     }
 }

@@ -1,10 +1,10 @@
-//! The updates that follow one in which a node lost its data.
+//! The updates that follow one in which a node lost its data, or may have.
 
 use esdb_rollout_core::aggregate::{Operation, Spec};
 use esdb_rollout_core::domain::ids::UpdateId;
 use esdb_rollout_core::domain::scavenge::Scavenge;
-use esdb_rollout_core::ports::Expected;
-use esdb_rollout_core::update::event::{CancelRequested, CheckOutcome};
+use esdb_rollout_core::ports::{Expected, NewEvent};
+use esdb_rollout_core::update::event::{ApprovalGranted, CancelRequested, CheckOutcome};
 use esdb_rollout_core::update::state::{End, State, fold};
 use esdb_rollout_rig::{Rig, lines, quick_world};
 use esdb_rollout_sim::model::{Fault, WorldConfig, Write};
@@ -12,7 +12,8 @@ use serde_json::{Value, json};
 use tokio::time::sleep;
 use uuid::Uuid;
 
-use super::{LIMIT, Process, Shell, append, seconds};
+use super::canary::notice;
+use super::{LIMIT, Process, Shell, Stream, append, seconds};
 
 /// The voter that loses its data. It is the first to be updated after the read-only replica.
 const LOST: usize = 0;
@@ -26,13 +27,21 @@ async fn resize(options: Value) -> (Rig, Process) {
 }
 
 /// Appends the request of another update. A resize is to `m6i.xlarge`, unless `options` has another type.
+/// The option `waive` is appended as a waiver.
 async fn request(rig: &Rig, number: u128, spec: &Spec, options: Value) -> Rig {
     let rig = Rig { update: UpdateId(Uuid::from_u128(number)), ..rig.share() };
     let target = (spec.operation == Operation::Resize).then_some("m6i.xlarge");
     let mut data = json!({ "cluster": "prod", "targetInstanceType": target, "why": number.to_string() });
     data.as_object_mut().unwrap().extend(options.as_object().unwrap().clone());
     spec.put(&mut data);
-    append(&rig, rig.update.stream().as_str(), Expected::NoStream, "UpdateRequested", data).await;
+    let waiver = data.as_object_mut().unwrap().remove("waive").map(|waiver| ("CheckWaived", waiver));
+    let events = [("UpdateRequested", data)].into_iter().chain(waiver).map(|(kind, data)| NewEvent {
+        id: Uuid::new_v5(&rig.update.0, kind.as_bytes()),
+        event_type: kind.into(),
+        data,
+        metadata: json!({}),
+    });
+    rig.log.append(&rig.update.stream(), Expected::NoStream, events.collect()).await.unwrap();
     rig
 }
 
@@ -137,4 +146,94 @@ async fn only_a_rollback_that_was_requested_after_the_loss_passes() {
             parked(&rollback, "earlierDataLoss").await;
         }
     }
+}
+
+/// Starts a worker and a resize while [`LOST`] is down, so that its data cannot be verified.
+async fn resize_in_doubt(options: Value) -> (Rig, Process) {
+    let rig = Rig::new(quick_world(600));
+    rig.world.with(|w| w.shutdown(LOST));
+    sleep(seconds(30)).await;
+    let worker = Shell::new(&rig).worker(&rig, 0, &[]);
+    (request(&rig, 1, &Spec::new(Operation::Resize), options).await, worker)
+}
+
+/// An ended resize that has left a loss or a doubt about [`LOST`], and the code of that finding in later updates.
+async fn after_finding(is_certain: bool) -> (Rig, Process, &'static str) {
+    let options = json!({ "nodes": ["esdb-1"] });
+    let (rig, worker) = if is_certain { resize(options).await } else { resize_in_doubt(options).await };
+    result(&rig).await;
+    (rig, worker, if is_certain { "earlierDataLoss" } else { "earlierDataUnknown" })
+}
+
+async fn cancel(rig: &Rig) {
+    rig.append(CancelRequested::default().into(), 9).await;
+    assert_eq!(result(rig).await, "cancelled");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_doubt_binds_later_updates_unless_it_was_approved_before_the_end() {
+    for is_in_time in [false, true] {
+        let (first, _worker) = resize_in_doubt(json!({})).await;
+        let answers = Stream::until(&first, "ApprovalAwaited").await.0.state().awaited.as_ref().unwrap().revision;
+        if !is_in_time {
+            cancel(&first).await;
+        }
+        let approval = ApprovalGranted { answers, check: None, node: None, until: None, by: None, why: None };
+        first.append(approval.into(), 2).await;
+        result(&first).await;
+        assert_eq!(result(&restart(&first, 2, json!({ "nodes": ["esdb-1", "esdb-4"] })).await).await, "completed");
+        let next = restart(&first, 3, json!({ "nodes": ["esdb-3"] })).await;
+        if !is_in_time {
+            retry(&next, &parked(&next, "earlierDataUnknown").await).await;
+        }
+        assert_eq!(result(&next).await, "completed");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_doubt_about_the_last_node_is_in_the_result() {
+    let (rig, _worker, _) = after_finding(false).await;
+    let stream = Stream::read(&rig).await;
+    let warning = notice(&stream.status(&rig), "dataUnknown");
+    assert!(stream.verdict() == "completed" && warning.contains("esdb-1") && warning.contains("warning"), "{warning}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_canary_is_not_elected_before_its_own_loss_or_doubt_is_reviewed() {
+    for is_certain in [true, false] {
+        let (first, _worker, code) = after_finding(is_certain).await;
+        let rig = request(&first, 2, &Spec::new(Operation::Resize), json!({ "canary": { "seconds": 5 } })).await;
+        let state = parked(&rig, code).await;
+        let stream = Stream::read(&rig).await;
+        assert_eq!((stream.count("CanarySelected"), stream.count("ElectionRequested")), (1, 0), "{stream}");
+        retry(&rig, &state).await;
+        assert_eq!(result(&rig).await, "completed");
+    }
+}
+
+fn waiving(check: &str, node: Option<&str>) -> Value {
+    json!({ "nodes": ["esdb-3"], "waive": { "answers": 0, "check": check, "node": node, "why": "it is mounted" } })
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_waiver_acknowledges_only_the_finding_that_it_names() {
+    for (is_certain, other, node) in [(true, "earlierDataUnknown", None), (false, "earlierDataLoss", Some("esdb-1"))] {
+        let (rig, _worker, code) = after_finding(is_certain).await;
+        for (number, options) in [(2, waiving(other, None)), (3, waiving(code, Some("esdb-2")))] {
+            let next = restart(&rig, number, options).await;
+            parked(&next, code).await;
+            cancel(&next).await;
+        }
+        assert_eq!(result(&restart(&rig, 4, waiving(code, node)).await).await, "completed");
+        assert_eq!(result(&restart(&rig, 5, json!({ "nodes": ["esdb-3"] })).await).await, "completed");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_waiver_does_not_cover_a_loss_that_was_found_after_its_request() {
+    let (first, _worker) = resize(json!({})).await;
+    first.until("InstanceStarted", 2).await;
+    let mut options = waiving("earlierDataLoss", None);
+    options["supersedes"] = json!(first.update);
+    parked(&restart(&first, 2, options).await, "earlierDataLoss").await;
 }

@@ -3,6 +3,7 @@
 
 mod canary;
 mod data_loss;
+mod failover;
 mod hooks;
 mod missing_nodes;
 mod outages;

@@ -34,7 +34,8 @@ impl Deciding<'_> {
             return Some(Next::Other(self.not_elected(canary, favoured)));
         };
         let step = self.priority_for_election(favoured, purpose != ElectionPurpose::Recovery).unwrap_or_else(|| {
-            let requested = ElectionRequested { node: leader.node.clone(), epoch: own.epoch, purpose, attempt };
+            let (node, followers) = (leader.node.clone(), self.followers(&leader.node));
+            let requested = ElectionRequested { node, epoch: own.epoch, purpose, attempt, followers };
             Decision::Record(self.unrecorded_writes().into_iter().chain([requested.into()]).collect())
         });
         Some(Next::Electing(step))
@@ -48,10 +49,16 @@ impl Deciding<'_> {
             }
             None => format!("every voter has the type of the canary {node}, so there is none to compare it with"),
         };
-        let remedy = format!(
-            "check the elections in `esdb-rollout history {id}`, and that the worker's user is in $ops; to try again: \
-             `esdb-rollout retry {id}`; to end the update: `esdb-rollout cancel {id}`"
-        );
+        let check =
+            format!("check the elections in `esdb-rollout history {id}`, and that the worker's user is in $ops");
+        self.park_elections(found, &check)
+    }
+
+    /// Parks until a retry allows further elections.
+    pub(super) fn park_elections(&self, found: String, check: &str) -> Decision {
+        let id = self.observed.update;
+        let remedy =
+            format!("{check}; to try again: `esdb-rollout retry {id}`; to end the update: `esdb-rollout cancel {id}`");
         self.park(Some(GateName::Canary), CANARY_NOT_ELECTED, found, remedy)
     }
 

@@ -121,6 +121,12 @@ impl Deciding<'_> {
         if let Some(baseline) = baseline.filter(|_| canary.started.is_some() || leader == Some(node)) {
             return self.watch_canary(canary, baseline).map(Next::Other);
         }
+        // The canary's own finding counts too, because a node without its volume must not lead.
+        let unreviewed = || self.park_for_review(&format!("the election of the canary {node} is next"));
+        let no_failover = || self.update.cannot_fail_over().map(|(found, check)| self.park_elections(found, &check));
+        if let Some(parked) = unreviewed().or_else(no_failover) {
+            return Some(Next::Other(parked));
+        }
         if let Some(waits) = lifecycle.election_not_allowed().map(Decision::from).or_else(|| self.approval(canary)) {
             return Some(Next::Other(waits));
         }

@@ -65,7 +65,8 @@ impl Deciding<'_> {
         (!is_set).then(|| Decision::record(request(change.original)))
     }
 
-    /// The next step towards the original priority, or `None` if no priority is changed.
+    /// The next step towards the original priority, or `None` if no priority is changed. A node that stays unresponsive
+    /// blocks neither the end of the update nor a rollback, which may repair it.
     pub(super) fn restore_priority(&self) -> Option<Decision> {
         let change @ PriorityChange { node, original, .. } = self.update.canary.priority.as_ref()?;
         let restored = || Some(Decision::record(ElectionPriorityRestored { node: node.clone(), priority: *original }));
@@ -79,6 +80,10 @@ impl Deciding<'_> {
         let own = self.own_entry(node);
         if own.is_none() && described.is_some_and(|seen| is_off(seen.instance.state)) {
             return restored();
+        }
+        let is_unwanted = self.is_cancelled_or_rolling_back() || self.state.failure.is_some();
+        if is_unwanted && self.lifecycle()?.is_priority_unrestorable(node) {
+            return None;
         }
         // The first refresh after the call may have been made before it.
         let refreshes = self.observed.watch.node(node).into_iter().flat_map(|track| &track.refreshes);
@@ -98,7 +103,8 @@ impl Deciding<'_> {
                 original: priority,
             }));
         }
-        if !(is_due && own.is_some() || self.now.since(ended) > PERSON_AFTER) {
+        let is_overdue = is_due && own.is_some() || self.now.since(ended) > PERSON_AFTER;
+        if !is_overdue || is_unwanted && self.lifecycle()?.cluster.is_down(node) {
             return Some(self.wait(Some(node), CANARY, detail()));
         }
         let remedy = format!(

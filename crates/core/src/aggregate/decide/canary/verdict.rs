@@ -89,19 +89,24 @@ impl Deciding<'_> {
         Decision::Record(self.unrecorded_writes().into_iter().chain(evidence).chain([failed.into()]).collect())
     }
 
-    /// The failure of a canary that has started to lead, for any reason but its median.
+    /// The failure of a canary that has started to lead, for any reason but its median. After a pause, it is no
+    /// failure that the canary follows, because the status advises operators to make it resign.
     pub(super) fn canary_failure(&self, canary: &Canary) -> Option<Decision> {
-        let CanaryStarted { node, process, epoch } = canary.started.as_ref()?;
+        let CanaryStarted { node, process, epoch } = canary.started.as_ref().or(canary.interrupted.as_ref())?;
         let (own, probe) = (self.own_entry(node), &self.signals.probe);
         let successor = self.leader().filter(|(leader, own)| leader.node != *node && own.epoch > *epoch);
+        let is_watched = canary.started.is_some();
+        let must_lead = is_watched || self.lifecycle()?.cluster.is_down(node);
         let violation =
             || canary.violation.clone().or_else(|| probe.unrecorded.as_ref().and_then(WritesProbed::too_much));
         let health = self.signals.health.fresh(self.now).filter(|_| !self.is_overridden(GateName::WhileOut));
         let unhealthy = health.filter(|answer| answer.failures >= HEALTH_FAILURES_MAX).and_then(|a| a.reason.as_ref());
         let (fault, found) = if own.is_some_and(|own| own.process != *process) {
             (CanaryFault::Restarted, "its process restarted".to_owned())
-        } else if let Some((successor, _)) = successor {
+        } else if let Some((successor, _)) = successor.filter(|_| must_lead) {
             (CanaryFault::LostLeadership, format!("it lost its leadership to {}", successor.node))
+        } else if !is_watched {
+            (CanaryFault::WriteGap, canary.violation.clone()?)
         } else if let Some(own) = own.filter(|own| own.state != NodeState::Leader) {
             (CanaryFault::LostLeadership, format!("it lost its leadership, and is {}", own.state))
         } else if let Some(violation) = violation() {

@@ -1,0 +1,47 @@
+//! Detects a cluster that cannot fail over. Only a leader's replication port gets connections, so a voter whose port is
+//! closed follows normally. Once elected, it loses to the old leader, and exits to truncate its log. Each such attempt
+//! interrupts writes and takes a voter down.
+
+use std::collections::BTreeSet;
+
+use super::Deciding;
+use crate::aggregate::{FailoverFailed, FollowerProcess, NewEntry, Update};
+use crate::domain::ids::NodeName;
+
+/// The attempts end after this many failures. A single one may be a coincidence.
+const FAILURES_MAX: usize = 2;
+
+impl Update {
+    /// The diagnosis and what to check, once no further resignation may be made. A rollback keeps all its attempts.
+    pub(super) fn cannot_fail_over(&self) -> Option<(String, String)> {
+        let failed = &self.failovers.failed;
+        if failed.len() < FAILURES_MAX || self.state.goes_back() || self.spec.rolls_back.is_some() {
+            return None;
+        }
+        let voters: BTreeSet<String> = failed.iter().map(|e| format!("{} ({})", e.node, e.replication)).collect();
+        let found = format!(
+            "the cluster may be unable to fail over: {} resignations left the same leader and restarted a voter",
+            failed.len()
+        );
+        let voters = Vec::from_iter(voters).join(" and ");
+        Some((found, format!("check that the other voters can reach the replication address of {voters}")))
+    }
+}
+
+impl Deciding<'_> {
+    /// The other voters' processes, to record with the resignation of `leader`.
+    pub(super) fn followers(&self, leader: &NodeName) -> Vec<FollowerProcess> {
+        let others = self.responding_voters().filter(|(voter, _)| voter.node != *leader);
+        others.map(|(voter, own)| FollowerProcess { node: voter.node.clone(), process: own.process }).collect()
+    }
+
+    /// The failure of the last resignation, if it is not recorded yet.
+    pub(super) fn failover_failure(&self) -> Option<NewEntry> {
+        let open = self.update.failovers.open.as_ref()?;
+        self.leader().filter(|(leader, own)| leader.node == open.leader && own.epoch > open.epoch)?;
+        open.followers.iter().find_map(|FollowerProcess { node, process }| {
+            let replication = self.own_entry(node).filter(|own| own.process != *process)?.replication.clone();
+            Some(FailoverFailed { node: node.clone(), replication, leader: open.leader.clone() }.into())
+        })
+    }
+}

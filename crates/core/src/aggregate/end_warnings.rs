@@ -1,0 +1,33 @@
+//! The warnings about what an update leaves unresolved at its end.
+
+use super::codes::DATA_UNKNOWN;
+use super::{Update, Warning};
+use crate::domain::ids::NodeName;
+use crate::update::react::PRIORITY_NOT_RESTORED;
+
+impl Update {
+    /// The node whose priority may still be changed, and its original priority.
+    pub(super) fn changed_priority(&self) -> Option<(NodeName, i32)> {
+        let lowered =
+            self.state.in_hand.as_ref().and_then(|current| Some((current.node.clone(), current.lowered?.original)));
+        lowered.or_else(|| self.canary.priority.as_ref().map(|change| (change.node.clone(), change.original)))
+    }
+
+    /// Adds the warnings of a final event. `changed_priority` is from before that event, which clears the current node.
+    pub(super) fn note_end_warnings(&mut self, changed_priority: Option<(NodeName, i32)>) {
+        for node in self.data_losses.own_doubts.keys() {
+            let message = format!(
+                "cannot confirm that {node} kept its data; check that its volume is mounted (findmnt), and compare its \
+                 database size with the other nodes'"
+            );
+            self.warnings.push(Warning { code: DATA_UNKNOWN, node: node.clone(), message });
+        }
+        if let Some((node, original)) = changed_priority {
+            let message = format!(
+                "the priority of {node} was not restored; if the node responds again without a restart, set it as an \
+                 admin: POST /admin/node/priority/{original}"
+            );
+            self.warnings.push(Warning { code: PRIORITY_NOT_RESTORED, node, message });
+        }
+    }
+}

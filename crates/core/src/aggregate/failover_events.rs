@@ -1,0 +1,33 @@
+//! The record of a resignation that did harm. **A storage contract**, like `events`.
+
+use crate::domain::ids::{Address, NodeName, ProcessId};
+use crate::domain::stored::stored;
+
+stored! {
+    /// A voter's server process before the leader resigns.
+    #[non_exhaustive]
+    struct FollowerProcess {
+        /// The voter.
+        node: NodeName,
+        /// Its process.
+        process: ProcessId,
+    }
+
+    /// Added to `ResignationRequested`.
+    #[non_exhaustive]
+    struct ResignationFields {
+        /// The other voters, to detect one that restarts after the election.
+        followers: Vec<FollowerProcess>,
+    }
+
+    /// The leader that resigned was elected again, and another voter has restarted since the resignation.
+    #[non_exhaustive]
+    struct FailoverFailed {
+        /// The voter that restarted.
+        node: NodeName,
+        /// Its replication address, which the other voters must reach if it is to lead.
+        replication: Address,
+        /// The leader.
+        leader: NodeName,
+    }
+}

@@ -1,0 +1,55 @@
+//! The resignations that left the same leader and restarted a voter, for the current node or the canary's election.
+
+use super::{Folded, ends_a_node_update};
+use crate::aggregate::{Extension, FailoverFailed, FollowerProcess, GateName, Outcome};
+use crate::domain::ids::NodeName;
+use crate::update::event::Event;
+
+/// The cluster before a resignation.
+#[derive(Clone, Debug)]
+pub(in crate::aggregate) struct Resignation {
+    pub leader: NodeName,
+    pub epoch: i32,
+    pub followers: Vec<FollowerProcess>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(in crate::aggregate) struct Failovers {
+    /// The last resignation, until it has changed the leader or is recorded as failed.
+    pub open: Option<Resignation>,
+    pub failed: Vec<FailoverFailed>,
+}
+
+impl Failovers {
+    /// Folds one event. `retried` is the gate that the event overrides.
+    pub fn evolve(&mut self, folded: Folded<'_>, retried: Option<GateName>) {
+        let starts_over = retried == Some(GateName::Canary)
+            || folded.event.is_some_and(|e| {
+                ends_a_node_update(e)
+                    || matches!(
+                        e,
+                        Event::NodeSelected(_)
+                            | Event::LeadershipTransferred(_)
+                            | Event::InstanceStopRequested(_)
+                            | Event::TaskStarted(_)
+                    )
+            })
+            || matches!(folded.extension, Some(Extension::CanarySelected(_) | Extension::CanaryStarted(_)));
+        match (folded.event, folded.extension) {
+            _ if starts_over => *self = Self::default(),
+            (Some(Event::ResignationRequested(e)), Some(Extension::Resignation(fields))) => {
+                let (leader, followers) = (e.node.clone(), fields.followers.clone());
+                self.open = e.epoch.map(|epoch| Resignation { leader, epoch, followers });
+            }
+            (_, Some(Extension::ElectionRequested(e))) => {
+                self.open =
+                    Some(Resignation { leader: e.node.clone(), epoch: e.epoch, followers: e.followers.clone() });
+            }
+            (_, Some(Extension::ElectionEnded(e))) => {
+                self.open.take_if(|open| open.leader != e.node || e.outcome == Outcome::NotStarted);
+            }
+            (_, Some(Extension::FailoverFailed(e))) => self.failed.extend(self.open.take().map(|_| e.clone())),
+            _ => {}
+        }
+    }
+}
