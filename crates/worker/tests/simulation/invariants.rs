@@ -10,6 +10,7 @@ mod gates;
 mod group_recovery;
 mod groups;
 mod hooks;
+mod leadership;
 mod license;
 mod members;
 mod outages;
@@ -942,6 +943,7 @@ impl Checker {
         self.check_hooks(update, &entry);
         self.check_adoption(update, &entry);
         self.check_gates(&entry);
+        self.excuse_unreachable_priority(&entry);
         self.check_canary(w, &entry);
         self.check_earlier_losses(update, &entry);
         self.check_license(w, update, &entry);

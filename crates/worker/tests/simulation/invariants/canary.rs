@@ -81,7 +81,11 @@ impl Checker {
     }
 
     fn untrue_of_pass(&self, w: &World, n: usize, seconds: f64) -> Option<String> {
-        let started = self.last_of(n, &["CanaryStarted"]).map_or(w.now(), |e| self.sent[&e.id].0);
+        // After a pause, the same leadership is recorded again.
+        let last = self.last_of(n, &["CanaryStarted"]);
+        let of_canary = self.history().iter().rev().take_while(|e| e.kind != "CanarySelected");
+        let starts = of_canary.filter(|e| last.is_some_and(|last| e.kind == last.kind && e.data == last.data));
+        let started = starts.map(|e| self.sent[&e.id].0).min().unwrap_or(w.now());
         let led = w.now().saturating_sub(started).min(self.nodes[n].led_for).as_secs_f64();
         let baseline = self.history().iter().rfind(|e| e.kind == "LeaderMeasured" && e.text("node") != self.names[n]);
         let was_quick = baseline.is_none_or(|e| e.data["medianSeconds"].as_f64() < Some(0.03));
