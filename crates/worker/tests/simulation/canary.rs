@@ -1,5 +1,7 @@
 //! Turns a seed's resize into one to a smaller type, with a canary leader.
 
+use std::time::Duration;
+
 use esdb_rollout_sim::world::Random;
 use serde_json::json;
 
@@ -23,6 +25,13 @@ pub fn add(s: &mut Scenario, seconds: u64, load: f64) {
     s.steered |= load > LIGHT;
 }
 
+/// Pauses when the canary leads, makes it resign as the status advises, and resumes.
+pub fn resign_during_a_pause(s: &mut Scenario) {
+    let acts = [(0, Act::Command(Command::Pause)), (70, Act::Resign), (90, Act::Command(Command::Resume))];
+    s.cued.extend(acts.map(|(seconds, act)| (Cue::CanaryLeads, Duration::from_secs(seconds), act)));
+    s.steered = true;
+}
+
 /// A canary needs the probe, which is slow to simulate, so it is rare. `ESDB_ROLLOUT_CANARY` adds it to every resize.
 pub fn draw(s: &mut Scenario) {
     let mut r = Random::named(s.seed, "canary");
@@ -43,5 +52,8 @@ pub fn draw(s: &mut Scenario) {
         let acts = [Act::CrashWorker(0), Act::KillLeader, Act::FreezeLeader, Act::Kill(voter), pause, cancel, rollback];
         s.cued.push((cue, delay, acts[r.below(acts.len() as u64) as usize].clone()));
         s.steered = true;
+    }
+    if r.percent(15) && !s.heal_at.is_zero() {
+        resign_during_a_pause(s);
     }
 }

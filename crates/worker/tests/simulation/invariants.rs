@@ -322,6 +322,9 @@ pub struct Checker {
     skipped: BTreeSet<usize>,
     /// Each update in which a node lost its data, and that node, until an operator retries.
     pub unreviewed_losses: Vec<(Uuid, usize)>,
+    /// Likewise, the nodes whose data could not be verified.
+    pub unreviewed_doubts: Vec<(Uuid, usize)>,
+    resignations: Vec<leadership::Resignation>,
     /// When each freeze or thaw was committed, with the end of the freeze.
     freezes: Vec<(Duration, Option<jiff::Timestamp>)>,
     /// When the cluster accepted each probe write, and how far its log has been searched for them.
@@ -405,6 +408,8 @@ impl Checker {
             without_hooks: BTreeSet::new(),
             skipped: BTreeSet::new(),
             unreviewed_losses: Vec::new(),
+            unreviewed_doubts: Vec::new(),
+            resignations: Vec::new(),
             freezes: Vec::new(),
             probe_writes: Vec::new(),
             probed_to: 0,
@@ -944,6 +949,7 @@ impl Checker {
         self.check_adoption(update, &entry);
         self.check_gates(&entry);
         self.excuse_unreachable_priority(&entry);
+        self.check_failover(w, &entry);
         self.check_canary(w, &entry);
         self.check_earlier_losses(update, &entry);
         self.check_license(w, update, &entry);

@@ -319,6 +319,7 @@ impl Play {
                 Cue::Suspension => self.is_recorded("GroupSuspended"),
                 Cue::Election => self.is_recorded("ElectionRequested"),
                 Cue::CanaryLeads => self.is_recorded("CanaryStarted"),
+                Cue::DataDoubt => self.shared.checker(|c| !c.unreviewed_doubts.is_empty()),
                 Cue::DataLoss => self.shared.checker(|c| !c.unreviewed_losses.is_empty()),
                 Cue::SecondNode => self.shared.checker(|c| {
                     let history = c.histories.get(&self.update).into_iter().flatten();
@@ -551,6 +552,8 @@ impl Play {
             Act::Exit(n) => self.shared.cluster.with(|w| w.shutdown(n)),
             // The checker must have seen the first process, to recognise the next one as a restart.
             Act::NeverJoined(n) => self.shared.observe(|_, w| w.never_joined(n)),
+            Act::Resign => self.shared.cluster.with(|w| w.leader().into_iter().for_each(|l| w.resign(l))),
+            Act::CloseReplicationPorts => self.shared.cluster.with(|w| w.close_followers_replication_ports()),
             Act::KillLeader => self.shared.cluster.with(|w| w.leader().into_iter().for_each(|l| w.kill(l))),
             Act::FreezeLeader => self.shared.cluster.with(|w| w.leader().into_iter().for_each(|l| w.freeze(l))),
             Act::OperatorResumesGroups => self.shared.observe(|c, w| c.lift_suspensions(w)),
@@ -660,7 +663,9 @@ impl Play {
                         let new = Uuid::from_u128(update.as_u128() + 0x10 * self.superseding);
                         let mut request = self.scenario.request.clone();
                         request["supersedes"] = json!(self.shared.checker(|c| c.active).unwrap_or(update));
-                        ("UpdateRequested", request, new)
+                        let waived = self.scenario.successor_waives.map(|check| ("CheckWaived", waiver(check)));
+                        let events = [("UpdateRequested", request)].into_iter().chain(waived).collect();
+                        return self.append_all(UpdateId(new).stream(), events);
                     }
                     Command::Rival => ("UpdateRequested", self.scenario.request.clone(), Uuid::from_u128(0xabc0_0002)),
                     Command::Rollback => ("RollbackRequested", json!({ "by": "ann" }), update),

@@ -30,6 +30,10 @@ pub enum Act {
     /// Kills the current leader, which causes an unplanned election.
     KillLeader,
     FreezeLeader,
+    /// An operator makes the leader resign.
+    Resign,
+    /// No follower can lead until the repair.
+    CloseReplicationPorts,
     OperatorStops(usize),
     OperatorStarts(usize),
     OperatorModifies(usize, &'static str),
@@ -97,6 +101,8 @@ pub enum Cue {
     Suspension,
     /// A node has caught up without its data.
     DataLoss,
+    /// A node has caught up, and its data could not be verified.
+    DataDoubt,
     /// A canary's first election is announced.
     Election,
     /// A canary has started to lead.
@@ -274,6 +280,8 @@ pub struct Scenario {
     pub request: serde_json::Value,
     /// The checks that are waived in the same append as the request.
     pub waivers: Vec<&'static str>,
+    /// The check that a superseding request waives.
+    pub successor_waives: Option<&'static str>,
     /// The operator who responds when the update needs attention. If `None`, there is no response before the repair.
     pub operator: Option<Operator>,
     /// Whether options or operator commands may change the course of the update.
@@ -357,6 +365,7 @@ impl Scenario {
             maps_nodes: false,
             request: serde_json::json!({ "cluster": "prod", "targetInstanceType": TARGET, "by": "ann" }),
             waivers: vec![],
+            successor_waives: None,
             operator: None,
             steered: false,
             first_answer_timeout: FIRST_ANSWER_TIMEOUT,
@@ -449,6 +458,15 @@ impl Scenario {
         let mut r = Random::named(seed, "follow-up");
         if r.percent(70) && s.applies == 0 {
             s.cued.push((Cue::DataLoss, r.millis(0, 2_000), Act::Command(Command::Supersede)));
+        }
+        if r.percent(40) && s.applies == 0 {
+            s.cued.push((Cue::DataDoubt, r.millis(0, 2_000), Act::Command(Command::Supersede)));
+        }
+        s.successor_waives = r.pick(&["earlierDataLoss", "earlierDataUnknown"]).filter(|_| r.percent(40));
+        if Random::named(seed, "failover").percent(2) || std::env::var_os("ESDB_ROLLOUT_NO_FAILOVER").is_some() {
+            s.acts.insert(0, (Duration::ZERO, Act::CloseReplicationPorts));
+            // A third resignation would follow two waits of five minutes.
+            s.heal_at += Duration::from_secs(12 * 60);
         }
         s
     }

@@ -110,6 +110,10 @@ struct Setup {
     dropped: bool,
     /// Whether a voter loses its data, and a second update follows.
     lost: bool,
+    /// Whether a voter is down at first, so that its data is in doubt, and a second update follows.
+    doubted: bool,
+    /// Whether the followers' replication ports are closed.
+    closed: bool,
     /// Whether the first of two workers may not start instances.
     denied: bool,
     /// Whether the leader hangs for 50 s during the second node's update.
@@ -124,6 +128,8 @@ struct Setup {
 enum Canary {
     Passes,
     TooSmall,
+    /// An operator makes it resign during a pause.
+    Resigns,
     /// The cluster has five voters.
     PassesOfFive,
     TooSmallOfFive,
@@ -137,6 +143,9 @@ impl Canary {
     fn add_to(self, s: &mut Scenario) {
         if matches!(self, Self::PassesOfFive | Self::TooSmallOfFive) {
             s.set_size(5, 0);
+        }
+        if self == Self::Resigns {
+            canary::resign_during_a_pause(s);
         }
         canary::add(s, 5, if self.is_too_small() { canary::HEAVY } else { canary::LIGHT });
     }
@@ -181,6 +190,8 @@ fn setups() -> Vec<Setup> {
             shaped: false,
             dropped: false,
             lost: false,
+            doubted: false,
+            closed: false,
             denied: false,
             outage: false,
             leaving: false,
@@ -215,6 +226,9 @@ fn setups() -> Vec<Setup> {
         let (group, bits) = (operation == Resize, (combinations - 1) & !2);
         all.extend(incidents.iter().map(|apply| Setup { apply: Some(*apply), group, ..setup(bits) }));
     }
+    let resize = all[0];
+    all.extend([Setup { doubted: true, ..resize }, Setup { canary: Some(Canary::Resigns), ..resize }]);
+    all.extend([None, Some(Canary::Passes)].map(|canary| Setup { closed: true, canary, ..resize }));
     all
 }
 
@@ -254,6 +268,8 @@ impl Case {
             shaped,
             dropped,
             lost,
+            doubted,
+            closed,
             denied,
             outage,
             leaving,
@@ -268,6 +284,8 @@ impl Case {
             (shaped, "+shaped"),
             (dropped, "+dropped"),
             (lost, "+lost"),
+            (doubted, "+doubted"),
+            (closed, "+closed"),
             (denied, "+denied"),
             (outage, "+outage"),
             (leaving, "+leaving"),
@@ -330,6 +348,17 @@ impl Case {
         }
         if self.setup.lost {
             s = s.with_update_after_data_loss();
+        }
+        if self.setup.doubted {
+            s.acts.push((Duration::ZERO, Act::Exit(0)));
+            s.cued.push((Cue::DataDoubt, Duration::ZERO, Act::Command(Command::Supersede)));
+        }
+        if self.setup.closed {
+            s.acts.push((Duration::ZERO, Act::CloseReplicationPorts));
+            // A canary parks, and a third resignation would have been made by then.
+            s.cued.push((Cue::Election, Duration::from_secs(900), Act::Command(Command::Cancel)));
+        }
+        if self.setup.lost || self.setup.doubted {
             s.operator = Some(Operator { after: (30_000, 40_000), twice: 0, old: 0, silent: 0 });
         }
         if self.setup.outage {
@@ -382,6 +411,16 @@ impl Case {
             let is_right = played.trace.contains(event) && !played.trace.contains("its group terminates");
             let is_due = command.is_none() && self.crash.is_none();
             return (is_due && !is_right).then(|| format!("{event} is not recorded, or a member was terminated"));
+        }
+        if self.setup.doubted || self.setup.closed {
+            let (code, stops) = match (self.setup.doubted, self.setup.canary) {
+                (true, _) => ("code=earlierDataUnknown", 3),
+                (false, None) => ("code=leaderDoesNotResign", 2),
+                (false, Some(_)) => ("code=canaryNotElected", 1),
+            };
+            let is_right = played.trace.contains(code) && played.stops.iter().sum::<u32>() == stops;
+            return (command.is_none() && !is_right)
+                .then(|| format!("expected {code} and {stops} stops, found {:?}", played.stops));
         }
         if self.setup.apply == Some(Apply::Storeless) {
             // The lost quorum may fail the update.

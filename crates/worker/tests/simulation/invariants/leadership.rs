@@ -2,12 +2,63 @@
 
 use std::time::Duration;
 
-use super::{Checker, Entry};
+use esdb_rollout_core::domain::ids::ProcessId;
+use esdb_rollout_sim::world::World;
+
+use super::canary::is_recovery;
+use super::{Checker, Entry, is_rolling_back};
 
 /// A node is down once it has been unresponsive for this long.
 const DOWN_AFTER: Duration = Duration::from_secs(10);
 
+/// The world at one of the consecutive resignations for a node or a canary.
+#[derive(Debug)]
+pub(super) struct Resignation {
+    leader: usize,
+    elections: u64,
+    processes: Vec<ProcessId>,
+}
+
+impl Resignation {
+    fn did_harm(&self, next: &Self) -> bool {
+        let has_restarted = |n: usize| n != self.leader && self.processes[n] != next.processes[n];
+        next.leader == self.leader
+            && next.elections == self.elections + 1
+            && (0..self.processes.len()).any(has_restarted)
+    }
+}
+
 impl Checker {
+    /// The `failover` rule: no resignation follows two that left the same leader and restarted a voter, and each
+    /// recorded failure happened.
+    pub(super) fn check_failover(&mut self, w: &World, entry: &Entry) {
+        let (history, n) = (self.history(), self.names.iter().position(|name| name == entry.text("node")));
+        let untrue = match (entry.kind.as_str(), n) {
+            ("NodeSelected" | "LeadershipTransferred" | "CanarySelected" | "CanaryStarted" | "RetryRequested", _) => {
+                return self.resignations.clear();
+            }
+            ("ResignationRequested" | "ElectionRequested", Some(leader)) => {
+                let is_exempt = is_recovery(entry)
+                    || is_rolling_back(history)
+                    || history.iter().any(|e| e.data.get("rollbackOf").is_some());
+                let processes = (0..self.voters).map(|n| w.process_id(n)).collect();
+                self.resignations.push(Resignation { leader, elections: w.elections(), processes });
+                let harmful = self.resignations.windows(2).filter(|pair| pair[0].did_harm(&pair[1])).count();
+                (harmful >= 2 && !is_exempt).then(|| format!("{harmful} resignations have restarted a voter already"))
+            }
+            ("FailoverFailed", Some(n)) => {
+                let intent =
+                    history.iter().rfind(|e| ["ResignationRequested", "ElectionRequested"].contains(&&*e.kind));
+                let since = intent.map(|e| self.sent[&e.id].0.saturating_sub(self.noticed_within));
+                (since.is_none() || self.restarts[n].process_began < since).then(|| "it has not restarted".to_owned())
+            }
+            _ => None,
+        };
+        if let Some(untrue) = untrue {
+            self.violation("failover", entry.at, format!("{} {}: {untrue}", entry.kind, entry.text("node")));
+        }
+    }
+
     /// S7: an update that does not complete may end without restoring the priority of a node that is down.
     pub(super) fn excuse_unreachable_priority(&mut self, entry: &Entry) {
         let changes = ["PriorityLoweringRequested", "ElectionPriorityRequested"];
