@@ -74,7 +74,6 @@ pub(crate) async fn latest_planned_update(
 }
 
 /// Returns the update that `tracked` is waiting to supersede, unless that update has ended.
-#[cfg(all(feature = "esdb", feature = "ec2"))]
 pub(crate) async fn superseded_update(
     log: &dyn EventLog,
     clock: &dyn Clock,

@@ -2,6 +2,7 @@
 //! results are judged against the simulated instances. `tests/program/apply.rs` sends real signals.
 
 mod exits;
+mod members_down;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -97,6 +98,10 @@ impl Fixture {
         let mut world = WorldConfig { replicas: 0, faults, ec2_stop: Duration::from_secs(20), ..quick_world(49) };
         world.addresses.truncate(3);
         world.names.truncate(3);
+        Self::of(world).await
+    }
+
+    async fn of(world: WorldConfig) -> Self {
         let rig = Rig::new(world);
         rig.world.with(|w| w.has_run_for(Duration::from_secs(24 * 3600)));
         rig.world.until(|w| w.leader()).await;

@@ -8,7 +8,7 @@ use tokio::sync::watch;
 
 use super::interrupts::{self, Interrupt};
 use super::waits::WaitReporter;
-use super::{Apply, MEMBERS_UNKNOWN, prompt};
+use super::{Apply, CHECKING_MEMBERS, MEMBERS_UNKNOWN, explained, prompt};
 use crate::app::admissions::queue_wait;
 use crate::app::tracked::Tracked;
 use crate::app::unfinished::recover_command;
@@ -58,6 +58,28 @@ impl<'a> Attendance<'a> {
 
     /// Pursues a goal, and shows the progress. A forced exit ends as interrupted.
     pub async fn pursue(&mut self, goal: Goal) -> Ending {
+        self.attend(goal, false).await
+    }
+
+    /// Brings the update's node back, unless it is stuck.
+    pub async fn prepare_to_supersede(&mut self) -> Ending {
+        self.attend(Goal::Guard, true).await
+    }
+
+    pub async fn leave_to_operator(&mut self) -> Ending {
+        explained(self.session.leave_to_operator(), CHECKING_MEMBERS).await
+    }
+
+    /// Awaits `other`. A worker that is still returning a node continues meanwhile, and is then stopped.
+    pub async fn wind_down_during<T>(&mut self, other: impl Future<Output = T>) -> T {
+        tokio::select! {
+            biased;
+            result = other => result,
+            never = self.session.wind_down().then(|()| std::future::pending::<Infallible>()) => match never {},
+        }
+    }
+
+    async fn attend(&mut self, goal: Goal, supersedes: bool) -> Ending {
         let Self { apply, session, view, follower, waits } = self;
         let (foreground, update) = (apply.foreground, follower.tracked.update);
         let (log, clock) = (foreground.log(), foreground.clock());
@@ -70,11 +92,16 @@ impl<'a> Attendance<'a> {
         let advancing = advance_checkpoint(&foreground.worker).then(|()| std::future::pending::<Infallible>());
         let suspension = interrupts::wait_for(&foreground.interrupts, |i| i == Interrupt::Pause(interrupts::CTRL_Z));
         let suspension = suspension.map(|()| note(NOT_SUSPENDED)).then(|()| std::future::pending::<Infallible>());
+        let interrupt = || foreground.interrupts.borrow().cause();
+        let running = match supersedes {
+            true => session.prepare_to_supersede(interrupt).left_future(),
+            false => session.run(options, interrupt).right_future(),
+        };
         let ending = tokio::select! {
             biased;
             never = suspension => match never {},
             () = interrupts::wait_for(&foreground.interrupts, |i| i == Interrupt::Exit) => Ending::Interrupted,
-            ending = session.run(options, || foreground.interrupts.borrow().cause()) => ending,
+            ending = running => ending,
             _ = follower.show_changes(view.clone(), log, clock) => unreachable!("the events of `apply` go to stderr"),
             never = waits.report(view.clone(), clock) => match never {},
             never = report_queue(apply, update, view) => match never {},
@@ -139,7 +166,12 @@ impl<'a> Attendance<'a> {
                 false => format!("WARNING: {node} was out of service when the update was last read; run: {command}"),
             }));
         }
-        self.note_next_step();
+        match ending {
+            Ending::NodeNotRunning if self.tracked().state().end.is_none() => {
+                note(&member_down(self.tracked().update, &view));
+            }
+            _ => self.note_next_step(),
+        }
         failure.map_or(Ok(Exit::of_ending(ending)), Err)
     }
 
@@ -174,6 +206,20 @@ fn next_step(update: UpdateId, state: &State, view: &View) -> String {
     } else {
         format!("the update has not ended; to continue it, {run}")
     };
+    with_watcher(step, view)
+}
+
+/// The same while a member is down, which is more urgent than whatever the update waits for.
+fn member_down(update: UpdateId, view: &View) -> String {
+    let step = format!(
+        "a member is down, and the update has not ended. Follow the remedy above, and then run: esdb-rollout apply \
+         --update {update}\nIf the member needs another instance type, request that with: --supersede {update}\n\
+         If it cannot be repaired, first run: esdb-rollout cancel {update}"
+    );
+    with_watcher(step, view)
+}
+
+fn with_watcher(step: String, view: &View) -> String {
     match view.is_watched_by_another {
         true => step,
         false => format!("{step}\nUntil then nothing watches the cluster, so a node that fails raises no alert."),

@@ -6,6 +6,7 @@ mod foreground;
 pub(super) mod interrupts;
 pub(super) mod notice;
 mod prompt;
+mod supersede;
 mod waits;
 
 use std::sync::OnceLock;
@@ -32,7 +33,7 @@ use crate::cli::init::initialise;
 use crate::cli::status::ClusterOnly;
 use crate::cli::{Output, cluster_or_only, note, plan, print, start};
 use crate::config::Config;
-use crate::domain::ids::ClusterName;
+use crate::domain::ids::{ClusterName, UpdateId};
 use crate::domain::time::Moment;
 use crate::exit::Exit;
 use crate::foreground::{Ending, Goal, is_paused_by_an_operator};
@@ -122,7 +123,7 @@ impl Apply<'_> {
                 _ => self.resume(tracked).await,
             },
             Some(tracked) if submission.request.supersedes == Some(tracked.update) => {
-                self.supersede(tracked, submission, &spec).await
+                Box::pin(self.supersede(tracked, submission, &spec)).await
             }
             Some(tracked) => Err(self.different_request(&tracked)),
             None => self.start(self.plan_and_confirm(&submission, &spec).await?, submission, &spec).await,
@@ -130,8 +131,7 @@ impl Apply<'_> {
     }
 
     /// Requests and runs a new update, if its plan was confirmed.
-    async fn start(&self, answer: Confirmation, mut submission: Submission, spec: &Spec) -> Result<Exit, Failure> {
-        let (log, clock) = (self.foreground.log(), self.foreground.clock());
+    async fn start(&self, answer: Confirmation, submission: Submission, spec: &Spec) -> Result<Exit, Failure> {
         let plan = match answer {
             Confirmation::Given(plan) => plan,
             Confirmation::Refused => return Ok(Exit::Refused),
@@ -144,6 +144,11 @@ impl Apply<'_> {
                 return Ok(exit);
             }
         };
+        self.finish(self.request(&plan, submission, spec).await?).await
+    }
+
+    async fn request(&self, plan: &PlanView, mut submission: Submission, spec: &Spec) -> Result<UpdateId, Failure> {
+        let (log, clock) = (self.foreground.log(), self.foreground.clock());
         // Set the digest, so that only the plan that was shown can run. A scheduled or superseding request gets no
         // digest, because the cluster will have changed by the time that request is planned.
         let request = &mut submission.request;
@@ -161,31 +166,14 @@ impl Apply<'_> {
             None => submit(&submission, spec, log, clock).await?,
         };
         note(&format!("update {update}"));
+        Ok(update)
+    }
+
+    /// Runs an update that was just requested.
+    async fn finish(&self, update: UpdateId) -> Result<Exit, Failure> {
         let mut attendance = Attendance::new(self, Tracked::empty(update));
         let ending = attendance.pursue(Goal::Finish).await;
         attendance.conclude(ending).await
-    }
-
-    /// Replaces the unfinished update `old`. A node that is down is brought back first, because the plan may be refused
-    /// or not confirmed.
-    async fn supersede(&self, old: Tracked, submission: Submission, spec: &Spec) -> Result<Exit, Failure> {
-        if node_out_of_service(&old).is_some() {
-            note(&format!("update {} has a node out of service: {}", old.update, self.headline(&old)));
-        }
-        let mut old = Attendance::new(self, old);
-        let mut ending = old.pursue(Goal::Guard).await;
-        if ending == Ending::Completed {
-            let answer = old.guard_during(self.plan_and_confirm(&submission, spec)).await;
-            ending = old.pursue(Goal::Guard).await;
-            if ending == Ending::Completed {
-                if !matches!(answer, Ok(Confirmation::Given(_))) {
-                    old.note_next_step();
-                }
-                return self.start(answer?, submission, spec).await;
-            }
-        }
-        note("the superseding update was not requested");
-        old.conclude(ending).await
     }
 
     /// Finishes an unfinished scavenge, and runs a new one. The first erases nothing that was deleted after its request.
@@ -261,7 +249,9 @@ impl Apply<'_> {
 
     async fn resume(&self, tracked: Tracked) -> Result<Exit, Failure> {
         let (attendance, ending) = self.continue_update(tracked).await?;
-        attendance.conclude(ending).await
+        let tracked = attendance.tracked().clone();
+        let exit = attendance.conclude(ending).await?;
+        Box::pin(self.guard_superseded(&tracked, exit)).await
     }
 
     /// Continues an existing update. A node that is down is brought back before any question is asked.
@@ -293,7 +283,8 @@ impl Apply<'_> {
         let ending = attendance.pursue(Goal::Guard).await;
         if attendance.tracked().state().end.is_none() {
             if ending != Ending::Completed || is_held {
-                return Ok((attendance, if ending == Ending::Completed { Ending::NeedsOperator } else { ending }));
+                let ending = if ending == Ending::Completed { attendance.leave_to_operator().await } else { ending };
+                return Ok((attendance, ending));
             }
             let unchanged = format!("update {update} was not continued");
             let question = announce.then(|()| self.confirm("Continue this update?", &unchanged));
@@ -413,10 +404,16 @@ impl Apply<'_> {
         let recovery = node_out_of_service(unfinished).zip(cluster).map(|(node, cluster)| {
             format!("\n{} is out of service. To bring it back: {}", plain(node.as_str()), recover_command(cluster))
         });
+        let waiting = unfinished.state().request.as_ref().filter(|_| unfinished.state().holder.is_none());
+        let replace = match waiting.and_then(|request| request.supersedes) {
+            // Only one replacement can be pending.
+            Some(old) => format!("run `esdb-rollout cancel {update}`, and then use: --supersede {old}"),
+            None => format!("add: --supersede {update}"),
+        };
         Failure::refused(format!(
             "update {update} has a different request, and has not finished: {headline}{}\n\
              To continue it: esdb-rollout apply --update {update}\n\
-             To replace it, add: --supersede {update}",
+             To replace it, {replace}",
             recovery.unwrap_or_default()
         ))
         .during(NOTHING_STARTED)

@@ -158,7 +158,7 @@ async fn watch_waits_for_the_cancellation_of_a_parked_update() {
     let down = fixture.voter_goes_down().await;
     fixture.rig.until("NodeUpdated", 1).await;
     fixture.rig.world.with(|w| _ = w.stop_instances(&[w.instance_of(down).clone()]));
-    assert_eq!(process.result().await, Ok(Exit::Waiting));
+    assert_eq!(process.result().await, Ok(Exit::NodeNotRunning));
     let Rig { log, clock, update, .. } = &fixture.rig;
     let watch = async || {
         let args = WatchArgs { id: *update, timeout: None, stay: false, output: Output::Json };

@@ -90,6 +90,14 @@ impl Deciding<'_> {
         if let Some(failure) = self.failure() {
             return self.exit_unless_a_node_is_stopped(failure);
         }
+        if self.signals.supersedes
+            && self.signals.interrupt.is_none()
+            && self.has_a_fresh_read()
+            && self.node_is_stuck()
+        {
+            // The worker keeps running, because the command continues.
+            return (Decision::Exit(Ending::Completed), None);
+        }
         let reason = self.reason();
         let wait = match reason.map(|(since, reason)| (reason, self.blocker(since, reason))) {
             Some((reason, None)) if self.has_a_fresh_read() => return self.exit(self.ending(reason)),
@@ -109,11 +117,15 @@ impl Deciding<'_> {
         (decision.or_else(command).unwrap_or(Decision::Wait), listens.or(wait))
     }
 
-    /// Stops the worker first. A success needs a poll of the members as well.
+    /// Stops the worker first. A success, or an exit for an operator, needs a poll of the members as well.
     fn exit(&self, ending: Ending) -> Step {
         let worker = &self.signals.worker;
         if worker.is_running() {
             return (if worker.is_stopping { Decision::Wait } else { Decision::StopWorker }, Some(Wait::Cleanup));
+        }
+        if ending == Ending::NeedsOperator {
+            let since = self.signals.halted_since.unwrap_or(self.signals.started);
+            return (self.signals.voters.decide_for_operator(since, self.now), Some(Wait::Members));
         }
         if ending != Ending::Completed || self.signals.goal == Goal::Guard {
             return (Decision::Exit(ending), None);
@@ -320,6 +332,14 @@ impl Deciding<'_> {
 
     fn node_is_down(&self) -> bool {
         self.active.node_is_out_of_service()
+    }
+
+    /// Whether the node that is down may never return without another request or an operator.
+    fn node_is_stuck(&self) -> bool {
+        let state = self.active.state();
+        let cannot_start =
+            state.in_hand.as_ref().is_some_and(|node| node.started_type.is_none() && !node.failed_starts.is_empty());
+        self.node_is_down() && (cannot_start || state.needs_a_person())
     }
 
     /// Whether the update ends, or is put on hold, without taking another node out of service.

@@ -1,4 +1,4 @@
-//! The last condition of a successful exit: no member is down.
+//! The last condition of an exit: no member is down after a success, and no voter while an operator is needed.
 
 use std::time::Duration;
 
@@ -45,6 +45,14 @@ impl MemberChecks {
         let kept = series.filter(|series| result == Members::Unknown && asked.since(series.found) <= MAX_AGE);
         let (result, found) = kept.map_or((result, asked), |series| (series.result, series.found));
         self.0 = Some(Series { first: series.map_or(asked, |series| series.first), latest: asked, result, found });
+    }
+
+    /// Like [`Self::decide`], for polls of the voters while the update needs an operator.
+    pub fn decide_for_operator(&self, since: Moment, now: Moment) -> Decision {
+        match self.decide(since, now) {
+            Decision::Exit(ending) if ending != Ending::NodeNotRunning => Decision::Exit(Ending::NeedsOperator),
+            decision => decision,
+        }
     }
 
     /// The next step towards the exit. Only a poll that was sent at or after `since` counts.

@@ -17,6 +17,8 @@ pub struct Signals {
     pub goal: Goal,
     /// Whether to keep running while the update needs an operator.
     pub stays: bool,
+    /// Whether a request to supersede the update follows, so that a node that is stuck need not return first.
+    pub supersedes: bool,
     pub deadline: Option<Moment>,
     /// When the first signal was noticed, and its name.
     pub interrupt: Option<(Moment, &'static str)>,
@@ -28,6 +30,8 @@ pub struct Signals {
     /// `None` until the lease holder's heartbeat has been read.
     pub holder: Option<HolderHeartbeat>,
     pub members: MemberChecks,
+    /// The same polls, without the read-only replicas.
+    pub voters: MemberChecks,
     /// When EC2 was last asked, and whether the update has left an instance stopped. `None` if EC2 did not respond.
     pub stopped_node: Option<(Moment, Option<bool>)>,
     pub(super) started: Moment,

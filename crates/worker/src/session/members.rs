@@ -1,4 +1,4 @@
-//! Polls the nodes before a successful exit.
+//! Polls the nodes before an exit.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use super::POLL_INTERVAL;
 use crate::aggregate::History;
 use crate::domain::availability::{Availability, ClusterPoll};
 use crate::domain::ids::ClusterName;
-use crate::foreground::{Decision, Ending, MemberChecks, Members};
+use crate::foreground::{Decision, Ending, Members, Signals};
 use crate::ports::{Clock, NodeError};
 use crate::update::limits::NODE_CALL_TIMEOUT;
 use crate::views::status::{Status, VOTER_DOWN};
@@ -34,18 +34,28 @@ impl<'a> MemberCheck<'a> {
 
     /// Decides the exit of a command that has no update to attend to. `latest` is the cluster's latest planned update.
     pub async fn confirm(&mut self, latest: &History, clock: &dyn Clock) -> Ending {
-        let (mut checks, since) = (MemberChecks::default(), clock.now());
+        let since = clock.now();
+        self.poll_until(|signals| signals.members.decide(since, clock.now()), latest, clock).await
+    }
+
+    pub(super) async fn poll_until(
+        &mut self,
+        decide: impl Fn(&Signals) -> Decision,
+        latest: &History,
+        clock: &dyn Clock,
+    ) -> Ending {
+        let mut signals = Signals::default();
         loop {
-            match checks.decide(since, clock.now()) {
+            match decide(&signals) {
                 Decision::Exit(ending) => return ending,
-                Decision::CheckMembers => self.check(&mut checks, latest, clock).await,
+                Decision::CheckMembers => self.check(&mut signals, latest, clock).await,
                 _ => tokio::time::sleep(POLL_INTERVAL).await,
             }
         }
     }
 
     /// Asks the nodes, and EC2 about those that are silent.
-    pub(super) async fn check(&mut self, checks: &mut MemberChecks, history: &History, clock: &dyn Clock) {
+    pub(super) async fn check(&mut self, signals: &mut Signals, history: &History, clock: &dyn Clock) {
         let (asked, planned) = (clock.now(), history.state().plan.as_ref().map_or(&[][..], |plan| &plan.members));
         self.poller.poll(planned, clock).await;
         let described = self.poller.describe_silent(planned, &*self.handle.fleet);
@@ -54,8 +64,11 @@ impl<'a> MemberCheck<'a> {
         }
         let is_counted = self.count_voters(!planned.is_empty()).await;
         let poll = self.poller.latest();
-        let members = classify(&Status::of(&self.cluster, Some(poll), history, clock.wall()), poll);
-        checks.note(if is_counted || members == Members::Down { members } else { Members::Unknown }, asked);
+        let status = Status::of(&self.cluster, Some(poll), history, clock.wall());
+        for (checks, with_replicas) in [(&mut signals.members, true), (&mut signals.voters, false)] {
+            let members = classify(&status, poll, with_replicas);
+            checks.note(if is_counted || members == Members::Down { members } else { Members::Unknown }, asked);
+        }
     }
 
     /// Asks for the cluster's size, which the configuration may lack or have wrong. It decides whether a silent node is a
@@ -77,9 +90,9 @@ impl<'a> MemberCheck<'a> {
     }
 }
 
-fn classify(status: &Status, poll: &ClusterPoll) -> Members {
+fn classify(status: &Status, poll: &ClusterPoll, with_replicas: bool) -> Members {
     // Gossip keeps listing a retired replica for a while. It has no instance.
-    let members = || status.members.iter().filter(|member| member.voter || member.instance.is_some());
+    let members = || status.members.iter().filter(|member| member.voter || with_replicas && member.instance.is_some());
     let lacks_voters = status.alerts().any(|alert| alert.code == VOTER_DOWN && alert.node.is_none());
     if lacks_voters || members().any(|member| member.is_down()) {
         Members::Down

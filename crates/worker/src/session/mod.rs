@@ -131,6 +131,31 @@ impl<'a> Session<'a> {
     pub async fn run(&mut self, options: Options, interrupt: impl Fn() -> Option<&'static str>) -> Ending {
         self.signals.restart(if self.runner.is_some() { options.goal } else { Goal::Watch }, self.clock.now());
         (self.signals.stays, self.signals.deadline) = (options.stays, options.deadline);
+        self.run_to_exit(interrupt).await
+    }
+
+    /// Guards an update that is about to be superseded. Completes also if its node is stuck, with the worker still running.
+    pub async fn prepare_to_supersede(&mut self, interrupt: impl Fn() -> Option<&'static str>) -> Ending {
+        self.signals.restart(Goal::Guard, self.clock.now());
+        self.signals.supersedes = true;
+        self.run_to_exit(interrupt).await
+    }
+
+    /// Guards the update until this session's worker has stopped, if it has one.
+    pub async fn wind_down(&mut self) {
+        if self.worker.is_some() {
+            self.run(Options { goal: Goal::Guard, ..Options::default() }, || None).await;
+        }
+    }
+
+    /// The ending of a command that leaves its update to an operator without running it.
+    pub async fn leave_to_operator(&mut self) -> Ending {
+        let (clock, since) = (self.clock, self.clock.now());
+        let Some(members) = &mut self.members else { return Ending::NeedsOperator };
+        members.poll_until(|signals| signals.voters.decide_for_operator(since, clock.now()), &self.history, clock).await
+    }
+
+    async fn run_to_exit(&mut self, interrupt: impl Fn() -> Option<&'static str>) -> Ending {
         loop {
             // Check the worker before the read, so that the state includes everything that the worker wrote.
             self.collect_worker();
@@ -151,7 +176,7 @@ impl<'a> Session<'a> {
                 }
                 Decision::CheckMembers => {
                     if let Some(members) = &mut self.members {
-                        members.check(&mut self.signals.members, &self.history, self.clock).await;
+                        members.check(&mut self.signals, &self.history, self.clock).await;
                     }
                 }
                 Decision::DescribeInstances => self.signals.stopped_node = Some((now, self.has_stopped_node().await)),

@@ -13,7 +13,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::invariants::{Exited, who};
 use crate::ports::{FaultyPorts, WorkerProcess};
-use crate::scenario::{Act, Command, Cue, Scenario, Side};
+use crate::scenario::{Act, Command, Cue, OLD, Scenario, Side, TARGET};
 
 /// How one `apply` is started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,7 +33,7 @@ pub enum Launch {
 }
 
 /// In some seeds, some or all workers are `apply`. `ESDB_ROLLOUT_APPLY` makes that every seed that allows it. Seeds with
-/// a second update are excluded, because the checker expects any live worker to take over any update.
+/// another update of their own are excluded, because the checker expects any live worker to take over any update.
 pub fn draw(s: &mut Scenario) {
     let mut r = Random::named(s.seed, "apply");
     let acts = s.acts.iter().map(|(_, act)| act).chain(s.cued.iter().map(|(.., act)| act));
@@ -65,8 +65,23 @@ pub fn draw(s: &mut Scenario) {
             s.heal_at += Duration::from_secs(200);
         }
     }
+    let is_plain_resize = s.request["targetInstanceType"] == TARGET && s.request.get("nodes").is_none();
+    if is_plain_resize && r.percent(20) {
+        supersede_without_capacity(s, r.millis(20_000, 90_000));
+        s.heal_at += Duration::from_secs(200);
+    }
     s.acts.sort_by_key(|(at, _)| *at);
     s.steered = true;
+}
+
+/// Both types sell out while the second node stops. `after` that, every `apply` is killed, and the next ones run a request
+/// that supersedes the update with a third type.
+pub fn supersede_without_capacity(s: &mut Scenario, after: Duration) {
+    s.cued.extend([OLD, TARGET].map(|sold_out| (Cue::SecondNode, Duration::ZERO, Act::SellsOut(sold_out))));
+    let kills = (0..s.applies).map(Act::CrashWorker);
+    s.cued.extend(
+        kills.chain([Act::Command(Command::SupersedeWith("m6i.2xlarge"))]).map(|act| (Cue::SecondNode, after, act)),
+    );
 }
 
 /// What the simulation can see of, and do to, a running `apply`.
@@ -170,6 +185,7 @@ impl Process {
             ending,
             interrupted: self.handle.interrupted.get().copied(),
             deadline: limit.map(|limit| started + limit),
+            sees_nodes: !is_cut(Side::Nodes),
             sees_ec2: !is_cut(Side::Ec2) && wire.describe_fails + wire.describe_misses + wire.describe_stale == 0,
         };
         shared.observe(|c, w| c.check_exit(w, &exited));

@@ -449,7 +449,10 @@ impl Play {
         let launches = &mut self.scenario.launches;
         let launch = if self.healed || launches.is_empty() { Launch::Finish } else { launches.remove(0) };
         self.shared.note(format_args!("{} starts as apply: {launch:?}", who(life.incarnation)));
-        let (update, handle) = (UpdateId(self.update), Arc::<apply::Handle>::default());
+        // `apply` runs the latest request, unless that has ended before the update that it supersedes.
+        let latest = Uuid::from_u128(self.update.as_u128() + 0x10 * self.superseding);
+        let is_open = self.shared.checker(|c| c.histories.get(&latest).is_none_or(|h| !h.iter().any(Entry::is_end)));
+        let (update, handle) = (UpdateId(if is_open { latest } else { self.update }), Arc::<apply::Handle>::default());
         let process = apply::Process { launch, update, slot, life: life.clone(), lives, build, handle: handle.clone() };
         Running { life, task: tokio::spawn(process.run()), apply: Some(handle) }
     }
@@ -658,10 +661,13 @@ impl Play {
                     Command::Retry => ("RetryRequested", json!({ "answers": 0, "by": operator::APPROVER }), update),
                     Command::Garbage => ("PauseRequested", json!("text"), update),
                     Command::SecondRequest => ("UpdateRequested", self.scenario.request.clone(), update),
-                    Command::Supersede => {
+                    Command::Supersede | Command::SupersedeWith(_) => {
                         self.superseding += 1;
                         let new = Uuid::from_u128(update.as_u128() + 0x10 * self.superseding);
                         let mut request = self.scenario.request.clone();
+                        if let Command::SupersedeWith(target) = command {
+                            request["targetInstanceType"] = json!(target);
+                        }
                         request["supersedes"] = json!(self.shared.checker(|c| c.active).unwrap_or(update));
                         let waived = self.scenario.successor_waives.map(|check| ("CheckWaived", waiver(check)));
                         let events = [("UpdateRequested", request)].into_iter().chain(waived).collect();

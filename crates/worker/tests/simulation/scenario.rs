@@ -134,6 +134,8 @@ pub enum Command {
     Waive(&'static str),
     /// A request that supersedes the active update.
     Supersede,
+    /// The same with another target type.
+    SupersedeWith(&'static str),
 }
 
 /// The rate of each fault between a worker and the world, in percent. 0 disables a fault.

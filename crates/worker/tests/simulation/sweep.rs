@@ -88,6 +88,8 @@ enum Apply {
     Orphaned,
     /// The leader hangs at the same time, for 200 s, so that the event store is lost as well.
     Storeless,
+    /// The second node can start with neither type, and another `apply` supersedes the update with a third.
+    Superseded,
 }
 
 /// An operation with its options.
@@ -211,6 +213,7 @@ fn setups() -> Vec<Setup> {
         }
         all.extend(matches!(operation, Resize).then(|| Setup { group: true, leaving: true, ..setup(0) }));
         if operation == Resize {
+            all.push(Setup { apply: Some(Apply::Superseded), group: true, ..setup(1) });
             let incidents = [Incident::Superseded, Incident::LiftedWithoutStore];
             all.extend(incidents.map(|incident| Setup { group: true, incident: Some(incident), ..setup(0) }));
             let canaries =
@@ -245,6 +248,7 @@ impl Apply {
             Self::Interrupted => s.cued.push(during_second_node(1, Act::Interrupt(0))),
             Self::TimedOut => s.launches = vec![Launch::Timeout(Duration::from_secs(40))],
             Self::Orphaned => s.cued.push(during_second_node(1, Act::RetireWorker(1))),
+            Self::Superseded => apply::supersede_without_capacity(s, Duration::from_secs(90)),
             Self::Storeless => {
                 s.cued.extend([Act::RetireWorker(1), Act::FreezeLeader].map(|act| during_second_node(1, act)));
                 s.cued.extend((0..3).map(|n| during_second_node(200, Act::Thaw(n))));
@@ -422,6 +426,10 @@ impl Case {
             let is_right = played.trace.contains(code) && played.stops.iter().sum::<u32>() == stops;
             return (command.is_none() && !is_right)
                 .then(|| format!("expected {code} and {stops} stops, found {:?}", played.stops));
+        }
+        if self.setup.apply == Some(Apply::Superseded) {
+            let is_right = command.is_some() || played.trace.contains("UpdateCompleted");
+            return (!is_right).then(|| "the superseding update did not complete".to_owned());
         }
         if self.setup.apply == Some(Apply::Storeless) {
             // The lost quorum may fail the update.

@@ -13,7 +13,7 @@ impl Update {
         let is_down_for_capacity = current.step.out_of_service()
             && current.started_type.is_none()
             && current.failed_starts.iter().any(|failed| lacks_capacity(&failed.code));
-        self.state.cancelled.as_ref()?.superseded_by.filter(|_| is_down_for_capacity)
+        self.successor.filter(|_| is_down_for_capacity)
     }
 
     /// The type that `successor` requests for the current node, if its request is valid.

@@ -30,6 +30,8 @@ pub struct Exited {
     pub deadline: Option<Duration>,
     /// Whether no fault has affected its descriptions of the instances.
     pub sees_ec2: bool,
+    /// Whether it has not been cut off from the nodes.
+    pub sees_nodes: bool,
 }
 
 impl Checker {
@@ -130,16 +132,24 @@ impl Judged<'_> {
             Ending::Completed if goal == Goal::Finish && !ended_as(&["UpdateCompleted"]) => {
                 Some("the update has not completed".into())
             }
-            Ending::Completed => self.member_that_is_down().or_else(|| self.cleanup_that_is_due()),
+            Ending::Completed => self.member_that_is_down(nodes.end).or_else(|| self.cleanup_that_is_due()),
             Ending::Rejected => unless(ended_as(&["UpdateRejected"]), "the request was not rejected"),
             Ending::Failed => unless(ended_as(&["UpdateFailed"]), "the update has not failed with every node running"),
-            Ending::Cancelled => unless(ended_as(&["UpdateCancelled"]), "it was not cancelled with every node running"),
+            Ending::Cancelled => unless(
+                ended_as(&["UpdateCancelled", "UpdateSuperseded"]),
+                "it was not cancelled with every node running",
+            ),
             Ending::NodeNotRunning => {
                 let is_recorded = self.end().is_some_and(|end| end.list("notRunning").next().is_some());
                 unless(is_recorded || nodes.any(was_silent) || !polls_reliably, "every node responds")
             }
             Ending::MembersUnknown => unless(nodes.all(was_silent) || !polls_reliably, "a node responds"),
-            Ending::NeedsOperator => unless(self.is_halted(), "the update needs no operator"),
+            Ending::NeedsOperator => {
+                // A process that reaches no node cannot tell.
+                let can_tell = polls_reliably && self.exited.sees_nodes && !nodes.all(was_silent);
+                let down = self.member_that_is_down(self.checker.voters).filter(|_| can_tell);
+                unless(self.is_halted(), "the update needs no operator").or(down)
+            }
             Ending::Interrupted => interrupted.map_or(Some("no signal was sent".into()), |at| self.not_paused(at)),
             Ending::TimedOut => match deadline.filter(|deadline| *deadline <= self.now) {
                 Some(at) => self.not_paused(at),
@@ -150,11 +160,12 @@ impl Judged<'_> {
         }
     }
 
-    fn member_that_is_down(&self) -> Option<String> {
+    /// Looks at the first `count` nodes. The voters come first.
+    fn member_that_is_down(&self, count: usize) -> Option<String> {
         let Checker { nodes, names, voters, .. } = self.checker;
         let is_member = |n: usize| n < *voters || self.history.iter().flat_map(Entry::planned).any(|m| m == names[n]);
         let is_long = |n: usize| nodes[n].unresponsive_since.is_some_and(|since| !self.is_recent(since, STALE));
-        let down = (0..nodes.len()).find(|n| is_member(*n) && is_down(self.w, *n) && is_long(*n));
+        let down = (0..count).find(|n| is_member(*n) && is_down(self.w, *n) && is_long(*n));
         down.map(|n| format!("{} is down", names[n]))
     }
 

@@ -1,0 +1,88 @@
+//! `apply --supersede`: replaces an unfinished update, and never leaves that update's node down.
+
+use super::attendance::Attendance;
+use super::{Apply, Confirmation};
+use crate::aggregate::Spec;
+use crate::app::request::Submission;
+use crate::app::tracked::Tracked;
+use crate::app::unfinished::{node_out_of_service, superseded_update};
+use crate::cli::failure::Failure;
+use crate::cli::note;
+use crate::exit::Exit;
+use crate::foreground::{Ending, Goal};
+use crate::views::plain;
+
+const NOT_REQUESTED: &str = "the superseding update was not requested";
+
+impl Apply<'_> {
+    /// Replaces the unfinished update `old`. A node that is down is brought back first, because the plan may need it
+    /// running. One that is stuck is not, because the new request may be its repair.
+    pub(super) async fn supersede(&self, old: Tracked, submission: Submission, spec: &Spec) -> Result<Exit, Failure> {
+        if node_out_of_service(&old).is_some() {
+            note(&format!("update {} has a node out of service: {}", old.update, self.headline(&old)));
+        }
+        let mut old = Attendance::new(self, old);
+        let mut ending = old.prepare_to_supersede().await;
+        if ending == Ending::Completed {
+            let answer = old.guard_during(self.plan_and_confirm(&submission, spec)).await;
+            let Ok(Confirmation::Given(plan)) = answer else {
+                note_delayed_exit(&old, answer.as_ref().err());
+                return match bring_back(old).await? {
+                    Some(exit) => Ok(exit),
+                    None => self.start(answer?, submission, spec).await,
+                };
+            };
+            ending = old.prepare_to_supersede().await;
+            if ending == Ending::Completed {
+                let update = match old.wind_down_during(self.request(&plan, submission, spec)).await {
+                    Ok(update) => update,
+                    Err(failure) => {
+                        note_delayed_exit(&old, Some(&failure));
+                        return bring_back(old).await?.ok_or(failure);
+                    }
+                };
+                let exit = old.wind_down_during(self.finish(update)).await?;
+                return Ok(if may_not_have_started(exit) { bring_back(old).await?.unwrap_or(exit) } else { exit });
+            }
+        }
+        note(NOT_REQUESTED);
+        old.conclude(ending).await
+    }
+
+    /// Brings back the node of the update that `ended` was waiting to supersede, and returns the command's exit code.
+    pub(super) async fn guard_superseded(&self, ended: &Tracked, exit: Exit) -> Result<Exit, Failure> {
+        if may_not_have_started(exit)
+            && let Some(old) = superseded_update(self.foreground.log(), self.foreground.clock(), ended).await?
+        {
+            return Ok(bring_back(Attendance::new(self, old)).await?.unwrap_or(exit));
+        }
+        Ok(exit)
+    }
+}
+
+/// Whether a request with this exit code may have ended before the update that it supersedes.
+fn may_not_have_started(exit: Exit) -> bool {
+    matches!(exit, Exit::Refused | Exit::Cancelled)
+}
+
+/// Reports now what would otherwise be reported at the exit, if that must wait for a node.
+fn note_delayed_exit(old: &Attendance<'_>, failure: Option<&Failure>) {
+    if let Some(node) = node_out_of_service(old.tracked()) {
+        let why = failure.map_or(NOT_REQUESTED.to_owned(), ToString::to_string);
+        note(&format!("{why}\n{} is still out of service", plain(node.as_str())));
+    }
+}
+
+/// Guards an update that is not replaced after all. Returns an exit code if that is interrupted.
+async fn bring_back(mut old: Attendance<'_>) -> Result<Option<Exit>, Failure> {
+    match old.pursue(Goal::Guard).await {
+        Ending::Completed => {
+            old.note_next_step();
+            Ok(None)
+        }
+        ending => {
+            note("no superseding update was started");
+            old.conclude(ending).await.map(Some)
+        }
+    }
+}

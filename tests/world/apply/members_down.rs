@@ -1,0 +1,87 @@
+//! `apply` beside a member that stays down.
+
+use super::*;
+
+impl Fixture {
+    /// A resize whose `apply` was killed while a voter could start with neither its new nor its previous type.
+    async fn without_capacity() -> (Self, usize) {
+        let mut fixture = Self::new(vec![]).await;
+        let _killed = fixture.apply(RESIZE);
+        let down = fixture.voter_goes_down().await;
+        fixture.rig.world.with(|w| ["m6i.large", "m6i.xlarge"].map(|t| w.sell_out(t, true)));
+        fixture.rig.until("UpdateParked", 1).await;
+        (fixture, down)
+    }
+
+    fn supersede(&self, target: &str) -> Process {
+        self.apply(&format!("--target-type {target} --yes --supersede {}", self.rig.update))
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn supersede_tries_its_type_on_a_node_that_cannot_start() {
+    for (is_cancelled, killed_after) in [(false, None), (true, None), (false, Some(5)), (false, Some(25))] {
+        let (fixture, _) = Fixture::without_capacity().await;
+        if is_cancelled {
+            fixture.rig.append(CancelRequested::default().into(), 1).await;
+        }
+        if let Some(seconds) = killed_after {
+            let _killed = fixture.supersede("m6i.2xlarge");
+            sleep(Duration::from_secs(seconds)).await;
+        }
+        assert_eq!(fixture.supersede("m6i.2xlarge").result().await, Ok(Exit::Completed));
+        assert!(fixture.rig.world.with(|w| (0..3).all(|n| w.live(n) && w.instance_type(n) == "m6i.2xlarge")));
+        assert_eq!((*fixture.drain.0.lock().unwrap(), fixture.truth.check()), (0, vec![1, 1, 1]));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_supersede_that_is_refused_or_withdrawn_keeps_starting_the_node() {
+    for (target, exit) in [("m6i.nonesuch", Exit::Refused), ("m6i.2xlarge", Exit::Cancelled)] {
+        let (fixture, down) = Fixture::without_capacity().await;
+        fixture.rig.world.with(|w| w.sell_out("m6i.2xlarge", true));
+        let process = fixture.supersede(target);
+        sleep(Duration::from_secs(200)).await;
+        if let Some(update) = fixture.state().await.cancelled.and_then(|cancel| cancel.superseded_by) {
+            let (_, refusal) = fixture.supersede("m6i.4xlarge").result().await.unwrap_err();
+            let advice = [format!("cancel {update}"), format!("--supersede {}", fixture.rig.update)];
+            assert!(advice.iter().all(|command| refusal.contains(command)), "{refusal}");
+            Rig { update, ..fixture.rig.share() }.append(CancelRequested::default().into(), 1).await;
+        }
+        sleep(Duration::from_secs(200)).await;
+        assert_eq!((fixture.not_running(), process.task.is_finished()), (vec![down], false));
+        fixture.rig.world.with(|w| w.sell_out("m6i.large", false));
+        assert_eq!(process.result().await.unwrap_or_else(|(exit, _)| exit), exit);
+        assert_eq!((fixture.not_running(), fixture.truth.check().iter().sum::<u32>()), (vec![], 1));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_update_that_waits_for_an_operator_exits_with_5_if_a_voter_is_down() {
+    for (node, exit) in [(0, Exit::NodeNotRunning), (3, Exit::Waiting)] {
+        let mut fixture = Fixture::of(quick_world(49)).await;
+        assert_eq!(fixture.apply(&format!("{RESIZE} --gates afterFirst")).result().await, Ok(Exit::Waiting));
+        fixture.rig.update = fixture.updates().await[0];
+        fixture.rig.world.with(|w| w.stop_instances(&[w.instance_of(node).clone()])).unwrap();
+        sleep(Duration::from_secs(30)).await;
+        assert_eq!(fixture.apply_by_id().result().await, Ok(exit));
+        fixture.rig.append(PauseRequested { by: Some("ann".into()), why: None }.into(), 1).await;
+        assert_eq!(fixture.apply_by_id().result().await, Ok(exit), "with an operator's pause");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_parked_update_can_be_cancelled_although_a_stopped_member_keeps_its_group_suspended() {
+    for node in [0, 3] {
+        let fixture = Fixture::of(quick_world(49)).await;
+        fixture.rig.world.with(|w| _ = w.add_to_group("db", 0..4));
+        fixture.rig.append(request("m6i.xlarge").into(), 1).await;
+        let process = fixture.apply_by_id();
+        fixture.rig.until("NodeUpdated", 1).await;
+        fixture.rig.world.with(|w| w.stop_instances(&[w.instance_of(node).clone()])).unwrap();
+        assert!(process.result().await.is_ok() && fixture.state().await.needs_a_person());
+        fixture.rig.append(CancelRequested::default().into(), 2).await;
+        let found = (fixture.apply_by_id().result().await, fixture.state().await.end.is_some());
+        assert_eq!(found, (Ok(Exit::NodeNotRunning), true), "{}", outline(&fixture.rig.history().await));
+    }
+}
