@@ -217,8 +217,11 @@ impl Update {
     /// Whether the update is parked only to send an alert, and will end without an operator if a worker keeps running.
     pub fn ends_despite_its_park(&self) -> bool {
         let state = &self.state;
+        let is_incomplete = state.cancelled.is_some() || state.failure.is_some() || state.goes_back();
         match self.parked_gate() {
-            Some(GateName::GroupResume) => state.cancelled.is_some() || state.failure.is_some() || state.goes_back(),
+            // The wait for a group does not clear an earlier park.
+            _ if is_incomplete && self.groups.resume_delayed_at.is_some() && state.has_no_node_left() => true,
+            Some(GateName::GroupResume) => is_incomplete,
             Some(GateName::GroupLifted) => {
                 state.cancelled.is_some()
                     || state.failure.is_some() && state.in_hand.is_none() && state.has_no_node_left()
