@@ -78,7 +78,8 @@ impl Deciding<'_> {
         let is_out = current.is_some_and(|current| current.step.out_of_service());
         let is_changing = self.update.groups.by_name.values().any(|group| group.open.is_some());
         let is_idle = !is_out && !is_changing && (self.state.parked.is_some() || self.state.stands_still());
-        let every = if is_idle { IDLE_POLL_EVERY } else { POLL_EVERY };
+        // A superseded update does not wait for health results that have become too old.
+        let every = if is_idle && self.update.successor.is_none() { IDLE_POLL_EVERY } else { POLL_EVERY };
         (!groups.is_empty()).then(|| GroupPoll {
             groups,
             every,
