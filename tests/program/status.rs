@@ -46,6 +46,16 @@ fn status_starts_with_the_cluster_as_it_is_now() {
 }
 
 #[test]
+fn doctor_names_a_stopped_instance_instead_of_the_network() {
+    let site = site();
+    let instance = stop(&site, (site.world.with(|w| w.leader()).unwrap() + 1) % 3);
+    let (code, output) = site.run(&["doctor"]);
+    assert!(!output.contains("VPN"), "{output}");
+    let start = format!("aws ec2 start-instances --region eu-west-1 --instance-ids {instance}");
+    assert_outcome((code, output), 1, &[&format!("{instance} is stopped"), &start]);
+}
+
+#[test]
 fn a_request_that_no_worker_has_picked_up_is_listed_until_it_is_cancelled() {
     let site = site();
     assert_outcome(site.run(&["init"]), 0, &[]);

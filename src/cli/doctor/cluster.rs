@@ -143,6 +143,7 @@ fn note_stale_seeds(members: &Members, cluster: &Cluster, findings: &mut Finding
         unlisted => format!(", but lists {unlisted}, which `seeds` lacks"),
     };
     for seed in cluster.seeds.iter().filter(|seed| !addresses.contains(seed)) {
-        findings.note_stale_seed(seed, format!("gossip does not list it as a member{others}"));
+        let fix = "if that node was replaced or retired, correct `seeds` and the event store's `connection`";
+        findings.note_cause(seed, format!("gossip does not list it as a member{others}"), fix);
     }
 }

@@ -10,9 +10,10 @@ use crate::domain::ids::{Address, ClusterName};
 use crate::domain::inspection::{IamAction, Inspection, Right, Unanswered};
 use crate::domain::instance::Instance;
 use crate::ports::{CallClass, Fleet};
-use crate::worker::survey_with_stale_entries;
+use crate::worker::{ClusterHandle, instance_at, survey_with_stale_entries};
 
 const APPLY_POLICY: &str = "attach the policy that `esdb-rollout policy` prints";
+const REPLACE_NODE: &str = "replace the node, and correct its address in the configuration";
 
 /// Runs the checks. `responsive` lists the nodes that respond, and is `None` if the members cannot be listed. In that
 /// case only the credentials are checked.
@@ -45,6 +46,11 @@ pub(super) async fn check(
     }
     findings.ok("aws", format!("the credentials can describe instances in {region}"));
 
+    let handle = handle(cluster, settings.cluster_dns(name), fleet);
+    let without_instance = match &handle {
+        Ok(handle) => note_instance_states(handle, &region, findings).await,
+        Err(_) => Vec::new(),
+    };
     let Some(seeds) = responsive else {
         return findings.warn(
             "instances",
@@ -52,7 +58,7 @@ pub(super) async fn check(
             "correct the failures above first",
         );
     };
-    let mut handle = match handle(cluster, settings.cluster_dns(name), fleet) {
+    let mut handle = match handle {
         Ok(handle) => handle,
         Err(error) => return findings.fail("instances", error, "correct the cluster's section"),
     };
@@ -76,6 +82,13 @@ pub(super) async fn check(
     if instances.is_empty() {
         return;
     }
+    // The region and account are right if EC2 has the other members' private addresses.
+    if survey.members.values().all(|m| m.resolved.iter().any(|ip| m.instance.has_address(*ip))) {
+        for node in without_instance {
+            let cause = "EC2 has no instance with that address, so it appears to be terminated";
+            findings.note_cause(&node, cause.into(), REPLACE_NODE);
+        }
+    }
     findings.ok("instances", list(survey.members.iter().map(|(node, m)| format!("{node} on {}", m.instance.id))));
     let groups: BTreeSet<&str> = instances.iter().filter_map(|i| i.auto_scaling_group.as_deref()).collect();
     if !groups.is_empty() && settings.group_access.get(name).is_none_or(|access| *access == GroupAccess::Refuse) {
@@ -86,6 +99,24 @@ pub(super) async fn check(
         );
     }
     check_permissions(&*handle.fleet, &instances, cluster.fence, findings).await;
+}
+
+/// Explains the unresponsive nodes whose instances are stopped or terminated. Returns those that have no instance.
+async fn note_instance_states(cluster: &ClusterHandle, region: &str, findings: &mut Findings) -> Vec<Address> {
+    let mut without_instance = Vec::new();
+    for node in findings.unresponsive_nodes() {
+        match instance_at(cluster, &node).await {
+            Ok(Some(Instance { id, state, .. })) if state.is_off() => {
+                let start = format!("aws ec2 start-instances --region {region} --instance-ids {id}");
+                let fix = if state.is_gone() { REPLACE_NODE } else { &start };
+                findings.note_cause(&node, format!("its instance {id} is {state}"), fix);
+            }
+            Ok(Some(_)) => {}
+            Ok(None) => without_instance.push(node),
+            Err(error) => findings.warn("instances", format!("cannot look up {node}: {error}"), "run `doctor` again"),
+        }
+    }
+    without_instance
 }
 
 async fn check_permissions(fleet: &dyn Fleet, instances: &[&Instance], fence: bool, findings: &mut Findings) {

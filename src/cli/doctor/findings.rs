@@ -1,5 +1,6 @@
 //! The results of the checks, and their output formats.
 
+use std::collections::BTreeSet;
 use std::fmt::Display;
 
 use serde::Serialize;
@@ -35,14 +36,14 @@ struct DoctorFinding {
 pub(super) struct Findings {
     subject: String,
     all: Vec<DoctorFinding>,
-    /// The seeds that are not members of their cluster, each with a description of that.
-    stale_seeds: Vec<(Address, String)>,
+    /// The known reasons why nodes do not respond, each with its fix.
+    causes: Vec<(Address, String, String)>,
 }
 
 impl Findings {
     /// Starts a list for a subject, such as `store` or `clusters.prod`.
     pub fn of(subject: impl Display) -> Self {
-        Self { subject: subject.to_string(), all: Vec::new(), stale_seeds: Vec::new() }
+        Self { subject: subject.to_string(), all: Vec::new(), causes: Vec::new() }
     }
 
     pub fn ok(&mut self, check: &'static str, detail: impl Display) {
@@ -74,8 +75,8 @@ impl Findings {
         self.all.retain(|finding| finding.check != check || finding.unresponsive.as_ref() != Some(node));
     }
 
-    pub fn has_unresponsive_node(&self) -> bool {
-        self.all.iter().any(|finding| finding.unresponsive.is_some())
+    pub fn unresponsive_nodes(&self) -> BTreeSet<Address> {
+        self.all.iter().filter_map(|finding| finding.unresponsive.clone()).collect()
     }
 
     /// Adds the known cause to every finding that `node` does not respond, and replaces its fix.
@@ -86,16 +87,17 @@ impl Findings {
         }
     }
 
-    /// Records that a seed is not a member. The event store's connection string may have that address too.
-    pub fn note_stale_seed(&mut self, seed: &Address, description: String) {
-        self.stale_seeds.push((seed.clone(), description));
+    /// Records why a node does not respond, unless a cause is known. The event store may have that address too.
+    pub fn note_cause(&mut self, node: &Address, cause: String, fix: impl Display) {
+        if self.causes.iter().all(|(known, ..)| known != node) {
+            self.causes.push((node.clone(), cause, fix.to_string()));
+        }
     }
 
-    /// Explains every finding that such a seed does not respond.
-    pub fn explain_stale_seeds(&mut self) {
-        let fix = "if that node was replaced or retired, correct `seeds` and the event store's `connection`";
-        for (seed, description) in std::mem::take(&mut self.stale_seeds) {
-            self.explain_unresponsive(&seed, &description, fix);
+    /// Explains every finding that such a node does not respond.
+    pub fn explain_causes(&mut self) {
+        for (node, cause, fix) in std::mem::take(&mut self.causes) {
+            self.explain_unresponsive(&node, &cause, &fix);
         }
     }
 
@@ -119,7 +121,7 @@ impl Findings {
     /// Appends another list, whose results keep their subject.
     pub fn extend(&mut self, other: Findings) {
         self.all.extend(other.all);
-        self.stale_seeds.extend(other.stale_seeds);
+        self.causes.extend(other.causes);
     }
 
     pub fn count(&self, status: FindingStatus) -> usize {

@@ -84,7 +84,7 @@ async fn check_environment(settings: &Settings, clock: &dyn Clock) -> Findings {
         tokio::join!(store::check(settings, clock), clusters.buffered(CONCURRENT_CLUSTERS).collect::<Vec<_>>());
     let mut findings = machine::check(settings);
     [store].into_iter().chain(clusters).for_each(|more| findings.extend(more));
-    findings.explain_stale_seeds();
+    findings.explain_causes();
     stopped::explain(config, clock, &mut findings).await;
     findings
 }

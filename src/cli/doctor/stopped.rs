@@ -18,7 +18,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// Corrects the findings about nodes that an update has stopped. Failed reads are ignored, because the checks of the
 /// event store report them.
 pub(super) async fn explain(config: &Config, clock: &dyn Clock, findings: &mut Findings) {
-    if !findings.has_unresponsive_node() {
+    if findings.unresponsive_nodes().is_empty() {
         return;
     }
     let Ok(log) = wire::store(config, "esdb-rollout doctor") else { return };
