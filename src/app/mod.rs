@@ -18,6 +18,7 @@ pub(crate) mod request;
 pub(crate) mod sizes;
 pub(crate) mod start;
 pub(crate) mod steer;
+pub(crate) mod supersede;
 pub(crate) mod tracked;
 pub(crate) mod unfinished;
 pub(crate) mod validation;

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
-use crate::aggregate::Spec;
+use crate::aggregate::{Operation, Spec};
 use crate::app::request::Submission;
 use crate::app::sizes;
+use crate::app::unfinished::{is_same_request, unfinished_update};
 use crate::app::validation::KnownCommands;
 use crate::ports::{Clock, EventLog};
 use crate::update::event::Reason;
@@ -35,6 +36,21 @@ pub(crate) async fn make_plan(
         extra_check
     );
     let (mut refused, now) = (preview.refused, clock.wall());
+    if let Some(busy) = refused.iter_mut().find(|reason| reason.code == "clusterBusy") {
+        match unfinished_update(log, &**clock, name).await {
+            Ok(Some(same)) if is_same_request(&same, request, spec.spec()) => {
+                let (update, is_scavenge) = (same.update, matches!(spec.operation(), Operation::Scavenge(_)));
+                let then = if is_scavenge { ", and then run a new scavenge" } else { "" };
+                busy.remedy = format!(
+                    "update {update} has the same request, so `apply` with these options would continue it{then}; to \
+                     check it first: `esdb-rollout status {update}`"
+                );
+            }
+            Ok(_) => {}
+            // The general remedy also applies to the same request.
+            Err(error) => tracing::debug!(%error, "cannot read the unfinished update"),
+        }
+    }
     refused.extend(waivers.iter().filter_map(waiver_refusal).chain(other));
     let freeze = freeze.unwrap_or_else(|error| {
         if refused.iter().all(|reason| reason.code != STORE_NOT_READ) {

@@ -1,5 +1,6 @@
 //! `start`: submits an update request, and reports the worker's response.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
@@ -9,6 +10,7 @@ use crate::app::admissions::{queue_wait, supersede_wait};
 use crate::app::failure::Failure;
 use crate::app::request::Submission;
 use crate::app::start::{await_response, rejection, submit};
+use crate::app::supersede::lasting_refusals;
 use crate::app::tracked::Tracked;
 use crate::app::validation::{KnownCommands, validate};
 use crate::app::waiting_requests::is_initialized;
@@ -24,11 +26,12 @@ use crate::config::{Config, Settings};
 use crate::domain::ids::{ClusterName, UpdateId};
 use crate::exit::{self, Exit};
 use crate::ports::{Clock, EventLog};
+use crate::update::event::Reason;
 use crate::views::plain;
 use crate::views::plan::not_yet;
 use crate::views::trouble::Heard;
 use crate::views::why::NO_WORKER;
-use crate::worker::frozen;
+use crate::worker::{ClusterHandle, frozen};
 
 /// Time to wait for a worker's response. A worker rejects a request immediately if another update is active, but the
 /// preflight checks take a few seconds.
@@ -49,7 +52,8 @@ Without --wait, the command waits up to 10 s for the worker's response. It exits
 request, for example because the cluster has another active update.
 
 A cluster runs one update at a time. To replace the active update, use --supersede ID. That update ends first, as with
-`cancel`, and then the new one starts.
+`cancel`, and then the new one starts. If this machine can reach the nodes and EC2, an unsuitable type or instance is
+refused before that.
 
 {FROM_HELP}
 
@@ -84,11 +88,13 @@ pub struct StartArgs {
     pub output: Output,
 }
 
-/// Validates and submits the request, then follows it or reports the worker's response.
-pub(super) async fn execute(
+/// Validates and submits the request, then follows it or reports the worker's response. `connect` gives access to
+/// the cluster, which only a superseding request needs.
+pub(super) async fn execute<Access: Future<Output = Result<(ClusterHandle, Arc<dyn Clock>), String>>>(
     args: StartArgs,
     operation: &TaskArgs,
     settings: &Settings,
+    connect: impl FnOnce(ClusterName) -> Access,
     log: &dyn EventLog,
     clock: &dyn Clock,
 ) -> Result<Exit, Failure> {
@@ -98,6 +104,18 @@ pub(super) async fn execute(
     commands.narrow_waivers(&mut submission);
     refuse_if_invalid(&submission, &spec, &commands, log, clock).await?;
     let cluster = submission.request.cluster.clone();
+    if let Some(old) = submission.request.supersedes {
+        let checked = match connect(cluster.clone()).await {
+            Ok((handle, clock)) => lasting_refusals(&submission, &spec, &commands, &handle, log, &clock).await,
+            Err(error) => Err(error),
+        };
+        match checked {
+            Ok(reasons) => refuse(&reasons)?,
+            Err(error) => note(&plain(&format!(
+                "the request was not checked against the cluster ({error}); update {old} ends even if it is rejected"
+            ))),
+        }
+    }
     if !config.clusters.is_empty() && !config.clusters.contains_key(&cluster) {
         let known: Vec<&str> = config.clusters.keys().map(ClusterName::as_str).collect();
         note(&format!(
@@ -151,7 +169,10 @@ pub(super) async fn refuse_if_invalid(
     log: &dyn EventLog,
     clock: &dyn Clock,
 ) -> Result<(), Failure> {
-    let reasons = validate(submission, spec, commands, log, clock).await;
+    refuse(&validate(submission, spec, commands, log, clock).await)
+}
+
+fn refuse(reasons: &[Reason]) -> Result<(), Failure> {
     let reasons: Vec<String> = reasons.iter().map(ToString::to_string).collect();
     if reasons.is_empty() { Ok(()) } else { Err(Failure::refused(reasons.join("\n")).during("nothing was started")) }
 }

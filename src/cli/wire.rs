@@ -28,7 +28,7 @@ use crate::ec2::{AwsConfig, CredentialsExpiry, Ec2Fleet, OwnMachine, own_machine
 use crate::esdb::{AdminConfig, Credentials, EventStoreLog, HttpAdmin, Projections, StoreConfig};
 use crate::exit::Exit;
 use crate::notify::{Notifier, Successor, addressees, look_out_for_aws};
-use crate::ports::{CallClass, ClusterAdmin, EventLog, Fleet, FleetError, SystemClock};
+use crate::ports::{CallClass, Clock, ClusterAdmin, EventLog, Fleet, FleetError, SystemClock};
 use crate::runner::Configured;
 use crate::serve::ServeArgs;
 use crate::update::limits::FIRST_ANSWER_TIMEOUT;
@@ -80,7 +80,7 @@ pub(super) async fn execute(CommandLine { global, mut command, short_id }: Comma
             show_plan(args, &display, &operation, &settings, log().await?, clock).await
         }
         CliCommand::Start { args, operation } => {
-            start::execute(args, &operation, &settings, log().await?, &clock).await
+            start::execute(args, &operation, &settings, |name| connect(name, &settings), log().await?, &clock).await
         }
         CliCommand::Apply(args) => {
             console::detach().map_err(Failure::other)?;
@@ -110,6 +110,17 @@ pub(super) async fn execute(CommandLine { global, mut command, short_id }: Comma
         CliCommand::Report(args) => report::run(args, config, log().await?, &clock).await,
         CliCommand::Probe(args) => probe_writes(&args, config, clock).await,
     }
+}
+
+/// Gives `start` access to a cluster. `start` needs no AWS credentials, so it never prompts for them.
+async fn connect(name: ClusterName, settings: &Settings) -> Result<(ClusterHandle, Arc<dyn Clock>), String> {
+    let cluster = settings.config.clusters.get(&name).ok_or("it is not in this configuration")?;
+    if crate::ec2::may_prompt(&aws_settings(cluster)).await {
+        return Err("the AWS profile may prompt for credentials".into());
+    }
+    let fleet = fleet(cluster).await.map_err(|error| error.message)?;
+    let handle = handle(cluster, settings.cluster_dns(&name), fleet).map_err(|error| error.to_string())?;
+    Ok((handle, Arc::new(SystemClock::start())))
 }
 
 async fn show_plan(

@@ -22,6 +22,7 @@ use crate::app::failure::Failure;
 use crate::app::follow_up::FollowUp;
 use crate::app::request::{Submission, check_fields, finalize, from_document, parse_waiver, take_spec};
 use crate::app::start::{await_response, encode_request, rejection};
+use crate::app::supersede::lasting_refusals;
 use crate::app::validation::validate;
 use crate::config::Config;
 use crate::domain::ids::{ClusterName, Revision, UpdateId};
@@ -113,7 +114,16 @@ pub(super) async fn start(
         let error = format!("unknown cluster `{cluster}`");
         return Err(ApiProblem::new(StatusCode::UNPROCESSABLE_ENTITY, error, cluster_list(&server.config)));
     }
-    let reasons = validate(&submission, &spec, &server.commands, &*server.log, &*server.clock).await;
+    let mut reasons = validate(&submission, &spec, &server.commands, &*server.log, &*server.clock).await;
+    if reasons.is_empty()
+        && submission.request.supersedes.is_some()
+        && let Some(handle) = server.handles.get(cluster)
+    {
+        match lasting_refusals(&submission, &spec, &server.commands, handle, &*server.log, &server.clock).await {
+            Ok(found) => reasons = found,
+            Err(error) => tracing::warn!(%error, "a superseding request was not checked against the cluster"),
+        }
+    }
     if !reasons.is_empty() {
         return Err(reasons.into());
     }

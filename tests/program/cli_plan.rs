@@ -402,3 +402,28 @@ async fn a_refusal_keeps_its_exit_code_on_a_broken_pipe() {
     }
     fixture.cluster.wire.shutdown().await;
 }
+
+/// A request that stays unfinished.
+const SCHEDULED: [&str; 4] = ["--target-type", "m6i.2xlarge", "--not-before", "2099-01-01T00:00:00Z"];
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_superseding_request_that_would_be_rejected_cancels_nothing() {
+    let fixture = Fixture::new().await;
+    let (_, old, _) = fixture.run(&[&["start"], &SCHEDULED[..]].concat()).await;
+    let (code, _, stderr) = fixture.run(&["start", "--target-type", "r7g.large", "--supersede", old.trim()]).await;
+    assert!(code == 3 && stderr.contains("architectureDiffers") && stderr.contains("nothing was started"), "{stderr}");
+    let (code, _, stderr) = fixture.run(&["start", "--target-type", "r6i.large", "--supersede", old.trim()]).await;
+    assert!(code == 0 && !stderr.contains("not checked"), "{stderr}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_plan_of_an_unfinished_request_says_that_apply_continues_it() {
+    let fixture = Fixture::new().await;
+    fixture.run(&[&["start"], &SCHEDULED[..]].concat()).await;
+    for (line, continues) in [(&SCHEDULED[..], true), (&SCHEDULED[..2], false)] {
+        let (code, plan) = fixture.plan(line).await;
+        let reason = plan["reasons"][0].to_string();
+        assert!(code == 3 && reason.contains("clusterBusy"), "{plan}");
+        assert_eq!(reason.contains("would continue it"), continues, "{reason}");
+    }
+}

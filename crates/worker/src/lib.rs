@@ -62,7 +62,7 @@ pub use discovery::{StartPoint, advance_checkpoint, checkpoint};
 pub use freeze::{CLUSTER_FROZEN, CLUSTER_THAWED, Freeze, Thaw, freeze_stream, frozen};
 pub use heartbeat::beat_of;
 pub use liveness::{listen, read_without_leader};
-pub use preview::{Preview, preview_for};
+pub use preview::{Preview, preview_for, preview_within};
 pub use probe::Probe;
 pub use probe_reports::{PROBE_REPORTED, ProbeReport, REPORT_EVERY, REPORTS_KEPT, probe_stream};
 pub use queue::{FailuresReviewed, Limits, Queue, REVIEW_STREAM, REVIEWED, WhyQueued};

@@ -45,6 +45,20 @@ pub async fn preview_for(
     request: &UpdateRequested,
     waivers: &[Waiver],
 ) -> Preview {
+    preview_within(SURVEY_TIMEOUT, (cluster, neighbours), log, clock, spec, request, waivers).await
+}
+
+/// Like [`preview_for`], but returns after the first survey that ends later than `limit`.
+#[doc(hidden)]
+pub async fn preview_within(
+    limit: Duration,
+    (cluster, neighbours): (&ClusterHandle, &Neighbours),
+    log: &dyn EventLog,
+    clock: &std::sync::Arc<dyn Clock>,
+    spec: &ResolvedSpec,
+    request: &UpdateRequested,
+    waivers: &[Waiver],
+) -> Preview {
     let mut observations = Observations::default();
     let (requested, mut spec) = (spec, spec.clone());
     let ((refused, ahead), (), ()) = tokio::join!(
@@ -89,7 +103,7 @@ pub async fn preview_for(
         let now = clock.now();
         if let Some(survey) = observations.survey() {
             let assessment = spec.assess(request, survey, waivers, &observed, since, now);
-            if assessment.missing.is_empty() || !survey.reasons.is_empty() || now.since(since) > SURVEY_TIMEOUT {
+            if assessment.missing.is_empty() || !survey.reasons.is_empty() || now.since(since) > limit {
                 return Preview { refused, assessment, survey: survey.clone() };
             }
         }

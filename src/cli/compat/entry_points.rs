@@ -90,7 +90,8 @@ pub async fn run_start_with(
     clock: &dyn Clock,
 ) -> Result<Exit, Failure> {
     let settings = Settings { config: config.clone(), ..Settings::default() };
-    start::execute(args, &added, &settings, log, clock).await
+    let connect = |_| std::future::ready(Err("this program has no access to EC2".to_owned()));
+    start::execute(args, &added, &settings, connect, log, clock).await
 }
 
 /// Prints the plan for a request. `cluster` must be the cluster that the request names.

@@ -1,0 +1,51 @@
+//! Checks a superseding request before it is submitted. A worker cancels the old update first, and plans afterwards.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::aggregate::Spec;
+use crate::app::request::Submission;
+use crate::app::validation::KnownCommands;
+use crate::ports::{Clock, EventLog};
+use crate::update::event::Reason;
+use crate::update::plan::{GROUP_CHECK, Theme, Waiver, find};
+use crate::worker::{ClusterHandle, Neighbours, Preview, preview_within};
+
+/// Enough for one survey of a cluster in which a node hangs.
+const TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Returns the reasons for which the request will be rejected however the old update ends.
+///
+/// # Errors
+/// Describes why the cluster could not be surveyed from here.
+pub(crate) async fn lasting_refusals(
+    Submission { request, waivers }: &Submission,
+    spec: &Spec,
+    commands: &KnownCommands,
+    cluster: &ClusterHandle,
+    log: &dyn EventLog,
+    clock: &Arc<dyn Clock>,
+) -> Result<Vec<Reason>, String> {
+    let (spec, neighbours) = (commands.resolve(spec, &request.cluster), Neighbours::new());
+    let waivers: Vec<Waiver> = waivers.iter().filter_map(|w| Waiver::of(w.answers, w)).collect();
+    let preview = preview_within(Duration::ZERO, (cluster, &neighbours), log, clock, &spec, request, &waivers);
+    let Ok(Preview { assessment, survey, .. }) = tokio::time::timeout(TIMEOUT, Box::pin(preview)).await else {
+        return Err(format!("the nodes or EC2 did not respond within {} s", TIMEOUT.as_secs()));
+    };
+    // If no member has an instance, this machine probably has other AWS settings than the worker.
+    let lasting: Vec<Reason> =
+        assessment.reasons.into_iter().filter(|reason| !survey.members.is_empty() && is_lasting(reason)).collect();
+    match survey.reasons.into_iter().map(|reason| reason.found).chain(survey.missing).next() {
+        Some(error) if lasting.is_empty() => Err(error),
+        Some(_) | None => Ok(lasting),
+    }
+}
+
+/// Whether a refusal depends neither on the old update's progress, nor on the permissions and policy of this process.
+fn is_lasting(reason: &Reason) -> bool {
+    match reason.code.as_str() {
+        "unknownNode" | "unknownInstanceType" | "noInstance" | "tooFewVoters" | "capacityNotHeld" => true,
+        "fence" | GROUP_CHECK => false,
+        code => find(code).is_some_and(|check| check.digested && check.theme != Theme::Cluster),
+    }
+}
