@@ -141,6 +141,10 @@ pub enum Bug {
     OverlooksPriorities,
     /// Plans an update without reading whether an earlier one found lost data.
     ForgetsTheDataLoss,
+    /// Plans an update without reading whether an earlier one could not verify a node's data.
+    ForgetsTheDoubt,
+    /// Repeats a harmful resignation as often as a rollback may.
+    KeepsResigning,
     /// Believes that a silent member is only unreachable, whatever its peers report.
     OverlooksAnOutage,
     /// Takes a member that responds for one that is down.
@@ -213,6 +217,8 @@ impl Bug {
         (Bug::IgnoresTheDwellTime, "dwell"),
         (Bug::OverlooksLostData, "data"),
         (Bug::ForgetsTheDataLoss, "data"),
+        (Bug::ForgetsTheDoubt, "data"),
+        (Bug::KeepsResigning, "failover"),
         (Bug::OverlooksARestart, "restart"),
         (Bug::CountsReservations, "capacity"),
         (Bug::ForgetsTheReservation, "reserved"),
@@ -364,6 +370,13 @@ impl Bug {
                 s.heal_at = Duration::from_secs(600);
                 s
             }
+            Bug::ForgetsTheDoubt => {
+                Scenario { heal_at: Duration::from_secs(600), ..Scenario::calm(seed) }.with_update_after_doubt()
+            }
+            Bug::KeepsResigning => {
+                let acts = vec![(Duration::ZERO, Act::CloseReplicationPorts)];
+                Scenario { acts, heal_at: Duration::from_secs(900), ..Scenario::calm(seed) }
+            }
             Bug::ForgetsTheDataLoss => {
                 Scenario { heal_at: Duration::from_secs(600), ..Scenario::calm(seed) }.with_update_after_data_loss()
             }
@@ -507,7 +520,10 @@ impl Bug {
             Bug::BeginsOutsideTheWindow => leave_out("window"),
             Bug::ActsWhilePaused if kind == "PauseRequested" => event.data = json!("not understood"),
             // A worker does not read back the events that it has appended to its own update.
-            Bug::ForgetsTheDataLoss if kind == "CaughtUp" => event.data["dataKept"]["kept"] = json!("yes"),
+            Bug::ForgetsTheDataLoss | Bug::ForgetsTheDoubt if kind == "CaughtUp" => {
+                event.data["dataKept"]["kept"] = json!("yes")
+            }
+            Bug::KeepsResigning if kind == "UpdateRequested" => event.data["rollbackOf"] = json!(uuid::Uuid::max()),
             Bug::SkipsTheCanary => ["canary", "strategy"].into_iter().for_each(leave_out),
             Bug::ShortensTheCanary if kind == "UpdateRequested" => event.data["canary"]["seconds"] = json!(5),
             Bug::DoesNotHold => leave_out("onFailure"),

@@ -467,10 +467,21 @@ impl Scenario {
         s.successor_waives = r.pick(&["earlierDataLoss", "earlierDataUnknown"]).filter(|_| r.percent(40));
         if Random::named(seed, "failover").percent(2) || std::env::var_os("ESDB_ROLLOUT_NO_FAILOVER").is_some() {
             s.acts.insert(0, (Duration::ZERO, Act::CloseReplicationPorts));
-            // A third resignation would follow two waits of five minutes.
-            s.heal_at += Duration::from_secs(12 * 60);
+            // A third resignation would follow two waits of five minutes. The limits of S6 do not allow for EC2 faults
+            // that last so long.
+            if s.world.faults.is_empty() && s.wire.ec2_refused == 0 {
+                s.heal_at += Duration::from_secs(12 * 60);
+            }
         }
         s
+    }
+
+    /// Starts with the first node down, and supersedes the update when its data cannot be verified.
+    pub fn with_update_after_doubt(mut self) -> Self {
+        self.maps_nodes = true;
+        self.acts.push((Duration::ZERO, Act::Exit(0)));
+        self.cued.push((Cue::DataDoubt, Duration::ZERO, Act::Command(Command::Supersede)));
+        self
     }
 
     /// Makes the first node lose its data, and supersedes the update at that moment.

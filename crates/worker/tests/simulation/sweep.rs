@@ -354,9 +354,7 @@ impl Case {
             s = s.with_update_after_data_loss();
         }
         if self.setup.doubted {
-            s.maps_nodes = true;
-            s.acts.push((Duration::ZERO, Act::Exit(0)));
-            s.cued.push((Cue::DataDoubt, Duration::ZERO, Act::Command(Command::Supersede)));
+            s = s.with_update_after_doubt();
         }
         if self.setup.closed {
             s.acts.push((Duration::ZERO, Act::CloseReplicationPorts));
