@@ -197,12 +197,24 @@ async fn the_projection_handles_every_added_event_type() {
         phases.extend(assert_agrees(name, &generated));
         types.extend(generated.iter().map(|record| record.event_type.clone()));
         let state = state_after(&generated);
-        assert_eq!(state["status"], "completed", "{name}");
+        assert_eq!(
+            state["status"],
+            if name == "restart-without-failover" { "cancelled" } else { "completed" },
+            "{name}"
+        );
         warnings.extend(state["warnings"].as_array().unwrap().iter().map(|warning| warning["code"].clone()));
     }
     assert!(Extension::TYPES.iter().all(|added| types.contains(*added)), "{types:?}");
     assert!(phases.contains("awaiting the restart") && phases.contains("scavenging"), "{phases:?}");
-    let expected = ["hookSkipped", "restartNotSeen", "groupSuspensionLifted", "groupNotResumed", "lowPriorityLeader"];
+    let expected = [
+        "hookSkipped",
+        "restartNotSeen",
+        "groupSuspensionLifted",
+        "groupNotResumed",
+        "lowPriorityLeader",
+        "dataUnknown",
+        "priorityNotRestored",
+    ];
     assert_eq!(warnings, expected);
 }
 

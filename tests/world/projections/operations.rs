@@ -10,7 +10,9 @@ use esdb_rollout::domain::ids::ClusterName;
 use esdb_rollout::ports::{Expected, NewEvent};
 use esdb_rollout::sim::model::Record;
 use esdb_rollout::sim::world::{Shape, SimWorld, World};
-use esdb_rollout::update::event::{PauseRequested, Reason, ResumeRequested, RetryRequested};
+use esdb_rollout::update::event::{
+    ApprovalGranted, CancelRequested, PauseRequested, Reason, ResumeRequested, RetryRequested,
+};
 use esdb_rollout::update::state::fold;
 use esdb_rollout::update::task::Run;
 use esdb_rollout::worker::{AroundNode, Commands, Job, RunResult, StartPoint, Stop, Terms};
@@ -19,7 +21,7 @@ use serde_json::json;
 use tokio::time::sleep;
 use uuid::Uuid;
 
-pub const OPERATIONS: [&str; 8] = [
+pub const OPERATIONS: [&str; 10] = [
     "command-with-hooks",
     "scavenge-with-probe",
     "restart-with-capacity",
@@ -28,6 +30,8 @@ pub const OPERATIONS: [&str; 8] = [
     "restart-with-priorities",
     "restart-with-outage",
     "resize-with-canary",
+    "restart-in-doubt",
+    "restart-without-failover",
 ];
 
 /// Fake commands. `patch` schedules a reboot of the first node only, `undrain` fails on it, and `alarm` fails once.
@@ -95,6 +99,19 @@ pub async fn generate(name: &str) -> Vec<Record> {
         data["nodes"] = json!([format!("esdb-{}", leader + 1)]);
     }
     let rig = Rig::shaped(quick_world(11), shape);
+    let leader = rig.world.with(|w| w.leader().unwrap());
+    if name == "restart-in-doubt" {
+        rig.world.with(|w| w.shutdown(0));
+        sleep(Duration::from_secs(30)).await;
+    }
+    if name == "restart-without-failover" {
+        let follower = (leader + 1) % 3;
+        data["nodes"] = json!([leader, follower].map(|n| format!("esdb-{}", n + 1)));
+        rig.world.with(|w| {
+            w.close_followers_replication_ports();
+            w.shutdown(follower);
+        });
+    }
     if name.ends_with("group") {
         rig.world.with(|w| _ = w.add_to_group("esdb", 0..4));
     }
@@ -131,6 +148,20 @@ pub async fn generate(name: &str) -> Vec<Record> {
         rig.world.with(|w| [1, 2].map(|n| w.freeze(n)));
         sleep(Duration::from_secs(25)).await;
         rig.world.with(|w| [1, 2].map(|n| w.unfreeze(n)));
+    }
+    if name == "restart-without-failover" {
+        // The doubt about the follower is answered, and the leader dies with its lowered priority.
+        rig.until("ApprovalAwaited", 1).await;
+        let answers = fold(&rig.history().await).awaited.unwrap().revision;
+        rig.append(ApprovalGranted { answers, check: None, node: None, until: None, by: None, why: None }.into(), 2)
+            .await;
+        rig.until("ResignationRequested", 1).await;
+        sleep(Duration::from_secs(120)).await;
+        rig.world.with(|w| {
+            w.cease_faults();
+            w.shutdown(leader);
+        });
+        rig.append(CancelRequested::default().into(), 3).await;
     }
     if name == "scavenge-with-probe" {
         rig.until("TaskStarted", 1).await;

@@ -84,6 +84,7 @@ impl Projected {
         };
         let waiver = |w: &Value| Some(Waiver::of(get(w, "revision")?, &get(w, "data")?));
         let waivers: Option<Vec<_>> = get::<Vec<Value>>(stored, "waivers")?.iter().map(waiver).collect();
+        let doubts = stored["doubts"].as_array().into_iter().flatten();
         let mut request = stored["request"].clone();
         let spec = Spec::take(&mut request).ok()?;
         let mut state = State {
@@ -110,6 +111,7 @@ impl Projected {
             awaited: part(stored, "awaited", |a| {
                 Some(AwaitedApproval { gate: get(a, "gate")?, node: get(a, "node")?, revision: get(a, "revision")? })
             })?,
+            data_unknown: doubts.map(|d| Some((get(d, "revision")?, get(d, "node")?))).collect::<Option<_>>()?,
             parked: get(stored, "parked")?,
             parked_at: get(stored, "parkedAt")?,
             delayed: get(stored, "delayed")?,
