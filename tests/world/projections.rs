@@ -271,6 +271,8 @@ fn assert_agrees(name: &str, records: &[Record]) -> BTreeSet<String> {
         );
         match compared(&state, &records[..=at]) {
             Some((projected, folded)) => assert_eq!(projected, folded, "{name} {at}"),
+            // Only the events say why a node that is still down was parked.
+            None if folded.parked.is_none() && folded.was_parked_for_its_node() => {}
             // `Projected` defers to the fold while a node is down for its task.
             None => {
                 assert!(folded.in_hand.is_some_and(|current| matches!(current.step, Step::Started | Step::Rebooting)))

@@ -124,13 +124,19 @@ pub async fn generate(name: &str) -> Vec<Record> {
         retry(&rig, 1).await;
     }
     if name == "restart-in-lifted-group" {
-        rig.until("NodeUpdated", 1).await;
+        rig.until("InstanceStopRequested", 1).await;
+        rig.world.with(|w| [1, 2].map(|n| w.freeze(n)));
+        sleep(Duration::from_secs(2)).await;
         rig.world.with(|w| {
             w.resume_processes("esdb", &[]).unwrap();
             w.set_member_health(0, false);
         });
+        sleep(Duration::from_secs(23)).await;
+        rig.world.with(|w| [1, 2].map(|n| w.unfreeze(n)));
+        sleep(Duration::from_secs(120)).await;
         // The first retry acknowledges the lift, and the second leaves the group suspended.
         retry(&rig, 1).await;
+        sleep(Duration::from_secs(900)).await;
         retry(&rig, 2).await;
     }
     if name == "resize-with-canary" {

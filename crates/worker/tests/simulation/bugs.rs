@@ -21,7 +21,7 @@ use uuid::Uuid;
 
 use crate::apply::Launch;
 use crate::canary;
-use crate::groups::Groups;
+use crate::groups::{Groups, Incident};
 use crate::invariants::{AFTER_NODE, BEFORE_NODE, FREEZES};
 use crate::maintenance::{Hook, Hooks, Script};
 use crate::ports::FaultyPorts;
@@ -133,6 +133,10 @@ pub enum Bug {
     ForgetsTheResume,
     /// Trusts a suspension without reading it back.
     OverlooksALift,
+    /// Suspends a group again only once it can record an intent.
+    WaitsForTheStore,
+    /// Plans an update without the groups that the superseded one left to it.
+    AdoptsNoGroup,
     /// Ignores the lifecycle states of a group's members.
     OverlooksATermination,
     /// Takes a gossip seed that is an alias of a node for another member.
@@ -241,6 +245,8 @@ impl Bug {
         (Bug::SkipsTheSuspension, "terminated"),
         (Bug::ForgetsTheResume, "resumed"),
         (Bug::OverlooksALift, "lifted"),
+        (Bug::WaitsForTheStore, "lifted"),
+        (Bug::AdoptsNoGroup, "adopted"),
         (Bug::OverlooksATermination, "leaving"),
         (Bug::TakesAnAliasForAMember, "members"),
         (Bug::OverlooksPriorities, "leader"),
@@ -275,6 +281,14 @@ impl Bug {
                 heal_at: Duration::from_secs(300),
                 ..Scenario::calm(seed)
             },
+            Bug::WaitsForTheStore | Bug::AdoptsNoGroup => {
+                let mut s =
+                    Scenario { groups: Some(Groups::ONE), heal_at: Duration::from_secs(120), ..Scenario::calm(seed) };
+                let incident =
+                    if self == Bug::AdoptsNoGroup { Incident::Superseded } else { Incident::LiftedWithoutStore };
+                incident.add_to(&mut s, Duration::from_secs(2));
+                s
+            }
             Bug::OverlooksALift => Scenario {
                 groups: Some(Groups::ONE),
                 cued: vec![(Cue::SecondNode, Duration::from_secs(1), Act::OperatorResumesGroups)],
@@ -524,6 +538,7 @@ impl Bug {
                 event.data["dataKept"]["kept"] = json!("yes")
             }
             Bug::KeepsResigning if kind == "UpdateRequested" => event.data["rollbackOf"] = json!(uuid::Uuid::max()),
+            Bug::AdoptsNoGroup if kind == "GroupLeftSuspended" => event.data["successor"] = json!(null),
             Bug::SkipsTheCanary => ["canary", "strategy"].into_iter().for_each(leave_out),
             Bug::ShortensTheCanary if kind == "UpdateRequested" => event.data["canary"]["seconds"] = json!(5),
             Bug::DoesNotHold => leave_out("onFailure"),

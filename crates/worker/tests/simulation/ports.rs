@@ -915,6 +915,9 @@ impl wrapper::LogWrapper for FaultyPorts {
         if self.life.is_cut(Side::Store) {
             return self.deliver(StoreProbe { voters: 3, ..StoreProbe::default() }).await;
         }
+        if self.shared.bug == Some(Bug::WaitsForTheStore) {
+            return self.deliver(StoreProbe { voters: 3, answered: 3, leader_reported: true }).await;
+        }
         let answer = self.log.probe().await;
         self.deliver(answer).await
     }
