@@ -4,7 +4,7 @@ use super::{names, quoted, short_seconds};
 use crate::aggregate::{Operation, Outcome, ScavengeStep, Spec, Update};
 use crate::domain::ids::NodeName;
 use crate::update::event::{CheckOutcome, PlannedCheck, UpdatePlanned, UpdateRequested};
-use crate::update::plan::MISSING_MEMBER;
+use crate::update::state::MISSING_MEMBER;
 
 /// The operation as a noun, without arguments: `reboot`, ``command `upgrade` ``.
 pub fn noun(operation: &Operation) -> String {

@@ -17,9 +17,11 @@ use crate::domain::time::lasting;
 use crate::domain::words::shell_word;
 use crate::domain::writes::ProbedWrites;
 use crate::update::event::{CheckOutcome, Event, NodeResult, PlannedCheck};
-use crate::update::plan::{MISSING_MEMBER, REPLICA_LEFT_OUT, data_stays};
+use crate::update::plan::data_stays;
 use crate::update::spec::Operation;
-use crate::update::state::{End, OUTCOME_UNKNOWN, SCAVENGE_ARCHIVER, SERVER_LICENSE, Step};
+use crate::update::state::{
+    End, MISSING_MEMBER, OUTCOME_UNKNOWN, REPLICA_LEFT_OUT, SCAVENGE_ARCHIVER, SERVER_LICENSE, Step,
+};
 
 /// The most warnings that are kept: several for each node of the largest cluster.
 const WARNINGS_MAX: usize = 1000;

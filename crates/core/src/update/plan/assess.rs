@@ -19,6 +19,7 @@ use crate::update::event::*;
 use crate::update::limits::SILENT_FOR;
 use crate::update::observed::{Observed, Survey};
 use crate::update::spec::{Operation, Spec};
+use crate::update::state::REPLICA_LEFT_OUT;
 
 /// The result of planning.
 #[derive(Clone, Debug, PartialEq)]
@@ -163,7 +164,7 @@ fn narrow_rollback(input: &CheckInput<'_>, waivers: &[Waiver]) -> (UpdateRequest
     nodes.retain(|node| {
         let refusal = checks.iter().filter(|check| check.node.as_ref() == Some(node)).find_map(as_reason);
         let Some(found) = replicas::why_left_out(input, node, refusal.as_ref().map(|r| &*r.found)) else { return true };
-        let check = refused(&reason(replicas::REPLICA_LEFT_OUT, found));
+        let check = refused(&reason(REPLICA_LEFT_OUT, found));
         warnings.push(PlannedCheck { severity: Some(Severity::Warn), node: Some(node.clone()), ..check });
         false
     });

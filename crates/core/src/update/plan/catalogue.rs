@@ -13,7 +13,8 @@ use crate::domain::inspection::IamAction;
 use crate::update::event::Reason;
 use crate::update::event::Severity::{self, Info, Refuse, Warn};
 use crate::update::state::{
-    CAPACITY_NOT_HELD, EARLIER_DATA_LOSS, EARLIER_DATA_UNKNOWN, SCAVENGE_ARCHIVER, VOTER_RESTARTED,
+    CAPACITY_NOT_HELD, EARLIER_DATA_LOSS, EARLIER_DATA_UNKNOWN, MISSING_MEMBER, REPLICA_LEFT_OUT, SCAVENGE_ARCHIVER,
+    VOTER_RESTARTED,
 };
 
 /// The check can be waived.
@@ -121,7 +122,7 @@ pub const CATALOGUE: &[Check] = &[
         "no live members other than the discovered ones",
         "identify the process at that address before you restart any node, because it may be a voter; if it belongs \
          to the cluster, try again"]),
-    check(Theme::Cluster, missing::MISSING_MEMBER, Warn, W, Several(missing::missing_members), [
+    check(Theme::Cluster, MISSING_MEMBER, Warn, W, Several(missing::missing_members), [
         "no missing members",
         "every configured seed and node in the member list",
         "start the node and try again, or remove it from the worker's configuration if it was decommissioned; \
@@ -130,7 +131,7 @@ pub const CATALOGUE: &[Check] = &[
         "gossip lists every voter",
         "every voter in gossip",
         "confirm that this is the voter's instance; no other voter is stopped until it reports itself a voter"]),
-    check(Theme::Cluster, replicas::REPLICA_LEFT_OUT, Warn, 0, External, [
+    check(Theme::Cluster, REPLICA_LEFT_OUT, Warn, 0, External, [
         "no replica is left out",
         "replicas that a rollback can restore",
         "repair or replace the replica, then resize it with --nodes"]),

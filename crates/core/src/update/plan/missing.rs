@@ -7,10 +7,6 @@ use crate::domain::ids::NodeName;
 use crate::domain::membership::MissingNode;
 use crate::update::event::UpdatePlanned;
 
-/// The warning that a configured node is no member. The result repeats it.
-#[doc(hidden)]
-pub const MISSING_MEMBER: &str = "missingMember";
-
 pub(super) const DROPPED_VOTER: &str = "droppedVoter";
 
 pub(super) fn missing_members<'a>(input: &'a CheckInput<'_>) -> NodeFindings<'a> {

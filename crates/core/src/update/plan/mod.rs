@@ -42,13 +42,12 @@ pub use compat::{assess, check_again, check_request, plan, to_be_done};
 #[doc(hidden)]
 pub use estimate::NO_HISTORY;
 pub(crate) use estimate::seconds_per_node;
-pub use missing::MISSING_MEMBER;
 pub(crate) use missing::was_dropped;
 pub(crate) use order::Standing;
 pub use order::rank;
 pub(crate) use recovery::allows_a_stop;
 pub use replicas::or_leave_out;
-pub(crate) use replicas::{REPLICA_LEFT_OUT, data_stays, without_down_replicas};
+pub(crate) use replicas::{data_stays, without_down_replicas};
 pub(crate) use request::check_request_for;
 pub use request::matches_pattern;
 pub(crate) use resolved::ResolvedSpec;

@@ -4,13 +4,14 @@ use super::auto_scaling::suspend_commands;
 use super::automation::types_to_set;
 use super::check::{Check, CheckInput};
 use super::cluster::is_down_for_all;
-use super::missing::{MISSING_MEMBER, missing_member_remedy, one_voter_missing};
+use super::missing::{missing_member_remedy, one_voter_missing};
 use super::replicas;
 use crate::domain::ids::{InstanceId, NodeName};
 use crate::domain::instance::{FENCE_TAG, HOLD_TAG, InstanceState};
 use crate::update::event::PlannedMember;
 use crate::update::region::{region_of, with_region};
 use crate::update::spec::Operation;
+use crate::update::state::MISSING_MEMBER;
 
 /// The remedy for a check that did not pass, for the cluster or for one node.
 pub(super) fn of(check: &Check, input: &CheckInput<'_>, node: Option<&NodeName>) -> String {

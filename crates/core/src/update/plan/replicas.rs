@@ -14,9 +14,6 @@ use crate::update::event::{PlannedMember, Role, UpdatePlanned, UpdateRequested};
 use crate::update::observed::Survey;
 use crate::update::spec::Operation;
 
-/// The warning that a rollback does not restore a replica. The result repeats it.
-pub(crate) const REPLICA_LEFT_OUT: &str = "replicaLeftOut";
-
 fn unresponsive<'a>(
     members: &'a [PlannedMember],
     voters: Voters,

@@ -31,6 +31,11 @@ pub(crate) const EARLIER_DATA_LOSS: &str = "earlierDataLoss";
 pub(crate) const EARLIER_DATA_UNKNOWN: &str = "earlierDataUnknown";
 /// A preflight check and a warning: a scavenge leaves deleted data on an archiver.
 pub(crate) const SCAVENGE_ARCHIVER: &str = "scavengeArchiver";
+/// Check and warning code: a configured node is no member.
+#[doc(hidden)]
+pub const MISSING_MEMBER: &str = "missingMember";
+/// Check and warning code: a rollback does not restore a replica.
+pub(crate) const REPLICA_LEFT_OUT: &str = "replicaLeftOut";
 /// `ForeignChangeSeen::what`: a requested stop did not happen and will not.
 pub const STOP_NOT_DONE: &str = "stopNotDone";
 /// Node failure: the stopped instance is not the node's machine. Also the `code` of the [`STOP_NOT_DONE`] event.
