@@ -197,12 +197,24 @@ async fn the_projection_handles_every_added_event_type() {
         phases.extend(assert_agrees(name, &generated));
         types.extend(generated.iter().map(|record| record.event_type.clone()));
         let state = state_after(&generated);
-        assert_eq!(state["status"], "completed", "{name}");
+        assert_eq!(
+            state["status"],
+            if name == "restart-without-failover" { "cancelled" } else { "completed" },
+            "{name}"
+        );
         warnings.extend(state["warnings"].as_array().unwrap().iter().map(|warning| warning["code"].clone()));
     }
     assert!(Extension::TYPES.iter().all(|added| types.contains(*added)), "{types:?}");
     assert!(phases.contains("awaiting the restart") && phases.contains("scavenging"), "{phases:?}");
-    let expected = ["hookSkipped", "restartNotSeen", "groupSuspensionLifted", "groupNotResumed", "lowPriorityLeader"];
+    let expected = [
+        "hookSkipped",
+        "restartNotSeen",
+        "groupSuspensionLifted",
+        "groupNotResumed",
+        "lowPriorityLeader",
+        "dataUnknown",
+        "priorityNotRestored",
+    ];
     assert_eq!(warnings, expected);
 }
 
@@ -259,6 +271,8 @@ fn assert_agrees(name: &str, records: &[Record]) -> BTreeSet<String> {
         );
         match compared(&state, &records[..=at]) {
             Some((projected, folded)) => assert_eq!(projected, folded, "{name} {at}"),
+            // Only the events say why a node that is still down was parked.
+            None if folded.parked.is_none() && folded.was_parked_for_its_node() => {}
             // `Projected` defers to the fold while a node is down for its task.
             None => {
                 assert!(folded.in_hand.is_some_and(|current| matches!(current.step, Step::Started | Step::Rebooting)))

@@ -62,7 +62,7 @@ pub use discovery::{StartPoint, advance_checkpoint, checkpoint};
 pub use freeze::{CLUSTER_FROZEN, CLUSTER_THAWED, Freeze, Thaw, freeze_stream, frozen};
 pub use heartbeat::beat_of;
 pub use liveness::{listen, read_without_leader};
-pub use preview::{Preview, preview_for};
+pub use preview::{Preview, preview_for, preview_within};
 pub use probe::Probe;
 pub use probe_reports::{PROBE_REPORTED, ProbeReport, REPORT_EVERY, REPORTS_KEPT, probe_stream};
 pub use queue::{FailuresReviewed, Limits, Queue, REVIEW_STREAM, REVIEWED, WhyQueued};
@@ -75,7 +75,7 @@ pub use store::{read_all, read_entries, read_history, read_update};
 pub use supersede::{heir, rollback_dropped};
 pub use survey::survey_members;
 #[doc(hidden)]
-pub use survey::{read_membership, survey_with_stale_entries};
+pub use survey::{instance_at, read_membership, survey_with_stale_entries};
 
 // The name under which this type was first released.
 #[doc(hidden)]

@@ -12,10 +12,13 @@ mod compat;
 mod current_node;
 mod decide;
 mod decision;
+mod end_warnings;
 mod events;
+mod failover_events;
 mod fold;
 mod group_audit;
 mod group_events;
+mod group_recovery;
 mod group_watch;
 mod guard;
 mod history;
@@ -34,8 +37,12 @@ pub use current_node::{Activity, CurrentNode, Service, means_down};
 pub use decision::*;
 pub use events::*;
 #[doc(hidden)]
+pub use failover_events::*;
+#[doc(hidden)]
 pub use fold::{Canary, Outage};
 pub use group_events::*;
+#[doc(hidden)]
+pub use group_recovery::{RecoverySuspension, SuspensionPermit};
 pub use group_watch::GroupWatch;
 pub use guard::StoppedInstances;
 #[doc(hidden)]
@@ -53,8 +60,10 @@ pub use signals::{
     ReservationWatch, ScavengePoll, Signals, WorkerSetup,
 };
 
+use crate::domain::ids::UpdateId;
 #[doc(hidden)]
 pub use crate::update::canary::CanarySpec;
+use crate::update::event::Event;
 pub use crate::update::plan::resolved::{Disruption, ResolvedSpec};
 pub use crate::update::spec::{Operation, ProbeSpec, Spec};
 use crate::update::state::{Body, State};
@@ -71,6 +80,7 @@ pub struct Update {
     groups: fold::GroupsState,
     probe: fold::ProbeState,
     canary: fold::CanaryState,
+    failovers: fold::Failovers,
     overrides: fold::Overrides,
     license: fold::LicenseState,
     data_losses: fold::DataLosses,
@@ -80,6 +90,8 @@ pub struct Update {
     silence: fold::RecordedSilence,
     outages: fold::Outages,
     down_members: fold::DownMembers,
+    /// The latest request to supersede this update. `State` keeps only the first cancellation.
+    successor: Option<UpdateId>,
     warnings: Vec<Warning>,
     seconds_per_node: Option<f64>,
     managed: Vec<ManagedNode>,
@@ -92,6 +104,7 @@ impl Update {
         if self.state.last_revision().is_some_and(|last| recorded.revision <= last) {
             return;
         }
+        let changed_priority = self.changed_priority();
         let counts = self.state.try_evolve(recorded);
         if let Some(spec) = spec {
             self.spec = spec.clone();
@@ -101,6 +114,9 @@ impl Update {
         // Capacity must be released, groups resumed, and measurements and data losses kept even if the history is
         // illegal.
         let retried = self.overrides.retried_gate(folded, &self.state);
+        if let Some(Event::CancelRequested(cancel)) = event {
+            self.successor = cancel.superseded_by.or(self.successor);
+        }
         self.capacity.evolve(folded);
         self.groups.evolve(folded, retried);
         self.data_losses.evolve(folded, &self.state, retried);
@@ -124,6 +140,10 @@ impl Update {
             self.license.evolve(folded);
             self.versions.evolve(folded);
             self.down_members.evolve(folded, &mut self.state);
+            self.failovers.evolve(folded, retried);
+            if event.is_some_and(|event| event.ends_the_update()) {
+                self.note_end_warnings(changed_priority);
+            }
             self.note_warning(folded);
         }
     }

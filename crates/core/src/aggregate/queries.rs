@@ -16,8 +16,11 @@ use crate::domain::ids::{InstanceType, NodeName};
 use crate::domain::time::lasting;
 use crate::domain::words::shell_word;
 use crate::domain::writes::ProbedWrites;
-use crate::update::event::{CheckOutcome, Event, NodeResult};
-use crate::update::state::{End, OUTCOME_UNKNOWN, REPLICA_LEFT_OUT, SCAVENGE_ARCHIVER, SERVER_LICENSE, Step};
+use crate::update::event::{CheckOutcome, Event, NodeResult, PlannedCheck};
+use crate::update::plan::data_stays;
+use crate::update::state::{
+    End, MISSING_MEMBER, OUTCOME_UNKNOWN, REPLICA_LEFT_OUT, SCAVENGE_ARCHIVER, SERVER_LICENSE, Step,
+};
 
 /// The most warnings that are kept: several for each node of the largest cluster.
 const WARNINGS_MAX: usize = 1000;
@@ -62,6 +65,24 @@ pub fn resign_by_hand(url: &str) -> (String, String) {
     };
     let command = format!("curl {login}-X POST -d '' {}", shell_word(url));
     (format!("to make it resign: `{command}`{ca}"), command)
+}
+
+/// The warning for a finding of the plan that limits what the update achieves.
+fn warning_of_check(check: &PlannedCheck, operation: &Operation) -> Option<Warning> {
+    // Only a check that has not passed names a node.
+    let node = check.node.clone()?;
+    let (code, message) = match check.code.as_str() {
+        SCAVENGE_ARCHIVER => {
+            let is = if check.outcome == Some(CheckOutcome::Failed) { "is" } else { "may be" };
+            (SCAVENGE_ARCHIVER, format!("{node} {is} an archiver, on which a scavenge erases no deleted data"))
+        }
+        MISSING_MEMBER => {
+            (MISSING_MEMBER, format!("{node} is left out{} (when planned: {})", data_stays(operation), check.found))
+        }
+        REPLICA_LEFT_OUT => (REPLICA_LEFT_OUT, check.found.clone()),
+        _ => return None,
+    };
+    Some(Warning { code, node, message })
 }
 
 impl Update {
@@ -202,8 +223,11 @@ impl Update {
     /// Whether the update is parked only to send an alert, and will end without an operator if a worker keeps running.
     pub fn ends_despite_its_park(&self) -> bool {
         let state = &self.state;
+        let is_incomplete = state.cancelled.is_some() || state.failure.is_some() || state.goes_back();
         match self.parked_gate() {
-            Some(GateName::GroupResume) => state.cancelled.is_some() || state.failure.is_some() || state.goes_back(),
+            // The wait for a group does not clear an earlier park.
+            _ if is_incomplete && self.groups.resume_delayed_at.is_some() && state.has_no_node_left() => true,
+            Some(GateName::GroupResume) => is_incomplete,
             Some(GateName::GroupLifted) => {
                 state.cancelled.is_some()
                     || state.failure.is_some() && state.in_hand.is_none() && state.has_no_node_left()
@@ -220,15 +244,8 @@ impl Update {
     pub(super) fn note_warning(&mut self, folded: Folded<'_>) {
         let (code, node, message) = match (folded.event, folded.extension) {
             (Some(Event::UpdatePlanned(plan)), _) => {
-                // Only a check that has not passed names a node.
-                let archivers =
-                    plan.checks.iter().filter(|check| check.code == SCAVENGE_ARCHIVER).filter_map(|check| {
-                        let node = check.node.clone()?;
-                        let is = if check.outcome == Some(CheckOutcome::Failed) { "is" } else { "may be" };
-                        let message = format!("{node} {is} an archiver, on which a scavenge erases no deleted data");
-                        Some(Warning { code: SCAVENGE_ARCHIVER, node, message })
-                    });
-                return self.warnings.extend(archivers.take(WARNINGS_MAX));
+                let warnings = plan.checks.iter().filter_map(|check| warning_of_check(check, &self.spec.operation));
+                return self.warnings.extend(warnings.take(WARNINGS_MAX));
             }
             (_, Some(Extension::RestartNotSeen(e))) => {
                 let waited = lasting(super::fold::duration(e.waited_seconds));
@@ -240,10 +257,14 @@ impl Update {
             }
             (_, Some(Extension::GroupLeftSuspended(e))) => {
                 let (group, resume) = (&e.group, processes_command("resume", &e.group, &e.processes));
-                let message = format!(
-                    "Auto Scaling group {group} was left suspended ({}); once every member is healthy, run: `{resume}`",
-                    e.reason
-                );
+                let (reason, advice) = (&e.reason, format!("once every member is healthy, run: `{resume}`"));
+                let message = match e.successor {
+                    None => format!("Auto Scaling group {group} was left suspended ({reason}); {advice}"),
+                    Some(successor) => format!(
+                        "Auto Scaling group {group} was left suspended for update {successor} to resume; only if that \
+                         update ends without a plan, and {advice}; cause: {reason}"
+                    ),
+                };
                 (GROUP_NOT_RESUMED, &e.node, self.state.with_region(&message))
             }
             (_, Some(Extension::GroupSuspensionLifted(e))) => {

@@ -67,6 +67,9 @@ pub(super) fn essence(extension: &Extension) -> String {
         Extension::CanaryPassed(_) => "stays the leader".to_owned(),
         Extension::CanaryFailed(e) => format!("FAILED: {}", e.found),
         Extension::CanaryReplaced(e) => format!("leads {:.1} s after the canary's failure", e.seconds),
+        Extension::FailoverFailed(e) => {
+            format!("WARNING: restarted, and {} leads again; replication address {}", e.leader, e.replication)
+        }
         Extension::GroupObserved(e) if e.suspended.is_empty() => group(&e.group, "nothing is suspended", &[]),
         Extension::GroupObserved(e) => group(&e.group, "already suspended:", &e.suspended),
         Extension::GroupSuspendRequested(e) => group(&e.group, "suspend", &e.processes),
@@ -75,6 +78,10 @@ pub(super) fn essence(extension: &Extension) -> String {
         }
         Extension::GroupSuspensionLifted(e) => {
             format!("WARNING: {}", group(&e.group, "resumed outside this update:", &e.processes))
+        }
+        Extension::GroupSuspensionRestored(e) => {
+            let (at, result) = (e.called_at.strftime("%T"), outcome(e.outcome));
+            group(&e.group, &format!("suspension without the event store at {at} {result}{}", because(&e.reason)), &[])
         }
         Extension::GroupResumeRequested(e) => group(&e.group, "all members are healthy; resume", &e.processes),
         Extension::GroupResumed(e) => {

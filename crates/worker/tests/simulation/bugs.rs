@@ -21,7 +21,7 @@ use uuid::Uuid;
 
 use crate::apply::Launch;
 use crate::canary;
-use crate::groups::Groups;
+use crate::groups::{Groups, Incident};
 use crate::invariants::{AFTER_NODE, BEFORE_NODE, FREEZES};
 use crate::lasting::{Damage, LastingFault};
 use crate::maintenance::{Hook, Hooks, Script};
@@ -144,6 +144,10 @@ pub enum Bug {
     ForgetsTheResume,
     /// Trusts a suspension without reading it back.
     OverlooksALift,
+    /// Suspends a group again only once it can record an intent.
+    WaitsForTheStore,
+    /// Plans an update without the groups that the superseded one left to it.
+    AdoptsNoGroup,
     /// Ignores the lifecycle states of a group's members.
     OverlooksATermination,
     /// Takes a gossip seed that is an alias of a node for another member.
@@ -152,6 +156,10 @@ pub enum Bug {
     OverlooksPriorities,
     /// Plans an update without reading whether an earlier one found lost data.
     ForgetsTheDataLoss,
+    /// Plans an update without reading whether an earlier one could not verify a node's data.
+    ForgetsTheDoubt,
+    /// Repeats a harmful resignation as often as a rollback may.
+    KeepsResigning,
     /// Believes that a silent member is only unreachable, whatever its peers report.
     OverlooksAnOutage,
     /// Takes a member that responds for one that is down.
@@ -229,6 +237,8 @@ impl Bug {
         (Bug::IgnoresTheDwellTime, "dwell"),
         (Bug::OverlooksLostData, "data"),
         (Bug::ForgetsTheDataLoss, "data"),
+        (Bug::ForgetsTheDoubt, "data"),
+        (Bug::KeepsResigning, "failover"),
         (Bug::OverlooksARestart, "restart"),
         (Bug::CountsReservations, "capacity"),
         (Bug::ForgetsTheReservation, "reserved"),
@@ -251,6 +261,8 @@ impl Bug {
         (Bug::SkipsTheSuspension, "terminated"),
         (Bug::ForgetsTheResume, "resumed"),
         (Bug::OverlooksALift, "lifted"),
+        (Bug::WaitsForTheStore, "lifted"),
+        (Bug::AdoptsNoGroup, "adopted"),
         (Bug::OverlooksATermination, "leaving"),
         (Bug::TakesAnAliasForAMember, "members"),
         (Bug::OverlooksPriorities, "leader"),
@@ -285,6 +297,14 @@ impl Bug {
                 heal_at: Duration::from_secs(300),
                 ..Scenario::calm(seed)
             },
+            Bug::WaitsForTheStore | Bug::AdoptsNoGroup => {
+                let mut s =
+                    Scenario { groups: Some(Groups::ONE), heal_at: Duration::from_secs(120), ..Scenario::calm(seed) };
+                let incident =
+                    if self == Bug::AdoptsNoGroup { Incident::Superseded } else { Incident::LiftedWithoutStore };
+                incident.add_to(&mut s, Duration::from_secs(2));
+                s
+            }
             Bug::OverlooksALift => Scenario {
                 groups: Some(Groups::ONE),
                 cued: vec![(Cue::SecondNode, Duration::from_secs(1), Act::OperatorResumesGroups)],
@@ -379,6 +399,13 @@ impl Bug {
                 s.world.faults.push(Fault::ComesBackEmpty { node: 1 });
                 s.heal_at = Duration::from_secs(600);
                 s
+            }
+            Bug::ForgetsTheDoubt => {
+                Scenario { heal_at: Duration::from_secs(600), ..Scenario::calm(seed) }.with_update_after_doubt()
+            }
+            Bug::KeepsResigning => {
+                let acts = vec![(Duration::ZERO, Act::CloseReplicationPorts)];
+                Scenario { acts, heal_at: Duration::from_secs(900), ..Scenario::calm(seed) }
             }
             Bug::ForgetsTheDataLoss => {
                 Scenario { heal_at: Duration::from_secs(600), ..Scenario::calm(seed) }.with_update_after_data_loss()
@@ -541,7 +568,11 @@ impl Bug {
             Bug::BeginsOutsideTheWindow => leave_out("window"),
             Bug::ActsWhilePaused if kind == "PauseRequested" => event.data = json!("not understood"),
             // A worker does not read back the events that it has appended to its own update.
-            Bug::ForgetsTheDataLoss if kind == "CaughtUp" => event.data["dataKept"]["kept"] = json!("yes"),
+            Bug::ForgetsTheDataLoss | Bug::ForgetsTheDoubt if kind == "CaughtUp" => {
+                event.data["dataKept"]["kept"] = json!("yes")
+            }
+            Bug::KeepsResigning if kind == "UpdateRequested" => event.data["rollbackOf"] = json!(uuid::Uuid::max()),
+            Bug::AdoptsNoGroup if kind == "GroupLeftSuspended" => event.data["successor"] = json!(null),
             Bug::SkipsTheCanary => ["canary", "strategy"].into_iter().for_each(leave_out),
             Bug::ShortensTheCanary if kind == "UpdateRequested" => event.data["canary"]["seconds"] = json!(5),
             Bug::DoesNotHold => leave_out("onFailure"),

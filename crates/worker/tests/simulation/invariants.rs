@@ -8,8 +8,10 @@ mod down_members;
 mod drift;
 mod exits;
 mod gates;
+mod group_recovery;
 mod groups;
 mod hooks;
+mod leadership;
 mod license;
 mod liveness;
 mod members;
@@ -306,6 +308,7 @@ pub struct Checker {
     restarts: Vec<restarts::Restarts>,
     polls: Vec<hooks::Poll>,
     groups: groups::GroupTruth,
+    group_recovery: group_recovery::RecoveryTruth,
     outages: outages::OutageTruth,
     liveness: liveness::LivenessTruth,
     /// The lasting faults that have begun.
@@ -316,6 +319,8 @@ pub struct Checker {
     acknowledged_scavenges: BTreeSet<String>,
     /// Whether the request runs a command that declares no restart.
     pub command_leaves_nodes_serving: bool,
+    /// Whether the configuration has the instance and address of every node.
+    pub maps_nodes: bool,
     /// Whether the scenario has no fault of the cluster.
     pub is_undisturbed: bool,
     /// The workers whose configuration lacks the hooks.
@@ -324,6 +329,9 @@ pub struct Checker {
     skipped: BTreeSet<usize>,
     /// Each update in which a node lost its data, and that node, until an operator retries.
     pub unreviewed_losses: Vec<(Uuid, usize)>,
+    /// Likewise, the nodes whose data could not be verified.
+    pub unreviewed_doubts: Vec<(Uuid, usize)>,
+    resignations: Vec<leadership::Resignation>,
     /// When each freeze or thaw was committed, with the end of the freeze.
     freezes: Vec<(Duration, Option<jiff::Timestamp>)>,
     /// When the cluster accepted each probe write, and how far its log has been searched for them.
@@ -397,16 +405,20 @@ impl Checker {
             restarts: vec![Default::default(); count],
             polls: Vec::new(),
             groups: groups::GroupTruth::new(world),
+            group_recovery: Default::default(),
             outages: Default::default(),
             liveness: Default::default(),
             lasting: Vec::new(),
             paused_idly_for: Duration::ZERO,
             acknowledged_scavenges: BTreeSet::new(),
             command_leaves_nodes_serving: false,
+            maps_nodes: false,
             is_undisturbed: false,
             without_hooks: BTreeSet::new(),
             skipped: BTreeSet::new(),
             unreviewed_losses: Vec::new(),
+            unreviewed_doubts: Vec::new(),
+            resignations: Vec::new(),
             freezes: Vec::new(),
             probe_writes: Vec::new(),
             probed_to: 0,
@@ -671,6 +683,7 @@ impl Checker {
                 self.free_at.insert(kind, cluster.now());
             }
         }
+        self.observe_store_leader(cluster.now(), store);
         self.observe_groups(cluster);
         self.observe_nodes(cluster);
         self.observe_processes(cluster);
@@ -945,7 +958,10 @@ impl Checker {
         self.check_runs(w, update, &entry);
         self.check_pending_restarts(&entry);
         self.check_hooks(update, &entry);
+        self.check_adoption(update, &entry);
         self.check_gates(&entry);
+        self.excuse_unreachable_priority(&entry);
+        self.check_failover(w, &entry);
         self.check_canary(w, &entry);
         self.check_earlier_losses(update, &entry);
         self.check_license(w, update, &entry);

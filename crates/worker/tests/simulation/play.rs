@@ -155,6 +155,7 @@ impl Play {
         };
         scenario.groups.iter().for_each(|groups| cluster.with(|w| groups.create(w)));
         let mut checker = cluster.with(|w| Checker::new(w));
+        checker.maps_nodes = scenario.maps_nodes;
         checker.command_leaves_nodes_serving =
             scenario.script.declared == Declared::Nothing && scenario.request.get("run").is_some();
         if scenario.world.faults.iter().any(|f| matches!(f, Fault::SomebodyChangesType { .. })) {
@@ -261,6 +262,8 @@ impl Play {
                 self.shared.observe(|c, w| {
                     status.compare(c, w);
                     c.check_outages_recorded(w, holder);
+                    let Wire { ec2_refused, ec2_late, .. } = self.scenario.wire;
+                    c.check_suspended_again(w, holder.observes && ec2_refused + ec2_late == 0);
                     c.check_waiting(w, holder, has_hooks);
                 });
             }
@@ -354,6 +357,7 @@ impl Play {
                 Cue::Suspension => self.is_recorded("GroupSuspended"),
                 Cue::Election => self.is_recorded("ElectionRequested"),
                 Cue::CanaryLeads => self.is_recorded("CanaryStarted"),
+                Cue::DataDoubt => self.shared.checker(|c| !c.unreviewed_doubts.is_empty()),
                 Cue::DataLoss => self.shared.checker(|c| !c.unreviewed_losses.is_empty()),
                 Cue::SecondNode => self.shared.checker(|c| {
                     let history = c.histories.get(&self.update).into_iter().flatten();
@@ -483,7 +487,10 @@ impl Play {
         let launches = &mut self.scenario.launches;
         let launch = if self.healed || launches.is_empty() { Launch::Finish } else { launches.remove(0) };
         self.shared.note(format_args!("{} starts as apply: {launch:?}", who(life.incarnation)));
-        let (update, handle) = (UpdateId(self.update), Arc::<apply::Handle>::default());
+        // `apply` runs the latest request, unless that has ended before the update that it supersedes.
+        let latest = Uuid::from_u128(self.update.as_u128() + 0x10 * self.superseding);
+        let is_open = self.shared.checker(|c| c.histories.get(&latest).is_none_or(|h| !h.iter().any(Entry::is_end)));
+        let (update, handle) = (UpdateId(if is_open { latest } else { self.update }), Arc::<apply::Handle>::default());
         let process = apply::Process { launch, update, slot, life: life.clone(), lives, build, handle: handle.clone() };
         Running { life, task: tokio::spawn(process.run()), apply: Some(handle) }
     }
@@ -516,7 +523,7 @@ impl Play {
             let handle = ClusterHandle {
                 seeds: shared.cluster.with(|w| (0..w.node_count().min(SEEDS)).map(|n| w.address(n).clone()).collect()),
                 voters: (!s.ask_voters).then(|| Voters(u32::try_from(voters).expect("the voter count is small"))),
-                nodes: BTreeMap::new(),
+                nodes: shared.cluster.with(|w| crate::shapes::configured_nodes(&s, w)),
                 policy: Policy {
                     allowed_types: vec![],
                     max_replication_delay: Duration::from_secs(5),
@@ -590,11 +597,15 @@ impl Play {
             Act::Thaw(n) => self.shared.cluster.with(|w| w.unfreeze(n)),
             Act::Kill(n) => self.shared.cluster.with(|w| w.kill(n)),
             Act::Exit(n) => self.shared.cluster.with(|w| w.shutdown(n)),
-            Act::NeverJoined(n) => self.shared.cluster.with(|w| w.never_joined(n)),
+            // The checker must have seen the first process, to recognise the next one as a restart.
+            Act::NeverJoined(n) => self.shared.observe(|_, w| w.never_joined(n)),
+            Act::Resign => self.shared.cluster.with(|w| w.leader().into_iter().for_each(|l| w.resign(l))),
+            Act::CloseReplicationPorts => self.shared.cluster.with(|w| w.close_followers_replication_ports()),
             Act::KillLeader => self.shared.cluster.with(|w| w.leader().into_iter().for_each(|l| w.kill(l))),
             Act::FreezeLeader => self.shared.cluster.with(|w| w.leader().into_iter().for_each(|l| w.freeze(l))),
             Act::OperatorResumesGroups => self.shared.observe(|c, w| c.lift_suspensions(w)),
             Act::GroupTerminates(n) => self.shared.observe(|c, w| c.set_leaving(w, n, true)),
+            Act::Impairs(fails) => self.shared.observe(|c, w| w.impair_instance(0, fails && c.is_shielded(w, 0))),
             Act::GroupReplaces(n) => self.shared.observe(|c, w| c.set_leaving(w, n, false)),
             Act::OperatorStops(n) if !self.shared.observe(|c, w| c.is_shielded(w, n)) => {}
             // EC2's response to an external call does not matter.
@@ -691,12 +702,17 @@ impl Play {
                     Command::Retry => ("RetryRequested", json!({ "answers": 0, "by": operator::APPROVER }), update),
                     Command::Garbage => ("PauseRequested", json!("text"), update),
                     Command::SecondRequest => ("UpdateRequested", self.scenario.request.clone(), update),
-                    Command::Supersede => {
+                    Command::Supersede | Command::SupersedeWith(_) => {
                         self.superseding += 1;
                         let new = Uuid::from_u128(update.as_u128() + 0x10 * self.superseding);
                         let mut request = self.scenario.request.clone();
+                        if let Command::SupersedeWith(target) = command {
+                            request["targetInstanceType"] = json!(target);
+                        }
                         request["supersedes"] = json!(self.shared.checker(|c| c.active).unwrap_or(update));
-                        ("UpdateRequested", request, new)
+                        let waived = self.scenario.successor_waives.map(|check| ("CheckWaived", waiver(check)));
+                        let events = [("UpdateRequested", request)].into_iter().chain(waived).collect();
+                        return self.append_all(UpdateId(new).stream(), events, None);
                     }
                     Command::Rival => ("UpdateRequested", self.scenario.request.clone(), Uuid::from_u128(0xabc0_0002)),
                     Command::Rollback => ("RollbackRequested", json!({ "by": "ann" }), update),
@@ -732,6 +748,7 @@ impl Play {
         let checker = &self.shared.checker;
         self.shared.cluster.with(|w| {
             w.cease_faults();
+            w.impair_instance(0, false);
             let voters = w.config().voters;
             let ours: Vec<usize> = (0..w.node_count()).filter(|n| checker.lock().unwrap().is_ours(*n)).collect();
             // The product itself must bring back a node that it stopped.

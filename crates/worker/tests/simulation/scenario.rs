@@ -33,6 +33,10 @@ pub enum Act {
     /// Kills the current leader, which causes an unplanned election.
     KillLeader,
     FreezeLeader,
+    /// An operator makes the leader resign.
+    Resign,
+    /// No follower can lead until the repair.
+    CloseReplicationPorts,
     OperatorStops(usize),
     OperatorStarts(usize),
     OperatorModifies(usize, &'static str),
@@ -45,6 +49,8 @@ pub enum Act {
     GroupTerminates(usize),
     /// The node is `InService` again, which stands for its replacement.
     GroupReplaces(usize),
+    /// The first instance starts or ceases to fail its status check.
+    Impairs(bool),
     /// An installation with a different event store tags the instance, overwriting any existing tag.
     OperatorTags(usize),
     /// Removes the fencing tag, whichever update it belongs to.
@@ -98,6 +104,8 @@ pub enum Cue {
     Suspension,
     /// A node has caught up without its data.
     DataLoss,
+    /// A node has caught up, and its data could not be verified.
+    DataDoubt,
     /// A canary's first election is announced.
     Election,
     /// A canary has started to lead.
@@ -129,6 +137,8 @@ pub enum Command {
     Waive(&'static str),
     /// A request that supersedes the active update.
     Supersede,
+    /// The same with another target type.
+    SupersedeWith(&'static str),
 }
 
 /// The rate of each fault between a worker and the world, in percent. 0 disables a fault.
@@ -270,9 +280,13 @@ pub struct Scenario {
     pub ask_voters: bool,
     /// The `voters` in the configuration, if it is wrong.
     pub configured_voters: Option<usize>,
+    /// Whether the configuration has the instance and address of every node.
+    pub maps_nodes: bool,
     pub request: serde_json::Value,
     /// The checks that are waived in the same append as the request.
     pub waivers: Vec<&'static str>,
+    /// The check that a superseding request waives.
+    pub successor_waives: Option<&'static str>,
     /// The operator who responds when the update needs attention. If `None`, there is no response before the repair.
     pub operator: Option<Operator>,
     /// If set, only `on_call.rs` responds after the repair, and its first response takes this much longer.
@@ -355,8 +369,10 @@ impl Scenario {
             may_not_start: None,
             ask_voters: false,
             configured_voters: None,
+            maps_nodes: false,
             request: serde_json::json!({ "cluster": "prod", "targetInstanceType": TARGET, "by": "ann" }),
             waivers: vec![],
+            successor_waives: None,
             operator: None,
             on_call_after: None,
             steered: false,
@@ -451,8 +467,28 @@ impl Scenario {
         if r.percent(70) && s.applies == 0 {
             s.cued.push((Cue::DataLoss, r.millis(0, 2_000), Act::Command(Command::Supersede)));
         }
+        if r.percent(40) && s.applies == 0 {
+            s.cued.push((Cue::DataDoubt, r.millis(0, 2_000), Act::Command(Command::Supersede)));
+        }
+        s.successor_waives = r.pick(&["earlierDataLoss", "earlierDataUnknown"]).filter(|_| r.percent(40));
+        if Random::named(seed, "failover").percent(2) || std::env::var_os("ESDB_ROLLOUT_NO_FAILOVER").is_some() {
+            s.acts.insert(0, (Duration::ZERO, Act::CloseReplicationPorts));
+            // A third resignation would follow two waits of five minutes. The limits of S6 do not allow for EC2 faults
+            // that last so long.
+            if s.world.faults.is_empty() && s.wire.ec2_refused == 0 {
+                s.heal_at += Duration::from_secs(12 * 60);
+            }
+        }
         lasting::draw(&mut s);
         s
+    }
+
+    /// Starts with the first node down, and supersedes the update when its data cannot be verified.
+    pub fn with_update_after_doubt(mut self) -> Self {
+        self.maps_nodes = true;
+        self.acts.push((Duration::ZERO, Act::Exit(0)));
+        self.cued.push((Cue::DataDoubt, Duration::ZERO, Act::Command(Command::Supersede)));
+        self
     }
 
     /// Makes the first node lose its data, and supersedes the update at that moment.

@@ -73,7 +73,10 @@ impl StatusCheck {
         if update != self.update {
             *self = Self { update, earlier_stops: checker.stops(), ..Self::new(self.checks_progress) };
         }
-        let (Some(events), poll) = (checker.histories.get(&update), poll(w)) else { return };
+        let (Some(events), mut poll) = (checker.histories.get(&update), poll(w)) else { return };
+        for (node, name) in poll.nodes.iter_mut().zip(&w.config().names).filter(|_| checker.maps_nodes) {
+            node.name = Some(name.as_str().into());
+        }
         let is_timed = self.checks_progress && (0..w.node_count()).any(|n| !responds(w, n));
         if poll == self.poll && events.len() == self.history.recorded().len() && !is_timed {
             return;
@@ -107,6 +110,12 @@ impl StatusCheck {
         }
         let current = self.history.update().current_node().filter(|current| current.service != Service::Down);
         let current = current.and_then(|current| names.iter().position(|name| name == current.node.as_str()));
+        // A node that was down before the update touched it is recorded as an outage.
+        let has_outage = |n: usize| {
+            let mut outages = events.iter().filter(|e| e.kind.starts_with("Member") && e.text("node") == names[n]);
+            !checker.is_ours(n) && outages.next_back().is_some_and(|e| e.kind == "MemberDown")
+        };
+        let current = current.filter(|n| !has_outage(*n));
         self.unrecorded = if current.is_some_and(|n| !responds(w, n)) { self.unrecorded + 1 } else { 0 };
         if self.unrecorded > RECORDED_WITHIN {
             return Some("the current node is down, and the stream does not say so".into());
@@ -134,7 +143,8 @@ impl StatusCheck {
             };
             return Some(format!("{} {untrue}", names[n]));
         }
-        let verdict = end.map(|e| e.kind.trim_start_matches("Update").to_lowercase());
+        let verdict =
+            end.map(|e| e.kind.trim_start_matches("Update").replace("Superseded", "Cancelled").to_lowercase());
         let is_open = ["running", "parked"].iter().any(|open| status["verdict"] == *open);
         verdict.map_or(!is_open, |verdict| status["verdict"] != verdict).then(|| "the verdict is wrong".to_owned())
     }

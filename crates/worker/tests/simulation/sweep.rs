@@ -35,7 +35,7 @@ use esdb_rollout_sim::world::Random;
 use serde_json::json;
 
 use apply::Launch;
-use groups::Groups;
+use groups::{Groups, Incident};
 use maintenance::{Hooks, Script, add_option};
 use operator::Operator;
 use parallel::on_all_processors;
@@ -90,6 +90,8 @@ enum Apply {
     Orphaned,
     /// The leader hangs at the same time, for 200 s, so that the event store is lost as well.
     Storeless,
+    /// The second node can start with neither type, and another `apply` supersedes the update with a third.
+    Superseded,
 }
 
 /// An operation with its options.
@@ -103,12 +105,19 @@ struct Setup {
     pending: bool,
     /// Whether the nodes are in an Auto Scaling group.
     group: bool,
+    incident: Option<Incident>,
     /// If the worker is an `apply`, what else happens to it.
     apply: Option<Apply>,
     /// Whether gossip has placeholders and former members, and the voters have priorities.
     shaped: bool,
+    /// Whether a voter is down, and gossip has dropped it.
+    dropped: bool,
     /// Whether a voter loses its data, and a second update follows.
     lost: bool,
+    /// Whether a voter is down at first, so that its data is in doubt, and a second update follows.
+    doubted: bool,
+    /// Whether the followers' replication ports are closed.
+    closed: bool,
     /// Whether the first of two workers may not start instances.
     denied: bool,
     /// Whether the leader hangs for 50 s during the second node's update.
@@ -123,6 +132,8 @@ struct Setup {
 enum Canary {
     Passes,
     TooSmall,
+    /// An operator makes it resign during a pause.
+    Resigns,
     /// The cluster has five voters.
     PassesOfFive,
     TooSmallOfFive,
@@ -136,6 +147,9 @@ impl Canary {
     fn add_to(self, s: &mut Scenario) {
         if matches!(self, Self::PassesOfFive | Self::TooSmallOfFive) {
             s.set_size(5, 0);
+        }
+        if self == Self::Resigns {
+            canary::resign_during_a_pause(s);
         }
         canary::add(s, 5, if self.is_too_small() { canary::HEAVY } else { canary::LIGHT });
     }
@@ -175,9 +189,13 @@ fn setups() -> Vec<Setup> {
             capacity: bits & 4 != 0,
             pending: false,
             group: false,
+            incident: None,
             apply: None,
             shaped: false,
+            dropped: false,
             lost: false,
+            doubted: false,
+            closed: false,
             denied: false,
             outage: false,
             leaving: false,
@@ -186,6 +204,7 @@ fn setups() -> Vec<Setup> {
         all.extend((0..combinations).map(setup));
         all.extend(matches!(operation, Resize).then(|| Setup { pending: true, ..setup(4) }));
         all.extend(matches!(operation, Resize | Scavenge | Upgrade).then(|| Setup { shaped: true, ..setup(0) }));
+        all.extend(matches!(operation, Resize).then(|| Setup { dropped: true, ..setup(0) }));
         all.extend(matches!(operation, Resize).then(|| Setup { lost: true, ..setup(0) }));
         all.extend(matches!(operation, Restart).then(|| Setup { denied: true, ..setup(0) }));
         all.extend(matches!(operation, Restart | Inspect).then(|| Setup { outage: true, ..setup(0) }));
@@ -196,6 +215,9 @@ fn setups() -> Vec<Setup> {
         }
         all.extend(matches!(operation, Resize).then(|| Setup { group: true, leaving: true, ..setup(0) }));
         if operation == Resize {
+            all.push(Setup { apply: Some(Apply::Superseded), group: true, ..setup(1) });
+            let incidents = [Incident::Superseded, Incident::LiftedWithoutStore];
+            all.extend(incidents.map(|incident| Setup { group: true, incident: Some(incident), ..setup(0) }));
             let canaries =
                 [(Canary::Passes, 1), (Canary::TooSmall, 1), (Canary::PassesOfFive, 0), (Canary::TooSmallOfFive, 0)];
             all.extend(canaries.map(|(canary, bits)| Setup { canary: Some(canary), ..setup(bits) }));
@@ -209,6 +231,9 @@ fn setups() -> Vec<Setup> {
         let (group, bits) = (operation == Resize, (combinations - 1) & !2);
         all.extend(incidents.iter().map(|apply| Setup { apply: Some(*apply), group, ..setup(bits) }));
     }
+    let resize = all[0];
+    all.extend([Setup { doubted: true, ..resize }, Setup { canary: Some(Canary::Resigns), ..resize }]);
+    all.extend([None, Some(Canary::Passes)].map(|canary| Setup { closed: true, canary, ..resize }));
     all
 }
 
@@ -225,6 +250,7 @@ impl Apply {
             Self::Interrupted => s.cued.push(during_second_node(1, Act::Interrupt(0))),
             Self::TimedOut => s.launches = vec![Launch::Timeout(Duration::from_secs(40))],
             Self::Orphaned => s.cued.push(during_second_node(1, Act::RetireWorker(1))),
+            Self::Superseded => apply::supersede_without_capacity(s, Duration::from_secs(90)),
             Self::Storeless => {
                 s.cued.extend([Act::RetireWorker(1), Act::FreezeLeader].map(|act| during_second_node(1, act)));
                 s.cued.extend((0..3).map(|n| during_second_node(200, Act::Thaw(n))));
@@ -243,9 +269,13 @@ impl Case {
             capacity,
             pending,
             group,
+            incident,
             apply,
             shaped,
+            dropped,
             lost,
+            doubted,
+            closed,
             denied,
             outage,
             leaving,
@@ -258,12 +288,16 @@ impl Case {
             (pending, "+pending"),
             (group, "+group"),
             (shaped, "+shaped"),
+            (dropped, "+dropped"),
             (lost, "+lost"),
+            (doubted, "+doubted"),
+            (closed, "+closed"),
             (denied, "+denied"),
             (outage, "+outage"),
             (leaving, "+leaving"),
         ];
         let options: String = options.iter().filter(|(is_on, _)| *is_on).map(|(_, name)| *name).collect();
+        let options = options + &incident.map(|incident| format!("{incident:?}")).unwrap_or_default();
         let steering = self.steering.map_or("alone".into(), |(command, cue)| format!("{command:?}@{cue:?}"));
         let crash = self.crash.map_or("none".into(), |p| format!("{:?}-{}-{:?}", p.site, p.at, p.wrong));
         let apply = apply.map(|apply| format!("+apply{apply:?}")).unwrap_or_default();
@@ -310,11 +344,26 @@ impl Case {
         if self.setup.shaped {
             s.shape = shapes::hardest();
         }
+        if self.setup.dropped {
+            shapes::drop_from_gossip(&mut s, 1);
+            // The data of a node that was down cannot be verified, which needs an approval.
+            s.operator = Some(Operator { after: (5_000, 10_000), twice: 0, old: 0, silent: 0 });
+        }
         if self.setup.denied {
             (s.workers, s.worker_starts, s.may_not_start) = (2, vec![Duration::ZERO, Duration::from_secs(5)], Some(0));
         }
         if self.setup.lost {
             s = s.with_update_after_data_loss();
+        }
+        if self.setup.doubted {
+            s = s.with_update_after_doubt();
+        }
+        if self.setup.closed {
+            s.acts.push((Duration::ZERO, Act::CloseReplicationPorts));
+            // A canary parks, and a third resignation would have been made by then.
+            s.cued.push((Cue::Election, Duration::from_secs(900), Act::Command(Command::Cancel)));
+        }
+        if self.setup.lost || self.setup.doubted {
             s.operator = Some(Operator { after: (30_000, 40_000), twice: 0, old: 0, silent: 0 });
         }
         if self.setup.outage {
@@ -338,6 +387,11 @@ impl Case {
             }
         }
         (s.heal_at, s.ends_within, s.respawn) = (ENDS_WITHIN, Duration::ZERO, Duration::from_secs(3));
+        self.setup.incident.iter().for_each(|incident| incident.add_to(&mut s, Duration::from_secs(2)));
+        if self.setup.incident == Some(Incident::LiftedWithoutStore) {
+            // A lift needs an operator.
+            (s.heal_at, s.ends_within) = (Duration::from_secs(150), ENDS_WITHIN);
+        }
         (s.planned, s.steered, s.checks_progress) = (self.crash, true, true);
         s
     }
@@ -355,6 +409,27 @@ impl Case {
             let is_right = played.verdict == "UpdateFailed dataLost" && was_parked && played.stops == [1, 1, 1];
             let found = format!("ended as {}, with {:?} stops", played.verdict, played.stops);
             return (command.is_none() && !is_right).then_some(found);
+        }
+        if let Some(incident) = self.setup.incident {
+            // The invariants judge the group. A crash or a command may avoid the incident, or lose the race.
+            let event = if incident == Incident::Superseded { "GroupLeftSuspended" } else { "GroupSuspensionRestored" };
+            let is_right = played.trace.contains(event) && !played.trace.contains("its group terminates");
+            let is_due = command.is_none() && self.crash.is_none();
+            return (is_due && !is_right).then(|| format!("{event} is not recorded, or a member was terminated"));
+        }
+        if self.setup.doubted || self.setup.closed {
+            let (code, stops) = match (self.setup.doubted, self.setup.canary) {
+                (true, _) => ("code=earlierDataUnknown", 3),
+                (false, None) => ("code=leaderDoesNotResign", 2),
+                (false, Some(_)) => ("code=canaryNotElected", 1),
+            };
+            let is_right = played.trace.contains(code) && played.stops.iter().sum::<u32>() == stops;
+            return (command.is_none() && !is_right)
+                .then(|| format!("expected {code} and {stops} stops, found {:?}", played.stops));
+        }
+        if self.setup.apply == Some(Apply::Superseded) {
+            let is_right = command.is_some() || played.trace.contains("UpdateCompleted");
+            return (!is_right).then(|| "the superseding update did not complete".to_owned());
         }
         if self.setup.apply == Some(Apply::Storeless) {
             // The lost quorum may fail the update.

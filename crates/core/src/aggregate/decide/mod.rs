@@ -9,6 +9,7 @@ mod command;
 mod data_loss;
 mod delays;
 mod down_members;
+mod failover;
 mod gates;
 mod groups;
 mod handover;
@@ -64,7 +65,9 @@ impl Update {
         let for_lifecycle =
             Observed { instances: unheld.as_ref().unwrap_or(inputs.observed.instances), ..inputs.observed.clone() };
         let refusal = self.current.refusal.as_ref();
-        let proposal = propose(&self.state, &inputs.signals.setup.spec, refusal, &for_lifecycle, now);
+        let no_failover = self.cannot_fail_over().map(|(found, check)| format!("{found}; {check}"));
+        let proposal =
+            propose(&self.state, &inputs.signals.setup.spec, refusal, no_failover.as_deref(), &for_lifecycle, now);
         let proposal = self.held_for_canary(proposal);
         let Inputs { observed, signals, .. } = inputs;
         let deciding =
@@ -168,7 +171,7 @@ impl Deciding<'_> {
         if self.observed.store.away_since.is_some() {
             return None;
         }
-        let outcome = self.hook_outcome().or_else(|| self.reservation_outcome());
+        let outcome = self.hook_outcome().or_else(|| self.reservation_outcome()).or_else(|| self.failover_failure());
         outcome.or_else(|| self.write_gap_violation()).or_else(|| self.health_change())
     }
 

@@ -3,16 +3,19 @@
 use super::check::Applies::{
     Always, Boots, HeldCapacity, Restarts, RestartsOrScavenges, Scavenges, ShutsDown, Stops, Tasks,
 };
-use super::check::Evaluation::{self, Changed, Cluster, External, Member, Node, Survey};
+use super::check::Evaluation::{self, Changed, Cluster, External, Member, Node, Several, Survey};
 use super::check::{Check, Theme};
 use super::{
-    account, auto_scaling, automation, cluster, estimate, instance, instance_type, mapping, recovery, request,
-    reservations, scaling_down, scavenge, server,
+    account, auto_scaling, automation, cluster, data_loss, estimate, instance, instance_type, mapping, missing,
+    recovery, replicas, request, reservations, scaling_down, scavenge, server,
 };
 use crate::domain::inspection::IamAction;
 use crate::update::event::Reason;
 use crate::update::event::Severity::{self, Info, Refuse, Warn};
-use crate::update::state::{CAPACITY_NOT_HELD, EARLIER_DATA_LOSS, SCAVENGE_ARCHIVER, VOTER_RESTARTED};
+use crate::update::state::{
+    CAPACITY_NOT_HELD, EARLIER_DATA_LOSS, EARLIER_DATA_UNKNOWN, MISSING_MEMBER, REPLICA_LEFT_OUT, SCAVENGE_ARCHIVER,
+    VOTER_RESTARTED,
+};
 
 /// The check can be waived.
 const W: u8 = 1;
@@ -43,6 +46,8 @@ const fn check(
 
 const MAP_EXPLICITLY: &str = "map the node explicitly: set instance_id and address under [clusters.<name>.nodes.<node>] in the worker's \
      configuration";
+const REVIEW_DATA: &str = "check that every node has its volume mounted (findmnt, /etc/fstab), then waive this check; \
+     otherwise the update parks before it stops another voter or elects a canary, until you retry it";
 const REPLACE: &str = "replace the instance instead";
 const ANOTHER_TYPE: &str = "choose another instance type";
 const RESERVATION_POLICY: &str = "give the worker's role the policy that `esdb-rollout policy --hold-capacity` prints";
@@ -117,17 +122,25 @@ pub const CATALOGUE: &[Check] = &[
         "no live members other than the discovered ones",
         "identify the process at that address before you restart any node, because it may be a voter; if it belongs \
          to the cluster, try again"]),
-    check(Theme::Cluster, "missingMember", Warn, W, Cluster(cluster::missing_member), [
+    check(Theme::Cluster, MISSING_MEMBER, Warn, W, Several(missing::missing_members), [
         "no missing members",
         "every configured seed and node in the member list",
-        "start the node and try again, or the update skips it; if it was decommissioned, remove it from the \
-         worker's configuration"]),
+        "start the node and try again, or remove it from the worker's configuration if it was decommissioned; \
+         otherwise the update leaves it out"]),
+    check(Theme::Cluster, missing::DROPPED_VOTER, Warn, W, Member(missing::dropped_voter), [
+        "gossip lists every voter",
+        "every voter in gossip",
+        "confirm that this is the voter's instance; no other voter is stopped until it reports itself a voter"]),
+    check(Theme::Cluster, REPLICA_LEFT_OUT, Warn, 0, External, [
+        "no replica is left out",
+        "replicas that a rollback can restore",
+        "repair or replace the replica, then resize it with --nodes"]),
     check(Theme::Cluster, "staleGossipEntry", Info, 0, Cluster(cluster::stale_gossip_entry), [
         "no stale gossip entries",
         "a member for every gossip entry; the update ignores other entries",
         "if the node is down, start it and plan again; if it was retired, remove it from `seeds` and from the \
          servers' GossipSeed or DNS record"]),
-    check(Theme::Cluster, "memberDown", Warn, W, Member(cluster::member_down), [
+    check(Theme::Cluster, super::MEMBER_DOWN, Warn, W, Member(cluster::member_down), [
         "members are up",
         "every member up",
         "start the node; otherwise a voter that is down is updated first, and the update may then wait for your \
@@ -141,11 +154,14 @@ pub const CATALOGUE: &[Check] = &[
         "five minutes of uptime on a voter before another voter is stopped",
         "let the update wait; or, if the restart was intended, as on a new cluster, add \
          `--waive voterRestarted --why REASON`"]),
-    check(Theme::Cluster, EARLIER_DATA_LOSS, Warn, 0, Cluster(cluster::earlier_data_loss), [
+    check(Theme::Cluster, EARLIER_DATA_LOSS, Warn, W, Several(data_loss::losses), [
         "no unreviewed data loss",
         "an operator's decision before another voter is stopped",
-        "check that every node has its volume mounted (findmnt, /etc/fstab); the update parks before it stops another \
-         voter, until you retry it"]).only(Restarts),
+        REVIEW_DATA]).only(Restarts),
+    check(Theme::Cluster, EARLIER_DATA_UNKNOWN, Warn, W, Several(data_loss::doubts), [
+        "no unverified data",
+        "an operator's review of unverified data",
+        REVIEW_DATA]).only(Restarts),
     check(Theme::Cluster, "leaderNotAgreed", Refuse, 0, Cluster(cluster::leader_not_agreed), [
         "single leader",
         "one leader that all members agree on",
@@ -184,6 +200,10 @@ pub const CATALOGUE: &[Check] = &[
         "scavenge endpoint is enabled",
         "the endpoint /admin/scavenge on every node to be scavenged",
         "set DisableAdminUi to false on the node and restart it, or let the proxy pass /admin/"]).only(Scavenges),
+    check(Theme::Cluster, "scavengeReplicaDown", Refuse, 0, Node(replicas::needed_by_a_scavenge), [
+        "selected replicas are up",
+        "every selected replica up",
+        "start the replica"]).only(Scavenges),
     check(Theme::Cluster, "scavengeDiskSpace", Refuse, W | A, Node(scavenge::disk_space), [
         "enough disk space to scavenge",
         "free space for the files that a scavenge copies before it deletes the originals",

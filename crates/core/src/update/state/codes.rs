@@ -23,16 +23,21 @@ pub const NOT_RUNNING: &str = "instanceNotRunning";
 pub const NODE_ANSWERS: &str = "nodeAnswers";
 /// Delay and park code: a node is running, but its TLS handshake with the worker fails. The delay names the node.
 pub const TLS_FAILED: &str = "tlsFailed";
-/// Node outcome and warning: the update continued or ended without a read-only replica that is down. This fails only a
-/// scavenge.
+/// Check, warning and node outcome: the update goes without a read-only replica that is down. This fails only a scavenge.
 pub(crate) const REPLICA_LEFT_OUT: &str = "replicaLeftOut";
 
 /// Node failure: the node rejoined without its data.
 pub const DATA_LOST: &str = "dataLost";
 /// A node lost its data in an earlier update, and no operator has reviewed that.
 pub(crate) const EARLIER_DATA_LOSS: &str = "earlierDataLoss";
+/// Check and park code: an earlier update could not verify a node's data, and no operator has reviewed that.
+pub(crate) const EARLIER_DATA_UNKNOWN: &str = "earlierDataUnknown";
 /// A preflight check and a warning: a scavenge leaves deleted data on an archiver.
 pub(crate) const SCAVENGE_ARCHIVER: &str = "scavengeArchiver";
+/// Check and warning code: a configured node is no member.
+#[doc(hidden)]
+pub const MISSING_MEMBER: &str = "missingMember";
+
 /// `ForeignChangeSeen::what`: a requested stop did not happen and will not.
 pub const STOP_NOT_DONE: &str = "stopNotDone";
 /// Node failure: the stopped instance is not the node's machine. Also the `code` of the [`STOP_NOT_DONE`] event.

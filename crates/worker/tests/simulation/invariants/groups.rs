@@ -29,13 +29,14 @@ pub(super) struct GroupTruth {
     /// Whether that update had a node down, and so must send an alert. Once the node is back, a lift may be
     /// indistinguishable from the update's own resume.
     must_alert: bool,
-    /// The nodes that the lift put at risk: the current one, and those that were down or had just returned.
+    /// The nodes that the lift put at risk: the current one, and those that were down or had just returned. Also
+    /// those that failed while no worker could undo the lift.
     exposed: BTreeSet<usize>,
     /// When each member that waits in a termination hook entered it.
     leaving: BTreeMap<usize, Duration>,
 }
 
-fn is_protected(w: &World, group: &str) -> bool {
+pub(super) fn is_protected(w: &World, group: &str) -> bool {
     ["HealthCheck", "ReplaceUnhealthy"].iter().all(|process| w.groups()[group].suspended.contains(*process))
 }
 
@@ -102,6 +103,22 @@ impl Checker {
     }
 
     pub(super) fn observe_groups(&mut self, w: &World) {
+        if self.groups.lifted_at.is_some() && self.cannot_suspend(w.now()) {
+            let is_active =
+                |n: &usize| w.facts().instances[*n].auto_scaling_group.as_ref().is_some_and(|g| !is_protected(w, g));
+            let fails = |n: &usize| !w.live(*n) || w.reachability(*n) != Reachability::Answers;
+            self.groups.exposed.extend((0..self.nodes.len()).filter(is_active).filter(fails));
+        }
+        for &n in &w.terminated_by_groups()[self.groups.terminated..] {
+            // A group that no update has reached replaces a member that hangs, as it would without an update.
+            let group = w.facts().instances[n].auto_scaling_group.as_deref();
+            let reaches = |e: &Entry| {
+                Some(e.text("group")) == group || e.kind == "NodeSelected" && e.text("node") == self.names[n]
+            };
+            if !self.histories.values().flatten().any(reaches) {
+                self.groups.exposed.insert(n);
+            }
+        }
         let judged = std::mem::replace(&mut self.groups.terminated, w.terminated_by_groups().len());
         for &n in &w.terminated_by_groups()[judged..] {
             self.note(w.now(), format!("its group terminates {}", self.names[n]));
@@ -121,13 +138,25 @@ impl Checker {
     }
 
     /// Checks a call that suspends or resumes processes.
-    pub fn changes_group(&mut self, now: Duration, me: Incarnation, suspends: bool, group: &str, processes: &[String]) {
+    pub fn changes_group(
+        &mut self,
+        now: Duration,
+        (me, is_cut_off): (Incarnation, bool),
+        suspends: bool,
+        group: &str,
+        processes: &[String],
+    ) {
         let kind = if suspends { "GroupSuspendRequested" } else { "GroupResumeRequested" };
-        let last = self.history().iter().rfind(|e| e.text("group") == group);
-        let intent = last.filter(|e| {
+        let last = self.history().iter().rfind(|e| e.text("group") == group && e.kind != "GroupSuspensionRestored");
+        let intent = last.cloned().filter(|e| {
             e.kind == kind && e.list("processes").map(Value::as_str).eq(processes.iter().map(|p| Some(&**p)))
         });
-        self.needs_intent(now, me, &format!("a change of {group}"), intent.cloned(), true);
+        let is_unused = intent.as_ref().is_some_and(|e| e.incarnation == Some(me.0) && !self.called.contains(&e.id));
+        let follows_a_lift = suspends && self.groups.lifted_at.is_some();
+        if follows_a_lift && !is_unused && self.allows_recovery_suspension(now, (me, is_cut_off), group, processes) {
+            return;
+        }
+        self.needs_intent(now, me, &format!("a change of {group}"), intent, true);
     }
 
     /// Checks a call that takes node `n` down.
@@ -158,8 +187,34 @@ impl Checker {
         }
     }
 
+    /// Checks the newest event. A superseded update does not wait for its group, and only its successor adopts it.
+    pub(super) fn check_adoption(&mut self, update: Uuid, entry: &Entry) {
+        let history = &self.histories[&update];
+        let claims = history.iter().filter(|e| e.kind == "CancelRequested").map(|e| e.text("supersededBy"));
+        let successor = claims.rev().find(|id| !id.is_empty()).unwrap_or_default();
+        let waits = [entry.text("reason"), entry.text("code")].contains(&"groupNotResumed");
+        let untrue = match entry.kind.as_str() {
+            "StepDelayed" | "UpdateParked" if waits && !successor.is_empty() => {
+                "a superseded update waits for its group"
+            }
+            "GroupLeftSuspended" if entry.text("successor") != successor => "a group is left to the wrong update",
+            "UpdatePlanned" => {
+                let id = update.to_string();
+                let left = self.histories.values().flatten().filter(|e| e.text("successor") == id).map(|e| &e.data);
+                let duty = |of: &Value| format!("{} {}", of["group"], of["processes"]);
+                if BTreeSet::from_iter(left.map(duty)) == entry.list("adoptedGroups").map(duty).collect() {
+                    return;
+                }
+                "the plan does not adopt exactly what was left to it"
+            }
+            _ => return,
+        };
+        self.violation("adopted", entry.at, untrue.into());
+    }
+
     /// Checks the groups after every update has ended.
     pub(super) fn check_groups_restored(&mut self, w: &World) {
+        self.check_recovery_suspensions_recorded(w.now());
         let lifted_from = self.groups.lifted_from.as_ref().filter(|_| self.groups.must_alert);
         if lifted_from.is_some_and(|(update, _)| !self.histories[update].iter().any(is_alert)) {
             self.violation("lifted", w.now(), "a suspension was lifted, and no alert was sent".into());
@@ -172,7 +227,15 @@ impl Checker {
             // Only a lifted suspension can leave a member marked as unhealthy. The scenario's repairs never clear that
             // mark.
             let is_excused = self.groups.lifted_at.is_some() && self.histories.values().any(reports);
-            if group.suspended != self.groups.by_owner[name] && !is_excused {
+            // The alert of a superseded update stands if its successor never gets a plan.
+            let is_unplanned = |h: &Vec<Entry>| h.iter().all(|e| e.kind != "UpdatePlanned");
+            let is_unadopted = self.histories.values().flatten().any(|e| {
+                let successor = e.text("successor").parse().ok().and_then(|id: Uuid| self.histories.get(&id));
+                e.kind == "GroupLeftSuspended" && e.text("group") == name && successor.is_some_and(is_unplanned)
+            });
+            let is_excused = is_excused || is_unadopted;
+            let mut changed = group.suspended.symmetric_difference(&self.groups.by_owner[name]);
+            if changed.any(|process| !self.is_suspended_unknown_to_the_stream(name, process)) && !is_excused {
                 let what =
                     format!("{name} ends with {:?} suspended, not {:?}", group.suspended, self.groups.by_owner[name]);
                 self.violation("resumed", w.now(), what);

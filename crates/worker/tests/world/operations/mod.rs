@@ -3,8 +3,10 @@
 
 mod canary;
 mod data_loss;
+mod failover;
 mod hooks;
 mod lasting_faults;
+mod missing_nodes;
 mod outages;
 mod recovery;
 mod restarts;
