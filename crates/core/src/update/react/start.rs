@@ -162,7 +162,7 @@ impl NodeContext<'_> {
             return Some(next);
         }
         let first = self.failed_as(wanted).next().map_or(last.seen, |f| f.seen);
-        let is_last = self.current.return_types.last() == Some(wanted);
+        let is_last = self.current.is_last_type(wanted);
         let numbers = vec![Measurement::FailedStarts.of(fails as f64)];
         // The last type is retried indefinitely. Park at once if the error is permanent, or if several starts of any
         // type found no capacity.

@@ -132,11 +132,16 @@ impl InHand {
         self.is_replica_that_was_down() && matches!(self.step, Step::StartFailed | Step::Started | Step::Rejoined)
     }
 
+    /// Whether no other type is left to try after `t`. A task lists no types, and keeps the one that it found.
+    pub(crate) fn is_last_type(&self, t: &InstanceType) -> bool {
+        t == self.return_types.last().unwrap_or(&self.old_type)
+    }
+
     /// The last failed start, if EC2 refused it for the caller's permissions or credentials, and only another caller or
     /// a repair can help. A denied type change does not count while another type is left to try.
     pub(crate) fn refused_caller(&self) -> Option<&FailedStart> {
         let last = self.failed_starts.last().filter(|_| (Step::Stopped..Step::Started).contains(&self.step))?;
-        let is_last_type = last.instance_type == *self.return_types.last().unwrap_or(&self.old_type);
+        let is_last_type = self.is_last_type(&last.instance_type);
         let class = classify(&last.code);
         (class == CallClass::Unauthenticated || class == CallClass::Denied && is_last_type).then_some(last)
     }
