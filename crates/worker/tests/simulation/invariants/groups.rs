@@ -224,9 +224,11 @@ impl Checker {
                 history.iter().any(|e| e.kind == "GroupLeftSuspended" && e.text("group") == name)
                     && history.iter().any(|e| e.kind == "UpdateParked" && e.text("code") == "groupNotResumed")
             };
-            // Only a lifted suspension can leave a member marked as unhealthy. The scenario's repairs never clear that
-            // mark.
-            let is_excused = self.groups.lifted_at.is_some() && self.histories.values().any(reports);
+            // Only a lifted suspension or a lasting fault can leave a member unhealthy after the scenario's repairs.
+            let is_member = |n: usize| w.facts().instances[n].auto_scaling_group.as_ref() == Some(name);
+            let has_broken_member = (0..self.nodes.len()).any(|n| self.is_broken(n) && is_member(n));
+            let is_excused =
+                (self.groups.lifted_at.is_some() || has_broken_member) && self.histories.values().any(reports);
             // The alert of a superseded update stands if its successor never gets a plan.
             let is_unplanned = |h: &Vec<Entry>| h.iter().all(|e| e.kind != "UpdatePlanned");
             let is_unadopted = self.histories.values().flatten().any(|e| {

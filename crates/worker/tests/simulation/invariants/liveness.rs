@@ -124,6 +124,12 @@ impl Checker {
         if !(is_follow_up || is_own) || !applies || operation(history) != "Ec2InstanceTypeUpdate" {
             return None;
         }
+        // This operator does not remove a tag that EC2 refused to remove earlier.
+        let is_tagged = w.facts().instances.iter().any(|instance| instance.details.tags.contains_key(super::FENCE_TAG));
+        if is_tagged && entry.kind == "UpdateRejected" && entry.list("reasons").all(|reason| reason["code"] == "fence")
+        {
+            return None;
+        }
         let results = crate::policy::results(history);
         let is_unrestored = |n: &usize| {
             let name = self.names[*n].as_str();
