@@ -130,6 +130,8 @@ impl OnCall {
             return None;
         }
         (self.requests, self.commands, self.has_rolled_back) = (self.requests + 1, 0, false);
+        // An alert about a member outlasts the update, so the new one gets some time.
+        self.absence = self.random.millis(0, 120_000);
         let mut data = self.request.clone();
         let is_resize = data.get("targetInstanceType").is_some();
         let resized = account.progress.nodes.iter().filter(|node| node.instance_type.0 != self.old_type);

@@ -224,7 +224,8 @@ pub fn unblocking_command(history: &[Entry], may_resume: bool) -> Option<(&'stat
     // Only an operator can open these gates.
     let parked = newest(&["UpdateParked", "NodeSelected", "RestartSeen", "RestartNotSeen"]);
     let parked = parked.filter(|e| {
-        ["writeGap", "restart", "groupLifted", "groupResume", "dataLoss", "canary"].contains(&e.text("gate"))
+        ["writeGap", "restart", "groupLifted", "groupResume", "dataLoss", "canary", "replicaFailed"]
+            .contains(&e.text("gate"))
     });
     // A retry that refers to another event is refused, and leaves the gate closed.
     if let Some(parked) = parked.filter(|parked| !is_answered(parked, "RetryRequested")) {

@@ -42,7 +42,7 @@ const AFTERMATH: Duration = Duration::from_secs(3);
 /// How often the operator of a cluster with lasting faults reads the status, in seconds.
 const STATUS_EVERY: u64 = 5;
 /// That operator's three updates must be over within this time.
-const ON_CALL_FOR: Duration = Duration::from_secs(5 * 3600);
+const ON_CALL_FOR: Duration = Duration::from_secs(4 * 3600);
 
 /// How long the operator leaves a pause of `apply` to the next `apply`.
 const EXITS_WITHIN: Duration = Duration::from_secs(60);

@@ -124,6 +124,10 @@ struct Setup {
     outage: bool,
     /// Whether the group holds a voter in a termination hook for 150 s, from the second node's update on.
     leaving: bool,
+    /// Whether a replica is terminated during the second node's update.
+    replica: bool,
+    /// Whether an operator stops a follower, and starts it again.
+    starting: bool,
     canary: Option<Canary>,
 }
 
@@ -199,12 +203,16 @@ fn setups() -> Vec<Setup> {
             denied: false,
             outage: false,
             leaving: false,
+            replica: false,
+            starting: false,
             canary: None,
         };
         all.extend((0..combinations).map(setup));
         all.extend(matches!(operation, Resize).then(|| Setup { pending: true, ..setup(4) }));
         all.extend(matches!(operation, Resize | Scavenge | Upgrade).then(|| Setup { shaped: true, ..setup(0) }));
         all.extend(matches!(operation, Resize).then(|| Setup { dropped: true, ..setup(0) }));
+        all.extend(matches!(operation, Resize).then(|| Setup { replica: true, ..setup(1) }));
+        all.extend(matches!(operation, Resize).then(|| Setup { starting: true, ..setup(0) }));
         all.extend(matches!(operation, Resize).then(|| Setup { lost: true, ..setup(0) }));
         all.extend(matches!(operation, Restart).then(|| Setup { denied: true, ..setup(0) }));
         all.extend(matches!(operation, Restart | Inspect).then(|| Setup { outage: true, ..setup(0) }));
@@ -279,6 +287,8 @@ impl Case {
             denied,
             outage,
             leaving,
+            replica,
+            starting,
             canary,
         } = self.setup;
         let options = [
@@ -295,6 +305,8 @@ impl Case {
             (denied, "+denied"),
             (outage, "+outage"),
             (leaving, "+leaving"),
+            (replica, "+replica"),
+            (starting, "+starting"),
         ];
         let options: String = options.iter().filter(|(is_on, _)| *is_on).map(|(_, name)| *name).collect();
         let options = options + &incident.map(|incident| format!("{incident:?}")).unwrap_or_default();
@@ -370,6 +382,18 @@ impl Case {
             s.cued.push((Cue::SecondNode, Duration::from_secs(1), Act::FreezeLeader));
             s.cued.extend((0..3).map(|n| (Cue::SecondNode, Duration::from_secs(51), Act::Thaw(n))));
         }
+        if self.setup.replica {
+            s.set_size(3, 1);
+            let fault = lasting::LastingFault::Node(3, lasting::Damage::Terminated);
+            s.cued.push((Cue::SecondNode, Duration::from_secs(1), Act::Breaks(fault)));
+        }
+        if self.setup.starting {
+            s.set_size(3, 1);
+            rare::add_starting_voter(&mut s, Duration::from_secs(100));
+        }
+        if self.setup.replica || self.setup.starting {
+            s.operator = Some(Operator { after: (5_000, 10_000), twice: 0, old: 0, silent: 0 });
+        }
         if self.setup.leaving {
             let at = |seconds, act| (Cue::SecondNode, Duration::from_secs(seconds), act);
             s.cued.extend([at(1, Act::GroupTerminates(1)), at(151, Act::GroupReplaces(1))]);
@@ -392,7 +416,7 @@ impl Case {
             // A lift needs an operator.
             (s.heal_at, s.ends_within) = (Duration::from_secs(150), ENDS_WITHIN);
         }
-        (s.planned, s.steered, s.checks_progress) = (self.crash, true, true);
+        (s.planned, s.steered, s.checks_progress) = (self.crash, true, !self.setup.starting);
         s
     }
 
@@ -440,6 +464,11 @@ impl Case {
             let recorded = if self.setup.operation == Operation::Restart { "QuorumLost" } else { "MemberDown" };
             let is_due = command.is_none() && self.crash.is_none();
             return (is_due && !played.trace.contains(recorded)).then(|| format!("{recorded} is not recorded"));
+        }
+        if self.setup.starting {
+            // The operator's stop adds to the update's.
+            return (command.is_none() && played.verdict != "UpdateCompleted")
+                .then(|| format!("ended as {}", played.verdict));
         }
         let is_too_small = self.setup.canary.is_some_and(Canary::is_too_small);
         if is_too_small

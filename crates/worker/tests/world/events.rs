@@ -434,6 +434,7 @@ fn enumerated_values_are_frozen() {
         ("groupLifted", GateName::GroupLifted),
         ("groupResume", GateName::GroupResume),
         ("dataLoss", GateName::DataLoss),
+        ("replicaFailed", GateName::ReplicaFailed),
     ]);
     check(&[("process", RestartKind::Process), ("machine", RestartKind::Machine)]);
     check(&[("continue", OnRestartTimeout::Continue), ("park", OnRestartTimeout::Park)]);
