@@ -249,7 +249,7 @@ fn named() -> Vec<Row> {
         n("foreign-type", "paused", 7, &["ForeignChangeSeen", "m6i.2xlarge"]).then(Intervention::Resume, "completed"),
         n("foreign-stop", "paused", 7, &["Client.UserInitiatedShutdown; User initiated (2026-01-01 00:"])
             .then(Intervention::Resume, "completed"),
-        n("scheduled-stop", "parked otherInstanceOff", 7, &["AWS stopped it for a scheduled event"])
+        n("scheduled-stop", "parked replicaFailed", 7, &["AWS stopped it for a scheduled event"])
             .then(Intervention::Start, "completed"),
     ]
 }

@@ -191,6 +191,7 @@ impl Serialize for OperationPlan {
 mod tests {
     use super::*;
     use crate::aggregate::Spec;
+    use crate::operation::erasure_cut_off;
     use crate::test_history::request;
     use crate::update::event::Window;
 

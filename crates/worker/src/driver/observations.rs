@@ -127,7 +127,7 @@ impl Observations {
                 // An instance that EC2 omits may still exist, so treat it as unobserved, not as gone.
                 let needed = state.plan.iter().flat_map(|plan| plan.members.iter().map(move |member| (plan, member)));
                 let needed = needed.filter(|(plan, member)| {
-                    state.restarting_node() == Some(&member.node)
+                    update.current_node().is_some_and(|current| *current.node == member.node)
                         || !plan.has_unresponsive_replica(member, &self.watch, at)
                 });
                 let planned = needed.map(|(_, member)| &member.instance).filter(|id| id.is_known());
@@ -284,11 +284,9 @@ impl Observations {
             let address = m.address.clone();
             Some((m.node.clone(), SurveyedMember { address, resolved: vec![], instance, is_own_machine: None }))
         };
-        let is_forgotten = |m: &&PlannedMember| {
-            !self.instances.contains_key(&m.instance) && plan.has_unresponsive_replica(m, &self.watch, now)
-        };
+
         // Skip the survey until EC2 has described every instance. The update changes no node before then anyway.
-        if let Some(members) = plan.members.iter().filter(|m| !is_forgotten(m)).map(member).collect() {
+        if let Some(members) = plan.members.iter().map(member).collect() {
             let (handle, spec) = (handle.clone(), spec.clone());
             self.running_survey.spawn(async move {
                 let found = survey_planned(&handle, &left_to_do, spec.operation(), members).await;

@@ -6,6 +6,7 @@ use super::Deciding;
 use crate::aggregate::codes::{REPLICA_FAILED, VOTER_STARTING};
 use crate::aggregate::{Decision, GateName, Operation, ReplicaLeftOut};
 use crate::domain::catch_up::level;
+use crate::domain::ec2::attributed;
 use crate::domain::ids::NodeName;
 use crate::domain::instance::InstanceState;
 use crate::domain::time::lasting;
@@ -35,16 +36,30 @@ impl Deciding<'_> {
         if self.is_overridden(GateName::ReplicaFailed) {
             return Some(Decision::Record(failed.into_iter().map(Into::into).collect()));
         }
+        let instance =
+            |e: &ReplicaLeftOut| Some(&self.observed.instances.get(&self.state.member(&e.node)?.instance)?.instance);
         let describe = |e: &ReplicaLeftOut| {
-            format!("the replica {} went down {} its turn", e.node, if e.skipped { "before" } else { "after" })
+            let off = instance(e).filter(|instance| instance.state != InstanceState::Running);
+            let cause = off.map(|off| format!(": {} is {}", off.id, attributed(off))).unwrap_or_default();
+            format!("the replica {} went down {} its turn{cause}", e.node, if e.skipped { "before" } else { "after" })
+        };
+        let first = instance(&failed[0]).map(|instance| (instance.state, &instance.id));
+        let repair = match first {
+            None | Some((InstanceState::ShuttingDown | InstanceState::Terminated, _)) => {
+                "replace it after this update".to_owned()
+            }
+            Some((InstanceState::Stopping | InstanceState::Stopped, id)) => format!(
+                "start it, and the update continues automatically: `aws ec2 start-instances --instance-ids {id}`"
+            ),
+            Some(_) => "check its log and start its server, and the update continues automatically".to_owned(),
         };
         let (id, operation) = (self.observed.update, &self.update.spec.operation);
         let leaves_data = matches!(operation, Operation::Scavenge(_)) && failed.iter().any(|e| e.skipped);
         let cost = if leaves_data { ", although deleted data stays there and the scavenge then fails" } else { "" };
         let (verb, end) = if operation.is_reversible() { ("undo", "rollback") } else { ("end", "cancel") };
         let remedy = format!(
-            "repair it, and the update continues automatically; to continue without it{cost}: `esdb-rollout retry \
-             {id}`; to {verb} the update: `esdb-rollout {end} {id}`"
+            "{repair}; to continue without it{cost}: `esdb-rollout retry {id}`; to {verb} the update: `esdb-rollout \
+             {end} {id}`"
         );
         let found = failed.iter().map(describe).collect::<Vec<_>>().join("; ");
         Some(self.park(Some(GateName::ReplicaFailed), REPLICA_FAILED, found, remedy))
