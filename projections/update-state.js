@@ -385,6 +385,7 @@
                 settle(s, body.node, has(s.results, body.node) ? "failed" : "pending", "down, and left out");
             }
         }
+        if (type === "ScavengeRequested" && s.parked && s.parked.code === "catchUpStalled") { s.delayed = s.parked = null; }
         if (type === "HookSkipped") { warn(s, "hookSkipped", body.node); }
         if (type === "RestartNotSeen") { warn(s, "restartNotSeen", body.node); }
         if (s.inHand && (type === "RestartSeen" || type === "RestartNotSeen")) { s.inHand.restartPending = false; }

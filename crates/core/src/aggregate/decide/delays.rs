@@ -5,7 +5,8 @@ use std::time::Duration;
 use crate::aggregate::codes::STORE_AWAY;
 use crate::aggregate::{Decision, Inputs, Update};
 use crate::domain::time::Moment;
-use crate::update::event::StepDelayed;
+use crate::update::event::{StepDelayed, UpdateParked};
+use crate::update::limits::{DELAY_CALLS_AFTER, SETTLE_AFTER};
 use crate::update::measurement::Measurement;
 use crate::update::react::{Waiting, waiting};
 
@@ -23,6 +24,11 @@ impl Update {
                     None if self.is_unrecorded_delay(&waiting, now) => {
                         Decision::record_event(StepDelayed::from(waiting))
                     }
+                    None if self.outlasts_the_window(&waiting, now) => Decision::record_event(UpdateParked {
+                        code: waiting.code.into(),
+                        found: format!("the update was also blocked when its window last closed: {}", waiting.detail),
+                        remedy: "fix the cause, and the update continues automatically in its window".into(),
+                    }),
                     None => Decision::Wait(waiting),
                 }
             }
@@ -31,6 +37,14 @@ impl Update {
         let Decision::Record(entries) = decision else { return decision };
         let complete = |entry| self.with_unresponsive_nodes(entry, inputs.observed.watch);
         Decision::Record(entries.into_iter().map(complete).collect())
+    }
+
+    /// Whether an old delay has returned with the window. A short window would otherwise end it before it parks.
+    fn outlasts_the_window(&self, waiting: &Waiting, now: Moment) -> bool {
+        let is_old = |(code, since): &(String, Moment)| code == waiting.code && now.since(*since) > DELAY_CALLS_AFTER;
+        let is_recorded = self.state.delayed.as_ref().is_some_and(|delay| delay.reason == waiting.code);
+        let lasts = is_recorded && self.state.delayed_seen.is_some_and(|at| now.since(at) > SETTLE_AFTER);
+        waiting.delay && lasts && self.state.parked.is_none() && self.delays.interrupted.as_ref().is_some_and(is_old)
     }
 
     fn is_unrecorded_delay(&self, waiting: &Waiting, now: Moment) -> bool {

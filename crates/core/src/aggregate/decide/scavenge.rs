@@ -23,8 +23,8 @@ use crate::update::event::{Event, NodeResult, UpdateCompleted, UpdateFailed};
 use crate::update::limits::{DELAY_CALLS_AFTER, LASTING, SILENT_FOR};
 use crate::update::react::is_put_off;
 use crate::update::spec::SCAVENGE_TIMEOUT;
-use crate::update::state::REPLICA_LEFT_OUT;
 use crate::update::state::TASK_RUNS;
+use crate::update::state::{CATCH_UP_STALLED, REPLICA_LEFT_OUT};
 
 const POLL_EVERY: Duration = Duration::from_secs(5);
 
@@ -81,6 +81,10 @@ impl Deciding<'_> {
         let Some(own) = self.own_entry(node).filter(|own| self.has_log_since(node, own, task.run.announced.seen))
         else {
             let detail = format!("waiting for {node} to catch up, so that it knows the latest scavenge point");
+            if self.now.since(idle_since) > DELAY_CALLS_AFTER {
+                let remedy = "check the node's log, its disk and its connection to the leader; the update then continues automatically";
+                return Ok(self.park(None, CATCH_UP_STALLED, detail, remedy.into()));
+            }
             return Ok(Decision::Wait(self.waiting(None, TASK_RUNS, detail, self.now.since(idle_since) > LASTING)));
         };
         // A new process starts the sequence again, because the node may have lost its scavenge state with its data.

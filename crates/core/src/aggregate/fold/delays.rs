@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::Folded;
+use super::{Folded, advances_the_node, ends_a_node_update};
 use crate::aggregate::Extension;
 use crate::aggregate::codes::STORE_AWAY;
 use crate::domain::ids::{NodeName, Revision};
 use crate::domain::time::Moment;
 use crate::update::event::Event;
 use crate::update::react::Waiting;
-use crate::update::state::State;
+use crate::update::state::{DWELLING, FROZEN, State, WINDOW_CLOSED};
 
 /// The minimum interval between records of the same delay, unless the update has progressed. Without it, two
 /// alternating delays would flood the stream.
@@ -24,6 +24,10 @@ pub(in crate::aggregate) struct RecordedDelays {
     pub outage_seen: Option<Moment>,
     /// The change freeze that the current delay reports, by its revision in the freeze stream.
     pub freeze: Option<Revision>,
+    /// The last delay since a node's last step, and when it was seen.
+    last: Option<(String, Moment)>,
+    /// The delay that the closing of the window has interrupted since that step, and when it was first seen.
+    pub interrupted: Option<(String, Moment)>,
 }
 
 impl RecordedDelays {
@@ -35,7 +39,17 @@ impl RecordedDelays {
             self.recent.clear();
         }
         self.freeze = self.freeze.filter(|_| state.delayed.is_some());
+        if folded.event.is_some_and(|event| advances_the_node(event) || ends_a_node_update(event)) {
+            (self.last, self.interrupted) = (None, None);
+        }
         let Some(Event::StepDelayed(delay)) = folded.event else { return };
+        if ![WINDOW_CLOSED, DWELLING, FROZEN].contains(&delay.reason.as_str()) {
+            self.last = Some((delay.reason.clone(), seen));
+        } else if let Some(last) = self.last.take()
+            && delay.reason == WINDOW_CLOSED
+        {
+            self.interrupted = self.interrupted.take().filter(|(reason, _)| *reason == last.0).or(Some(last));
+        }
         self.freeze =
             if let Some(Extension::Delayed(fields)) = folded.extension { fields.freeze_revision } else { None };
         self.recent.retain(|_, at| seen.since(*at) < RECORD_INTERVAL);

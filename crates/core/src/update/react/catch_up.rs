@@ -7,7 +7,7 @@ use super::super::limits::{CATCH_UP_STALL, LASTING, SUPERVISED_STARTS};
 use super::super::measurement::Measurement;
 use super::super::observed::InstanceSeen;
 use super::super::safety;
-use super::super::state::{DATA_LOST, FOREIGN_STOP, round_ms};
+use super::super::state::{CATCH_UP_STALLED, DATA_LOST, FOREIGN_STOP, round_ms};
 use super::unresponsive::{BOOTING, NODE_SILENT};
 use super::{NodeContext, Proposal, record};
 use crate::domain::agreement::{in_words, majority_epoch};
@@ -163,7 +163,7 @@ impl NodeContext<'_> {
             None
         } else if self.stalled(why) {
             let found = format!("{node} {why}, and has made no progress for {}", lasting(CATCH_UP_STALL));
-            Some(("catchUpStalled", found, remedy))
+            Some((CATCH_UP_STALLED, found, remedy))
         } else if self.is_timed_out() && since > CATCH_UP_STALL {
             // The node is making progress, but may never catch up if it replicates no faster than clients write.
             let found = format!("{node} {why}, and has exceeded the node timeout; it rejoined {} ago", lasting(since));

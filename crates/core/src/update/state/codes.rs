@@ -91,3 +91,5 @@ pub const WRITE_GAP: &str = "writeGap";
 pub(crate) const CANARY_FAILED: &str = "canaryFailed";
 /// Delay reason: the cluster is under a change freeze, so no further node is selected.
 pub const FROZEN: &str = "frozen";
+/// Park code: the current node does not catch up.
+pub(crate) const CATCH_UP_STALLED: &str = "catchUpStalled";

@@ -2,7 +2,7 @@
 
 use super::super::event::*;
 use super::facts::is_intentional;
-use super::{ADDED_TYPES, Body, CANARY_FAILED, End, Recorded, State, WILL_NOT_START, node_of};
+use super::{ADDED_TYPES, Body, CANARY_FAILED, CATCH_UP_STALLED, End, Recorded, State, WILL_NOT_START, node_of};
 use crate::domain::ids::Revision;
 use crate::domain::time::Moment;
 
@@ -57,12 +57,13 @@ impl State {
         false
     }
 
-    /// Applies the part of a canary's event that its type alone determines. `aggregate` folds the data.
+    /// Applies the part of an added event that its type alone determines. `aggregate` folds the data.
     fn apply_added(&mut self, recorded: &Recorded, type_name: &str) {
         match type_name {
             "CanaryFailed" => self.fail(CANARY_FAILED, "see the event CanaryFailed", recorded.revision),
             "CanarySelected" | "LeaderMeasured" | "CanaryStarted" | "CanaryPassed" | "CanaryReplaced" => {}
             "ElectionRequested" | "ElectionPriorityRestored" => {}
+            "ScavengeRequested" if self.parked.as_ref().is_some_and(|parked| parked.code == CATCH_UP_STALLED) => {}
             _ => return,
         }
         if self.broken.is_none() {
