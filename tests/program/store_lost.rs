@@ -178,9 +178,7 @@ fn a_new_worker_restarts_its_predecessors_node_while_the_store_is_unavailable() 
     scene.stage.until(&mut worker, 2, &update, "NodeRejoined", 1);
     let members = members(&scene.stage.history(&update));
     let (missing, _) = members.iter().find(|(_, instance)| *instance == other).expect("a member");
-    let waits = format!("code=\"agreementAwaited\" detail=\"{missing} is not responding\"");
-    scene.until(&waits, 30, || scene.stage.log("worker-2.log").contains(&waits).then_some(()));
-    scene.do_to(&other, "StartInstances");
+
     scene.stage.until(&mut worker, 2, &update, "UpdateFailed", 1);
 
     let history = scene.stage.history(&update);
@@ -192,8 +190,8 @@ fn a_new_worker_restarts_its_predecessors_node_while_the_store_is_unavailable() 
     assert_eq!(scene.calls.lock().unwrap().len(), 4, "no other instance is touched");
     let (code, status) = scene.verdict(&update);
     let (verdict, why, down) = (&status["verdict"], &status["code"], &status["notRunning"]);
-    assert_eq!((code, text(verdict), text(why)), (Some(4), "failed".into(), "storeLost".into()), "{status}");
-    assert_eq!(down.as_array().map(Vec::len), Some(0), "{status}");
+    assert_eq!((code, text(verdict), text(why)), (Some(5), "failed".into(), "storeLost".into()), "{status}");
+    assert_eq!(*down, serde_json::json!([missing]), "{status}");
 }
 
 #[test]

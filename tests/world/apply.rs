@@ -298,8 +298,8 @@ async fn a_lost_store_does_not_end_the_command_before_its_node_runs() {
             process = fixture.apply("--recover");
             sleep(Duration::from_secs(180)).await;
             assert_eq!(fixture.not_running(), [0; 0]);
-            fixture.rig.world.with(|w| others.iter().for_each(|n| w.unfreeze(*n)));
-            assert_eq!(process.result().await, Ok(Exit::Completed));
+            // The node has returned with a majority, and the other voter still hangs.
+            assert_eq!(process.result().await, Ok(Exit::NodeNotRunning));
         } else {
             assert_eq!(process.result().await.unwrap_err().0, Exit::Unreachable);
         }

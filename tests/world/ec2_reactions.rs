@@ -297,10 +297,10 @@ async fn request_options_change_the_outcome() {
             .with_fields(json!({ "fallbackTypes": ["m6i.2xlarge"] })),
         n("capacity", "parked heldAfterFailure", 7, &["NodeRolledBack"]).with_fields(json!({ "onFailure": "hold" })),
         n("no-rejoin", "completed", 0, &["InstanceRebooted"]).with_fields(json!({ "onSilentNode": "reboot" })),
-        // An instance that is stopped externally between two node updates is reported and stays stopped.
+        // A voter that is stopped externally between two node updates is reported and stays stopped.
         Row {
             faults: vec![Fault::SomebodyStops {
-                node: 3,
+                node: 0,
                 reason: "Server.ScheduledStop".into(),
                 after: Duration::from_secs(30),
             }],

@@ -214,6 +214,7 @@ async fn the_projection_handles_every_added_event_type() {
         "lowPriorityLeader",
         "dataUnknown",
         "priorityNotRestored",
+        "replicaLeftOut",
     ];
     assert_eq!(warnings, expected);
 }

@@ -21,7 +21,7 @@ use serde_json::json;
 use tokio::time::sleep;
 use uuid::Uuid;
 
-pub const OPERATIONS: [&str; 10] = [
+pub const OPERATIONS: [&str; 11] = [
     "command-with-hooks",
     "scavenge-with-probe",
     "restart-with-capacity",
@@ -32,6 +32,7 @@ pub const OPERATIONS: [&str; 10] = [
     "resize-with-canary",
     "restart-in-doubt",
     "restart-without-failover",
+    "restart-without-replica",
 ];
 
 /// Fake commands. `patch` schedules a reboot of the first node only, `undrain` fails on it, and `alarm` fails once.
@@ -92,6 +93,9 @@ pub async fn generate(name: &str) -> Vec<Record> {
         _ => json!({ "strategy": "Ec2InstanceRestartWithCapacity" }),
     };
     (data["cluster"], data["nodes"]) = (json!("prod"), json!(["esdb-4", "esdb-1"]));
+    if name == "restart-without-replica" {
+        data["dwellSeconds"] = json!(30);
+    }
     let mut shape = Shape::default();
     if name == "restart-with-priorities" {
         let leader = World::new(quick_world(11)).leader().unwrap();
@@ -147,6 +151,11 @@ pub async fn generate(name: &str) -> Vec<Record> {
         rig.world.with(|w| w.set_leader_load(20.0));
         rig.until("UpdateParked", 1).await;
         rig.world.with(|w| w.set_leader_load(1.0));
+        retry(&rig, 1).await;
+    }
+    if name == "restart-without-replica" {
+        rig.until("NodeUpdated", 1).await;
+        rig.world.with(|w| w.shutdown(3));
         retry(&rig, 1).await;
     }
     if name == "restart-with-outage" {

@@ -14,6 +14,9 @@ use esdb_rollout_core::ports::{Feed, Position, StartFrom};
 /// How long a subscription waits for an unresponsive node. With an HTTP/2 keepalive interval and timeout of 10 s each,
 /// the real client was observed to disconnect after 16 s.
 const KEEPALIVE: Duration = Duration::from_secs(16);
+/// How long the adapter stays on a former leader that delivers nothing.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+
 /// The number of scanned records between checkpoints.
 const CHECKPOINT_INTERVAL: usize = 500;
 
@@ -104,7 +107,10 @@ impl SimPorts {
                         caught_up = true;
                         to.send(Feed::CaughtUp).await?;
                     }
-                    news.await;
+                    let is_idle = timeout(IDLE_TIMEOUT, news).await.is_err();
+                    if is_idle && self.world.with(|w| w.leader().is_some_and(|leader| leader != n)) {
+                        return Ok("the node has delivered nothing".to_owned());
+                    }
                     last_response = Instant::now();
                 }
                 (Reachability::Answers, ReadOutcome::NotHandled(why)) => return Ok(format!("{why:?}")),

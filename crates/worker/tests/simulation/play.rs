@@ -487,9 +487,9 @@ impl Play {
         let launches = &mut self.scenario.launches;
         let launch = if self.healed || launches.is_empty() { Launch::Finish } else { launches.remove(0) };
         self.shared.note(format_args!("{} starts as apply: {launch:?}", who(life.incarnation)));
-        // `apply` runs the latest request, unless that has ended before the update that it supersedes.
+        // `apply` runs the latest stored request, unless that has ended before the update that it supersedes.
         let latest = Uuid::from_u128(self.update.as_u128() + 0x10 * self.superseding);
-        let is_open = self.shared.checker(|c| c.histories.get(&latest).is_none_or(|h| !h.iter().any(Entry::is_end)));
+        let is_open = self.shared.checker(|c| c.histories.get(&latest).is_some_and(|h| !h.iter().any(Entry::is_end)));
         let (update, handle) = (UpdateId(if is_open { latest } else { self.update }), Arc::<apply::Handle>::default());
         let process = apply::Process { launch, update, slot, life: life.clone(), lives, build, handle: handle.clone() };
         Running { life, task: tokio::spawn(process.run()), apply: Some(handle) }
