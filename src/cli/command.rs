@@ -73,7 +73,7 @@ pub struct PauseArgs {
 /// Options of `cancel`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
-Prints the revision of the command, and returns without waiting. The update ends once every node is running; use
+Prints the revision of the command, and returns without waiting. The update ends once its current node is back; use
 `watch` to follow it. Exits with code 3 if the update has already ended.
 
 To replace an update with another, use `start --supersede ID` instead. If you cancel a superseding request, the update
@@ -165,7 +165,7 @@ fn print_revision(revision: Revision) -> Result<(), Failure> {
     ignore_broken_pipe(print(&format!("{label}{revision}")))
 }
 
-/// Appends a cancellation. It does not wait, because the update ends only once every node is running.
+/// Appends a cancellation. It does not wait, because the update ends only once its current node is back.
 async fn send_cancel(update: UpdateId, command: Event, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
     let revision = append_command(log, clock, update, &command).await?;
     print_revision(revision)?;
@@ -175,7 +175,7 @@ async fn send_cancel(update: UpdateId, command: Event, log: &dyn EventLog, clock
         return Ok(Exit::Completed);
     }
     note(&format!(
-        "cancellation requested; the update ends once every node is running. Follow it with: esdb-rollout watch \
+        "cancellation requested; the update ends once its current node is back. Follow it with: esdb-rollout watch \
          {update}"
     ));
     match tracked {
@@ -270,7 +270,7 @@ pub async fn retry(args: AgainArgs, log: &dyn EventLog, clock: &dyn Clock) -> Re
     let state = tracked.state();
     if state.end.is_none() && state.cancelled.is_some() {
         return Err(Failure::refused(format!(
-            "update {} is being cancelled, and ends once every node is running; check its status: esdb-rollout \
+            "update {} is being cancelled, and ends once its current node is back; check its status: esdb-rollout \
              status {}",
             args.id, args.id
         )));
@@ -468,9 +468,9 @@ fn when_cancelled(update: &Update) -> String {
     let current = update.current_node().filter(|current| current.activity == Activity::Task);
     match (&update.spec().operation, current) {
         (Operation::Run(run), Some(current)) => {
-            format!("once command `{}` has finished on {} and every node is running", run.command, current.node)
+            format!("once command `{}` has finished on {} and its current node is back", run.command, current.node)
         }
-        _ => "once every node is running".to_owned(),
+        _ => "once its current node is back".to_owned(),
     }
 }
 

@@ -19,7 +19,12 @@ async fn check(mut request: Value, phase: Phase) {
         request["gates"] = json!(["afterFirst"]);
     }
     let hook = (phase == Phase::Parked).then_some("refuse");
-    let mut running = Running::start(Rig::new(quick_world(520)), request, hook).await;
+    let mut world = quick_world(520);
+    if request.get("targetInstanceType").is_some() {
+        // Beside a stopped voter, a resize fails as soon as its node is back.
+        world.ec2_start = Duration::from_secs(60);
+    }
+    let mut running = Running::start(Rig::new(world), request, hook).await;
     let reached = match phase {
         Phase::Working | Phase::Paused => "Tagged",
         Phase::AtAGate => "ApprovalAwaited",
