@@ -413,7 +413,7 @@ async fn an_update_can_end_after_ec2_stops_listing_an_instance() {
 
 /// The instance is gone. The update stops no more nodes, and does not wait for EC2 to list it again.
 #[tokio::test(start_paused = true)]
-async fn a_member_that_ec2_no_longer_lists_fails_the_update_instead_of_blocking_it() {
+async fn a_voter_that_ec2_no_longer_lists_fails_the_update_instead_of_blocking_it() {
     // The member is either already updated or still pending.
     for is_done in [true, false] {
         let mut rig = Rig::new(quick_world(69));
@@ -423,8 +423,7 @@ async fn a_member_that_ec2_no_longer_lists_fails_the_update_instead_of_blocking_
             rig.append(PauseRequested::default().into(), 2).await;
             rig.until("UpdatePaused", 1).await;
             let id = rig.world.with(|w| {
-                let follower = (0..3).find(|n| w.own_state(*n) == NodeState::Follower).unwrap();
-                let n = if is_done { 3 } else { follower };
+                let n = (0..3).find(|n| w.own_state(*n) == NodeState::Follower).unwrap();
                 terminate(w, n);
                 w.instance_of(n).clone()
             });
@@ -780,9 +779,9 @@ async fn the_current_node_is_rolled_back_if_another_voter_becomes_unresponsive()
 
 /// The update stops no more nodes, and does not wait for the terminated member.
 #[tokio::test(start_paused = true)]
-async fn the_termination_of_another_member_ends_the_update() {
+async fn the_termination_of_another_voter_ends_the_update() {
     // Before the current node's stop, after its start, and between two nodes.
-    for (fact, times) in [("TagRequested", 3), ("InstanceStarted", 2), ("NodeUpdated", 1)] {
+    for (fact, times) in [("TagRequested", 5), ("InstanceStarted", 3), ("NodeUpdated", 2)] {
         let rig = Rig::new(quick_world(68));
         let terminates = async {
             rig.until(fact, times).await;
@@ -790,7 +789,7 @@ async fn the_termination_of_another_member_ends_the_update() {
             // Spare the leader.
             rig.world.with(|w| {
                 let beside = |n: &usize| Some(&w.config().names[*n]) != hand.as_ref() && w.leader() != Some(*n);
-                let gone = (0..4).rev().find(beside).unwrap();
+                let gone = (0..3).find(beside).unwrap();
                 terminate(w, gone);
             });
         };
