@@ -419,7 +419,7 @@ async fn a_voter_that_ec2_no_longer_lists_fails_the_update_instead_of_blocking_i
         let mut rig = Rig::new(quick_world(69));
         let faulty = FaultyEc2::put(&mut rig, &[]);
         let forgets = async {
-            rig.until("NodeUpdated", 1).await;
+            rig.until("NodeUpdated", if is_done { 2 } else { 1 }).await;
             rig.append(PauseRequested::default().into(), 2).await;
             rig.until("UpdatePaused", 1).await;
             let id = rig.world.with(|w| {
