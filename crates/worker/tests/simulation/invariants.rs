@@ -311,6 +311,8 @@ pub struct Checker {
     group_recovery: group_recovery::RecoveryTruth,
     outages: outages::OutageTruth,
     liveness: liveness::LivenessTruth,
+    /// The types that are sold out until the repair.
+    pub sold_out: BTreeSet<&'static str>,
     /// The lasting faults that have begun.
     pub lasting: Vec<crate::lasting::LastingFault>,
     /// How long a paused update has kept a drain or a reservation without need.
@@ -409,6 +411,7 @@ impl Checker {
             outages: Default::default(),
             liveness: Default::default(),
             lasting: Vec::new(),
+            sold_out: BTreeSet::new(),
             paused_idly_for: Duration::ZERO,
             acknowledged_scavenges: BTreeSet::new(),
             command_leaves_nodes_serving: false,
@@ -786,9 +789,13 @@ impl Checker {
                 truth.ours && !truth.stopped_externally && !fenced_off && instance == InstanceState::Stopped;
             set(&mut truth.startable_since, startable && self.worker_can_act, now);
             truth.start_failed &= truth.ours;
+            // While the old type and the target are both sold out, only the interval between the starts is limited.
             if !truth.ours {
                 truth.startable_for = Duration::ZERO;
-            } else if startable && self.worker_can_act {
+            } else if startable
+                && self.worker_can_act
+                && !(self.sold_out.len() > 1 && self.sold_out.contains(w.instance_type(n)))
+            {
                 truth.startable_for += passed;
             }
             let within = if truth.start_failed { START_RETRIED_WITHIN } else { STARTED_WITHIN };

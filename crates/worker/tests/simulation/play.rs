@@ -644,7 +644,10 @@ impl Play {
             Act::OperatorUntags(n) => self.shared.cluster.with(|w| {
                 w.facts_mut().instances[n].details.tags.remove(FENCE_TAG);
             }),
-            Act::SellsOut(t) => self.shared.cluster.with(|w| w.sell_out(t, true)),
+            Act::SellsOut(t) => {
+                self.shared.checker(|c| c.sold_out.insert(t));
+                self.shared.cluster.with(|w| w.sell_out(t, true));
+            }
             Act::ProvisionsSlowly(time) => self.shared.cluster.with(|w| w.set_provisioning_time(time)),
             Act::HangVolume(n) => self.shared.cluster.with(|w| w.hang_volume(n)),
             Act::FreeVolume(n) => self.shared.cluster.with(|w| w.free_volume(n)),
@@ -748,6 +751,7 @@ impl Play {
         let checker = &self.shared.checker;
         self.shared.cluster.with(|w| {
             w.cease_faults();
+            checker.lock().unwrap().sold_out.clear();
             w.impair_instance(0, false);
             let voters = w.config().voters;
             let ours: Vec<usize> = (0..w.node_count()).filter(|n| checker.lock().unwrap().is_ours(*n)).collect();

@@ -130,6 +130,15 @@ impl Checker {
         {
             return None;
         }
+        // The rule `data` forbids a further stop after a node has lost its data.
+        let lost_data = |e: &Entry| e.kind == "NodeFailed" && e.text("code") == "dataLost";
+        let mut since_rollback = history[command.filter(|_| !is_follow_up).unwrap_or(0)..].iter();
+        if since_rollback.any(|e| {
+            lost_data(e)
+                && self.names.iter().zip(&self.nodes).any(|(name, node)| name == e.text("node") && node.is_emptied)
+        }) {
+            return None;
+        }
         let results = crate::policy::results(history);
         let is_unrestored = |n: &usize| {
             let name = self.names[*n].as_str();
