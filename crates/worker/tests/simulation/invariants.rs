@@ -221,7 +221,7 @@ struct NodeTruth {
     caught_up_at: Option<Duration>,
     /// Whether the product stopped it and it has not caught up since.
     ours: bool,
-    /// Whether it was already unresponsive before that stop.
+    /// Whether it was already unresponsive before the first stop or task of its node update.
     was_down: bool,
     /// Since when the product, which stopped the instance, has been free to start it.
     startable_since: Option<Duration>,
@@ -763,9 +763,6 @@ impl Checker {
                 truth.is_emptied = false;
                 truth.stopped_externally = truth.stop_called.is_none();
                 if truth.stop_called.take().is_some() {
-                    if !truth.ours {
-                        truth.was_down = truth.unresponsive_since.is_some_and(|since| since + NOTICED_WITHIN < now);
-                    }
                     truth.ours = true;
                     stopped = true;
                 }
@@ -958,6 +955,9 @@ impl Checker {
                 broken.push(("spin", format!("{ENTRIES_A_MINUTE} entries since {:.1} s", since.as_secs_f64())));
             }
         }
+        // Beside a terminated voter, S2 and S3 allow a rollback no stop.
+        let lacks_a_voter = (0..self.voters).any(|n| w.instance_state(n) == InstanceState::Terminated);
+        broken.retain(|(rule, _)| !(*rule == "rollback" && lacks_a_voter && entry.kind == "UpdateFailed"));
         for (rule, what) in broken {
             self.violation(rule, now, format!("{} at {}: {what}", entry.kind, entry.revision));
         }
@@ -1012,6 +1012,11 @@ impl Checker {
             }
             return;
         };
+        let takes_down = |e: &Entry| matches!(e.kind.as_str(), "InstanceStopRequested" | "TaskStarted");
+        let mut earlier = self.histories[&update].iter().rev().skip(1).take_while(|e| e.kind != "NodeSelected");
+        if takes_down(entry) && !earlier.any(takes_down) {
+            self.nodes[n].was_down = self.nodes[n].unresponsive_since.is_some_and(|since| since + NOTICED_WITHIN < now);
+        }
         // A broken replica that the update did not take out of service may be given up.
         let is_beyond_repair = n >= self.voters && self.nodes[n].was_down;
         if entry.kind == "TagRequested" && entry.removes() && is_beyond_repair && may_give_up(&self.histories[&update])
