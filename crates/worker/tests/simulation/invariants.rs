@@ -252,6 +252,8 @@ struct NodeTruth {
     /// The size of its log when the instance last ran, and whether nearly all of it was lost while it was stopped.
     held: u64,
     is_emptied: bool,
+    /// Whether more than half of it was lost.
+    has_shrunk: bool,
     /// Since when its database has been on the root disk.
     unmounted_since: Option<Duration>,
     /// Since when its instance has lacked the active update's tag, and since when it has had another update's tag.
@@ -742,6 +744,7 @@ impl Checker {
             set(&mut truth.unmounted_since, w.disk(n).is_some_and(|disk| disk.mount == "/"), now);
             if instance == InstanceState::Stopped {
                 truth.is_emptied |= held < truth.held / 10;
+                truth.has_shrunk = held < truth.held / 2;
             } else {
                 truth.held = held;
             }

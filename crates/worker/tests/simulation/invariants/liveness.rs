@@ -135,7 +135,7 @@ impl Checker {
         let mut since_rollback = history[command.filter(|_| !is_follow_up).unwrap_or(0)..].iter();
         if since_rollback.any(|e| {
             lost_data(e)
-                && self.names.iter().zip(&self.nodes).any(|(name, node)| name == e.text("node") && node.is_emptied)
+                && self.names.iter().zip(&self.nodes).any(|(name, node)| name == e.text("node") && node.has_shrunk)
         }) {
             return None;
         }
