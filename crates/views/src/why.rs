@@ -445,11 +445,14 @@ fn awaited(update: UpdateId, state: &State) -> Option<Why> {
 
 fn ending(state: &State, operation: &Operation) -> Option<Why> {
     if state.cancelled.is_some() {
-        return Some(Why::new("cancelling", "the update was cancelled and ends when all nodes are running"));
+        return Some(Why::new(
+            "cancelling",
+            "the update was cancelled and ends once its current node is back in service",
+        ));
     }
     let detail = match operation.is_reversible() {
         true => "restoring the previous instance type of the updated nodes",
-        false => "the operation cannot be undone; the update ends when all nodes are running",
+        false => "the operation cannot be undone; the update ends once its current node is back in service",
     };
     state.goes_back().then(|| Why::new("rollingBack", detail))
 }

@@ -996,7 +996,8 @@ impl Checker {
                 let planned: Vec<String> =
                     self.histories[&update].iter().flat_map(Entry::planned).map(str::to_owned).collect();
                 for n in 0..self.nodes.len() {
-                    let off = self.off_for_long(n, now) && planned.contains(&self.names[n]);
+                    let off =
+                        (self.off_for_long(n, now) || self.dead_for_long(w, n)) && planned.contains(&self.names[n]);
                     if off && !named.contains(self.names[n].as_str()) {
                         let what = format!("{} is not running, and the final event does not list it", self.names[n]);
                         self.violation("S6", now, what);

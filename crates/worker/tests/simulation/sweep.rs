@@ -124,8 +124,8 @@ struct Setup {
     outage: bool,
     /// Whether the group holds a voter in a termination hook for 150 s, from the second node's update on.
     leaving: bool,
-    /// Whether a replica is terminated during the second node's update.
-    replica: bool,
+    /// What happens to a replica during the second node's update.
+    replica: Option<lasting::Damage>,
     /// Whether an operator stops a follower, and starts it again.
     starting: bool,
     canary: Option<Canary>,
@@ -203,7 +203,7 @@ fn setups() -> Vec<Setup> {
             denied: false,
             outage: false,
             leaving: false,
-            replica: false,
+            replica: None,
             starting: false,
             canary: None,
         };
@@ -211,7 +211,9 @@ fn setups() -> Vec<Setup> {
         all.extend(matches!(operation, Resize).then(|| Setup { pending: true, ..setup(4) }));
         all.extend(matches!(operation, Resize | Scavenge | Upgrade).then(|| Setup { shaped: true, ..setup(0) }));
         all.extend(matches!(operation, Resize).then(|| Setup { dropped: true, ..setup(0) }));
-        all.extend(matches!(operation, Resize).then(|| Setup { replica: true, ..setup(1) }));
+        for damage in [lasting::Damage::Terminated, lasting::Damage::NeverStarts] {
+            all.extend(matches!(operation, Resize).then(|| Setup { replica: Some(damage), ..setup(1) }));
+        }
         all.extend(matches!(operation, Resize).then(|| Setup { starting: true, ..setup(0) }));
         all.extend(matches!(operation, Resize).then(|| Setup { lost: true, ..setup(0) }));
         all.extend(matches!(operation, Restart).then(|| Setup { denied: true, ..setup(0) }));
@@ -305,11 +307,11 @@ impl Case {
             (denied, "+denied"),
             (outage, "+outage"),
             (leaving, "+leaving"),
-            (replica, "+replica"),
             (starting, "+starting"),
         ];
         let options: String = options.iter().filter(|(is_on, _)| *is_on).map(|(_, name)| *name).collect();
         let options = options + &incident.map(|incident| format!("{incident:?}")).unwrap_or_default();
+        let options = options + &replica.map(|damage| format!("+replica{damage:?}")).unwrap_or_default();
         let steering = self.steering.map_or("alone".into(), |(command, cue)| format!("{command:?}@{cue:?}"));
         let crash = self.crash.map_or("none".into(), |p| format!("{:?}-{}-{:?}", p.site, p.at, p.wrong));
         let apply = apply.map(|apply| format!("+apply{apply:?}")).unwrap_or_default();
@@ -382,16 +384,16 @@ impl Case {
             s.cued.push((Cue::SecondNode, Duration::from_secs(1), Act::FreezeLeader));
             s.cued.extend((0..3).map(|n| (Cue::SecondNode, Duration::from_secs(51), Act::Thaw(n))));
         }
-        if self.setup.replica {
+        if let Some(damage) = self.setup.replica {
             s.set_size(3, 1);
-            let fault = lasting::LastingFault::Node(3, lasting::Damage::Terminated);
+            let fault = lasting::LastingFault::Node(3, damage);
             s.cued.push((Cue::SecondNode, Duration::from_secs(1), Act::Breaks(fault)));
         }
         if self.setup.starting {
             s.set_size(3, 1);
             rare::add_starting_voter(&mut s, Duration::from_secs(100));
         }
-        if self.setup.replica || self.setup.starting {
+        if self.setup.replica.is_some() || self.setup.starting {
             s.operator = Some(Operator { after: (5_000, 10_000), twice: 0, old: 0, silent: 0 });
         }
         if self.setup.leaving {

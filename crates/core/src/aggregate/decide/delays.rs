@@ -1,14 +1,15 @@
-//! Decides which waits are recorded as `StepDelayed`.
+//! Decides which waits are recorded as `StepDelayed`, and parks for a delay that nothing else would report.
 
 use std::time::Duration;
 
-use crate::aggregate::codes::STORE_AWAY;
+use crate::aggregate::codes::{HOOK_RUNS, RESTART_AWAITED, SCAVENGE_RUNNING, STORE_AWAY};
 use crate::aggregate::{Decision, Inputs, Update};
 use crate::domain::time::Moment;
 use crate::update::event::{StepDelayed, UpdateParked};
-use crate::update::limits::{DELAY_CALLS_AFTER, SETTLE_AFTER};
+use crate::update::limits::{DELAY_CALLS_AFTER, HOLD_CALLS_AFTER, SETTLE_AFTER};
 use crate::update::measurement::Measurement;
 use crate::update::react::{Waiting, waiting};
+use crate::update::state::TASK_RUNS;
 
 /// An audit violation that lasts this long is reported as a delay. By then the nodes have been polled several times.
 const REPORT_VIOLATION_AFTER: Duration = Duration::from_secs(3);
@@ -29,6 +30,11 @@ impl Update {
                         found: format!("the update was also blocked when its window last closed: {}", waiting.detail),
                         remedy: "fix the cause, and the update continues automatically in its window".into(),
                     }),
+                    None if self.is_overdue(&waiting, now) => Decision::record_event(UpdateParked {
+                        code: waiting.code.into(),
+                        found: format!("the update has been waiting for over an hour: {}", waiting.detail),
+                        remedy: "fix the cause, and the update continues automatically".into(),
+                    }),
                     None => Decision::Wait(waiting),
                 }
             }
@@ -45,6 +51,14 @@ impl Update {
         let is_recorded = self.state.delayed.as_ref().is_some_and(|delay| delay.reason == waiting.code);
         let lasts = is_recorded && self.state.delayed_seen.is_some_and(|at| now.since(at) > SETTLE_AFTER);
         waiting.delay && lasts && self.state.parked.is_none() && self.delays.interrupted.as_ref().is_some_and(is_old)
+    }
+
+    /// Whether a delay without a time limit of its own has lasted for [`HOLD_CALLS_AFTER`].
+    fn is_overdue(&self, waiting: &Waiting, now: Moment) -> bool {
+        let has_a_limit = [TASK_RUNS, HOOK_RUNS, RESTART_AWAITED, SCAVENGE_RUNNING].contains(&waiting.code);
+        let is_old = |(code, since): &(String, Moment)| code == waiting.code && now.since(*since) > HOLD_CALLS_AFTER;
+        let may_park = self.state.plan.is_some() && self.state.parked.is_none();
+        waiting.delay && may_park && !has_a_limit && self.delays.last.as_ref().is_some_and(is_old)
     }
 
     fn is_unrecorded_delay(&self, waiting: &Waiting, now: Moment) -> bool {

@@ -15,7 +15,7 @@ impl Update {
     /// The diagnosis and what to check, once no further resignation may be made. A rollback keeps all its attempts.
     pub(super) fn cannot_fail_over(&self) -> Option<(String, String)> {
         let failed = &self.failovers.failed;
-        if failed.len() < FAILURES_MAX || self.state.goes_back() || self.spec.rolls_back.is_some() {
+        if failed.len() < FAILURES_MAX || self.is_rollback() {
             return None;
         }
         let voters: BTreeSet<String> = failed.iter().map(|e| format!("{} ({})", e.node, e.replication)).collect();

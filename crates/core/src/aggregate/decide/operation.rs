@@ -90,7 +90,7 @@ impl Deciding<'_> {
     /// Adapts one lifecycle event to the operation. `Err`: the step to take instead.
     fn adapt(&self, event: &Event, refusal: Option<&Refusal>) -> Result<NewEntry, Box<Decision>> {
         let Some(current) = &self.state.in_hand else {
-            return Ok(self.unverified_scavenge_end(event).unwrap_or_else(|| event.clone()).into());
+            return Ok(self.incomplete_scavenge_end(event).unwrap_or_else(|| event.clone()).into());
         };
         if let Some(blocked) = self.group_blocks(current, event) {
             return Err(Box::new(blocked));

@@ -154,7 +154,7 @@ impl Deciding<'_> {
 
     /// The failure that replaces `UpdateCompleted` if a selected node was left out, or if a worker of an earlier
     /// release scavenged some of the nodes.
-    pub(super) fn unverified_scavenge_end(&self, event: &Event) -> Option<Event> {
+    pub(super) fn incomplete_scavenge_end(&self, event: &Event) -> Option<Event> {
         let Event::UpdateCompleted(UpdateCompleted { seconds, nodes, elections, not_running }) = event.clone() else {
             return None;
         };

@@ -25,7 +25,7 @@ pub(in crate::aggregate) struct RecordedDelays {
     /// The change freeze that the current delay reports, by its revision in the freeze stream.
     pub freeze: Option<Revision>,
     /// The last delay since a node's last step, and when it was seen.
-    last: Option<(String, Moment)>,
+    pub last: Option<(String, Moment)>,
     /// The delay that the closing of the window has interrupted since that step, and when it was first seen.
     pub interrupted: Option<(String, Moment)>,
 }

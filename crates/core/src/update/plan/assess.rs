@@ -198,7 +198,7 @@ fn check_input<'a>(
     missing: &mut Vec<String>,
 ) -> CheckInput<'a> {
     let members = members(spec.operation(), request, survey, observed, now, missing);
-    let order = order::current(request, &members, observed, now);
+    let order = order::current(request, spec.spec().rolls_back.is_some(), &members, observed, now);
     CheckInput { spec, request, survey, observed, now, since, voters: survey.voters, members, order }
 }
 

@@ -61,12 +61,16 @@ impl Standing {
 /// The order in which the worker would select the nodes now.
 pub(super) fn current(
     request: &UpdateRequested,
+    is_rollback: bool,
     members: &[PlannedMember],
     observed: &Observed<'_>,
     now: Moment,
 ) -> Vec<NodeName> {
     let max_delay = observed.policy.max_replication_delay;
-    sorted(request, members, |m| Standing::of(&m.node, m.role, observed.watch, max_delay, now).sort_key())
+    sorted(request, members, |m| {
+        let standing = Standing::of(&m.node, m.role, observed.watch, max_delay, now);
+        (is_rollback && m.role == Role::ReadOnlyReplica && standing.is_down, standing.sort_key())
+    })
 }
 
 /// The order in a healthy cluster. The digest uses it, because lag and recent restarts are transient.

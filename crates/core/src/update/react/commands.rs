@@ -83,7 +83,7 @@ fn acknowledge(unanswered: &UnansweredCommand, state: &State, id: &dyn Display) 
             "nothingToRetry",
             "the update is being cancelled",
             "",
-            "no action is needed: the update ends automatically once every node is running",
+            "no action is needed: the update ends automatically once its current node is back in service",
         ),
         Event::RetryRequested(c) => {
             let found = format!("the update is not waiting for a retry of revision {}", c.answers);

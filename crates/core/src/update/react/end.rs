@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use super::super::event::*;
-use super::super::limits::FENCE_UNSEEN_MAX;
+use super::super::limits::{FENCE_UNSEEN_MAX, SILENT_FOR};
 use super::super::observed::Observed;
 use super::super::state::{HISTORY_ILLEGAL_REMEDY, State, round_ms};
 use super::parking::parked;
 use super::{Proposal, UpdateContext, record};
+use crate::domain::availability::peers_report_alive;
 use crate::domain::ids::NodeName;
 use crate::domain::instance::InstanceState;
 use crate::domain::time::Moment;
@@ -32,18 +33,25 @@ fn summary(state: &State, observed: &Observed<'_>, now: Moment) -> (f64, Vec<Nod
     (round_ms(took), outcomes(state), state.elections, not_running(state, observed, now))
 }
 
-/// The nodes that are not known to be running. EC2 is the source; if its last description is too old, a node counts as
-/// running when it responds.
+/// The nodes that are not known to be running: their instance is off, or their server is dead. If EC2's last
+/// description is too old, a node counts as running when it responds.
 pub(super) fn not_running(state: &State, observed: &Observed<'_>, now: Moment) -> Vec<NodeName> {
     let Some(plan) = &state.plan else { return Vec::new() };
     let runs = |m: &&PlannedMember| {
         let described = observed.instances.get(&m.instance).filter(|s| now.since(s.at) <= FENCE_UNSEEN_MAX);
         match described {
-            Some(seen) => seen.instance.state == InstanceState::Running,
+            Some(seen) => seen.instance.state == InstanceState::Running && !is_dead(m, observed, now),
             None => observed.watch.node(&m.node).is_some_and(|t| t.own(now).is_some()),
         }
     };
     plan.members.iter().filter(|m| !runs(m)).map(|m| m.node.clone()).collect()
+}
+
+/// Whether a member responds neither to this worker nor to its peers.
+fn is_dead(member: &PlannedMember, observed: &Observed<'_>, now: Moment) -> bool {
+    let views = observed.watch.nodes().filter_map(|(_, peer)| peer.fresh_view(now));
+    observed.watch.polls_failed_for(&member.node, now) >= SILENT_FOR
+        && peers_report_alive(&member.address, views) == Some(false)
 }
 
 /// The final event for a cancellation: `UpdateSuperseded` if another update replaces this one, else `UpdateCancelled`.
@@ -106,8 +114,20 @@ pub(super) fn await_descriptions_before_end(next: Proposal, at: &UpdateContext<'
     let trouble = at.observed.fleet_trouble.map(|trouble| &*trouble.why);
     match trouble.or((!described).then_some("EC2 has not described every instance yet")) {
         Some(why) => at.wait("describingInstances", why, vec![]),
+        None if next.events().iter().any(Event::ends_the_update) => await_members(at).unwrap_or(next),
         None => next,
     }
+}
+
+/// Waits until each member on a running instance has responded, or has been silent for long enough to count as down.
+fn await_members(at: &UpdateContext<'_>) -> Option<Proposal> {
+    let is_in_doubt = |m: &&PlannedMember| {
+        at.observed.instances.get(&m.instance).is_some_and(|seen| seen.instance.state == InstanceState::Running)
+            && !at.cluster.answers(&m.node)
+            && !at.cluster.is_down(&m.node)
+    };
+    let node = &at.cluster.plan.members.iter().find(is_in_doubt)?.node;
+    Some(at.wait("answerAwaited", format!("waiting for {node} to respond before the update ends"), vec![]))
 }
 
 pub(super) fn failure_end(state: &State, observed: &Observed<'_>, code: &str, remedy: &str, now: Moment) -> Event {

@@ -101,7 +101,7 @@ impl NodeContext<'_> {
         let unchanged = if current.foreign_type.as_ref() == Some(&has) {
             Some((FOREIGN_CHANGE, self.external_change_remedy(&has)))
         } else if current.rolling_back && is_wanted {
-            Some((ROLLED_BACK, "the node is back in its original state; no action is needed".to_owned()))
+            Some((ROLLED_BACK, "the node has its original type again".to_owned()))
         } else if current.rolling_back && (self.state.cancelled.is_none() || !current.failed_starts.is_empty()) {
             return self.rollback_failure(&has);
         } else if current.rolling_back || is_wanted || is_fallback {

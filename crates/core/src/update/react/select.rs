@@ -44,9 +44,10 @@ impl<'a> Candidate<'a> {
         Some(Self { member, seen, standing: Standing::of(node, role, cluster.watch, cluster.max_delay, cluster.now) })
     }
 
-    fn because(&self, rolling_back: bool, change: &NodeChange) -> String {
+    fn because(&self, rolling_back: bool, is_last: bool, change: &NodeChange) -> String {
         match (&self.standing.level, self.standing.role) {
             _ if rolling_back => format!("rolling back to {}", change.new_type),
+            _ if is_last => "it is a replica that does not respond, so it goes last in a rollback".to_owned(),
             (Err(why), _) if self.standing.is_ill() => format!("it {why}, so it goes first"),
             _ if self.standing.restarted => "it restarted recently outside this update, so it goes first".to_owned(),
             (_, Role::ReadOnlyReplica) => "read-only replicas first".to_owned(),
@@ -101,7 +102,8 @@ impl UpdateContext<'_> {
             .or_else(|| self.request_approval(next, request))
             .or_else(|| self.run_pre_stop_checks(node))
             .unwrap_or_else(|| {
-                let (because, observed) = (next.because(rolling_back, &change), safety::evidence(cluster));
+                let (because, observed) =
+                    (next.because(rolling_back, is_last(next), &change), safety::evidence(cluster));
                 record(NodeSelected { node: node.clone(), attempt: 1, role: next.standing.role, because, observed })
             })
     }

@@ -3,10 +3,15 @@
 
 use std::time::Duration;
 
+use esdb_rollout_sim::model::Reachability;
+use esdb_rollout_sim::world::World;
+
 use super::{Checker, EC2_NOTICED_WITHIN, Entry, NOTICED_WITHIN, NOTICED_WITHIN_RELIABLY, is_rolling_back, operation};
 
 /// The product's five minutes also include the time for which the instance is pending.
 const LEFT_TO_START: Duration = Duration::from_secs(200);
+
+const REPORTED_DEAD_WITHIN: Duration = Duration::from_secs(60);
 
 impl Checker {
     pub(super) fn check_down_members(&mut self, entry: &Entry) {
@@ -47,6 +52,17 @@ impl Checker {
             _ => return,
         };
         self.violation(rule, entry.at, format!("{} {}: {what}", entry.kind, entry.text("node")));
+    }
+
+    /// Whether the server of node `n` has been gone for so long that a peer and the worker must both know it.
+    pub(super) fn dead_for_long(&self, w: &World, n: usize) -> bool {
+        let is_old = |since: Option<Duration>| since.is_some_and(|since| since + REPORTED_DEAD_WITHIN < w.now());
+        let mut peers = self.nodes.iter().filter(|peer| !is_old(peer.unresponsive_since)).peekable();
+        self.noticed_within == NOTICED_WITHIN_RELIABLY
+            && w.reachability(n) == Reachability::Refused
+            && is_old(self.nodes[n].unresponsive_since)
+            && peers.peek().is_some()
+            && peers.all(|peer| is_old(peer.responsive_since))
     }
 
     /// Whether voter `n` has not served since its instance was started a moment ago, after its only stop, which the

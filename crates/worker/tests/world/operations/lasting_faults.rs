@@ -285,3 +285,67 @@ async fn the_remedy_names_a_voter_that_has_taken_the_place_of_the_current_node()
     let remedy = &stream.0.state().parked.as_ref().unwrap_or_else(|| panic!("{stream}")).remedy;
     assert!(remedy.contains("10.0.1.9:2113") && !remedy.contains("esdb-rollout rollback"), "{remedy}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_result_names_a_voter_whose_server_is_dead() {
+    for (is_cancelled, is_taken_over) in [(false, false), (true, false), (true, true)] {
+        let rig = sized(5, 0, quick_world(751));
+        let nodes = &["esdb-2", "esdb-3"][..1 + usize::from(is_cancelled)];
+        let (shell, mut _worker) = start(&rig, json!({ "nodes": nodes, "gates": ["afterFirst"] })).await;
+        rig.until(if is_cancelled { "ApprovalAwaited" } else { "InstanceStarted" }, 1).await;
+        sleep(seconds(if is_cancelled { 60 } else { 0 })).await;
+        let follower = last_follower(&rig);
+        rig.world.with(|w| kill(w, follower));
+        sleep(seconds(3)).await;
+        if is_taken_over {
+            _worker = shell.worker(&rig, 1, &["drain", "refill"]);
+        }
+        if is_cancelled {
+            rig.append(CancelRequested::default().into(), 2).await;
+        }
+        let stream = ended_within(&rig, 2).await;
+        assert_eq!(stream.status(&rig)["notRunning"], json!([format!("esdb-{}", follower + 1)]), "{stream}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_rollback_of_a_finished_update_plans_and_takes_a_dead_replica_last() {
+    let rig = Rig::new(quick_world(759));
+    rig.world.with(|w| kill(w, REPLICA));
+    sleep(seconds(30)).await;
+    let _running = start(&rig, json!({ "rollbackOf": uuid::Uuid::max() })).await;
+    let stream = ended_within(&rig, 15).await;
+    assert_eq!(stream.0.state().plan.as_ref().unwrap().order[3].0, "esdb-4", "{stream}");
+    assert!(stream.to_string().contains("so it goes last"), "{stream}");
+}
+
+async fn assert_parks_within(rig: &Rig, minutes: u64, code: &str) {
+    sleep(seconds(60 * minutes)).await;
+    let stream = Stream::read(rig).await;
+    assert_eq!(stream.0.state().parked.as_ref().map(|parked| &*parked.code), Some(code), "{stream}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_command_that_no_worker_has_any_more_raises_an_alert() {
+    let rig = sized(3, 0, quick_world(760));
+    super::start(&rig, &super::patch()).await;
+    let shell = Shell::new(&rig);
+    let worker = shell.worker(&rig, 0, &[]);
+    rig.until("CaughtUp", 1).await;
+    drop(worker);
+    let _without_commands = rig.spawn(1);
+    assert_parks_within(&rig, 65, "commandUnknown").await;
+    let _worker = shell.worker(&rig, 2, &[]);
+    assert_eq!(ended_within(&rig, 10).await.verdict(), "completed");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_short_window_does_not_hide_a_lasting_delay() {
+    let rig = sized(5, 0, quick_world(751));
+    let window = json!({ "cron": "*/15 * * * *", "minutes": 8, "timeZone": "UTC" });
+    let _running = start(&rig, json!({ "nodes": ["esdb-2", "esdb-3"], "window": window })).await;
+    rig.until("InstanceStarted", 1).await;
+    let follower = last_follower(&rig);
+    rig.world.with(|w| kill(w, follower));
+    assert_parks_within(&rig, 20, "agreementAwaited").await;
+}
