@@ -6,7 +6,8 @@ use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::cli::named::{self, ShortId};
 use crate::cli::{
-    Global, command, freeze, help, history, init, list, operation, parsing, plan, start, status, watch, worker,
+    Global, command, freeze, help, history, init, list, operation, parsing, plan, printed_commands, start, status,
+    watch, worker,
 };
 #[cfg(feature = "store")]
 use crate::cli::{notify, probe, rehearse, report};
@@ -173,7 +174,7 @@ impl CommandLine {
 
     /// Parses the process's arguments. On `--help` or a usage error, prints the message and exits.
     pub fn read() -> Self {
-        Self::read_from(std::env::args_os()).unwrap_or_else(|error| error.exit())
+        Self::read_with(std::env::args_os(), printed_commands::remember).unwrap_or_else(|error| error.exit())
     }
 
     /// Parses a command line that begins with the program's name.
@@ -181,9 +182,17 @@ impl CommandLine {
     /// # Errors
     /// Returns a usage error, or the requested help text as an error.
     pub fn read_from(line: impl IntoIterator<Item = impl Into<OsString> + Clone>) -> Result<Self, clap::Error> {
+        Self::read_with(line, |_, _| ())
+    }
+
+    fn read_with(
+        line: impl IntoIterator<Item = impl Into<OsString> + Clone>,
+        inspect: fn(&clap::Command, &ArgMatches),
+    ) -> Result<Self, clap::Error> {
         let mut definition = Self::definition();
         let matches = definition.try_get_matches_from_mut(line);
         let matches = matches.map_err(|error| parsing::with_subcommand_hint(&definition, error))?;
+        inspect(&definition, &matches);
         let line = parsing::reject_empty_values(&definition, &matches).and_then(|()| Self::from_matches(&matches));
         line.map_err(|error| error.format(&mut definition))
     }

@@ -5,7 +5,7 @@ use std::io::IsTerminal;
 use indicatif::ProgressDrawTarget;
 
 use crate::cli::failure::Failure;
-use crate::cli::{Output, console, note, print};
+use crate::cli::{Output, console, note, print, printed_commands};
 use crate::update::event::NodeResult;
 use crate::views::notice::{Notice, Severity};
 use crate::views::plain;
@@ -41,7 +41,7 @@ impl UpdateDisplay {
 
     pub fn account(self, account: &Account, now: jiff::Timestamp) {
         if let Self::Live = self {
-            console::draw_live(live_text(account, now));
+            console::draw_live(printed_commands::complete(&live_text(account, now)).into_owned());
         }
     }
 

@@ -15,8 +15,8 @@ use crate::config::Config;
 use crate::domain::ids::ClusterName;
 use crate::exit::Exit;
 use crate::ports::{Clock, EventLog, ReadError, SystemClock};
-use crate::views::plain;
 use crate::views::trouble::Account;
+use crate::views::{plain, quoted};
 use crate::worker::{Freeze, Thaw, frozen};
 
 /// Options of `freeze`.
@@ -78,7 +78,8 @@ pub async fn freeze(args: FreezeArgs, config: &Config, log: &dyn EventLog, clock
         let why = why.as_ref().map(|why| format!(" ({why})")).unwrap_or_default();
         note(&plain(&format!(
             "warning: this shortens the freeze set{by} until {until}{why}; to restore its end time: \
-             esdb-rollout freeze --cluster {cluster} --until {until}"
+             esdb-rollout freeze --cluster {} --until {until}",
+            quoted(cluster.as_str())
         )));
     }
     note(&plain(&freeze.told(&cluster, clock.wall())));

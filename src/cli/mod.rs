@@ -41,6 +41,7 @@ mod parsing;
 pub mod plan;
 #[cfg(all(feature = "esdb", feature = "ec2"))]
 mod policy;
+mod printed_commands;
 #[cfg(feature = "store")]
 pub mod probe;
 #[cfg(all(feature = "esdb", feature = "ec2"))]
@@ -143,6 +144,7 @@ fn span(text: &str) -> Option<jiff::SignedDuration> {
 /// # Errors
 /// Returns [`Failure::BrokenPipe`] if the reader has closed the pipe, or another failure if stdout cannot be written.
 pub fn print(text: &str) -> Result<(), Failure> {
+    let text = printed_commands::complete_on_stdout(text);
     console::write_stdout(format!("{}\n", text.trim_end_matches('\n'))).map_err(|error| {
         if error.kind() == ErrorKind::BrokenPipe {
             Failure::BrokenPipe
@@ -154,6 +156,7 @@ pub fn print(text: &str) -> Result<(), Failure> {
 
 /// Prints a message to stderr. Write errors are ignored, because there is nowhere to report them.
 pub fn note(text: &str) {
+    let text = printed_commands::complete(text);
     console::write_stderr(format!("{text}\n").into_bytes());
 }
 

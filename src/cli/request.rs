@@ -18,6 +18,7 @@ use crate::cli::command::ByAndWhy;
 use crate::cli::{duration, update_id};
 use crate::config::{Config, text};
 use crate::domain::ids::{InstanceType, NodeName, UpdateId};
+use crate::domain::words::list_items;
 use crate::update::event::{Gate, OnFailure, OnSilentNode, UpdateRequested, Window};
 use crate::update::plan::waiver_refusal;
 use crate::update::strategy::Strategy;
@@ -208,7 +209,9 @@ pub fn with_document(args: &RequestArgs, document: Option<Value>, config: &Confi
         request.target_instance_type = Some(InstanceType(target.clone()));
     }
     if !args.nodes.is_empty() {
-        request.nodes = Some(args.nodes.iter().map(|name| NodeName::from(name.trim())).collect());
+        // clap also splits at an escaped comma.
+        request.nodes =
+            Some(list_items(&args.nodes.join(",")).iter().map(|name| NodeName::from(name.trim())).collect());
     }
     if !args.fallback_types.is_empty() {
         request.fallback_types = Some(args.fallback_types.iter().cloned().map(InstanceType).collect());

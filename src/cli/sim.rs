@@ -20,6 +20,7 @@ use crate::rehearsal::{
     CLUSTER, Ec2Of, Folder, NODE_PORT, REGION, Secrets, Stage, StageError, VERSION, WORKER, Wishes,
 };
 use crate::sim::wire::Hardening;
+use crate::views::quoted;
 
 // The released name.
 #[doc(hidden)]
@@ -252,7 +253,7 @@ fn addresses(first: Ipv4Addr, port: u16, count: usize) -> Result<Vec<Address>, F
 fn startup_message(stage: &Stage, wishes: &Wishes, config: &str) -> String {
     let Wishes { seed, speed, voters, replicas, .. } = wishes;
     let environment: Vec<String> =
-        stage.environment().iter().map(|(name, value)| format!("# export {name}={value}")).collect();
+        stage.environment().iter().map(|(name, value)| format!("# export {name}={}", quoted(value))).collect();
     let secure = stage.secrets().map_or_else(String::new, |secrets| {
         let users: Vec<&str> = secrets.users().collect();
         let folder = secrets.folder().display();
@@ -261,7 +262,7 @@ fn startup_message(stage: &Stage, wishes: &Wishes, config: &str) -> String {
             "# TLS is enabled, with the users {}. Their files are in {folder}{lifetime}. Run once, as admin:\n\
              #   esdb-rollout init --worker-user {WORKER} --credentials-file {}\n",
             users.join(", "),
-            secrets.credentials_file("admin").display()
+            quoted(&secrets.credentials_file("admin").to_string_lossy())
         )
     });
     format!(

@@ -13,6 +13,7 @@ mod long_history;
 mod moto;
 mod notify;
 mod policy;
+mod printed_commands;
 mod processes;
 mod projections;
 mod rehearse;

@@ -11,6 +11,7 @@ use aws_sdk_sts::operation::assume_role::AssumeRoleError;
 use super::classify;
 use super::fleet::{chain, sources};
 use super::profile::ProfileKind;
+use crate::domain::words::shell_word;
 use crate::ports::CallClass;
 
 const CHECK_THE_SOURCES: &str = "check the profile, the role and the environment";
@@ -62,8 +63,7 @@ pub(super) fn undefined_profile(name: &str) -> String {
 pub(super) const LIST_PROFILES: &str = "`aws configure list-profiles` lists the profiles";
 
 fn remedy(name: &str, kind: ProfileKind) -> Option<String> {
-    let is_plain = name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c));
-    let word = if is_plain { name } else { "NAME" };
+    let word = shell_word(name);
     let export = format!("aws configure export-credentials --profile {word}");
     Some(match kind {
         ProfileKind::Undefined => LIST_PROFILES.to_owned(),

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::domain::ids::{ClusterName, Revision, StreamName};
 use crate::ports::{EventLog, ReadError};
 use crate::update::window::date;
+use crate::views::quoted;
 
 /// The event type of a [`Freeze`].
 pub const CLUSTER_FROZEN: &str = "ClusterFrozen";
@@ -51,7 +52,8 @@ impl Freeze {
         let who = self.by.as_deref().unwrap_or("an unknown user");
         let until = date(&self.until.to_zoned(TimeZone::UTC), now);
         let why = self.why.as_ref().map(|why| format!(" ({why})")).unwrap_or_default();
-        format!("{who} froze {cluster} until {until}{why}; to end the freeze: `esdb-rollout thaw --cluster {cluster}`")
+        let name = quoted(cluster.as_str());
+        format!("{who} froze {cluster} until {until}{why}; to end the freeze: `esdb-rollout thaw --cluster {name}`")
     }
 }
 

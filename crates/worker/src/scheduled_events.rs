@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::{ClusterHandle, Neighbours, Worker, survey_members};
 use crate::codec::encode_record;
 use crate::domain::ids::{ClusterName, InstanceId, NodeName, StreamName};
+use crate::domain::words::comma_list;
 use crate::ports::{AppendError, EventLog, Expected, ReadError, StoredEvent};
 use crate::update::window::date;
 use crate::views::quoted;
@@ -60,7 +61,7 @@ impl AwsEvent {
     /// The command that pre-empts the event. For a scheduled reboot, the command reboots the node, so the instance
     /// keeps its capacity. For any other event, the command restarts the instance, which moves it to another host.
     pub fn command(&self, cluster: &ClusterName) -> String {
-        let (cluster, node) = (quoted(cluster.as_str()), quoted(self.node.as_str()));
+        let (cluster, node) = (quoted(cluster.as_str()), quoted(&comma_list([self.node.as_str()])));
         let is_reboot = matches!(self.code.as_str(), "instance-reboot" | "system-reboot");
         let strategy = if is_reboot { "Ec2InstanceReboot" } else { "Ec2InstanceRestart" };
         format!("esdb-rollout start --cluster {cluster} --strategy {strategy} --nodes {node}")

@@ -8,6 +8,7 @@ use super::findings::Findings;
 use crate::config::notify::Way;
 use crate::config::{LoginSource, Settings, text};
 use crate::esdb::Credentials;
+use crate::views::quoted;
 
 /// Checks the commands and notification channels.
 pub(super) fn check(settings: &Settings) -> Findings {
@@ -50,7 +51,7 @@ fn check_program(program: &str, path: &OsStr, findings: &mut Findings) {
         }
         Some(found) => findings.ok("program", found.display()),
         None if Path::new(program).is_file() && program.contains('/') => {
-            findings.fail("program", format!("{program} is not executable"), format!("chmod +x {program}"));
+            findings.fail("program", format!("{program} is not executable"), format!("chmod +x {}", quoted(program)));
         }
         None if program.contains('/') => {
             findings.fail("program", format!("{program} does not exist"), "install it, or correct `command`");
@@ -87,7 +88,11 @@ fn check_secret(file: &Path, findings: &mut Findings) {
 fn check_private(check: &'static str, file: &Path, findings: &mut Findings) {
     let shown = file.display();
     if file.metadata().is_ok_and(|found| found.permissions().mode() & 0o004 != 0) {
-        findings.warn(check, format!("every user can read {shown}"), format!("chmod o-rwx {shown}"));
+        findings.warn(
+            check,
+            format!("every user can read {shown}"),
+            format!("chmod o-rwx {}", quoted(&file.to_string_lossy())),
+        );
     } else {
         findings.ok(check, format!("{shown} is readable and private"));
     }

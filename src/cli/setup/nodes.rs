@@ -15,7 +15,7 @@ use crate::domain::ids::Address;
 use crate::domain::membership::unreachable_clients_address;
 use crate::esdb::{AdminConfig, CertificateRejection, HttpAdmin, Transport, TransportProbe};
 use crate::ports::{ClusterAdmin, NodeError};
-use crate::views::plain;
+use crate::views::{plain, quoted};
 
 const SET_CA: &str = "pass the certificate of the cluster's CA with --ca-file FILE";
 const REMEDIES: Remedies<'static> = Remedies {
@@ -87,12 +87,14 @@ async fn connect(target: &GivenCluster) -> Result<(Address, Transport, Transport
             (Some(true), false) => {
                 return Err(Failure::usage(format!(
                     "{seed} does not use TLS, but ADDRESS requires it; if the cluster is meant to be insecure, run: \
-                     esdb-rollout setup {seed}"
+                     esdb-rollout setup {}",
+                    quoted(&seed.to_string())
                 )));
             }
             (Some(false), true) => {
                 return Err(Failure::usage(format!(
-                    "{seed} uses TLS, but ADDRESS disables it; run: esdb-rollout setup {seed}"
+                    "{seed} uses TLS, but ADDRESS disables it; run: esdb-rollout setup {}",
+                    quoted(&seed.to_string())
                 )));
             }
             _ => {}

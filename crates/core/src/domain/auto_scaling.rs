@@ -9,6 +9,7 @@ use super::ec2::{self, CallClass};
 use super::ids::{InstanceId, InstanceType};
 use super::inspection::{Ec2Answer, Unanswered};
 use super::instance::InstanceState;
+use super::words::shell_word;
 
 /// The processes that must be suspended while a node is down. Suspending only one is not enough. If `HealthCheck` runs,
 /// it marks the member as unhealthy, and the member is replaced once the group is resumed. If `ReplaceUnhealthy` runs,
@@ -34,14 +35,6 @@ pub(crate) fn processes_command(
     let names: Vec<String> = processes.into_iter().map(|process| shell_word(process.as_ref())).collect();
     let (group, names) = (shell_word(group), names.join(" "));
     format!("aws autoscaling {verb}-processes --auto-scaling-group-name {group} --scaling-processes {names}")
-}
-
-/// Quotes text for a POSIX shell if necessary. A group's name may contain spaces and punctuation. A backtick is written
-/// as an escape sequence, because it would end the command in a remedy.
-fn shell_word(text: &str) -> String {
-    let is_plain = text.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c));
-    let escaped = || text.replace('\'', r"'\''").replace('`', r#"'"$(printf '\140')"'"#);
-    if is_plain { text.to_owned() } else { format!("'{}'", escaped()) }
 }
 
 /// What a cluster's configuration allows for members of Auto Scaling groups.

@@ -12,15 +12,35 @@ pub fn without_code(text: &str) -> String {
     text.replace('`', "'")
 }
 
-/// Quotes a word for a POSIX shell, if it needs quoting.
+/// Quotes a word for a POSIX shell, if it needs quoting. Every printed command uses this function. A backtick is written
+/// as an escape sequence, because it would end the command in a remedy.
 #[doc(hidden)]
 pub fn shell_word(word: &str) -> String {
     let is_plain = |c: char| c.is_alphanumeric() || "-_./:,=@+%".contains(c);
     if !word.is_empty() && word.chars().all(is_plain) {
         word.to_owned()
     } else {
-        format!("'{}'", word.replace('\'', r"'\''"))
+        format!("'{}'", word.replace('\'', r"'\''").replace('`', r#"'"$(printf '\140')"'"#))
     }
+}
+
+/// Joins items with commas, as for `--nodes`. A comma within an item becomes `\,`.
+#[doc(hidden)]
+pub fn comma_list(items: impl IntoIterator<Item = impl AsRef<str>>) -> String {
+    items.into_iter().map(|item| item.as_ref().replace(',', r"\,")).collect::<Vec<_>>().join(",")
+}
+
+/// The items of a [`comma_list`].
+#[doc(hidden)]
+pub fn list_items(list: &str) -> Vec<String> {
+    let mut items: Vec<String> = Vec::new();
+    for part in list.split(',') {
+        match items.last_mut().filter(|item| item.ends_with('\\')) {
+            Some(item) => item.replace_range(item.len() - 1.., &format!(",{part}")),
+            None => items.push(part.to_owned()),
+        }
+    }
+    items
 }
 
 /// Restates an error of serde in the terms of JSON, without Rust's type names and without the position.

@@ -311,6 +311,8 @@ fn request_checks(input: &CheckInput<'_>) -> Vec<PlannedCheck> {
         reason.wanted = format!("one of {}", known.keys().map(NodeName::as_str).collect::<Vec<_>>().join(", "));
         if former.contains(node) || missing.iter().any(|missing| missing.name == *node) {
             reason.remedy = format!("{node} is no longer a member; restore it{}", replicas::or_leave_them_out(input));
+        } else if known.keys().any(|name| name.as_str().split(',').any(|part| part.trim() == node.as_str())) {
+            reason.remedy = r"quote the node's name, and write the comma in it as \,".into();
         }
         reason
     });

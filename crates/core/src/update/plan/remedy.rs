@@ -8,6 +8,7 @@ use super::missing::{missing_member_remedy, one_voter_missing};
 use super::replicas;
 use crate::domain::ids::{InstanceId, NodeName};
 use crate::domain::instance::{FENCE_TAG, HOLD_TAG, InstanceState};
+use crate::domain::words::{comma_list, shell_word};
 use crate::update::event::PlannedMember;
 use crate::update::region::{region_of, with_region};
 use crate::update::spec::Operation;
@@ -53,9 +54,10 @@ fn command(code: &str, input: &CheckInput<'_>, node: &NodeName, id: &InstanceId)
     let while_stopped = |change| {
         format!(
             "aws ec2 create-tags --resources {id} --tags Key={HOLD_TAG},Value=1 && \
-             esdb-rollout start --cluster {} --strategy Ec2InstanceRestart --nodes {node} && \
+             esdb-rollout start --cluster {} --strategy Ec2InstanceRestart --nodes {} && \
              until {modify} {change}; do sleep 5; done; {}",
-            input.request.cluster,
+            shell_word(input.request.cluster.as_str()),
+            shell_word(&comma_list([node.as_str()])),
             untag(HOLD_TAG)
         )
     };

@@ -9,7 +9,7 @@ use crate::domain::ids::NodeName;
 use crate::domain::quorum::Voters;
 use crate::domain::time::Moment;
 use crate::domain::watch::ClusterWatch;
-use crate::domain::words::shell_word;
+use crate::domain::words::{comma_list, shell_word};
 use crate::update::event::{PlannedMember, Role, UpdatePlanned, UpdateRequested};
 use crate::update::observed::Survey;
 use crate::update::spec::Operation;
@@ -79,7 +79,7 @@ pub(super) fn needed_by_a_scavenge(input: &CheckInput<'_>, node: &NodeInput<'_>)
 /// The advice to leave out a node that cannot be updated, to follow a remedy. Empty if there are no `others`.
 #[doc(hidden)]
 pub fn or_leave_out<'a>(operation: &Operation, others: impl Iterator<Item = &'a NodeName>) -> String {
-    match others.map(NodeName::as_str).collect::<Vec<_>>().join(",") {
+    match comma_list(others.map(NodeName::as_str)) {
         none if none.is_empty() => none,
         others => format!("; or leave it out with `--nodes {}`{}", shell_word(&others), data_stays(operation)),
     }

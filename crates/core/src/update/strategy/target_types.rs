@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 
 use crate::domain::ids::{InstanceType, NodeName};
+use crate::domain::words::{comma_list, list_items};
 use crate::update::event::UpdateRequested;
 
 impl UpdateRequested {
@@ -30,7 +31,8 @@ impl UpdateRequested {
 
 /// Parses text such as `m6i.xlarge,NODE=m6i.large` into target types, each with its node if it is an override.
 pub fn wanted_types(text: &str) -> Vec<(Option<NodeName>, InstanceType)> {
-    let parts = text.split(',').map(str::trim).filter(|part| !part.is_empty());
+    let parts = list_items(text);
+    let parts = parts.iter().map(|part| part.trim()).filter(|part| !part.is_empty());
     let each = parts.map(|part| match part.rsplit_once('=') {
         Some((node, wanted)) => (Some(NodeName::from(node.trim())), InstanceType::from(wanted.trim())),
         None => (None, InstanceType::from(part)),
@@ -45,7 +47,7 @@ pub fn wanted_text(types: &[(NodeName, InstanceType)]) -> Option<InstanceType> {
         return Some(first.clone());
     }
     let each: Vec<String> = types.iter().map(|(node, t)| format!("{node}={t}")).collect();
-    Some(InstanceType(each.join(",")))
+    Some(InstanceType(comma_list(each)))
 }
 
 #[cfg(test)]
