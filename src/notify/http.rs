@@ -5,23 +5,26 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use base64::prelude::{BASE64_STANDARD, Engine};
 use futures::future::join_all;
-use reqwest::header::{LOCATION, RETRY_AFTER};
-use reqwest::{Client, RequestBuilder, Response, StatusCode};
+use percent_encoding::percent_decode_str;
+use reqwest::header::{CONTENT_TYPE, LOCATION, RETRY_AFTER};
+use reqwest::{Client, Request, RequestBuilder, Response, StatusCode};
 use serde_json::Value;
 
 use super::message::Message;
 use super::payloads::{PAGERDUTY, pagerduty, slack, teams};
-use super::receiver::{NotTaken, Receiver};
+use super::receiver::{NotTaken, Receiver, without_incident};
 use crate::config::notify::{AN_ADDRESS, host, is_address};
 use crate::config::text;
+use crate::domain::excerpt::excerpt;
 use crate::views::plain;
 
 /// The timeout for one request, from connecting to the last byte of the response.
 const TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The maximum characters of a response body that are reported.
-const BODY_MAX: usize = 300;
+/// How many bytes of a response body are read.
+const BODY_MAX: usize = 16 * 1024;
 
 /// The placeholder for the secret in a URL or header.
 const SECRET: &str = "{secret}";
@@ -84,12 +87,21 @@ fn secret_address(file: &Path) -> Result<String, NotTaken> {
 const PERMANENT_ERRORS: [StatusCode; 4] =
     [StatusCode::BAD_REQUEST, StatusCode::GONE, StatusCode::PAYLOAD_TOO_LARGE, StatusCode::UNPROCESSABLE_ENTITY];
 
+/// What is sent for one message.
+struct Delivery {
+    /// Empty if the service does not use this kind of message.
+    requests: Vec<RequestBuilder>,
+    host: String,
+    /// A secret that may be elsewhere than in the path, the query or a header.
+    secret: Option<String>,
+}
+
 impl HttpReceiver {
-    /// The requests for a message, and their host. The list is empty if the service does not use this kind of message.
-    fn requests(&self, message: &Message) -> Result<(Vec<RequestBuilder>, String), NotTaken> {
+    fn delivery(&self, message: &Message) -> Result<Delivery, NotTaken> {
         let never = |error: serde_json::Error| NotTaken::Never(error.to_string());
         let post = |url: &str, body: &Value| self.client.post(url).json(body);
-        let one = |url: &str, body: &Value| Ok((vec![post(url, body)], host(url).to_owned()));
+        let to = |url: &str, requests, secret| Ok(Delivery { requests, host: host(url).to_owned(), secret });
+        let one = |url: &str, body: &Value| to(url, vec![post(url, body)], None);
         match &self.service {
             Service::Webhook { url, headers, secret_file } => {
                 let secret = secret_file.as_deref().map(secret).transpose()?;
@@ -102,14 +114,14 @@ impl HttpReceiver {
                 if let Some(secret) = secret.as_ref().filter(|_| !is_placed) {
                     request = request.bearer_auth(secret);
                 }
-                Ok((vec![request.header("Idempotency-Key", message.id.to_string())], host(url).to_owned()))
+                to(url, vec![request.header("Idempotency-Key", message.id.to_string())], secret)
             }
             Service::Slack { url_file } => one(&secret_address(url_file)?, &slack(message)),
             Service::Teams { url_file } => one(&secret_address(url_file)?, &teams(message)),
             Service::PagerDuty { key_file, url } => {
                 let url = url.as_deref().unwrap_or(PAGERDUTY);
-                let events = pagerduty(message, &secret(key_file)?);
-                Ok((events.iter().map(|event| post(url, event)).collect(), host(url).to_owned()))
+                let key = secret(key_file)?;
+                to(url, pagerduty(message, &key).iter().map(|event| post(url, event)).collect(), Some(key))
             }
         }
     }
@@ -118,8 +130,8 @@ impl HttpReceiver {
 #[async_trait]
 impl Receiver for HttpReceiver {
     async fn take(&self, message: &Message) -> Result<String, NotTaken> {
-        let (requests, to) = self.requests(message)?;
-        let answers = join_all(requests.into_iter().map(|request| send(request, &to))).await;
+        let Delivery { requests, host, secret } = self.delivery(message)?;
+        let answers = join_all(requests.into_iter().map(|request| send(request, &host, secret.as_deref()))).await;
         // If one request needs a retry, all are sent again. That is safe because each request names its incident.
         let first = answers.into_iter().min_by_key(|answer| match answer {
             Err(NotTaken::Later { .. }) => 0,
@@ -130,31 +142,58 @@ impl Receiver for HttpReceiver {
     }
 
     async fn try_out(&self, test: &Message) -> Result<String, NotTaken> {
+        // PagerDuty accepts nothing but incidents.
+        let Service::PagerDuty { .. } = &self.service else { return self.take(&without_incident(test)).await };
         let answer = self.take(test).await?;
-        if let Service::PagerDuty { .. } = &self.service {
-            self.take(&test.clone().resolved()).await?;
-        }
+        self.take(&test.clone().resolved()).await?;
         Ok(answer)
     }
 }
 
-pub(super) async fn send(request: RequestBuilder, to: &str) -> Result<String, NotTaken> {
-    match request.send().await {
-        Ok(response) => classify(response, to).await,
-        // Even an invalid request is retried, because its URL or secret may come from a file that is read again.
-        Err(error) => Err(NotTaken::later(format!("{to}: {}", error_chain(error)))),
+pub(super) async fn send(request: RequestBuilder, to: &str, secret: Option<&str>) -> Result<String, NotTaken> {
+    // Even an invalid request is retried, because its URL or secret may come from a file that is read again.
+    let failed = |error| NotTaken::later(format!("{to}: {}", error_chain(error)));
+    let (client, request) = request.build_split();
+    let request = request.map_err(failed)?;
+    let mut secrets = secrets_in(&request);
+    secrets.extend(secret.map(str::to_owned));
+    classify(client.execute(request).await.map_err(failed)?, to, &secrets).await
+}
+
+/// Every configured part of a request that may be secret, as it is sent and as its receiver may decode it.
+fn secrets_in(request: &Request) -> Vec<String> {
+    let target = format!("{}?{}", request.url().path(), request.url().query().unwrap_or_default());
+    let mut secrets = vec![percent_decode_str(&target).decode_utf8_lossy().into_owned(), target];
+    for (_, value) in request.headers().iter().filter(|(name, _)| **name != CONTENT_TYPE) {
+        let value = value.as_bytes();
+        let login = value.strip_prefix(b"Basic ").and_then(|encoded| BASE64_STANDARD.decode(encoded).ok());
+        secrets.extend(login.as_deref().into_iter().chain([value]).map(|text| String::from_utf8_lossy(text).into()));
     }
+    secrets
+}
+
+/// Reads the start of a body. The status decides about the delivery, so a body that breaks off is no error.
+async fn start_of(mut response: Response) -> String {
+    let mut body = Vec::new();
+    while body.len() < BODY_MAX {
+        match response.chunk().await {
+            Ok(Some(chunk)) => body.extend_from_slice(&chunk),
+            Ok(None) => return String::from_utf8_lossy(&body).into_owned(),
+            Err(_) => break,
+        }
+    }
+    // The last word may be half of a secret, which would not be recognised.
+    String::from_utf8_lossy(&body).trim_end_matches(char::is_alphanumeric).to_owned()
 }
 
 /// Classifies a response as a success, a temporary error or a permanent error.
-async fn classify(response: Response, from: &str) -> Result<String, NotTaken> {
+async fn classify(response: Response, from: &str, secrets: &[String]) -> Result<String, NotTaken> {
     let status = response.status();
     let after = response.headers().get(RETRY_AFTER).and_then(|after| after.to_str().ok()?.parse().ok());
     let elsewhere = response.headers().get(LOCATION).and_then(|to| to.to_str().ok()).filter(|to| is_address(to));
     let moved = elsewhere.map(|to| format!(" with a redirect to {}: configure the new URL", host(to)));
     let moved = moved.filter(|_| status.is_redirection()).unwrap_or_default();
-    let body = response.text().await.unwrap_or_default();
-    let excerpt: String = plain(body.trim()).chars().take(BODY_MAX).collect();
+    let excerpt = excerpt(&plain(start_of(response).await.trim()), secrets);
     let excerpt = if excerpt.is_empty() { excerpt } else { format!(": {excerpt}") };
     let found = format!("{from} responded {status}{moved}{excerpt}");
     if status.is_success() {
@@ -182,7 +221,7 @@ mod tests {
         let answered = async |status: u16| {
             let to = "https://elsewhere.example.com/topsecret";
             let response = axum::http::Response::builder().status(status).header("location", to).body("").unwrap();
-            classify(response.into(), "a").await
+            classify(response.into(), "a", &[]).await
         };
         for status in [200, 202, 204] {
             assert!(answered(status).await.is_ok(), "{status}");

@@ -37,6 +37,13 @@ pub trait Receiver: Send + Sync {
 
     /// Sends a test message, leaving no open incident behind.
     async fn try_out(&self, test: &Message) -> Result<String, NotTaken> {
-        self.take(test).await
+        self.take(&without_incident(test)).await
     }
+}
+
+/// A test message that needs no second message to resolve it.
+pub(super) fn without_incident(test: &Message) -> Message {
+    let mut message = test.clone();
+    (message.incident, message.opens) = (None, None);
+    message
 }

@@ -14,10 +14,11 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use axum::Router;
-use axum::body::Bytes;
+use axum::body::{Body, Bytes};
 use axum::extract::State;
 use axum::http::{HeaderMap, Method, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
+use futures::{StreamExt, stream};
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpListener;
@@ -187,6 +188,12 @@ async fn receive(State(calls): State<Calls>, method: Method, uri: Uri, headers: 
             none if none.is_empty() => r#"{"event":"message"}"#.into_response(),
             errors => (StatusCode::BAD_REQUEST, errors.join(", ")).into_response(),
         },
+        // Like Express, it repeats the request. The page never ends.
+        _ if path.starts_with("echo") => {
+            let page = format!("Cannot POST {uri} {:?} {} ", headers.get("authorization"), value["routing_key"]);
+            let start = stream::iter([page, "more ".repeat(20_000)].map(Ok::<_, std::io::Error>));
+            (StatusCode::NOT_FOUND, Body::from_stream(start.chain(stream::pending()))).into_response()
+        }
         "gone" => (StatusCode::GONE, "channel_is_archived").into_response(),
         _ => StatusCode::NO_CONTENT.into_response(),
     }
@@ -342,6 +349,9 @@ command = ["python3", "{dir}/mail.py", "{relay}", "esdb@example.com", "oncall@ex
         (headers["idempotency-key"].to_str().unwrap(), &body["test"]),
         (body["id"].as_str().unwrap(), &json!(true))
     );
+    for sent in [&message, &body] {
+        assert!(sent["incident"].is_null() && sent["opens"].is_null(), "nothing would resolve it: {sent}");
+    }
     let (headers, _) = server.to("in/topsecret").pop().unwrap();
     assert_eq!((headers["x-api-key"].to_str().unwrap(), headers.get("authorization")), ("key topsecret", None));
 
@@ -373,6 +383,23 @@ command = ["python3", "{dir}/mail.py", "{relay}", "esdb@example.com", "oncall@ex
 
     write("x.toml", "");
     assert_eq!(notify_test(&file, &[]).status.code(), Some(2), "no channel is configured");
+}
+
+#[test]
+fn only_the_start_of_a_response_is_read_and_it_is_quoted_without_secrets() {
+    let (server, dir) = (Server::start(), tempfile::tempdir().unwrap());
+    let write = |name: &str, text: &str| std::fs::write(dir.path().join(name), text).unwrap();
+    let at = &server.at;
+    write("slack.url", &format!("{at}/echo/topsecret1?sig=topsecret2"));
+    write("secret", "topsecret3");
+    let channels = [
+        "slack_url_file = 'slack.url'".to_owned(),
+        format!("webhook = '{at}/echo'\nsecret_file = 'secret'"),
+        format!("pagerduty_url = '{at}/echo'\npagerduty_key_file = 'secret'"),
+    ];
+    write("x.toml", &channels.map(|channel| format!("[[notify]]\n{channel}\n")).concat());
+    let shown = String::from_utf8(notify_test(&dir.path().join("x.toml"), &["--output", "json"]).stdout).unwrap();
+    assert!(shown.matches("404 Not Found: Cannot POST /").count() == 3 && !shown.contains("topsecret"), "{shown}");
 }
 
 #[test]

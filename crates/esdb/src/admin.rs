@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use reqwest::header::WWW_AUTHENTICATE;
 use reqwest::{Method, StatusCode};
 use tokio_rustls::rustls;
@@ -13,6 +14,7 @@ use super::config::{ClientConfigError, Credentials, chain};
 use super::gossip;
 use super::unary::{self, Empty, Reply};
 use super::verifier::is_wrong_name;
+use esdb_rollout_core::domain::excerpt::excerpt;
 use esdb_rollout_core::domain::ids::Address;
 use esdb_rollout_core::domain::membership::Gossip;
 use esdb_rollout_core::ports::{NodeError, SPEAKS_NO_TLS, SPEAKS_TLS_ALONE};
@@ -22,7 +24,7 @@ use esdb_rollout_core::ports::{NodeError, SPEAKS_NO_TLS, SPEAKS_TLS_ALONE};
 const CALL_TIME_OUT: Duration = Duration::from_secs(3);
 
 /// The maximum size of a response. A server allows a projection's state to reach 16 MiB.
-const BODY_MAX: usize = 32 << 20;
+pub(super) const BODY_MAX: usize = 32 << 20;
 
 /// How to reach the nodes of a cluster.
 #[derive(Clone, Debug)]
@@ -254,6 +256,14 @@ impl HttpAdmin {
             async move { unary::call(&clients.grpc, base, method, message, credentials).await }
         };
         self.call_with_renewal(node, method, call).await
+    }
+
+    /// The start of a response, without this client's password, which a proxy's error page may repeat.
+    pub(super) fn quote(&self, body: &[u8]) -> String {
+        let secrets = self.credentials.iter().flat_map(|Credentials { user, password }| {
+            [password.clone(), BASE64_STANDARD.encode(format!("{user}:{password}"))]
+        });
+        excerpt(&String::from_utf8_lossy(body), &secrets.collect::<Vec<_>>())
     }
 
     /// Sends a GET with this client's credentials.

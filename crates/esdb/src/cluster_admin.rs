@@ -87,7 +87,7 @@ impl ClusterAdmin for HttpAdmin {
     async fn scavenge(&self, node: &Address) -> Result<Option<String>, NodeError> {
         let path = "/admin/scavenge/current";
         let body = self.get(node, path, self.credentials.as_ref()).await?;
-        gossip::parse_scavenge(&body).ok_or_else(|| unreadable(node, path, String::from_utf8_lossy(&body)))
+        gossip::parse_scavenge(&body).ok_or_else(|| unreadable(node, path, self.quote(&body)))
     }
 
     async fn start_scavenge(&self, node: &Address, how: &Scavenge, sync_only: bool) -> Result<String, NodeError> {

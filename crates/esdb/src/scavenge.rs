@@ -30,7 +30,7 @@ impl HttpAdmin {
         let path = format!("/admin/scavenge?{}", options.join("&"));
         let path = path.trim_end_matches('?');
         let body = self.changed(node, Method::POST, path).await?;
-        id_in(&body).ok_or_else(|| unreadable(node, path, String::from_utf8_lossy(&body)))
+        id_in(&body).ok_or_else(|| unreadable(node, path, self.quote(&body)))
     }
 
     pub(super) async fn end_scavenge(&self, node: &Address, id: &str) -> Result<(), NodeError> {
@@ -46,7 +46,7 @@ impl HttpAdmin {
         let response = if is_start && status == StatusCode::NOT_FOUND {
             "the node's admin routes are disabled: DisableAdminUi".into()
         } else {
-            String::from_utf8_lossy(&body)
+            self.quote(&body)
         };
         let what = if response.is_empty() { what } else { format!("{what} ({})", response.trim()) };
         Err(refused_with(node, what, status.as_u16()))
@@ -65,7 +65,7 @@ impl HttpAdmin {
     pub(super) async fn read_last_scavenge(&self, node: &Address) -> Result<Option<LastScavenge>, NodeError> {
         let path = "/admin/scavenge/last";
         match self.get_authenticated(node, path).await {
-            Ok(body) => last_in(&body).map(Some).ok_or_else(|| unreadable(node, path, String::from_utf8_lossy(&body))),
+            Ok(body) => last_in(&body).map(Some).ok_or_else(|| unreadable(node, path, self.quote(&body))),
             // Before 24.10 this endpoint does not exist. The path then matches the route that stops a scavenge, which
             // does not allow GET.
             Err(NodeError::Status { status: 405, .. }) => Ok(None),

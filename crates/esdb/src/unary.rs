@@ -8,10 +8,11 @@
 //! installed, and only the `eventstore` crate may install one. A single-request gRPC call is just a POST with a
 //! five-byte prefix, so `reqwest` suffices.
 
-use http_body_util::BodyExt;
+use http_body_util::{BodyExt, Limited};
 use prost::Message;
 use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderValue, TE};
 
+use super::admin::BODY_MAX;
 use super::config::Credentials;
 
 /// `event_store.client.operations.SetNodePriorityReq`.
@@ -77,7 +78,15 @@ pub(super) async fn call(
         return Ok(Reply::Status(refusal));
     }
     let body: reqwest::Body = http::Response::<reqwest::Body>::from(response).into_body();
-    let collected = body.collect().await?;
+    let collected =
+        match Limited::new(body, BODY_MAX).collect().await.map_err(|error| error.downcast::<reqwest::Error>()) {
+            Ok(collected) => collected,
+            Err(Ok(transport)) => return Err(*transport),
+            Err(Err(_)) => {
+                let message = format!("the response exceeds the limit of {BODY_MAX} bytes");
+                return Ok(Reply::Status(Refusal { code: 8, http: 500, message }));
+            }
+        };
     let ended = collected.trailers().and_then(status).or(at_once);
     let none = || Refusal { code: 2, http: http_status, message: format!("none, but HTTP status {http_status}") };
     Ok(match ended.unwrap_or_else(|| Err(none())) {

@@ -17,6 +17,8 @@ mod compat;
 pub mod data_loss;
 pub mod disk;
 pub mod ec2;
+#[doc(hidden)]
+pub mod excerpt;
 pub mod ids;
 pub mod inspection;
 pub mod instance;
