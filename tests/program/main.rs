@@ -12,6 +12,7 @@ mod fleet;
 mod long_history;
 mod moto;
 mod notify;
+mod open_pages;
 mod policy;
 mod printed_commands;
 mod processes;
