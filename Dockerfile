@@ -6,7 +6,7 @@ WORKDIR /src
 COPY Cargo.toml Cargo.lock ./
 COPY crates crates
 # Replace each crate's sources with an empty library.
-RUN find crates -type f ! -name Cargo.toml -delete && \
+RUN find crates -type f ! -name Cargo.toml -exec rm {} + && \
     for crate in . crates/*; do mkdir -p "$crate/src" && : > "$crate/src/lib.rs"; done && \
     echo 'fn main() {}' > src/main.rs
 

@@ -168,6 +168,8 @@ services:
 
   worker:
     image: esdb-rollout
+    # `init` builds it.
+    pull_policy: never
     command: [worker, --name, w1]
     environment:
       <<: [*client, *ec2]

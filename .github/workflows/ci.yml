@@ -31,13 +31,13 @@ jobs:
       - run: .ci/run
 
   image:
-    name: Container image
+    name: Container image, and a resize of the vendor's server
     runs-on: ubuntu-24.04
-    timeout-minutes: 60
+    timeout-minutes: 90
     steps:
       - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
         with:
           persist-credentials: false
       - run: docker compose config --quiet
-      - run: docker build --tag esdb-rollout .
+      - run: compose/smoke-test.sh
       - run: docker run --rm esdb-rollout --version

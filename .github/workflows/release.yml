@@ -10,6 +10,7 @@ concurrency:
   group: release-${{ github.ref }}
 
 env:
+  # An image name must be in lower case, so the steps use ${IMAGE,,}.
   IMAGE: ghcr.io/${{ github.repository }}
 
 jobs:
@@ -37,18 +38,15 @@ jobs:
       - name: Check that the tag matches Cargo.toml
         run: grep -qxF "version = \"${VERSION#v}\"" Cargo.toml
       - name: Build the image
-        run: docker build --tag "$IMAGE:${VERSION#v}-$ARCH" .
-      - name: Extract the binary from the image
+        run: docker build --tag "${IMAGE,,}:${VERSION#v}-$ARCH" .
+      - name: Build the archive with the image's binary
         run: |
-          name="esdb-rollout-$VERSION-$ARCH-unknown-linux-musl"
-          mkdir "$name"
-          container=$(docker create "$IMAGE:${VERSION#v}-$ARCH")
-          docker cp "$container:/usr/local/bin/esdb-rollout" "$name/"
+          container=$(docker create "${IMAGE,,}:${VERSION#v}-$ARCH")
+          docker cp "$container:/usr/local/bin/esdb-rollout" .
           docker rm "$container"
-          cp README.md LICENSE-APACHE LICENSE-MIT "$name/"
-          "./$name/esdb-rollout" --version | grep -qxF "esdb-rollout ${VERSION#v}"
-          file "$name/esdb-rollout" | tee /dev/stderr | grep -qE 'static(ally|-pie) linked'
-          tar --create --gzip --file "$name.tar.gz" --owner 0 --group 0 --sort name "$name"
+          ./esdb-rollout --version | grep -qxF "esdb-rollout ${VERSION#v}"
+          file esdb-rollout | tee /dev/stderr | grep -qE 'static(ally|-pie) linked'
+          packaging/archive esdb-rollout "esdb-rollout-$VERSION-$ARCH-unknown-linux-musl"
       - uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
         with:
           name: ${{ matrix.arch }}
@@ -60,7 +58,7 @@ jobs:
           ACTOR: ${{ github.actor }}
         run: |
           docker login ghcr.io --username "$ACTOR" --password-stdin <<<"$TOKEN"
-          docker push "$IMAGE:${VERSION#v}-$ARCH"
+          docker push "${IMAGE,,}:${VERSION#v}-$ARCH"
           docker logout ghcr.io
 
   publish:
@@ -90,7 +88,7 @@ jobs:
       - name: Create the multi-arch image
         run: |
           docker login ghcr.io --username "$ACTOR" --password-stdin <<<"$GH_TOKEN"
-          docker buildx imagetools create --tag "$IMAGE:${VERSION#v}" "$IMAGE:${VERSION#v}-x86_64" "$IMAGE:${VERSION#v}-aarch64"
+          docker buildx imagetools create --tag "${IMAGE,,}:${VERSION#v}" "${IMAGE,,}:${VERSION#v}-x86_64" "${IMAGE,,}:${VERSION#v}-aarch64"
           docker logout ghcr.io
       - name: Release
         run: gh release create "$VERSION" --verify-tag --generate-notes -- *.tar.gz SHA256SUMS

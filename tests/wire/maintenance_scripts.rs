@@ -36,3 +36,8 @@ fn upgrades_succeed_or_leave_a_server() {
 fn scripts_that_are_killed_at_any_step_leave_a_server_and_can_be_repeated() {
     run("test_interruptions");
 }
+
+#[test]
+fn a_release_can_be_made_and_used() {
+    run("test_release");
+}
