@@ -95,6 +95,7 @@ async fn plan_reports_rebuilt_secondary_indexes_and_the_kontrol_plane() {
         ("24.10.14", None, Some("26.0"), true),
         ("23.10.5.0", Some("24.10.14"), None, false),
         ("26.0.1", Some("26.0.3"), None, false),
+        ("26.0.3", Some("26.1.0"), None, false),
         ("24.10.14", Some("latest"), None, false),
         ("26.2.3", None, None, false),
     ] {

@@ -49,8 +49,9 @@ impl ServerVersion {
         self.line >= (25, 1)
     }
 
-    /// Whether an upgrade to `target` builds secondary indexes. A new release line may change their format.
+    /// Whether an upgrade to `target` builds secondary indexes. A new release line may change their format, which
+    /// 26.1 does not.
     pub(crate) fn upgrade_builds_secondary_indexes(self, target: Self) -> bool {
-        target.has_secondary_indexes() && target.line > self.line
+        target.has_secondary_indexes() && target.line > self.line && (self.line, target.line) != ((26, 0), (26, 1))
     }
 }

@@ -184,8 +184,8 @@ pub const CATALOGUE: &[Check] = &[
     check(Theme::Cluster, "kontrolPlane", Info, 0, Node(server::kontrol_plane), [
         "no Kontrol Plane",
         "a leader that the nodes elect themselves",
-        "if the Kontrol Plane is enabled (it is off by default), add `--gates eachNode` and check its quorum before \
-         you approve each node"]),
+        "if the Kontrol Plane is enabled (the server's option IsDataPlaneNode, off by default), add \
+         `--gates eachNode` and check its quorum before you approve each node"]),
     check(Theme::Cluster, "scavengeRunning", Warn, W, Node(cluster::scavenge_running), [
         "no scavenge in progress",
         "no scavenge in progress; a restart would interrupt it, and a scavenge on another node would overlap with \
@@ -276,7 +276,8 @@ pub const CATALOGUE: &[Check] = &[
     check(Theme::Instance, "instanceStoreData", Refuse, W | D, Node(instance::instance_store_data), [
         "no data on instance store volumes",
         "all data on EBS volumes",
-        "move the data to an EBS volume; if it is already on one, waive this check"]).only(Stops),
+        "move the data to an EBS volume; if it is already on one, give every instance store mount nofail in \
+         /etc/fstab, or the node will not boot after a stop, and waive this check"]).only(Stops),
     check(Theme::Instance, "stopProtection", Refuse, W | D | A, Node(instance::stop_protection), [
         "no stop protection",
         "stop protection disabled, because EC2 rejects the stop otherwise",
@@ -399,7 +400,7 @@ pub const CATALOGUE: &[Check] = &[
     check(Theme::Instance, "cpuOptions", Warn, W | D, Changed(instance::cpu_options), [
         "default CPU options",
         "the instance type's default CPU options",
-        "be aware that a type change resets the CPU options, and a rollback does not restore them"]),
+        "check the CPU options after the update and after a rollback, because a type change may reset them"]),
     // The target types.
     check(Theme::Type, "unknownInstanceType", Refuse, A, Cluster(instance_type::unknown_type), [
         "instance types exist",

@@ -191,7 +191,7 @@ pub(super) fn credits_lost(_: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding 
         .digested_as(format!("{} is {present}: a stop takes the credits that it has earned", node.name))
 }
 
-/// A type change resets the CPU options to the new type's defaults, and so does a rollback.
+/// AWS does not document whether custom CPU options survive a type change.
 pub(super) fn cpu_options(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
     let present = &node.instance.instance_type;
     let details = &node.instance.details;
