@@ -5,6 +5,7 @@
 mod aws;
 mod hooks;
 mod process;
+mod ssm;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -53,6 +54,12 @@ impl Configured {
         let clusters = settings.config.clusters.iter();
         let aws = clusters.map(|(name, cluster)| (name.clone(), AwsEnvironment::new(&cluster.aws, worker_variable)));
         Self { commands, hooks, places, group_access, clients: BTreeMap::new(), aws: aws.collect() }
+    }
+
+    /// Whether a command uses `ssm.sh`, and this process has only access keys, which it does not pass on.
+    pub(crate) fn lacks_aws_credentials(&self, cluster: &ClusterName, command: &str) -> bool {
+        let configured = self.aws.get(cluster).zip(self.commands.get(command));
+        configured.is_some_and(|(aws, command)| aws.lacks_credentials(&command.environment) && ssm::is_used_by(command))
     }
 
     fn find(&self, cluster: &ClusterName, run: &Run) -> Result<&ConfiguredCommand, Reason> {
@@ -190,14 +197,17 @@ mod tests {
 
     #[tokio::test]
     async fn a_command_gets_its_variables_and_none_of_the_workers() {
-        let done = done("env | grep -v -e PWD= -e ^PATH= | sort; printf 'one\\033[2J\\n' >&2; exit 3", 60).await;
+        let done =
+            done("env | grep -v -e PWD= -e ^PATH= | sort | xargs -n 2; printf 'one\\033[2J\\n' >&2; exit 3", 60).await;
         assert_eq!(done.failed.as_deref(), Some("exit code 3"));
-        let names: Vec<&str> = done.said.iter().map(|line| line.split('=').next().unwrap()).collect();
+        let names: Vec<&str> =
+            done.said.iter().flat_map(|line| line.split(' ')).map(|pair| pair.split('=').next().unwrap()).collect();
         let expected = [
             "ARGUMENT_VERSION",
             "CLUSTER",
             "INSTANCE",
             "NODE",
+            "NO_EFFECT_FILE",
             "NO_RESTART_FILE",
             "ROLE",
             "RUN_ID",
@@ -205,7 +215,7 @@ mod tests {
             "UPDATE",
         ];
         let expected: Vec<String> = expected.iter().map(|name| format!("ESDB_ROLLOUT_{name}")).collect();
-        assert_eq!(names[..9], expected, "{names:?}");
+        assert_eq!(names[..10], expected, "{names:?}");
         assert!(done.said.last().unwrap().starts_with("one") && !done.said.last().unwrap().contains('\u{1b}'));
         assert!(names.iter().all(|name| !name.starts_with("CARGO")), "{names:?}");
     }
@@ -292,8 +302,8 @@ arguments = { version = '.*' }
             missing.commands.get_mut("upgrade").unwrap().line = vec![program.into()];
             let done = run_configured(missing).await;
             assert_eq!(
-                (done.failed.as_deref(), done.no_restart_pending),
-                (Some("program not found or not executable"), true)
+                (done.failed.as_deref(), done.had_no_effect, done.no_restart_pending),
+                (Some("program not found or not executable"), true, false)
             );
         }
         let seen =

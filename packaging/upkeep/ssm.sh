@@ -22,8 +22,25 @@ if [[ -z ${ESDB_ROLLOUT_RUN_ID:-} || -z ${ESDB_ROLLOUT_INSTANCE:-} ]]; then
     exit 2
 fi
 export AWS_PAGER='' AWS_MAX_ATTEMPTS=10
-# `aws` caches the credentials of an assumed role under HOME. The packaged service has no home directory.
-export HOME="${HOME:-$(mktemp -d)}"
+
+# Reaches AWS as the worker does: ESDB_ROLLOUT_AWS_ENV_NAME is the default of NAME.
+ssm_use_workers_environment() {
+    local variable name bundle
+    for variable in "${!ESDB_ROLLOUT_AWS_ENV_@}"; do
+        name=${variable#ESDB_ROLLOUT_AWS_ENV_}
+        [ -n "${!name+set}" ] || export "$name=${!variable}"
+    done
+    # `aws`, or a profile's `credential_process`, may be installed only for the worker's user.
+    PATH+=${ESDB_ROLLOUT_AWS_ENV_PATH:+:$ESDB_ROLLOUT_AWS_ENV_PATH}
+    # `aws` caches the credentials of an assumed role under HOME. The packaged service has no home directory.
+    [[ -w ${HOME:-} || -d ${HOME:-}/.aws ]] || HOME=$(mktemp -d)
+    export HOME
+    # The worker trusts the system's CAs, and `aws` only its own. AWS_CA_BUNDLE and `ca_bundle` override this variable.
+    for bundle in "${SSL_CERT_FILE:-}" /etc/ssl/certs/ca-certificates.crt /etc/pki/tls/certs/ca-bundle.crt; do
+        [ ! -s "$bundle" ] || export REQUESTS_CA_BUNDLE=${REQUESTS_CA_BUNDLE:-$bundle}
+    done
+}
+ssm_use_workers_environment
 
 # How long a command may take to reach the node. A later start could restart the node long after the safety checks.
 ssm_delivery_seconds=120
@@ -40,10 +57,21 @@ no_restart_pending() {
         echo 'the worker will wait for a restart' >&2
 }
 
+# Signals that this attempt has not touched the node. Only the worker knows whether an earlier attempt may have. The
+# signal is given before the calls that may fail, so that it also holds if they hang until the worker's timeout.
+ssm_signal_no_effect() {
+    [ -z "${ESDB_ROLLOUT_NO_EFFECT_FILE:-}" ] || : >"$ESDB_ROLLOUT_NO_EFFECT_FILE" ||
+        echo 'after a failure, the worker will wait for a restart' >&2
+}
+
+ssm_withdraw_no_effect() {
+    [ -z "${ESDB_ROLLOUT_NO_EFFECT_FILE:-}" ] || rm -f "$ESDB_ROLLOUT_NO_EFFECT_FILE" || exit
+}
+
 # refuse MESSAGE: fails before anything is sent.
 refuse() {
     echo "$1" >&2
-    no_restart_pending
+    ssm_signal_no_effect
     exit 2
 }
 
@@ -95,6 +123,15 @@ ssm_check_agent() {
     fi
 }
 
+# ssm_was_refused ERROR: whether an error of `aws` proves that no command was created. A timeout, a closed connection
+# or a server's error does not.
+ssm_was_refused() {
+    local codes='AccessDenied|NotAuthorized|ExpiredToken|UnrecognizedClient|IncompleteSignature|RequestExpired'
+    codes+='|OptInRequired|Throttling|Validation|Invalid|Unsupported|DuplicateInstanceId|MaxDocumentSizeExceeded'
+    local unsent='Unable to locate credentials|Parameter validation failed|Error parsing parameter'
+    [[ $1 =~ An\ error\ occurred\ \(($codes)|$unsent ]]
+}
+
 # ssm_send DOCUMENT PARAMETERS: sends a command, and sets `command` to its id.
 ssm_send() {
     local errors error
@@ -104,13 +141,17 @@ ssm_send() {
         2>"$errors") || command=''
     error=$(<"$errors")
     rm "$errors"
-    # If only the response was lost, the command is running and must be watched.
-    for _ in 1 2 3 4 5 6; do
-        [ -z "$command" ] || return 0
-        sleep 5
-        command=$(ssm_find_command) || command=''
-    done
     [ -z "$command" ] || return 0
+    if ssm_was_refused "$error"; then
+        ((ssm_documents > 1)) || ssm_signal_no_effect
+    else
+        # If only the response was lost, the command is running and must be watched.
+        for _ in 1 2 3 4 5 6; do
+            sleep 5
+            command=$(ssm_find_command) || command=''
+            [ -z "$command" ] || return 0
+        done
+    fi
     trap - EXIT
     echo "cannot send the command: ${error//$'\n'/ }" >&2
     exit 1
@@ -164,9 +205,10 @@ on_node() {
     ssm_documents=$((ssm_documents + 1))
     ssm_label=$ESDB_ROLLOUT_RUN_ID
     ((ssm_documents == 1)) || ssm_label+=-$ssm_documents
-    # If the lookup fails, a restart may be pending: an earlier attempt with this run id may have sent the command.
+    ((ssm_documents > 1)) || ssm_signal_no_effect
     command=$(ssm_find_command) || exit
     [ -n "$command" ] || ssm_check_agent
+    ssm_withdraw_no_effect
     ssm_problem='interrupted while sending the command'
     trap ssm_cancel EXIT
     [ -n "$command" ] || ssm_send "$1" "$2"
@@ -223,7 +265,7 @@ job_on_node() {
     config_editor=$(<"$directory/config.awk") json_reader=$(<"$directory/json.awk")
     local stop_before=$ssm_deadline
     local inputs=("${@:2}" address health_timeout healthy_seconds stop_before config_editor json_reader)
-    script=$(declare -p inputs "${inputs[@]}" && cat "$directory"/{job.sh,settings.sh,server.sh,package.sh,"$1"})
+    script=$(declare -p inputs "${inputs[@]}" && cat "$directory"/{{job,settings,membership,server,package}.sh,"$1"})
     restarts_synchronously=yes
     shell_on_node '' <<<"bash -s <<'END_OF_JOB'
 $script
@@ -233,4 +275,7 @@ END_OF_JOB"
 
 command -v aws >/dev/null ||
     refuse "the AWS CLI is not in $PATH; install it, or set PATH in the command's \`environment\`"
+ssm_signal_no_effect
 assume_role
+# The calling script may reach the node by other means.
+ssm_withdraw_no_effect

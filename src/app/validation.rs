@@ -20,7 +20,7 @@ use crate::worker::{Commands, configured_hooks, resolve_spec, rollback_dropped};
 /// The worker's commands and hooks, as far as this process knows them.
 #[derive(Clone)]
 pub(crate) struct KnownCommands {
-    commands: Arc<dyn Commands>,
+    commands: Arc<Configured>,
     /// The clusters for which commands can be validated.
     clusters: BTreeSet<ClusterName>,
     /// The commands that would run on this machine, which lacks their programs.
@@ -51,9 +51,17 @@ impl KnownCommands {
         Self { commands: Arc::new(Configured::of(settings)), clusters: clusters.cloned().collect(), not_installed }
     }
 
-    /// A warning if `apply` could not start the spec's command. It is no refusal, because a worker elsewhere may.
-    pub fn missing_program(&self, spec: &Spec) -> Option<String> {
+    /// A warning if the spec's command would fail on this machine. It is no refusal, because a worker elsewhere may
+    /// run it.
+    pub fn local_warning(&self, spec: &Spec, cluster: &ClusterName) -> Option<String> {
         let Operation::Run(Run { command, .. }) = &spec.operation else { return None };
+        if self.commands.lacks_aws_credentials(cluster, command) {
+            return Some(format!(
+                "warning: command `{command}` would have no AWS credentials here, unless this machine has an instance \
+                 role, because access keys in the environment are not passed on; put them into a profile with \
+                 `aws configure`, or set the cluster's `aws.profile`"
+            ));
+        }
         self.not_installed.contains(command).then(|| {
             format!("warning: `apply` cannot run the program of command `{command}`; for the fix: esdb-rollout doctor")
         })
@@ -120,7 +128,7 @@ mod tests {
             let commands = KnownCommands::of_client(&Settings::parse("x.toml".as_ref(), &text).unwrap());
             let mut spec = Spec::default();
             spec.operation = Operation::Run(Run::of("patch"));
-            assert_eq!(commands.missing_program(&spec).is_some(), warns, "{text}");
+            assert_eq!(commands.local_warning(&spec, &"prod".into()).is_some(), warns, "{text}");
         }
     }
 

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use super::ssm::SsmEnvironment;
 use crate::config::Aws;
 
 /// Variables that select a region. Version 1 of the AWS CLI and boto3 read only the second.
-const REGION_VARIABLES: [&str; 2] = ["AWS_REGION", "AWS_DEFAULT_REGION"];
+pub(super) const REGION_VARIABLES: [&str; 2] = ["AWS_REGION", "AWS_DEFAULT_REGION"];
 
 /// Variables with which a command chooses its own credentials.
 const CREDENTIAL_VARIABLES: [&str; 6] = [
@@ -18,13 +19,15 @@ const CREDENTIAL_VARIABLES: [&str; 6] = [
 ];
 
 /// The variable that locates each of AWS's shared files, and the file's default name in `~/.aws`.
-const SHARED_FILES: [(&str, &str); 2] = [("AWS_CONFIG_FILE", "config"), ("AWS_SHARED_CREDENTIALS_FILE", "credentials")];
+pub(super) const SHARED_FILES: [(&str, &str); 2] =
+    [("AWS_CONFIG_FILE", "config"), ("AWS_SHARED_CREDENTIALS_FILE", "credentials")];
 
 /// A cluster's region, profile and role, as environment variables. It never holds a key.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Default)]
 pub(crate) struct AwsEnvironment {
     region: Option<String>,
     credentials: BTreeMap<String, String>,
+    ssm: SsmEnvironment,
 }
 
 impl AwsEnvironment {
@@ -45,24 +48,34 @@ impl AwsEnvironment {
         }
         // AWS's tools have no variable for a role to assume, so the command must assume it. `ssm.sh` does.
         credentials.extend(aws.role_arn.clone().map(|role| ("ESDB_ROLLOUT_AWS_ROLE_ARN".to_owned(), role)));
-        Self { region, credentials }
+        Self { region, credentials, ssm: SsmEnvironment::new(aws, worker_variable) }
+    }
+
+    /// Whether `ssm.sh` would find no credentials, other than an instance role, although the worker has some.
+    pub(super) fn lacks_credentials(&self, environment: &BTreeMap<String, String>) -> bool {
+        self.ssm.has_only_access_keys && !selects_credentials(environment) && !environment.contains_key("HOME")
     }
 
     /// Adds the variables to a command's environment. A command that sets its own region keeps that region, and one
     /// that sets its own credentials gets neither the profile nor the role.
     pub(super) fn add_to(&self, environment: &mut BTreeMap<String, String>) {
+        self.ssm.add_to(environment);
         let own_region = REGION_VARIABLES.iter().find_map(|name| environment.get(*name));
         if let Some(region) = own_region.or(self.region.as_ref()).cloned() {
             for name in REGION_VARIABLES {
                 environment.entry(name.to_owned()).or_insert_with(|| region.clone());
             }
         }
-        if !CREDENTIAL_VARIABLES.iter().any(|name| environment.contains_key(*name)) {
+        if !selects_credentials(environment) {
             for (name, value) in &self.credentials {
                 environment.entry(name.clone()).or_insert_with(|| value.clone());
             }
         }
     }
+}
+
+pub(super) fn selects_credentials(environment: &BTreeMap<String, String>) -> bool {
+    CREDENTIAL_VARIABLES.iter().any(|name| environment.contains_key(*name))
 }
 
 #[cfg(test)]
@@ -76,6 +89,7 @@ mod tests {
         };
         let (worker, mut command) = (parse(worker), parse(command));
         AwsEnvironment::new(aws, |name| worker.get(name).cloned()).add_to(&mut command);
+        command.retain(|name, _| !name.starts_with("ESDB_ROLLOUT_AWS_ENV_"));
         command.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(" ")
     }
 

@@ -63,12 +63,12 @@ async fn buffer_tail(mut output: impl AsyncRead + Unpin, buffer: Arc<Mutex<Vec<u
     }
 }
 
-/// The file that a command creates to signal that no restart is pending.
+/// The files that a command creates to signal that no restart is pending, or that this attempt had no effect.
 ///
-/// Its directory is private to one run, so no other run or user can create the file.
-struct NoRestartFile(TempDir);
+/// Their directory is private to one attempt, so no other run or user can create them.
+struct SignalFiles(TempDir);
 
-impl NoRestartFile {
+impl SignalFiles {
     /// Returns `None` if no temporary directory can be created. The command still runs in that case, but it cannot
     /// signal that no restart is pending, so the worker waits for a restart.
     fn new() -> Option<Self> {
@@ -80,14 +80,18 @@ impl NoRestartFile {
         directory.inspect_err(warn).ok().map(Self)
     }
 
-    fn path(&self) -> PathBuf {
+    fn no_restart(&self) -> PathBuf {
         self.0.path().join("no-restart")
+    }
+
+    fn no_effect(&self) -> PathBuf {
+        self.0.path().join("no-effect")
     }
 }
 
-/// The result of a command that could not be started, and so has no restart pending.
+/// The result of a command that could not be started.
 pub(super) fn not_started(reason: String) -> RunResult {
-    RunResult::new(Some(reason), vec![]).without_pending_restart()
+    RunResult::new(Some(reason), vec![]).without_effect()
 }
 
 /// Whether the program exists and is executable.
@@ -117,17 +121,14 @@ fn relay() -> io::Result<(OwnedFd, pipe::Receiver)> {
 }
 
 /// Starts a command with one pipe for stdout and stderr, which keeps their lines in order.
-fn spawn(
-    command: &ConfiguredCommand,
-    job: &Job,
-    signal: Option<&NoRestartFile>,
-) -> io::Result<(Child, pipe::Receiver)> {
+fn spawn(command: &ConfiguredCommand, job: &Job, signal: Option<&SignalFiles>) -> io::Result<(Child, pipe::Receiver)> {
     let (writer, output) = relay()?;
     let mut program = tokio::process::Command::new("timeout");
     program.args(["-k", KILL_GRACE_SECONDS, &limit(command).as_secs().to_string()]).args(&command.line);
     program.env_clear().envs(&command.environment).envs(variables(job));
     program.env("ESDB_ROLLOUT_TIMEOUT_SECONDS", limit(command).as_secs().to_string());
-    program.envs(signal.map(|file| ("ESDB_ROLLOUT_NO_RESTART_FILE", file.path())));
+    program.envs(signal.map(|files| ("ESDB_ROLLOUT_NO_RESTART_FILE", files.no_restart())));
+    program.envs(signal.map(|files| ("ESDB_ROLLOUT_NO_EFFECT_FILE", files.no_effect())));
     program.stdin(Stdio::null()).stdout(writer.try_clone()?).stderr(writer);
     Ok((program.spawn()?, output))
 }
@@ -160,7 +161,7 @@ fn last_lines(output: &[u8]) -> Vec<String> {
 }
 
 pub(super) async fn run(command: &ConfiguredCommand, job: &Job) -> RunResult {
-    let (signal, was_executable, started) = (NoRestartFile::new(), is_executable(command), Instant::now());
+    let (signal, was_executable, started) = (SignalFiles::new(), is_executable(command), Instant::now());
     let (mut child, output) = match spawn(command, job, signal.as_ref()) {
         Ok(spawned) => spawned,
         Err(error) => return not_started(format!("cannot start `timeout` or `/bin/sh`: {error}")),
@@ -171,8 +172,9 @@ pub(super) async fn run(command: &ConfiguredCommand, job: &Job) -> RunResult {
         Ok(status) => result(status, started.elapsed(), command, was_executable),
         Err(error) => RunResult::new(Some(error.to_string()), vec![]),
     };
-    if signal.is_some_and(|file| file.path().exists()) {
-        result = result.without_pending_restart();
+    if let Some(files) = signal {
+        result.no_restart_pending = files.no_restart().exists();
+        result.had_no_effect |= files.no_effect().exists();
     }
     // A program that the command left behind may keep the pipe open.
     let _ = tokio::time::timeout(OUTPUT_DRAIN_TIMEOUT, reading).await;

@@ -5,10 +5,14 @@
 //! presses Ctrl-C where a comment says so.
 
 use std::fs::{self, File};
+use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::thread;
+
+use tokio::net::{TcpListener, TcpStream};
+use tokio::runtime::Runtime;
 
 use crate::processes::required_in_ci;
 use crate::processes::stage::net;
@@ -57,7 +61,11 @@ fn checked(line: &str) -> String {
 
 /// Runs the commands in an empty home directory. The simulator gets its own addresses and runs faster than by default.
 fn run(commands: &str) {
-    let (home, net) = (tempfile::tempdir().unwrap(), net());
+    run_on(&net(), commands);
+}
+
+fn run_on(net: &str, commands: &str) {
+    let home = tempfile::tempdir().unwrap();
     let wrapper = home.path().join("wrapper");
     let sim = format!("--speed 100 --base-ip {net}.1 --port 2177 --ec2-ip {net}.100 --ec2-port 4577");
     let binary = env!("CARGO_BIN_EXE_esdb-rollout");
@@ -100,24 +108,71 @@ fn every_command_exits_as_documented() {
     });
 }
 
-/// The first patch reboots every node, and a second one finds nothing to install.
-#[test]
-fn the_packaged_patch_works_on_the_simulated_cluster() {
-    let Some(python) = required_in_ci("ESDB_ROLLOUT_PYTHON") else { return };
+/// The commands that set up the cluster with the manual's patch, and the command that runs the patch.
+fn packaged_patch() -> Option<(String, &'static str)> {
+    let python = required_in_ci("ESDB_ROLLOUT_PYTHON")?;
     let aws_cli = Path::new(&python).parent().unwrap().display();
     let (_, section) = SCRIPTS.split_once("## Patch the operating system").unwrap();
     let block =
         |language: &str| section.split_once(&format!("```{language}\n")).unwrap().1.split_once("```").unwrap().0;
     let config = block("toml").replace("/usr/share/esdb-rollout", concat!(env!("CARGO_MANIFEST_DIR"), "/packaging"));
-    let config = format!("{config}environment = {{ PATH = '{aws_cli}:/usr/bin:/bin' }}\n");
+    // Even a script that inherits nothing must not query the metadata service.
+    let environment = format!("{{ PATH = '{aws_cli}:/usr/bin:/bin', AWS_EC2_METADATA_DISABLED = 'true' }}");
+    let set_up = &sections()[0].1;
+    Some((
+        format!("{set_up}cat >> esdb-rollout.toml <<'END'\n{config}environment = {environment}\nEND\n"),
+        block("sh").trim(),
+    ))
+}
+
+/// Starts an HTTP proxy that forwards every request to `target`, and returns its address.
+fn proxy(runtime: &Runtime, target: String) -> SocketAddr {
+    let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
+    let address = listener.local_addr().unwrap();
+    runtime.spawn(async move {
+        while let Ok((mut client, _)) = listener.accept().await {
+            let mut server = TcpStream::connect(&target).await.unwrap();
+            tokio::spawn(async move { tokio::io::copy_bidirectional(&mut client, &mut server).await });
+        }
+    });
+    address
+}
+
+/// The first patch reboots every node. It uses the default profile, whose endpoint only the proxy can reach. A second
+/// one, with the tutorial's profile, finds nothing to install.
+#[test]
+fn the_packaged_patch_works_with_a_default_profile_behind_a_proxy() {
+    let Some((set_up, apply)) = packaged_patch() else { return };
+    let (net, runtime) = (net(), Runtime::new().unwrap());
+    let proxy = proxy(&runtime, format!("{net}.100:4577"));
     let restarts = |count: usize| {
         let ended = "esdb-rollout history --output json | tr -d ' \\n' | grep -o '\"restarted\":[a-z]*'";
-        format!("[ $({ended} | grep -c true) = {count} ]\n")
+        format!("[ $({ended} | grep -c true) = {count} ]")
     };
-    let (set_up, apply) = (&sections()[0].1, block("sh"));
     let (first, second) = (restarts(4), restarts(0));
-    let again = apply.replace('\n', " --nodes esdb-4\n");
-    run(&format!("{set_up}cat >> esdb-rollout.toml <<'END'\n{config}END\n{apply}{first}{again}{second}"));
+    let commands = format!(
+        "{set_up}mkdir .aws
+sed 's/profile simulated/default/; s/:4577/:4578/' aws.conf > .aws/config
+(unset AWS_CONFIG_FILE AWS_PROFILE; export HTTP_PROXY=http://{proxy} HTTPS_PROXY=http://{proxy}
+{apply}
+)
+{first}
+{apply} --nodes esdb-4
+{second}"
+    );
+    run_on(&net, &commands);
+}
+
+#[test]
+fn a_patch_without_credentials_is_predicted_and_waits_for_no_restart() {
+    let Some((set_up, apply)) = packaged_patch() else { return };
+    run(&format!(
+        "{set_up}sed -i /_key/d aws.conf
+export AWS_ACCESS_KEY_ID=simulated AWS_SECRET_ACCESS_KEY=simulated
+esdb-rollout plan --run patch 2>&1 | grep 'would have no AWS credentials'
+{apply} # exits with 4
+esdb-rollout history --output json | grep 'Unable to locate credentials' | grep TaskEnded | grep -v restartPending"
+    ));
 }
 
 #[test]

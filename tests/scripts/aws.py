@@ -56,7 +56,7 @@ if any(os.environ.get(name) != value for name, value in world.get("required_envi
     finish(error="InvalidInstanceId")
 if world["denied"].get(operation):
     world["denied"][operation] -= 1
-    finish(error="AccessDeniedException")
+    finish(error=world.get("error", "AccessDeniedException"))
 
 commands = world["commands"]
 if operation == "assume-role":

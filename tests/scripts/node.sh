@@ -12,6 +12,7 @@
 #   owners     "PATH UID GID" for the files that the server needs. It has access to root's files through their group
 #   loaded/    each unit with its drop-ins, as of the last daemon-reload
 #   running/   "START LIFETIME STATE" for each started server
+#   listening  "IP PORT" of the server's replication socket
 #   enabled/   a file for each enabled unit
 set -eu
 : "${SANDBOX:?}" "${DPKG_ROOT:?}"
@@ -230,7 +231,15 @@ http_get() {
     exit 7
 }
 
+# connect HOST PORT: stands in for Bash's /dev/tcp.
+connect() {
+    read -r ip port <"$SANDBOX/listening"
+    case $ip in 0.0.0.0) [ "$1" = 10.0.1.11 ] || [ "$1" = 127.0.0.1 ] ;; *) [ "$1" = "$ip" ] ;; esac
+    [ "$2" = "$port" ]
+}
+
 case $program in
+timeout) case "$*" in */dev/tcp/*) shift $(($# - 2)) && connect "$@" ;; *) exec /usr/bin/timeout "$@" ;; esac ;;
 date) echo "$now" ;;
 sleep)
     advance_clock "$1"

@@ -23,9 +23,9 @@ UPDATE = "0198c0de-0000-7000-8000-000000000001"
 CONFIG = "# production\nDb: /data/db\nCertificatePrivateKeyFile: /etc/eventstore/node.key\nClusterSize: 3\n"
 
 STAND_INS = """apt-get boot chown curl date dpkg dpkg-query id journalctl maintainer-script mv run-job-unit runuser
-    shutdown sleep sync systemctl usermod""".split()
+    shutdown sleep sync systemctl timeout usermod""".split()
 UTILITIES = """awk bash cat chmod cmp cp diff dirname dpkg-deb dpkg-split env find flock grep ln mkdir mktemp openssl
-    perl readlink realpath rm sed seq setsid sh sort stat tail tar timeout tr wc""".split()
+    perl readlink realpath rm sed seq setsid sh sort stat tail tar tr wc""".split()
 
 # Holds the programs, the packages and every node.
 BASE = Path(tempfile.mkdtemp(prefix="esdb-rollout-scripts-")).resolve()
@@ -86,8 +86,10 @@ def set_up() -> None:
 class Result:
     succeeded: bool
     output: str
-    # Whether the script signalled that no restart is pending.
+    # Whether the script signalled that no restart is pending, or that it had no effect.
     signalled: bool
+    # Whether it signalled the former, which also covers earlier attempts.
+    covers_earlier_attempts: bool
 
     @property
     def last_line(self) -> str:
@@ -130,6 +132,8 @@ class Node:
         self.runs += 1
         signal = self.sandbox / "no-restart"
         signal.unlink(missing_ok=True)
+        no_effect = self.sandbox / "no-effect"
+        no_effect.unlink(missing_ok=True)
         variables = {f"ARGUMENT_{name.upper()}": value for name, value in arguments.items()} | {
             "RUN_ID": run_id or f"run-{self.runs}",
             "UPDATE": UPDATE,
@@ -137,6 +141,7 @@ class Node:
             "ADDRESS": "10.0.1.11:2113",
             "TIMEOUT_SECONDS": "7200",
             "NO_RESTART_FILE": str(signal),
+            "NO_EFFECT_FILE": str(no_effect),
         }
         environment = self.environment | {f"ESDB_ROLLOUT_{name}": value for name, value in variables.items()}
         environment |= {"TERMINATE_AT": str(int(self.read("clock")) + 7200)} | (env or {})
@@ -150,7 +155,7 @@ class Node:
         opened = [[int(part) for part in version.split(".")] for version in self.opened()]
         assert opened == sorted(opened), f"an older server opened the database after a newer one: {opened}"
         assert not self.read("violations"), self.read("violations") + self.read("journal")
-        return Result(ran.returncode == 0, ran.stdout, signal.exists())
+        return Result(ran.returncode == 0, ran.stdout, signal.exists() or no_effect.exists(), signal.exists())
 
     def read(self, file: str) -> str:
         path = self.sandbox / file

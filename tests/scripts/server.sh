@@ -5,17 +5,25 @@
 # server opens its database, writes its options to SANDBOX/options, and prints for how many seconds it runs and in which
 # state.
 set -eu
-version=$1 name=$2 config=$DPKG_ROOT/etc/$2/$2.conf what_if=''
+version=$1 name=$2 config=$DPKG_ROOT/etc/$2/$2.conf what_if='' format=Plain
 shift 2
 while [ $# != 0 ]; do
     case $1 in --config) config=$2 ;; --what-if) what_if=1 ;; --version) what_if=version ;; esac
+    [ "$1" != --log-console-format ] || format_option=$2
     shift
 done
+! grep -qs '^LogConsoleFormat: Json' "$config" || format=${format_option:-Json}
 [ -n "${RUN_AS:-}" ] || echo "$version ran as root" >>"$SANDBOX/violations"
 [ "$what_if" != version ] || { echo "EventStoreDB version $version.0 (tag/hash)" && exit; }
 
+# fatal MESSAGE [EXCEPTION]: a JSON entry has the message's template, without its values.
 fatal() {
-    echo "[ 7, 1,12:00:00.000,FTL] EventStore                     $1" >&2
+    if [ "$format" = Json ]; then
+        printf '{"@t":"2026-01-01T12:00:00Z","@mt":"%s","@l":"Fatal",%s"ProcessId":7}\n' "$1" "${2:+\"@x\":\"$2\",}" |
+            sed 's/The option [A-Za-z]*/The option {option}/' >&2
+    else
+        printf '[ 7, 1,12:00:00.000,FTL] EventStore                     %s\n%b' "$1" "${2:+$2\n}" >&2
+    fi
     exit 1
 }
 
@@ -47,7 +55,11 @@ while IFS=': ' read -r key value; do
     Db=*) database=$value ;;
     StreamInfoCacheCapacity=*[!0-9]*) fatal "Invalid Configuration: Failed to convert configuration value at '$key'" ;;
     ChunkInitialReaderCount=*) echo 'This setting no longer has an effect.' >&2 ;;
-    ClusterSize=0) fate='8 follower' ;;
+    ChunkSize=0) fate='8 follower' ;;
+    Index=/unwritable) denied=$value ;;
+    ReplicationIp=*) ip=$value ;;
+    IntIp=*) old_ip=$value ;;
+    ReplicationPort=*) port=$value ;;
     GossipSeed=nowhere*) fate='1000000 discoverleader' ;;
     esac
 done <<OPTIONS
@@ -59,6 +71,9 @@ OPTIONS
 
 [ -e "$DPKG_ROOT$database/writer.chk" ] || echo "$version created an empty database" >>"$SANDBOX/violations"
 awk -v user="$RUN_AS" '($2 ? $2 : $3) != user { exit 1 }' "$SANDBOX/owners" || fatal 'Access to the path is denied.'
+[ -z "${denied:-}" ] || fatal 'Host terminated unexpectedly.' "System.UnauthorizedAccessException: Access to the path\
+ '$denied' is denied.\n ---> System.IO.IOException: Permission denied$(seq -s '' -f '\n   at System.IO.Frame%g()' 200)"
+echo "${ip:-${old_ip:-127.0.0.1}} ${port:-1112}" >"$SANDBOX/listening"
 echo "$version" >>"$SANDBOX/opened"
 echo "$options" >"$SANDBOX/options"
 [ ! -e "$SANDBOX/crashes-$version" ] || fate='8 follower'

@@ -72,11 +72,11 @@ class Interruptions(unittest.TestCase):
         self.sweep("eventstoredb-ee_24.10.14", "upgrade-to-kurrentdb.sh", version="26.0.3")
 
     def test_setting_that_is_reverted(self) -> None:
-        self.sweep("eventstoredb-ee_24.10.14", "change-setting.sh", succeeds=False, setting="ClusterSize", value="0")
+        self.sweep("eventstoredb-ee_24.10.14", "change-setting.sh", succeeds=False, setting="ChunkSize", value="0")
 
     @unittest.skipUnless(KILLS_PER_STEP, "slow")
     def test_setting(self) -> None:
-        self.sweep("kurrentdb_26.0.3", "change-setting.sh", setting="ClusterSize", value="5")
+        self.sweep("kurrentdb_26.0.3", "change-setting.sh", setting="ChunkSize", value="5")
 
     @unittest.skipUnless(KILLS_PER_STEP, "slow")
     def test_upgrade_within_a_release_line(self) -> None:

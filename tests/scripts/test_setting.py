@@ -116,7 +116,7 @@ class ChangeSetting(unittest.TestCase):
     def test_setting_that_passes_validation_is_judged_by_health(self) -> None:
         # With the first setting, the server exits after 8 s, and systemd restarts it 10 s later.
         for setting, value, cause in [
-            ("ClusterSize", "0", "the server exits: Host terminated unexpectedly"),
+            ("ChunkSize", "0", "the server exits: Host terminated unexpectedly"),
             ("GossipSeed", "nowhere:2113", "not healthy after 60 s: its state is discoverleader"),
         ]:
             node = Node.running()
@@ -149,22 +149,22 @@ class WholeConfiguration(unittest.TestCase):
         }"""
         write(node.root / "etc/eventstore/config/my settings.json", "\ufeff" + text.replace("\n", "\r\n"))
         write(node.root / "usr/share/eventstore/config/a.json", "")
-        (node.root / "usr/share/eventstore/config/a.json").write_text('{"EventStore:ClusterSize":3}', "utf-16")
+        (node.root / "usr/share/eventstore/config/a.json").write_text('{"EventStore:ChunkSize":3}', "utf-16")
         node.config().write_text(CONFIG + "AllowUnknownOptions: true\n")
         self.assert_refused(node, "my settings.json sets GossipSeed", "GossipSeed", "c:1")
         self.assert_refused(node, "my settings.json sets AutoScavenge:enabled", "AutoScavenge:enabled", "false")
-        self.assert_refused(node, "a.json sets ClusterSize", "ClusterSize")
+        self.assert_refused(node, "a.json sets ChunkSize", "ChunkSize")
         self.assert_refused(node, "metricsconfig.json sets", "Metrics:ExpectedScrapeIntervalSeconds", "5")
         self.change(node, "NodePriority", "2")
         self.assertIn("NodePriority: 2", node.read("options"))
 
     def test_yaml_file_overrides_json_on_26_0(self) -> None:
         node = Node.running("kurrentdb_26.0.3")
-        write(node.root / "etc/eventstore/config/a.json", '{"EventStore": {"ClusterSize": 3}, "NodePriority": 1}')
+        write(node.root / "etc/eventstore/config/a.json", '{"EventStore": {"ChunkSize": 3}, "NodePriority": 1}')
         write(node.root / "etc/kurrentdb/config/b.json", '{"KurrentDB": {"Db": "/data/db"}}')
-        self.change(node, "ClusterSize", "5")
-        self.assertIn("ClusterSize: 5", node.read("options"))
-        for setting, file in [("ClusterSize", "a"), ("NodePriority", "a"), ("Db", "b")]:
+        self.change(node, "ChunkSize", "5")
+        self.assertIn("ChunkSize: 5", node.read("options"))
+        for setting, file in [("ChunkSize", "a"), ("NodePriority", "a"), ("Db", "b")]:
             self.assert_refused(node, f"{file}.json sets {setting}", setting)
         # The packaged file holds the defaults, so removing an override works.
         node.config("kurrentdb").write_text(CONFIG + "Metrics:\n  ExpectedScrapeIntervalSeconds: 5\n")
@@ -172,21 +172,21 @@ class WholeConfiguration(unittest.TestCase):
 
     def test_23_10_ignores_sections_and_json(self) -> None:
         node = Node.running("eventstore-oss_23.10.5")
-        write(node.root / "etc/eventstore/config/a.json", '{"EventStore": {"ClusterSize": 3}}')
+        write(node.root / "etc/eventstore/config/a.json", '{"EventStore": {"ChunkSize": 3}}')
         self.assert_refused(node, "ignores nested settings", "AutoScavenge:Enabled", "true")
-        self.change(node, "ClusterSize", "5")
-        self.assertIn("ClusterSize: 5", node.read("options"))
+        self.change(node, "ChunkSize", "5")
+        self.assertIn("ChunkSize: 5", node.read("options"))
 
     def test_every_form_of_an_override_in_the_unit(self) -> None:
         node = Node.running()
         unit = "[Service]\nEnvironment=EventStore__AutoScavenge__Enabled=true\nEnvironmentFile=-/etc/default/es*\n"
         write(node.root / "etc/systemd/system/eventstore.service.d/env.conf", unit + "EnvironmentFile=-/missing\n")
-        write(node.root / "etc/default/esdb", "# EVENTSTORE_CLUSTER_SIZE=1\nEVENTSTORE_NODE_PRIORITY=1\n")
-        write(node.root / "etc/default/es-other", "NOTE=eventstore_cluster_size\nOPTIONS='--db /data/db --insecure'")
+        write(node.root / "etc/default/esdb", "# EVENTSTORE_CHUNK_SIZE=1\nEVENTSTORE_NODE_PRIORITY=1\n")
+        write(node.root / "etc/default/es-other", "NOTE=eventstore_chunk_size\nOPTIONS='--db /data/db --insecure'")
         node.call("systemctl", "daemon-reload")
         for setting in ["AutoScavenge:Enabled", "NodePriority", "Insecure"]:
             self.assert_refused(node, "overrides the configuration file", setting, "2")
-        self.change(node, "ClusterSize", "5")
+        self.change(node, "ChunkSize", "5")
 
     def test_option_that_the_server_accepts_and_ignores(self) -> None:
         node = Node.running()
@@ -194,7 +194,7 @@ class WholeConfiguration(unittest.TestCase):
         self.assert_refused(node, "does not know NoSuchOption", "NoSuchOption", "1")
         self.assert_refused(node, "has no effect", "ChunkInitialReaderCount", "1")
         node.config().write_text(CONFIG + "ChunkInitialReaderCount: 1\n")
-        self.change(node, "ClusterSize", "5")
+        self.change(node, "ChunkSize", "5")
 
     def test_removal_of_an_absent_setting(self) -> None:
         node = Node.running()
@@ -210,3 +210,58 @@ class WholeConfiguration(unittest.TestCase):
             for _ in range(2):
                 self.change(node, "AutoScavenge:Enabled", value)
             self.assertEqual(node.config().with_suffix(".conf.before").read_text(), CONFIG + NESTED)
+
+    def serving_with(self, settings: str) -> Node:
+        node = Node.running()
+        node.config().write_text(CONFIG + settings)
+        node.call("systemctl", "restart", "eventstore")
+        return node
+
+    def test_change_that_would_break_the_cluster_is_refused(self) -> None:
+        node = self.serving_with("IntIp: 10.0.1.11\nExtIp: 0.0.0.0\nHttpPortAdvertiseAs: 443\n")
+        for setting, value, cause in [
+            ("memdb", "True", "MemDb"),
+            ("EventStore:MemDb", "true", "without a section"),
+            ("ReadOnlyReplica", "true", "ReadOnlyReplica from false to true"),
+            ("CLUSTERSIZE", "5", "ClusterSize from 3 to 5"),
+            ("ClusterSize", "", "ClusterSize from 3 to 1"),
+            ("NodePort", "2114", "HTTP port from 2113 to 2114"),
+            ("HttpPort", "2114", "HTTP port from 2113 to 2114"),
+            ("NodePortAdvertiseAs", "2113", "HTTP port from 443 to 2113"),
+            ("HttpPortAdvertiseAs", "", "HTTP port from 443 to 2113"),
+            ("AdvertiseNodePortToClientAs", "80", "clients from 443 to 80"),
+            ("AdvertiseHttpPortToClientAs", "80", "clients from 443 to 80"),
+            ("IntIp", "", "loopback.*set ReplicationIp"),
+            ("ExtIp", "", "loopback.*set NodeIp"),
+            ("ReplicationHostAdvertiseAs", "localhost", "loopback"),
+        ]:
+            with self.subTest(setting=setting, value=value):
+                self.assert_refused(node, cause, setting, value)
+
+    def test_options_can_be_renamed_and_mem_db_turned_off(self) -> None:
+        node = self.serving_with("IntIp: 10.0.1.11\nHttpPortAdvertiseAs: 443\nMemDb: true\n")
+        self.change(node, "ReplicationIp", "10.0.1.11")
+        self.change(node, "IntIp")
+        self.change(node, "NodePortAdvertiseAs", "443")
+        self.change(node, "HttpPortAdvertiseAs")
+        self.change(node, "MemDb")
+
+    def test_file_is_restored_if_replication_no_longer_accepts_connections(self) -> None:
+        for ip in ["10.0.1.11", "0.0.0.0"]:
+            node = self.serving_with(f"ReplicationIp: {ip}\n")
+            before = node.config().read_text()
+            result = node.run("change-setting.sh", setting="ReplicationTcpPortAdvertiseAs", value="1113")
+            self.assertRegex(result.last_line, "was restored.*replication address.*1113")
+            self.assertEqual((result.succeeded, node.config().read_text(), node.serving()), (False, before, "24.10.13"))
+        self.change(node, "ReplicationPort", "1113")
+        # Behind NAT, a node may never have reached its own address.
+        self.change(self.serving_with("ReplicationHostAdvertiseAs: nat.test\n"), "NodePriority", "1")
+
+    def test_outcome_and_cause_survive_a_stack_trace_in_either_log_format(self) -> None:
+        for log_format in ["Plain", "Json"]:
+            node = self.serving_with(f"LogConsoleFormat: {log_format}\n")
+            with self.subTest(log_format):
+                result = node.run("change-setting.sh", setting="Index", value="/unwritable")
+                self.assertRegex(result.last_line[:200], "was restored.*Access to the path '/unwritable' is denied.$")
+        self.assert_refused(node, "does not set NoSuchOption.*spelling", "NoSuchOption")
+        self.assert_refused(node, "Plain or Json", "LogConsoleFormat", "Xml")

@@ -30,13 +30,41 @@ class SystemsManager(unittest.TestCase):
             result = self.node.run(PATCH, run_id=run_id)
             self.assertEqual((result.succeeded, result.signalled, self.count("send-command")), (True, True, sent))
         self.node.aws(denied={"list-commands": 1})
-        self.assert_unknown(self.node.run(PATCH), "AccessDenied")
+        self.assertFalse(self.node.run(PATCH).covers_earlier_attempts)
         self.assertEqual(self.count("send-command"), 2)
+
+    def test_attempt_that_sent_nothing_signals_that_at_once(self) -> None:
+        role = {"ESDB_ROLLOUT_AWS_ROLE_ARN": "arn:aws:iam::123456789012:role/x"}
+        for operation in ["assume-role", "list-commands", "send-command"]:
+            with self.subTest(operation):
+                self.node.aws(denied={operation: 1})
+                before = self.node.read("clock")
+                result = self.node.run(PATCH, env=role)
+                self.assertIn("AccessDenied", result.last_line)
+                self.assertEqual((result.signalled, result.covers_earlier_attempts), (True, False))
+                self.assertEqual(self.node.read("clock"), before)
+        self.assertFalse(self.node.run(PATCH, "--unknown").covers_earlier_attempts)
+
+    def test_failure_after_any_action_leaves_the_restart_pending(self) -> None:
+        second_is_refused = "shell_on_node '' <<<'shutdown -r +1'\non_node Large \"$(seq 20000)\""
+        self.assert_unknown(self.own_script(second_is_refused), "MaxDocumentSizeExceeded")
+        self.assert_unknown(self.own_script("echo rebooted without SSM; false"), "rebooted")
+
+    def test_workers_variables_apply_unless_the_command_sets_its_own(self) -> None:
+        home = str(self.node.sandbox)
+        worker = {"HOME": home, "HTTPS_PROXY": "worker", "AWS_CA_BUNDLE": "a b.pem", "SSL_CERT_FILE": f"{home}/clock"}
+        env = {f"ESDB_ROLLOUT_AWS_ENV_{name}": value for name, value in worker.items()} | {"HTTPS_PROXY": ""}
+        self.node.aws(required_environment=worker | {"HTTPS_PROXY": "", "REQUESTS_CA_BUNDLE": f"{home}/clock"})
+        self.assertTrue(self.node.run(PATCH, env=env).succeeded)
+        # The packaged service's home does not exist, and `aws` needs one for its cache.
+        script = self.node.sandbox / "home.sh"
+        write(script, f"#!/usr/bin/env bash\nsource '{SCRIPTS}/ssm.sh'\n[ -w $HOME ]\n", 0o755)
+        self.assertTrue(self.node.run(str(script), env={"ESDB_ROLLOUT_AWS_ENV_HOME": f"{home}/missing"}).succeeded)
 
     def test_misuse_is_explained_and_sends_nothing(self) -> None:
         by_hand = {"ESDB_ROLLOUT_RUN_ID": ""}
         for script in [PATCH, "change-setting.sh", "upgrade-server.sh", "upgrade-to-kurrentdb.sh"]:
-            result = self.node.run(script, "--remov", setting="ClusterSize", value="5")
+            result = self.node.run(script, "--remov", setting="ChunkSize", value="5")
             self.assertIn("unknown option '--remov'", result.last_line)
             self.assertEqual((result.succeeded, result.signalled), (False, True))
             for options in [[], ["--help"]]:
@@ -79,7 +107,7 @@ class SystemsManager(unittest.TestCase):
     def test_job_does_not_restart_the_server_after_the_workers_timeout(self) -> None:
         self.node.aws(delivery_delay=100)
         env = {"ESDB_ROLLOUT_TIMEOUT_SECONDS": "60"}
-        result = self.node.run("change-setting.sh", setting="ClusterSize", value="5", env=env)
+        result = self.node.run("change-setting.sh", setting="ChunkSize", value="5", env=env)
         self.assertIn("timed out before the restart", result.last_line)
         self.assertEqual(len(self.node.opened()), 1)
 
@@ -101,8 +129,8 @@ class SystemsManager(unittest.TestCase):
         self.node.aws(loses_response=True)
         self.assertTrue(self.node.run(PATCH).succeeded)
         self.assertEqual(self.count("send-command"), 1)
-        self.node.aws(denied={"send-command": 1})
-        self.assert_unknown(self.node.run(PATCH), "AccessDenied")
+        self.node.aws(denied={"send-command": 1}, error="InternalServerError")
+        self.assert_unknown(self.node.run(PATCH), "InternalServerError")
 
     def test_script_that_the_agent_lost_may_still_restart_the_node(self) -> None:
         self.node.aws(states=["Failed"])

@@ -35,8 +35,8 @@ class Upgrade(unittest.TestCase):
         self.assertIn("LimitNOFILE=500000", node.call("systemctl", "cat", "kurrentdb"))
         self.assertIn("usermod --append --groups 110 kurrent", node.steps())
         # A setting now goes to KurrentDB's file, and a reinstalled old package does not start.
-        self.assertTrue(node.run("change-setting.sh", setting="ClusterSize", value="5").succeeded)
-        self.assertEqual((node.config().read_text(), config.read_text()), (CONFIG, CONFIG.replace("3", "5")))
+        self.assertTrue(node.run("change-setting.sh", setting="ChunkSize", value="5").succeeded)
+        self.assertEqual((node.config().read_text(), config.read_text()), (CONFIG, CONFIG + "ChunkSize: 5\n"))
         node.call("dpkg", "--install", f"{BASE}/{EE}.deb")
         self.assertEqual(node.serving(), "26.0.3")
 

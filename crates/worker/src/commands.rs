@@ -116,6 +116,9 @@ pub struct RunResult {
     pub exit_code: Option<i32>,
     /// Whether the command signalled that no restart is pending.
     pub no_restart_pending: bool,
+    /// Whether this attempt did not touch the node. An earlier attempt with the same id may have.
+    #[doc(hidden)]
+    pub had_no_effect: bool,
 }
 
 impl RunResult {
@@ -134,6 +137,13 @@ impl RunResult {
     #[must_use]
     pub fn without_pending_restart(self) -> Self {
         Self { no_restart_pending: true, ..self }
+    }
+
+    /// Notes that this attempt did not touch the node.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn without_effect(self) -> Self {
+        Self { had_no_effect: true, ..self }
     }
 }
 

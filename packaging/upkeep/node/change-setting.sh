@@ -61,6 +61,9 @@ check_absent_setting() {
 
 prepare() {
     local output is_set
+    # `what_if` overrides this setting, so the server does not validate it.
+    [[ ${setting,,} != logconsoleformat || ${value,,} =~ ^(plain|json)?$ ]] ||
+        fail "nothing was changed, because $setting must be Plain or Json"
     find_server
     cp -p "$config" "$job/old.conf"
     is_set=$(edit_config "$config" has "$setting")
@@ -70,6 +73,7 @@ prepare() {
     output=$(try_config "$job/new.conf") ||
         fail "nothing was changed, because the server rejects the configuration with $change: $output"
     check_other_sources
+    check_membership "$job/new.conf"
     if [ "$action" = set ]; then
         check_effect "$output"
         [[ $setting != *:* ]] || success+='; the server does not check nested names, so verify the effect'
@@ -92,14 +96,16 @@ apply() {
         set_phase changing
     fi
     if [ "$(phase)" = changing ]; then
-        if problem=$("$BASH" "$job/run" install_file "$job/new.conf" "$config" 2>&1) && restart_and_check; then
+        if problem=$("$BASH" "$job/run" install_file "$job/new.conf" "$config" 2>&1) &&
+            restart_and_check && check_replication; then
             finish succeeded "$success"
         fi
-        note_cause "$problem"
+        note_cause "${problem//$'\n'/ }"
         set_phase reverting
     fi
     install_file "$job/old.conf" "$config"
     local outcome='the previous configuration was restored'
     restart_and_check || outcome="the node is unhealthy with the restored configuration too ($problem)"
-    finish failed "the server did not start with $change; $outcome. Cause: $(cause)"
+    # `status` shows only the start of the last line.
+    finish failed "the node was unhealthy with $change"$'\n'"$outcome. Cause: $(cause)"
 }

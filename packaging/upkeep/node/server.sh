@@ -44,7 +44,8 @@ find_server() {
 # output, or on a failure only its reason. The server creates its log directory, so this must not run as root.
 what_if() {
     local output status=0
-    output=$(cd / && runuser -u "$1" -- timeout 120 "${@:2}" --what-if 2>&1) || status=$?
+    # In JSON, the server prints the templates of its messages, which do not name the option.
+    output=$(cd / && runuser -u "$1" -- timeout 120 "${@:2}" --log-console-format Plain --what-if 2>&1) || status=$?
     ((status != 0)) || { echo "$output" && return; }
     # The output also lists every option, so select the errors.
     grep -E 'not a known option|Invalid Configuration|Exception: |FTL\]' <<<"$output" |
@@ -71,6 +72,21 @@ probe() {
     return 1
 }
 
+# Reads the server's log, in either format, and prints its last error as one short line. Of an exception, that is the
+# outermost message, because an inner one lacks details such as the path.
+last_error() {
+    sed -nE '
+        /^\{/ {
+            /"@l":"Fatal"/!d
+            s/.*"@x":"(([^"\\]|\\[^nr])*).*/\1/p
+            s/.*"@mt":"(([^"\\]|\\[^nr])*).*/\1/p
+            d
+        }
+        /^ *--->/d
+        /FTL\]|Exception( \([^)]*\))?: / { s/^\[[^]]*\] *//; p }
+    ' | awk '{ last = $0 } END { print substr(last, 1, 300) }'
+}
+
 # Restarts the server, and succeeds once one process has served for `healthy_seconds`. Otherwise sets `problem`.
 restart_and_check() {
     local started now properties pid healthy_pid='' healthy_since=0
@@ -86,8 +102,7 @@ restart_and_check() {
         properties=$(systemctl show --property ActiveState,MainPID,NRestarts "$unit")
         # A sound server may exit after a start in order to truncate its log, so two restarts are tolerated.
         if [[ $properties =~ ActiveState=(failed|inactive)|NRestarts=([3-9]|[0-9][0-9]) ]]; then
-            problem=$(journalctl --unit "$unit" --since "@$started" --output cat --no-pager |
-                grep -E 'FTL\]|Exception: ' | tail -n 1 | sed -E 's/^\[[^]]*\] *//') || true
+            problem=$(journalctl --unit "$unit" --since "@$started" --output cat --no-pager | last_error) || true
             problem="the server exits: ${problem:-see journalctl -u $unit}"
             return 1
         fi

@@ -224,7 +224,7 @@ impl Apply<'_> {
             }
             return Ok(if plan.verdict == "refused" { Confirmation::Refused } else { Confirmation::NothingToDo });
         }
-        known_commands.missing_program(spec).iter().for_each(|warning| note(warning));
+        known_commands.local_warning(spec, &self.cluster).iter().for_each(|warning| note(warning));
         if let Some(warning) = self.foreground.probe_warnings.get(&self.cluster).filter(|_| spec.probe.is_some()) {
             note(warning);
         }

@@ -193,6 +193,9 @@ pub struct CommandReport {
     /// The last lines of output, in order.
     pub output: Vec<String>,
     pub no_restart_pending: bool,
+    /// Whether this attempt did not touch the node. An earlier attempt may have.
+    #[doc(hidden)]
+    pub had_no_effect: bool,
 }
 
 /// A failure, with the last line of output.

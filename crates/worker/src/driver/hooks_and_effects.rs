@@ -32,6 +32,7 @@ impl RunningCommand {
         let mut report = CommandReport::default();
         (report.failure, report.output) = (result.failed, result.said);
         (report.exit_code, report.no_restart_pending) = (result.exit_code, result.no_restart_pending);
+        report.had_no_effect = result.had_no_effect;
         Ok((at, report))
     }
 }

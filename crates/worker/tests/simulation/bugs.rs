@@ -110,6 +110,10 @@ pub enum Bug {
     ForgetsTheReservation,
     /// Treats a service restart as the reboot that a command has scheduled.
     AcceptsAServiceRestartForAReboot,
+    /// Waits for the restart of a command that never reached the node.
+    AwaitsARefusedCommand,
+    /// Takes a refused rerun as proof that no restart is pending.
+    ForgetsTheFirstAttempt,
     /// Treats a failed command as successful.
     IgnoresAnExitCode,
     /// Runs a hook before its intent is recorded.
@@ -243,6 +247,8 @@ impl Bug {
         (Bug::CountsReservations, "capacity"),
         (Bug::ForgetsTheReservation, "reserved"),
         (Bug::AcceptsAServiceRestartForAReboot, "pending"),
+        (Bug::AwaitsARefusedCommand, "refused"),
+        (Bug::ForgetsTheFirstAttempt, "pending"),
         (Bug::IgnoresAnExitCode, "outcome"),
         (Bug::RunsAHookUnrecorded, "recorded"),
         (Bug::SkipsBeforeNode, "drain"),
@@ -421,6 +427,12 @@ impl Bug {
                 asked(seed, json!({ "strategy": "Ec2InstanceTypeUpdateWithCapacity" }))
             }
             Bug::AcceptsAServiceRestartForAReboot => commanded(seed, Script::PATCH),
+            Bug::AwaitsARefusedCommand => commanded(seed, Script::REFUSED),
+            Bug::ForgetsTheFirstAttempt => {
+                let mut s = Scenario { heal_at: Duration::from_secs(900), ..commanded(seed, Script::RERUN_REFUSED) };
+                s.cued = vec![(Cue::SecondNode, Duration::from_secs(10), Act::CrashWorker(0))];
+                s
+            }
             Bug::IgnoresAnExitCode => commanded(seed, Script { fails: 100, ..Script::UPGRADE }),
             Bug::DoesNotWaitForTheCommand => commanded(seed, Script { takes: (50_000, 60_000), ..Script::INSPECT }),
             Bug::ChangesTheRunId => {
@@ -636,7 +648,9 @@ impl Bug {
     }
 
     /// Alters the result of a command or hook.
-    pub fn result(self, result: RunResult) -> RunResult {
+    pub fn result(self, mut result: RunResult) -> RunResult {
+        result.had_no_effect &= self != Bug::AwaitsARefusedCommand;
+        result.no_restart_pending |= self == Bug::ForgetsTheFirstAttempt && result.had_no_effect;
         if matches!(self, Bug::IgnoresAnExitCode | Bug::IgnoresTheHealthCheck) { RunResult::default() } else { result }
     }
 

@@ -16,7 +16,7 @@ use tokio::time::sleep;
 
 use crate::bugs::Bug;
 use crate::invariants::{AFTER_NODE, BEFORE_NODE, WHILE_OUT};
-use crate::maintenance::{COMMAND_LIMIT, Declared, HOOK_LIMIT, Hook, RESTART_WAIT};
+use crate::maintenance::{COMMAND_LIMIT, Declared, HOOK_LIMIT, Hook, RESTART_WAIT, Refused};
 use crate::ports::{FaultyPorts, Shared};
 use crate::scenario::FaultKind;
 
@@ -127,6 +127,17 @@ impl FaultyPorts {
             checker.call(world, me, &Call::RebootInstance { instance: job.instance.clone() });
             checker.command_begins(world.now(), n, id)
         });
+        let is_refused = match script.refused {
+            Refused::Never => false,
+            Refused::Reruns => self.shared.observe(|checker, _| checker.is_rerun(run)),
+            Refused::Percent(percent) => self.draw(|r| r.percent(percent)),
+        };
+        if is_refused && self.shared.faulty.load(Ordering::SeqCst) {
+            self.shared.observe(|checker, world| checker.command_is_refused(world.now(), run));
+            self.crash_point(FaultKind::CrashDuring, planned).await;
+            self.crash_point(FaultKind::CrashAfter, planned).await;
+            return exits(false).without_effect();
+        }
         let (takes, succeeds) = self.draw_run(script.takes, script.fails);
         let (until_restart, delay) = self.draw(|r| {
             // Half of the scripts return right after they have restarted the service.

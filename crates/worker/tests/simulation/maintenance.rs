@@ -22,6 +22,16 @@ pub enum Declared {
     Machine,
 }
 
+/// Which attempts of the command fail before they touch the node, and signal that.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Refused {
+    Never,
+    /// Those that repeat an earlier attempt, as on a worker without credentials.
+    Reruns,
+    /// This percentage of all attempts.
+    Percent(u32),
+}
+
 /// The behaviour of the command. Ranges are in milliseconds, and each run draws a value from them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Script {
@@ -39,6 +49,7 @@ pub struct Script {
     pub parks: bool,
     /// Percent of the runs that exit with an error, after all their effects.
     pub fails: u32,
+    pub refused: Refused,
 }
 
 impl Script {
@@ -52,6 +63,7 @@ impl Script {
         signals: false,
         parks: false,
         fails: 0,
+        refused: Refused::Never,
     };
 
     /// Restarts the service, schedules a reboot, and returns.
@@ -60,6 +72,17 @@ impl Script {
         restarts_after: Some((66_000, 70_000)),
         outage: Duration::from_secs(15),
         ..Script::UPGRADE
+    };
+
+    /// Never reaches the node.
+    pub const REFUSED: Script = Script { refused: Refused::Percent(100), ..Script::PATCH };
+
+    /// Its reboot is still pending when a second attempt is refused.
+    pub const RERUN_REFUSED: Script = Script {
+        refused: Refused::Reruns,
+        takes: (50_000, 55_000),
+        restarts_after: Some((105_000, 110_000)),
+        ..Script::PATCH
     };
 
     /// Leaves the node serving.
@@ -103,7 +126,7 @@ pub fn add_option(s: &mut Scenario, suffix: &str) {
 pub fn draw(s: &mut Scenario) {
     s.script = script(&mut Random::named(s.seed, "script"));
     let is_command = s.request["strategy"] == "Command";
-    s.steered |= is_command && (s.script.fails > 0 || s.script.parks);
+    s.steered |= is_command && (s.script.fails > 0 || s.script.parks || s.script.refused != Refused::Never);
     hooks(&mut Random::named(s.seed, "hooks"), s);
     freezes(&mut Random::named(s.seed, "freeze"), s);
     probe(&mut Random::named(s.seed, "probe"), s, is_command);
@@ -137,6 +160,11 @@ fn script(r: &mut Random) -> Script {
         signals: r.percent(50),
         parks: r.percent(20),
         fails: if r.percent(20) { 30 } else { 0 },
+        refused: match r.below(10) {
+            0 | 1 => Refused::Reruns,
+            2 => Refused::Percent(30),
+            _ => Refused::Never,
+        },
     }
 }
 

@@ -106,7 +106,10 @@ impl Deciding<'_> {
         }
         let end = report.failure.clone().map_or_else(RunEnd::succeeded, RunEnd::failed);
         let mut end = end.with_output(report.output.clone());
-        let declared = self.terms(task.run).and_then(|terms| terms.restart).filter(|_| !report.no_restart_pending);
+        // An attempt that had no effect says nothing about the restart that an earlier one may have scheduled.
+        let is_untouched = report.had_no_effect && report.failure.is_some() && !task.run.is_rerun;
+        let may_restart = !report.no_restart_pending && !is_untouched;
+        let declared = self.terms(task.run).and_then(|terms| terms.restart).filter(|_| may_restart);
         let pending = declared.filter(|r| self.is_restart_pending(task.current, r));
         (end.result.exit_code, end.result.restart_pending) = (report.exit_code, pending);
         // Record the serving process in the same append, because the machine may go down within a second.

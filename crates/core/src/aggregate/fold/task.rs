@@ -32,6 +32,8 @@ pub(in crate::aggregate) struct TaskRun {
     pub terms: Option<CommandTerms>,
     /// Whether the node was responding when `TaskStarted` was recorded.
     pub node_responded: bool,
+    /// Whether an earlier attempt for this node may have started.
+    pub is_rerun: bool,
     pub ended: Option<Outcome>,
 }
 
@@ -54,8 +56,17 @@ impl TaskState {
             (Some(Event::TaskStarted(e)), extension) => {
                 let terms = if let Some(Extension::TaskStarted(fields)) = extension { fields.terms() } else { None };
                 let announced = folded.intent_record();
-                self.run =
-                    Some(TaskRun { id: e.run, announced, terms, node_responded: e.baseline.is_some(), ended: None });
+                // Older workers recorded no end for an interrupted attempt.
+                let is_rerun =
+                    self.may_have_run || self.run.as_ref().is_some_and(|run| run.is_rerun || run.ended.is_none());
+                self.run = Some(TaskRun {
+                    id: e.run,
+                    announced,
+                    terms,
+                    node_responded: e.baseline.is_some(),
+                    is_rerun,
+                    ended: None,
+                });
             }
             (Some(Event::TaskEnded(e)), extension) => {
                 let result = if let Some(Extension::TaskEnded(result)) = extension { Some(result) } else { None };

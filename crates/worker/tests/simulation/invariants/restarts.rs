@@ -19,6 +19,8 @@ pub(super) struct Restarts {
     process_ended: Option<Duration>,
     pub process_began: Option<Duration>,
     scheduled: Option<Scheduled>,
+    /// The intent of the last attempt that failed without touching the node.
+    refused: Option<Uuid>,
     /// Since when the node has been out of service after a restart that the update caused.
     pub down_since: Option<Duration>,
 }
@@ -60,6 +62,22 @@ impl Checker {
         // The process that `TaskStarted` names was seen a moment before the command started.
         let mistakable_after = if is_machine { ended } else { began.saturating_sub(NOTICED_WITHIN) };
         self.restarts[n].scheduled = Some(Scheduled { run, mistakable_after, stops: self.nodes[n].stops });
+    }
+
+    pub fn is_rerun(&self, run: usize) -> bool {
+        self.runs[..run].iter().any(|earlier| earlier.id == self.runs[run].id)
+    }
+
+    /// Records that an attempt has failed without touching the node.
+    pub fn command_is_refused(&mut self, now: Duration, run: usize) {
+        self.restarts[self.runs[run].node].refused = self.runs[run].intent;
+        self.run_ends(now, run, false);
+    }
+
+    /// Whether the node's update has announced one attempt only, which was refused.
+    fn only_attempt_was_refused(&self, n: usize) -> bool {
+        let since_selection = self.history().iter().rev().take_while(|e| e.kind != "NodeSelected");
+        since_selection.filter(|e| e.kind == "TaskStarted").map(|e| Some(e.id)).eq([self.restarts[n].refused])
     }
 
     pub fn restart_is_scheduled(&self, n: usize, run: usize) -> bool {
@@ -105,11 +123,21 @@ impl Checker {
         let outstanding = match entry.kind.as_str() {
             "NodeSelected" => (0..self.names.len()).find(|m| *m != n && self.restart_is_outstanding(*m)),
             "NodeUpdated" | "RestartSeen" | "RestartNotSeen" => Some(n).filter(|n| self.restart_is_outstanding(*n)),
+            "NodeFailed" if entry.text("code") == "taskFailed" => Some(n).filter(|n| self.restart_is_outstanding(*n)),
             _ => None,
         };
         if let Some(m) = outstanding {
             let what = format!("{} of {}, while {} is about to restart", entry.kind, self.names[n], self.names[m]);
             self.violation("pending", entry.at, what);
+        }
+        let waits =
+            entry.kind == "TaskEnded" && entry.text("outcome") == "failed" && entry.data["restartPending"].is_object();
+        if waits && self.only_attempt_was_refused(n) {
+            self.violation(
+                "refused",
+                entry.at,
+                format!("a restart of {} is awaited, but nothing was sent", self.names[n]),
+            );
         }
         let started = self.last_of(n, &["NodeSelected"]).map_or(entry.at, |e| e.at.saturating_sub(NOTICED_WITHIN));
         if entry.kind == "RestartSeen" && self.restarts[n].process_began < Some(started) {

@@ -228,3 +228,21 @@ async fn a_reboot_that_an_interrupted_command_scheduled_is_shown_during_a_pause(
     let status = Account::in_history(rig.update, &stream.0, &Heard::default(), rig.clock.wall()).to_string();
     assert!(status.contains("cancelled after") && !status.contains(", paused"), "{status}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_failure_without_effect_skips_the_wait_only_in_the_first_attempt() {
+    for attempts in [1, 2] {
+        let rig = Rig::new(quick_world(509));
+        let refused = RunResult::new(Some("exit code 1".into()), vec![]).without_effect();
+        let shell = Shell::with(&rig, machine().with_restart_wait(seconds(30)), move |_, _| refused.clone());
+        start(&rig, &patch()).await;
+        let mut _worker = shell.worker(&rig, 0, &[]);
+        if attempts == 2 {
+            shell.until("patch", 1).await;
+            _worker = shell.worker(&rig, 1, &[]);
+        }
+        let stream = Stream::ended(&rig).await;
+        let found = (stream.verdict(), shell.runs("patch").len(), stream.count("RestartNotSeen"));
+        assert_eq!(found, ("failed", attempts, attempts - 1), "{stream}");
+    }
+}
