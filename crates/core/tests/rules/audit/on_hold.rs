@@ -43,7 +43,7 @@ fn the_alert_after_a_failure_reports_node_states_and_only_commands_that_work() {
         ("InsufficientInstanceCapacity", as_it_is, all, again),
         ("stopRefused", as_it_is, all, again),
         ("stopRefused", off, off_both, again),
-        ("stopRefused", |s| s.silent = vec![0], "esdb-1 is not responding", again),
+        ("stopRefused", |s| s.silent = vec![0], "esdb-1 is not running", again),
         ("fencedByAnother", as_it_is, all, again),
         ("fenceNotWritten", as_it_is, all, again),
         ("priorityNotLowered", as_it_is, all, again),

@@ -333,8 +333,9 @@ async fn a_command_that_no_worker_has_any_more_raises_an_alert() {
     let worker = shell.worker(&rig, 0, &[]);
     rig.until("CaughtUp", 1).await;
     drop(worker);
-    let _without_commands = rig.spawn(1);
+    let (without_commands, _stop) = rig.spawn(1);
     assert_parks_within(&rig, 65, "commandUnknown").await;
+    without_commands.abort();
     let _worker = shell.worker(&rig, 2, &[]);
     assert_eq!(ended_within(&rig, 10).await.verdict(), "completed");
 }
