@@ -22,7 +22,8 @@ use crate::update::event::{PlannedMember, Role};
 /// How long a poll waits for the nodes. A stopped instance never responds, not even with an error.
 const TIMEOUT: Duration = Duration::from_millis(1200);
 
-/// How long a poll waits for an address that no responding node lists as a live member.
+/// How long a poll waits for an address that no responding node lists as a live member, once a majority of the voters
+/// has responded. A voter that is cut off from its peers lists them all as dead.
 const DEAD_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// A previous poll that is older than this says nothing about when a node fell silent.
@@ -35,6 +36,8 @@ const MAX_ADDRESSES: usize = 64;
 pub struct ClusterPoller {
     seeds: Vec<Address>,
     configured: BTreeMap<Address, (NodeName, InstanceId)>,
+    /// The configured names, including those of nodes without a configured address.
+    names: BTreeMap<InstanceId, NodeName>,
     admin: Arc<dyn ClusterAdmin>,
     latest: ClusterPoll,
     polled_at: Option<Moment>,
@@ -56,10 +59,13 @@ impl ClusterPoller {
         region: Option<String>,
         admin: Arc<dyn ClusterAdmin>,
     ) -> Self {
-        let configured = nodes.filter_map(|(name, at, instance)| Some((at.clone()?, (name.clone(), instance.clone()))));
+        let nodes = Vec::from_iter(nodes);
+        let names = nodes.iter().map(|&(name, _, instance)| (instance.clone(), name.clone())).collect();
+        let configured =
+            nodes.into_iter().filter_map(|(name, at, instance)| Some((at.clone()?, (name.clone(), instance.clone()))));
         let mut latest = ClusterPoll::default();
-        (latest.voters, latest.region) = (voters, region);
-        Self { seeds, configured: configured.collect(), admin, latest, polled_at: None }
+        (latest.voters, latest.region, latest.uses_tls) = (voters, region, admin.uses_tls());
+        Self { seeds, configured: configured.collect(), names, admin, latest, polled_at: None }
     }
 
     /// Replaces the configured number of voters.
@@ -78,7 +84,10 @@ impl ClusterPoller {
         let known = self.latest.nodes.iter().map(|node| &node.address);
         let expected = self.seeds.iter().chain(self.configured.keys()).chain(planned.iter().map(|m| &m.address));
         let first = self.seeds.iter().chain(planned.iter().map(|member| &member.address)).chain(known.clone());
-        let Responses { views, responded, tls_errors } = ask(&*self.admin, first.cloned().collect(), clock).await;
+        let planned_voters = planned.iter().filter(|member| member.role != Role::ReadOnlyReplica).count();
+        let voters = self.latest.voters.map_or(planned_voters, |voters| voters as usize);
+        let Responses { views, responded, tls_errors } =
+            ask(&*self.admin, first.cloned().collect(), voters, clock).await;
         let entries = || views.iter().flat_map(|view| &view.members);
         let mut addresses: BTreeSet<&Address> = entries().map(|entry| &entry.address).collect();
         if views.is_empty() {
@@ -105,8 +114,6 @@ impl ClusterPoller {
             node
         };
         let nodes: Vec<PolledNode> = addresses.iter().copied().take(MAX_ADDRESSES).map(node).collect();
-        let planned_voters = planned.iter().filter(|member| member.role != Role::ReadOnlyReplica).count();
-        let voters = self.latest.voters.map_or(planned_voters, |voters| voters as usize);
         let lacks_voters = !views.is_empty() && nodes.iter().filter(|n| n.is_voter == Some(true)).count() < voters;
         let absent = expected.filter(|at| lacks_voters && !addresses.contains(at) && !responded.contains(at));
         let absent = BTreeSet::from_iter(absent).into_iter().map(node).collect();
@@ -128,6 +135,22 @@ impl ClusterPoller {
         }));
         described.await.into_iter().collect()
     }
+
+    /// Names the nodes of the latest poll as a plan would: by the configuration, or else by a unique `Name` tag.
+    pub async fn name_nodes(&mut self, fleet: &dyn Fleet) -> Result<(), FleetError> {
+        let unnamed: Vec<&mut PolledNode> = self.latest.nodes.iter_mut().filter(|node| node.name.is_none()).collect();
+        let instances = futures::future::try_join_all(unnamed.iter().map(|node| instance_of(node, &[], fleet))).await?;
+        let is_unique = |tag: &&str| {
+            let tags = instances.iter().flatten().filter_map(|instance| instance.name_tag.as_deref());
+            !tag.is_empty()
+                && tags.chain(self.names.values().map(NodeName::as_str)).filter(|name| name == tag).count() == 1
+        };
+        for (node, instance) in unnamed.into_iter().zip(&instances) {
+            let Some(Instance { id, name_tag, .. }) = instance else { continue };
+            node.name = self.names.get(id).cloned().or(name_tag.as_deref().filter(is_unique).map(NodeName::from));
+        }
+        Ok(())
+    }
 }
 
 #[derive(Default)]
@@ -137,15 +160,30 @@ struct Responses {
     tls_errors: BTreeMap<Address, String>,
 }
 
+impl Responses {
+    /// Whether most voters have responded. There are at least `voters`, and an unknown address may be another.
+    fn have_a_majority(&self, asked: &BTreeSet<Address>, voters: usize) -> bool {
+        let entries = || self.views.iter().flat_map(|view| &view.members);
+        let may_vote = |at: &&Address| !entries().any(|entry| entry.address == **at && entry.is_read_only_replica);
+        let own = self.views.iter().filter_map(View::own).map(|own| &own.address);
+        let responding = BTreeSet::from_iter(own.filter(may_vote)).len();
+        2 * responding > voters.max(responding + asked.difference(&self.responded).filter(may_vote).count())
+    }
+}
+
 /// Asks each address for its gossip, and then each further member that a response lists.
-async fn ask(admin: &dyn ClusterAdmin, mut asked: BTreeSet<Address>, clock: &dyn Clock) -> Responses {
+async fn ask(admin: &dyn ClusterAdmin, mut asked: BTreeSet<Address>, voters: usize, clock: &dyn Clock) -> Responses {
     let gossip = |address: Address| async move { (admin.gossip(&address).await, address) };
     let mut calls: FuturesUnordered<_> = asked.iter().cloned().map(gossip).collect();
     let (mut responses, mut pending, started) = (Responses::default(), asked.clone(), clock.now());
     loop {
         let Responses { views, .. } = &responses;
         let is_awaited = |address: &Address| peers_report_alive(address, views) != Some(false);
-        let limit = if pending.iter().any(is_awaited) { TIMEOUT } else { DEAD_TIMEOUT };
+        let limit = if pending.iter().any(is_awaited) || !responses.have_a_majority(&asked, voters) {
+            TIMEOUT
+        } else {
+            DEAD_TIMEOUT
+        };
         let Ok(Some((response, address))) = timeout(started.after(limit).since(clock.now()), calls.next()).await else {
             return responses;
         };

@@ -91,6 +91,12 @@ impl Update {
         CurrentNode::of(&self.state, self)
     }
 
+    /// The current node, while a worker must return it to service.
+    pub fn node_out_of_service(&self) -> Option<&NodeName> {
+        let is_out = self.node_is_out_of_service() && self.state.end.is_none();
+        self.state.in_hand.as_ref().filter(|_| is_out).map(|current| &current.node)
+    }
+
     /// Sets the node whose restarts `watch` attributes to this update.
     pub fn mark_current_node(&self, watch: &mut ClusterWatch) {
         watch.set_in_hand(self.state.restarting_node());

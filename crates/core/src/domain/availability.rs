@@ -46,6 +46,9 @@ pub struct ClusterPoll {
     pub voters: Option<u32>,
     /// The AWS region, for suggested commands.
     pub region: Option<String>,
+    /// Whether the nodes are called with TLS, for suggested commands.
+    #[doc(hidden)]
+    pub uses_tls: bool,
 }
 
 /// One member in a [`ClusterPoll`].

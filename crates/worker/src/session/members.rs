@@ -2,6 +2,9 @@
 
 use std::time::Duration;
 
+use futures::future::join_all;
+use tokio::time::timeout;
+
 use super::POLL_INTERVAL;
 use crate::aggregate::History;
 use crate::domain::availability::{Availability, ClusterPoll};
@@ -59,34 +62,43 @@ impl<'a> MemberCheck<'a> {
         let (asked, planned) = (clock.now(), history.state().plan.as_ref().map_or(&[][..], |plan| &plan.members));
         self.poller.poll(planned, clock).await;
         let described = self.poller.describe_silent(planned, &*self.handle.fleet);
-        if let result @ (Err(_) | Ok(Err(_))) = tokio::time::timeout(DESCRIBE_TIMEOUT, described).await {
+        if let result @ (Err(_) | Ok(Err(_))) = timeout(DESCRIBE_TIMEOUT, described).await {
             tracing::debug!(?result, "cannot describe the instances of silent nodes");
         }
-        let is_counted = self.count_voters(!planned.is_empty()).await;
+        let at_best = self.count_voters(!planned.is_empty()).await;
         let poll = self.poller.latest();
         let status = Status::of(&self.cluster, Some(poll), history, clock.wall());
         for (checks, with_replicas) in [(&mut signals.members, true), (&mut signals.voters, false)] {
-            let members = classify(&status, poll, with_replicas);
-            checks.note(if is_counted || members == Members::Down { members } else { Members::Unknown }, asked);
+            let members = match classify(&status, poll, with_replicas) {
+                Members::Up | Members::Unreachable if at_best != Members::Up => at_best,
+                found => found,
+            };
+            checks.note(members, asked);
         }
     }
 
     /// Asks for the cluster's size, which the configuration may lack or have wrong. It decides whether a silent node is a
-    /// former member and, without a plan, whether gossip omits a voter. Returns `false` if the request got no response.
-    async fn count_voters(&mut self, has_plan: bool) -> bool {
+    /// former member and, without a plan, whether gossip omits a voter. Returns the best result that a poll can have.
+    async fn count_voters(&mut self, has_plan: bool) -> Members {
         let (responding, silent): (Vec<_>, Vec<_>) = self.poller.latest().nodes.iter().partition(|n| n.state.is_some());
-        if !self.has_asked_for_size
-            && (!silent.is_empty() || !has_plan)
-            && let Some(node) = responding.first()
-        {
-            match tokio::time::timeout(NODE_CALL_TIMEOUT, self.handle.admin.cluster_size(&node.address)).await {
-                Ok(Ok(Some(size))) => self.poller.set_voters(size),
-                Ok(Ok(None) | Err(NodeError::Status { status: 401 | 403 | 404, .. })) => {}
-                Ok(Err(_)) | Err(_) => return false,
-            }
-            self.has_asked_for_size = true;
+        if self.has_asked_for_size || silent.is_empty() && has_plan {
+            return Members::Up;
         }
-        true
+        let sizes =
+            responding.iter().map(|node| timeout(NODE_CALL_TIMEOUT, self.handle.admin.cluster_size(&node.address)));
+        let responses: Vec<_> = join_all(sizes).await.into_iter().flatten().collect();
+        if let Some(size) = responses.iter().flatten().flatten().next() {
+            self.poller.set_voters(*size);
+        }
+        self.has_asked_for_size =
+            responses.iter().any(|size| matches!(size, Ok(_) | Err(NodeError::Status { status: 401 | 403 | 404, .. })));
+        let has_failed = responses.iter().any(|size| matches!(size, Err(NodeError::Status { .. })));
+        match self.has_asked_for_size {
+            true => Members::Up,
+            // The known number counts once the error has lasted as long as a silent member is polled.
+            false if has_failed && (has_plan || self.poller.latest().voters.is_some()) => Members::Unreachable,
+            false => Members::Unknown,
+        }
     }
 }
 

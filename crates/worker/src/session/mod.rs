@@ -228,18 +228,12 @@ impl<'a> Session<'a> {
         self.superseded.as_ref().map_or((self.update, self.history.update()), |(id, update)| (*id, update))
     }
 
-    fn node_out_of_service(&self) -> Option<&NodeName> {
-        let (_, active) = self.active();
-        let is_out = active.node_is_out_of_service() && active.state().end.is_none();
-        active.state().in_hand.as_ref().filter(|_| is_out).map(|current| &current.node)
-    }
-
     fn publish(&self, directive: &Directive) {
         self.view.send_replace(View {
             history: self.history.clone(),
             outage: self.signals.outage_since().zip(self.read_error.clone()),
             waits: directive.waits.clone(),
-            node_out_of_service: self.node_out_of_service().cloned(),
+            node_out_of_service: self.active().1.node_out_of_service().cloned(),
             holds_lease: directive.holds_lease,
             has_standing_worker: directive.has_standing_worker,
             is_watched_by_another: directive.is_watched_by_another,

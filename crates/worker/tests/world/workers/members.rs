@@ -1,10 +1,18 @@
-//! The poll of the members before a successful exit.
+//! The poll of the members, for the status and before a successful exit.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use esdb_rollout_core::aggregate::History;
+use esdb_rollout_core::domain::cluster::{NodeState, View};
+use esdb_rollout_core::domain::ids::Address;
+use esdb_rollout_core::domain::quorum::Voters;
 use esdb_rollout_core::foreground::Ending;
+use esdb_rollout_core::ports::wrapper::AdminWrapper;
+use esdb_rollout_core::ports::{ClusterAdmin, NodeError};
 use esdb_rollout_rig::{Rig, quick_world};
+use esdb_rollout_views::status::Status;
+use esdb_rollout_worker::ClusterPoller;
 use esdb_rollout_worker::session::MemberCheck;
 use tokio::time::sleep;
 
@@ -20,4 +28,74 @@ async fn a_voter_that_neither_gossip_nor_a_plan_lists_is_down() {
     handle.voters = None;
     let ending = MemberCheck::new("prod".into(), &handle).confirm(&History::default(), &*rig.clock).await;
     assert_eq!(ending, Ending::NodeNotRunning);
+}
+
+/// One voter is cut off from its peers, and responds sooner than they do.
+struct Partitioned {
+    nodes: Arc<dyn ClusterAdmin>,
+    voter: Address,
+    has_dropped_its_peers: bool,
+}
+
+impl AdminWrapper for Partitioned {
+    fn inner(&self) -> &dyn ClusterAdmin {
+        &*self.nodes
+    }
+    async fn gossip(&self, node: &Address) -> Result<View, NodeError> {
+        let (mut view, is_cut_off) = (self.nodes.gossip(node).await?, *node == self.voter);
+        for member in &mut view.members {
+            member.is_alive = (member.address == self.voter) == is_cut_off;
+            member.state = if is_cut_off { NodeState::Unknown } else { member.state };
+        }
+        view.members.retain(|member| member.is_alive || !(is_cut_off && self.has_dropped_its_peers));
+        sleep(Duration::from_millis(if is_cut_off { 300 } else { 400 })).await;
+        Ok(view)
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_partitioned_voter_that_responds_first_does_not_hide_the_majority() {
+    for has_dropped_its_peers in [false, true] {
+        let rig = Rig::new(quick_world(79));
+        let voter = rig.world.with(|w| w.address((w.leader().unwrap() + 1) % 3).clone());
+        let mut handle = rig.worker(0).clusters[&"prod".into()].clone();
+        handle.admin = Arc::new(Partitioned { nodes: rig.admin.clone(), voter, has_dropped_its_peers });
+        handle.voters = None;
+        let poll = ClusterPoller::of_handle(&handle).poll(&[], &*rig.clock).await.clone();
+        let status = Status::of(&"prod".into(), Some(&poll), &History::default(), rig.clock.wall());
+        let serving = status.members.iter().filter(|member| member.voter && member.serves).count();
+        assert_eq!((serving, status.alerts().count()), (2, 0), "{status}");
+    }
+}
+
+/// These nodes respond to `/info/options` with 503.
+struct WithoutOptions(Arc<dyn ClusterAdmin>, Vec<Address>);
+
+impl AdminWrapper for WithoutOptions {
+    fn inner(&self) -> &dyn ClusterAdmin {
+        &*self.0
+    }
+    async fn cluster_size(&self, node: &Address) -> Result<Option<u32>, NodeError> {
+        if self.1.contains(node) {
+            return Err(NodeError::Status { node: node.clone(), what: "/info/options".into(), status: 503 });
+        }
+        self.0.cluster_size(node).await
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_number_of_voters_comes_from_any_node_or_else_from_the_configuration() {
+    for (failing, voters, expected) in [
+        (1, None, Ending::Completed),
+        (4, Some(3), Ending::Completed),
+        (4, Some(5), Ending::NodeNotRunning),
+        (4, None, Ending::MembersUnknown),
+    ] {
+        let rig = Rig::new(quick_world(80));
+        let addresses = rig.world.with(|w| (0..failing).map(|n| w.address(n).clone()).collect());
+        let mut handle = rig.worker(0).clusters[&"prod".into()].clone();
+        (handle.admin, handle.voters) = (Arc::new(WithoutOptions(rig.admin.clone(), addresses)), voters.map(Voters));
+        let ending = MemberCheck::new("prod".into(), &handle).confirm(&History::default(), &*rig.clock).await;
+        assert_eq!(ending, expected, "{failing} nodes fail, {voters:?}");
+    }
 }
