@@ -311,7 +311,7 @@ async fn run_with_fault(name: &str) -> bool {
 /// Asserts that the report shows the write gap that the application experienced.
 fn assert_reports_outage(report: &str, (from, to): (jiff::Timestamp, jiff::Timestamp)) {
     let (_, reported) =
-        report.split_once("the event store was unavailable for writes from ").unwrap_or_else(|| panic!("{report}"));
+        report.split_once("the worker could not write to the event store from ").unwrap_or_else(|| panic!("{report}"));
     let (reported, _) = reported.split_once(" utc").unwrap();
     let day = from.strftime("%Y-%m-%d");
     let reported = reported.split(" to ").map(|time| format!("{day}T{time}Z").parse::<jiff::Timestamp>().unwrap());

@@ -75,7 +75,7 @@ impl Update {
         let at = |moment| (inputs.observed.wall - now.since(moment)).strftime("%H:%M:%S");
         Some(StepDelayed {
             reason: STORE_AWAY.into(),
-            detail: format!("the event store was unavailable for writes from {} to {} UTC", at(from), at(to)),
+            detail: format!("the worker could not write to the event store from {} to {} UTC", at(from), at(to)),
             numbers: vec![Measurement::Seconds.of(to.since(from).as_secs_f64())],
             ..waiting.clone().into()
         })

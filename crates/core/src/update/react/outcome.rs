@@ -160,9 +160,9 @@ impl NodeContext<'_> {
             // Only the process that made a recovery start knows that nobody else started the instance.
             let or = if self.observed.ticket_called.is_some() { "" } else { ", or from outside this update" };
             let found = format!(
-                "the node was started with its original type because the event store was not accepting writes{or}"
+                "the node was started with its original type because the worker could not write to the event store{or}"
             );
-            ("storeLost", format!("{found}; check that every node of the event store is up, then {again}"))
+            ("storeLost", format!("{found}; check the worker's network and the event store's nodes, then {again}"))
         } else {
             let found = "another voter stopped responding, so the node was started with its original type";
             ("voterLost", format!("{found}; restore that voter, then {again}"))
