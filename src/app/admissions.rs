@@ -9,6 +9,9 @@ use crate::domain::ids::{ClusterName, Revision, UpdateId};
 use crate::ports::{Clock, EventLog, ReadError};
 use crate::update::event::Number;
 use crate::update::state::State;
+use crate::views::notice::Notice;
+use crate::views::trouble::Heard;
+use crate::views::update_notices::{WAITS_FOR_ROOM, behind};
 use crate::views::why::{Why, awaiting_predecessor, why_in};
 use crate::worker::{Queue, read_all, read_recent_admissions};
 
@@ -75,11 +78,11 @@ pub async fn queue_wait_in(
     update: UpdateId,
 ) -> Result<Option<Why>, Failure> {
     let Some(ahead) = queue.ahead_of(update) else { return Ok(None) };
-    let limit = config.store.as_ref().map_or(DEFAULT_MAX_CONCURRENT, |s| s.max_concurrent_updates);
+    let limit = concurrency_limit(config);
     let number = |name: &str, n: usize| Number { name: name.into(), value: n as f64 };
     if ahead >= limit {
         return Ok(Some(Why {
-            code: "waitsForRoom".into(),
+            code: WAITS_FOR_ROOM.into(),
             detail: "queued behind other updates, because the concurrency limit (max_concurrent_updates) is reached"
                 .into(),
             numbers: vec![number("updates ahead", ahead), number("may run", limit)],
@@ -96,6 +99,32 @@ pub async fn queue_wait_in(
         numbers: vec![number("failed", failed)],
         remedy: Some("review the failures with `list`, then run: `esdb-rollout resume --after-failures`".into()),
     }))
+}
+
+fn concurrency_limit(config: &Config) -> usize {
+    config.store.as_ref().map_or(DEFAULT_MAX_CONCURRENT, |store| store.max_concurrent_updates)
+}
+
+/// The notice that a new update of `cluster` would be queued behind those of other clusters. It accompanies a plan,
+/// which reports an unreadable event store itself.
+pub(crate) async fn updates_ahead(
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+    config: &Config,
+    cluster: &ClusterName,
+) -> Option<Notice> {
+    let others = Vec::from_iter(config.clusters.keys().filter(|other| *other != cluster).cloned());
+    let read = async {
+        let mut queue = Queue::default();
+        queue.read(log, &others).await?;
+        let unfinished = queue.unfinished().into_iter().map(|(update, _)| Tracked::read_if_any(log, clock, update));
+        futures::future::try_join_all(unfinished).await
+    };
+    let mut ahead =
+        read.await.inspect_err(|error| tracing::warn!(%error, "cannot read the other clusters' updates")).ok()?;
+    ahead.retain(|other| other.state().request.is_some() && other.state().end.is_none());
+    let ahead = Vec::from_iter(ahead.iter().map(|other| other.account(&Heard::default(), clock).progress));
+    behind(&ahead, concurrency_limit(config))
 }
 
 /// For a request that supersedes another update, returns the reason why it cannot start yet.

@@ -7,7 +7,7 @@ use crate::app::admissions::{admissions_without_leader, recent_admissions};
 use crate::app::failure::Failure;
 use crate::app::tracked::{Tracked, read_many};
 use crate::app::waiting_requests::recent_updates;
-use crate::domain::ids::{ClusterName, NodeName, UpdateId};
+use crate::domain::ids::{ClusterName, UpdateId};
 use crate::exit::Exit;
 use crate::ports::{Clock, EventLog};
 use crate::update::event::UpdateRequested;
@@ -82,12 +82,6 @@ pub(crate) async fn superseded_update(
     let request = tracked.state().request.as_ref().filter(|_| tracked.state().holder.is_none());
     let Some(old) = request.and_then(|request| request.supersedes) else { return Ok(None) };
     Ok(Some(Tracked::read(log, clock, old).await?).filter(|old| old.state().end.is_none()))
-}
-
-/// The current node of an update, if it is out of service.
-pub(crate) fn node_out_of_service(tracked: &Tracked) -> Option<&NodeName> {
-    let current = tracked.state().in_hand.as_ref().filter(|_| tracked.history.update().node_is_out_of_service());
-    current.map(|current| &current.node)
 }
 
 /// The command that brings back the node of a cluster's unfinished update.

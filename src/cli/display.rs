@@ -54,10 +54,11 @@ impl UpdateDisplay {
 }
 
 /// A headline, the current step or problem, the notices, and one line per node.
-fn live_text(Account { progress, trouble, status, .. }: &Account, now: jiff::Timestamp) -> String {
+fn live_text(account: &Account, now: jiff::Timestamp) -> String {
+    let (Account { progress, status, .. }, problem) = (account, account.problem());
     let failure = progress.task_failure.iter().map(|failure| failure.message.clone());
-    let step = match (trouble, &progress.waiting) {
-        (Some(trouble), _) => Some(trouble.line()),
+    let step = match (problem, &progress.waiting) {
+        (Some(problem), _) => Some(problem.advice(now)),
         (None, Some(why)) if progress.stuck || why.remedy.is_some() => Some(why.progress()),
         (None, why) => why.as_ref().map(|why| why.sentence()),
     };
@@ -65,10 +66,10 @@ fn live_text(Account { progress, trouble, status, .. }: &Account, now: jiff::Tim
     let is_news = |notice: &&Notice| {
         notice.severity != Severity::Info || notice.code == OUTAGE || notice.code.starts_with("canary")
     };
-    let is_repeated = |notice: &&Notice| trouble.as_ref().is_some_and(|trouble| trouble.key == notice.key);
+    let is_repeated = |notice: &&Notice| problem.is_some_and(|problem| problem.key == notice.key);
     let notices = status.notices.iter().filter(is_news).filter(|n| !is_repeated(n)).map(|notice| notice.advice(now));
     let width = progress.nodes.iter().map(|node| node.name.as_str().chars().count()).max().unwrap_or_default();
-    let nodes = progress.nodes.iter().map(|node| {
+    let nodes = progress.shown_nodes().into_iter().map(|node| {
         let mark = match node.result {
             NodeResult::Updated | NodeResult::Skipped => '✓',
             NodeResult::RolledBack | NodeResult::Failed => '✗',

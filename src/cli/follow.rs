@@ -24,7 +24,7 @@ use crate::ports::{Clock, EventLog, ReadError};
 use crate::update::state::Holder;
 use crate::views::plain;
 use crate::views::timeline::Line;
-use crate::views::trouble::{Account, Heard, STORE_AWAY};
+use crate::views::trouble::{Account, Heard, STORE_AWAY, is_observed};
 use crate::views::why::{NO_WORKER, Why};
 use crate::worker::read_without_leader;
 use crate::worker::session::{Heartbeats, Options, Session, View};
@@ -91,10 +91,12 @@ pub(super) const UNREADABLE: &str =
 /// The error for [`Ending::StoreLost`].
 pub(super) fn store_lost(view: &View, clock: &dyn Clock) -> Failure {
     match view.outage.clone() {
-        Some((since, error @ ReadError::Unavailable { .. })) => Failure::from(error)
-            .during(format!("the event store has been unavailable for {} s", clock.now().since(since).as_secs())),
+        Some((since, error @ ReadError::Unavailable { .. })) => Failure::from(error).during(format!(
+            "this machine has been unable to read the update for {} s",
+            clock.now().since(since).as_secs()
+        )),
         Some((_, error)) => Failure::from(error),
-        None => Failure::unreachable("the event store was unavailable for too long"),
+        None => Failure::unreachable("this machine was unable to read the update for too long"),
     }
 }
 
@@ -214,7 +216,8 @@ impl Follower {
 
     fn show_status(&mut self, observed: &Heard, clock: &dyn Clock) {
         let account = self.tracked.account(observed, clock);
-        if let Some(message) = self.problems.status_change(&account, self.tracked.state().holder.as_ref()) {
+        if let Some(message) = self.problems.status_change(&account, self.tracked.state().holder.as_ref(), clock.wall())
+        {
             note(&message);
         }
         self.display.account(&account, clock.wall());
@@ -245,13 +248,13 @@ struct HolderProblems {
 impl HolderProblems {
     /// Returns a message for a problem that no event records, such as an unresponsive worker. There is one message when
     /// the problem appears, and one when the worker responds again or another worker takes over.
-    fn status_change(&mut self, account: &Account, holder: Option<&Holder>) -> Option<String> {
-        let problem = account.trouble.as_ref().filter(|trouble| trouble.is_heard());
+    fn status_change(&mut self, account: &Account, holder: Option<&Holder>, now: jiff::Timestamp) -> Option<String> {
+        let problem = account.problem().filter(|problem| is_observed(&problem.code));
         let incarnation = holder.map(|holder| holder.incarnation);
-        let was = std::mem::replace(&mut self.reported, problem.map(|trouble| (trouble.why.code.clone(), incarnation)));
+        let was = std::mem::replace(&mut self.reported, problem.map(|problem| (problem.code.clone(), incarnation)));
         match (problem, was) {
-            (Some(trouble), was) if was.as_ref().is_none_or(|(code, _)| *code != trouble.why.code) => {
-                Some(plain(&trouble.line()))
+            (Some(problem), was) if was.as_ref().is_none_or(|(code, _)| *code != problem.code) => {
+                Some(problem.advice(now))
             }
             (None, Some((code, previous))) if code != STORE_AWAY && account.progress.verdict == "running" => {
                 Some(match holder.filter(|_| incarnation != previous) {

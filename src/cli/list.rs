@@ -19,7 +19,7 @@ use crate::exit::Exit;
 use crate::ports::{Clock, EventLog, ReadError};
 use crate::update::state::State;
 use crate::views::overview::Overview;
-use crate::views::trouble::{Account, Heard, Trouble};
+use crate::views::trouble::{Account, Heard};
 use crate::views::{columns, plain, short_seconds};
 use crate::worker::heir;
 use crate::worker::read_recent_admissions;
@@ -99,10 +99,11 @@ pub(super) async fn execute(
         }
         Output::Table => {
             let mut text = columns(&rows(&accounts));
-            for Account { progress, trouble, .. } in &accounts {
-                let failure = progress.task_failure.as_ref().filter(|_| trouble.is_some());
+            for account in &accounts {
+                let (progress, problem) = (&account.progress, account.problem());
+                let failure = progress.task_failure.as_ref().filter(|_| problem.is_some());
                 let failure = failure.map(|failure| failure.message.clone());
-                for line in failure.into_iter().chain(trouble.as_ref().map(Trouble::line)) {
+                for line in failure.into_iter().chain(problem.map(|problem| problem.advice(clock.wall()))) {
                     text.push_str(&format!("{}: {}\n", progress.update, plain(&line)));
                 }
             }
@@ -189,21 +190,21 @@ fn insert(update: Account, found: &mut Vec<Account>) {
     found.insert(index, update);
 }
 
-/// Formats the verdict column, which also shows whether the update is paused and how many warnings it has.
-fn verdict(update: &Overview) -> String {
-    let paused = (update.paused && update.verdict == "running").then(|| "paused".to_owned());
+/// Formats the state column, which also shows an unfinished rollback and the number of warnings.
+fn state(update: &Overview) -> String {
+    let rollback = (update.rollback.is_some() && update.waiting.is_some()).then(|| "rolling back".to_owned());
     let warnings = (!update.warnings.is_empty()).then(|| count(update.warnings.len(), "warning"));
-    [update.standing().to_owned()].into_iter().chain(paused).chain(warnings).collect::<Vec<_>>().join(", ")
+    [update.state().word().to_owned()].into_iter().chain(rollback).chain(warnings).collect::<Vec<_>>().join(", ")
 }
 
 fn rows(found: &[Account]) -> Vec<Vec<String>> {
     let titles =
-        ["ID", "CLUSTER", "VERDICT", "REQUESTED", "DURATION", "BY", "OPERATION", "WHY"].map(String::from).to_vec();
+        ["ID", "CLUSTER", "STATE", "REQUESTED", "DURATION", "BY", "OPERATION", "WHY"].map(String::from).to_vec();
     let row = |Account { progress: p, .. }: &Account| {
         vec![
             p.update.to_string(),
             p.cluster.as_ref().map(ToString::to_string).unwrap_or_default(),
-            verdict(p),
+            state(p),
             p.requested_at.map(|at| at.strftime("%Y-%m-%d %H:%M:%SZ").to_string()).unwrap_or_default(),
             short_seconds(p.seconds),
             p.by.clone().unwrap_or_default(),

@@ -8,6 +8,7 @@ use futures::FutureExt;
 use serde::Serialize;
 
 use crate::aggregate::Spec;
+use crate::app::admissions::updates_ahead;
 use crate::app::failure::Failure;
 use crate::app::plan::make_plan;
 use crate::app::request::Submission;
@@ -156,6 +157,11 @@ pub(crate) async fn show(
 /// Warns of the cluster's waiting requests, which would run besides the planned update.
 pub(super) async fn note_queued(cluster: &ClusterName, log: &dyn EventLog, clock: &dyn Clock) {
     queued_requests(log, clock, cluster, note).await.iter().for_each(|notice| note(&notice.advice(clock.wall())));
+}
+
+/// Warns of the other clusters' updates that the planned one would wait for.
+pub(super) async fn note_ahead(cluster: &ClusterName, config: &Config, log: &dyn EventLog, clock: &dyn Clock) {
+    updates_ahead(log, clock, config, cluster).await.iter().for_each(|notice| note(&notice.advice(clock.wall())));
 }
 
 /// Formats a plan with the nodes' sizes and the start time.

@@ -33,8 +33,8 @@ use crate::views::status::Status;
 use crate::views::trouble::Account;
 use crate::worker::ClusterPoller;
 
-/// The time limit for asking the nodes and EC2.
-const POLL_TIMEOUT: Duration = Duration::from_secs(2);
+/// The time limit for asking EC2.
+const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// If the event store has not responded by then, the cluster's state is shown in advance.
 const SLOW_STORE: Duration = Duration::from_secs(1);
@@ -55,7 +55,7 @@ pub enum StatusOutput {
 #[derive(Args, Debug)]
 #[command(after_help = format!("\
 The first lines show the cluster as it is now, and the next command. They come from the nodes, and from EC2 if a node is
-silent. Requests that wait for a worker are listed unless you give an ID.
+silent or has no name yet. Requests that wait for a worker are listed unless you give an ID.
 
 {JSON_HELP}
 While the cluster is frozen, the object also has frozen {{until, by, why}}.
@@ -119,7 +119,8 @@ pub(super) async fn execute(
         never = sources.show_in_advance(named.as_ref()) => match never {},
     };
     let observed = match read {
-        Ok(observed) => observed,
+        Ok(Found::Update(observed)) => observed,
+        Ok(Found::Nothing(cluster)) => return sources.show_without_update(cluster, args.output).await,
         Err(failure) => {
             // An unknown id says nothing about which cluster was meant.
             let name = named.filter(|_| args.id.is_none() || failure.exit() == Exit::Unreachable);
@@ -166,6 +167,12 @@ enum Selection {
     DefaultOf(ClusterName),
 }
 
+enum Found<'a> {
+    Update(Box<ObservedUpdate>),
+    /// This cluster has no update.
+    Nothing(&'a ClusterName),
+}
+
 struct Sources<'a> {
     config: &'a Config,
     clients: Option<&'a dyn ClusterClients>,
@@ -175,10 +182,11 @@ struct Sources<'a> {
 
 impl Sources<'_> {
     /// Reads the update, and adds the notices about the cluster's waiting requests to `queued`.
-    async fn read(&self, selection: &Selection, queued: &mut Vec<Notice>) -> Result<ObservedUpdate, Failure> {
+    async fn read<'s>(&self, selection: &'s Selection, queued: &mut Vec<Notice>) -> Result<Found<'s>, Failure> {
+        let found = |observed| Found::Update(Box::new(observed));
         let Self { config, log, clock, .. } = *self;
         let cluster = match selection {
-            Selection::Id(id) => return observe(log, clock, config, *id).await,
+            Selection::Id(id) => return observe(log, clock, config, *id).await.map(found),
             Selection::DefaultOf(cluster) => cluster,
         };
         // The client library adds 40 ms to every call, so the likely update is read during the search.
@@ -197,7 +205,7 @@ impl Sources<'_> {
                 last.is_ok_and(|last| last.map(|event| event.revision) == admitted.last)
             };
             if admitted.active.is_some() || queued.is_empty() && is_latest().await {
-                return Ok(ObservedUpdate { is_latest: true, ..observed });
+                return Ok(found(ObservedUpdate { is_latest: true, ..observed }));
             }
         }
         let search = async { default_update(cluster, &unassigned?, log).await };
@@ -206,16 +214,28 @@ impl Sources<'_> {
                 let admissions = admissions_without_leader(log, cluster).await;
                 Some(admissions.active.or(admissions.ever.last().copied()).ok_or(failure)?)
             }
-            found => found?,
+            result => result?,
         };
-        let Some(update) = update else {
-            ActiveFreezes::read([cluster], log, clock).await.lines(clock.wall()).for_each(|line| note(&line));
+        let Some(update) = update else { return Ok(Found::Nothing(cluster)) };
+        observe(log, clock, config, update).await.map(found)
+    }
+
+    /// Having no update is an error only for a cluster that cannot be shown, whose name may be wrong.
+    async fn show_without_update(&self, cluster: &ClusterName, output: StatusOutput) -> Result<Exit, Failure> {
+        const START: &str = "`esdb-rollout apply` (or `start`, if a standing worker runs)";
+        ActiveFreezes::read([cluster], self.log, self.clock)
+            .await
+            .lines(self.clock.wall())
+            .for_each(|line| note(&line));
+        let Some(text) = self.cluster_text(Some(cluster), output).await? else {
             return Err(Failure::other(anyhow::anyhow!(
                 "cluster {cluster} has no updates in this event store; check the cluster name and the event store, or \
-                 start an update with `esdb-rollout apply` (or `start`, if a standing worker runs)"
+                 start an update with {START}"
             )));
         };
-        observe(log, clock, config, update).await
+        ignore_broken_pipe(print(&text))?;
+        note(&format!("{cluster} has no updates yet; start one with {START}"));
+        Ok(Exit::Other)
     }
 
     /// Prints the cluster's headline if it has no leader, because the event store may then take long to respond.
@@ -279,18 +299,22 @@ impl Sources<'_> {
         Some(self.clients?.admin(name, cluster).map(|admin| poller(cluster, admin)))
     }
 
-    /// Asks the nodes, and EC2 about those that are silent.
+    /// Asks the nodes, and EC2 about those that are silent or that neither a plan nor the configuration names.
     async fn poll(&self, name: &ClusterName, planned: &[PlannedMember]) -> Option<ClusterPoll> {
-        let deadline = self.clock.now().after(POLL_TIMEOUT);
         let mut poller =
             self.poller(name)?.inspect_err(|error| note(&format!("cannot ask the nodes of {name}: {error}"))).ok()?;
-        if poller.poll(planned, self.clock).await.unresponsive().next().is_some() {
+        let poll = poller.poll(planned, self.clock).await;
+        let lacks_names = planned.is_empty() && poll.nodes.iter().any(|node| node.name.is_none());
+        if lacks_names || poll.unresponsive().next().is_some() {
             let describe = async {
                 let fleet = self.clients?.fleet(self.config.clusters.get(name)?).await?;
-                poller.describe_silent(planned, &*fleet).await.err()
+                match poller.describe_silent(planned, &*fleet).await {
+                    Ok(()) if lacks_names => poller.name_nodes(&*fleet).await.err(),
+                    described => described.err(),
+                }
             };
-            if let result @ (Err(_) | Ok(Some(_))) = timeout(deadline.since(self.clock.now()), describe).await {
-                tracing::debug!(?result, "cannot describe the instances of silent nodes");
+            if let result @ (Err(_) | Ok(Some(_))) = timeout(DESCRIBE_TIMEOUT, describe).await {
+                tracing::debug!(?result, "cannot describe the instances of the nodes");
             }
         }
         Some(poller.latest().clone())

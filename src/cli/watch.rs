@@ -49,7 +49,8 @@ drift {message, nodes[] {node, instance, tool, autoScalingGroup, fromType, type}
 workerSilentSeconds (the worker is unresponsive, so the update is stalled), waiting {code, detail, numbers, remedy},
 waivers[] {check, node, by, why, until}, code, remedy and reasons. Each entry of nodes has name, roleAtSelection,
 plannedRole, fromType, toType, type, instance, address, phase, result (pending, skipped, updated, rolledBack, failed),
-leftIn and seconds {prepare, stop, modify, start, rejoin, catchUp, total}.";
+leftIn and seconds {prepare, stop, modify, start, rejoin, catchUp, total}. state has the word that the text shows:
+queued, scheduled, running, waiting, paused, parked, completed, failed, cancelled, rolled back, superseded or rejected.";
 
 /// Follows an update until it ends or needs attention, and returns its exit code.
 pub async fn run(args: WatchArgs, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {

@@ -151,7 +151,10 @@ async fn show_plan(
         standing_worker: settings.standing_worker,
     };
     let permission = read_all::check_for_plan(settings, log);
-    plan::show(&args, context, submission, (&cluster, &neighbours), (log, permission), Arc::new(clock)).await
+    let name = submission.request.cluster.clone();
+    let shown =
+        plan::show(&args, context, submission, (&cluster, &neighbours), (log, permission), Arc::new(clock.clone()));
+    tokio::join!(shown, plan::note_ahead(&name, config, log, &clock)).0
 }
 
 /// The warning for an update with a write probe, if the probe may be unable to verify the cluster's certificates.

@@ -410,14 +410,14 @@ fn notes(snapshot: &Snapshot) -> Vec<String> {
 
 fn ended(snapshot: &Snapshot, mut lines: Vec<String>, status: String) -> Wording {
     let Snapshot { cluster, what, progress, .. } = snapshot;
-    let subject = match (snapshot.down.is_empty(), progress.verdict) {
-        (false, verdict) => {
+    let subject = match (snapshot.down.is_empty(), progress.state().word()) {
+        (false, state) => {
             let left = if snapshot.down.len() == 1 { "was left" } else { "were left" };
-            format!("{cluster}: {} {left} DOWN: {what} has ended ({verdict})", names(&snapshot.down))
+            format!("{cluster}: {} {left} DOWN: {what} has ended ({state})", names(&snapshot.down))
         }
         (true, "failed") => format!("{cluster}: {what} FAILED; all nodes are running"),
         (true, "completed") => format!("{cluster}: {what} has completed"),
-        (true, _) => format!("{cluster}: {what} was {}", progress.standing()),
+        (true, state) => format!("{cluster}: {what} was {state}"),
     };
     let subject = match progress.warnings.len() {
         0 => subject,
@@ -430,6 +430,7 @@ fn ended(snapshot: &Snapshot, mut lines: Vec<String>, status: String) -> Wording
     let reason = progress.reasons.first();
     let code = progress.code.clone().or_else(|| reason.map(|reason| reason.code.clone()));
     let remedy = progress.remedy.clone().or_else(|| reason.map(|reason| reason.remedy.clone()));
+    let remedy = remedy.or_else(|| snapshot.notices.iter().find(|n| n.severity == Severity::Alert)?.remedy.clone());
     let found = reason.map(|reason| reason.found.clone());
     if let Some(code) = &code {
         let found = found.as_ref().map(|found| format!(": {found}")).unwrap_or_default();

@@ -6,11 +6,9 @@ use crate::aggregate::{History, Operation};
 use crate::domain::ids::{ClusterName, Incarnation, InstanceId, NodeName, Revision, UpdateId, WorkerName};
 use crate::update::event::{AssignedBecause, Event, NodeResult};
 use crate::update::state::{Body, DATA_LOST, Recorded};
-use crate::views::current_node::down_since;
 use crate::views::notice::{Notice, Severity};
 use crate::views::operation::with_arguments;
 use crate::views::overview::Overview;
-use crate::views::status::is_of_the_cluster;
 use crate::views::trouble::{Account, Heard};
 
 /// The incident key for an update that ended with a node down.
@@ -97,23 +95,11 @@ impl Snapshot {
     /// Builds the snapshot at `now` from the update's history and live observations.
     pub fn of(update: UpdateId, cluster: &ClusterName, history: &History, heard: &Heard, now: jiff::Timestamp) -> Self {
         let state = history.state();
-        let Account { progress, status, .. } = Account::in_history(update, history, heard, now);
-        let is_updated = |node: &NodeName| {
-            let is_current = state.in_hand.as_ref().is_some_and(|current| current.node == *node);
-            !is_current && state.results.get(node).is_some_and(|outcome| outcome.result == NodeResult::Updated)
-        };
-        let down = progress.not_running.iter().map(|node| Down {
-            node: node.clone(),
-            instance: state.member(node).map(|member| member.instance.clone()),
-            // A node that had been updated went down later, at a time that only its outage shows.
-            since: match status.notices.iter().find(|n| is_of_the_cluster(&n.code) && n.node.as_ref() == Some(node)) {
-                Some(outage) => outage.since,
-                None => history
-                    .update()
-                    .open_outage(Some(node))
-                    .map(|outage| outage.since)
-                    .or_else(|| down_since(history, node).filter(|_| !is_updated(node))),
-            },
+        let Account { progress, status, absences, .. } = Account::in_history(update, history, heard, now);
+        let down = absences.into_iter().filter(|absence| absence.is_down).map(|absence| Down {
+            instance: state.member(&absence.node).map(|member| member.instance.clone()),
+            node: absence.node,
+            since: absence.since,
         });
         let down = down.collect();
         let what = match (progress.operation(), &progress.target_instance_type) {

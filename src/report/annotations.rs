@@ -20,7 +20,7 @@ use crate::views::overview::Overview;
 use crate::views::short_seconds;
 use crate::views::timeline::Line;
 use crate::views::trouble::STORE_AWAY;
-use crate::views::update_notices::describe_outage;
+use crate::views::update_notices::outage_in_words;
 use crate::views::why::blocker;
 
 /// The reason why the update was waiting.
@@ -222,8 +222,13 @@ pub fn store_outage_seconds(delay: &StepDelayed) -> Option<f64> {
 }
 
 /// The periods in which the cluster may have accepted no writes: leadership transfers, recorded event store outages,
-/// and stops of a voter that the quorum needed.
-pub fn write_outages(state: &State, node_updates: &[NodeUpdate], history: &History) -> Vec<(Timestamp, Timestamp)> {
+/// losses of the quorum, and stops of a voter that the quorum needed.
+pub fn write_outages(
+    state: &State,
+    node_updates: &[NodeUpdate],
+    history: &History,
+    to: Timestamp,
+) -> Vec<(Timestamp, Timestamp)> {
     let changes = leader_transfers(history)
         .into_iter()
         .filter_map(|change| Some((earlier(change.seen, change.within?), change.seen)));
@@ -233,7 +238,23 @@ pub fn write_outages(state: &State, node_updates: &[NodeUpdate], history: &Histo
     });
     let stopped = voters_out_without_a_quorum(state, node_updates)
         .map(|(node_update, out)| (out.from, out.to.unwrap_or(node_update.until)));
-    changes.chain(outages).chain(stopped).collect()
+    changes.chain(outages).chain(stopped).chain(outage_spans(history, None, to)).collect()
+}
+
+/// The recorded outages of a member, or of the quorum. One without a recorded end lasts until `to`.
+pub fn outage_spans(history: &History, node: Option<&NodeName>, to: Timestamp) -> Vec<(Timestamp, Timestamp)> {
+    let outages = history.update().outages().iter().filter(|outage| outage.node.as_ref() == node);
+    outages.map(|outage| (outage.since, outage.until.unwrap_or(to))).collect()
+}
+
+/// The seconds that at least one of these periods covers.
+pub fn covered_seconds(spans: impl IntoIterator<Item = (Timestamp, Timestamp)>) -> f64 {
+    let (mut seconds, mut counted) = (0.0, Timestamp::MIN);
+    for (from, to) in BTreeSet::from_iter(spans) {
+        seconds += to.duration_since(from.max(counted)).as_secs_f64().max(0.0);
+        counted = counted.max(to);
+    }
+    seconds
 }
 
 fn duration(seconds: f64) -> SignedDuration {
@@ -296,7 +317,9 @@ pub fn notes(progress: &Overview, full_history: &History, waits: &[Wait]) -> Vec
                 Some(html! { "The update of " bdi { (e.node) } " was not completed: " (e.code) })
             }
             Event::NodeRolledBack(e) if ![CANCELLED, ROLLED_BACK].contains(&e.code.as_str()) => {
-                Some(html! { bdi { (e.node) } " was rolled back to " (e.instance_type) })
+                let is_restored = full_history.state().member(&e.node).is_some_and(|m| m.old_type == e.instance_type);
+                let how = if is_restored { " was rolled back to " } else { " was left as " };
+                Some(html! { bdi { (e.node) } (how) (e.instance_type) })
             }
             Event::NodeFailed(e) => {
                 notes.push(Note {
@@ -317,7 +340,7 @@ pub fn notes(progress: &Overview, full_history: &History, waits: &[Wait]) -> Vec
     notes.extend(history.iter().filter_map(|recorded| note_of_added(recorded, full_history)));
     notes.extend(full_history.update().outages().iter().map(|outage| Note {
         at: outage.since,
-        description: html! { bdi { (describe_outage(outage, full_history.state())) } },
+        description: html! { bdi { (outage_in_words(outage, full_history)) } },
         is_trouble: true,
     }));
     notes.sort_by_key(|note| note.at);
@@ -359,7 +382,7 @@ fn request_summary(progress: &Overview) -> String {
 
 fn end(progress: &Overview, at: Timestamp) -> Note {
     let down: Vec<&str> = progress.not_running.iter().map(NodeName::as_str).collect();
-    let (how, is_trouble) = (capitalize(progress.standing()), !down.is_empty());
+    let (how, is_trouble) = (capitalize(progress.state().word()), !down.is_empty());
     let description =
         html! { (how) @if is_trouble { ". Not running: " (list(&down)) } @else { ". All nodes are running" } };
     Note { at, description, is_trouble }

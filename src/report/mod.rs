@@ -35,10 +35,10 @@ const STYLE: &str = concat!(include_str!("../serve/page/page.css"), include_str!
 
 /// Renders the report as of `at`. If the reader's time `zone` is known, the start and end are also shown in it.
 pub(crate) fn render(account: &Account, full_history: &History, at: Timestamp, zone: Option<&TimeZone>) -> String {
-    let (Account { progress, trouble, .. }, history) = (account, full_history.recorded());
+    let (Account { progress, .. }, history) = (account, full_history.recorded());
     let NodeUpdates { state, node_updates } = NodeUpdates::of(history, at);
     let began = state.accepted_at.or(state.requested_at).unwrap_or(at);
-    let title = summary::title(progress, trouble.as_ref(), &state);
+    let title = summary::title(account, &state, at);
     let last = state.last_revision().map(|revision| revision.0).unwrap_or_default();
     // The policy allows only this style sheet, as a second defence against injected markup.
     let policy = format!(

@@ -9,9 +9,10 @@ use crate::aggregate::History;
 use crate::domain::ids::NodeName;
 use crate::update::event::{NodeResult, Role};
 use crate::update::state::{CANCELLED, ROLLED_BACK, State};
-use crate::views::progress::{NodeProgress, Progress};
+use crate::views::progress::{CHANGED_EXTERNALLY, NodeProgress, Progress};
 use crate::views::short_seconds;
 use crate::views::unfinished::Unfinished;
+use crate::views::update_notices::outage_in_words;
 
 pub fn role(role: Role) -> &'static str {
     match role {
@@ -31,6 +32,7 @@ pub fn result(node: &NodeProgress, is_current: bool, history: &History) -> &'sta
         (NodeResult::Pending, None) => "not changed",
         (NodeResult::Skipped, None) => "skipped",
         (NodeResult::Updated, None) => "updated",
+        (NodeResult::RolledBack, None) if node.is_changed_externally() => CHANGED_EXTERNALLY,
         (NodeResult::RolledBack, None) => "rolled back",
         (NodeResult::Failed, None) => "failed",
     }
@@ -115,6 +117,9 @@ fn node(node: &NodeProgress, node_updates: &[&NodeUpdate], context: &NodesContex
             div {
                 @for one in node_updates { (node_update(one, context)) }
                 @if node_updates.is_empty() { p.turn.soft { "Not stopped by this update" } }
+                @for outage in context.history.update().outages().iter().filter(|outage| outage.node.as_ref() == Some(&node.name)) {
+                    p.turn { bdi { (outage_in_words(outage, context.history)) } }
+                }
             }
             div.became {
                 strong.alarm[is_left_down] { (became) }
@@ -141,7 +146,7 @@ pub fn nodes(
     html! {
         section aria-labelledby="nodes" {
             h2 #nodes { "Nodes, in update order" }
-            @if out > 0.0 { p { "Nodes were out of service one at a time, for " (short_seconds(out)) " in total." } }
+            @if out > 0.0 { p { "The update took nodes out of service one at a time, for " (short_seconds(out)) " in total." } }
             ol.nodes { @for one in &progress.nodes { (node(one, &of(&one.name), &context)) } }
             @if let Some(others) = others(progress, state) { p.soft { (others) } }
         }

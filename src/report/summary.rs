@@ -11,28 +11,20 @@ use super::text::{capitalize, list, moment, quotation, remedy, span, who};
 use crate::aggregate::{History, Operation};
 use crate::domain::ids::{ClusterName, InstanceId, NodeName};
 use crate::domain::words::count;
-use crate::update::event::{Event, Gate, NodeResult};
-use crate::update::state::{Body, End, INSTANCE_TERMINATED, OTHER_TERMINATED, Recorded, State};
+use crate::update::event::{Event, NodeResult};
+use crate::update::state::{Body, End, Recorded, State};
 use crate::views::notice::{Notice, Severity};
 use crate::views::operation::{noun, options, with_arguments};
 use crate::views::overview::Overview;
 use crate::views::progress::Progress;
 use crate::views::short_seconds;
 use crate::views::status::is_of_the_cluster;
-use crate::views::trouble::{Account, Trouble};
+use crate::views::trouble::Account;
 use crate::views::update_notices::SPACE_RECLAIMED;
-
-/// The code for an update that is waiting at an approval gate.
-const APPROVAL_AWAITED: &str = "approvalAwaited";
+use crate::views::update_state::UpdateState;
 
 /// The request time is shown if the update started more than this many seconds later.
 const LATE_START_SECONDS: f64 = 60.0;
-
-/// Whether the update ended with a rollback that an operator requested.
-fn is_rolled_back(progress: &Overview, state: &State) -> bool {
-    let is_reversible = progress.operation().is_none_or(Operation::is_reversible);
-    is_reversible && state.rollback.is_some() && matches!(state.end, Some(End::Cancelled(_)))
-}
 
 /// When the update ended. This need not be the last event, because anyone can append to the stream afterwards.
 pub fn ended_at(history: &[Recorded]) -> Option<Timestamp> {
@@ -44,7 +36,8 @@ pub fn ended_at(history: &[Recorded]) -> Option<Timestamp> {
 }
 
 /// The result in one sentence.
-pub fn title(progress: &Overview, trouble: Option<&Trouble>, state: &State) -> String {
+pub fn title(account: &Account, state: &State, at: Timestamp) -> String {
+    let (progress, word) = (&account.progress, account.progress.state().word());
     let cluster = progress.cluster.as_ref().map_or("an unknown cluster", ClusterName::as_str);
     let down: Vec<&str> = progress.not_running.iter().map(NodeName::as_str).collect();
     let run = match down.len() {
@@ -52,8 +45,8 @@ pub fn title(progress: &Overview, trouble: Option<&Trouble>, state: &State) -> S
         1 => format!("{} is not running.", list(&down)),
         _ => format!("{} are not running.", list(&down)),
     };
-    if let (None, Some(trouble)) = (&state.end, trouble) {
-        return format!("The update of {cluster} needs attention: {}.", trouble.headline());
+    if let (None, Some(problem)) = (&state.end, account.problem()) {
+        return format!("The update of {cluster} needs attention: {}.", problem.headline(at));
     }
     match &state.end {
         Some(End::Completed(_)) if down.is_empty() => match progress.warnings.len() {
@@ -63,17 +56,13 @@ pub fn title(progress: &Overview, trouble: Option<&Trouble>, state: &State) -> S
         Some(End::Completed(_)) => format!("The update of {cluster} completed. {run}"),
         Some(End::Failed(_)) => format!("The update of {cluster} failed. {run}"),
         Some(End::Cancelled(_) | End::Superseded(_)) if state.plan.is_none() => {
-            format!("The update of {cluster} was cancelled before it started. Nothing was changed.")
+            format!("The update of {cluster} was {word} before it started. Nothing was changed.")
         }
-        Some(End::Cancelled(_)) if is_rolled_back(progress, state) => {
-            format!("The update of {cluster} was rolled back. {run}")
-        }
-        Some(End::Cancelled(_)) => format!("The update of {cluster} was cancelled. {run}"),
+        Some(End::Cancelled(_)) => format!("The update of {cluster} was {word}. {run}"),
         Some(End::Superseded(_)) => format!("The update of {cluster} was superseded by another update. {run}"),
         Some(End::Rejected(_)) => format!("The update of {cluster} was rejected. Nothing was changed."),
-        None if state.holder.is_none() => format!("The update of {cluster} has not started."),
-        None if progress.rollback.is_some() => format!("The update of {cluster} is being rolled back."),
-        None => format!("The update of {cluster} is in progress."),
+        None if progress.rollback.is_some() => format!("The rollback of {cluster} is {word}."),
+        None => format!("The update of {cluster} is {word}."),
     }
 }
 
@@ -140,7 +129,7 @@ fn tagged(history: &[Recorded]) -> Vec<&InstanceId> {
 }
 
 /// The follow-up actions for the operator, most urgent first.
-fn follow_up_actions(progress: &Overview, state: &State, history: &History) -> Vec<Markup> {
+fn follow_up_actions(Account { progress, absences, .. }: &Account, state: &State, history: &History) -> Vec<Markup> {
     let update = progress.update;
     let mut actions: Vec<Markup> =
         progress.warnings.iter().map(|warning| html! { strong { "Warning: " } (warning.message) }).collect();
@@ -150,15 +139,10 @@ fn follow_up_actions(progress: &Overview, state: &State, history: &History) -> V
         }
         return actions;
     };
-    for name in &progress.not_running {
-        // A terminated instance cannot be started. The remedy below covers that case.
-        let is_gone = history.update().is_terminated(name)
-            || progress.code.as_deref().is_some_and(|code| [INSTANCE_TERMINATED, OTHER_TERMINATED].contains(&code));
-        let instance = state.member(name).map(|member| &member.instance).filter(|_| !is_gone);
-        actions.push(html! {
-            bdi { (name) } " is not running"
-            @if let Some(instance) = instance { "; start it: " code { "aws ec2 start-instances" (state.region_option()) " --instance-ids " (instance) } }
-        });
+    for left in absences {
+        actions.push(
+            html! { bdi { (left.node) } " is not running" @if let Some(what) = &left.remedy { ". " (remedy(what)) } },
+        );
     }
     actions.extend(progress.remedy.as_ref().map(|text| remedy(text)));
     actions.extend(
@@ -166,7 +150,8 @@ fn follow_up_actions(progress: &Overview, state: &State, history: &History) -> V
     );
     for node in progress.nodes.iter().filter(|node| node.result != NodeResult::Failed) {
         let is_done = matches!(node.result, NodeResult::Updated | NodeResult::Skipped);
-        let expected = if is_done && !is_rolled_back(progress, state) { &node.to_type } else { &node.from_type };
+        let expected =
+            if is_done && progress.state() != UpdateState::RolledBack { &node.to_type } else { &node.from_type };
         if node.instance_type != *expected {
             actions.push(html! {
                 "Check that this is intended: " bdi { (node.name) } " is running as " (node.instance_type) " instead of " (expected)
@@ -207,7 +192,7 @@ fn follow_up_actions(progress: &Overview, state: &State, history: &History) -> V
 
 pub fn summary(
     title: &str,
-    Account { progress, trouble, status, .. }: &Account,
+    account @ Account { progress, status, .. }: &Account,
     state: &State,
     history: &History,
     at: Timestamp,
@@ -220,7 +205,7 @@ pub fn summary(
         .requested_at
         .zip(began)
         .filter(|(asked, began)| began.duration_since(*asked).as_secs_f64() > LATE_START_SECONDS);
-    let actions = follow_up_actions(progress, state, history);
+    let actions = follow_up_actions(account, state, history);
     // Warnings, the update's own problem and the reclaimed space have rows of their own.
     let notices = status.notices.iter().filter(|notice| match notice.severity {
         Severity::Info => notice.code != SPACE_RECLAIMED,
@@ -228,10 +213,9 @@ pub fn summary(
     });
     let notices: Vec<&Notice> = notices.collect();
     // A requested approval gate is expected, so it is not styled as an alarm.
-    let is_gate = state.awaited.as_ref().is_some_and(|awaited| awaited.gate != Gate::DataUnknown);
-    let asks = is_gate && trouble.as_ref().is_some_and(|trouble| trouble.why.code == APPROVAL_AWAITED);
+    let asks = account.only_awaits_approval();
     html! {
-        section.summary.asks[asks].alarm[trouble.is_some() && !asks] {
+        section.summary.asks[asks].alarm[account.problem().is_some() && !asks] {
             h1 { (title) }
             dl {
                 @if let Some(failure) = &progress.task_failure {
@@ -251,9 +235,7 @@ pub fn summary(
                 }
                 dt { "Result" }
                 dd {
-                    strong {
-                        @if is_rolled_back(progress, state) { "Rolled back" } @else { (capitalize(progress.standing())) }
-                    }
+                    strong { (capitalize(progress.state().word())) }
                     @if let Some(code) = &progress.code { " (" (code) ")" }
                     @if !progress.nodes.is_empty() { ": " (results(progress, history)) }
                     @if let Some(not_undone) = progress.not_undone_in_words() { p { (capitalize(&not_undone)) } }

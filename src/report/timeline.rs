@@ -9,7 +9,9 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use maud::{Markup, html};
 
-use super::annotations::{Note, Wait, WaitKind, later, leads, notes, waits, write_outages};
+use super::annotations::{
+    Note, Wait, WaitKind, covered_seconds, later, leads, notes, outage_spans, waits, write_outages,
+};
 use super::node_updates::{NodeUpdate, Phase};
 use super::nodes::{result, role};
 use super::steps::step_list;
@@ -24,6 +26,7 @@ use crate::views::overview::Overview;
 use crate::views::progress::NodeProgress;
 use crate::views::short_seconds;
 use crate::views::unfinished::Unfinished;
+use crate::views::update_notices::began_unwatched;
 
 /// The minimum width of a bar, in percent, so that short periods stay visible.
 const MIN_BAR_WIDTH: f64 = 0.35;
@@ -44,6 +47,8 @@ struct ChartContext<'a> {
     history: &'a History,
     node_updates: &'a [NodeUpdate],
     axis: TimeAxis,
+    /// The end of the update, or the time of the report.
+    to: Timestamp,
     /// Whether a node's row expands to show its steps.
     expandable: bool,
     leads: Vec<(&'a NodeName, Timestamp, Timestamp)>,
@@ -80,19 +85,21 @@ fn parts(node_update: &NodeUpdate) -> Vec<(&'static str, Timestamp, Timestamp)> 
 
 fn track(node: &NodeProgress, node_updates: &[&NodeUpdate], context: &ChartContext<'_>) -> Markup {
     const BAR: (u32, u32) = (7, 16);
+    let outages = outage_spans(context.history, Some(&node.name), context.to);
     let is_down = context.progress.not_running.contains(&node.name) && context.progress.waiting.is_none();
     html! {
         svg.track height="32" aria-hidden="true" {
             @for wait in context.waits.iter().filter(|wait| wait.silent.contains(&node.name)) {
                 (context.bar("silent", (wait.from, wait.to), BAR))
             }
+            @for span in &outages { (context.bar("down", *span, BAR)) }
             @for (n, node_update) in node_updates.iter().enumerate() {
                 @for (class, from, to) in parts(node_update) { (context.bar(class, (from, to), BAR)) }
                 @if node_update.is_rollback {
                     @let (from, to) = (percent(context.axis.at(node_update.taken)), percent(context.axis.at(node_update.until)));
                     line.back x1=(from) x2=(to) y1="15" y2="15" {}
                 }
-                @if is_down && n + 1 == node_updates.len() {
+                @if is_down && outages.is_empty() && n + 1 == node_updates.len() {
                     (context.bar("down", (node_update.until, context.leads.last().map_or(node_update.until, |(_, _, to)| *to)), BAR))
                 }
             }
@@ -108,8 +115,16 @@ fn row(index: usize, node: &NodeProgress, context: &ChartContext<'_>) -> Markup 
     let is_left_down = context.progress.not_running.contains(&node.name) && !is_current;
     let node_updates: Vec<&NodeUpdate> =
         context.node_updates.iter().filter(|node_update| node_update.node == node.name).collect();
-    let out: f64 =
-        node_updates.iter().filter_map(|node_update| node_update.out.as_ref()).map(|out| out.seconds()).sum();
+    let planned = node_updates.iter().filter_map(|node_update| node_update.out.as_ref());
+    let planned = planned.map(|out| (out.from, later(out.from, out.seconds())));
+    let out = covered_seconds(planned.chain(outage_spans(context.history, Some(&node.name), context.to)));
+    let outages =
+        || context.history.update().outages().iter().filter(|outage| outage.node.as_ref() == Some(&node.name));
+    let bound = match outages().any(|outage| outage.is_flapping) {
+        true => "up to ",
+        false if outages().any(|outage| began_unwatched(outage, context.history)) => "at least ",
+        false => "",
+    };
     let is_pending = node.result == NodeResult::Pending
         && Unfinished::of(context.history.update(), &node.name, node.result).is_none()
         && context.state.end.is_none();
@@ -125,7 +140,7 @@ fn row(index: usize, node: &NodeProgress, context: &ChartContext<'_>) -> Markup 
         (track(node, &node_updates, context))
         p.became {
             strong.alarm[is_left_down] { (status) } " "
-            span { (node.instance_type) @if out >= 0.5 { ", " (short_seconds(out)) " out" } }
+            span { (node.instance_type) @if out >= 0.5 { ", " (bound) (short_seconds(out)) " out" } }
         }
     };
     // The page keeps a row expanded across refreshes for as long as its id stays the same.
@@ -227,6 +242,7 @@ fn legend(waits: &[Wait], context: &ChartContext<'_>, has_gaps: bool) -> Markup 
         ul.legend {
             @for (class, label) in parts.into_iter().filter(|(class, _)| drawn.contains(class)) { li { i class=(class) {} (label) } }
             @if context.node_updates.iter().any(|node_update| node_update.is_rollback) { li { i.back {} "rollback" } }
+            @if context.history.update().outages().iter().any(|outage| outage.node.is_some()) { li { i.down {} "down" } }
             @if !context.leads.is_empty() { li { i.leads {} "leader" } }
             @if waits.iter().any(|wait| !wait.silent.is_empty()) { li { i.silent {} "not responding" } }
             @for (kind, label) in kinds.into_iter().filter(|(kind, _)| has(*kind)) { li { i class=(kind.names().0) {} (label) } }
@@ -245,11 +261,11 @@ fn writes(context: &ChartContext<'_>) -> Markup {
             ("Longest write gap", span.into_iter().collect(), at_most(writes.longest_gap_seconds))
         }
         None => {
-            let spans = write_outages(context.state, context.node_updates, context.history);
+            let spans = write_outages(context.state, context.node_updates, context.history, context.to);
             if spans.is_empty() {
                 return html! {};
             }
-            let lasted: f64 = spans.iter().map(|(from, to)| to.duration_since(*from).as_secs_f64()).sum();
+            let lasted = covered_seconds(spans.iter().copied());
             let in_all = if spans.len() > 1 { " in total" } else { "" };
             ("No writes", spans, format!("up to {}{in_all}", short_seconds(lasted.ceil())))
         }
@@ -285,6 +301,7 @@ pub fn chart(
         history: full_history,
         node_updates,
         axis,
+        to,
         expandable,
         leads: leads(full_history, to),
         waits: &waits,

@@ -53,7 +53,9 @@ pub(super) struct Summary {
     pub update: UpdateId,
     pub cluster: ClusterName,
     pub verdict: &'static str,
-    /// The verdict as `list` displays it, such as `rolled back` for a `cancelled` verdict after a rollback.
+    /// The word that `list` displays.
+    pub state: &'static str,
+    /// The released form of `state`, such as `rolled back` for a `cancelled` verdict after a rollback.
     pub standing: &'static str,
     /// The request in words, such as `resize to m6i.xlarge`.
     pub what: String,
@@ -79,11 +81,12 @@ impl Summary {
         let overview = account.progress;
         let (standing, what, strategy, operation) =
             (overview.standing(), overview.what(), overview.strategy_name(), overview.operation().cloned());
-        let (progress, warnings) = (overview.progress, overview.warnings);
+        let (state, progress, warnings) = (overview.state().word(), overview.progress, overview.warnings);
         Self {
             update: progress.update,
             cluster: cluster.clone(),
             verdict: progress.verdict,
+            state,
             standing,
             what,
             strategy,
@@ -439,6 +442,7 @@ impl ClusterReader {
                 // The stream was deleted permanently, so it is not read again.
                 Err(ReadError::Refused { found, .. }) => Summary {
                     verdict: UNREADABLE,
+                    state: UNREADABLE,
                     standing: UNREADABLE,
                     why: Some(found),
                     ..summarize(Tracked::empty(id))

@@ -21,6 +21,8 @@ pub(super) struct EffectContext<'a> {
     pub skipped: Option<&'a Override>,
     /// The canary that must pass before another voter is selected.
     pub canary: Option<&'a NodeName>,
+    /// The title of an alert about the cluster's voters, such as `esdb-2 is DOWN`.
+    pub outage: Option<&'a str>,
 }
 
 /// Formats nodes as `a, b and c`.
@@ -163,12 +165,13 @@ fn retry_effect(state: &State, operation: &Operation) -> String {
 
 /// Describes what `command` would do in the update's current state.
 pub(super) fn describe_effect(command: SteeringCommand, state: &State, context: EffectContext<'_>) -> String {
-    let continues = |node: Option<&NodeName>, context: EffectContext<'_>| match (context.canary, node) {
-        (Some(canary), _) => {
+    let continues = |node: Option<&NodeName>, context: EffectContext<'_>| match (context.outage, context.canary, node) {
+        (Some(outage), ..) => format!("The update continues, but stops no healthy voter while {outage}."),
+        (None, Some(canary), _) => {
             format!("The canary {canary} is tried as the leader. At each election, {ELECTION_IMPACT}.")
         }
-        (None, Some(node)) => node_update(state, node, context),
-        (None, None) => "The update continues.".to_owned(),
+        (None, None, Some(node)) => node_update(state, node, context),
+        (None, None, None) => "The update continues.".to_owned(),
     };
     match command {
         SteeringCommand::Pause => pause_effect(state, context),

@@ -20,7 +20,7 @@ use super::view::{account, out_of_service};
 use crate::domain::availability::ClusterPoll;
 use crate::domain::ids::{ClusterName, NodeName};
 use crate::ports::Clock;
-use crate::views::status::{QUORUM_LOST, VOTER_DOWN, is_of_the_cluster};
+use crate::views::status::{QUORUM_LOST, VOTER_DOWN};
 use crate::views::trouble::Account;
 
 type Seconds = Gauge<f64, AtomicU64>;
@@ -227,8 +227,11 @@ impl ClusterMetrics {
                 state(state_label(&account(loaded, nodes, clock))).inc();
             }
         }
-        let active_or_latest = updates.active_or_latest();
-        let down = active_or_latest.map(|loaded| out_of_service(loaded, nodes, clock)).unwrap_or_default();
+        let latest = updates.active_or_latest().map(|loaded| (loaded, account(loaded, nodes, clock)));
+        let down = latest
+            .as_ref()
+            .map(|(loaded, account)| out_of_service(account, loaded.tracked.state()))
+            .unwrap_or_default();
         self.out_of_service.get_or_create(&labels).set(i64::try_from(down.len()).unwrap_or(i64::MAX));
         for node in &down {
             if let Some(since) = node.since {
@@ -236,8 +239,8 @@ impl ClusterMetrics {
                 self.out_since.get_or_create(&labels).set(seconds(since));
             }
         }
-        let Some(loaded) = active_or_latest else { return };
-        let Account { progress, trouble, status, .. } = account(loaded, nodes, clock);
+        let Some((loaded, account)) = latest else { return };
+        let (own, Account { progress, status, .. }) = (account.own_problem().cloned(), account);
         if let Some(operation) = progress.operation() {
             self.operations
                 .get_or_create(&OperationLabels { cluster: cluster.clone(), operation: operation.name() })
@@ -256,7 +259,7 @@ impl ClusterMetrics {
         let outages = outages.chain(status.alerts().filter(|alert| alert.code == QUORUM_LOST));
         let mut problems: Vec<(Option<NodeName>, String)> =
             outages.filter(|_| state.end.is_none()).map(|alert| (alert.node.clone(), alert.code.clone())).collect();
-        problems.extend(trouble.filter(|own| !is_of_the_cluster(&own.why.code)).map(|own| (own.node, own.why.code)));
+        problems.extend(own.map(|own| (own.node, own.code)));
         // A zero is exported if nothing needs attention, so that queries always return a series.
         if problems.is_empty() {
             trouble_gauge(None, String::new()).set(0);
@@ -291,8 +294,8 @@ impl ClusterMetrics {
 }
 
 /// Returns the `state` label of an update. Any update that waits for an operator counts as `parked`.
-fn state_label(Account { progress, trouble, .. }: &Account) -> &'static str {
-    match (progress.waiting.is_some(), trouble.as_ref().filter(|trouble| !is_of_the_cluster(&trouble.why.code))) {
+fn state_label(account @ Account { progress, .. }: &Account) -> &'static str {
+    match (progress.waiting.is_some(), account.own_problem()) {
         (false, _) => progress.verdict,
         (true, Some(_)) => "parked",
         (true, None) if progress.paused => "paused",

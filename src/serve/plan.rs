@@ -9,10 +9,12 @@ use super::ServerState;
 use super::permissions::{Caller, Permission};
 use super::problem::ApiProblem;
 use super::start::{StartBody, cluster_list, parse_body};
+use crate::app::admissions::updates_ahead;
 use crate::app::plan::make_plan;
 use crate::app::sizes::Size;
 use crate::update::event::Window;
 use crate::update::window::{date, next_opening};
+use crate::views::notice::Notice;
 use crate::views::plan::{OperationPlan, not_yet};
 use crate::worker::neighbours;
 
@@ -30,6 +32,9 @@ pub(super) struct Plan {
     begins: Option<String>,
     /// The start times of the next maintenance windows.
     opens: Vec<String>,
+    /// Names another cluster's update, if this one would wait for it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    queued: Option<Notice>,
 }
 
 fn openings(window: &Window, now: jiff::Timestamp) -> Vec<String> {
@@ -71,6 +76,7 @@ pub(super) async fn preview(
             .await;
     Ok(Json(Plan {
         sizes,
+        queued: updates_ahead(&*server.log, &*server.clock, &server.config, cluster).await,
         begins: not_yet(request, now),
         opens: request.window.as_ref().map(|window| openings(window, now)).unwrap_or_default(),
         view,

@@ -8,14 +8,14 @@ use super::cache::{ClusterUpdates, LoadedUpdate};
 use super::effects::{EffectContext, describe_effect};
 use super::permissions::Caller;
 use super::steer::{SteeringCommand, awaited, offered};
-use crate::aggregate::{History, NewEntry, Service};
-use crate::domain::availability::{ClusterPoll, PolledNode};
+use crate::aggregate::{History, NewEntry};
+use crate::domain::availability::{Availability, ClusterPoll};
 use crate::domain::cluster::NodeState;
 use crate::domain::ids::{ClusterName, NodeName, Revision};
 use crate::ports::Clock;
 use crate::update::event::Gate;
-use crate::update::state::{Body, End, InHand, Recorded, State};
-use crate::views::current_node::down_since;
+use crate::update::state::{Body, Recorded, State};
+use crate::views::absence::Absence;
 use crate::views::gate::Override;
 use crate::views::members::Member;
 use crate::views::notice::Notice;
@@ -33,6 +33,8 @@ pub(super) struct UpdateView {
     account: Account,
     /// The request in words, such as `resize to m6i.xlarge`.
     what: String,
+    /// The request, the state and the progress in one line.
+    summary: String,
     /// The measurements of `waiting` in words, such as `40 s, attempt 3`.
     #[serde(skip_serializing_if = "String::is_empty")]
     waiting_numbers: String,
@@ -43,6 +45,9 @@ pub(super) struct UpdateView {
     next: Vec<NodeName>,
     /// The commands that apply now and that the caller may send.
     commands: Vec<SteeringCommand>,
+    /// The one of them that continues the update, unless the cluster needs a repair first.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    recommended: Option<SteeringCommand>,
     /// A description of each command's effect.
     does: BTreeMap<SteeringCommand, String>,
     /// Revision of the event that `approve` or `retry` would respond to.
@@ -70,10 +75,19 @@ impl UpdateView {
         let gate = update.parked_gate().filter(|_| state.end.is_none());
         let skipped = gate.and_then(|gate| Override::of(gate, update.hook_node().or(current)));
         let canary = update.due_canary();
-        let context = EffectContext { leader: leader.as_ref(), operation, skipped: skipped.as_ref(), canary };
+        let outage = account.status.alerts().find(|alert| is_of_the_cluster(&alert.code));
+        let outage = outage.and_then(|alert| alert.title.as_deref());
+        let is_recommended = |command: &SteeringCommand| match command {
+            SteeringCommand::Approve | SteeringCommand::Resume => true,
+            SteeringCommand::Retry => skipped.is_none() && account.progress.verdict != "cancelled",
+            _ => false,
+        };
+        let context = EffectContext { outage, leader: leader.as_ref(), operation, skipped: skipped.as_ref(), canary };
         Self {
             does: commands.iter().map(|command| (*command, describe_effect(*command, state, context))).collect(),
+            recommended: commands.first().copied().filter(is_recommended).filter(|_| outage.is_none()),
             what: account.progress.what(),
+            summary: account.progress.headline(),
             waiting_numbers: account.progress.waiting.as_ref().map(|why| numbers(&why.numbers)).unwrap_or_default(),
             not_undone_message: account.progress.not_undone_in_words(),
             account,
@@ -89,11 +103,6 @@ impl UpdateView {
 /// Builds an update's status, with the latest poll of its cluster.
 pub(super) fn account(loaded: &LoadedUpdate, nodes: Option<&ClusterPoll>, clock: &dyn Clock) -> Account {
     loaded.tracked.account_with(&loaded.heard, nodes, clock)
-}
-
-/// The result of the latest poll for a planned node.
-fn polled<'a>(state: &State, node: &NodeName, nodes: Option<&'a ClusterPoll>) -> Option<&'a PolledNode> {
-    nodes?.node(&state.member(node)?.address)
 }
 
 /// An event of an update.
@@ -139,47 +148,15 @@ pub(super) struct OutOfService {
     pub comes_back: bool,
 }
 
-/// Returns the nodes that an update took out of service.
-///
-/// The current node counts from its stop until it has caught up. If an update has ended and left a node down, that node
-/// counts until it serves again. During a command or scavenge, a node counts only while it is not serving, or while the
-/// update is waiting for the restart that the command declares.
-pub(super) fn out_of_service(
-    loaded: &LoadedUpdate,
-    nodes: Option<&ClusterPoll>,
-    clock: &dyn Clock,
-) -> Vec<OutOfService> {
-    let (state, history) = (loaded.tracked.state(), &loaded.tracked.history);
-    let Some(end) = &state.end else {
-        let current = history.update().current_node();
-        let Some(current) = current.filter(|current| current.activity.is_under_way() || current.is_restart_expected)
-        else {
-            return Vec::new();
-        };
-        let mut since = down_since(history, current.node);
-        let has_served = current.service == Service::Up && state.in_hand.as_ref().is_some_and(InHand::ran_on);
-        if current.service == Service::InTask || has_served {
-            let Some(polled) = polled(state, current.node, nodes).filter(|node| !node.serves()) else {
-                return Vec::new();
-            };
-            since = since.max(polled.silent_since.or(Some(clock.wall())));
-        }
-        let comes_back = loaded
-            .account(clock)
-            .trouble
-            .is_none_or(|trouble| is_of_the_cluster(&trouble.why.code) && trouble.node.as_ref() != Some(current.node));
-        return vec![OutOfService { node: current.node.clone(), since, comes_back }];
+/// The released form of the absences for which an update is responsible.
+pub(super) fn out_of_service(account: &Account, state: &State) -> Vec<OutOfService> {
+    let released = |Absence { node, since, .. }: &Absence| OutOfService {
+        node: node.clone(),
+        since: since.or(state.end.as_ref().and(state.last_at)),
+        comes_back: account.own_problem().is_none()
+            && account.problem().is_none_or(|alert| alert.node.as_ref() != Some(node)),
     };
-    let left = match end {
-        End::Completed(e) => &e.not_running,
-        End::Failed(e) => &e.not_running,
-        End::Cancelled(e) => &e.not_running,
-        End::Superseded(e) => &e.not_running,
-        End::Rejected(_) => return Vec::new(),
-    };
-    let left = left.iter().filter(|name| !polled(state, name, nodes).is_some_and(PolledNode::serves));
-    let since = |node| down_since(&loaded.tracked.history, node).or(state.last_at);
-    left.map(|node| OutOfService { node: node.clone(), since: since(node), comes_back: false }).collect()
+    account.absences.iter().filter(|absence| absence.is_out_of_service).map(released).collect()
 }
 
 /// A node as of the latest poll.
@@ -191,6 +168,8 @@ pub(super) struct NodeView {
     /// The state that the node reports, or `None` if it does not respond.
     state: Option<NodeState>,
     serves: bool,
+    availability: Availability,
+    needs_attention: bool,
     /// The TLS error, if that is why the poll failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     tls_error: Option<String>,
@@ -201,6 +180,15 @@ pub(super) struct NodeView {
 pub(super) struct AwsNotice {
     what: String,
     command: String,
+}
+
+/// Why a cluster needs an operator.
+#[derive(Clone, Copy, Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+enum Attention {
+    Alert,
+    /// Nothing is wrong, and the request asked for an approval.
+    Approval,
 }
 
 /// A cluster, with its nodes and its most relevant update.
@@ -218,6 +206,8 @@ pub(super) struct ClusterView {
     scheduled_events: Vec<AwsNotice>,
     #[serde(skip_serializing_if = "Option::is_none")]
     headline: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    attention: Option<Attention>,
     /// The notices about the cluster and its update.
     notices: Vec<Notice>,
     nodes: Vec<NodeView>,
@@ -236,11 +226,23 @@ impl ClusterView {
     ) -> Self {
         let loaded = updates.active_or_latest();
         let update = loaded.map(|loaded| UpdateView::of(loaded, nodes, caller, clock));
-        let Status { headline, members, notices, .. } = match &update {
-            Some(update) => update.account.status.clone(),
+        let account = update.as_ref().map(|update| &update.account);
+        let status = match account {
+            Some(account) => account.status.clone(),
             None => Status::of(name, nodes, &History::default(), clock.wall()),
         };
+        let attention = match account.is_some_and(Account::only_awaits_approval) {
+            true => Some(Attention::Approval),
+            false => (status.is_impaired() || status.alerts().next().is_some()).then_some(Attention::Alert),
+        };
+        let out_of_service =
+            account.zip(loaded).map(|(account, loaded)| out_of_service(account, loaded.tracked.state()));
+        let out_of_service = out_of_service.unwrap_or_default();
+        let Status { headline, members, notices, .. } = status;
         let node = |member: Member| NodeView {
+            needs_attention: member.needs_attention()
+                || out_of_service.iter().any(|out| out.node == member.name && !out.comes_back),
+            availability: member.availability,
             name: member.name,
             address: member.address.to_string(),
             state: member.state,
@@ -257,9 +259,10 @@ impl ClusterView {
                 .map(|event| AwsNotice { what: event.what(clock.wall()), command: event.command(name) })
                 .collect(),
             headline,
+            attention,
             notices,
             nodes: members.into_iter().map(node).collect(),
-            out_of_service: loaded.map(|loaded| out_of_service(loaded, nodes, clock)).unwrap_or_default(),
+            out_of_service,
             update,
         }
     }

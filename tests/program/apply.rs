@@ -320,6 +320,22 @@ fn the_alert_about_a_failing_hook_is_sent_before_the_exit() {
 }
 
 #[test]
+fn a_forced_exit_during_a_command_does_not_call_its_node_down() {
+    let laptop = Laptop::configured();
+    let command = "\n[commands.wait]\ncommand = [\"/bin/sleep\", \"60\"]\nrestarts = \"nothing\"\n";
+    fs::write(laptop.home.path().join("esdb-rollout.toml"), laptop.read("sim.toml") + command).unwrap();
+    let mut apply = laptop.command(&["apply", "--run", "wait", "--yes"]);
+    let mut apply = Process(apply.stdout(laptop.log()).stderr(laptop.log()).spawn().unwrap());
+    laptop.until("the command", || laptop.read("apply.log").contains("TaskStarted"));
+    laptop.until("the exit", || {
+        signal(&apply, "INT");
+        apply.0.try_wait().unwrap().is_some()
+    });
+    let log = laptop.read("apply.log");
+    assert!(!log.contains("is down") && log.contains("WARNING: the command `wait` on esdb-"), "{log}");
+}
+
+#[test]
 fn closed_output_does_not_disturb_the_update() {
     let laptop = Laptop::configured();
     let mut apply = laptop.stops_a_voter(Stdio::piped);

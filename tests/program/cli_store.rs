@@ -337,7 +337,7 @@ async fn a_missing_worker_is_reported() {
     assert!(fixture.data(&["status", early]).await.contains("storeNotInitialised"));
     fixture.data(&["init"]).await;
     let output = fixture.data(&["status", early]).await;
-    assert!(output.contains("askedTooEarly") && output.contains("not started"), "{output}");
+    assert!(output.contains("askedTooEarly") && output.contains("queued"), "{output}");
 
     let (code, stdout, stderr) = fixture.run(&["start", "--cluster", "prdo", "--target-type", "m6i.xlarge"]).await;
     assert!(code == 0 && stderr.contains("cluster prdo is not in this configuration (configured: prod)"), "{stderr}");
@@ -353,7 +353,7 @@ async fn a_missing_worker_is_reported() {
     assert_eq!(code, 1, "an update without a worker counts as running");
     assert!(stdout.contains("noWorker"), "{stdout}");
     let list = fixture.data(&["list"]).await;
-    assert!(list.contains(&id) && list.contains("not started"), "{list}");
+    assert!(list.contains(&id) && list.contains("queued"), "{list}");
     assert!(
         !list.contains(early) && !list.contains(&elsewhere),
         "one precedes `init`, and the other is for another cluster: {list}"

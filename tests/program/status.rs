@@ -1,9 +1,12 @@
 //! The live part of `status`, and the requests that wait for a worker.
 
+use std::process::Stdio;
+
 use esdb_rollout::sim::world::Shape;
 use serde_json::Value;
 
-use crate::site::{PLAN, Site, assert_outcome, outcome};
+use crate::processes::stage::Process;
+use crate::site::{FILE, PLAN, Site, assert_outcome, outcome};
 
 fn site() -> Site {
     let site = Site::new(Shape::default(), None);
@@ -24,7 +27,9 @@ fn stop(site: &Site, n: usize) -> String {
 #[test]
 fn status_starts_with_the_cluster_as_it_is_now() {
     let site = site();
-    assert_outcome(site.run(&["status"]), 1, &["4 of 4 nodes in service, leader ", "has no updates"]);
+    let first = site.run(&["status"]);
+    assert!(!first.1.contains("error") && first.1.matches(&site.node(4)).count() == 1, "{}", first.1);
+    assert_outcome(first, 1, &["4 of 4 nodes in service, leader node-", "has no updates"]);
     assert_outcome(site.run(&["apply", "--strategy", "restart", "--nodes", "node-4", "--yes"]), 0, &[]);
 
     let leader = site.world.with(|w| w.leader()).unwrap();
@@ -89,4 +94,20 @@ fn the_terraform_module_withdraws_a_request_that_no_worker_picks_up() {
     let withdrawn = status.lines().find_map(|line| line.strip_prefix("update ")).unwrap();
     assert_outcome(site.run(&["apply", "--strategy", "restart", "--nodes", "node-4", "--yes"]), 0, &[]);
     assert_outcome(site.run(&["status", withdrawn, "--exit-code"]), 6, &[]);
+}
+
+#[test]
+fn a_plan_names_the_scheduled_update_of_another_cluster_that_it_would_wait_for() {
+    let site = site();
+    let other = format!("\n[clusters.other]\nseeds = [\"{}\"]\ntls = false\n", site.node(9));
+    std::fs::write(site.path(FILE), site.written() + &other).unwrap();
+    assert_outcome(site.run(&["init"]), 0, &[]);
+    let _worker = Process(site.command(&["worker"]).stderr(Stdio::null()).spawn().unwrap());
+    let start = ["start", "--cluster", "other", "--strategy", "reboot", "--not-before", "2099-01-03T00:00:00Z"];
+    let (code, output) = site.run(&start);
+    assert_eq!(code, 0, "{output}");
+    let id = output.lines().next().unwrap();
+    let status = (0..100).map(|_| site.run(&["status", id])).find(|(_, status)| status.contains("notBefore"));
+    assert_outcome(site.run(&[&PLAN[..], &["--cluster", "prod"]].concat()), 0, &["waitsForRoom", id, "2099-01-03"]);
+    assert_outcome(status.unwrap(), 0, &["Reboot of other: scheduled", "no member is watched"]);
 }

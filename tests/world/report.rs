@@ -1,6 +1,8 @@
 //! Tests of the HTML report and the history rows, using recorded updates: content, completeness and escaping.
 #![cfg(feature = "esdb")]
 
+mod status;
+
 use std::collections::BTreeSet;
 use std::path::Path;
 

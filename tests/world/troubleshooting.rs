@@ -12,7 +12,7 @@ const DOC: &str = include_str!("../../docs/troubleshooting.md");
 const CHECKS: &str = include_str!("../../docs/checks.md");
 
 /// Sources that report on a planned update. Every code in them needs an entry.
-const UPDATES: [&str; 11] = [
+const UPDATES: [&str; 12] = [
     "crates/core/src/aggregate/codes.rs",
     "crates/core/src/aggregate/decide",
     "crates/core/src/update/react",
@@ -21,6 +21,7 @@ const UPDATES: [&str; 11] = [
     "crates/views/src/canary.rs",
     "crates/views/src/why.rs",
     "crates/views/src/trouble.rs",
+    "crates/views/src/problem.rs",
     "crates/views/src/account.rs",
     "crates/views/src/status.rs",
     "crates/views/src/update_notices.rs",

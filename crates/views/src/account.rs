@@ -5,18 +5,20 @@ use std::fmt;
 use jiff::Timestamp;
 use serde::Serialize;
 
-use super::canary;
+use super::absence::{self, Absence};
 use super::notice::{Notice, Severity};
 use super::operation::noun;
 use super::overview::Overview;
 use super::progress::Progress;
 use super::status::{Status, is_of_the_cluster};
-use super::trouble::{Heard, Trouble, next_command};
+use super::trouble::{Heard, Trouble};
 use super::update_notices::{self, REQUEST_QUEUED};
-use super::why::Why;
+use super::update_state::UpdateState;
+use super::why::{APPROVAL_AWAITED, Why};
+use super::{canary, plain, problem, stopped_projections};
 use crate::aggregate::codes::NODE_SILENT;
-use crate::aggregate::{Activity, CurrentNode, History, Service};
-use crate::domain::ids::{ClusterName, NodeName, UpdateId};
+use crate::aggregate::{Activity, CurrentNode, History};
+use crate::domain::ids::{ClusterName, UpdateId};
 use crate::update::state::State;
 
 /// The full status of an update: its progress and its problem, if any.
@@ -33,6 +35,12 @@ pub struct Account {
     #[doc(hidden)]
     #[serde(flatten)]
     pub status: Status,
+    /// The nodes that are down or out of service.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub absences: Vec<Absence>,
+    #[serde(skip)]
+    problem: Option<Notice>,
 }
 
 /// The waits that also last while another voter is down, so that their own reason would blame a healthy node.
@@ -55,40 +63,60 @@ impl Account {
         // An `apply` exits by design while its update waits for an operator.
         let is_unwatched = heard.has_exited && state.end.is_none() && waits_for_an_operator(state);
         let heard = &Heard { silent: heard.silent.filter(|_| !is_unwatched), ..heard.clone() };
-        if heard.current_node_unresponsive {
-            report_unresponsive(&mut progress, state, history);
-        }
+        let mut absences = absence::of_update(state, history, heard, now);
+        progress.not_running = absence::not_running(&absences);
+        report_unresponsive(&mut progress, state, history, heard);
         progress.worker_silent_seconds = heard.silent;
         progress.waiting = heard.held_back.clone().or(progress.waiting);
         let cluster = progress.cluster.clone().unwrap_or_else(|| ClusterName::from("an unknown cluster"));
         let mut status = Status::of(&cluster, heard.poll.as_ref(), history, now);
-        let mut trouble = Trouble::of(&progress, state, history, heard, &status, now);
-        let own = trouble.as_ref().filter(|trouble| !trouble.is_covered_by(&status));
-        let own = own.map(|trouble| {
-            let start = || status.outage_of(trouble.node.as_ref()?)?.command.clone();
-            trouble.notice(next_command(&progress, state, history, heard, trouble).or_else(start))
-        });
+        let mut problem = problem::of(&progress, state, history, heard, (&status, &absences), now);
+        let own = problem.clone().filter(|problem| !problem::is_covered(problem, &status));
         if state.end.is_none() {
-            let outage = status.alerts().next().map(|alert| Trouble::of_outage(alert, now));
+            let outage = status.alerts().next();
             let blames_another = progress.waiting.as_ref().is_some_and(|why| NEED_ALL_VOTERS.contains(&&*why.code));
-            let why = trouble.as_ref().or(outage.as_ref().filter(|_| blames_another)).map(Trouble::reason);
-            progress.waiting = why.or(progress.waiting);
-            let down: Vec<NodeName> =
-                status.down.iter().filter(|n| !progress.not_running.contains(n)).cloned().collect();
-            progress.not_running.extend(down);
+            let cause = outage.filter(|_| blames_another).map(|outage| Why {
+                detail: format!("{}: {}", outage.title.as_deref().unwrap_or_default(), outage.message),
+                ..outage.why()
+            });
+            progress.waiting = problem.as_ref().map(Notice::why).or(cause).or(progress.waiting);
+            absence::add_members(&mut absences, &status.down);
+            progress.not_running = absence::not_running(&absences);
             progress.stuck |= outage.is_some();
-            trouble = trouble.or(outage);
+            problem = problem.or(outage.cloned());
         }
         let mut progress = Overview::in_history(progress, state, history);
+        progress.warnings.extend(stopped_projections::warnings(history, heard.poll.as_ref().map(|poll| poll.uses_tls)));
         let with_canary = |left: f64| left + canary::seconds_left(history.update(), now).ceil();
         progress.seconds_left = progress.seconds_left.filter(|_| !heard.is_overdue).map(with_canary);
         // Whatever else is wrong, nothing progresses without a worker.
         let (first, last) = if heard.silent.is_some() { (own, None) } else { (None, own) };
         let of_cluster = std::mem::take(&mut status.notices);
         status.add(first.into_iter().chain(of_cluster).chain(last));
-        status.add(update_notices::of(&progress, state, history.update()));
+        status.add(update_notices::of(&progress, state, history));
         status.add(is_unwatched.then(|| update_notices::unwatched(progress.update)));
-        Self { progress, trouble, status }
+        let trouble = problem.as_ref().map(|problem| Trouble::of(problem, now));
+        Self { progress, trouble, status, absences, problem }
+    }
+
+    /// The update's own problem, or else the most urgent alert about its cluster while it is unfinished.
+    #[doc(hidden)]
+    pub fn problem(&self) -> Option<&Notice> {
+        self.problem.as_ref()
+    }
+
+    /// The problem, unless it is the cluster's.
+    #[doc(hidden)]
+    pub fn own_problem(&self) -> Option<&Notice> {
+        self.problem().filter(|problem| !is_of_the_cluster(&problem.code))
+    }
+
+    /// Whether the only reason for an operator's attention is an approval that the request asked for.
+    #[doc(hidden)]
+    pub fn only_awaits_approval(&self) -> bool {
+        self.problem().is_some_and(|problem| problem.code == APPROVAL_AWAITED)
+            && self.progress.state() == UpdateState::Waiting
+            && !self.status.is_impaired()
     }
 
     /// Shows the cluster as `latest` does, which is the status of another update.
@@ -107,12 +135,9 @@ fn waits_for_an_operator(state: &State) -> bool {
 
 /// Marks the current node as down when it has not responded to the caller's own poll during its task. The stream may
 /// not have recorded the outage yet.
-fn report_unresponsive(progress: &mut Progress, state: &State, history: &History) {
-    let may_serve = |current: &CurrentNode<'_>| matches!(current.service, Service::InTask | Service::AwaitsRestart);
-    let Some(CurrentNode { node, activity, .. }) = CurrentNode::of(state, history.update()).filter(may_serve) else {
-        return;
-    };
-    progress.not_running = vec![node.clone()];
+fn report_unresponsive(progress: &mut Progress, state: &State, history: &History, heard: &Heard) {
+    let current = CurrentNode::of(state, history.update()).filter(|current| absence::is_found_down(current, heard));
+    let Some(CurrentNode { node, activity, .. }) = current else { return };
     progress.nodes.iter_mut().filter(|shown| shown.name == *node).for_each(|shown| shown.phase = "down".to_owned());
     if state.parked.is_none() {
         let (code, when) =
@@ -127,13 +152,15 @@ impl fmt::Display for Account {
         let (mut progress, status) = (self.progress.clone(), &self.status);
         write!(f, "{status}{}", if status.headline.is_some() { "\n" } else { "" })?;
         progress.task_failure.iter().try_for_each(|failure| write!(f, "{failure}"))?;
-        let is_stated = |trouble: &&Trouble| is_of_the_cluster(&trouble.why.code) || trouble.is_covered_by(status);
-        if let Some(trouble) = self.trouble.as_ref().filter(|trouble| !is_stated(trouble)) {
-            writeln!(f, "{}", trouble.headline())?;
+        if let Some(problem) = self.own_problem().filter(|problem| !problem::is_covered(problem, status)) {
+            writeln!(f, "{}", problem.headline(status.at))?;
+        }
+        for left in self.absences.iter().filter(|left| !left.serves && status.outage_of(&left.node).is_none()) {
+            left.remedy.iter().try_for_each(|remedy| writeln!(f, "{}", plain(&format!("{}: {remedy}", left.node))))?;
         }
         // The lines above and the `waiting` line already report down nodes and an unresponsive worker.
         progress.worker_silent_seconds = None;
-        if self.trouble.is_some() || status.headline.is_some() {
+        if self.problem.is_some() || status.headline.is_some() {
             progress.not_running.clear();
         }
         let waiting = self.progress.waiting.as_ref().map(|why| why.code.as_str());

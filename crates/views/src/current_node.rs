@@ -1,10 +1,11 @@
-//! Determines since when an update has had a node out of service, for every kind of operation.
+//! Determines how, and since when, an update has had a node out of service, for every kind of operation.
 
 use jiff::Timestamp;
 
 pub use super::compat::condition::Condition;
 use super::events;
-use crate::aggregate::{History, Operation};
+use super::operation::noun;
+use crate::aggregate::{History, Operation, Service, Update};
 use crate::domain::ids::NodeName;
 use crate::update::event::Event;
 use crate::update::state::{Recorded, Step};
@@ -31,4 +32,15 @@ pub fn down_since(history: &History, node: &NodeName) -> Option<Timestamp> {
     let silent_since = history.update().current_node().and_then(|current| current.silent_since);
     let found_down = current.and_then(|current| silent_since.or(current.marks.get(&Step::Started).copied()));
     found_down.or_else(|| out_since(history.recorded(), node))
+}
+
+/// What the stream shows about a node that a worker has yet to return to service.
+#[doc(hidden)]
+pub fn last_known(update: &Update, node: &NodeName) -> String {
+    match update.current_node().filter(|current| current.node == node).map(|current| current.service) {
+        Some(Service::InTask) => format!("the {} on {node} was unfinished", noun(&update.spec().operation)),
+        Some(Service::AwaitsRestart) => format!("{node} was about to restart"),
+        Some(Service::Up) => format!("{node} was catching up"),
+        _ => format!("{node} was out of service"),
+    }
 }

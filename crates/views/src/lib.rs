@@ -5,6 +5,8 @@
 
 use esdb_rollout_core::{aggregate, domain, foreground, lease, update};
 
+#[doc(hidden)]
+pub mod absence;
 mod account;
 mod ansi;
 pub mod article;
@@ -24,12 +26,14 @@ pub mod old_streams;
 pub mod operation;
 pub mod overview;
 pub mod plan;
+mod problem;
 pub mod progress;
 mod reclaimed;
 mod server_versions;
 mod start_error;
 #[doc(hidden)]
 pub mod status;
+mod stopped_projections;
 pub mod task_failure;
 #[cfg(test)]
 mod test_history;
@@ -38,6 +42,8 @@ pub mod trouble;
 pub mod unfinished;
 #[doc(hidden)]
 pub mod update_notices;
+#[doc(hidden)]
+pub mod update_state;
 pub mod why;
 
 use std::collections::BTreeMap;
@@ -148,6 +154,11 @@ pub fn short_seconds(seconds: f64) -> String {
         (0, m, s) => format!("{m}m{s:02}s"),
         (h, m, _) => format!("{h}h{m:02}m"),
     }
+}
+
+/// Formats the time from `since` to `until`. With `or_earlier`, the period may have begun before `since`.
+fn length(since: jiff::Timestamp, or_earlier: bool, until: jiff::Timestamp) -> String {
+    format!("{}{}", if or_earlier { "at least " } else { "" }, short_seconds(seconds_between(since, until)))
 }
 
 #[cfg(test)]

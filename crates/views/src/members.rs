@@ -4,7 +4,8 @@ use jiff::Timestamp;
 use serde::Serialize;
 
 use super::current_node::down_since;
-use super::{seconds_between, short_seconds};
+use super::length;
+use super::update_notices::began_unwatched;
 use crate::aggregate::{History, Service};
 use crate::domain::availability::{Availability, ClusterPoll, PolledNode};
 use crate::domain::cluster::NodeState;
@@ -33,6 +34,9 @@ pub struct Member {
     /// Since when it has been down, if that is known.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub since: Option<Timestamp>,
+    /// Whether it may have gone down before `since`, when nothing was watching.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub or_earlier: bool,
     /// The state of its instance, if it is down and EC2 has reported one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub instance_state: Option<InstanceState>,
@@ -46,10 +50,14 @@ impl Member {
         self.availability == Availability::Down
     }
 
+    /// Whether it is down although no update has taken it out of service, or cannot be verified.
+    pub fn needs_attention(&self) -> bool {
+        self.is_down() && !self.restart_expected || self.tls_error.is_some()
+    }
+
     /// Its state in a word or two, such as `Follower` or `DOWN 1m05s`.
     pub fn summary(&self, now: Timestamp) -> String {
-        let age =
-            self.since.map(|since| format!(" {}", short_seconds(seconds_between(since, now)))).unwrap_or_default();
+        let age = self.since.map(|since| format!(" {}", length(since, self.or_earlier, now))).unwrap_or_default();
         match self.state {
             Some(state) => state.to_string(),
             None if self.is_down() && self.restart_expected => format!("down{age}"),
@@ -135,6 +143,7 @@ fn combine(polled: &PolledNode, planned: Option<&PlannedMember>, history: &Histo
         serves: polled.serves(),
         restart_expected,
         since: since.or(polled.silent_since).filter(|_| is_down),
+        or_earlier: is_down && recorded.is_some_and(|outage| began_unwatched(outage, history)),
         instance_state: polled.instance_state.or(recorded.and_then(|outage| outage.instance_state)).filter(|_| is_down),
         tls_error: polled.tls_error.clone(),
         name,

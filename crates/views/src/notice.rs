@@ -5,8 +5,10 @@ use std::time::Duration;
 use jiff::Timestamp;
 use serde::Serialize;
 
-use super::{plain, seconds_between, short_seconds};
+use super::why::Why;
+use super::{length, plain};
 use crate::domain::ids::NodeName;
+use crate::update::event::Number;
 
 /// A problem that clears within this time raises no alert.
 pub const ALERT_DELAY: Duration = Duration::from_secs(10);
@@ -44,6 +46,14 @@ pub struct Notice {
     /// When the condition began, if that is known.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub since: Option<Timestamp>,
+    /// Whether it may have begun before `since`, when nothing was watching.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub or_earlier: bool,
+    /// When the instance start is next retried. While a retry is in progress, this time is not in the future.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub next_try: Option<Timestamp>,
+    #[serde(skip)]
+    pub(crate) numbers: Vec<Number>,
     /// Identifies the problem of an alert. It stays the same across retries.
     #[serde(skip)]
     pub key: String,
@@ -66,6 +76,9 @@ impl Notice {
             remedy: None,
             command: None,
             since: None,
+            or_earlier: false,
+            next_try: None,
+            numbers: Vec::new(),
             key: node.map_or_else(|| code.to_owned(), |node| format!("{code} {node}")),
             lasted: Duration::ZERO,
             delay: ALERT_DELAY,
@@ -77,11 +90,21 @@ impl Notice {
         Self { since, lasted: lasted.unwrap_or_default(), ..self }
     }
 
-    /// The title, the age and the message, as one line for a terminal.
+    /// The cause and the remedy.
+    pub(crate) fn why(&self) -> Why {
+        Why { numbers: self.numbers.clone(), remedy: self.remedy.clone(), ..Why::new(&self.code, &self.message) }
+    }
+
+    /// The title and its times, such as `esdb-4 is DOWN (1m20s); next attempt at 20:26:10 UTC`.
+    pub fn headline(&self, now: Timestamp) -> String {
+        let age = self.since.map(|since| length(since, self.or_earlier, now));
+        headline(self.title.as_ref().unwrap_or(&self.message), age, self.next_try, now)
+    }
+
+    /// The headline, the code and the message, as one line for a terminal.
     pub fn line(&self, now: Timestamp) -> String {
-        let age = self.since.map(|since| format!(" ({})", short_seconds(seconds_between(since, now))));
         plain(&match &self.title {
-            Some(title) => format!("{title}{}: {}", age.unwrap_or_default(), self.message),
+            Some(_) => format!("{}: {}", self.headline(now), self.why().what()),
             None if self.severity == Severity::Info => self.message.clone(),
             None => format!("WARNING: {}: {}", self.code, self.message),
         })
@@ -94,4 +117,13 @@ impl Notice {
             None => self.line(now),
         }
     }
+}
+
+pub(crate) fn headline(title: &str, age: Option<String>, next_try: Option<Timestamp>, now: Timestamp) -> String {
+    let retry = match next_try {
+        Some(next) if next > now => format!("; next attempt at {}", next.strftime("%H:%M:%S UTC")),
+        Some(_) => "; retrying the start now".to_owned(),
+        None => String::new(),
+    };
+    format!("{}{}{retry}", plain(title), age.map(|age| format!(" ({age})")).unwrap_or_default())
 }

@@ -12,10 +12,11 @@ use super::drift::Drift;
 use super::members::Member;
 use super::old_streams::{estimate_by_text, lacks_added_fields};
 use super::operation::{options, possibly_changed, rollback_limits, with_arguments};
-use super::progress::Progress;
+use super::progress::{NodeProgress, Progress};
 use super::server_versions::ServerVersions;
 use super::task_failure::TaskFailure;
 use super::trouble::WORKER_KEEPS_ENDING;
+use super::update_state::UpdateState;
 use super::why::NO_WORKER;
 use super::{events, plain, reclaimed, short_seconds, update_notices};
 use crate::aggregate::{History, Operation, Spec, Warning};
@@ -36,6 +37,8 @@ pub struct Rollback {
     pub done: usize,
     /// The total number of nodes to roll back.
     pub of: usize,
+    #[serde(skip)]
+    nodes: Vec<NodeName>,
 }
 
 impl Rollback {
@@ -54,7 +57,7 @@ impl Rollback {
         let current = state.in_hand.iter().map(|current| &current.node);
         let all: BTreeSet<&NodeName> = back.iter().copied().chain(state.to_roll_back()).chain(current).collect();
         let to = all.iter().filter_map(|node| state.member(node)).map(|member| member.old_type.clone());
-        Some(Self { to: to.collect(), done: back.len(), of: all.len() })
+        Some(Self { to: to.collect(), done: back.len(), of: all.len(), nodes: all.into_iter().cloned().collect() })
     }
 }
 
@@ -66,6 +69,7 @@ pub struct Overview {
     /// The update's progress.
     #[serde(flatten)]
     pub progress: Progress,
+    state: UpdateState,
     /// The rollback, if one is running or has finished.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rollback: Option<Rollback>,
@@ -167,8 +171,10 @@ impl Overview {
         let operation = spec.as_ref().map(|spec| &spec.operation);
         let is_reversible = operation.is_none_or(Operation::is_reversible);
         let is_updated = |node: &&NodeName| state.results.get(*node).is_some_and(|r| r.result == NodeResult::Updated);
+        let rollback = Rollback::of(state).filter(|_| is_reversible);
         Self {
-            rollback: Rollback::of(state).filter(|_| is_reversible),
+            state: UpdateState::of(&progress, state, rollback.is_some()),
+            rollback,
             not_undone: (!is_reversible && state.goes_back())
                 .then(|| state.order.iter().filter(is_updated).cloned().collect()),
             task: operation.and_then(Operation::task_name).map(str::to_owned),
@@ -276,6 +282,26 @@ impl Overview {
         }
     }
 
+    #[doc(hidden)]
+    pub fn state(&self) -> UpdateState {
+        self.state
+    }
+
+    /// The nodes as people read them: each phase is in words, and a rollback's types are in its own direction.
+    #[doc(hidden)]
+    pub fn shown_nodes(&self) -> Vec<NodeProgress> {
+        let shown = |node: &NodeProgress| {
+            let has = &node.instance_type;
+            let (from, to) = match &self.rollback {
+                None => (&node.from_type, &node.to_type),
+                Some(rollback) if !rollback.nodes.contains(&node.name) => (has, has),
+                Some(_) => (if *has == node.from_type { &node.to_type } else { has }, &node.from_type),
+            };
+            NodeProgress { from_type: from.clone(), to_type: to.clone(), phase: node.standing().into(), ..node.clone() }
+        };
+        self.nodes.iter().map(shown).collect()
+    }
+
     /// The verdict for display. During and after a rollback, `running` and `cancelled` become `rolling back` and
     /// `rolled back`.
     pub fn standing(&self) -> &'static str {
@@ -288,20 +314,19 @@ impl Overview {
 
     /// A one-line summary of the update.
     pub fn headline(&self) -> String {
-        let Some(Rollback { to, done, of }) = &self.rollback else {
+        let Some(Rollback { to, done, of, .. }) = &self.rollback else {
             let left = self.seconds_left.and_then(|left| Duration::try_from_secs_f64(left).ok());
             let left = left.map(|left| format!(", about {} left", lasting(left))).unwrap_or_default();
-            let status = self.status_text(self.operation().is_none_or(Operation::is_reversible));
+            let status = self.status_text(self.state.word(), self.operation().is_none_or(Operation::is_reversible));
             let cancelling = if self.rollback_cancels && !self.cancelling { ", cancelling" } else { "" };
             return self.headline_with(self.operation(), status + &left) + cancelling;
         };
-        let (status, took) = (self.standing(), short_seconds(self.seconds));
+        let (status, took) = (self.state.word(), short_seconds(self.seconds));
         let to: Vec<&str> = to.iter().map(InstanceType::as_str).collect();
         let to = if to.is_empty() { String::new() } else { format!(" to {}", to.join(" and ")) };
         let run = if self.all_running { ", all nodes running" } else { "" };
         let how = match self.verdict {
-            "running" => format!("{status}{to}: {done} of {of} done after {took}"),
-            "parked" => format!("{status} after {took} while rolling back{to}: {done} of {of} done"),
+            "running" | "parked" => format!("{status} after {took}, rolling back{to}: {done} of {of} done"),
             "failed" if *of == 0 => format!("{status} after {took}{run}"),
             "failed" if *of == 1 => format!("{status} after {took} and rolled one node back{to}{run}"),
             "failed" => format!("{status} after {took} and rolled back{to}{run}"),
@@ -337,7 +362,8 @@ impl Overview {
         let options = if options.is_empty() { String::new() } else { format!("\noptions: {}", options.join(", ")) };
         let ended = self.ended_at.map(|at| at.strftime("\nended: %F %T UTC").to_string()).unwrap_or_default();
         let versions = self.server_versions.line().map(|line| format!("\n{line}")).unwrap_or_default();
-        self.write(f, &(self.headline() + &ended + &options + &versions), members)?;
+        let shown = Progress { nodes: self.shown_nodes(), ..self.progress.clone() };
+        shown.write(f, &(self.headline() + &ended + &options + &versions), members)?;
         let mut lines = notices.chain(self.not_undone_in_words()).chain(self.writes_in_words());
         lines.try_for_each(|line| writeln!(f, "{}", plain(&line)))?;
         self.drift.iter().try_for_each(|drift| write!(f, "{drift}"))
@@ -424,7 +450,7 @@ mod tests {
         }
         builder.push(RollbackRequested::default());
         let begun = overview(&builder);
-        let expected = "Resize of prod to m6i.xlarge: rolling back to m6i.large: 0 of 2 done after ";
+        let expected = "Resize of prod to m6i.xlarge: running after 2m48s, rolling back to m6i.large: 0 of 2 done";
         assert!(begun.headline().starts_with(expected), "{begun}");
         let json = serde_json::to_value(&begun).unwrap();
         assert_eq!((json["verdict"].as_str(), json["rollback"]["of"].as_u64()), (Some("running"), Some(2)), "{json}");

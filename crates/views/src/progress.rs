@@ -8,15 +8,17 @@ use serde::Serialize;
 use super::members::Member;
 use super::operation::{preposition, with_arguments};
 use super::start_error::StartError;
+use super::trouble::Heard;
 use super::unfinished::Unfinished;
+use super::update_state::UpdateState;
 use super::why::{RESTART_WORKER_REMEDY, Why, why_in};
-use super::{Span, columns, members, names, plain, seconds_between, short_seconds, spans};
+use super::{Span, absence, columns, members, names, plain, seconds_between, short_seconds, spans};
 use crate::aggregate::{Activity, CurrentNode, History, Operation, Service};
 use crate::domain::ids::{Address, ClusterName, InstanceId, InstanceType, NodeName, UpdateId, WorkerName};
 use crate::domain::words::{count, without_code};
 use crate::update::event::{NodeResult, PhaseSeconds, PlannedMember, Reason, Role};
 use crate::update::react::verdict_word;
-use crate::update::state::{End, InHand, OTHER_OFF, State, Step};
+use crate::update::state::{End, InHand, State, Step};
 use crate::update::strategy::Strategy;
 
 #[doc(hidden)]
@@ -174,13 +176,13 @@ impl Progress {
     ) -> Self {
         let request = state.request.as_ref();
         let running = state.accepted_at.map_or(0.0, |at| seconds_between(at, now));
-        let (seconds, not_running) = match &state.end {
-            Some(End::Completed(e)) => (e.seconds, e.not_running.clone()),
-            Some(End::Failed(e)) => (e.seconds, e.not_running.clone()),
-            Some(End::Cancelled(e)) => (e.seconds, e.not_running.clone()),
-            Some(End::Superseded(e)) => (e.seconds, e.not_running.clone()),
-            Some(End::Rejected(_)) => (0.0, Vec::new()),
-            None => (running, down(state, history).into_iter().collect()),
+        let seconds = match &state.end {
+            Some(End::Completed(e)) => e.seconds,
+            Some(End::Failed(e)) => e.seconds,
+            Some(End::Cancelled(e)) => e.seconds,
+            Some(End::Superseded(e)) => e.seconds,
+            Some(End::Rejected(_)) => 0.0,
+            None => running,
         };
         let failure = match &state.end {
             Some(End::Failed(e)) => Some((&e.code, &e.remedy)),
@@ -207,7 +209,7 @@ impl Progress {
             in_hand: state.in_hand.as_ref().map(|h| h.node.clone()),
             nodes: members(state).map(|member| node(state, history, member, spans, now)).collect(),
             elections: state.elections,
-            not_running,
+            not_running: absence::not_running(&absence::of_update(state, history, &Heard::default(), now)),
             waivers: waivers(state, now),
             waiting: why_in(update, state, history, now),
             code,
@@ -217,10 +219,10 @@ impl Progress {
         }
     }
 
-    /// The verdict, duration and node counts. Unless `reversible`, a `rolledBack` node is shown as not completed.
-    pub(super) fn status_text(&self, reversible: bool) -> String {
-        let mut text = if self.paused && self.verdict == "running" { "paused" } else { self.standing() }.to_owned();
-        if self.has_started() {
+    /// The state, duration and node counts. Unless `reversible`, a `rolledBack` node is shown as not completed.
+    pub(super) fn status_text(&self, state: &str, reversible: bool) -> String {
+        let mut text = state.to_owned();
+        if self.has_started() && state != UpdateState::Scheduled.word() {
             text.push_str(&format!(" after {}", short_seconds(self.seconds)));
         }
         if !self.nodes.is_empty() {
@@ -242,10 +244,7 @@ impl Progress {
         if let Some(initial) = text.get_mut(..1) {
             initial.make_ascii_uppercase();
         }
-        if self.paused && matches!(self.verdict, "running" | "parked") && !status.starts_with("paused") {
-            text.push_str(", paused");
-        }
-        if self.cancelling {
+        if self.cancelling && self.has_started() {
             text.push_str(", cancelling");
         }
         plain(&text)
@@ -264,16 +263,13 @@ impl Progress {
     fn node_counts(&self, reversible: bool) -> String {
         let with = |result: NodeResult| self.nodes.iter().filter(|node| node.result == result).count();
         let mut text = format!("{} of {} updated", with(NodeResult::Updated), count(self.nodes.len(), "node"));
-        // A node whose type was changed outside the update also has the result `rolledBack`, but keeps that type.
-        let is_external =
-            |node: &&NodeProgress| node.result == NodeResult::RolledBack && node.instance_type != node.from_type;
-        let external = self.nodes.iter().filter(is_external).count();
+        let external = self.nodes.iter().filter(|node| node.is_changed_externally()).count();
         let others = [
             (
                 with(NodeResult::RolledBack) - external,
                 if reversible { "rolled back" } else { Unfinished::Abandoned.phase() },
             ),
-            (external, "changed externally"),
+            (external, CHANGED_EXTERNALLY),
             (with(NodeResult::Failed), "failed"),
             (with(NodeResult::Skipped), "skipped"),
         ];
@@ -313,11 +309,25 @@ impl Progress {
     }
 }
 
+#[doc(hidden)]
+pub const CHANGED_EXTERNALLY: &str = "changed externally";
+
 impl NodeProgress {
+    /// A node whose type was changed outside the update also has the result `rolledBack`, but keeps that type.
+    #[doc(hidden)]
+    pub fn is_changed_externally(&self) -> bool {
+        self.result == NodeResult::RolledBack && self.instance_type != self.from_type
+    }
+
     /// The phase for display. It avoids `pending`, which EC2 uses for an instance that is starting.
-    fn standing(&self) -> &str {
-        let is_unselected = self.result == NodeResult::Pending && self.phase == self.result.to_string();
-        if is_unselected { "not started" } else { &self.phase }
+    pub(super) fn standing(&self) -> &str {
+        match self.result {
+            result if self.phase != result.to_string() => &self.phase,
+            NodeResult::Pending => "not started",
+            NodeResult::RolledBack if self.is_changed_externally() => CHANGED_EXTERNALLY,
+            NodeResult::RolledBack => "rolled back",
+            _ => &self.phase,
+        }
     }
 
     /// A one-line summary of the node, for a live display.
@@ -341,14 +351,6 @@ fn failure_remedy(code: &str, remedy: &str, state: &State, history: &History) ->
 
 fn types(from: &InstanceType, to: &InstanceType) -> String {
     if from == to { from.to_string() } else { format!("{from} → {to}") }
-}
-
-/// The node that is down, if any. The current node counts as down from its stop until it responds to the worker or to
-/// other nodes. If the current node is up, returns a node that was last reported as stopped outside the update.
-fn down(state: &State, history: &History) -> Option<NodeName> {
-    let is_down = CurrentNode::of(state, history.update()).is_some_and(|current| current.service == Service::Down);
-    let current = state.in_hand.as_ref().filter(|_| is_down).map(|h| h.node.clone());
-    current.or_else(|| state.delayed.as_ref().filter(|d| d.reason == OTHER_OFF)?.node.clone())
 }
 
 /// The phases of one word, for which a command with the same name must not be mistaken.

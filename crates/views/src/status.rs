@@ -9,12 +9,12 @@ use serde::Serialize;
 
 use super::members::{self, Member};
 use super::notice::{Notice, Severity};
-use super::update_notices::REQUEST_QUEUED;
+use super::update_notices::{REQUEST_QUEUED, began_unwatched};
 use super::{columns, names, plain, seconds_between, short_seconds};
 use crate::aggregate::History;
 use crate::domain::availability::{Availability, ClusterPoll};
 use crate::domain::cluster::NodeState;
-use crate::domain::ids::{ClusterName, NodeName};
+use crate::domain::ids::{ClusterName, InstanceId, NodeName};
 use crate::domain::instance::InstanceState;
 use crate::domain::words::count;
 use crate::update::state::State;
@@ -49,7 +49,7 @@ pub struct Status {
     pub notices: Vec<Notice>,
     /// The members that are down, although no update has taken them out of service.
     #[serde(skip)]
-    pub(crate) down: Vec<NodeName>,
+    pub(crate) down: Vec<Member>,
     #[serde(skip)]
     pub(crate) at: Timestamp,
 }
@@ -63,13 +63,13 @@ impl Status {
         let mut status = Self {
             headline: poll.map(|_| plain(&format!("{cluster}: {}", facts.summary(leader)))),
             leader: leader.map(|leader| leader.name.clone()),
-            down: facts.unexpectedly_down().map(|member| member.name.clone()).collect(),
+            down: facts.unexpectedly_down().cloned().collect(),
             at: now,
             ..Self::default()
         };
         let quorum = facts.lost_quorum().or_else(|| facts.no_leader().filter(|_| leader.is_none()));
         status.add(quorum.into_iter().chain(members.iter().filter_map(|member| facts.notice(member))));
-        status.add(facts.missing_voters());
+        status.add(facts.missing_voters().or_else(|| facts.no_response()));
         Self { members: if poll.is_some() { members } else { Vec::new() }, ..status }
     }
 
@@ -82,6 +82,13 @@ impl Status {
     /// The notices for which an operator is needed.
     pub fn alerts(&self) -> impl Iterator<Item = &Notice> {
         self.notices.iter().filter(|notice| notice.severity == Severity::Alert)
+    }
+
+    /// Whether an operator should check the cluster: a member is down or cannot be verified, or no node responds.
+    pub fn is_impaired(&self) -> bool {
+        let is_serious = |n: &Notice| n.severity == Severity::Alert || n.code == NODE_UNREACHABLE && n.node.is_none();
+        self.members.iter().chain(&self.down).any(Member::needs_attention)
+            || self.notices.iter().any(|notice| is_of_the_cluster(&notice.code) && is_serious(notice))
     }
 
     /// The notice about a member that is down, although no update has stopped it.
@@ -101,7 +108,11 @@ impl Status {
     pub fn table(&self) -> String {
         let row = |m: &Member| vec![m.name.to_string(), m.address.to_string(), m.summary(self.at)];
         let titles = ["NODE", "ADDRESS", "NOW"].map(String::from).to_vec();
-        columns(&std::iter::once(titles).chain(self.members.iter().map(row)).collect::<Vec<_>>())
+        let mut rows: Vec<Vec<String>> = std::iter::once(titles).chain(self.members.iter().map(row)).collect();
+        if self.members.iter().all(|member| member.name.as_str() == member.address.to_string()) {
+            rows.iter_mut().for_each(|row| drop(row.remove(1)));
+        }
+        columns(&rows)
     }
 }
 
@@ -203,12 +214,29 @@ impl Facts<'_> {
             down.into_iter().filter(|member| is_observed || !member.restart_expected).collect();
         let (remedy, command) = self.repair(&to_repair);
         let notice = Notice::new(Severity::Alert, QUORUM_LOST, None, message).since(since, self.now);
-        Some(Notice { title: Some(title.to_owned()), remedy: Some(remedy), command, delay: QUORUM_DELAY, ..notice })
+        let or_earlier = recorded.is_some_and(|outage| began_unwatched(outage, self.history));
+        Some(Notice {
+            or_earlier,
+            title: Some(title.to_owned()),
+            remedy: Some(remedy),
+            command,
+            delay: QUORUM_DELAY,
+            ..notice
+        })
     }
 
     fn no_leader(&self) -> Option<Notice> {
         let message = "no node that responds is the leader; an election takes a few seconds".to_owned();
         self.has_a_response().then(|| Notice::new(Severity::Warning, NO_LEADER, None, message))
+    }
+
+    /// The notice that no node responds, unless the update, EC2 or a TLS error explains that for every member.
+    fn no_response(&self) -> Option<Notice> {
+        let is_unexplained = |m: &Member| !m.is_down() && !m.restart_expected && m.tls_error.is_none();
+        self.poll.filter(|poll| !poll.has_a_response() && self.members.iter().any(is_unexplained))?;
+        let message = "it is unknown whether the nodes are running".to_owned();
+        let remedy = "check this machine's network, such as its VPN, and the cluster's instances".to_owned();
+        Some(Notice { remedy: Some(remedy), ..Notice::new(Severity::Warning, NODE_UNREACHABLE, None, message) })
     }
 
     fn missing_voters(&self) -> Option<Notice> {
@@ -251,6 +279,7 @@ impl Facts<'_> {
             title: Some(format!("{node} {}", if is_down { "is DOWN" } else { "keeps going DOWN" })),
             remedy: Some(remedy),
             command,
+            or_earlier: member.or_earlier,
             ..Notice::new(severity, code, Some(node), format!("{cause}{by}")).since(since, self.now)
         })
     }
@@ -262,32 +291,39 @@ impl Facts<'_> {
             Some(error) => format!("this machine cannot verify {node}: {error}"),
             None => format!("this machine cannot reach {node} at {address}, but its peers report it alive"),
         };
+        let remedy =
+            member.tls_error.as_ref().map(|_| "check that `ca_file` has the CA of the node's certificate".into());
         (member.availability == Availability::Unreachable && is_informative)
-            .then(|| Notice::new(Severity::Warning, NODE_UNREACHABLE, Some(node), message))
+            .then(|| Notice { remedy, ..Notice::new(Severity::Warning, NODE_UNREACHABLE, Some(node), message) })
     }
 
-    /// The remedy and the command for members that are down.
     fn repair(&self, down: &[&Member]) -> (String, Option<String>) {
-        let with = |states: [InstanceState; 2]| {
-            down.iter().filter(move |member| member.instance_state.is_some_and(|state| states.contains(&state)))
-        };
-        if with([InstanceState::Stopped, InstanceState::Stopping]).next().is_some() {
-            // EC2 may not have been asked about the others yet, and starting a running instance does nothing.
-            let may_be_stopped = |member: &&&Member| {
-                matches!(member.instance_state, None | Some(InstanceState::Stopped | InstanceState::Stopping))
-            };
-            let stopped = down.iter().filter(may_be_stopped).filter_map(|member| member.instance.as_ref());
-            let stopped: Vec<&str> = stopped.map(|instance| instance.as_str()).collect();
-            let command = start_command(self.poll, self.history.state(), &stopped);
-            return match stopped.len() {
-                0 => ("start the instance".to_owned(), None),
-                count => (format!("start {}: `{command}`", if count == 1 { "it" } else { "them" }), Some(command)),
-            };
-        }
-        let remedy = match with([InstanceState::Terminated, InstanceState::ShuttingDown]).next() {
-            Some(gone) => format!("a terminated instance cannot be started, so replace {}", gone.name),
-            None => "check that the instance and the server's service are running, and read the node's log".to_owned(),
-        };
-        (remedy, None)
+        let down = down.iter().map(|member| (&member.name, member.instance.as_ref(), member.instance_state));
+        repair(&Vec::from_iter(down), self.poll, self.history.state())
     }
+}
+
+/// The remedy and the command for nodes that are down, each with its instance and that instance's state.
+pub(crate) fn repair(
+    down: &[(&NodeName, Option<&InstanceId>, Option<InstanceState>)],
+    poll: Option<&ClusterPoll>,
+    state: &State,
+) -> (String, Option<String>) {
+    const STOPPED: [InstanceState; 2] = [InstanceState::Stopped, InstanceState::Stopping];
+    let with = |states: [InstanceState; 2]| down.iter().find(|(.., found)| found.is_some_and(|s| states.contains(&s)));
+    if with(STOPPED).is_some() {
+        // EC2 may not have been asked about the others yet, and starting a running instance does nothing.
+        let stopped = down.iter().filter(|(.., found)| found.is_none_or(|found| STOPPED.contains(&found)));
+        let stopped: Vec<&str> = stopped.filter_map(|(_, instance, _)| instance.map(InstanceId::as_str)).collect();
+        let command = start_command(poll, state, &stopped);
+        return match stopped.len() {
+            0 => ("start the instance".to_owned(), None),
+            count => (format!("start {}: `{command}`", if count == 1 { "it" } else { "them" }), Some(command)),
+        };
+    }
+    let remedy = match with([InstanceState::Terminated, InstanceState::ShuttingDown]) {
+        Some((gone, ..)) => format!("a terminated instance cannot be started, so replace {gone}"),
+        None => "check that the instance and the server's service are running, and read the node's log".to_owned(),
+    };
+    (remedy, None)
 }

@@ -5,27 +5,37 @@ use jiff::Timestamp;
 use super::notice::{Notice, Severity};
 use super::operation::planned_erasure;
 use super::overview::Overview;
-use super::why::resume_command;
-use super::{canary, names, seconds_between, short_seconds};
+use super::why::{NOT_BEFORE, resume_command};
+use super::{canary, events, length, names, seconds_between, short_seconds};
 use crate::aggregate::{Activity, History, Outage, Update, Warning};
 use crate::domain::ids::UpdateId;
-use crate::update::event::NodeResult;
+use crate::update::event::{Event, NodeResult};
 use crate::update::plan::INDEXES_CHECK;
 use crate::update::state::{End, State};
 
 /// The code of a request that no worker has picked up.
 pub const REQUEST_QUEUED: &str = "requestQueued";
 
+/// The code of an update that the concurrency limit delays.
+pub const WAITS_FOR_ROOM: &str = "waitsForRoom";
+
 /// The code of an outage that is over.
 pub const OUTAGE: &str = "outage";
 
 pub const SPACE_RECLAIMED: &str = "spaceReclaimed";
 
-pub(crate) fn of(overview: &Overview, state: &State, update: &Update) -> Vec<Notice> {
-    let outages = update.outages().iter().filter_map(|outage| past_outage(outage, state));
+const NOT_WATCHED: &str = "notWatched";
+
+/// A worker's first poll of a member has timed out within this many seconds of its assignment.
+const FIRST_POLL_SECONDS: f64 = 5.0;
+
+pub(crate) fn of(overview: &Overview, state: &State, history: &History) -> Vec<Notice> {
+    let update = history.update();
+    let outages = update.outages().iter().filter_map(|outage| past_outage(outage, history));
     let kept = paused(overview.update, state).into_iter().chain(kept_node(state)).chain(reservations(update));
     outages
         .chain(kept)
+        .chain(scheduled(overview))
         .chain(of_overview(overview))
         .chain(erasure(state, update))
         .chain(canary::notice(update))
@@ -45,21 +55,32 @@ fn info(code: &str, message: String) -> Notice {
 }
 
 /// An outage that has ended, or that outlasted the update.
-fn past_outage(outage: &Outage, state: &State) -> Option<Notice> {
-    let notice = Notice::new(Severity::Info, OUTAGE, outage.node.as_ref(), describe_outage(outage, state));
-    (outage.until.is_some() || state.end.is_some()).then_some(Notice { since: Some(outage.since), ..notice })
+fn past_outage(outage: &Outage, history: &History) -> Option<Notice> {
+    let notice = Notice::new(Severity::Info, OUTAGE, outage.node.as_ref(), outage_in_words(outage, history));
+    let notice = Notice { since: Some(outage.since), or_earlier: began_unwatched(outage, history), ..notice };
+    (outage.until.is_some() || history.state().end.is_some()).then_some(notice)
+}
+
+/// Whether a worker found the outage with its first poll, so that it may have begun earlier than recorded.
+pub fn began_unwatched(outage: &Outage, history: &History) -> bool {
+    events(history.recorded()).any(|(recorded, event)| match event {
+        Event::UpdatePlanned(_) => outage.since <= recorded.at,
+        Event::WorkerAssigned(_) => outage.since.duration_since(recorded.at).as_secs_f64().abs() <= FIRST_POLL_SECONDS,
+        _ => false,
+    })
 }
 
 /// States an outage with its start and, unless it still lasts, its length.
-pub fn describe_outage(outage: &Outage, state: &State) -> String {
+pub fn outage_in_words(outage: &Outage, history: &History) -> String {
+    let (state, or_earlier) = (history.state(), began_unwatched(outage, history));
     let what = match (&outage.node, outage.is_flapping) {
         (Some(node), false) => format!("{node} was down"),
         (Some(node), true) => format!("{node} kept going down"),
         (None, false) => "the cluster had no quorum".to_owned(),
         (None, true) => "the cluster kept losing its quorum".to_owned(),
     };
-    let length = |until| short_seconds(seconds_between(outage.since, until));
-    let from = outage.since.strftime("%F %T UTC");
+    let length = |until| length(outage.since, or_earlier, until);
+    let from = format!("{}{}", outage.since.strftime("%F %T UTC"), if or_earlier { " or earlier" } else { "" });
     match (outage.until, state.end.as_ref().and(state.last_at)) {
         (Some(until), _) => format!("{what} for {} from {from}", length(until)),
         (None, Some(end)) => format!("{what} from {from}, and still {} later when the update ended", length(end)),
@@ -75,7 +96,12 @@ fn paused(id: UpdateId, state: &State) -> Option<Notice> {
 /// The notice for an update that waits for an operator after its `apply` has exited.
 pub(crate) fn unwatched(id: UpdateId) -> Notice {
     let message = "its `apply` has exited, so nothing watches the cluster, and commands wait for the next `apply`";
-    Notice { command: Some(format!("esdb-rollout apply --update {id}")), ..info("notWatched", message.to_owned()) }
+    Notice { command: Some(format!("esdb-rollout apply --update {id}")), ..info(NOT_WATCHED, message.to_owned()) }
+}
+
+fn scheduled(overview: &Overview) -> Option<Notice> {
+    overview.waiting.as_ref().filter(|why| why.code == NOT_BEFORE)?;
+    Some(info(NOT_WATCHED, "no member is watched until the update starts".to_owned()))
 }
 
 /// The cut-off of a scavenge that has completed or may still do so.
@@ -122,4 +148,14 @@ pub fn queued(overview: &Overview, history: &History, now: Timestamp) -> Notice 
         command: Some(command),
         ..Notice::new(Severity::Warning, REQUEST_QUEUED, None, message)
     }
+}
+
+/// The notice for a planned update, if the unfinished updates of other clusters reach the concurrency `limit`.
+pub fn behind(ahead: &[Overview], limit: usize) -> Option<Notice> {
+    let first = ahead.first().filter(|_| ahead.len() >= limit)?;
+    let reason = first.waiting.as_ref().map(|why| format!("; {}", why.detail)).unwrap_or_default();
+    let more = if ahead.len() > 1 { format!(" and {} more", ahead.len() - 1) } else { String::new() };
+    let message = format!("this update would wait for update {} ({}{reason}){more}", first.update, first.headline());
+    let remedy = format!("to start sooner, cancel what is ahead, or raise `max_concurrent_updates`, which is {limit}");
+    Some(Notice { remedy: Some(remedy), ..Notice::new(Severity::Warning, WAITS_FOR_ROOM, None, message) })
 }

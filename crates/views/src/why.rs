@@ -8,7 +8,7 @@ pub use super::compat::{awaiting_its_turn, why};
 use super::current_node::down_since;
 use super::old_streams::lacks_added_fields;
 use super::operation::noun;
-use super::trouble::ongoing_park;
+use super::problem::ongoing_park;
 use super::{names, seconds_between, short_seconds};
 use crate::aggregate::codes::{HOOK_RUNS, NODE_SILENT, RESTART_AWAITED};
 use crate::aggregate::{Activity, CurrentNode, History, Operation, Service};
@@ -239,7 +239,7 @@ fn not_started(update: UpdateId, state: &State, now: jiff::Timestamp) -> Option<
     }
     let not_before = request.and_then(|r| r.not_before).filter(|at| *at > now);
     Some(match not_before {
-        Some(at) => Why::new("notBefore", format!("scheduled to start at {at}")),
+        Some(at) => Why::new(NOT_BEFORE, format!("scheduled to start at {at}")),
         None => Why::new("surveying", "inspecting the cluster and its instances"),
     })
 }
@@ -261,6 +261,12 @@ pub(crate) const RESTART_WORKER_REMEDY: &str = "restart it, or start another wor
 /// The requester that `apply` records in its own pause commands, so that it never resumes a pause that an operator
 /// requested.
 pub const PAUSED_BY_APPLY: &str = crate::foreground::BY_APPLY;
+
+/// The code for an update whose start time has not come.
+pub(crate) const NOT_BEFORE: &str = "notBefore";
+
+/// The code for an update at an approval gate.
+pub(crate) const APPROVAL_AWAITED: &str = "approvalAwaited";
 
 /// The code for an update that has no live worker.
 pub const NO_WORKER: &str = "noWorker";
@@ -438,7 +444,7 @@ fn awaited(update: UpdateId, state: &State) -> Option<Why> {
         false => (String::new(), ""),
     };
     Some(
-        Why::new("approvalAwaited", format!("approval required{node} (gate {}){doubt}", awaited.gate))
+        Why::new(APPROVAL_AWAITED, format!("approval required{node} (gate {}){doubt}", awaited.gate))
             .remedy(format!("{check}to approve: `esdb-rollout approve {update} --answers {}`", awaited.revision)),
     )
 }

@@ -8,7 +8,7 @@ use tokio::sync::watch;
 
 use super::interrupts::{self, Interrupt};
 use super::waits::WaitReporter;
-use super::{Apply, CHECKING_MEMBERS, MEMBERS_UNKNOWN, explained, prompt};
+use super::{Apply, CHECKING_MEMBERS, explained, members_unknown, prompt};
 use crate::app::admissions::queue_wait;
 use crate::app::tracked::Tracked;
 use crate::app::unfinished::recover_command;
@@ -21,6 +21,7 @@ use crate::domain::ids::UpdateId;
 use crate::exit::Exit;
 use crate::foreground::{Ending, Goal, is_paused_by_an_operator};
 use crate::update::state::State;
+use crate::views::current_node::last_known;
 use crate::views::plain;
 use crate::worker::advance_checkpoint;
 use crate::worker::session::{Options, Runner, Session, View};
@@ -154,17 +155,17 @@ impl<'a> Attendance<'a> {
             note(&format!("cannot print the final status: {error}"));
         }
         match ending {
-            Ending::MembersUnknown => note(MEMBERS_UNKNOWN),
+            Ending::MembersUnknown => note(&members_unknown(poll)),
             Ending::Unreadable => note(UNREADABLE),
             _ => {}
         }
         if let Some(node) = view.node_out_of_service.as_ref().filter(|_| !view.has_standing_worker || view.holds_lease)
         {
             let command = recover_command(&self.apply.cluster);
-            note(&plain(&match is_forced {
-                true => format!("WARNING: {node} is down. Unless a worker is running, bring it back: {command}"),
-                false => format!("WARNING: {node} was out of service when the update was last read; run: {command}"),
-            }));
+            let known = last_known(view.history.update(), node);
+            note(&plain(&format!(
+                "WARNING: {known} when the update was last read. Unless a worker is running, run: {command}"
+            )));
         }
         match ending {
             Ending::NodeNotRunning if self.tracked().state().end.is_none() => {

@@ -23,8 +23,8 @@ use crate::app::request::Submission;
 use crate::app::start::submit;
 use crate::app::tracked::Tracked;
 use crate::app::unfinished::{
-    abandoned_request, is_same_request, latest_planned_update, node_out_of_service, read_even_without_leader,
-    recover_command, unfinished_update,
+    abandoned_request, is_same_request, latest_planned_update, read_even_without_leader, recover_command,
+    unfinished_update,
 };
 use crate::cli::advice::init_command;
 use crate::cli::failure::{Failure, ignore_broken_pipe};
@@ -33,12 +33,14 @@ use crate::cli::init::initialise;
 use crate::cli::status::ClusterOnly;
 use crate::cli::{Output, cluster_or_only, note, plan, print, start};
 use crate::config::Config;
+use crate::domain::availability::ClusterPoll;
 use crate::domain::ids::{ClusterName, UpdateId};
 use crate::domain::time::Moment;
 use crate::exit::Exit;
 use crate::foreground::{Ending, Goal, is_paused_by_an_operator};
 use crate::ports::ReadError;
 use crate::update::event::UpdateRequested;
+use crate::views::current_node::last_known;
 use crate::views::operation::erasure_cut_off;
 use crate::views::plain;
 use crate::views::plan::PlanView;
@@ -48,9 +50,16 @@ use crate::worker::session::{Heartbeats, MemberCheck, POLL_INTERVAL};
 use crate::worker::{ClusterHandle, checkpoint, neighbours};
 
 const NOTHING_STARTED: &str = "nothing was started";
-const CHECKING_MEMBERS: &str = "a member does not respond; waiting up to 10 s to see whether it is down";
-const MEMBERS_UNKNOWN: &str = "no node responds to this machine, so it cannot confirm that every member is running; \
-                               check the cluster: esdb-rollout status";
+const CHECKING_MEMBERS: &str = "checking for up to 10 s whether every member is running";
+
+/// The explanation of [`Ending::MembersUnknown`].
+fn members_unknown(poll: Option<&ClusterPoll>) -> String {
+    let (cause, remedy) = match poll.is_some_and(ClusterPoll::has_a_response) {
+        true => ("no node reports the number of voters", "check GET /info/options, and `voters` in the configuration"),
+        false => ("no node responds", "check the cluster: esdb-rollout status"),
+    };
+    format!("{cause} to this machine, so it cannot confirm that every member is running; {remedy}")
+}
 
 /// Runs `apply`, and returns the update's exit code.
 ///
@@ -211,7 +220,8 @@ impl Apply<'_> {
         // Permission to read `$all` is needed both to detect a standing worker and to initialise the event store.
         log.end_of_log().await.map_err(|error| self.cannot_read_all(error).during(NOTHING_STARTED))?;
         let cluster = (self.handle, &neighbours(&worker.clusters, &self.cluster));
-        let queued = plan::note_queued(&self.cluster, log, clock).map(|()| None);
+        let ahead = plan::note_ahead(&self.cluster, self.config, log, clock);
+        let queued = futures::future::join(plan::note_queued(&self.cluster, log, clock), ahead).map(|_| None);
         let planning = make_plan(submission, spec, known_commands, cluster, log, &worker.clock, queued);
         // This loads the credentials, which may take longer than the plan's checks allow.
         let expiry = (self.foreground.credentials_expiry)(self.cluster.clone()).await;
@@ -334,7 +344,7 @@ impl Apply<'_> {
         let mut members = MemberCheck::new(self.cluster.clone(), self.handle);
         let ending = explained(members.confirm(&history, clock), CHECKING_MEMBERS).await;
         if ending == Ending::MembersUnknown {
-            note(MEMBERS_UNKNOWN);
+            note(&members_unknown(members.poll()));
         }
         Ok((Exit::of_ending(ending), Status::of(&self.cluster, members.poll(), &history, clock.wall())))
     }
@@ -401,8 +411,9 @@ impl Apply<'_> {
     fn different_request(&self, unfinished: &Tracked) -> Failure {
         let (update, headline) = (unfinished.update, self.headline(unfinished));
         let cluster = unfinished.state().request.as_ref().map(|request| &request.cluster);
-        let recovery = node_out_of_service(unfinished).zip(cluster).map(|(node, cluster)| {
-            format!("\n{} is out of service. To bring it back: {}", plain(node.as_str()), recover_command(cluster))
+        let recovery = unfinished.history.update().node_out_of_service().zip(cluster).map(|(node, cluster)| {
+            let known = plain(&last_known(unfinished.history.update(), node));
+            format!("\nAs last recorded, {known}. To bring it back: {}", recover_command(cluster))
         });
         let waiting = unfinished.state().request.as_ref().filter(|_| unfinished.state().holder.is_none());
         let replace = match waiting.and_then(|request| request.supersedes) {

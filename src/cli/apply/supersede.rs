@@ -5,7 +5,7 @@ use super::{Apply, Confirmation};
 use crate::aggregate::Spec;
 use crate::app::request::Submission;
 use crate::app::tracked::Tracked;
-use crate::app::unfinished::{node_out_of_service, superseded_update};
+use crate::app::unfinished::superseded_update;
 use crate::cli::failure::Failure;
 use crate::cli::note;
 use crate::exit::Exit;
@@ -18,7 +18,7 @@ impl Apply<'_> {
     /// Replaces the unfinished update `old`. A node that is down is brought back first, because the plan may need it
     /// running. One that is stuck is not, because the new request may be its repair.
     pub(super) async fn supersede(&self, old: Tracked, submission: Submission, spec: &Spec) -> Result<Exit, Failure> {
-        if node_out_of_service(&old).is_some() {
+        if old.history.update().node_out_of_service().is_some() {
             note(&format!("update {} has a node out of service: {}", old.update, self.headline(&old)));
         }
         let mut old = Attendance::new(self, old);
@@ -67,7 +67,7 @@ fn may_not_have_started(exit: Exit) -> bool {
 
 /// Reports now what would otherwise be reported at the exit, if that must wait for a node.
 fn note_delayed_exit(old: &Attendance<'_>, failure: Option<&Failure>) {
-    if let Some(node) = node_out_of_service(old.tracked()) {
+    if let Some(node) = old.tracked().history.update().node_out_of_service() {
         let why = failure.map_or(NOT_REQUESTED.to_owned(), ToString::to_string);
         note(&format!("{why}\n{} is still out of service", plain(node.as_str())));
     }

@@ -131,7 +131,7 @@ impl WaitReporter {
             }
             Wait::Node(Reason::Interrupted(cause)) => format!(
                 "interrupted by {cause}; bringing {node} back, then pausing. Another Ctrl-C exits immediately, and \
-                 leaves {node} down"
+                 may leave {node} down"
             ),
             Wait::Node(Reason::TimedOut) => format!("--timeout expired; bringing {node} back, then pausing"),
             Wait::Node(Reason::Recovering) => format!("bringing {node} back"),

@@ -6,7 +6,7 @@ use futures::future::join_all;
 
 use super::findings::Findings;
 use crate::app::tracked::Tracked;
-use crate::app::unfinished::{node_out_of_service, recover_command, superseded_update, unfinished_update};
+use crate::app::unfinished::{recover_command, superseded_update, unfinished_update};
 use crate::cli::wire;
 use crate::config::Config;
 use crate::domain::ids::ClusterName;
@@ -25,7 +25,7 @@ pub(super) async fn explain(config: &Config, clock: &dyn Clock, findings: &mut F
     let reads = config.clusters.keys().map(|name| tokio::time::timeout(TIMEOUT, active_update(&log, clock, name)));
     for (cluster, read) in config.clusters.keys().zip(join_all(reads).await) {
         let Ok(Some(tracked)) = read else { continue };
-        let (update, node) = (tracked.update, node_out_of_service(&tracked));
+        let (update, node) = (tracked.update, tracked.history.update().node_out_of_service());
         let mut members = tracked.state().plan.iter().flat_map(|plan| &plan.members);
         let Some(member) = members.find(|member| Some(&member.node) == node) else { continue };
         let cause = format!("the unfinished update {update} has taken {} out of service", member.node);

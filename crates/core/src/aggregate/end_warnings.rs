@@ -5,6 +5,13 @@ use super::{Update, Warning};
 use crate::domain::ids::NodeName;
 use crate::update::react::PRIORITY_NOT_RESTORED;
 
+impl Warning {
+    #[doc(hidden)]
+    pub fn new(code: &'static str, node: NodeName, message: String) -> Self {
+        Self { code, node, message }
+    }
+}
+
 impl Update {
     /// The node whose priority may still be changed, and its original priority.
     pub(super) fn changed_priority(&self) -> Option<(NodeName, i32)> {

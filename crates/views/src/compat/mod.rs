@@ -81,7 +81,8 @@ impl Progress {
     /// A one-line summary of the update.
     pub fn headline(&self) -> String {
         let operation = self.strategy.map(|strategy| Spec::from(strategy).operation);
-        self.headline_with(operation.as_ref(), self.status_text(true))
+        let state = if self.paused && self.verdict == "running" { "paused" } else { self.standing() };
+        self.headline_with(operation.as_ref(), self.status_text(state, true))
     }
 }
 

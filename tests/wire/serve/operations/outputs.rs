@@ -47,7 +47,7 @@ async fn check(mut request: Value, phase: Phase) {
 
     let rig = &running.rig;
     let status = told(&*rig.log, &*rig.clock, &config(), rig.update).await.unwrap().account(&*rig.clock);
-    assert_contains(&status.to_string(), &[&title, message, instance.as_str()]);
+    assert_contains(&status.to_string(), &[&title, message, instance.as_str(), "voterDown"]);
     assert_lacks(&status.to_string(), &["no node is down", " left"]);
 
     let cluster = running.open_page().await;
@@ -112,4 +112,21 @@ async fn a_suspended_group_is_in_every_output() {
     assert_eq!(cluster["update"]["suspendedGroups"], json!(["esdb"]));
     assert_contains(&cluster["notices"].to_string(), &[notice]);
     assert_contains(&running.text("/api/updates/ID/report").await, &[notice]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_page_recommends_no_resume_and_draws_the_outage_while_a_voter_is_down() {
+    let mut running =
+        Running::start(Rig::new(quick_world(524)), json!({ "targetInstanceType": "m6i.xlarge" }), None).await;
+    running.rig.until("InstanceStopped", 1).await;
+    running.rig.append(PauseRequested::default().into(), 2).await;
+    running.status_at("paused").await;
+    // The first node is the page's only seed.
+    running.rig.world.with(|w| w.restart_from_inside(if w.leader() == Some(1) { 2 } else { 1 }, HOUR));
+    sleep(Duration::from_secs(200)).await;
+    let cluster = running.open_page().await;
+    let update = &cluster["update"];
+    assert_lacks(update["does"]["resume"].as_str().unwrap(), &["is resized"]);
+    assert_eq!(json!([cluster["attention"], update["state"], update["recommended"]]), json!(["alert", "paused", null]));
+    assert_contains(&running.text("/api/updates/ID/timeline").await, &["<rect class=\"down\"", "m6i.large, 3m2"]);
 }

@@ -1,0 +1,136 @@
+//! What the status and the report say about recorded updates.
+
+use std::time::Duration;
+
+use esdb_rollout::domain::availability::{ClusterPoll, PolledNode};
+use esdb_rollout::views::trouble::{Account, Heard};
+
+use super::*;
+
+/// A recorded update, up to its first event of this type.
+fn until(name: &str, event_type: &str) -> Vec<Value> {
+    let events = recorded(name);
+    events[..=positions(&events, event_type)[0]].to_vec()
+}
+
+fn and(mut events: Vec<Value>, event_type: &str, data: Value) -> Vec<Value> {
+    events.push(json!({ "type": event_type, "data": data, "metadata": events.last().unwrap()["metadata"] }));
+    events
+}
+
+/// The status five seconds after the last event.
+fn status_with(events: &[Value], heard: &Heard) -> Account {
+    let (history, update) = (full_history(events), UpdateId::from_stream(&StreamName::from(STREAM)).unwrap());
+    Account::in_history(update, &history, heard, history.state().last_at.unwrap() + Duration::from_secs(5))
+}
+
+fn status(events: &[Value]) -> Account {
+    status_with(events, &Heard::default())
+}
+
+#[test]
+fn each_state_has_one_word_in_the_terminal_the_report_and_json() {
+    let (requested, planned) = (until("completed", "UpdateRequested"), until("completed", "UpdatePlanned"));
+    let mut scheduled = until("completed", "WorkerAssigned");
+    scheduled[0]["data"]["notBefore"] = json!("2036-01-05T00:00:00Z");
+    let delay = |reason: &str| json!({ "step": "between nodes", "reason": reason, "detail": "x" });
+    let mut wrong = Vec::new();
+    for (events, word, verdict) in [
+        (requested.clone(), "queued", "running"),
+        (and(requested, "CancelRequested", json!({})), "cancelled", "running"),
+        (scheduled, "scheduled", "running"),
+        (and(planned.clone(), "StepDelayed", delay("windowClosed")), "scheduled", "running"),
+        (and(planned, "StepDelayed", delay("frozen")), "waiting", "running"),
+        (and(until("completed", "NodeUpdated"), "StepDelayed", delay("windowClosed")), "waiting", "running"),
+        (until("completed", "InstanceStopped"), "running", "running"),
+        (until("steered", "ApprovalAwaited"), "waiting", "parked"),
+        (until("paused-and-cancelled", "UpdatePaused"), "paused", "running"),
+        (until("changed-by-others", "UpdatePaused"), "paused", "parked"),
+        (until("held-and-retried", "UpdateParked"), "parked", "parked"),
+        (recorded("rolled-back-on-request"), "rolled back", "cancelled"),
+        (recorded("superseded"), "superseded", "cancelled"),
+    ] {
+        let (status, report) = (status(&events), read(&report(&events)).to_lowercase());
+        let (headline, json) = (status.progress.headline(), json!(status));
+        let is_one_word = headline.contains(&format!(": {word}")) && !headline.contains(", paused");
+        if !is_one_word || !report.contains(&format!("result\n{word}")) || json["state"] != word {
+            wrong.push(format!("{word}: {headline}"));
+        }
+        assert_eq!(json["verdict"], verdict, "{word}");
+    }
+    assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
+#[test]
+fn a_node_that_somebody_else_resized_is_not_called_rolled_back() {
+    let events = until("changed-by-others", "UpdatePaused");
+    for text in [status(&events).to_string(), read(between(&report(&events), "</header>", "<h2 id=\"checks\">"))] {
+        assert!(!text.contains("rolledBack") && !text.contains("rolled back"), "{text}");
+        assert!(text.contains("changed externally"), "{text}");
+    }
+    assert!(json!(status(&events))["nodes"].to_string().contains(r#""phase":"rolledBack""#));
+}
+
+#[test]
+fn a_rollback_shows_the_types_in_its_own_direction() {
+    let text = status(&until("rolled-back-on-request", "NodeRolledBack")).to_string();
+    assert!(text.contains("m6i.xlarge → m6i.large") && !text.contains("→ m6i.xlarge"), "{text}");
+}
+
+#[test]
+fn an_observer_that_reaches_nothing_suspects_its_own_network() {
+    let events = until("completed", "InstanceStopped");
+    let (history, mut poll) = (full_history(&events), ClusterPoll::default());
+    let members = &history.state().plan.as_ref().unwrap().members;
+    poll.nodes = members.iter().map(|member| PolledNode::silent(member.address.clone())).collect();
+    let heard = Heard::with_store_away(Duration::from_secs(70)).with_poll(history.state(), Some(&poll));
+    let notices = status_with(&events, &heard).status.notices;
+    let about_the_network = notices.iter().filter(|n| n.remedy.as_ref().is_some_and(|remedy| remedy.contains("VPN")));
+    assert_eq!(Vec::from_iter(about_the_network.map(|n| &n.code)), ["storeAway", "nodeUnreachable"], "{notices:#?}");
+}
+
+#[test]
+fn an_outage_that_a_worker_found_at_its_first_poll_has_a_minimum_length() {
+    let worker = json!({ "worker": "w2", "incarnation": Uuid::from_u128(7), "reason": "silent" });
+    let watched = until("completed", "NodeUpdated");
+    let taken_over = and(watched.clone(), "WorkerAssigned", worker);
+    for (events, is_minimum) in [(until("completed", "UpdatePlanned"), true), (taken_over, true), (watched, false)] {
+        let since = full_history(&events).state().last_at.unwrap();
+        let down = and(events, "MemberDown", json!({ "node": "esdb-2", "since": since }));
+        let up = and(down.clone(), "MemberUp", json!({ "node": "esdb-2", "until": since + Duration::from_secs(5) }));
+        let length = if is_minimum { "at least 5s" } else { "5s" };
+        assert!(status(&down).to_string().contains(&format!("esdb-2 is DOWN ({length})")), "{}", status(&down));
+        assert!(status(&up).to_string().contains(&format!("esdb-2 was down for {length}")), "{}", status(&up));
+    }
+}
+
+#[test]
+fn the_remedy_for_a_node_that_was_left_down_follows_from_its_instance() {
+    for (instance, remedy) in [("stopped", "start-instances"), ("running", "node's log"), ("terminated", "replace")] {
+        let mut events = recorded("completed");
+        let mut end = events.pop().unwrap()["data"].take();
+        end["notRunning"] = json!(["esdb-2"]);
+        let down = json!({ "node": "esdb-2", "since": "2026-01-01T00:01:00Z", "instanceState": instance });
+        let text = status(&and(and(events, "MemberDown", down), "UpdateCompleted", end)).to_string();
+        assert!(text.contains(remedy) && text.contains("start-instances") == (instance == "stopped"), "{text}");
+    }
+}
+
+#[test]
+fn a_projection_that_stopped_on_the_new_leader_is_a_warning_with_a_command() {
+    let mut events = recorded("completed");
+    let transfer = events[positions(&events, "LeadershipTransferred")[0]]["data"].clone();
+    let rest = events.split_off(positions(&events, "CaughtUp").pop().unwrap() + 1);
+    let history = full_history(&events);
+    let member = |field: &str| history.state().member(&transfer[field].as_str().unwrap().into()).unwrap();
+    let change = json!({
+        "node": transfer["node"], "attempt": 1, "what": "projectionsStopped",
+        "found": "$by_category, a b", "expected": "running"
+    });
+    let events = [and(events, "ForeignChangeSeen", change), rest].concat();
+    let url = |name: &str| format!("://{}/projection/{name}/command/enable", member("newLeader").address);
+    let status = status(&events);
+    for text in [status.to_string(), json!(status)["notices"].to_string(), read(&report(&events))] {
+        assert!(text.contains(&url("%24by_category")) && text.contains(&url("a%20b")), "{text}");
+    }
+}
