@@ -53,8 +53,27 @@ async function assertLoadingStates(/** @type {Page} */ page, /** @type {Cluster}
   assert.equal(await page.getByRole('button', { name: 'Start…' }).count(), 0);
 
   isLoading = false;
-  await page.getByRole('heading', { name: 'All 3 nodes are in service.' }).waitFor();
+  await page.getByRole('heading', { name: '3 of 3 nodes in service' }).waitFor();
   await page.getByRole('status').first().waitFor({ state: 'hidden' });
+}
+
+/** Replaces the worker's findings about a paused update's cluster, and checks that the page adds none of its own. */
+async function assertServerVerdict(/** @type {Page} */ page) {
+  const headline = 'sim: this machine cannot reach any node';
+  await page.route('**/api/clusters', async (route) => {
+    const json = await (await route.fetch()).json();
+    const notices = [{ code: 'nodeUnreachable', severity: 'warning', message: markup('notice-text') }];
+    Object.assign(json.clusters[0], { headline, notices, attention: 'alert' });
+    Object.assign(json.clusters[0].update, { recommended: undefined, worker: 'replaced-worker' });
+    await route.fulfill({ json });
+  });
+  await page.locator('#about', { hasText: 'replaced-worker' }).waitFor();
+  assert.equal(await page.locator('#title').textContent(), headline);
+  assert.equal(await page.locator('#verdict').getAttribute('class'), 'alarm');
+  await assertShownAsText(page, 'notice-text', ['alerts']);
+  assert.equal(await page.locator('#commands .first, #next:not(:empty)').count(), 0, 'the page promises to continue');
+  await page.unrouteAll({ behavior: 'wait' });
+  await page.locator('#verdict:not(.alarm)').waitFor();
 }
 
 /** Starts, pauses, resumes and rolls back a resize through the page. */
@@ -69,9 +88,11 @@ async function assertActions(/** @type {Page} */ page, /** @type {Cluster} */ cl
 
   await perform(page, 'Pause', markup('pause-reason'));
   await waitsFor('paused');
-  await page.getByRole('heading', { name: 'Paused.' }).waitFor();
+  await page.locator('#summary', { hasText: ': paused after' }).waitFor();
   await assertShownAsText(page, 'pause-reason', ['lead', 'facts', 'timeline']);
   assert.equal(await page.locator('#remedy').textContent(), '', 'the Resume button replaces the command');
+  assert.deepEqual(await page.locator('#commands .first').allTextContents(), ['Resume…']);
+  await assertServerVerdict(page);
 
   await perform(page, 'Resume', '');
   await waitsFor('approvalAwaited');

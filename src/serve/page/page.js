@@ -115,15 +115,6 @@ function took(seconds) {
   return `${Math.floor(whole / 86400)} days`;
 }
 
-/** For about how long an update still goes on, after a comma. */
-function left(update) {
-  const seconds = update.secondsLeft;
-  if (!seconds) return '';
-  const minutes = Math.round(seconds / 60);
-  const hours = minutes < 60 ? '' : `${Math.floor(minutes / 60)} h `;
-  return `, about ${seconds < 120 ? `${seconds}s` : `${hours}${minutes % 60} min`} left`;
-}
-
 function clock(at, withDay) {
   const when = new Date(at);
   const time = when.toLocaleTimeString('en-GB');
@@ -131,7 +122,6 @@ function clock(at, withDay) {
   return el('time', { datetime: at, title: at }, withDay ? `${day}, ${time.slice(0, 5)}` : time);
 }
 
-const list = words => words.length < 2 ? words.join('') : `${words.slice(0, -1).join(', ')} and ${words.at(-1)}`;
 const plural = (count, word) => `${count} ${word}${count === 1 ? '' : 's'}`;
 const roles = { Leader: 'leader', Follower: 'follower', ReadOnlyReplica: 'read-only replica', ResigningLeader: 'resigning leader' };
 const plain = type => capitalize(type.replace(/([a-z])([A-Z])/g, '$1 $2').toLowerCase());
@@ -166,129 +156,77 @@ function remedy(text) {
 
 const ended = ['completed', 'failed', 'cancelled', 'rejected'];
 
-/** What an update waits for while a node is out of service and all goes well. */
-const steps = ['stopAwaited', 'typeAwaited', 'startAwaited', 'answerAwaited', 'catchUpAwaited'];
-
-/** Approval gates that a request can set. Any other gate, such as `dataUnknown`, indicates a problem. */
-const requestedGates = ['beforeLeader', 'afterFirst', 'eachNode'];
-
-/** The codes of notices about nodes that are down, although no update stopped them. */
-const outages = ['quorumLost', 'voterDown', 'replicaDown'];
-
 /** For each waiting code, the command that its remedy recommends. */
 const continuesWith = { paused: 'resume', approvalAwaited: 'approve' };
 
 // What is so ------------------------------------------------------------------------------------------------------------------------------
 
-/** Looks in a row at which a node did not answer: one may be lost. */
-const silent = new Map();
+/**
+ * @typedef {{ code: string, severity: string, title?: string, message: string, remedy?: string, since?: string, orEarlier?: boolean, nextTry?: string }} Notice
+ */
 
-function hear(cluster) {
-  for (const node of cluster.nodes) {
-    nodeNames.add(node.name);
-    const key = `${cluster.name} ${node.address}`;
-    silent.set(key, node.state === null ? (silent.get(key) ?? 0) + 1 : 0);
-  }
+/** The class and the tab's mark for each value of a cluster's `attention`. */
+const styles = { alert: ['alarm', '▲ '], approval: ['asks', '● '] };
+
+/**
+ * The worker's most urgent alert, or else its headline.
+ * @param {{ notices: Notice[], headline?: string, isLoading: boolean }} cluster
+ * @returns {string}
+ */
+function titleOf({ notices: [first], headline, isLoading }) {
+  if (first?.title && !isLoading) return capitalize(first.title);
+  return isLoading || !headline ? 'Loading cluster status…' : headline;
 }
 
-/** The one thing to know of a cluster, whether a person is needed, and what else to say. */
-function verdict(cluster) {
-  const { update, nodes, outOfService } = cluster;
-  const ours = outOfService.map(node => node.node);
-  const mute = nodes.filter(node => silent.get(`${cluster.name} ${node.address}`) >= 3 && !ours.includes(node.name)).map(node => node.name);
-  const under = update && !ended.includes(update.verdict);
-  const trouble = update?.trouble;
-  if (trouble?.code === 'approvalAwaited' && requestedGates.includes(update.awaitedGate) && update.notRunning.length === 0) {
-    return { asks: true, short: 'needs approval', title: `${sentence(trouble.title)} All nodes are running.` };
-  }
-  if (trouble) {
-    const isDown = update.notRunning.length > 0;
-    const outage = cluster.notices.find(notice => notice.severity === 'alert' && outages.includes(notice.code));
-    if (outage) return { alarm: true, short: outage.node ? `${outage.node} down` : 'nodes down', title: sentence(outage.title) };
-    const rest = isDown || outOfService.length > 0 ? '' : ' All nodes are running.';
-    return { alarm: true, short: isDown ? `${trouble.node} down` : 'needs attention', title: sentence(trouble.title) + rest };
-  }
-  const untrusted = nodes.filter(node => node.tlsError);
-  if (untrusted.length > 0) {
-    return {
-      alarm: true,
-      short: 'TLS error',
-      title: `TLS error with ${list(untrusted.map(node => node.name))}.`,
-      lead: `${sentence(untrusted[0].tlsError)} Check that the cluster’s ca_file contains the CA that signed the node’s certificate.`,
-    };
-  }
-  if (mute.length > 0) {
-    return {
-      alarm: true,
-      short: `${list(mute)} unresponsive`,
-      title: `${list(mute)} ${mute.length === 1 ? 'is' : 'are'} not responding.`,
-      lead: `${cluster.isLoading ? '' : 'No update caused this. '}Check the instance state and the server log.`,
-    };
-  }
-  const done = update?.nodes.filter(node => node.result !== 'pending').length;
-  if (update?.waiting?.code === 'restartAwaited' && outOfService.length > 0) {
-    return { short: `${outOfService[0].node} awaiting restart`, title: `Waiting for ${outOfService[0].node} to restart.` };
-  }
-  if (outOfService.length > 0) {
-    const isPlanned = !update.taskFailure && steps.includes(update.waiting?.code);
-    const why = update.rollback ? ' for the rollback' : ', as planned';
-    const far = update?.secondsLeft ? ` ${done} of ${update.nodes.length} done${left(update)}.` : '';
-    return { short: `${outOfService[0].node} out of service`, title: `${outOfService[0].node} is out of service${isPlanned ? why : ''}.${far}` };
-  }
-  if (under) {
-    if (update.waiting?.code === 'frozen') return { short: 'frozen', title: 'Change freeze in effect. All nodes are running.' };
-    if (update.paused) return { short: 'paused', title: 'Paused. All nodes are running.' };
-    if (update.rollback) {
-      const { to, done: back, of } = update.rollback;
-      return { short: `${back} of ${of} rolled back`, title: `Rolling back to ${list(to)}: ${back} of ${of} done. All nodes are running.` };
-    }
-    if (update.nodes.length === 0) return { short: 'starting', title: 'An update is about to start.' };
-    return { short: `${done} of ${update.nodes.length}`, title: `${done} of ${plural(update.nodes.length, 'node')} done${left(update)}. All nodes are running.` };
-  }
-  if (cluster.isLoading || nodes.length === 0) return { short: 'loading', title: 'Loading cluster status…' };
-  const serving = nodes.filter(node => node.serves).length;
-  if (serving === nodes.length) {
-    return { short: 'in service', title: nodes.length === 1 ? 'The node is in service.' : `All ${nodes.length} nodes are in service.` };
-  }
-  return { short: `${serving} of ${nodes.length} in service`, title: `${serving} of ${plural(nodes.length, 'node')} in service.` };
+/**
+ * The parts of a notice. Its title is left out if the page has the same one.
+ * @param {Notice} notice
+ * @param {string} pageTitle
+ * @returns {{ label?: string, text: string }}
+ */
+function worded({ severity, title, message, code, since, orEarlier, nextTry }, pageTitle) {
+  if (!title) return severity === 'info' ? { text: sentence(message) } : { label: 'Warning', text: `${message} (\`${code}\`).` };
+  const time = (/** @type {string} */ at) => clock(at, now() - new Date(at) > 43200000).textContent;
+  const start = since ? ` Since ${time(since)}${orEarlier ? ' or earlier' : ''}.` : '';
+  const retry = !nextTry ? '' : new Date(nextTry) > now() ? ` Next retry at ${time(nextTry)}.` : ' Retrying the instance start.';
+  const text = `${message} (\`${code}\`).${start}${retry}`;
+  return capitalize(title) === pageTitle ? { text: capitalize(text) } : { label: capitalize(title), text };
 }
 
-/** The sentences below the title. Durations in them go on. */
-function lead(cluster, update, isPast, said) {
+/** The sentences below the summary. Durations in them go on. */
+function lead(update, waiting) {
   const parts = [];
-  if (said.lead) parts.push(said.lead);
-  const waiting = update?.waiting;
   // Who froze the cluster, and until when, stands beside the button that ends it.
   if (waiting && waiting.code !== 'frozen') {
     parts.push(sentence(update.waitingNumbers ? `${waiting.detail} (${update.waitingNumbers})` : waiting.detail));
   }
-  const away = isPast ? undefined : cluster.outOfService[0];
-  const subject = update?.notRunning.some(node => node !== away?.node) ? `${away?.node} has been out` : 'Out';
-  if (away?.since) parts.push(`${subject} of service for ${took((now() - new Date(away.since)) / 1000)}.`);
-  const next = isPast ? undefined : update?.trouble?.nextTry;
-  if (next) parts.push(new Date(next) > now() ? `Next retry at ${new Date(next).toLocaleTimeString('en-GB')}.` : 'Retrying the instance start.');
   if (update?.code) parts.push(`Failure code: ${update.code}.`);
   return parts.join(' ');
 }
 
-/** What to do about it. `offered` are the commands that have a button for whoever is signed in, `you`. */
-function remedies(update, said, offered, you) {
-  if (!update) return [];
-  const hasButton = offered.includes(continuesWith[update.waiting?.code]);
-  const isHeld = said.alarm || said.asks || update.paused || update.verdict === 'parked';
+/**
+ * The remedy of a notice or a wait, unless a button replaces it.
+ * @param {{ code: string, remedy?: string }} reason
+ * @param {string[]} offered The commands that have a button.
+ * @param {string} [you] Whoever is signed in.
+ * @returns {string | undefined}
+ */
+function remedyOf({ code, remedy: fix }, offered, you) {
+  if (offered.includes(continuesWith[code])) return undefined;
   // The command line would not ask whether they may.
-  const isForOthers = Boolean(you) && update.waiting?.code === 'approvalAwaited' && !offered.includes('approve');
-  const waiting = isForOthers ? 'you do not have permission to approve this update; ask another operator' : update.waiting?.remedy;
+  return you && code === 'approvalAwaited' ? 'you do not have permission to approve this update; ask another operator' : fix;
+}
+
+/** What to do about it. `ofWait` is the remedy for what the update waits for. */
+function remedies(update, ofWait) {
+  if (!update) return [];
   return [
-    { fix: isHeld && !hasButton && waiting },
-    { fix: update.remedy },
+    { fix: ofWait },
+    { fix: update.notices.every(notice => notice.remedy !== update.remedy) && update.remedy },
     ...update.reasons?.map(reason => ({ text: `${sentence(reason.found)} Expected: ${reason.wanted}`, fix: reason.remedy })) ?? [],
     ...update.waivers?.map(({ check, node, by, why }) => ({ text: `check ${check}${node ? ` on ${node}` : ''} was waived by ${by ?? 'an unknown user'}: ${why ?? 'no reason given'}` })) ?? [],
   ].filter(({ text, fix }) => text || fix);
 }
-
-/** How an update ended, for people. */
-const became = update => update.rollback && update.verdict === 'cancelled' ? 'rolled back' : update.verdict;
 
 /** The failure of a task, with the last lines of its output. */
 const failure = failed => failed ? [el('p', {}, el('strong', {}, sentence(failed.message))), ...failed.output.length > 0 ? [el('pre', { class: 'output' }, failed.output.join('\n'))] : []] : [];
@@ -296,7 +234,6 @@ const failure = failed => failed ? [el('p', {}, el('strong', {}, sentence(failed
 /** What the update continued in spite of, and what a rollback did not undo. */
 function warnings(update) {
   return [
-    ...update?.warnings?.map(warning => warning.message) ?? [],
     update?.writesWarning,
     update?.drift && `${update.drift.message} Types: ${update.drift.nodes.map(({ node, type }) => `${node} = ${type}`).join(', ')}`,
     update?.unmeasuredSeconds && `write availability was not measured for ${took(update.unmeasuredSeconds)}`,
@@ -304,19 +241,13 @@ function warnings(update) {
   ].filter(Boolean);
 }
 
-/** The notices that the title, the lead and the warnings do not show. */
-function notices(all, update) {
-  const isShown = ({ code, node }) => update?.waiting?.code === code && (update.trouble?.node ?? node) === node;
-  return all.filter(notice => (outages.includes(notice.code) || notice.severity === 'info') && !isShown(notice));
-}
-
 /** Who asked for what, and when. */
 function about(update, isPast) {
   if (!update) return [];
   const was = ['completed', 'failed'].includes(update.verdict) ? '' : 'was ';
-  const end = ended.includes(update.verdict) && `${isPast ? 'This update' : 'The last update'} ${was}${became(update)} after ${took(update.seconds)}. `;
+  const end = ended.includes(update.verdict) && `${isPast ? 'This update' : 'The last update'} ${was}${update.state} after ${took(update.seconds)}. `;
   const why = update.why ? `: “${update.why}”.` : '.';
-  const worker = !end && update.worker && ` Running on worker ${update.worker}.`;
+  const worker = !end && update.worker && ` Its worker is ${update.worker}.`;
   return [end, ...renderRequest(capitalize(update.what)), `, requested by ${update.by ?? 'an unknown user'}`, update.requestedAt && ' on ', update.requestedAt && clock(update.requestedAt, true), why, worker].filter(Boolean);
 }
 
@@ -336,10 +267,10 @@ const startUpdate = starter({ ask, post, el, remedy, sentence, took, started: ()
 
 // The parts of the page -------------------------------------------------------------------------------------------------------------------
 
-function nodeTile(node, live, down, isInHand) {
+function nodeTile(node, live, isInHand) {
   const state = live?.state;
-  const role = !live ? plain(node.roleAtSelection ?? node.plannedRole).toLowerCase() : live.tlsError ? 'TLS error' : state === null ? 'unresponsive' : roles[state] ?? plain(state).toLowerCase();
-  const alarm = down?.comesBack === false || (state === null && !down);
+  const role = !live ? 'state unknown' : live.tlsError ? 'TLS error' : state === null ? live.availability : roles[state] ?? plain(state).toLowerCase();
+  const alarm = live?.needsAttention;
   const type = node.type && el('span', {}, isInHand ? `${node.phase}, ${node.type}` : node.type);
   return el('li', { class: alarm ? 'alarm' : isInHand && 'now' }, el('strong', {}, node.name), el('span', { class: state === 'Leader' && 'leads' }, role), type);
 }
@@ -349,11 +280,10 @@ function showNodes(cluster, update, isPast) {
   const live = isPast ? [] : cluster.nodes;
   const others = live.filter(node => !planned.some(known => known.name === node.name));
   const rows = [...planned, ...others].toSorted((a, b) => a.name.localeCompare(b.name, 'en', { numeric: true }));
-  const down = name => isPast ? undefined : cluster.outOfService.find(node => node.node === name);
   $('nodes-section').hidden = rows.length === 0 || isPast;
-  const tile = node => [node, live.find(n => n.name === node.name) ?? { state: null }, down(node.name), node.name === update?.inHand];
+  const tile = node => [node, live.find(n => n.name === node.name), node.name === update?.inHand];
   show('nodes', rows.map(({ seconds, ...node }) => tile(node)), tiles => tiles.map(tile => nodeTile(...tile)));
-  const next = (update?.next ?? []).map(name => planned.find(node => node.name === name) ?? { name });
+  const next = (cluster.attention === 'alert' ? [] : update?.next ?? []).map(name => planned.find(node => node.name === name) ?? { name });
   const role = node => live.find(n => n.name === node.name)?.state ?? node.plannedRole;
   show('next', next.map(node => [node.name, role(node)]), names => {
     if (names.length === 0) return [];
@@ -391,10 +321,8 @@ function showCommands(cluster, update, offered, seen) {
     seen.maySteer && !cluster.frozen && ['freeze', 'Freeze', `Set a change freeze on ${cluster.name}. No node update starts until the time that you choose.`],
     seen.maySteer && cluster.frozen && ['thaw', 'Thaw', `End the change freeze of ${cluster.name} now, so that updates can continue.`],
   ].filter(Boolean);
-  show('commands', [cluster.name, update?.update, update?.awaits, ofUpdate, ofCluster], () => [...ofUpdate, ...ofCluster].map(([command, word, does], place) => {
-    // Whoever had it cancelled does not want it again.
-    const isFirst = place === 0 && ['approve', 'retry', 'resume'].includes(command) && update.verdict !== 'cancelled' && !(command === 'retry' && update.retrySkips);
-    const button = el('button', { type: 'button', class: isFirst && 'first', 'aria-describedby': `does-${command}` }, `${word}…`);
+  show('commands', [cluster.name, update?.update, update?.awaits, update?.recommended, ofUpdate, ofCluster], () => [...ofUpdate, ...ofCluster].map(([command, word, does]) => {
+    const button = el('button', { type: 'button', class: command === update?.recommended && 'first', 'aria-describedby': `does-${command}` }, `${word}…`);
     button.addEventListener('click', () => {
       if (command === 'start') return startUpdate(cluster.name);
       const isOfCluster = ['freeze', 'thaw'].includes(command);
@@ -493,7 +421,7 @@ function showPast(cluster, updates, current) {
     const isDown = update.notRunning.length > 0 && update.verdict !== 'running';
     return el('li', {}, el('a', { href: `#${encodeURIComponent(cluster.name)}/${update.update}`, 'aria-current': update.update === current && 'true' },
       update.requestedAt ? clock(update.requestedAt, true) : el('span'),
-      el('span', { class: isDown && 'alarm' }, isDown ? `${update.standing}, node down` : update.warnings ? `${update.standing}, ${plural(update.warnings.length, 'warning')}` : update.standing),
+      el('span', { class: isDown && 'alarm' }, isDown ? `${update.state}, node down` : update.warnings ? `${update.state}, ${plural(update.warnings.length, 'warning')}` : update.state),
       el('span', { class: 'what' }, renderRequest(update.what), el('span', { class: 'soft' }, [update.by && ` by ${update.by}`, update.why && `: ${update.why}`])),
       el('span', { class: 'took soft' }, took(update.seconds))));
   }));
@@ -509,7 +437,7 @@ let heard = Date.now();
 function chosen(clusters) {
   const [name, update] = location.hash.slice(1).split('/').map(decodeURIComponent);
   const named = clusters.find(cluster => cluster.name === name);
-  const foremost = clusters.find(cluster => verdict(cluster).alarm) ?? clusters.find(cluster => verdict(cluster).asks) ?? clusters.find(cluster => cluster.update?.worker && cluster.update.waiting) ?? clusters[0];
+  const foremost = clusters.find(cluster => cluster.attention === 'alert') ?? clusters.find(cluster => cluster.attention) ?? clusters.find(cluster => cluster.update?.worker && cluster.update.waiting) ?? clusters[0];
   return { cluster: named ?? foremost, update: named && update };
 }
 
@@ -522,7 +450,7 @@ let past = { cluster: undefined, at: 0, update: undefined, updates: [], old: und
 
 /** Reads the list of updates while it is loading, when the latest update changes, and otherwise every 30 seconds. */
 async function refreshList(cluster, update) {
-  const latest = `${cluster.update?.update} ${cluster.update?.verdict}`;
+  const latest = `${cluster.update?.update} ${cluster.update?.state}`;
   if (!past.isLoading && past.update === latest && now() - past.at <= 30000) return;
   const { updates, complete, loading } = await read(`api/updates?limit=20&cluster=${encodeURIComponent(cluster.name)}`);
   if (past.cluster !== cluster.name) return;
@@ -535,7 +463,7 @@ async function look() {
   heard = Date.now();
   ahead = new Date(seen.at) - heard;
   $('sign-in').hidden = true;
-  seen.clusters.forEach(hear);
+  for (const node of seen.clusters.flatMap(cluster => cluster.nodes)) nodeNames.add(node.name);
   // Until the worker's first read of the event store finishes, a missing update does not mean that there is none.
   const isLoading = !seen.readAt && !seen.clusters.some(cluster => cluster.trouble || cluster.update);
   for (const cluster of seen.clusters) cluster.isLoading = isLoading;
@@ -550,7 +478,9 @@ async function look() {
 }
 
 function render(seen, cluster, update, isPast) {
-  const said = isPast ? { title: `Update of ${new Date(update.requestedAt ?? seen.at).toLocaleDateString('en-GB', { day: 'numeric', month: 'long' })}: ${became(update)}.` } : verdict(cluster);
+  const title = isPast ? `Update of ${new Date(update.requestedAt ?? seen.at).toLocaleDateString('en-GB', { day: 'numeric', month: 'long' })}: ${update.state}` : titleOf(cluster);
+  const isLive = !isPast && !cluster.isLoading;
+  const [style, mark] = isLive && styles[cluster.attention] || ['', ''];
   $('loading').hidden = true;
   $('main').hidden = false;
   $('source').textContent = `worker ${seen.worker}${seen.you ? `, signed in as ${seen.you}` : ''}`;
@@ -559,22 +489,30 @@ function render(seen, cluster, update, isPast) {
   const readAgo = seen.readAt ? (now() - new Date(seen.readAt)) / 1000 : Infinity;
   stale(cluster.trouble ? `${sentence(cluster.trouble)} The update status may be out of date.`
     : readAgo > 8 && (seen.readAt || performance.now() > 8000) ? `Waiting for the event store to respond. The update status is ${Number.isFinite(readAgo) ? `${took(readAgo)} old` : 'not available yet'}.` : '');
-  const others = seen.clusters.map(({ name, ...rest }) => ({ name, ...verdict({ name, ...rest }) }));
+  const others = seen.clusters.map(other => ({
+    name: other.name,
+    short: other.attention || !other.update?.waiting ? titleOf(other).replace(`${other.name}: `, '') : other.update.state,
+    alarm: other.attention === 'alert' && !other.isLoading,
+  }));
   $('clusters').hidden = others.length < 2;
   show('clusters', [others, cluster.name], () => others.map(({ name, short, alarm }) =>
     el('a', { href: `#${encodeURIComponent(name)}`, 'aria-current': name === cluster.name && 'true', class: alarm && 'alarm' }, name, el('span', {}, short))));
-  $('verdict').className = said.alarm ? 'alarm' : said.asks ? 'asks' : '';
-  $('cluster').textContent = cluster.name;
-  if ($('title').textContent !== said.title) $('title').textContent = said.title;
+  $('verdict').className = style;
+  $('cluster').textContent = title === cluster.headline ? '' : isLive && cluster.headline || cluster.name;
+  if ($('title').textContent !== title) $('title').textContent = title;
+  show('summary', update?.waiting ? update.summary : '', text => text ? renderRequest(text) : []);
   show('failure', update?.taskFailure ?? null, failure);
   show('warnings', warnings(update), texts => texts.map(text => el('p', {}, el('strong', {}, 'Warning: '), withCode(splitCode(`${text}.`)))));
-  const listed = notices(isPast ? update.notices : cluster.notices, update);
-  for (const [id, isAlert] of [['outages', true], ['notices', false]]) {
-    show(id, listed.filter(notice => (notice.severity === 'alert') === isAlert), items => items.flatMap(({ title, message, remedy: fix }) =>
-      [el('p', {}, title && el('strong', {}, `${capitalize(title)}: `), title ? `${message}.` : sentence(message)), ...fix ? remedy(fix) : []]));
+  // What the update waits for is said once: by its alert if it has one, and otherwise in the lead.
+  const isWait = notice => notice.code === update?.waiting?.code;
+  const notices = (isPast ? update.notices : isLive ? cluster.notices : []).filter(notice => notice.severity !== 'info' || !isWait(notice));
+  const waiting = notices.some(notice => notice.severity === 'alert' && isWait(notice)) ? undefined : update?.waiting;
+  for (const [id, isInfo] of [['alerts', false], ['notices', true]]) {
+    const items = notices.filter(notice => (notice.severity === 'info') === isInfo).map(notice => ({ ...worded(notice, title), fix: remedyOf(notice, offered, seen.you) }));
+    show(id, items, () => items.flatMap(({ label, text, fix }) => [el('p', {}, label && el('strong', {}, `${label}: `), withCode(splitCode(text))), ...fix ? remedy(fix) : []]));
   }
-  show('lead', lead(cluster, update, isPast, said), text => [text].filter(Boolean));
-  show('remedy', remedies(update, said, offered, seen.you), items => items.flatMap(({ text, fix }) => [...text ? [el('p', {}, sentence(text))] : [], ...fix ? remedy(fix) : []]));
+  show('lead', lead(update, waiting), text => [text].filter(Boolean));
+  show('remedy', remedies(update, waiting && remedyOf(waiting, offered, seen.you)), items => items.flatMap(({ text, fix }) => [...text ? [el('p', {}, sentence(text))] : [], ...fix ? remedy(fix) : []]));
   show('about', [update?.update, update?.verdict, update?.worker, isPast], () => about(update, isPast));
   showCommands(cluster, update, offered, seen);
   show('frozen', cluster.frozen ?? null, frozen => frozen ? [`${frozen.by ?? 'An unknown user'} has frozen ${cluster.name} until `, clock(frozen.until, true), frozen.why ? `: “${frozen.why}”.` : '.', ' No node update starts before then.'] : []);
@@ -583,7 +521,7 @@ function render(seen, cluster, update, isPast) {
   showNodes(cluster, update, isPast);
   followFacts(update?.update);
   showPast(cluster, past.updates, update?.update);
-  document.title = `${said.alarm ? '▲ ' : said.asks ? '● ' : ''}${cluster.name}: ${said.title}`;
+  document.title = mark + (title === cluster.headline ? title : `${cluster.name}: ${title}`);
 }
 
 $('sign-in-form').addEventListener('submit', event => {

@@ -80,6 +80,7 @@ export function starter({ ask, post, el, remedy, sentence, took, started }) {
         el('ol', { class: 'planned' }, plan.steps.map(step)),
         plan.elections > 0 && el('p', {}, `${elections} writes for 1 to 2 seconds.`),
         plan.opens.length > 0 ? el('p', {}, `Nodes are stopped only during the maintenance window, which opens ${plan.opens.join('; ')}.`) : plan.begins && el('p', {}, sentence(plan.begins)),
+        plan.queued && el('p', {}, sentence(plan.queued.message)),
         ...sizes || [],
         hasWork ? start : el('p', {}, 'No changes are needed.'),
       ],
