@@ -168,6 +168,7 @@
         UpdateRejected: obj({ reasons: list(reason) }),
         UpdatePlanned: obj({
             hooks: def(obj({ beforeNode: opt(str), afterNode: opt(str), whileOut: opt(str) })), secondsPerNode: opt(num),
+            estimates: def(list(obj({ node: str, seconds: num }))),
             licensed: def(list(str)), dataLosses: def(list(obj({ node: str, update: uuid, at: time }))),
             dataDoubts: def(list(obj({ node: str, update: uuid, at: time }))),
             managed: def(list(obj({ node: str, tool: opt(str), autoScalingGroup: opt(str) }))),
@@ -232,7 +233,7 @@
         UpdateParked: obj({
             code: str, found: str, remedy: str, unresponsive: def(list(str)),
             gate: def(one("freeze", "checks", "hooksMissing", "writeGap", "whileOut", "capacity", "beforeNode", "afterNode", "restart",
-                "groupSuspension", "groupLifted", "groupResume", "dataLoss", "canary", "replicaFailed"))
+                "groupSuspension", "groupLifted", "groupResume", "dataLoss", "canary", "replicaFailed", "clock", "credentials", "clusterSize"))
         }),
         UpdateCompleted: end({ lowPriorityLeader: lowPriorityLeader }), UpdateFailed: end({ code: str, remedy: str, lowPriorityLeader: lowPriorityLeader }),
         UpdateCancelled: end({ by: opt(str), why: opt(str), lowPriorityLeader: lowPriorityLeader }), UpdateSuperseded: end({ supersededBy: uuid })
@@ -512,7 +513,11 @@
     }
 
     var WHOLE = {
-        WorkerAssigned: function (s, b) { s.worker = { worker: b.worker, incarnation: b.incarnation, reason: b.reason }; },
+        WorkerAssigned: function (s, b) {
+            s.worker = { worker: b.worker, incarnation: b.incarnation, reason: b.reason };
+            // These parks describe the previous process.
+            if (s.parked && ["awsAccountDiffers", "clockDiffers", "credentialsExpiring"].indexOf(s.parked.code) >= 0) { s.parked = null; }
+        },
         UpdateAccepted: function (s, b, at) { legal(s.worker && !s.acceptedAt); s.acceptedAt = at; },
         UpdateRejected: function (s, b) { legal(!s.acceptedAt); waiversAnswered(s); s.end = { type: "UpdateRejected", data: b }; },
         UpdatePlanned: function (s, b) {
@@ -536,7 +541,12 @@
             if (has(s.results, b.node)) { s.types[b.node] = member(s, b.node).oldType; }
             settle(s, b.node, "skipped", null);
         },
-        StepDelayed: function (s, b) { s.delayed = b; },
+        StepDelayed: function (s, b) {
+            s.delayed = b;
+            // The repair of these parks leads to a long wait.
+            if (s.parked && s.parked.code === "clockDiffers" && b.reason === "windowClosed") { s.parked = null; }
+            if (s.parked && s.parked.code === "clusterSizeDiffers" && b.reason === "voterRestarted") { s.parked = null; }
+        },
         ApprovalAwaited: function (s, b) {
             if (b.node !== undefined && b.node !== null && !member(s, b.node)) { odd("a node that is not in the plan"); }
             s.awaited = { gate: b.gate, node: b.node === undefined ? null : b.node, revision: s.revision };

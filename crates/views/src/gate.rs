@@ -21,6 +21,9 @@ pub fn gate_name(gate: GateName) -> &'static str {
         GateName::DataLoss => "earlier data loss",
         GateName::Canary => "canary",
         GateName::ReplicaFailed => "failed replica",
+        GateName::Clock => "clock",
+        GateName::Credentials => "AWS credentials",
+        GateName::ClusterSize => "ClusterSize",
         _ => "unnamed",
     }
 }
@@ -66,6 +69,10 @@ impl Override {
             GateName::ReplicaFailed => (
                 "the wait for the replica",
                 "the update continues without the read-only replicas that are down".to_owned(),
+            ),
+            GateName::Credentials => (
+                "the check of the AWS credentials",
+                format!("{node} is updated, and stays down if they expire before it has started"),
             ),
             _ => return None,
         };

@@ -11,7 +11,7 @@ use crate::aggregate::Operation;
 use crate::domain::ids::{Address, ClusterName, InstanceId, InstanceType, NodeName};
 use crate::update::event::{CheckOutcome, PlannedCheck, Reason, Role, Severity, UpdateRequested};
 use crate::update::plan::{Assessment, Check, NO_HISTORY, find as catalogued};
-use crate::update::state::FROZEN;
+use crate::update::state::{ACCOUNT_DIFFERS, FROZEN};
 use crate::update::strategy::Strategy;
 use crate::update::window;
 
@@ -265,6 +265,8 @@ impl PlanView {
             && (verbose || self.verdict != "refused" || self.only_frozen() || self.only_lacks_a_worker())
         {
             lines.push(String::new());
+            let is_account = |c: &&PlannedCheck| c.code == ACCOUNT_DIFFERS && CheckStatus::of(c) == CheckStatus::Passed;
+            lines.extend(self.checks.iter().find(is_account).map(|check| plain(&passed_line(check))));
             lines.extend(columns(&self.table(wording, verbose)).lines().map(str::to_owned));
             lines.extend(
                 wording.details.iter().cloned().chain(self.impact(wording, verbose)).filter(|_| self.has_work()),

@@ -10,6 +10,7 @@ use crate::aggregate::{ResolvedSpec, Update};
 use crate::data_losses::load_data_losses;
 use crate::domain::ids::{Incarnation, UpdateId};
 use crate::ports::{Clock, EventLog, ReadError};
+use crate::survey::environment;
 use crate::update::event::{Reason, UpdateRequested};
 use crate::update::limits::SURVEY_TIMEOUT;
 use crate::update::observed::{Observed, StoreSeen, Survey};
@@ -74,6 +75,7 @@ pub async fn preview_within(
     loop {
         observations.survey_unplanned(cluster, neighbours, clock, Some((request, spec.spec(), log)), &spec).await;
         spec.set_group_survey(&observations.groups);
+        spec.set_environment(environment(cluster, &**clock));
         observations.set_cadence(&update);
         while let Some(result) = observations.waiting() {
             observations.absorb(result, &update, &*cluster.fleet);

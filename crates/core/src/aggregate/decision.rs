@@ -9,7 +9,7 @@ use uuid::Uuid;
 use super::{NewEntry, SuspensionPermit};
 use crate::domain::auto_scaling::ProcessNames;
 use crate::domain::capacity::{Reservation, WantedPlace};
-use crate::domain::ids::{Address, InstanceId, NodeName, Revision};
+use crate::domain::ids::{Address, InstanceId, NodeName, ProcessId, Revision};
 use crate::domain::scavenge::Scavenge;
 use crate::domain::time::Moment;
 use crate::update::action::Action;
@@ -26,6 +26,9 @@ pub struct Directive {
     pub polls: Polls,
     /// The node that this worker cannot handle, so that it should offer the update to other workers.
     pub needs_another_worker: Option<NodeName>,
+    /// Whether this worker can handle no node, so that it should offer the update too.
+    #[doc(hidden)]
+    pub is_in_wrong_account: bool,
 }
 
 /// The next step of an update.
@@ -167,6 +170,9 @@ pub enum Query {
     /// The load and memory of this node.
     #[doc(hidden)]
     Usage(NodeName, Address),
+    /// The `ClusterSize` of these processes.
+    #[doc(hidden)]
+    ClusterSizes(Vec<(NodeName, Address, ProcessId)>),
 }
 
 /// The polls that the driver runs in the background.

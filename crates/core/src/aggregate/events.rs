@@ -79,6 +79,12 @@ stored! {
         Canary,
         /// A selected read-only replica has failed during the update. A retry continues without it.
         ReplicaFailed,
+        /// The worker's clock is wrong, and the request has a window or a start time. Cannot be overridden.
+        Clock,
+        /// The worker's AWS credentials may expire before the node is back.
+        Credentials,
+        /// Another voter's `ClusterSize` differs from the plan's. Cannot be overridden.
+        ClusterSize,
     }
 
     /// What a command restarts.
@@ -138,6 +144,9 @@ stored! {
         hooks: HookNames,
         /// The estimated time per node, from past updates, in seconds.
         seconds_per_node?: f64,
+        /// The same for each node.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        estimates: Vec<NodeEstimate>,
         /// The members that infrastructure code or an Auto Scaling group manages, if the update stops instances.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         managed: Vec<ManagedNode>,
@@ -153,6 +162,15 @@ stored! {
         /// The nodes whose data earlier updates could not verify, and that no operator has reviewed.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         data_doubts: Vec<DataDoubt>,
+    }
+
+    /// A node's estimated time out of service.
+    #[non_exhaustive]
+    struct NodeEstimate {
+        /// The node.
+        node: NodeName,
+        /// The time, in seconds.
+        seconds: f64,
     }
 
     /// What a node reports about its server license.

@@ -7,6 +7,7 @@
 mod canary_audit;
 mod canary_events;
 mod canary_watch;
+mod cluster_sizes;
 pub mod codes;
 mod compat;
 mod current_node;
@@ -32,6 +33,8 @@ mod signals;
 pub use canary_events::*;
 #[doc(hidden)]
 pub use canary_watch::CanaryWatch;
+#[doc(hidden)]
+pub use cluster_sizes::ClusterSizes;
 #[doc(hidden)]
 pub use current_node::{Activity, CurrentNode, Service, means_down};
 pub use decision::*;
@@ -94,6 +97,7 @@ pub struct Update {
     successor: Option<UpdateId>,
     warnings: Vec<Warning>,
     seconds_per_node: Option<f64>,
+    estimates: Vec<NodeEstimate>,
     managed: Vec<ManagedNode>,
 }
 
@@ -131,6 +135,7 @@ impl Update {
         if counts {
             if let Some(Extension::Planned(planned)) = extension {
                 self.seconds_per_node = planned.seconds_per_node;
+                self.estimates.clone_from(&planned.estimates);
                 self.managed.clone_from(&planned.managed);
             }
             self.current.evolve(folded, &self.state);

@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::{
-    AdoptedGroup, CanaryWatch, CommandTerms, GroupWatch, Hook, OutageWatch, ProbeInterval, RecoveryStart, ResolvedSpec,
-    Update,
+    AdoptedGroup, CanaryWatch, ClusterSizes, CommandTerms, GroupWatch, Hook, OutageWatch, ProbeInterval, RecoveryStart,
+    ResolvedSpec, Update,
 };
 use crate::domain::capacity::Reservation;
 use crate::domain::ids::{InstanceType, NodeName, Revision};
@@ -96,6 +96,8 @@ pub struct Signals {
     pub outages: OutageWatch,
     #[doc(hidden)]
     pub canary: CanaryWatch,
+    #[doc(hidden)]
+    pub cluster_sizes: ClusterSizes,
     pub scavenge: Option<ScavengePoll>,
     pub recovery_start: RecoveryStart,
     /// When the next node last passed all gates that precede the capacity gate. If one of those gates blocks the node

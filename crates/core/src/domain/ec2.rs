@@ -55,7 +55,7 @@ pub const CODES: &[(&str, CallClass)] = codes! {
     Unauthenticated: "AuthFailure" "ExpiredToken" "ExpiredTokenException" "RequestExpired" "InvalidClientTokenId"
         "InvalidAccessKeyId"
         "UnrecognizedClientException" "SignatureDoesNotMatch" "IncompleteSignature" "MissingAuthenticationToken"
-        "NoCredentials" "NoRegion";
+        "NoCredentials" "NoRegion" "WrongAccount" "UntrustedCertificate";
     // Unlisted codes are terminal too. These are the ones that were considered explicitly.
     Terminal: "VcpuLimitExceeded" "InstanceLimitExceeded" "MaxSpotInstanceCountExceeded"
         "InsufficientFreeAddressesInSubnet" "Unsupported"

@@ -18,6 +18,8 @@ pub mod data_loss;
 pub mod disk;
 pub mod ec2;
 #[doc(hidden)]
+pub mod environment;
+#[doc(hidden)]
 pub mod excerpt;
 pub mod ids;
 pub mod inspection;

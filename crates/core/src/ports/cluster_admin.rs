@@ -54,6 +54,11 @@ pub trait ClusterAdmin: Send + Sync {
     fn uses_tls(&self) -> bool {
         false
     }
+    /// The present time according to the latest response of any node, if there was one.
+    #[doc(hidden)]
+    fn node_time(&self) -> Option<jiff::Timestamp> {
+        None
+    }
     /// `GET /health/live`: whether the node reports that it is ready. Once true, the result stays true, so it does not
     /// prove that the node has caught up.
     async fn live(&self, node: &Address) -> Result<bool, NodeError>;

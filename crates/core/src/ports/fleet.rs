@@ -11,6 +11,7 @@ use crate::domain::auto_scaling::{
 };
 use crate::domain::capacity::{Reservation, ReservationInspection, WantedPlace};
 pub use crate::domain::ec2::CallClass;
+use crate::domain::environment::{AwsAccount, CredentialsState};
 use crate::domain::ids::{InstanceId, InstanceType, UpdateId};
 use crate::domain::inspection::{Inspection, Unanswered};
 use crate::domain::instance::{Instance, TypeInfo};
@@ -73,6 +74,20 @@ pub trait Fleet: Send + Sync {
     }
     /// The AWS region, if known.
     fn region(&self) -> Option<&str> {
+        None
+    }
+    /// The cluster's account, and the one that the latest responses came from.
+    #[doc(hidden)]
+    fn account(&self) -> AwsAccount {
+        AwsAccount::default()
+    }
+    #[doc(hidden)]
+    fn credentials_state(&self) -> CredentialsState {
+        CredentialsState::default()
+    }
+    /// The present time according to the latest response, if there was one.
+    #[doc(hidden)]
+    fn aws_time(&self) -> Option<jiff::Timestamp> {
         None
     }
     /// Describes all `ids` in one call. IDs that EC2 does not know are omitted from the result.

@@ -6,6 +6,7 @@ mod cluster_admin;
 mod compat;
 mod event_log;
 mod fleet;
+mod server_clock;
 #[doc(hidden)]
 pub mod wrapper;
 
@@ -16,3 +17,5 @@ pub use event_log::{
     StoredEvent,
 };
 pub use fleet::{CallClass, Done, Fleet, FleetError, Wanted};
+#[doc(hidden)]
+pub use server_clock::ServerClock;

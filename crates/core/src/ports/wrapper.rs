@@ -15,6 +15,7 @@ use crate::domain::auto_scaling::{
 use crate::domain::capacity::{Reservation, ReservationInspection, WantedPlace};
 use crate::domain::cluster::{ReplicaSubscription, View};
 use crate::domain::disk::Disk;
+use crate::domain::environment::{AwsAccount, CredentialsState};
 use crate::domain::ids::{Address, InstanceId, InstanceType, Revision, StreamName, UpdateId};
 use crate::domain::inspection::Inspection;
 use crate::domain::instance::{Instance, TypeInfo};
@@ -158,6 +159,7 @@ wrapper! {
 wrapper! {
     AdminWrapper for ClusterAdmin;
     fn uses_tls() -> bool;
+    fn node_time() -> Option<jiff::Timestamp>;
     async fn gossip(n: &Address) -> Node<View> = Node(&n.host);
     async fn gossip_with_placeholders(n: &Address) -> Node<Gossip> = Node(&n.host);
     async fn live(n: &Address) -> Node<bool> = Node(&n.host);
@@ -187,6 +189,9 @@ wrapper! {
     fn own_instance() -> Option<&InstanceId>;
     fn runs_on_some_instance() -> bool;
     fn region() -> Option<&str>;
+    fn account() -> AwsAccount;
+    fn credentials_state() -> CredentialsState;
+    fn aws_time() -> Option<jiff::Timestamp>;
     async fn describe(ids: &[InstanceId]) -> Ec2<Vec<Instance>> = Ec2("");
     async fn find(wanted: &Wanted) -> Ec2<Vec<Instance>> = Ec2("");
     async fn find_by_public_ip(ip: Ipv4Addr) -> Ec2<Vec<Instance>> = Ec2("");

@@ -69,6 +69,10 @@ impl ClusterAdmin for SimPorts {
         self.call_node(node, "GET /health/live", |w, n| w.live(n)).await
     }
 
+    fn node_time(&self) -> Option<jiff::Timestamp> {
+        Some(self.world.with(|w| w.wall()))
+    }
+
     async fn cluster_size(&self, node: &Address) -> Result<Option<u32>, NodeError> {
         self.call_node(node, "GET /info/options", |w, _| {
             u32::try_from(w.config().voters).ok().filter(|_| !w.shape().hides_options)

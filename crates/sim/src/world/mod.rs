@@ -233,7 +233,7 @@ impl World {
     }
 
     /// Returns the simulated wall-clock time.
-    pub(super) fn wall(&self) -> jiff::Timestamp {
+    pub(crate) fn wall(&self) -> jiff::Timestamp {
         wall_clock(self.epoch_seconds, self.now)
     }
 

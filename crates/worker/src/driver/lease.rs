@@ -134,9 +134,9 @@ impl Driver {
         self.record(assigned).await
     }
 
-    /// Offers the update for handover while there is a `node` that requires another worker.
-    pub(super) fn offer(&mut self, node: Option<NodeName>) {
-        self.shared.slots.offer(self.update, self.worker.writer.incarnation, node.is_some());
+    /// Offers the update for handover while there is a `node` that requires another worker, or if all do.
+    pub(super) fn offer(&mut self, node: Option<NodeName>, all_nodes: bool) {
+        self.shared.slots.offer(self.update, self.worker.writer.incarnation, all_nodes || node.is_some());
         if let Some(node) = node {
             let outcome = self.aggregate.state().results.get(&node).cloned();
             self.lease.offered = Some((node, outcome));
@@ -156,6 +156,7 @@ impl Driver {
         match self.worker.log.read_last(&holder.worker.stream()).await {
             Ok(last)
                 if !self.lease.needs_another_worker(self.aggregate.state())
+                    && self.handle.fleet.account().mismatch().is_none()
                     && heartbeat_of(last.as_ref()).is_some_and(|beat| {
                         beat.handed_over.iter().any(|h| h.update == self.update && h.incarnation == holder.incarnation)
                     }) =>

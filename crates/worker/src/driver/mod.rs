@@ -29,6 +29,7 @@ use crate::aggregate::{Decision, Inputs, Signals, Update};
 use crate::data_losses::load_data_losses;
 use crate::domain::ids::{ClusterName, Revision, UpdateId};
 use crate::domain::time::Moment;
+use crate::survey::environment;
 use crate::update::observed::Observed;
 use crate::update::react::{Verdict, Waiting};
 
@@ -251,6 +252,7 @@ impl Driver {
             self.drain_observations();
             self.observations.collect_survey(self.now());
             self.signals.setup.spec.set_group_survey(&self.observations.groups);
+            self.signals.setup.spec.set_environment(environment(&self.handle, &*self.worker.clock));
             self.collect_groups();
             self.collect_recovery_suspensions();
             self.collect_writes();
@@ -259,7 +261,7 @@ impl Driver {
                 Decision::Observe(query) if queries < MAX_QUERIES => self.query(query).await,
                 decision => {
                     self.poll(&directive.polls);
-                    self.offer(directive.needs_another_worker);
+                    self.offer(directive.needs_another_worker, directive.is_in_wrong_account);
                     return decision;
                 }
             }

@@ -55,6 +55,17 @@ impl Driver {
                 let usage = query_node(&address, self.handle.admin.usage(&address)).await.flatten();
                 self.signals.canary.observe_usage(node, self.worker.clock.now(), usage);
             }
+            Query::ClusterSizes(voters) => {
+                let mut sizes = Vec::new();
+                for (_, address, _) in &voters {
+                    sizes.push(query_node(address, self.handle.admin.cluster_size(address)).await);
+                }
+                for ((node, _, process), size) in voters.into_iter().zip(sizes) {
+                    self.signals.cluster_sizes.observe(node, process, self.worker.clock.now(), size);
+                }
+                // The queries may have taken seconds.
+                self.signals.freeze = None;
+            }
             other => tracing::error!(query = ?other, "this worker does not support the query"),
         }
     }

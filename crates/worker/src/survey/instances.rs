@@ -85,7 +85,14 @@ pub(super) async fn match_instances(
             }
             several => {
                 let found = format!("{} for {address}", list(several.iter().map(|i| &i.id)));
-                survey.reasons.push(reason("severalInstances", found));
+                let ids = several.iter().map(|i| i.id.as_str()).collect::<Vec<_>>().join(" ");
+                let region = cluster.fleet.region().map(|region| format!(" --region {region}")).unwrap_or_default();
+                let mut reason = reason("severalInstances", found);
+                reason.remedy += &format!(
+                    "; several VPCs may have this address: `aws ec2 describe-instances{region} --instance-ids {ids} \
+                     --query 'Reservations[].Instances[].[InstanceId,VpcId]'`"
+                );
+                survey.reasons.push(reason);
                 continue;
             }
         };

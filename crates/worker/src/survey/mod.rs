@@ -1,6 +1,7 @@
 //! Surveys a cluster before planning: its members, their EC2 instances, and the inputs of the preflight checks.
 
 mod earlier;
+mod environment;
 mod instances;
 mod missing;
 mod nodes;
@@ -16,6 +17,7 @@ use super::ClusterHandle;
 use super::inspect::{inspect, query_scavenges_and_history};
 use super::shared_instances::{Neighbours, shared_instances};
 use crate::aggregate::{Operation, Spec};
+use crate::domain::environment::WRONG_ACCOUNT;
 use crate::domain::ids::{Address, NodeName};
 use crate::domain::inspection::Inspection;
 use crate::domain::membership::{Absences, Membership, StaleEntry};
@@ -24,7 +26,9 @@ use crate::update::event::UpdateRequested;
 use crate::update::limits::SURVEY_TIMEOUT;
 use crate::update::observed::{Survey, SurveyedMember};
 use crate::update::plan::reason;
+use crate::update::state::ACCOUNT_DIFFERS;
 
+pub(crate) use self::environment::environment;
 pub use self::missing::instance_at;
 pub use self::nodes::read_membership;
 
@@ -189,7 +193,9 @@ async fn query_ec2(cluster: &ClusterHandle, request: &UpdateRequested, operation
 
 /// Classifies an EC2 error. Permission and credential errors are permanent; any other may clear on a retry.
 pub(super) fn fleet_failed(error: FleetError, survey: &mut Survey) {
-    if matches!(error.class, CallClass::Denied | CallClass::Unauthenticated) {
+    if error.code == WRONG_ACCOUNT {
+        survey.reasons.push(reason(ACCOUNT_DIFFERS, error.message));
+    } else if matches!(error.class, CallClass::Denied | CallClass::Unauthenticated) {
         survey.reasons.push(reason("ec2Denied", error.to_string()));
     } else {
         survey.missing.push(error.to_string());

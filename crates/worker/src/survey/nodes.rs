@@ -121,7 +121,9 @@ fn set_voters(configured: Option<Voters>, sizes: &BTreeSet<u32>, survey: &mut Su
             code: "votersDiffer".into(),
             found: format!("nodes report different ClusterSize values: {sizes:?}"),
             wanted: "the same on every node".into(),
-            remedy: "correct the nodes' configuration".into(),
+            remedy: "correct ClusterSize in the configuration file of every node, and restart the nodes that run with \
+                     another value by hand, one at a time"
+                .into(),
         }),
     }
 }

@@ -435,6 +435,9 @@ fn enumerated_values_are_frozen() {
         ("groupResume", GateName::GroupResume),
         ("dataLoss", GateName::DataLoss),
         ("replicaFailed", GateName::ReplicaFailed),
+        ("clock", GateName::Clock),
+        ("credentials", GateName::Credentials),
+        ("clusterSize", GateName::ClusterSize),
     ]);
     check(&[("process", RestartKind::Process), ("machine", RestartKind::Machine)]);
     check(&[("continue", OnRestartTimeout::Continue), ("park", OnRestartTimeout::Park)]);

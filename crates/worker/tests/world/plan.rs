@@ -562,6 +562,8 @@ const ELSEWHERE: &[(&str, &str)] = &[
     ("autoScalingLifetime", "crates/worker/tests/world/auto_scaling.rs"),
     ("autoScalingLaunchType", "crates/worker/tests/world/auto_scaling.rs"),
     ("autoScalingSuspension", "crates/worker/tests/world/auto_scaling.rs"),
+    ("awsAccountDiffers", "crates/worker/tests/world/operations/preconditions.rs"),
+    ("clockDiffers", "crates/worker/tests/world/operations/preconditions.rs"),
     ("typeNotAllowed", "crates/worker/tests/world/node_discovery.rs"),
     ("clusterNotObservable", "crates/worker/tests/world/node_discovery.rs"),
     ("commandNotChecked", "crates/worker/tests/world/operation_plans.rs"),

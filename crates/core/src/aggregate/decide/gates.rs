@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::{Deciding, parked_at};
 use crate::aggregate::codes::STORE_AWAY;
+use crate::aggregate::fold::advances_the_node;
 use crate::aggregate::{Decision, DelayedFields, Extension, GateName, NewEntry, Query};
 use crate::domain::catch_up::{NotCaughtUp, level};
 use crate::domain::ids::NodeName;
@@ -18,11 +19,14 @@ use crate::update::state::{FROZEN, Step};
 type GateCheck = fn(&Deciding<'_>, &NodeName) -> Option<Decision>;
 
 /// Read-only gates come first, because a reservation costs money and a drain takes the node out of use.
-const GATES: [(GateName, GateCheck); 10] = [
+const GATES: [(GateName, GateCheck); 13] = [
     (GateName::Freeze, |d, _| d.freeze()),
     (GateName::ReplicaFailed, |d, node| d.failed_replicas(node)),
+    (GateName::Clock, |d, _| d.clock()),
+    (GateName::Credentials, |d, node| d.credentials(node)),
     (GateName::Checks, |d, node| d.starting_voter(node).or_else(|| d.checks())),
     (GateName::DataLoss, |d, node| d.data_loss(node)),
+    (GateName::ClusterSize, |d, node| d.cluster_size(node)),
     (GateName::HooksMissing, |d, node| d.command_is_configured(node).or_else(|| d.hooks_are_configured(node))),
     (GateName::WriteGap, |d, _| d.write_gap()),
     (GateName::WhileOut, |d, node| d.health(node)),
@@ -33,6 +37,9 @@ const GATES: [(GateName, GateCheck); 10] = [
 
 /// The gates that the current node passes again if its drain or reservation was undone while the update waited.
 const REPEATED: [GateName; 4] = [GateName::Checks, GateName::HooksMissing, GateName::Capacity, GateName::BeforeNode];
+
+/// The gates that the current node passes again before each step towards its stop.
+const PRECONDITIONS: [GateName; 3] = [GateName::Clock, GateName::Credentials, GateName::ClusterSize];
 
 /// A survey is stale after this time.
 const SURVEY_MAX_AGE: Duration = Duration::from_secs(60);
@@ -45,7 +52,7 @@ pub(super) const PREPARED_FOR: Duration = Duration::from_secs(60);
 
 /// How far the proposed node got through the gates.
 pub(super) struct Gates<'a> {
-    /// `None`: the lifecycle proposes neither to select a node, nor to resume one that must pass gates again.
+    /// `None`: the lifecycle proposes neither to select a node, nor to continue with one that must pass gates again.
     pub node: Option<&'a NodeName>,
     blocked: Option<(GateName, Decision)>,
 }
@@ -79,10 +86,32 @@ impl Gates<'_> {
 
 impl Deciding<'_> {
     pub(super) fn gates(&self) -> Gates<'_> {
+        if let Some((node, blocked)) = self.blocked_before_the_stop() {
+            return Gates { node: Some(node), blocked: Some(blocked) };
+        }
         let node = self.selected_node().or(self.resumed_node());
         let mut gates = GATES.iter().filter(|(gate, _)| self.state.in_hand.is_none() || REPEATED.contains(gate));
         let blocked = node.and_then(|node| gates.find_map(|(gate, check)| Some((*gate, check(self, node)?))));
         Gates { node, blocked }
+    }
+
+    /// The first precondition that blocks `node`, and the step to take instead.
+    pub(super) fn unmet_precondition(&self, node: &NodeName) -> Option<(GateName, Decision)> {
+        let mut gates = GATES.iter().filter(|(gate, _)| PRECONDITIONS.contains(gate));
+        gates.find_map(|(gate, check)| Some((*gate, check(self, node)?)))
+    }
+
+    /// The same for the current node, if the proposal leads to its first stop or its task. A further stop recovers the
+    /// node, and so does the repetition of a task that has left it down.
+    pub(super) fn blocked_before_the_stop(&self) -> Option<(&NodeName, (GateName, Decision))> {
+        let current = self.state.in_hand.as_ref().filter(|c| c.step <= Step::Stopping && c.started_type.is_none())?;
+        let is_left_down = self.update.task.may_have_run && self.own_entry(&current.node).is_none();
+        let advances = self.proposed().iter().any(advances_the_node) && !is_left_down;
+        Some((&current.node, advances.then(|| self.unmet_precondition(&current.node))??))
+    }
+
+    pub(super) fn is_parked_before_the_stop(&self) -> bool {
+        self.blocked_before_the_stop().is_some_and(|(_, (gate, _))| self.update.parked_gate() == Some(gate))
     }
 
     pub(super) fn is_overridden(&self, gate: GateName) -> bool {

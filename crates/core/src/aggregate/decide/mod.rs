@@ -3,6 +3,7 @@
 //! The node lifecycle (`react`) proposes a step. [`Deciding::decide`] ranks that proposal against pending effects,
 //! their outcomes, the cleanups, and the gates before a node.
 
+mod account;
 mod canary;
 mod capacity;
 mod command;
@@ -20,6 +21,7 @@ mod leader_priority;
 mod license;
 mod operation;
 mod outages;
+mod preconditions;
 mod probe;
 mod reboot;
 mod restart;
@@ -49,7 +51,7 @@ impl Update {
     /// Decides the next step. The result depends only on the stream and on `inputs`, so crash recovery needs no
     /// special code.
     pub fn decide(&self, inputs: &Inputs<'_>, now: Moment) -> Directive {
-        let Directive { decision, polls, needs_another_worker } = self.next_step(inputs, now);
+        let Directive { decision, polls, needs_another_worker, is_in_wrong_account } = self.next_step(inputs, now);
         let needs_another_worker = match &decision {
             Decision::Wait(Waiting { for_another: true, node, .. }) => node.clone(),
             // The offer stands between the retries too.
@@ -57,7 +59,7 @@ impl Update {
             _ => needs_another_worker,
         };
         let decision = self.with_outage_records(self.with_delay_records(decision, inputs, now), inputs, now);
-        Directive { decision, polls, needs_another_worker }
+        Directive { decision, polls, needs_another_worker, is_in_wrong_account }
     }
 
     fn next_step(&self, inputs: &Inputs<'_>, now: Moment) -> Directive {
@@ -72,8 +74,17 @@ impl Update {
         let Inputs { observed, signals, .. } = inputs;
         let deciding =
             Deciding { update: self, state: &self.state, inputs, observed, signals, proposal: &proposal, now };
+        let without_polls = |decision, is_in_wrong_account| Directive {
+            decision,
+            polls: Polls::default(),
+            needs_another_worker: None,
+            is_in_wrong_account,
+        };
+        if let Some(decision) = deciding.in_wrong_account() {
+            return without_polls(decision, true);
+        }
         if self.state.plan.is_none() || self.state.end.is_some() || matches!(proposal, Proposal::Done(_)) {
-            return Directive { decision: deciding.accept(), polls: Polls::default(), needs_another_worker: None };
+            return without_polls(deciding.accept(), false);
         }
         let gates = deciding.gates();
         let polls = Polls {
@@ -85,7 +96,12 @@ impl Update {
         };
         let needs_another_worker = deciding.node_left_drained(&gates).cloned();
         let decision = deciding.with_unresponsive_current_node(deciding.decide(gates));
-        Directive { decision: deciding.with_lift_alert(decision), polls, needs_another_worker }
+        Directive {
+            decision: deciding.with_lift_alert(decision),
+            polls,
+            needs_another_worker,
+            is_in_wrong_account: false,
+        }
     }
 }
 
@@ -195,14 +211,15 @@ impl Deciding<'_> {
         self.state.in_hand.as_ref().filter(|_| resumes).map(|current| &current.node)
     }
 
-    /// Whether the update is paused or outside its window, while the current node is in service with nothing
-    /// outstanding. That may last for days.
+    /// Whether the update is paused, outside its window or parked for a precondition, while the current node is in
+    /// service with nothing outstanding. That may last for days.
     fn waits_with_a_serving_node(&self) -> bool {
         // With one of these codes the lifecycle has no call in flight, and makes none.
         let is_halted = |code| code == WINDOW_CLOSED || self.state.paused.is_some() && HALTED.contains(&code);
         self.state.in_hand.as_ref().is_some_and(|current| current.step < Step::Stopping)
             && self.update.awaited_restart().is_none()
-            && matches!(self.proposal, Proposal::Wait(waiting) if is_halted(waiting.code))
+            && (matches!(self.proposal, Proposal::Wait(waiting) if is_halted(waiting.code))
+                || self.is_parked_before_the_stop())
     }
 
     fn ends_the_node_update(&self) -> bool {

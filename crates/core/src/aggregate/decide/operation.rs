@@ -7,8 +7,8 @@ use super::Deciding;
 use crate::aggregate::codes::TASK_FAILED;
 use crate::aggregate::signals::with_last_line;
 use crate::aggregate::{
-    AcceptedFields, Decision, Ec2Explanation, Extension, LastRun, NewEntry, Operation, Outcome, PlannedFields, Refusal,
-    ResignationFields, StopFields, TaskFields,
+    AcceptedFields, Decision, Ec2Explanation, Extension, LastRun, NewEntry, NodeEstimate, Operation, Outcome,
+    PlannedFields, Refusal, ResignationFields, StopFields, TaskFields,
 };
 use crate::domain::disk::Disk;
 use crate::domain::ids::{InstanceId, NodeName};
@@ -17,9 +17,9 @@ use crate::update::event::{
     Event, InstanceStopRequested, NodeFailed, NodeRolledBack, NodeUpdated, TaskStarted, UpdateCancelled,
     UpdateSuperseded,
 };
-use crate::update::plan::{managed_nodes, seconds_per_node};
+use crate::update::plan::{exposure, managed_nodes, seconds_per_node};
 use crate::update::react::{Proposal, ec2_message, unwanted_end};
-use crate::update::state::{FOREIGN_CHANGE, InHand, ROLLED_BACK, Step};
+use crate::update::state::{FOREIGN_CHANGE, InHand, ROLLED_BACK, Step, round_ms};
 use crate::update::task::run_id;
 
 impl Deciding<'_> {
@@ -40,6 +40,8 @@ impl Deciding<'_> {
             Event::UpdateAccepted(_) => Some(Extension::Accepted(AcceptedFields { spec: self.update.spec.clone() })),
             Event::UpdatePlanned(plan) => {
                 let seconds_per_node = self.observed.survey.and_then(|survey| seconds_per_node(survey, &plan.order));
+                let estimates = self.observed.survey.iter().flat_map(|survey| exposure(survey, &plan.order));
+                let estimates = estimates.map(|(node, s)| NodeEstimate { node, seconds: round_ms(s) }).collect();
                 let licensed = self.licensed_members(plan);
                 let survey = self.observed.survey.filter(|_| self.update.spec.operation.stops_the_instance());
                 let details = self.observed.watch.survey_details();
@@ -48,6 +50,7 @@ impl Deciding<'_> {
                 let fields = PlannedFields {
                     hooks,
                     seconds_per_node,
+                    estimates,
                     managed,
                     adopted_groups: adopted_groups.clone(),
                     licensed,

@@ -23,8 +23,11 @@ impl Overrides {
             (_, Some(Extension::Parked(parked))) => self.parked_for = Some(parked.gate),
             (Some(Event::UpdateParked(parked)), _) => self.parked_for = gate_of_older_worker(parked),
             (Some(Event::RetryRequested(_)), _) => self.granted.extend(self.retried_gate(folded, state)),
-            (Some(event), _) if ends_a_node_update(event) || matches!(event, Event::NodeSelected(_)) => {
-                self.granted.clear()
+            (Some(event), _) if ends_a_node_update(event) => self.granted.clear(),
+            // The credentials are checked again before the stop.
+            (Some(Event::NodeSelected(_)), _) => self.granted.retain(|gate| *gate == GateName::Credentials),
+            (_, Some(Extension::CanaryPassed(_) | Extension::CanaryFailed(_))) => {
+                self.granted.remove(&GateName::Credentials);
             }
             (_, Some(Extension::ReplicaLeftOut(_))) => _ = self.granted.remove(&GateName::ReplicaFailed),
             // `after_node` closes the hook cycle, so overrides of that cycle's hooks no longer apply.

@@ -6,15 +6,16 @@ use super::check::Applies::{
 use super::check::Evaluation::{self, Changed, Cluster, External, Member, Node, Several, Survey};
 use super::check::{Check, Theme};
 use super::{
-    account, auto_scaling, automation, cluster, data_loss, estimate, instance, instance_type, mapping, missing,
-    recovery, replicas, request, reservations, scaling_down, scavenge, server,
+    account, auto_scaling, automation, cluster, data_loss, environment, estimate, instance, instance_type, mapping,
+    missing, recovery, replicas, request, reservations, scaling_down, scavenge, server,
 };
+use crate::domain::environment::{SET_THE_CLOCK, USE_THE_ACCOUNT};
 use crate::domain::inspection::IamAction;
 use crate::update::event::Reason;
 use crate::update::event::Severity::{self, Info, Refuse, Warn};
 use crate::update::state::{
-    CAPACITY_NOT_HELD, EARLIER_DATA_LOSS, EARLIER_DATA_UNKNOWN, MISSING_MEMBER, REPLICA_LEFT_OUT, SCAVENGE_ARCHIVER,
-    VOTER_RESTARTED,
+    ACCOUNT_DIFFERS, CAPACITY_NOT_HELD, CLOCK_DIFFERS, EARLIER_DATA_LOSS, EARLIER_DATA_UNKNOWN, MISSING_MEMBER,
+    REPLICA_LEFT_OUT, SCAVENGE_ARCHIVER, VOTER_RESTARTED,
 };
 
 /// The check can be waived.
@@ -82,6 +83,10 @@ pub const CATALOGUE: &[Check] = &[
         "the same version in the argument `version` and in --expect-version; otherwise an upgrade fails after its \
          first node",
         "correct one of them"]).only(Tasks),
+    check(Theme::Request, CLOCK_DIFFERS, Refuse, W, Cluster(environment::clock), [
+        "clock is accurate",
+        "a clock within a minute of AWS's; without a window or start time, it only warns",
+        SET_THE_CLOCK]),
     // The nodes.
     check(Theme::Cluster, "clusterNotObservable", Refuse, 0, External, [
         "all members respond",
@@ -479,6 +484,10 @@ pub const CATALOGUE: &[Check] = &[
         "confirm with the vendor that the license allows another machine of this size for each node; without a \
          valid license, a node may shut down or deny clients access"]),
     // The account.
+    check(Theme::Account, ACCOUNT_DIFFERS, Refuse, 0, Cluster(environment::account), [
+        "AWS account",
+        "credentials for the cluster's `aws_account`",
+        USE_THE_ACCOUNT]),
     check(Theme::Account, "ec2Denied", Refuse, A, Survey, [
         "permission to describe instances and types",
         "AWS credentials that can describe, stop, modify and start the cluster's instances",

@@ -9,6 +9,18 @@ use crate::domain::words::count;
 use crate::update::observed::{PastChange, Survey};
 use crate::update::state::round_ms;
 
+/// The seconds assumed for a node when there are no past updates to estimate from.
+const DEFAULT_NODE_SECONDS: f64 = 600.0;
+
+/// Covers the work that is done while the node is in service, plus a safety margin.
+const NODE_MARGIN_SECONDS: f64 = 120.0;
+
+/// How long a node's update is expected to take, given its predicted seconds out of service.
+#[doc(hidden)]
+pub fn expected_node_seconds(out_of_service: Option<f64>) -> f64 {
+    out_of_service.unwrap_or(DEFAULT_NODE_SECONDS) + NODE_MARGIN_SECONDS
+}
+
 /// Predicts each node's seconds out of service from the cluster's past updates: the node's own median, or the median of
 /// all nodes if it has no history.
 pub fn exposure(survey: &Survey, nodes: &[NodeName]) -> BTreeMap<NodeName, f64> {

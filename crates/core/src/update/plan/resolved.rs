@@ -5,6 +5,7 @@ use super::digest;
 use super::request::check_request_for;
 use crate::domain::auto_scaling::{GroupAccess, GroupSurvey};
 use crate::domain::data_loss::Unreviewed;
+use crate::domain::environment::Environment;
 use crate::domain::inspection::Asked;
 use crate::update::event::{Reason, UpdateRequested};
 use crate::update::spec::{Operation, Spec};
@@ -34,6 +35,7 @@ pub struct ResolvedSpec {
     group_survey: GroupSurvey,
     /// The unreviewed data losses and doubts of the cluster's earlier updates, once the read has been attempted.
     data_losses: Option<Asked<Unreviewed>>,
+    environment: Option<Environment>,
 }
 
 impl From<Spec> for ResolvedSpec {
@@ -80,6 +82,16 @@ impl ResolvedSpec {
     #[doc(hidden)]
     pub fn data_losses(&self) -> Option<&Asked<Unreviewed>> {
         self.data_losses.as_ref()
+    }
+
+    /// Sets what this process knows about its AWS account, credentials and clock.
+    #[doc(hidden)]
+    pub fn set_environment(&mut self, environment: Environment) {
+        self.environment = Some(environment);
+    }
+
+    pub(crate) fn environment(&self) -> Option<&Environment> {
+        self.environment.as_ref()
     }
 
     pub fn spec(&self) -> &Spec {

@@ -122,6 +122,9 @@ impl NodeContext<'_> {
             let (attempt, instance_type) = (self.starts_so_far() + 1, has.clone());
             return record(InstanceStartRequested { node, attempt, instance, instance_type, observed });
         }
+        if let Some(waits) = self.await_first_poll(seen) {
+            return waits;
+        }
         if is_named {
             let (attempt, instance_type) = (self.current.next_attempt(Step::Modifying), wanted);
             return record(TypeModificationRequested { node, attempt, instance, instance_type, observed });

@@ -63,8 +63,9 @@ impl NodeContext<'_> {
         if let Some(next) = self.recovery_start(seen) {
             return Some(next);
         }
+        let responds = self.own_entry().is_some() || self.responds_while_stopped();
         match seen.instance.state {
-            InstanceState::Stopped if self.own_entry().is_some() && seen.at.since(seen.state_since) < SETTLE_AFTER => {
+            InstanceState::Stopped if responds && seen.at.since(seen.state_since) < SETTLE_AFTER => {
                 // The description may be stale, because a node on a stopped instance cannot respond. If EC2 keeps
                 // reporting `stopped`, the instance did stop, and the responses come from another machine.
                 let detail = "EC2 reports the instance as stopped, but the node is still responding";
@@ -195,6 +196,25 @@ impl NodeContext<'_> {
         let since = self.current.step_seen.after(NODE_CALL_TIMEOUT);
         let last = self.observed.watch.node(&self.current.node).and_then(|t| t.refreshes.back());
         last.is_some_and(|r| r.at > since && Some(r.own.process) == self.current.process_before)
+            || self.responds_while_stopped()
+    }
+
+    /// Whether the old process has just responded to a poll that was sent after EC2 had reported its instance as
+    /// stopped. One lost poll since then changes nothing.
+    fn responds_while_stopped(&self) -> bool {
+        let stopped = self.description().filter(|seen| seen.instance.state == InstanceState::Stopped);
+        stopped.zip(self.observed.watch.node(&self.current.node)).is_some_and(|(seen, track)| {
+            track.view_requested_at.is_some_and(|at| at > seen.state_since && self.now.since(at) <= ACT_WINDOW)
+                && track.last_own().is_some_and(|own| Some(own.process) == self.current.process_before)
+        })
+    }
+
+    /// Delays a type change after a takeover, until a poll has shown whether the node stopped with the instance.
+    pub(super) fn await_first_poll(&self, seen: &InstanceSeen) -> Option<Proposal> {
+        let track = self.observed.took_over_at.and(self.observed.watch.node(&self.current.node))?;
+        let is_known = track.silent_since.is_some() || track.view_requested_at > Some(seen.state_since);
+        (!is_known && self.now.since(seen.state_since) < NODE_CALL_TIMEOUT)
+            .then(|| self.wait("instanceStopping", "checking that the node has stopped with its instance", vec![]))
     }
 
     /// Whether the node has refreshed its own gossip entry since the intent was recorded. In a single-node cluster any

@@ -85,6 +85,15 @@ pub const PUT_OFF: &str = "putOff";
 pub const CAPACITY_NOT_HELD: &str = "capacityNotHeld";
 /// Wait code: a node's capacity reservations have not been cancelled yet.
 pub const CAPACITY_NOT_RELEASED: &str = "capacityNotReleased";
+/// Check and park code: the worker's credentials belong to another AWS account than the cluster.
+#[doc(hidden)]
+pub const ACCOUNT_DIFFERS: &str = "awsAccountDiffers";
+/// Check and park code: the worker's clock is wrong.
+pub(crate) const CLOCK_DIFFERS: &str = "clockDiffers";
+/// Park code: the worker's AWS credentials may expire before the next node is back.
+pub(crate) const CREDENTIALS_EXPIRING: &str = "credentialsExpiring";
+/// Park code: a voter runs with another `ClusterSize` than the plan has.
+pub(crate) const CLUSTER_SIZE_DIFFERS: &str = "clusterSizeDiffers";
 /// Park code: the write probe exceeded its limit. No further node is selected until an operator allows it.
 pub const WRITE_GAP: &str = "writeGap";
 /// Update failure: the canary failed as the leader.

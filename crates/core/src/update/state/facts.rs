@@ -2,14 +2,17 @@
 
 use super::super::event::*;
 use super::{
-    AwaitedApproval, DWELLING, End, FOREIGN_TYPE, FROZEN, FirstFailure, ForeignChange, Holder, InHand, Recorded,
-    SERVER_LICENSE, SERVER_VERSION, State, Step, WINDOW_CLOSED, side_effect,
+    ACCOUNT_DIFFERS, AwaitedApproval, CLOCK_DIFFERS, CLUSTER_SIZE_DIFFERS, CREDENTIALS_EXPIRING, DWELLING, End,
+    FOREIGN_TYPE, FROZEN, FirstFailure, ForeignChange, Holder, InHand, Recorded, SERVER_LICENSE, SERVER_VERSION, State,
+    Step, VOTER_RESTARTED, WINDOW_CLOSED, side_effect,
 };
 use crate::domain::ids::{NodeName, Revision};
 use crate::domain::time::Moment;
 
 impl State {
     pub(super) fn assign(&mut self, e: &WorkerAssigned, recorded: &Recorded) {
+        // These parks describe the previous process.
+        self.parked.take_if(|parked| [ACCOUNT_DIFFERS, CLOCK_DIFFERS, CREDENTIALS_EXPIRING].contains(&&*parked.code));
         self.holder = Some(Holder {
             worker: e.worker.clone(),
             incarnation: e.incarnation,
@@ -95,6 +98,13 @@ impl State {
         let waited_before = holds_up(e) && self.delayed.as_ref().is_some_and(holds_up);
         self.delayed_seen = self.delayed_seen.filter(|_| waited_before).or(Some(seen));
         self.delayed = Some(e.clone());
+        // The repair of these parks leads to a long wait. The update parks again after it, if the cause remains.
+        self.parked.take_if(|parked| {
+            matches!(
+                (&*parked.code, &*e.reason),
+                (CLOCK_DIFFERS, WINDOW_CLOSED) | (CLUSTER_SIZE_DIFFERS, VOTER_RESTARTED)
+            )
+        });
     }
 
     pub(super) fn await_approval(&mut self, e: &ApprovalAwaited, revision: Revision) {

@@ -8,6 +8,7 @@ mod hooks;
 mod lasting_faults;
 mod missing_nodes;
 mod outages;
+mod preconditions;
 mod recovery;
 mod restarts;
 mod scavenges;

@@ -141,6 +141,7 @@ impl Deciding<'_> {
             None => None,
         };
         let gates = self.lift_blocks().or_else(|| self.freeze()).or_else(|| self.hooks_are_configured(node));
+        let gates = gates.or_else(|| Some(self.unmet_precondition(leader.unwrap_or(node))?.1));
         let gates = gates.or_else(|| self.write_gap()).or_else(|| self.health(node));
         if let Some(blocked) = gates.or_else(|| lifecycle.election_blocked(leader.unwrap_or(node)).map(Decision::from))
         {

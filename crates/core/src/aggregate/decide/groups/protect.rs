@@ -64,14 +64,18 @@ impl Deciding<'_> {
     }
 
     /// Returns the step to take instead of recording `event`, if that event would take the current node down while the
-    /// node's group is not protected, or while another voter is leaving its group.
+    /// node's group is not protected, another voter is leaving its group, or a precondition is unmet.
     pub(in crate::aggregate::decide) fn group_blocks(&self, current: &InHand, event: &Event) -> Option<Decision> {
         // Once the instance has been started, a further stop or reboot is part of the node's recovery.
         let is_first = current.started_type.is_none();
         let blocked = match event {
             // The instance is already stopped, and this intent only lists another type.
             Event::InstanceStopRequested(_) if current.step == Step::StartFailed => None,
-            Event::InstanceStopRequested(_) if is_first => self.group_gate(&current.node),
+            Event::InstanceStopRequested(_) if is_first => match self.blocked_before_the_stop() {
+                Some((_, (_, query @ Decision::Observe(_)))) => return Some(query),
+                Some((_, (_, unmet))) => Some(unmet),
+                None => self.group_gate(&current.node),
+            },
             Event::InstanceStopRequested(_) | Event::InstanceRebootRequested(_) => self
                 .protect(&current.node)
                 .or_else(|| self.may_be_voting(current).then(|| self.leaving_voter_blocks(&current.node))?),

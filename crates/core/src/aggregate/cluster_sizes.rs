@@ -1,0 +1,31 @@
+//! The `ClusterSize` that each voter's process reports.
+
+use std::collections::BTreeMap;
+
+use crate::domain::ids::{NodeName, ProcessId};
+use crate::domain::time::Moment;
+
+#[derive(Debug, Default)]
+pub struct ClusterSizes(BTreeMap<NodeName, SizeReading>);
+
+#[derive(Debug)]
+pub(super) struct SizeReading {
+    process: ProcessId,
+    /// When the process was first queried, and when last.
+    pub first_at: Moment,
+    pub at: Moment,
+    /// `None` until a query succeeds. `Some(None)` if the node does not report its options.
+    pub size: Option<Option<u32>>,
+}
+
+impl ClusterSizes {
+    /// Records a query of `process`. A failed one, `None`, keeps the earlier result, because only a restart changes it.
+    pub fn observe(&mut self, node: NodeName, process: ProcessId, at: Moment, size: Option<Option<u32>>) {
+        let (first_at, known) = self.of(&node, process).map_or((at, None), |earlier| (earlier.first_at, earlier.size));
+        self.0.insert(node, SizeReading { process, first_at, at, size: size.or(known) });
+    }
+
+    pub(super) fn of(&self, node: &NodeName, process: ProcessId) -> Option<&SizeReading> {
+        self.0.get(node).filter(|reading| reading.process == process)
+    }
+}

@@ -1,0 +1,131 @@
+//! The gates that must hold from a node's selection until its stop, and before a canary's election: the worker's clock,
+//! its AWS credentials, and the other voters' `ClusterSize`. None of them blocks a node's return to service.
+
+use std::time::Duration;
+
+use super::Deciding;
+use crate::aggregate::{Decision, GateName, Query};
+use crate::domain::environment::{CredentialsState, Environment, SET_THE_CLOCK};
+use crate::domain::ids::NodeName;
+use crate::domain::instance::InstanceState;
+use crate::domain::time::lasting;
+use crate::update::event::Role;
+use crate::update::plan::{expected_node_seconds, is_scheduled};
+use crate::update::state::{CLOCK_DIFFERS, CLUSTER_SIZE_DIFFERS, CREDENTIALS_EXPIRING};
+
+/// An unmet precondition blocks at once, and parks after this time. That allows for another renewal of the credentials,
+/// for another `Date` header after this machine has slept, and for a handover.
+pub(super) const PARKS_AFTER: Duration = Duration::from_secs(20);
+
+/// A voter's `ClusterSize` is read again after this time.
+const SIZE_MAX_AGE: Duration = Duration::from_secs(10);
+
+/// A voter's `ClusterSize` counts as unreadable once its queries have failed for this long. A node that has just started
+/// may be unable to authenticate the user.
+const SIZE_UNREADABLE_AFTER: Duration = Duration::from_secs(30);
+
+impl Deciding<'_> {
+    pub(super) fn environment(&self) -> Option<&Environment> {
+        self.signals.setup.spec.environment()
+    }
+
+    /// Records a delay, and parks if it lasts.
+    pub(super) fn unmet(&self, gate: Option<GateName>, code: &'static str, found: String, remedy: String) -> Decision {
+        let is_new_holder = self.state.holder.as_ref().is_some_and(|holder| self.now.since(holder.seen) <= PARKS_AFTER);
+        if self.is_parked(gate, code) || self.delayed_for(code, PARKS_AFTER) && !is_new_holder {
+            return self.park(gate, code, found, remedy);
+        }
+        self.delay(None, code, found)
+    }
+
+    /// Whether the node's instance is stopped already, so that its update only starts it.
+    fn is_only_started(&self, node: &NodeName) -> bool {
+        let seen = self.state.member(node).and_then(|member| self.observed.instances.get(&member.instance));
+        seen.is_some_and(|seen| seen.instance.state == InstanceState::Stopped) && self.own_entry(node).is_none()
+    }
+
+    pub(super) fn clock(&self) -> Option<Decision> {
+        let offset = self.environment()?.clock.filter(|offset| offset.is_excessive())?;
+        let is_waived = self.state.waivers.iter().any(|waiver| waiver.covers(CLOCK_DIFFERS, None, self.true_time()));
+        if is_waived || self.update.is_rollback() || !is_scheduled(self.state.request.as_ref()?) {
+            return None;
+        }
+        let found = format!("the worker's clock is {offset}, so it cannot keep to the requested times");
+        let remedy = format!(
+            "{SET_THE_CLOCK}, and the update continues automatically; or cancel it: `esdb-rollout cancel {}`, and \
+             start a new one with --waive {CLOCK_DIFFERS}",
+            self.observed.update
+        );
+        Some(self.unmet(Some(GateName::Clock), CLOCK_DIFFERS, found, remedy))
+    }
+
+    /// The wall clock, corrected by its offset if that is known.
+    fn true_time(&self) -> jiff::Timestamp {
+        let corrected = || self.observed.wall.checked_sub(self.environment()?.clock?.ahead).ok();
+        corrected().unwrap_or(self.observed.wall)
+    }
+
+    pub(super) fn credentials(&self, node: &NodeName) -> Option<Decision> {
+        let is_exempt = self.update.spec.operation.leaves_the_node_serving() || self.is_only_started(node);
+        if is_exempt || self.is_overridden(GateName::Credentials) {
+            return None;
+        }
+        let (found, remedy) = match &self.environment()?.credentials {
+            CredentialsState::NoKnownEnd => return None,
+            CredentialsState::RenewalFails { cause, remedy } => {
+                (format!("the AWS credentials cannot be renewed, and may expire while {node} is down: {cause}"), remedy)
+            }
+            CredentialsState::Expiring { at, remedy } => {
+                let needed = self.expected_time(node);
+                if Duration::try_from(at.duration_since(self.true_time())).is_ok_and(|left| left >= needed) {
+                    return None;
+                }
+                let (at, needed) = (at.strftime("%Y-%m-%d %H:%M:%S"), lasting(needed));
+                (format!("the AWS credentials expire at {at} UTC, and {node} may need {needed}"), remedy)
+            }
+        };
+        let remedy = format!(
+            "{remedy}; the update then continues automatically; to update {node} anyway: `esdb-rollout retry {}`",
+            self.observed.update
+        );
+        Some(self.unmet(Some(GateName::Credentials), CREDENTIALS_EXPIRING, found, remedy))
+    }
+
+    fn expected_time(&self, node: &NodeName) -> Duration {
+        let own = self.update.estimates.iter().find(|estimate| estimate.node == *node).map(|e| e.seconds);
+        crate::aggregate::fold::duration(expected_node_seconds(own.or(self.update.seconds_per_node)))
+    }
+
+    /// Each process takes its quorum from its own `ClusterSize`, so the other voters may have none without `node`.
+    pub(super) fn cluster_size(&self, node: &NodeName) -> Option<Decision> {
+        self.state.member(node).filter(|member| member.role != Role::ReadOnlyReplica && !self.is_only_started(node))?;
+        let planned = self.state.plan.as_ref()?.voters.0;
+        let (mut due, mut unread, mut differing) = (Vec::new(), Vec::new(), Vec::new());
+        for (voter, own) in self.responding_voters().filter(|(voter, _)| voter.node != *node) {
+            let reading = self.signals.cluster_sizes.of(&voter.node, own.process);
+            match reading.filter(|r| self.now.since(r.at) < SIZE_MAX_AGE).map(|r| (r.size, r.at.since(r.first_at))) {
+                None => due.push((voter.node.clone(), voter.address.clone(), own.process)),
+                Some((None, failed_for)) if failed_for < SIZE_UNREADABLE_AFTER => unread.push(voter.node.as_str()),
+                Some((Some(Some(size)), _)) if size != planned => differing.push((voter.node.as_str(), size)),
+                Some(_) => {}
+            }
+        }
+        if !due.is_empty() {
+            return Some(Decision::Observe(Query::ClusterSizes(due)));
+        }
+        if differing.is_empty() {
+            let detail = format!("reading the ClusterSize of {}", unread.join(", "));
+            return (!unread.is_empty()).then(|| self.wait(Some(node), "surveying", detail));
+        }
+        let (voters, sizes): (Vec<_>, Vec<_>) =
+            differing.iter().map(|(voter, size)| (*voter, format!("{voter} runs with ClusterSize {size}"))).unzip();
+        let found = format!("{} instead of {planned}, so writes may stop without {node}", sizes.join(" and "));
+        let remedy = format!(
+            "set ClusterSize to {planned} in the configuration file of every node, and restart {} by hand; the update \
+             then continues automatically; or cancel it: `esdb-rollout cancel {}`",
+            voters.join(", then "),
+            self.observed.update
+        );
+        Some(self.unmet(Some(GateName::ClusterSize), CLUSTER_SIZE_DIFFERS, found, remedy))
+    }
+}

@@ -1,0 +1,29 @@
+//! Preflight checks of the process that plans: its AWS account and its clock. Neither is in the digest.
+
+use super::check::CheckInput;
+use super::finding::Finding;
+use crate::update::event::UpdateRequested;
+
+/// Whether the wall clock decides when this request's nodes are updated.
+pub(crate) fn is_scheduled(request: &UpdateRequested) -> bool {
+    request.window.is_some() || request.not_before.is_some()
+}
+
+/// Shows the account. The survey refuses a wrong one, because no instance is described then.
+pub(super) fn account(input: &CheckInput<'_>) -> Finding {
+    let account = input.spec.environment().map(|environment| &environment.account).filter(|a| a.mismatch().is_none());
+    account.and_then(|account| account.found.clone()).map_or(Finding::NOT_APPLICABLE, Finding::passed)
+}
+
+pub(super) fn clock(input: &CheckInput<'_>) -> Finding {
+    let Some(environment) = input.spec.environment() else { return Finding::NOT_APPLICABLE };
+    let Some(offset) = environment.clock else {
+        return Finding::unknown("no response of AWS or a node had a Date header to compare the clock with".into());
+    };
+    let found = format!("this machine's clock is {offset}");
+    match (is_scheduled(input.request) && input.spec.spec().rolls_back.is_none(), offset.is_excessive()) {
+        (true, is_wrong) => Finding::failed_if(is_wrong, found),
+        (false, true) => Finding::warned(found),
+        (false, false) => Finding::NOT_APPLICABLE,
+    }
+}

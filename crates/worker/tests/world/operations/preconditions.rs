@@ -1,0 +1,355 @@
+//! A worker with the wrong AWS account, a wrong clock or expiring credentials, and voters with another `ClusterSize`.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex};
+
+use esdb_rollout_core::domain::environment::{AwsAccount, CredentialsState, WRONG_ACCOUNT};
+use esdb_rollout_core::domain::ids::{Address, InstanceId, ProcessId, Revision, UpdateId};
+use esdb_rollout_core::domain::instance::Instance;
+use esdb_rollout_core::domain::time::Moment;
+use esdb_rollout_core::ports::wrapper::{AdminWrapper, FleetWrapper};
+use esdb_rollout_core::ports::{CallClass, Clock, ClusterAdmin, Expected, Fleet, FleetError, NodeError, Wanted};
+use esdb_rollout_core::update::event::{CancelRequested, RetryRequested, RollbackRequested};
+use esdb_rollout_rig::{Rig, quick_world};
+use esdb_rollout_sim::model::WorldConfig;
+use esdb_rollout_worker::{StartPoint, Stop};
+use jiff::{SignedDuration, Timestamp};
+use serde_json::{Value, json};
+use tokio::time::sleep;
+
+use super::{Configuration, Process, Shell, Stream, append, seconds};
+
+const HOOKS: &[&str] = &["drain", "refill"];
+const OLD: &str = "m6i.large";
+
+#[derive(Clone, Default)]
+struct Faults {
+    is_in_wrong_account: bool,
+    credentials: CredentialsState,
+    hours_ahead: i64,
+    has_no_date: bool,
+    /// Once the files are edited, the processes that still have the old `ClusterSize`.
+    unedited: Option<BTreeSet<ProcessId>>,
+    hides_options: bool,
+}
+
+/// The ports of a worker, with faults that a test can change.
+struct Machine(Rig, Mutex<Faults>);
+
+impl Machine {
+    fn on(rig: &Rig) -> (Rig, Arc<Self>) {
+        let machine = Arc::new(Self(rig.share(), Mutex::default()));
+        (Rig { fleet: machine.clone(), admin: machine.clone(), clock: machine.clone(), ..rig.share() }, machine)
+    }
+
+    fn new(seed: u64) -> (Rig, Arc<Self>) {
+        Self::on(&Rig::new(quick_world(seed)))
+    }
+
+    fn set(&self, change: impl FnOnce(&mut Faults)) {
+        change(&mut self.1.lock().unwrap());
+    }
+
+    fn faults(&self) -> Faults {
+        self.1.lock().unwrap().clone()
+    }
+
+    fn check_account(&self) -> Result<(), FleetError> {
+        let Some(message) = Fleet::account(self).mismatch() else { return Ok(()) };
+        let (call, class) = ("DescribeInstances".into(), CallClass::Unauthenticated);
+        Err(FleetError { call, class, code: WRONG_ACCOUNT.into(), message, request_id: None })
+    }
+}
+
+impl Clock for Machine {
+    fn now(&self) -> Moment {
+        self.0.clock.now()
+    }
+
+    fn wall(&self) -> Timestamp {
+        self.0.clock.wall() + SignedDuration::from_hours(self.faults().hours_ahead)
+    }
+}
+
+impl FleetWrapper for Machine {
+    fn inner(&self) -> &dyn Fleet {
+        &*self.0.fleet
+    }
+
+    fn account(&self) -> AwsAccount {
+        let found = if self.faults().is_in_wrong_account { "2" } else { "1" };
+        AwsAccount { configured: Some("1".into()), found: Some(found.into()) }
+    }
+
+    fn credentials_state(&self) -> CredentialsState {
+        self.faults().credentials
+    }
+
+    async fn describe(&self, ids: &[InstanceId]) -> Result<Vec<Instance>, FleetError> {
+        self.check_account().and(self.0.fleet.describe(ids).await)
+    }
+
+    async fn find(&self, wanted: &Wanted) -> Result<Vec<Instance>, FleetError> {
+        self.check_account().and(self.0.fleet.find(wanted).await)
+    }
+}
+
+impl AdminWrapper for Machine {
+    fn inner(&self) -> &dyn ClusterAdmin {
+        &*self.0.admin
+    }
+
+    fn node_time(&self) -> Option<Timestamp> {
+        self.0.admin.node_time().filter(|_| !self.faults().has_no_date)
+    }
+
+    async fn cluster_size(&self, node: &Address) -> Result<Option<u32>, NodeError> {
+        if self.faults().hides_options {
+            return Err(NodeError::Status { node: node.clone(), what: "GET /info/options".into(), status: 503 });
+        }
+        let process = self.0.world.with(|w| w.process_id((0..4).find(|n| w.address(*n) == node).unwrap()));
+        Ok(Some(if self.faults().unedited.is_some_and(|old| !old.contains(&process)) { 5 } else { 3 }))
+    }
+}
+
+fn renewal_fails(faults: &mut Faults) {
+    faults.credentials =
+        CredentialsState::RenewalFails { cause: "the session has ended".into(), remedy: "run `aws login`".into() };
+}
+
+/// Requests a resize, or the strategy in `options`.
+async fn request(rig: &Rig, mut options: Value) {
+    options["cluster"] = json!("prod");
+    if options.get("strategy").is_none() {
+        options["targetInstanceType"] = json!("m6i.xlarge");
+    }
+    append(rig, rig.update.stream().as_str(), Expected::NoStream, "UpdateRequested", options).await;
+}
+
+async fn start(rig: &Rig, options: Value) -> (Arc<Shell>, Process) {
+    request(rig, options).await;
+    let shell = Shell::new(rig);
+    let worker = shell.worker(rig, 0, HOOKS);
+    (shell, worker)
+}
+
+/// Starts a worker that has its own name, and therefore its own heartbeats.
+fn another_worker(shell: &Arc<Shell>, rig: &Rig, number: u128) -> Process {
+    let (mut worker, (stop, stopped)) = (rig.worker(number), tokio::sync::watch::channel(Stop::No));
+    worker.writer.worker = format!("w{number}").as_str().into();
+    let commands = Arc::new(Configuration { shell: shell.clone(), hooks: HOOKS });
+    Process(tokio::spawn(worker.run_with(commands, StartPoint::CheckpointOrBeginning, stopped)), stop)
+}
+
+/// Checks that the update is parked with `code` after three minutes, and has requested `stops` stops.
+async fn parked(rig: &Rig, code: &str, stops: usize) -> Stream {
+    sleep(seconds(180)).await;
+    let stream = Stream::read(rig).await;
+    let found = stream.0.state().parked.as_ref().map(|parked| parked.code.as_str());
+    assert_eq!((found, stream.count("InstanceStopRequested")), (Some(code), stops), "{stream}");
+    stream
+}
+
+async fn retry(rig: &Rig, stream: &Stream) {
+    let retry: RetryRequested = serde_json::from_value(json!({ "answers": stream.0.state().parked_at })).unwrap();
+    rig.append(retry.into(), 9).await;
+}
+
+async fn ends_as(rig: &Rig, verdict: &str) -> Stream {
+    rig.ended(seconds(1200)).await;
+    let stream = Stream::read(rig).await;
+    assert_eq!(stream.verdict(), verdict, "{stream}");
+    stream
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_request_in_the_wrong_account_is_offered_before_it_is_rejected() {
+    for (has_another, verdict) in [(true, "completed"), (false, "rejected")] {
+        let (wrong, machine) = Machine::new(760);
+        machine.set(|f| f.is_in_wrong_account = true);
+        let (shell, _worker) = start(&wrong, json!({ "nodes": ["esdb-4"] })).await;
+        wrong.until("WorkerAssigned", 1).await;
+        let _right = has_another.then(|| another_worker(&shell, &machine.0, 2));
+        let stream = ends_as(&wrong, verdict).await;
+        assert_eq!(stream.to_string().contains("awsAccountDiffers"), !has_another, "{stream}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn workers_in_the_wrong_account_run_no_hook_and_leave_the_update_to_another() {
+    let (wrong, machine) = Machine::new(761);
+    machine.set(|f| f.is_in_wrong_account = true);
+    let (shell, worker) = start(&machine.0, json!({})).await;
+    shell.until("refill", 1).await;
+    drop(worker);
+    let _wrong = [2, 3].map(|number| another_worker(&shell, &wrong, number));
+    let stream = parked(&wrong, "awsAccountDiffers", 1).await;
+    assert_eq!((shell.runs("refill").len(), stream.count("WorkerAssigned")), (1, 2), "{stream}");
+    let _right = another_worker(&shell, &machine.0, 4);
+    ends_as(&wrong, "completed").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_instance_whose_node_still_responds_keeps_its_type() {
+    for crashes in [false, true] {
+        // Another account has instances with the same addresses, and the configuration names no account.
+        let other = Rig::new(quick_world(763));
+        let rig = Rig { fleet: other.fleet.clone(), ..Rig::new(quick_world(762)) };
+        let (shell, mut _worker) = start(&rig, json!({})).await;
+        if crashes {
+            rig.until("InstanceStopRequested", 1).await;
+            sleep(seconds(1)).await;
+            _worker = shell.worker(&rig, 1, HOOKS);
+        }
+        let stream = ends_as(&rig, "failed").await;
+        assert!(stream.to_string().contains("instanceNotTheNodes"), "{stream}");
+        other.world.with(|w| assert_eq!([0, 1, 2, 3].map(|n| w.instance_type(n)), [OLD; 4], "{stream}"));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_wrong_clock_refuses_only_a_scheduled_update() {
+    let past = json!("2025-01-01T00:00:00Z");
+    for (not_before, is_waived, has_no_date, verdict) in [
+        (&past, false, false, "rejected"),
+        (&past, true, false, "completed"),
+        (&past, false, true, "completed"),
+        (&Value::Null, false, false, "completed"),
+    ] {
+        let (rig, machine) = Machine::new(764);
+        machine.set(|f| (f.hours_ahead, f.has_no_date) = (-2, has_no_date));
+        request(&rig, json!({ "notBefore": not_before, "nodes": ["esdb-4"] })).await;
+        if is_waived {
+            let waiver = json!({ "answers": 0, "check": "clockDiffers", "why": "a proxy sets the date" });
+            append(&rig, rig.update.stream().as_str(), Expected::after(Some(Revision(0))), "CheckWaived", waiver).await;
+        }
+        let _worker = Shell::new(&rig).worker(&rig, 0, &[]);
+        let stream = ends_as(&rig, verdict).await;
+        assert!(format!("{:?}{stream}", stream.0.state().plan).contains("clockDiffers"), "{stream}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_clock_that_jumps_between_two_nodes_blocks_the_next_but_no_rollback() {
+    for rolls_back in [false, true] {
+        let (rig, machine) = Machine::new(765);
+        let window = json!({ "cron": "0 * * * *", "minutes": 10, "timeZone": "UTC" });
+        let _running = start(&rig, json!({ "window": window })).await;
+        rig.until("InstanceStarted", 1).await;
+        machine.set(|f| f.hours_ahead = -2);
+        let stream = parked(&rig, "clockDiffers", 1).await;
+        assert!(stream.to_string().contains("clock is 2 h behind"), "{stream}");
+        if rolls_back {
+            rig.append(RollbackRequested::default().into(), 2).await;
+            assert_eq!(ends_as(&rig, "cancelled").await.count("InstanceStopRequested"), 2);
+        } else {
+            machine.set(|f| f.hours_ahead = 0);
+            assert_eq!(Stream::ended(&rig).await.verdict(), "completed");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failing_renewal_lets_the_stopped_node_start_and_a_retry_covers_one_node() {
+    let (rig, machine) = Machine::new(766);
+    let _running = start(&rig, json!({})).await;
+    rig.until("InstanceStopRequested", 1).await;
+    machine.set(renewal_fails);
+    let stream = parked(&rig, "credentialsExpiring", 1).await;
+    let status = stream.status(&rig).to_string();
+    assert!(status.contains("the session has ended") && status.contains("aws login"), "{status}");
+    assert_eq!(["NodeSelected", "NodeUpdated"].map(|event| stream.count(event)), [1, 1], "{stream}");
+    retry(&rig, &stream).await;
+    parked(&rig, "credentialsExpiring", 2).await;
+    machine.set(|f| *f = Faults::default());
+    assert_eq!(ends_as(&rig, "completed").await.count("UpdateParked"), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_renewal_that_fails_after_the_selection_leaves_the_node_serving_and_undrained() {
+    let (rig, machine) = Machine::new(767);
+    let (shell, _worker) = start(&rig, json!({ "strategy": "Ec2InstanceRestartWithCapacity" })).await;
+    rig.until("TagRequested", 1).await;
+    machine.set(renewal_fails);
+    let stream = parked(&rig, "credentialsExpiring", 0).await;
+    assert_eq!((shell.drained(), rig.world.with(|w| w.reservations().len())), (vec![], 0), "{stream}");
+    machine.set(|f| *f = Faults::default());
+    rig.until("InstanceStopRequested", 1).await;
+    assert_eq!(shell.drained(), ["esdb-4"]);
+    ends_as(&rig, "completed").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_fixed_expiry_is_compared_with_the_time_that_the_node_took_before() {
+    let (rig, machine) = Machine::new(768);
+    let expires_in = |time| {
+        let at = machine.0.clock.wall() + seconds(time);
+        machine
+            .set(|f| (f.credentials, f.hours_ahead) = (CredentialsState::Expiring { at, remedy: "log in".into() }, -2));
+    };
+    let restart = json!({ "strategy": "Ec2InstanceRestart", "nodes": ["esdb-4"] });
+    expires_in(600);
+    let _running = start(&rig, restart.clone()).await;
+    retry(&rig, &parked(&rig, "credentialsExpiring", 0).await).await;
+    ends_as(&rig, "completed").await;
+    sleep(seconds(5)).await;
+    expires_in(600);
+    let next = Rig { update: UpdateId(uuid::Uuid::from_u128(2)), ..rig.share() };
+    request(&next, json!({ "why": "again", "strategy": restart["strategy"], "nodes": restart["nodes"] })).await;
+    assert_eq!(ends_as(&next, "completed").await.count("UpdateParked"), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_scavenge_and_the_resignation_of_a_failed_canary_are_exempt() {
+    let (rig, machine) = Machine::new(769);
+    machine.set(renewal_fails);
+    let running = start(&rig, json!({ "strategy": "Scavenge" })).await;
+    ends_as(&rig, "completed").await;
+    drop(running);
+
+    let (rig, machine) =
+        Machine::on(&Rig::new(WorldConfig { instance_type: "m6i.2xlarge".into(), ..quick_world(752) }));
+    rig.world.with(|w| w.set_leader_load(8.0));
+    let _running = start(&rig, json!({ "canary": { "seconds": 20 } })).await;
+    Stream::until(&rig, "CanaryStarted").await;
+    machine.set(renewal_fails);
+    machine.set(|f| f.unedited = Some(BTreeSet::new()));
+    assert_eq!(parked(&rig, "credentialsExpiring", 2).await.count("CanaryReplaced"), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pending_edit_of_cluster_size_blocks_the_second_voter_until_the_first_is_restarted() {
+    let (rig, machine) = Machine::new(770);
+    machine.set(|f| f.unedited = Some(rig.world.with(|w| (0..4).map(|n| w.process_id(n)).collect())));
+    let _running = start(&rig, json!({ "strategy": "Ec2InstanceRestart" })).await;
+    retry(&rig, &parked(&rig, "clusterSizeDiffers", 2).await).await;
+    machine.set(|f| f.hides_options = true);
+    let stream = parked(&rig, "clusterSizeDiffers", 2).await;
+    let voter = stream.0.state().order[1].to_string();
+    assert!(stream.to_string().contains(&format!("restart {voter} by hand")), "{stream}");
+    // The new process cannot be queried, which blocks nothing.
+    rig.world.with(|w| w.kill(w.config().names.iter().position(|name| *name == voter).unwrap()));
+    sleep(seconds(120)).await;
+    assert_eq!(Stream::read(&rig).await.verdict(), "running", "the wait for the restarted voter needs no operator");
+    ends_as(&rig, "completed").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn these_parks_also_block_a_rollback_but_never_a_cancellation() {
+    let faults = [
+        (renewal_fails as fn(&mut Faults), "credentialsExpiring", 2),
+        (|f| f.unedited = Some(BTreeSet::new()), "clusterSizeDiffers", 3),
+        (|f| f.is_in_wrong_account = true, "awsAccountDiffers", 2),
+    ];
+    for (fault, code, stops) in faults {
+        let (rig, machine) = Machine::new(771);
+        let _running = start(&rig, json!({ "dwellSeconds": 60 })).await;
+        rig.until("NodeUpdated", 2).await;
+        sleep(seconds(30)).await;
+        machine.set(fault);
+        rig.append(RollbackRequested::default().into(), 2).await;
+        parked(&rig, code, stops).await;
+        rig.append(CancelRequested::default().into(), 3).await;
+        ends_as(&rig, "cancelled").await;
+    }
+}
