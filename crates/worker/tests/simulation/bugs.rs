@@ -26,6 +26,7 @@ use crate::invariants::{AFTER_NODE, BEFORE_NODE, FREEZES};
 use crate::lasting::{Damage, LastingFault};
 use crate::maintenance::{Hook, Hooks, Script};
 use crate::ports::FaultyPorts;
+use crate::preconditions::{self, Hazard};
 use crate::scenario::{Act, Command, Cue, OTHER_INSTALLATION_TAG, Scenario};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -124,6 +125,16 @@ pub enum Bug {
     SkipsAfterNode,
     /// Treats a failed health check as successful.
     IgnoresTheHealthCheck,
+    /// Does not compare the instances' owner with the cluster's account.
+    IgnoresTheAccount,
+    /// Does not compare the clock.
+    TrustsItsClock,
+    /// Only logs a failed renewal of the credentials.
+    OverlooksAFailedRenewal,
+    /// Takes credentials with a fixed expiry for lasting ones.
+    OverlooksTheExpiry,
+    /// Compares `ClusterSize` only when it plans.
+    ReadsClusterSizeOnce,
     /// Ignores a change freeze.
     IgnoresTheFreeze,
     /// Ignores the write gap limit.
@@ -254,6 +265,11 @@ impl Bug {
         (Bug::SkipsBeforeNode, "drain"),
         (Bug::SkipsAfterNode, "drain"),
         (Bug::IgnoresTheHealthCheck, "health"),
+        (Bug::IgnoresTheAccount, "account"),
+        (Bug::TrustsItsClock, "clock"),
+        (Bug::OverlooksAFailedRenewal, "credentials"),
+        (Bug::OverlooksTheExpiry, "credentials"),
+        (Bug::ReadsClusterSizeOnce, "size"),
         (Bug::IgnoresTheFreeze, "freeze"),
         (Bug::IgnoresTheWriteGap, "write gap"),
         (Bug::LosesTheScavenge, "cleanup"),
@@ -446,6 +462,21 @@ impl Bug {
             Bug::IgnoresTheHealthCheck => {
                 let while_out = Some(Hook { takes: (0, 100), fails: 100 });
                 Scenario { hooks: Hooks { while_out, ..Hooks::default() }, ..asked(seed, json!({})) }
+            }
+            Bug::IgnoresTheAccount
+            | Bug::TrustsItsClock
+            | Bug::OverlooksAFailedRenewal
+            | Bug::OverlooksTheExpiry
+            | Bug::ReadsClusterSizeOnce => {
+                let (mut s, lasts) = (asked(seed, json!({ "dwellSeconds": 30 })), Duration::from_secs(120));
+                match self {
+                    Bug::IgnoresTheAccount => preconditions::add_wrong_account(&mut s),
+                    Bug::TrustsItsClock => preconditions::add_clock_jump(&mut s, lasts),
+                    Bug::OverlooksAFailedRenewal => preconditions::add(&mut s, Hazard::RenewalFails, lasts),
+                    Bug::OverlooksTheExpiry => preconditions::add(&mut s, Hazard::CredentialsExpire, lasts),
+                    _ => preconditions::add(&mut s, Hazard::ClusterSize(0), lasts),
+                }
+                s
             }
             Bug::IgnoresTheFreeze => {
                 let mut s = asked(seed, json!({}));

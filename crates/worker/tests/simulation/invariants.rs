@@ -16,6 +16,7 @@ mod license;
 mod liveness;
 mod members;
 mod outages;
+mod preconditions;
 mod remedies;
 mod restarts;
 mod runs;
@@ -338,6 +339,8 @@ pub struct Checker {
     resignations: Vec<leadership::Resignation>,
     /// When each freeze or thaw was committed, with the end of the freeze.
     freezes: Vec<(Duration, Option<jiff::Timestamp>)>,
+    /// Each hazard, and when it applies.
+    pub hazards: Vec<(crate::preconditions::Hazard, std::ops::Range<Duration>)>,
     /// When the cluster accepted each probe write, and how far its log has been searched for them.
     probe_writes: Vec<Duration>,
     probed_to: usize,
@@ -425,6 +428,7 @@ impl Checker {
             unreviewed_doubts: Vec::new(),
             resignations: Vec::new(),
             freezes: Vec::new(),
+            hazards: Vec::new(),
             probe_writes: Vec::new(),
             probed_to: 0,
             reserved: BTreeSet::new(),
@@ -970,6 +974,7 @@ impl Checker {
         self.check_hooks(update, &entry);
         self.check_adoption(update, &entry);
         self.check_gates(&entry);
+        self.check_preconditions(w, &entry);
         self.excuse_unreachable_priority(&entry);
         self.check_failover(w, &entry);
         self.check_canary(w, &entry);

@@ -18,6 +18,7 @@ mod parallel;
 mod play;
 mod policy;
 mod ports;
+mod preconditions;
 mod rare;
 mod scavenges;
 mod scenario;

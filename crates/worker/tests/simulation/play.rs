@@ -29,6 +29,7 @@ use crate::maintenance::{Declared, Hooks};
 use crate::on_call::{Append, OnCall};
 use crate::operator::{self, Responder};
 use crate::ports::{FaultyPorts, Shared, SteppedClock, WorkerProcess};
+use crate::preconditions::Hazard;
 use crate::scenario::{Act, Command, Cue, OTHER_INSTALLATION_TAG, Scenario, Side, Wire};
 use crate::status::StatusCheck;
 
@@ -474,6 +475,10 @@ impl Play {
             self.shared.checker(|c| c.active.is_some_and(|u| c.histories[&u].iter().any(Entry::is_end)));
         let (lives, is_apply) = (self.workers[slot].lives.clone(), slot < self.scenario.applies && !is_unreleased);
         let life = WorkerProcess::new(self.scenario.seed, slot, lives.fetch_add(1, Ordering::SeqCst) + 1, is_apply);
+        if self.shared.hazard_since(Hazard::WrongAccount(slot)).is_some() && self.shared.bug.is_none() {
+            // No call from another account reaches the cluster's instances.
+            life.cut_off(Side::Ec2, self.scenario.heal_at + REST_HEALS_AFTER);
+        }
         let build = self.builder(slot);
         if !is_apply {
             self.shared.note(format_args!("{} starts", who(life.incarnation)));
@@ -688,6 +693,9 @@ impl Play {
             Act::PauseWorker(i, for_) => running(i).into_iter().for_each(|r| r.life.pause(for_)),
             Act::SilenceFeed(i, for_) => running(i).into_iter().for_each(|r| r.life.silence(for_)),
             Act::CutOff(i, side, for_) => running(i).into_iter().for_each(|r| r.life.cut_off(side, for_)),
+            Act::Hazard(hazard, lasts) => {
+                self.shared.observe(|c, w| c.hazards.push((hazard, w.now()..w.now().saturating_add(lasts))))
+            }
             Act::ClockSteps(by) => self.shared.step_wall_clock(|clock_offset| *clock_offset += by),
             Act::FreezeCluster(for_) => {
                 self.was_frozen = true;
@@ -783,6 +791,7 @@ impl Play {
             });
             self.shared.cluster.with(|w| w.set_provisioning_time(Duration::ZERO));
             self.shared.faulty.store(false, Ordering::SeqCst);
+            self.shared.observe(|c, w| c.hazards.iter_mut().for_each(|(_, time)| time.end = time.end.min(w.now())));
             let uses_wall_clock = ["window", "notBefore"].iter().any(|key| self.scenario.request.get(key).is_some());
             if uses_wall_clock {
                 self.shared.step_wall_clock(|clock_offset| *clock_offset = 0);

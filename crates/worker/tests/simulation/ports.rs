@@ -16,6 +16,7 @@ use esdb_rollout_core::domain::capacity::{Reservation, WantedPlace};
 use esdb_rollout_core::domain::cluster::{NodeState, ReplicaSubscription, View};
 use esdb_rollout_core::domain::disk::Disk;
 use esdb_rollout_core::domain::ec2::classify;
+use esdb_rollout_core::domain::environment::{AwsAccount, CredentialsState, WRONG_ACCOUNT};
 use esdb_rollout_core::domain::ids::{Address, Incarnation, InstanceId, InstanceType, Revision, StreamName, UpdateId};
 use esdb_rollout_core::domain::instance::Instance;
 use esdb_rollout_core::domain::membership::Gossip;
@@ -29,8 +30,9 @@ use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::bugs::Bug;
-use crate::invariants::{Checker, StoreRequest, who};
+use crate::invariants::{Checker, START, StoreRequest, who};
 use crate::maintenance::{Hooks, Script};
+use crate::preconditions::{CREDENTIALS_LAST, Hazard};
 use crate::scenario::{EC2_CODES, FaultKind, Planned, Side, Site, UNKNOWN_OUTCOME_CODES, Wire};
 
 /// The event store client's timeout for one request.
@@ -95,6 +97,17 @@ impl Shared {
         let wrong = self.planned.filter(|p| p.site == site && p.at == at)?.wrong;
         self.note(format_args!("{wrong:?}"));
         Some(wrong)
+    }
+
+    /// When the hazard began, if it applies now.
+    pub fn hazard_since(&self, hazard: Hazard) -> Option<Duration> {
+        let now = self.cluster.with(|w| w.now());
+        self.checker(|c| c.hazard_since(hazard, now))
+    }
+
+    /// The same, unless the injected bug is the one that `hides` it.
+    fn noticed_since(&self, hazard: Hazard, hides: Bug) -> Option<Duration> {
+        self.hazard_since(hazard).filter(|_| self.bug != Some(hides))
     }
 
     /// Steps the wall clock of all machines.
@@ -957,8 +970,18 @@ impl ClusterAdmin for FaultyPorts {
         }
     }
 
+    fn node_time(&self) -> Option<jiff::Timestamp> {
+        self.admin.node_time().filter(|_| self.shared.bug != Some(Bug::TrustsItsClock))
+    }
+
     async fn cluster_size(&self, n: &Address) -> Result<Option<u32>, NodeError> {
         let answer = self.node_request(n, self.admin.cluster_size(n)).await;
+        let (index, voters) =
+            self.shared.cluster.with(|w| ((0..w.node_count()).find(|i| w.address(*i) == n), w.config().voters));
+        // This response is never lost, because the checker can require a worker to act only on one that it received.
+        if index.and_then(|i| self.shared.noticed_since(Hazard::ClusterSize(i), Bug::ReadsClusterSizeOnce)).is_some() {
+            return Ok(Some(voters as u32 + 2));
+        }
         match self.shared.bug {
             Some(bug) => bug.cluster_size(self, n, answer).await,
             None => answer,
@@ -1093,6 +1116,22 @@ impl wrapper::FleetWrapper for FaultyPorts {
         self.runs_on.as_ref().filter(|_| self.shared.bug != Some(Bug::StopsItsOwnMachine))
     }
 
+    fn account(&self) -> AwsAccount {
+        let wrong = self.shared.noticed_since(Hazard::WrongAccount(self.life.slot()), Bug::IgnoresTheAccount);
+        AwsAccount { configured: Some("1".into()), found: Some(wrong.map_or("1", |_| "2").into()) }
+    }
+
+    fn credentials_state(&self) -> CredentialsState {
+        let remedy = "log in again".to_owned();
+        if self.shared.noticed_since(Hazard::RenewalFails, Bug::OverlooksAFailedRenewal).is_some() {
+            return CredentialsState::RenewalFails { cause: "injected fault".into(), remedy };
+        }
+        match self.shared.noticed_since(Hazard::CredentialsExpire, Bug::OverlooksTheExpiry) {
+            Some(since) => CredentialsState::Expiring { at: START + since + CREDENTIALS_LAST, remedy },
+            None => CredentialsState::NoKnownEnd,
+        }
+    }
+
     async fn describe(&self, ids: &[InstanceId]) -> Result<Vec<Instance>, FleetError> {
         let failure = |code: &str| FleetError {
             call: "DescribeInstances".into(),
@@ -1139,6 +1178,10 @@ impl wrapper::FleetWrapper for FaultyPorts {
 
     async fn find(&self, w: &Wanted) -> Result<Vec<Instance>, FleetError> {
         let mut answer = self.fleet.find(w).await;
+        if let Some(message) = Fleet::account(self).mismatch() {
+            let (call, code) = ("DescribeInstances".into(), WRONG_ACCOUNT.into());
+            answer = Err(FleetError { call, class: classify(WRONG_ACCOUNT), code, message, request_id: None });
+        }
         if let (Some(bug), Ok(found)) = (self.shared.bug, &mut answer) {
             bug.describe(self, found);
         }

@@ -14,6 +14,7 @@ use crate::groups::{self, Groups};
 use crate::lasting::{self, LastingFault};
 use crate::maintenance::{self, Hooks, Script};
 use crate::operator::{self, Operator};
+use crate::preconditions::{self, Hazard};
 use crate::rare;
 use crate::scavenges::{self, ScavengeHistory};
 use crate::shapes;
@@ -23,6 +24,8 @@ use crate::shapes;
 pub enum Act {
     /// A fault that is never repaired.
     Breaks(LastingFault),
+    /// A hazard begins, and lasts this long.
+    Hazard(Hazard, Duration),
     Freeze(usize),
     Thaw(usize),
     Kill(usize),
@@ -479,6 +482,7 @@ impl Scenario {
                 s.heal_at += Duration::from_secs(12 * 60);
             }
         }
+        preconditions::draw(&mut s);
         lasting::draw(&mut s);
         s
     }

@@ -21,6 +21,7 @@ mod parallel;
 mod play;
 mod policy;
 mod ports;
+mod preconditions;
 mod rare;
 mod scavenges;
 mod scenario;
@@ -40,6 +41,7 @@ use maintenance::{Hooks, Script, add_option};
 use operator::Operator;
 use parallel::on_all_processors;
 use play::{Played, play};
+use preconditions::Hazard;
 use scavenges::Ending;
 use scenario::{Act, Command, Cue, FaultKind, Planned, Scenario, Site};
 
@@ -128,6 +130,8 @@ struct Setup {
     replica: Option<lasting::Damage>,
     /// Whether an operator stops a follower, and starts it again.
     starting: bool,
+    /// Whether the first of two workers is in another account, and each precondition in turn blocks the last node.
+    hazards: bool,
     canary: Option<Canary>,
 }
 
@@ -205,6 +209,7 @@ fn setups() -> Vec<Setup> {
             leaving: false,
             replica: None,
             starting: false,
+            hazards: false,
             canary: None,
         };
         all.extend((0..combinations).map(setup));
@@ -244,6 +249,7 @@ fn setups() -> Vec<Setup> {
     let resize = all[0];
     all.extend([Setup { doubted: true, ..resize }, Setup { canary: Some(Canary::Resigns), ..resize }]);
     all.extend([None, Some(Canary::Passes)].map(|canary| Setup { closed: true, canary, ..resize }));
+    all.push(Setup { hazards: true, hooks: true, ..resize });
     all
 }
 
@@ -291,6 +297,7 @@ impl Case {
             leaving,
             replica,
             starting,
+            hazards,
             canary,
         } = self.setup;
         let options = [
@@ -308,6 +315,7 @@ impl Case {
             (outage, "+outage"),
             (leaving, "+leaving"),
             (starting, "+starting"),
+            (hazards, "+hazards"),
         ];
         let options: String = options.iter().filter(|(is_on, _)| *is_on).map(|(_, name)| *name).collect();
         let options = options + &incident.map(|incident| format!("{incident:?}")).unwrap_or_default();
@@ -365,6 +373,13 @@ impl Case {
         }
         if self.setup.denied {
             (s.workers, s.worker_starts, s.may_not_start) = (2, vec![Duration::ZERO, Duration::from_secs(5)], Some(0));
+        }
+        if self.setup.hazards {
+            (s.workers, s.worker_starts) = (2, vec![Duration::ZERO, Duration::from_secs(5)]);
+            preconditions::add_wrong_account(&mut s);
+            preconditions::add_clock_jump(&mut s, Duration::from_secs(70));
+            preconditions::add(&mut s, Hazard::RenewalFails, Duration::from_secs(100));
+            (0..3).for_each(|n| preconditions::add(&mut s, Hazard::ClusterSize(n), Duration::from_secs(130)));
         }
         if self.setup.lost {
             s = s.with_update_after_data_loss();
@@ -471,6 +486,12 @@ impl Case {
             // The operator's stop adds to the update's.
             return (command.is_none() && played.verdict != "UpdateCompleted")
                 .then(|| format!("ended as {}", played.verdict));
+        }
+        if self.setup.hazards && command.is_none() && self.crash.is_none() {
+            let expected = ["handedOver", "gate=clock", "gate=credentials", "gate=clusterSize"];
+            if let Some(missing) = expected.iter().find(|text| !played.trace.contains(*text)) {
+                return Some(format!("{missing} is not recorded"));
+            }
         }
         let is_too_small = self.setup.canary.is_some_and(Canary::is_too_small);
         if is_too_small

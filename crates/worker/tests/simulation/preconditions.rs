@@ -1,0 +1,63 @@
+//! Generates the faults that must block the next node: credentials that may expire, another `ClusterSize`, a wrong
+//! clock, and a worker in another AWS account.
+
+use std::time::Duration;
+
+use esdb_rollout_sim::world::Random;
+use serde_json::json;
+
+use crate::scenario::{Act, Cue, Scenario};
+
+/// How long credentials last after [`Hazard::CredentialsExpire`] has begun. No node is expected to be that quick.
+pub const CREDENTIALS_LAST: Duration = Duration::from_secs(100);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Hazard {
+    RenewalFails,
+    CredentialsExpire,
+    /// This node reports two voters more than there are.
+    ClusterSize(usize),
+    /// The worker in this slot has another account's credentials. It must begin before that worker starts.
+    WrongAccount(usize),
+}
+
+/// Adds a hazard from the second node's update on, when the plan can no longer refuse it.
+pub fn add(s: &mut Scenario, hazard: Hazard, lasts: Duration) {
+    s.cued.push((Cue::SecondNode, Duration::ZERO, Act::Hazard(hazard, lasts)));
+    s.steered = true;
+}
+
+pub fn add_clock_jump(s: &mut Scenario, lasts: Duration) {
+    if s.request.get("notBefore").is_none() {
+        s.request["notBefore"] = json!("2025-01-01T00:00:00Z");
+    }
+    s.cued.extend([(Duration::ZERO, -7200), (lasts, 7200)].map(|(at, by)| (Cue::SecondNode, at, Act::ClockSteps(by))));
+    s.steered = true;
+}
+
+/// Puts the first worker into another account, until everything is repaired.
+pub fn add_wrong_account(s: &mut Scenario) {
+    s.acts.insert(0, (Duration::ZERO, Act::Hazard(Hazard::WrongAccount(0), Duration::MAX)));
+    s.steered = true;
+}
+
+pub fn draw(s: &mut Scenario) {
+    let mut r = Random::named(s.seed, "preconditions");
+    if !r.percent(15) && std::env::var_os("ESDB_ROLLOUT_PRECONDITIONS").is_none() {
+        return;
+    }
+    let lasts = r.millis(5_000, 200_000);
+    // A real size changes only with the process. This one changes at any time, which a paused worker would miss.
+    let has_pauses = s.acts.iter().any(|(_, act)| matches!(act, Act::PauseWorker(..)));
+    match r.below(5) {
+        0 if !has_pauses => add(s, Hazard::ClusterSize(r.below(s.world.voters as u64) as usize), lasts),
+        1 => add_clock_jump(s, lasts),
+        2 if s.workers > 1 && s.applies == 0 => add_wrong_account(s),
+        _ => {
+            let hazard = if r.percent(50) { Hazard::RenewalFails } else { Hazard::CredentialsExpire };
+            s.acts.push((r.millis(0, s.heal_at.as_millis() as u64 / 2), Act::Hazard(hazard, lasts)));
+            s.acts.sort_by_key(|(at, _)| *at);
+            s.steered = true;
+        }
+    }
+}
