@@ -17,6 +17,7 @@ use crate::domain::ids::{Address, ClusterName, InstanceId, NodeName, WorkerName}
 
 pub(crate) mod address;
 mod auto_scaling;
+mod aws_account;
 pub mod capacity;
 pub(crate) mod cluster_dns;
 pub mod commands;
@@ -342,6 +343,7 @@ fn clusters(
     section: Option<Section>,
     group_access: &mut BTreeMap<ClusterName, GroupAccess>,
     dns_names: &mut BTreeMap<ClusterName, String>,
+    accounts: &mut BTreeMap<ClusterName, String>,
 ) -> (BTreeMap<ClusterName, Cluster>, BTreeMap<ClusterName, commands::Hooks>, capacity::Places) {
     let (mut clusters, mut hooks, mut places) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
     for (name, mut section) in section.map(|s| s.tables(reader)).unwrap_or_default() {
@@ -357,6 +359,7 @@ fn clusters(
         places.insert(ClusterName(name.clone()), capacity::places(reader, &mut section));
         group_access.insert(ClusterName(name.clone()), auto_scaling::group_access(reader, &mut section));
         dns_names.extend(cluster_dns::read(reader, &mut section).map(|dns| (ClusterName(name.clone()), dns)));
+        accounts.extend(aws_account::read(reader, &mut section).map(|id| (ClusterName(name.clone()), id)));
         let cluster = cluster(reader, section);
         clusters.insert(ClusterName(name), cluster);
     }

@@ -22,6 +22,10 @@ pub(super) const PROBE_CANNOT_CONNECT: &str = "the write probe (--probe, --max-w
                                                nodes advertise names that their certificates cover \
                                                (AdvertiseHostToClientAs), and `seeds` lists those names";
 
+/// The servers can find an intermediate CA in their own stores, so a cluster works without sending it.
+const OMITTED_INTERMEDIATE: &str =
+    "if the issuer is an intermediate CA that the node does not send, append its certificate to that file";
+
 /// The remedies that depend on which nodes are called, and on where the user specifies their settings.
 #[derive(Clone, Copy)]
 pub(super) struct Remedies<'a> {
@@ -91,7 +95,8 @@ pub(super) fn explain_rejection(
     let (problem, remedy) = match (transport.rejection.as_ref()?, Certificate::of_node(transport)) {
         (CertificateRejection::UnknownIssuer, certificate) => {
             let issuer = certificate.map(|found| format!(" (issuer: {})", found.issuer)).unwrap_or_default();
-            (format!("is not signed by a trusted CA{issuer}"), remedies.unknown_issuer)
+            let problem = format!("the certificate of {node} is not signed by a trusted CA{issuer}");
+            return Some((problem, format!("{}; {OMITTED_INTERMEDIATE}", remedies.unknown_issuer)));
         }
         (CertificateRejection::WrongName, Some(Certificate { names, .. })) if names.is_empty() => {
             ("has no subject alternative name".to_owned(), "reissue it with the node's host name or IP address")

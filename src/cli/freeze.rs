@@ -1,5 +1,8 @@
 //! `freeze` and `thaw`: set and end a change freeze, which blocks every update of a cluster before its next node.
 
+#[cfg(all(feature = "esdb", feature = "ec2"))]
+pub(super) mod clock;
+
 use std::collections::BTreeMap;
 
 use clap::Args;

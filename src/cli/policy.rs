@@ -129,7 +129,7 @@ pub(super) async fn run(args: &PolicyArgs, settings: &Settings) -> Result<Exit, 
         let mut all = Vec::new();
         for (name, cluster) in clusters {
             let features = args.features(cluster, settings.group_access.get(name).copied().unwrap_or_default());
-            let access = access(args, name, cluster, settings.cluster_dns(name), features).await;
+            let access = access(args, name, cluster, settings, features).await;
             all.push(access.map_err(|e| e.during(format!("cluster {name}")))?);
         }
         for role in roles {
@@ -169,10 +169,10 @@ async fn access(
     args: &PolicyArgs,
     name: &ClusterName,
     cluster: &Cluster,
-    cluster_dns: Option<&str>,
+    settings: &Settings,
     features: BTreeSet<Feature>,
 ) -> Result<ClusterAccess, Failure> {
-    let fleet = wire::fleet(cluster).await.map_err(|error| Failure::usage(error.message))?;
+    let fleet = wire::fleet(cluster, settings).await.map_err(|error| Failure::usage(error.message))?;
     let region: String =
         fleet.region().ok_or_else(|| Failure::usage("no AWS region is configured; set `aws.region`"))?.into();
     let mut keys: BTreeSet<String> = args.kms_key.iter().cloned().collect();
@@ -189,7 +189,7 @@ async fn access(
         let instance_types = BTreeSet::new();
         return Ok(ClusterAccess { features, region, account, instances, groups, instance_types, keys });
     }
-    let members = discover(name, cluster, cluster_dns, &fleet).await?;
+    let members = discover(name, cluster, settings.cluster_dns(name), &fleet).await?;
     let ids: BTreeSet<InstanceId> = members.iter().map(|instance| instance.id.clone()).collect();
     let first = ids.first().ok_or_else(|| Failure::refused(format!("no instance was found; {WITHOUT_DISCOVERY}")))?;
     let account = fleet.account_of(first).await.map_err(Failure::unreachable)?;

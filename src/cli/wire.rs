@@ -104,7 +104,7 @@ pub(super) async fn execute(CommandLine { global, mut command, short_id }: Comma
         CliCommand::Grant(args) => admin_commands::grant(&args, config).await,
         CliCommand::Rehearse { args, extras } => rehearse::execute(&args, &extras).await,
         CliCommand::Sim { args, nodes, aws } => sim::execute(&args, nodes, aws).await,
-        CliCommand::Freeze(args) => freeze::freeze(args, config, log().await?, &clock).await,
+        CliCommand::Freeze(args) => freeze::clock::freeze_and_compare(args, &settings, log().await?, &clock).await,
         CliCommand::Thaw(args) => freeze::thaw(args, config, log().await?, &clock).await,
         CliCommand::Notify(args) => notify::execute(&args, &settings, &clock).await,
         CliCommand::Report(args) => report::run(args, config, log().await?, &clock).await,
@@ -118,7 +118,7 @@ async fn connect(name: ClusterName, settings: &Settings) -> Result<(ClusterHandl
     if crate::ec2::may_prompt(&aws_settings(cluster)).await {
         return Err("the AWS profile may prompt for credentials".into());
     }
-    let fleet = fleet(cluster).await.map_err(|error| error.message)?;
+    let fleet = fleet(cluster, settings).await.map_err(|error| error.message)?;
     let handle = handle(cluster, settings.cluster_dns(&name), fleet).map_err(|error| error.to_string())?;
     Ok((handle, Arc::new(SystemClock::start())))
 }
@@ -134,7 +134,7 @@ async fn show_plan(
     let config = &settings.config;
     let (submission, spec) = operation.request(&args.request, config)?;
     let cluster = plan::cluster_of(&submission, config)?;
-    let fleet = fleet(cluster).await.map_err(|error| Failure::usage(error.message))?;
+    let fleet = fleet(cluster, settings).await.map_err(|error| Failure::usage(error.message))?;
     load_credentials(&fleet).await;
     let own = OwnInstance { configured: worker::own_instance_from_environment()?, ..OwnInstance::default() };
     let own = own.identify(&fleet).await;
@@ -175,7 +175,10 @@ async fn run_worker(
     let config = &settings.config;
     let served = serve.access().map_err(Failure::usage)?;
     let commands = Arc::new(Configured { clients: clients(config)?, ..Configured::of(settings) });
-    let (mut worker, _) = build_worker(settings, args, clock).await?;
+    let (mut worker, fleets) = build_worker(settings, args, clock).await?;
+    for (cluster, fleet) in fleets {
+        tokio::spawn(warn_if_temporary(cluster, fleet));
+    }
     if let Some((listen, access)) = served {
         worker = crate::serve::beside_with(worker, config, KnownCommands::of_worker(settings), listen, access);
     }
@@ -235,13 +238,12 @@ async fn run_apply(args: &apply::ApplyArgs, settings: &Settings, clock: SystemCl
     ended
 }
 
-/// Returns when a cluster's AWS credentials expire. Credentials that cannot be loaded are reported by the plan.
+/// Returns when a cluster's AWS credentials expire, unless they are renewed. The plan reports a failure to load them.
 async fn credentials_expiry(fleet: Option<Ec2Fleet>) -> Option<Expiry> {
     let fleet = fleet?;
     load_credentials(&fleet).await;
     match fleet.credentials_expiry().await? {
-        CredentialsExpiry::RenewedAt(at) => Some(Expiry::Renewable(at)),
-        CredentialsExpiry::Fixed(at) => Some(Expiry::Fixed(at)),
+        CredentialsExpiry::Fixed(at) => Some(Expiry(at)),
         _ => None,
     }
 }
@@ -334,7 +336,7 @@ pub(super) async fn build_worker(
     let (mut clusters, mut fleets) = (BTreeMap::new(), BTreeMap::new());
     for (cluster, configured) in &config.clusters {
         let during = |e: Failure| e.during(format!("cluster {cluster}"));
-        let fleet = fleet(configured).await.map_err(fleet_failure).map_err(during)?;
+        let fleet = fleet(configured, settings).await.map_err(fleet_failure).map_err(during)?;
         // This check only warns, so it runs in the background. Startup must not wait for it, because a previous worker
         // may have left a node down.
         tokio::spawn(warn_if_denied(cluster.clone(), fleet.clone()));
@@ -396,8 +398,9 @@ impl OwnInstance {
 }
 
 /// Creates the EC2 client for a cluster. This validates its settings and resolves the region, without calling EC2.
-pub(super) async fn fleet(cluster: &Cluster) -> Result<Ec2Fleet, FleetError> {
-    Ec2Fleet::connect(aws_settings(cluster)).await
+pub(super) async fn fleet(cluster: &Cluster, settings: &Settings) -> Result<Ec2Fleet, FleetError> {
+    let account = settings.aws_accounts.iter().find(|(name, _)| settings.config.clusters.get(*name) == Some(cluster));
+    Ok(Ec2Fleet::connect(aws_settings(cluster)).await?.in_account(account.map(|(_, id)| id.clone())))
 }
 
 /// Waits for the AWS credentials, so that a slow helper does not use up the time of the calls that need them.
@@ -408,7 +411,7 @@ pub(super) async fn load_credentials(fleet: &Ec2Fleet) {
     }
 }
 
-fn aws_settings(cluster: &Cluster) -> AwsConfig {
+pub(super) fn aws_settings(cluster: &Cluster) -> AwsConfig {
     let aws = &cluster.aws;
     AwsConfig {
         region: aws.region.clone(),
@@ -422,6 +425,13 @@ fn aws_settings(cluster: &Cluster) -> AwsConfig {
 /// restart a worker after a usage error. Other errors can be temporary, such as a slow metadata service during boot.
 fn fleet_failure(error: FleetError) -> Failure {
     if error.class == CallClass::Terminal { Failure::usage(error.message) } else { Failure::unreachable(error.message) }
+}
+
+async fn warn_if_temporary(cluster: ClusterName, fleet: Ec2Fleet) {
+    if let Some(CredentialsExpiry::Fixed(at)) = fleet.credentials_expiry().await {
+        let expiry = at.map_or("unknown".into(), |at| at.to_string());
+        tracing::warn!(%cluster, expiry, "the AWS credentials are temporary and cannot be renewed; use a role or a profile");
+    }
 }
 
 async fn warn_if_denied(cluster: ClusterName, fleet: Ec2Fleet) {
@@ -460,7 +470,8 @@ impl status::ClusterClients for Settings {
         if crate::ec2::may_prompt(&aws_settings(cluster)).await {
             return None;
         }
-        let fleet = fleet(cluster).await.inspect_err(|error| tracing::debug!(%error, "cannot create the EC2 client"));
+        let fleet =
+            fleet(cluster, self).await.inspect_err(|error| tracing::debug!(%error, "cannot create the EC2 client"));
         Some(Box::new(fleet.ok()?))
     }
 }

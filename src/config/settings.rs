@@ -37,6 +37,12 @@ pub(crate) struct Settings {
         allow(dead_code, reason = "only the full program reads it")
     )]
     pub cluster_dns: BTreeMap<ClusterName, String>,
+    /// `aws_account` of each cluster that has one.
+    #[cfg_attr(
+        not(all(feature = "esdb", feature = "ec2")),
+        allow(dead_code, reason = "only the full program reads it")
+    )]
+    pub aws_accounts: BTreeMap<ClusterName, String>,
     /// `standing_worker`: whether a worker is expected to run as a service.
     #[cfg_attr(
         not(all(feature = "esdb", feature = "ec2")),
@@ -55,6 +61,7 @@ impl Default for Settings {
             places: Places::new(),
             group_access: BTreeMap::new(),
             cluster_dns: BTreeMap::new(),
+            aws_accounts: BTreeMap::new(),
             standing_worker: true,
         }
     }
@@ -111,8 +118,9 @@ impl Settings {
         let mut root = reader.section(String::new(), table);
         let store = root.table(&mut reader, "store").and_then(|section| store(&mut reader, section));
         let section = root.table(&mut reader, "clusters");
-        let (mut group_access, mut cluster_dns) = (BTreeMap::new(), BTreeMap::new());
-        let (clusters, hooks, places) = clusters(&mut reader, section, &mut group_access, &mut cluster_dns);
+        let (mut group_access, mut cluster_dns, mut aws_accounts) = Default::default();
+        let (clusters, hooks, places) =
+            clusters(&mut reader, section, &mut group_access, &mut cluster_dns, &mut aws_accounts);
         let names = clusters.keys().cloned().collect();
         let notify = notify::read(&mut reader, &mut root, &names);
         let commands = commands::read(&mut reader, &mut root, &names);
@@ -125,6 +133,6 @@ impl Settings {
             return Err(ConfigError { problems: reader.problems });
         }
         let config = Config { file: Some(file.to_owned()), store, clusters };
-        Ok(Self { config, notify, commands, hooks, places, group_access, cluster_dns, standing_worker })
+        Ok(Self { config, notify, commands, hooks, places, group_access, cluster_dns, aws_accounts, standing_worker })
     }
 }

@@ -3,6 +3,7 @@
 
 mod access;
 mod apply;
+mod aws;
 mod cli_plan;
 mod cli_secure;
 mod cli_store;

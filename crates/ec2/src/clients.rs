@@ -16,14 +16,17 @@ use aws_credential_types::provider::ProvideCredentials;
 use aws_credential_types::provider::error::CredentialsError;
 use aws_sdk_ec2::Client;
 use aws_sdk_ec2::config::SharedCredentialsProvider;
+use tokio::sync::watch;
 
 use super::AwsConfig;
 use super::credentials::CredentialsCache;
 use super::credentials_error::{LIST_PROFILES, Unavailable, undefined_profile};
+use super::date_header::DateHeader;
 use super::fleet::{CALL_TIME, CONNECT_TIME, ours};
 use super::profile::{self, ProfileCredentials};
-use super::region;
-use crate::ports::{CallClass, FleetError};
+use super::{ca_bundle, region};
+use crate::domain::environment::UNTRUSTED_CERTIFICATE;
+use crate::ports::{CallClass, FleetError, ServerClock};
 
 /// The timeout for one read attempt. EC2 responds within a second or two, and two timeouts fit into [`CALL_TIME`].
 const READ_TRY_TIME: Duration = Duration::from_secs(4);
@@ -48,6 +51,10 @@ pub(super) struct Ec2Clients {
     pub(super) own: CredentialsCache,
     /// The credentials that sign the calls: those of `role_arn`, or else the same.
     pub(super) signing: CredentialsCache,
+    pub(super) assumes_a_role: bool,
+    /// The owner of the instances that EC2 described last.
+    pub(super) account: watch::Sender<Option<String>>,
+    pub(super) clock: ServerClock,
 }
 
 /// A client for each AWS service. They share their credentials.
@@ -63,8 +70,9 @@ impl Ec2Clients {
     /// Creates the clients, without loading credentials.
     ///
     /// # Errors
-    /// Fails if the region is missing or invalid. The message includes the remedy.
+    /// Fails if the region is missing or invalid, or the CA bundle is unusable. The message includes the remedy.
     pub(super) async fn new(mut config: AwsConfig, source: Source) -> Result<Self, FleetError> {
+        let source = with_ca_bundle(&config, source).await?;
         let shared = load(&config, &source).await;
         let Some(region) = shared.region() else {
             if let Some(name) = profile::undefined(config.profile.as_deref()).await {
@@ -91,8 +99,9 @@ impl Ec2Clients {
         let own = own_credentials(config.clone(), source);
         let signing = config.role_arn.clone().map_or(own.clone(), |role| role_credentials(role, &shared, &own));
         let shared = shared.into_builder().credentials_provider(SharedCredentialsProvider::new(signing.clone()));
-        let services = services(&config, shared.identity_cache(IdentityCache::no_cache()).build());
-        Ok(Self { region, is_loopback, services, own, signing })
+        let (assumes_a_role, account, clock) = (config.role_arn.is_some(), Default::default(), ServerClock::default());
+        let services = services(&config, shared.identity_cache(IdentityCache::no_cache()).build(), &clock);
+        Ok(Self { region, is_loopback, services, own, signing, assumes_a_role, account, clock })
     }
 
     /// The resolved region.
@@ -102,11 +111,19 @@ impl Ec2Clients {
 
     /// Discards the credentials if the error shows that they were rejected.
     pub(super) fn note_error(&self, error: &FleetError) {
-        if error.class == CallClass::Unauthenticated {
+        if error.class == CallClass::Unauthenticated && error.code != UNTRUSTED_CERTIFICATE {
             self.own.discard();
             self.signing.discard();
         }
     }
+}
+
+/// Makes every client trust the CA bundle, including those that fetch credentials.
+pub(super) async fn with_ca_bundle(config: &AwsConfig, source: Source) -> Result<Source, FleetError> {
+    Ok(match ca_bundle::http_client(config).await? {
+        Some(client) => Box::new(move || source().http_client(client.clone())),
+        None => source,
+    })
 }
 
 /// Each load creates a new provider, because a provider reads the profile only once.
@@ -158,10 +175,13 @@ async fn load(config: &AwsConfig, source: &Source) -> aws_config::SdkConfig {
         loader = loader.region(RegionProviderChain::first_try(own).or_default_provider());
     }
     let shared = loader.profile_name(profile).load().await;
-    let of_provider = ProviderConfig::without_region()
+    let mut of_provider = ProviderConfig::without_region()
         .with_region(shared.region().cloned())
         .with_retry_config(retries)
         .with_timeout_config(time_outs);
+    if let Some(client) = shared.http_client() {
+        of_provider = of_provider.with_http_client(client);
+    }
     let credentials = ProfileCredentials::new(profile, &of_provider, shared.credentials_provider()).await;
     shared.into_builder().credentials_provider(SharedCredentialsProvider::new(credentials)).build()
 }
@@ -172,8 +192,8 @@ fn ec2_endpoint(config: &AwsConfig, shared: &aws_config::SdkConfig) -> Option<St
     named.or_else(|| shared.endpoint_url().map(str::to_owned))
 }
 
-fn services(config: &AwsConfig, mut shared: aws_config::SdkConfig) -> Services {
-    let mut builder = aws_sdk_ec2::config::Builder::from(&shared);
+fn services(config: &AwsConfig, mut shared: aws_config::SdkConfig, clock: &ServerClock) -> Services {
+    let mut builder = aws_sdk_ec2::config::Builder::from(&shared).interceptor(DateHeader(clock.clone()));
     if let Some(endpoint) = &config.endpoint {
         builder = builder.endpoint_url(endpoint);
     }

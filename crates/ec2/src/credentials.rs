@@ -13,7 +13,7 @@ use tokio::sync::watch;
 
 use super::credentials_error::Unavailable;
 
-/// The timeout of one load. It allows for a person who types a password or an MFA code.
+/// A longer load is reported as a failure. This allows for a person who types a password or an MFA code.
 const LOAD_TIME: Duration = Duration::from_secs(120);
 /// How long a call waits for a load, which continues after the call has failed. It is less than any attempt's timeout.
 const CALL_WAITS: Duration = Duration::from_secs(3);
@@ -21,6 +21,17 @@ const CALL_WAITS: Duration = Duration::from_secs(3);
 const RENEW_BEFORE: Duration = Duration::from_secs(15 * 60);
 /// The minimum interval between loads, because missing or rejected credentials are rarely replaced immediately.
 const MIN_INTERVAL: Duration = Duration::from_secs(10);
+/// AWS's sources return the same credentials until five minutes before their expiry at the latest. A source that does
+/// so later may have no others.
+const REPLACED_BEFORE: Duration = Duration::from_secs(4 * 60);
+
+/// Why the credentials may not be replaced in time.
+pub(super) enum RenewalProblem {
+    Failed(Unavailable),
+    Slow,
+    /// The source returns credentials that are about to expire.
+    NotExtended,
+}
 
 type Loaded = Result<Credentials, Unavailable>;
 type Load = Pin<Box<dyn Future<Output = Loaded> + Send>>;
@@ -46,7 +57,11 @@ struct State {
     error: Option<Unavailable>,
     /// When the next load is due, if one is.
     next_load: Option<SystemTime>,
-    is_loading: bool,
+    /// When the running load began.
+    loading_since: Option<SystemTime>,
+    /// Whether that load has exceeded [`LOAD_TIME`].
+    is_overdue: bool,
+    is_not_extended: bool,
     /// When rejected credentials were last discarded.
     discarded_at: Option<SystemTime>,
 }
@@ -58,18 +73,25 @@ impl State {
     }
 
     fn finish_load(&mut self, loaded: Loaded, now: SystemTime) {
-        self.is_loading = false;
+        (self.loading_since, self.is_overdue) = (None, false);
         match loaded {
             Ok(credentials) => {
                 // Credentials that seem to have expired are tried anyway, because this machine's clock may be wrong.
                 let left = credentials.expiry().map(|at| at.duration_since(now).unwrap_or_default().max(MIN_INTERVAL));
+                let is_extended = self.current.as_ref().is_some_and(|(old, _)| credentials.expiry() > old.expiry());
+                self.is_not_extended = !is_extended && left.is_some_and(|left| left < REPLACED_BEFORE);
+                let lasts = left.map(|left| if self.is_not_extended { Duration::ZERO } else { left });
                 self.next_load =
-                    left.map(|left| now + left.saturating_sub(RENEW_BEFORE).max(left / 2).max(MIN_INTERVAL));
+                    lasts.map(|left| now + left.saturating_sub(RENEW_BEFORE).max(left / 2).max(MIN_INTERVAL));
                 (self.current, self.error) = (Some((credentials, left.map(|left| now + left))), None);
             }
             Err(error) => {
                 if self.usable(now).is_some() {
-                    tracing::warn!(%error, "cannot renew the AWS credentials, which are still valid");
+                    tracing::warn!(
+                        cause = error.cause,
+                        remedy = error.remedy,
+                        "cannot renew the AWS credentials, which are still valid"
+                    );
                 }
                 (self.error, self.next_load) = (Some(error), Some(now + MIN_INTERVAL));
             }
@@ -91,23 +113,47 @@ impl CredentialsCache {
     pub(super) async fn get(&self) -> Loaded {
         let now = wall_clock();
         let starts_load = self.state.send_if_modified(|state| {
-            let is_due = !state.is_loading && state.next_load.is_some_and(|at| at <= now);
-            state.is_loading |= is_due;
+            let is_due = state.loading_since.is_none() && state.next_load.is_some_and(|at| at <= now);
+            state.loading_since = state.loading_since.or(is_due.then_some(now));
             is_due
         });
         if starts_load {
             tokio::spawn(self.clone().load());
         }
         let mut states = self.state.subscribe();
-        let state = states.wait_for(|state| !state.is_loading || state.usable(now).is_some()).await;
+        let is_decided =
+            |state: &State| state.loading_since.is_none() || state.is_overdue || state.usable(now).is_some();
+        let state = states.wait_for(is_decided).await;
         let state = state.map_err(|_| Unavailable::still_loading())?;
         state.usable(now).cloned().ok_or_else(|| state.error.clone().unwrap_or_else(Unavailable::still_loading))
     }
 
     async fn load(self) {
-        let loaded = tokio::time::timeout(LOAD_TIME, (self.load)()).await;
-        let loaded = loaded.unwrap_or_else(|_| Err(Unavailable::timed_out(LOAD_TIME)));
+        let mut load = (self.load)();
+        let loaded = match tokio::time::timeout(LOAD_TIME, &mut load).await {
+            Ok(loaded) => loaded,
+            // The SDK does not end a helper when its load is dropped, so another load would start a second one.
+            Err(_) => {
+                let error = Unavailable::timed_out(LOAD_TIME);
+                self.state.send_modify(|state| (state.error, state.is_overdue) = (Some(error), true));
+                load.await
+            }
+        };
         self.state.send_modify(|state| state.finish_load(loaded, wall_clock()));
+    }
+
+    /// The credentials that were loaded last, even if they have expired.
+    pub(super) fn current(&self) -> Option<Credentials> {
+        self.state.borrow().current.as_ref().map(|(credentials, _)| credentials.clone())
+    }
+
+    pub(super) fn renewal_problem(&self) -> Option<RenewalProblem> {
+        let state = self.state.borrow();
+        let is_slow = state.loading_since.is_some_and(|since| wall_clock() > since + CALL_WAITS);
+        let failed = state.error.clone().map(RenewalProblem::Failed);
+        failed
+            .or(is_slow.then_some(RenewalProblem::Slow))
+            .or(state.is_not_extended.then_some(RenewalProblem::NotExtended))
     }
 
     /// Discards credentials that AWS has rejected, so that the next call loads them again.

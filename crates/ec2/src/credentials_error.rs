@@ -8,21 +8,25 @@ use aws_credential_types::provider::error::CredentialsError;
 use aws_sdk_ec2::error::{ProvideErrorMetadata, SdkError};
 use aws_sdk_sts::operation::assume_role::AssumeRoleError;
 
+use super::ca_bundle::{SET_THE_BUNDLE, is_untrusted};
 use super::classify;
 use super::fleet::{chain, sources};
 use super::profile::ProfileKind;
+use crate::domain::environment::UNTRUSTED_CERTIFICATE;
 use crate::domain::words::shell_word;
 use crate::ports::CallClass;
 
 const CHECK_THE_SOURCES: &str = "check the profile, the role and the environment";
-const CHECK_THE_HELPER: &str = "a `credential_process` may be waiting for input";
+pub(super) const CHECK_THE_HELPER: &str =
+    "a `credential_process` may be waiting for input: answer it, or end that process";
 
 /// A failure to load credentials. Unlike the SDK's error, it can be given to every call that needs them.
 #[derive(Clone, Debug)]
 pub(super) struct Unavailable {
     /// The code of the calls that fail for this reason.
     pub code: &'static str,
-    message: String,
+    pub cause: String,
+    pub remedy: String,
 }
 
 impl Unavailable {
@@ -33,24 +37,26 @@ impl Unavailable {
             Some((name, ProfileKind::Undefined)) => undefined_profile(name),
             _ => cause(error),
         };
+        if is_untrusted(&cause) {
+            return Self { code: UNTRUSTED_CERTIFICATE, cause, remedy: SET_THE_BUNDLE.into() };
+        }
         let remedy = profile.filter(|_| code == "NoCredentials").and_then(|(name, kind)| remedy(&name, kind));
-        let remedy = remedy.as_deref().unwrap_or(CHECK_THE_SOURCES);
-        Self { code, message: format!("no usable AWS credentials: {cause}; {remedy}") }
+        Self { code, cause, remedy: remedy.unwrap_or_else(|| CHECK_THE_SOURCES.into()) }
     }
 
     pub(super) fn still_loading() -> Self {
-        Self { code: "Timeout", message: format!("the AWS credentials are still loading; {CHECK_THE_HELPER}") }
+        Self { code: "Timeout", cause: "they are still loading".into(), remedy: CHECK_THE_HELPER.into() }
     }
 
     pub(super) fn timed_out(after: Duration) -> Self {
-        let message = format!("the AWS credentials did not load within {} s; {CHECK_THE_HELPER}", after.as_secs());
-        Self { code: "NoCredentials", message }
+        let cause = format!("they did not load within {} s", after.as_secs());
+        Self { code: "NoCredentials", cause, remedy: CHECK_THE_HELPER.into() }
     }
 }
 
 impl fmt::Display for Unavailable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.message)
+        write!(f, "no usable AWS credentials: {}; {}", self.cause, self.remedy)
     }
 }
 
@@ -85,7 +91,7 @@ fn cause(error: &CredentialsError) -> String {
             tracing::debug!(error = chain(error), "no provider has AWS credentials");
             "none were found".to_owned()
         }
-        problem => chain(problem),
+        problem => chain(problem).trim_end().to_owned(),
     }
 }
 

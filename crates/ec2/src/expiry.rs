@@ -1,15 +1,22 @@
-//! Determines when the AWS credentials expire, so that a foreground update can warn before it stops a node.
+//! Determines when the AWS credentials expire, so that no node is stopped that could not be started again.
 
 use aws_config::BehaviorVersion;
 use aws_credential_types::Credentials;
 use jiff::Timestamp;
 
-use super::clients::own_credentials;
-use super::credentials::CredentialsCache;
+use super::clients::{Ec2Clients, own_credentials, with_ca_bundle};
+use super::credentials::{CredentialsCache, RenewalProblem};
+use super::credentials_error::{CHECK_THE_HELPER, Unavailable};
 use super::{AwsConfig, Ec2Fleet};
+use crate::domain::environment::CredentialsState;
 
 /// The variable in which `aws configure export-credentials` and aws-vault state the expiry. The SDK ignores it.
 const EXPIRATION_VARIABLE: &str = "AWS_CREDENTIAL_EXPIRATION";
+
+const RESTART: &str = "restart the worker, or apply, with new credentials in its environment; the AWS CLI prints them: \
+                       `aws configure export-credentials --format env`";
+const LOG_IN: &str =
+    "their source returns no newer ones, so log in again, for example with `aws login` or `aws sso login`";
 
 /// When a set of AWS credentials stops working.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,11 +31,10 @@ pub enum CredentialsExpiry {
 }
 
 impl CredentialsExpiry {
-    /// `stated` is the value of [`EXPIRATION_VARIABLE`], if the credentials come from the environment.
-    fn of(credentials: &Credentials, stated: Option<&str>) -> Self {
+    fn of(credentials: &Credentials) -> Self {
         match (credentials.expiry().and_then(|at| Timestamp::try_from(at).ok()), credentials.session_token()) {
             (Some(at), _) => Self::RenewedAt(at),
-            (None, Some(_)) => Self::Fixed(stated.and_then(|text| text.trim().parse().ok())),
+            (None, Some(_)) => Self::Fixed(stated_expiry(credentials)),
             (None, None) => Self::Never,
         }
     }
@@ -37,7 +43,8 @@ impl CredentialsExpiry {
 /// Loads the credentials and returns their expiry, or `None` if they cannot be loaded. With `role_arn`, this is the
 /// expiry of the credentials that assume the role, because the role's session is renewed with those.
 pub async fn credentials_expiry(config: &AwsConfig) -> Option<CredentialsExpiry> {
-    expiry_of(&own_credentials(config.clone(), Box::new(|| aws_config::defaults(BehaviorVersion::latest())))).await
+    let source = with_ca_bundle(config, Box::new(|| aws_config::defaults(BehaviorVersion::latest()))).await.ok()?;
+    expiry_of(&own_credentials(config.clone(), source)).await
 }
 
 impl Ec2Fleet {
@@ -49,8 +56,43 @@ impl Ec2Fleet {
 }
 
 async fn expiry_of(cache: &CredentialsCache) -> Option<CredentialsExpiry> {
-    let credentials = cache.get().await.ok()?;
+    Some(CredentialsExpiry::of(&cache.get().await.ok()?))
+}
+
+/// The value of [`EXPIRATION_VARIABLE`], if the credentials come from the environment.
+fn stated_expiry(credentials: &Credentials) -> Option<Timestamp> {
     let is_from_environment = std::env::var("AWS_ACCESS_KEY_ID").is_ok_and(|id| id == credentials.access_key_id());
-    let stated = std::env::var(EXPIRATION_VARIABLE).ok().filter(|_| is_from_environment);
-    Some(CredentialsExpiry::of(&credentials, stated.as_deref()))
+    std::env::var(EXPIRATION_VARIABLE).ok().filter(|_| is_from_environment)?.trim().parse().ok()
+}
+
+fn state_of(cache: &CredentialsCache) -> CredentialsState {
+    use CredentialsExpiry::{Fixed, RenewedAt};
+    let (at, remedy) = match (cache.renewal_problem(), cache.current().as_ref().map(CredentialsExpiry::of)) {
+        (Some(RenewalProblem::Failed(Unavailable { cause, remedy, .. })), _) => {
+            return CredentialsState::RenewalFails { cause, remedy };
+        }
+        (Some(RenewalProblem::Slow), Some(RenewedAt(at))) => (at, CHECK_THE_HELPER),
+        (Some(RenewalProblem::NotExtended), Some(RenewedAt(at))) => (at, LOG_IN),
+        (_, Some(Fixed(Some(at)))) => (at, RESTART),
+        _ => return CredentialsState::NoKnownEnd,
+    };
+    CredentialsState::Expiring { at, remedy: remedy.into() }
+}
+
+impl Ec2Clients {
+    pub(super) fn credentials_state(&self) -> CredentialsState {
+        use CredentialsState::{Expiring, NoKnownEnd, RenewalFails};
+        let (signing, session) = (state_of(&self.signing), self.signing.current().filter(|_| self.assumes_a_role));
+        let (NoKnownEnd, Some(CredentialsExpiry::RenewedAt(end))) =
+            (&signing, session.as_ref().map(CredentialsExpiry::of))
+        else {
+            return signing;
+        };
+        // A role's session outlasts the credentials that assumed it, but is renewed only with those.
+        match state_of(&self.own) {
+            NoKnownEnd => NoKnownEnd,
+            Expiring { at, remedy } => Expiring { at: at.max(end), remedy },
+            RenewalFails { remedy, .. } => Expiring { at: end, remedy },
+        }
+    }
 }

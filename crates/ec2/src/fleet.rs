@@ -15,6 +15,7 @@ use aws_sdk_ec2::error::{ProvideErrorMetadata, SdkError};
 use aws_sdk_ec2::operation::RequestId;
 use aws_sdk_ec2::types::{AttributeValue, Filter, InstanceStateName, LocationType, Tag};
 
+use super::ca_bundle::{SET_THE_BUNDLE, is_untrusted};
 use super::clients::{Ec2Clients, Services, Source};
 use super::credentials_error::Unavailable;
 use super::{AwsConfig, OwnMachine, classify, details};
@@ -23,6 +24,7 @@ use crate::domain::auto_scaling::{
     StatusByInstance, TargetStates,
 };
 use crate::domain::capacity::{Reservation, ReservationInspection, WantedPlace};
+use crate::domain::environment::{AwsAccount, CredentialsState, UNTRUSTED_CERTIFICATE};
 use crate::domain::ids::{InstanceId, InstanceType, UpdateId};
 use crate::domain::inspection::Inspection;
 use crate::domain::instance::{FENCE_TAG, Instance, InstanceState, TypeInfo};
@@ -43,6 +45,7 @@ const LIVE_INSTANCE_STATES: [&str; 4] = ["pending", "running", "stopping", "stop
 pub struct Ec2Fleet {
     pub(super) clients: Arc<Ec2Clients>,
     own: OwnMachine,
+    pub(super) configured_account: Option<String>,
 }
 
 impl Ec2Fleet {
@@ -57,7 +60,11 @@ impl Ec2Fleet {
 
     /// Like [`connect`](Self::connect), with a custom configuration loader.
     pub(super) async fn with_source(config: AwsConfig, source: Source) -> Result<Self, FleetError> {
-        Ok(Self { clients: Arc::new(Ec2Clients::new(config, source).await?), own: OwnMachine::default() })
+        Ok(Self {
+            clients: Arc::new(Ec2Clients::new(config, source).await?),
+            own: OwnMachine::default(),
+            configured_account: None,
+        })
     }
 
     pub(super) fn client(&self) -> Client {
@@ -113,6 +120,7 @@ impl Ec2Fleet {
             let reservation = reservation
                 .map_err(|e| failed("DescribeInstances", e))
                 .inspect_err(|error| self.clients.note_error(error))?;
+            self.check_owner(text(&reservation.owner_id))?;
             for instance in reservation.instances() {
                 instances.push(observed(instance)?);
             }
@@ -242,6 +250,10 @@ where
     let (code, message) = match sources(&error).find_map(|e| e.downcast_ref::<Unavailable>()) {
         Some(unavailable) => (unavailable.code, unavailable.to_string()),
         None if is_timeout(&error) => ("Timeout", shown),
+        None if is_untrusted(&shown) => (
+            UNTRUSTED_CERTIFICATE,
+            format!("no trusted CA signed the certificate of the AWS endpoint; {SET_THE_BUNDLE}"),
+        ),
         // This happens, for example, when the region does not exist.
         None if shown.contains("dns error") => (
             "Unreachable",
@@ -291,6 +303,9 @@ impl Ec2Fleet {
                 }
             }
         }
+        if found.is_empty() {
+            self.confirm_account().await?;
+        }
         found.retain(|i| !matches!(i.state, InstanceState::ShuttingDown | InstanceState::Terminated));
         Ok(found)
     }
@@ -310,19 +325,35 @@ impl Fleet for Ec2Fleet {
         Some(self.clients.region())
     }
 
+    fn account(&self) -> AwsAccount {
+        AwsAccount { configured: self.configured_account.clone(), found: self.clients.account.borrow().clone() }
+    }
+
+    fn credentials_state(&self) -> CredentialsState {
+        self.clients.credentials_state()
+    }
+
+    fn aws_time(&self) -> Option<jiff::Timestamp> {
+        self.clients.clock.now()
+    }
+
     async fn describe(&self, ids: &[InstanceId]) -> Result<Vec<Instance>, FleetError> {
         // Without ids, EC2 would describe every instance.
         if ids.is_empty() {
             return Ok(Vec::new());
         }
-        match self.matching(ids, Vec::new()).await {
+        let found = match self.matching(ids, Vec::new()).await {
             // A single unknown id fails the whole call. Retry with the ids in a filter, where an unknown id just
             // matches nothing.
             Err(e) if e.code == "InvalidInstanceID.NotFound" => {
                 self.matching(&[], vec![filter("instance-id", ids.iter().map(InstanceId::as_str))]).await
             }
             other => other,
+        }?;
+        if found.is_empty() {
+            self.look_up_account().await?;
         }
+        Ok(found)
     }
 
     async fn find(&self, wanted: &Wanted) -> Result<Vec<Instance>, FleetError> {
@@ -472,6 +503,7 @@ impl Fleet for Ec2Fleet {
     }
 
     async fn reserved(&self, update: UpdateId) -> Result<Vec<Reservation>, FleetError> {
+        self.confirm_account().await?;
         self.reserved_for(update).await
     }
 
@@ -480,14 +512,17 @@ impl Fleet for Ec2Fleet {
     }
 
     async fn describe_group(&self, group: &str) -> Result<Option<Group>, FleetError> {
+        self.confirm_account().await?;
         self.read_group(group).await
     }
 
     async fn suspend_processes(&self, group: &str, processes: &ProcessNames) -> Result<Done, FleetError> {
+        self.confirm_account().await?;
         self.suspend(group, processes).await
     }
 
     async fn resume_processes(&self, group: &str, processes: &ProcessNames) -> Result<Done, FleetError> {
+        self.confirm_account().await?;
         self.resume(group, processes).await
     }
 

@@ -2,11 +2,14 @@
 
 use esdb_rollout_core::{domain, ports};
 
+mod account;
 mod auto_scaling;
+mod ca_bundle;
 mod capacity;
 mod clients;
 mod credentials;
 mod credentials_error;
+mod date_header;
 mod details;
 mod expiry;
 mod fleet;

@@ -1,6 +1,8 @@
 //! Reads the profiles in AWS's configuration files.
 
-use aws_config::profile::{self, ProfileFileCredentialsProvider};
+use std::path::PathBuf;
+
+use aws_config::profile::{self, ProfileFileCredentialsProvider, ProfileSet};
 use aws_config::provider_config::ProviderConfig;
 use aws_credential_types::provider::error::CredentialsError;
 use aws_credential_types::provider::{ProvideCredentials, SharedCredentialsProvider, future};
@@ -28,11 +30,20 @@ pub(super) enum ProfileKind {
     Other,
 }
 
+/// Returns `None` if the files cannot be read, which the SDK reports when it loads the credentials.
+async fn load(selected: Option<&str>) -> Option<ProfileSet> {
+    let (files, selected) = (Default::default(), selected.map(|name| name.to_owned().into()));
+    profile::load(&Default::default(), &Default::default(), &files, selected).await.ok()
+}
+
+pub(super) async fn ca_bundle(selected: Option<&str>) -> Option<PathBuf> {
+    load(selected).await?.get("ca_bundle").filter(|path| !path.is_empty()).map(PathBuf::from)
+}
+
 /// The name of the selected profile, and the kinds of source that it uses. Empty if the files cannot be read.
 async fn kinds(selected: Option<&str>) -> Vec<(String, ProfileKind)> {
     use ProfileKind::{Helper, Login, Mfa, Other, Sso, Undefined};
-    let (files, selected) = (Default::default(), selected.map(|name| name.to_owned().into()));
-    let Ok(profiles) = profile::load(&Default::default(), &Default::default(), &files, selected).await else {
+    let Some(profiles) = load(selected).await else {
         return Vec::new();
     };
     let name = profiles.selected_profile();

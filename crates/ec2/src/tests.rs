@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use super::credentials::wall_clock;
+use super::credentials::{CredentialsCache, wall_clock};
 use super::{AwsConfig, Ec2Fleet, OwnMachine};
 use crate::domain::ids::{InstanceId, InstanceType};
 use crate::domain::inspection::{IamAction, Right};
@@ -510,12 +510,40 @@ async fn slow_credentials_are_loaded_once_at_a_time_and_renewed_without_failing_
     let ids = [id("i-1")];
     let (hurried, patient) = tokio::join!(fleet.describe(&ids), fleet.check_credentials());
     patient.unwrap();
-    assert!(hurried.unwrap_err().message.contains("credentials are still loading"));
+    assert!(hurried.unwrap_err().message.contains("credentials: they are still loading"));
     while calls.lock().unwrap().last().unwrap()["signed with"] == "AKID0" {
         fleet.describe(&ids).await.unwrap();
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
     assert_eq!(loads.load(Ordering::SeqCst), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_helper_that_waits_for_input_is_reported_and_its_late_answer_is_used() {
+    let cache = CredentialsCache::new(|| async {
+        tokio::time::sleep(Duration::from_secs(3600)).await;
+        Ok(Credentials::new("AKIDLATE", "s", None, None, "helper"))
+    });
+    for _ in 0..3 {
+        assert!(cache.get().await.unwrap_err().to_string().contains("did not load within 120 s"));
+        tokio::time::sleep(Duration::from_secs(1200)).await;
+    }
+    assert_eq!(cache.get().await.unwrap().access_key_id(), "AKIDLATE", "the first load was dropped");
+}
+
+#[tokio::test]
+async fn another_account_is_noticed_although_it_has_none_of_the_instances() {
+    let (fleet, calls) = serve(|_, parameters| {
+        let any = parameters.contains_key("MaxResults").then(|| instance("i-9", "running"));
+        (200, reservations(any.as_slice(), None).replace("<instancesSet>", "<ownerId>2</ownerId><instancesSet>"))
+    })
+    .await;
+    let (wrong, right) = (fleet.clone().in_account(Some("1".into())), fleet.in_account(Some("2".into())));
+    assert_eq!(wrong.describe_group("asg").await.unwrap_err().code, "WrongAccount");
+    assert_eq!(wrong.describe(&[id("i-1")]).await.unwrap_err().code, "WrongAccount");
+    assert_eq!(wrong.find(&Wanted::PrivateDns(vec!["a".into()])).await.unwrap_err().code, "WrongAccount");
+    assert_eq!(right.describe(&[id("i-1")]).await.unwrap(), []);
+    assert!(calls.lock().unwrap().iter().all(|call| call["Action"] == "DescribeInstances"));
 }
 
 #[tokio::test]

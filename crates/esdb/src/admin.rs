@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use reqwest::header::WWW_AUTHENTICATE;
+use reqwest::header::{DATE, HeaderValue, WWW_AUTHENTICATE};
 use reqwest::{Method, StatusCode};
 use tokio_rustls::rustls;
 
@@ -17,7 +17,7 @@ use super::verifier::is_wrong_name;
 use esdb_rollout_core::domain::excerpt::excerpt;
 use esdb_rollout_core::domain::ids::Address;
 use esdb_rollout_core::domain::membership::Gossip;
-use esdb_rollout_core::ports::{NodeError, SPEAKS_NO_TLS, SPEAKS_TLS_ALONE};
+use esdb_rollout_core::ports::{NodeError, SPEAKS_NO_TLS, SPEAKS_TLS_ALONE, ServerClock};
 
 /// The timeout for one call, including connecting. A healthy node responds in milliseconds, and a booting one may hang
 /// for over a second. Three seconds is still far below every time limit that depends on a response.
@@ -91,6 +91,7 @@ pub struct HttpAdmin {
     pub(super) tls: bool,
     pub(super) credentials: Option<Credentials>,
     pub(super) time_out: Duration,
+    pub(super) clock: ServerClock,
 }
 
 impl HttpAdmin {
@@ -120,7 +121,14 @@ impl HttpAdmin {
         owner: NodeOwner,
     ) -> Result<Self, ClientConfigError> {
         let (tls, time_out) = (settings.tls, settings.time_out);
-        Ok(Self { clients: Arc::new(StoreClients::new(settings)?), owner, tls, credentials, time_out })
+        Ok(Self {
+            clients: Arc::new(StoreClients::new(settings)?),
+            owner,
+            tls,
+            credentials,
+            time_out,
+            clock: ServerClock::default(),
+        })
     }
 
     pub(super) fn after_ms(&self) -> u64 {
@@ -217,6 +225,7 @@ impl HttpAdmin {
             request.send()
         };
         let mut response = self.call_with_renewal(node, &what, send).await?;
+        self.clock.observe(response.headers().get(DATE).map(HeaderValue::as_bytes));
         let status = response.status();
         let challenged = response.headers().contains_key(WWW_AUTHENTICATE);
         let mut body = Vec::new();

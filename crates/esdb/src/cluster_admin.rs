@@ -44,6 +44,10 @@ impl ClusterAdmin for HttpAdmin {
         self.tls
     }
 
+    fn node_time(&self) -> Option<jiff::Timestamp> {
+        self.clock.now()
+    }
+
     async fn gossip_with_placeholders(&self, node: &Address) -> Result<Gossip, NodeError> {
         // Try anonymously first, because a node that cannot verify credentials responds with 401 or 503.
         match self.view(node, None).await {

@@ -111,7 +111,7 @@ impl RenewableClient {
         if let Some(at) = not_before {
             sleep_until(at).await;
         }
-        let settings = self.seeds.settings().await;
+        let settings = self.seeds.settings().await.map_err(Fault::NoClient)?;
         let mut current = self.current.lock().await;
         let generation = Arc::new(Generation::start(current.next_number, settings)?);
         current.next_number += 1;

@@ -6,10 +6,12 @@
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use eventstore::ClientSettings;
+use futures::future::select_ok;
 use futures::stream::{self, FuturesUnordered};
 use futures::{FutureExt, StreamExt};
 use tokio::time::{Instant, timeout_at};
@@ -28,6 +30,8 @@ pub(super) const NODE_TIMEOUT: Duration = Duration::from_millis(1500);
 /// How long to wait for a response that names a leader, after receiving one that names none. A healthy node takes
 /// milliseconds.
 const LEADER_GRACE: Duration = Duration::from_millis(200);
+/// How long the check for IPv6 addresses may delay a new client.
+const IPV6_CHECK_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The seed nodes for one event store's clients.
 pub(super) struct Seeds {
@@ -37,6 +41,8 @@ pub(super) struct Seeds {
     configured: ClientSettings,
     /// The members that were alive at the last discovery.
     members: Mutex<BTreeSet<Address>>,
+    /// Whether gossip has shown that no member advertises an IPv6 address.
+    is_free_of_ipv6: AtomicBool,
 }
 
 impl Seeds {
@@ -45,7 +51,7 @@ impl Seeds {
     pub(super) fn new(target: Target) -> Result<Self, ClientConfigError> {
         let configured = target.settings(ConnectTo::Leader(&target.hosts))?;
         let nodes = nodes_of(&target, NODE_TIMEOUT, None)?;
-        Ok(Self { target, nodes, configured, members: Mutex::default() })
+        Ok(Self { target, nodes, configured, members: Mutex::default(), is_free_of_ipv6: AtomicBool::default() })
     }
 
     /// The parsed connection settings.
@@ -64,7 +70,37 @@ impl Seeds {
     }
 
     /// The settings for a new client of the leader. Each discovery step is limited to the timeout for one node.
-    pub(super) async fn settings(&self) -> ClientSettings {
+    ///
+    /// # Errors
+    /// Describes why no client could reach the leader.
+    pub(super) async fn settings(&self) -> Result<ClientSettings, String> {
+        let (unusable, settings) = tokio::join!(self.unusable_address(), self.discovered_settings());
+        let Some(address) = unusable else { return Ok(settings) };
+        Err(format!(
+            "a node advertises the IPv6 address {address}, which the client library cannot follow; make the nodes \
+             advertise host names (AdvertiseHostToClientAs), or use another event store"
+        ))
+    }
+
+    /// The leader's address, if it is IPv6 and the client would take it from gossip or a redirect. Those have no
+    /// brackets, and the `eventstore` crate then panics. Without a leader, it may choose any member.
+    async fn unusable_address(&self) -> Option<Address> {
+        if self.is_free_of_ipv6.load(Ordering::Relaxed) {
+            return None;
+        }
+        let Target { hosts, discover, .. } = &self.target;
+        // If no host responds, the client reports that.
+        let first = select_ok(hosts.iter().map(|host| self.nodes.gossip(host)));
+        let (view, _) = tokio::time::timeout(IPV6_CHECK_TIMEOUT, first).await.ok()?.ok()?;
+        let is_ipv6 = |address: &&Address| address.host.contains(':');
+        let any = view.members.iter().map(|member| &member.address).find(is_ipv6);
+        self.is_free_of_ipv6.store(any.is_none(), Ordering::Relaxed);
+        let leader = view.members.iter().find(|m| m.is_alive && m.state == NodeState::Leader).map(|m| &m.address);
+        let is_direct = hosts.len() == 1 && !discover && leader.is_none_or(|leader| *leader == view.server);
+        leader.or(any).filter(is_ipv6).filter(|_| !is_direct).cloned()
+    }
+
+    async fn discovered_settings(&self) -> ClientSettings {
         if let Some(leader) = self.leader_from_authenticated_gossip().await {
             match self.target.settings(ConnectTo::Known(&leader)) {
                 Ok(settings) => return settings,

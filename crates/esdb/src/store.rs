@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use eventstore::{AppendToStreamOptions, Client, ExpectedRevision, ReadAllOptions, StreamPosition};
+use futures::future::select_ok;
 use serde_json::{Map, Value};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -23,8 +24,8 @@ use super::seeds::Seeds;
 use super::{diagnosis, subscription, users};
 use esdb_rollout_core::domain::ids::{Revision, StreamName};
 use esdb_rollout_core::ports::{
-    AppendError, Appended, EventLog, Expected, Feed, LocalRead, NewEvent, Position, ReadError, StartFrom, StoreProbe,
-    StoredEvent,
+    AppendError, Appended, ClusterAdmin, EventLog, Expected, Feed, LocalRead, NewEvent, Position, ReadError, StartFrom,
+    StoreProbe, StoredEvent,
 };
 
 /// The timeout for one call, including retries. It outlasts an election (0.2 to 2.6 s) or a reconnect (0.1 to 1 s), and
@@ -77,6 +78,16 @@ impl EventStoreLog {
     #[doc(hidden)]
     pub async fn account(&self, name: &str) -> Option<users::Account> {
         users::account(self.calls.clients.seeds().nodes(), &self.calls.target.hosts, name).await
+    }
+
+    /// The present time according to the first host that responds.
+    #[doc(hidden)]
+    pub async fn node_time(&self) -> Option<jiff::Timestamp> {
+        let nodes = self.calls.clients.seeds().nodes();
+        if let Err(error) = select_ok(self.calls.target.hosts.iter().map(|host| nodes.live(host))).await {
+            tracing::debug!(%error, "no host of the event store reports its health");
+        }
+        nodes.node_time()
     }
 
     /// False only if the server is known to be too old for stream policies.

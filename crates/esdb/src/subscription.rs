@@ -100,7 +100,10 @@ async fn attempt(
     let mut retirements = clients.retirements();
     let (sender, mut items) = mpsc::channel(QUEUE);
     let options = options(*from);
-    let settings = clients.seeds().settings().await;
+    let settings = match clients.seeds().settings().await {
+        Ok(settings) => settings,
+        Err(why) => return why,
+    };
     let pump = std::thread::Builder::new().name("esdb-subscription".to_owned());
     if let Err(error) = pump.spawn(move || run_pump(settings, options, sender)) {
         return format!("cannot start the subscription's thread: {error}");

@@ -10,6 +10,7 @@ use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 
 use super::config::{ClientConfigError, chain};
+use esdb_rollout_core::domain::words::shell_word;
 
 /// The size limit for a CA file. A bundle of all public CAs is about 250 kB.
 const MAX_CA_FILE_BYTES: u64 = 4 << 20;
@@ -45,6 +46,10 @@ fn read(path: &Path) -> Result<RootCertStore, ClientConfigError> {
     if bytes.len() as u64 > MAX_CA_FILE_BYTES {
         return Err(bad(format!("a file larger than the limit of {} MiB", MAX_CA_FILE_BYTES >> 20), "check the path"));
     }
+    if let Some((format, command)) = other_format(&bytes) {
+        let remedy = format!("convert it: `openssl {command} -in {} -out converted-ca.pem`", shell_word(&shown));
+        return Err(bad(format!("a file in {format} format"), &remedy));
+    }
     // If the file starts with a byte-order mark, both this parser and the `eventstore` crate silently skip the first
     // certificate.
     if let [0xef, 0xbb, 0xbf, ..] | [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [_, 0, ..] | [0, ..] = bytes.as_slice() {
@@ -63,6 +68,20 @@ fn read(path: &Path) -> Result<RootCertStore, ClientConfigError> {
         ));
     }
     root_store(certificates).map_err(|found| bad(found, "provide the CA's X.509 certificates"))
+}
+
+/// Recognises the other formats in which CAs are exported. Returns the name, and the OpenSSL command that reads it.
+fn other_format(bytes: &[u8]) -> Option<(&'static str, &'static str)> {
+    let [0x30, length @ 0x80..=0x84, rest @ ..] = bytes else {
+        return bytes.starts_with(b"-----BEGIN PKCS7").then_some(("PKCS#7", "pkcs7 -print_certs"));
+    };
+    // Each is an ASN.1 sequence. It starts with another sequence, the version 3, or an object identifier.
+    match rest.get(usize::from(length - 0x80)..)? {
+        [0x30, ..] => Some(("DER", "x509 -inform DER")),
+        [0x02, 0x01, 0x03, ..] => Some(("PKCS#12", "pkcs12 -nokeys")),
+        [0x06, ..] => Some(("PKCS#7", "pkcs7 -inform DER -print_certs")),
+        _ => None,
+    }
 }
 
 /// Fails unless every certificate is valid as a root.

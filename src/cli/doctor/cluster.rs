@@ -12,26 +12,40 @@ use super::findings::{Findings, list};
 use super::machine::{Reported, load_credentials};
 use crate::cli::membership::{Members, NodeAccess, access};
 use crate::config::{Cluster, Settings};
+use crate::domain::environment::{ClockOffset, SET_THE_CLOCK};
 use crate::domain::ids::{Address, ClusterName};
 use crate::esdb::{AdminConfig, HttpAdmin};
-use crate::ports::{ClusterAdmin, NodeError};
+use crate::ports::{Clock, ClusterAdmin, Fleet, NodeError};
 
 /// Checks a configured cluster in the database and in AWS.
-pub(super) async fn check(name: &ClusterName, settings: &Settings, now: Timestamp) -> Findings {
+pub(super) async fn check(name: &ClusterName, settings: &Settings, clock: &dyn Clock) -> Findings {
     let mut findings = Findings::of(format!("clusters.{name}"));
-    let responsive =
-        check_database(&settings.config.clusters[name], settings.cluster_dns(name), now, &mut findings).await.ok();
-    ec2::check(name, settings, responsive, &mut findings).await;
+    let cluster = &settings.config.clusters[name];
+    let database = check_database(cluster, settings.cluster_dns(name), clock.wall(), &mut findings).await;
+    let (responsive, admin) = database.ok().unzip();
+    let fleet = ec2::connect(cluster, settings, &mut findings).await;
+    if let Some(fleet) = fleet.clone() {
+        ec2::check(name, settings, fleet, responsive, &mut findings).await;
+    }
+    match ClockOffset::of(clock.wall(), fleet.and_then(|f| f.aws_time()), admin.and_then(|a| a.node_time())) {
+        Some(offset) if offset.is_excessive() => {
+            findings.warn("clock", format!("this machine's clock is {offset}"), SET_THE_CLOCK);
+        }
+        Some(offset) => findings.ok("clock", offset),
+        None => {
+            findings.warn("clock", "not compared, because no response had a Date header", "check it with `date -u`")
+        }
+    }
     findings
 }
 
-/// Returns the nodes that respond, or an error if the user cannot list or manage them.
+/// Returns the nodes that respond and their client, or an error if the user cannot list or manage them.
 async fn check_database(
     cluster: &Cluster,
     cluster_dns: Option<&str>,
     now: Timestamp,
     findings: &mut Findings,
-) -> Result<Vec<Address>, Reported> {
+) -> Result<(Vec<Address>, HttpAdmin), Reported> {
     let credentials = load_credentials(cluster.login.as_ref(), findings);
     let config = AdminConfig {
         tls: cluster.tls,
@@ -64,7 +78,7 @@ async fn check_database(
                 Some((problem, fix)) => findings.warn("versions", problem, fix),
                 None => findings.ok("versions", list(members.versions())),
             }
-            allowed.map(|()| responsive)
+            allowed.map(|()| (responsive, admin))
         }
         // Gossip can require authentication, and the problem with the user has already been reported.
         Err(NodeError::Status { status: 401 | 403, .. }) if allowed.is_err() => Err(Reported),

@@ -4,40 +4,52 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::findings::{Findings, list};
 use crate::cli::wire::{fleet, handle, load_credentials, neighbours};
-use crate::config::Settings;
+use crate::config::{Cluster, Settings};
 use crate::domain::auto_scaling::GroupAccess;
+use crate::domain::environment::{AwsAccount, UNTRUSTED_CERTIFICATE};
 use crate::domain::ids::{Address, ClusterName};
 use crate::domain::inspection::{IamAction, Inspection, Right, Unanswered};
 use crate::domain::instance::Instance;
+use crate::ec2::Ec2Fleet;
 use crate::ports::{CallClass, Fleet};
 use crate::worker::{ClusterHandle, instance_at, survey_with_stale_entries};
 
 const APPLY_POLICY: &str = "attach the policy that `esdb-rollout policy` prints";
 const REPLACE_NODE: &str = "replace the node, and correct its address in the configuration";
 
+/// Creates the cluster's EC2 client, or reports why that fails.
+pub(super) async fn connect(cluster: &Cluster, settings: &Settings, findings: &mut Findings) -> Option<Ec2Fleet> {
+    let error = match fleet(cluster, settings).await {
+        Ok(fleet) => return Some(fleet),
+        Err(error) => error,
+    };
+    let fix = match error.code.as_str() {
+        "BadCaBundle" => "correct that setting or the file",
+        // If the file sets an invalid region, the configuration checks have already reported it.
+        _ if cluster.aws.region.is_some() => return None,
+        "NoCredentials" => "correct `aws.profile` or AWS_PROFILE",
+        _ => "set `aws.region`",
+    };
+    findings.fail("aws", error.message, fix);
+    None
+}
+
 /// Runs the checks. `responsive` lists the nodes that respond, and is `None` if the members cannot be listed. In that
 /// case only the credentials are checked.
 pub(super) async fn check(
     name: &ClusterName,
     settings: &Settings,
+    fleet: Ec2Fleet,
     responsive: Option<Vec<Address>>,
     findings: &mut Findings,
 ) {
     let config = &settings.config;
     let cluster = &config.clusters[name];
-    let fleet = match fleet(cluster).await {
-        Ok(fleet) => fleet,
-        // If the file sets an invalid region, the configuration checks have already reported it.
-        Err(_) if cluster.aws.region.is_some() => return,
-        Err(error) if error.code == "NoCredentials" => {
-            return findings.fail("aws", error.message, "correct `aws.profile` or AWS_PROFILE");
-        }
-        Err(error) => return findings.fail("aws", error.message, "set `aws.region`"),
-    };
     let region = fleet.region().unwrap_or_default().to_owned();
     load_credentials(&fleet).await;
     if let Err(error) = fleet.check_credentials().await {
         let fix = match error.class {
+            _ if error.code == UNTRUSTED_CERTIFICATE => "trust that CA as described",
             CallClass::Denied => APPLY_POLICY,
             CallClass::Unauthenticated => "log in to AWS, or set `aws.profile` or the AWS_* variables",
             _ => "check `aws.region` and this machine's route to AWS",
@@ -82,6 +94,7 @@ pub(super) async fn check(
     if instances.is_empty() {
         return;
     }
+    check_account(name, handle.fleet.account(), findings);
     // The region and account are right if EC2 has the other members' private addresses.
     if survey.members.values().all(|m| m.resolved.iter().any(|ip| m.instance.has_address(*ip))) {
         for node in without_instance {
@@ -99,6 +112,19 @@ pub(super) async fn check(
         );
     }
     check_permissions(&*handle.fleet, &instances, cluster.fence, findings).await;
+}
+
+/// The survey has already refused a wrong account.
+fn check_account(name: &ClusterName, account: AwsAccount, findings: &mut Findings) {
+    match (account.found, account.configured) {
+        (Some(id), Some(_)) => findings.ok("account", id),
+        (Some(id), None) => findings.warn(
+            "account",
+            "the cluster's AWS account is not configured, so another account's instances with the same addresses could be updated",
+            format!("if {id} is the right one, add this line to [clusters.{name}] once every worker is upgraded: aws_account = \"{id}\""),
+        ),
+        (None, _) => findings.warn("account", "EC2 did not name the instances' owner", "check `aws.endpoint`"),
+    }
 }
 
 /// Explains the unresponsive nodes whose instances are stopped or terminated. Returns those that have no instance.

@@ -29,8 +29,8 @@ const CONCURRENT_CLUSTERS: usize = 4;
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Checks the configuration, the files and programs that it names, the event store, and for each cluster: its nodes, server
-versions, certificates, database user, instances and AWS permissions. Prints one line per check, with the fix for each
-problem. Nothing is changed: AWS permissions are tested with dry runs.
+versions, certificates, database user, instances, AWS account and permissions, and this machine's clock. Prints one line
+per check, with the fix for each problem. Nothing is changed: AWS permissions are tested with dry runs.
 
 Run it on the machine, and as the user, that runs updates. `plan` checks whether a particular update can start.
 
@@ -79,7 +79,7 @@ pub(super) async fn run(args: &DoctorArgs, global: &Global, clock: &dyn Clock) -
 /// Runs the checks that need more than the configuration file.
 async fn check_environment(settings: &Settings, clock: &dyn Clock) -> Findings {
     let config = &settings.config;
-    let clusters = stream::iter(config.clusters.keys()).map(|name| cluster::check(name, settings, clock.wall()));
+    let clusters = stream::iter(config.clusters.keys()).map(|name| cluster::check(name, settings, clock));
     let (store, clusters) =
         tokio::join!(store::check(settings, clock), clusters.buffered(CONCURRENT_CLUSTERS).collect::<Vec<_>>());
     let mut findings = machine::check(settings);

@@ -158,6 +158,9 @@ tls = {tls}
 {cluster_dns}{access}aws = {{ {aws} }}
 "
     );
+    if let Some(account) = instances.account.as_deref().map(Value::from) {
+        text += &format!("# Credentials for any other account are refused.\naws_account = {account}\n");
+    }
     if !instances.groups().is_empty() {
         text += "# Members of an Auto Scaling group are refused unless you set this. Read docs/aws.md first.\n\
                  #auto_scaling_groups = \"suspend\"\n";

@@ -6,7 +6,8 @@ use super::nodes::Nodes;
 use super::{SetupArgs, prompt};
 use crate::cli::failure::Failure;
 use crate::cli::wire::{fleet, handle, load_credentials};
-use crate::config::{Aws, Cluster, DEFAULT_MAX_REPLICATION_DELAY};
+use crate::config::{Aws, Cluster, DEFAULT_MAX_REPLICATION_DELAY, Settings};
+use crate::domain::environment::UNTRUSTED_CERTIFICATE;
 use crate::domain::ids::{Address, NodeName};
 use crate::domain::membership::StaleEntry;
 use crate::ports::{CallClass, Fleet, FleetError};
@@ -20,6 +21,8 @@ const SET_REGION: &str = "pass the instances' region with --region, such as eu-w
 /// The instances of a cluster, and the settings with which they were found.
 pub(super) struct Instances {
     pub region: String,
+    /// The instances' owner, if EC2 has described any.
+    pub account: Option<String>,
     pub profile: Option<String>,
     pub role_arn: Option<String>,
     /// The members that match exactly one instance.
@@ -49,21 +52,24 @@ pub(super) async fn discover(args: &SetupArgs, nodes: &Nodes) -> Result<Instance
         nodes: BTreeMap::new(),
     };
     loop {
-        let (problem, remedy) = match fleet(&cluster).await {
+        let (problem, remedy) = match fleet(&cluster, &Settings::default()).await {
             Ok(fleet) => {
                 let region = fleet.region().unwrap_or_default().to_owned();
                 load_credentials(&fleet).await;
                 fleet.check_credentials().await.map_err(|error| ec2_failure(&error, &region))?;
                 let handle = handle(&cluster, nodes.cluster_dns.as_deref(), fleet)?;
                 let (survey, stale) = survey_with_stale_entries(&handle, &Neighbours::new()).await;
+                let account = handle.fleet.account().found;
                 // A wrong region gives one reason in all. If EC2 knows the peers' addresses, each node has its own.
                 let unmatched = survey.reasons.iter().filter(|reason| reason.code == "noInstance").count();
-                if !survey.members.is_empty() || unmatched > 1 {
-                    return Ok(Instances::of(survey, stale, region, cluster.aws));
+                // The remedy for that is in the configuration, which must therefore be written.
+                let is_ambiguous = survey.reasons.iter().any(|reason| reason.code == "severalInstances");
+                if !survey.members.is_empty() || unmatched > 1 || is_ambiguous {
+                    return Ok(Instances::of(survey, stale, region, account, cluster.aws));
                 }
                 check_only_instances_are_missing(&survey)?;
                 if share_a_host {
-                    return Ok(Instances::of(survey, stale, region, cluster.aws));
+                    return Ok(Instances::of(survey, stale, region, account, cluster.aws));
                 }
                 (
                     format!("EC2 in {region} has no instance with the address or name of any node"),
@@ -73,7 +79,7 @@ pub(super) async fn discover(args: &SetupArgs, nodes: &Nodes) -> Result<Instance
             }
             Err(error) => match (error.code.as_str(), &cluster.aws.region) {
                 ("NoRegion", _) => ("no AWS region is set in AWS_REGION or the profile".to_owned(), SET_REGION),
-                ("NoCredentials", _) => return Err(Failure::usage(plain(&error.message))),
+                ("NoCredentials" | "BadCaBundle", _) => return Err(Failure::usage(plain(&error.message))),
                 ("BadRegion", Some(region)) => (format!("`{region}` is not an AWS region"), SET_REGION),
                 _ => (error.message, SET_REGION),
             },
@@ -88,10 +94,16 @@ impl Instances {
         self.matched.values().filter_map(|member| member.instance.auto_scaling_group.as_deref()).collect()
     }
 
-    fn of(survey: Survey, stale: Vec<StaleEntry>, region: String, Aws { profile, role_arn, .. }: Aws) -> Self {
+    fn of(
+        survey: Survey,
+        stale: Vec<StaleEntry>,
+        region: String,
+        account: Option<String>,
+        Aws { profile, role_arn, .. }: Aws,
+    ) -> Self {
         let warning = |reason: &Reason| format!("{}; {}", reason.found, reason.remedy);
         let warnings = survey.reasons.iter().map(warning).chain(survey.missing).collect();
-        Self { region, profile, role_arn, matched: survey.members, stale, warnings }
+        Self { region, account, profile, role_arn, matched: survey.members, stale, warnings }
     }
 }
 
@@ -107,6 +119,7 @@ fn region_in_host_name(node: &Address) -> Option<String> {
 fn ec2_failure(error: &FleetError, region: &str) -> Failure {
     let message = plain(&format!("cannot describe the instances in {region}: {}", error.message));
     match error.class {
+        _ if error.code == UNTRUSTED_CERTIFICATE => Failure::unreachable(message),
         _ if error.code == "NoCredentials" => Failure::usage(format!("{message}; --profile selects a profile")),
         CallClass::Denied | CallClass::Unauthenticated => {
             Failure::usage(format!("{message}; setup needs ec2:DescribeInstances, and --profile selects a profile"))

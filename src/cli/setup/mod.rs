@@ -100,7 +100,8 @@ pub(super) async fn run(args: &SetupArgs, global: &Global) -> Result<Exit, Failu
     let written = destination.write(&name, &nodes, &store, &instances)?;
 
     let tls = if nodes.tls { "TLS" } else { "no TLS" };
-    let heading = format!("Cluster {name} in {} (voters: {}, {tls})", instances.region, nodes.voters);
+    let account = instances.account.as_ref().map(|id| format!(", AWS account {id}")).unwrap_or_default();
+    let heading = format!("Cluster {name} in {} (voters: {}, {tls}){account}", instances.region, nodes.voters);
     ignore_broken_pipe(print(&format!("{}\n\n{}", plain(&heading), table(&nodes, &instances))))?;
     for warning in nodes.warnings.iter().chain(&store.warnings).chain(&instances.warnings) {
         note(&plain(&format!("warning: {warning}")));

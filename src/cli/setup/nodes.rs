@@ -1,16 +1,16 @@
 //! Discovers a cluster's TLS setting and members, and obtains a CA and a user that work with it.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use futures::future::{join_all, select_ok};
 
 use super::target::GivenCluster;
 use super::{prompt, voters};
-use crate::cli::certificate::{PROBE_CANNOT_CONNECT, Remedies, explain_rejection};
+use crate::cli::certificate::{Certificate, PROBE_CANNOT_CONNECT, Remedies, explain_rejection};
 use crate::cli::failure::Failure;
 use crate::cli::membership::{CHECK_ROUTE, Members, NodeAccess, access};
 use crate::cli::wire::credentials;
-use crate::config::LoginSource;
+use crate::config::{LoginSource, text};
 use crate::domain::ids::Address;
 use crate::domain::membership::unreachable_clients_address;
 use crate::esdb::{AdminConfig, CertificateRejection, HttpAdmin, Transport, TransportProbe};
@@ -72,13 +72,15 @@ pub(super) async fn discover(target: &GivenCluster, given_voters: Option<u32>) -
 /// Finds a host that responds, and asks for a CA until the host's certificate is trusted. Returns the host, its
 /// transport, and the probe and CA file that accept it.
 async fn connect(target: &GivenCluster) -> Result<(Address, Transport, TransportProbe, Option<PathBuf>), Failure> {
-    let ask_for_ca = |problem: &str| prompt::ask_path(problem, "CA certificate file", SET_CA).map(Some);
+    let ask_for_ca = |problem: &str, remedy: &str| prompt::ask_path(problem, "CA certificate file", remedy).map(Some);
     let mut ca_file = target.ca_file.clone();
     loop {
         let probe = match TransportProbe::with_cluster_dns(ca_file.as_deref(), target.dns_name().as_deref()) {
             Ok(probe) => probe,
             Err(error) => {
-                ca_file = ask_for_ca(&format!("{}: expected {}, found {}", error.what, error.expected, error.found))?;
+                let problem =
+                    format!("{}: expected {}, found {}; {}", error.what, error.expected, error.found, error.remedy);
+                ca_file = ask_for_ca(&problem, "then pass it with --ca-file FILE")?;
                 continue;
             }
         };
@@ -105,8 +107,19 @@ async fn connect(target: &GivenCluster) -> Result<(Address, Transport, Transport
         if transport.rejection != Some(CertificateRejection::UnknownIssuer) {
             return Err(Failure::usage(plain(&format!("{problem}; {remedy}"))));
         }
-        let tried = ca_file.map(|path| format!(", and {} is not its CA", path.display())).unwrap_or_default();
-        ca_file = ask_for_ca(&format!("{problem}{tried}"))?;
+        let tried = ca_file.map(|path| format!(", and {} {}", path.display(), why_insufficient(&path, &transport)));
+        ca_file = ask_for_ca(&format!("{problem}{}", tried.unwrap_or_default()), &remedy)?;
+    }
+}
+
+/// Why a CA file does not verify a node. It is certainly the wrong CA only if it has the issuer's name.
+fn why_insufficient(ca_file: &Path, transport: &Transport) -> &'static str {
+    let issuer = Certificate::of_node(transport).map(|certificate| certificate.issuer);
+    let has_issuer = |pem: Vec<u8>| Certificate::all_in(&pem).into_iter().any(|ca| Some(ca.subject) == issuer);
+    if text::read(ca_file).is_ok_and(has_issuer) {
+        "is not its CA"
+    } else {
+        "lacks that issuer: it is another CA, or the node omits its intermediate certificate"
     }
 }
 

@@ -24,6 +24,16 @@ const UNVERIFIED: &str = "tlsVerifyCert=false applies to the event store: its ce
                           who can intercept that connection can read the store's password and forge updates; all other \
                           calls to nodes are verified";
 
+const IPV6: &str = "the nodes advertise IPv6 addresses, which the store's client library cannot follow. Choose one, and \
+                    run setup again:\n  \
+                    - On each node, set AdvertiseHostToClientAs to a host name of that node, and restart the nodes one \
+                    at a time.\n  \
+                    - Store the updates in another EventStoreDB: add --store esdb://HOST:2113";
+
+fn is_ipv6(node: &Address) -> bool {
+    node.host.contains(':')
+}
+
 /// The settings of the `[store]` section.
 pub(super) struct ChosenStore {
     /// The connection string, without credentials or paths.
@@ -73,15 +83,14 @@ pub(super) async fn choose(
 /// Makes the cluster its own event store. The user's `tlsVerifyCert=false` is kept only if the store needs it.
 fn own_store(cluster: &GivenCluster, nodes: &Nodes) -> Result<ChosenStore, Failure> {
     let addresses = nodes.members.certain_addresses();
+    if addresses.len() > 1 && addresses.iter().any(is_ipv6) {
+        return Err(Failure::usage(format!("the cluster can be updated, but cannot be its own event store: {IPV6}")));
+    }
     let verify = match &nodes.cluster_dns {
         Some(name) if cluster.verifies_store => return Err(ways_out(name, cluster)),
         name => name.is_none(),
     };
-    let connection = match addresses.as_slice() {
-        // The client library cannot parse several IPv6 hosts, so the other nodes are discovered from the first.
-        all if all.iter().any(|node| node.host.contains(':')) => connection_string(&all[..1], true, nodes.tls, verify),
-        all => connection_string(all, false, nodes.tls, verify),
-    };
+    let connection = connection_string(&addresses, false, nodes.tls, verify);
     Ok(ChosenStore {
         connection,
         tls: nodes.tls,
@@ -145,6 +154,9 @@ async fn check(connection: &ConnectionString, config: &StoreConfig) -> Result<()
     if tls != connection.tls() {
         let uses = if tls { "uses" } else { "does not use" };
         return Err(Failure::usage(format!("{host} {uses} TLS; set tls={tls} in its connection string")));
+    }
+    if config.advertised_voters().await.map_err(Failure::usage)?.iter().any(is_ipv6) {
+        return Err(Failure::usage(IPV6));
     }
     let rejection = match explain_rejection(host, &transport, REMEDIES) {
         Some(rejection) if connection.verifies_certificates() => Some(rejection),
