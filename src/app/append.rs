@@ -12,8 +12,7 @@ use crate::codec::{command_metadata, encode_command};
 use crate::domain::ids::{Revision, StreamName, UpdateId};
 use crate::ports::{AppendError, Clock, EventLog, Expected, NewEvent};
 use crate::update::event::Event;
-use crate::update::react::verdict_word;
-use crate::update::state::State;
+use crate::views::update_state::UpdateState;
 use crate::worker::{FailuresReviewed, REVIEW_STREAM, REVIEWED};
 
 /// Maximum attempts when an append's outcome is unknown or the event store has no leader. Each attempt takes up to 5 s,
@@ -109,7 +108,7 @@ pub async fn append_command(
     let mut tracked = Tracked::read(log, clock, update).await?;
     for _ in 0..MAX_CONFLICTS {
         if tracked.state().end.is_some() {
-            return Err(already_ended(update, tracked.state()));
+            return Err(already_ended(&tracked));
         }
         match append_with_retries(
             log,
@@ -135,7 +134,7 @@ pub async fn append_command(
 }
 
 /// The error for a command to an update that has ended.
-pub(crate) fn already_ended(update: UpdateId, state: &State) -> Failure {
-    Failure::refused(format!("update {update} has already ended ({})", verdict_word(state)))
+pub(crate) fn already_ended(Tracked { update, history }: &Tracked) -> Failure {
+    Failure::refused(format!("update {update} has already ended ({})", UpdateState::of_ended(history.update()).word()))
         .with_remedy("start a new one with `esdb-rollout start`")
 }

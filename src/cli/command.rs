@@ -24,11 +24,11 @@ use crate::domain::ids::{NodeName, Revision, UpdateId};
 use crate::exit::Exit;
 use crate::ports::{Clock, EventLog};
 use crate::update::event::*;
-use crate::update::react::verdict_word;
 use crate::update::state::{Body, State, Step};
 use crate::update::window::closed;
 use crate::views::plain;
 use crate::views::plan::not_yet;
+use crate::views::update_state::UpdateState;
 use crate::views::why::held_by_a_person;
 use crate::worker::FailuresReviewed;
 
@@ -324,7 +324,7 @@ async fn steer(
 fn explain(error: SteeringError, command: SteeringCommand, tracked: &Tracked) -> Failure {
     let (id, state) = (tracked.update, tracked.state());
     match (error, &state.awaited) {
-        (SteeringError::Ended, _) => already_ended(id, state),
+        (SteeringError::Ended, _) => already_ended(tracked),
         (SteeringError::NoFollowUp(failure), _) => failure,
         _ if command == SteeringCommand::Retry => Failure::refused(format!(
             "update {id} has not failed, so there is nothing to retry; check its status: esdb-rollout status {id}"
@@ -391,9 +391,9 @@ async fn send(update: UpdateId, command: Event, log: &dyn EventLog, clock: &dyn 
             return Ok(Exit::Completed);
         }
         if tracked.state().end.is_some() {
-            let verdict = verdict_word(tracked.state());
+            let state = UpdateState::of_ended(tracked.history.update()).word();
             return Err(Failure::refused(format!(
-                "update {update} ended before the command took effect ({verdict}); for details: esdb-rollout status \
+                "update {update} ended before the command took effect ({state}); for details: esdb-rollout status \
                  {update}"
             )));
         }
@@ -480,7 +480,7 @@ fn still_blocked(update: UpdateId, state: &State, command: &Event) -> Option<Str
         return None;
     }
     held_by_a_person(update, state)
-        .map(|why| format!("accepted, but the update is still waiting: {}", plain(&why.line())))
+        .map(|why| format!("accepted, but the update cannot continue yet: {}", plain(&why.line())))
 }
 
 /// Lists the nodes that will keep the new instance type because the cancellation interrupts their rollback.
@@ -551,6 +551,6 @@ mod tests {
         let expected = "to be cancelled instead, once command `upgrade` has finished on esdb-4";
         assert!(message.contains(expected), "{message}");
         let (_, state) = rig.ended(Duration::from_secs(3600)).await;
-        assert_eq!(verdict_word(&state), "cancelled");
+        assert_eq!(crate::update::react::verdict_word(&state), "cancelled");
     }
 }

@@ -226,14 +226,15 @@ pub(super) async fn report_response(
         return Err(Failure::refused(reasons.join("\n")).during(format!("update {update} was rejected")));
     }
     let started = tracked.state().plan.is_some();
-    let progress = tracked.progress(clock);
-    let wait_reason = wait_reason.or(progress.waiting).filter(|_| !started).map(|why| plain(&why.progress()));
+    let overview = tracked.account(&Default::default(), clock).progress;
+    let state = overview.state().word();
+    let wait_reason = wait_reason.or(overview.progress.waiting).filter(|_| !started).map(|why| plain(&why.progress()));
     note(&match (&tracked.state().holder, wait_reason) {
         (Some(holder), None) => format!("worker {} picked up the update. {follow}", holder.worker),
         (Some(holder), Some(wait_reason)) => {
-            format!("worker {} picked up the update, which is waiting: {wait_reason}. {follow}", holder.worker)
+            format!("worker {} picked up the update, which is {state}: {wait_reason}. {follow}", holder.worker)
         }
-        (None, Some(wait_reason)) => format!("update requested and waiting: {wait_reason}. {follow}"),
+        (None, Some(wait_reason)) => format!("update requested and {state}: {wait_reason}. {follow}"),
         (None, None) => format!("update requested. {follow}\n{}", without_a_worker(update)),
     });
     Ok(())

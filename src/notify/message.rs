@@ -14,6 +14,7 @@ use crate::views::notice::{Notice, Severity};
 use crate::views::status::is_of_the_cluster;
 use crate::views::task_failure::TaskFailure;
 use crate::views::trouble::STORE_AWAY;
+use crate::views::update_state::UpdateState;
 use crate::views::{plain, short_seconds};
 use crate::worker::AwsEvent;
 
@@ -370,7 +371,9 @@ fn wording(due: Due, snapshot: &Snapshot, checkpoint: &Checkpoint, at: jiff::Tim
             let back: Vec<String> = checkpoint.ended_outages(snapshot).map(back).collect();
             let only_outages = checkpoint.trouble.as_ref().is_some_and(|trouble| trouble.keys.len() == back.len());
             let subject = match checkpoint.is_all_clear(snapshot) && !only_outages {
-                true if progress.paused => format!("{cluster}: the problem is over, and {what} is still paused"),
+                true if progress.state() != UpdateState::Running => {
+                    format!("{cluster}: the problem is over, and {what} is still {}", progress.state().word())
+                }
                 true => format!("{cluster}: {what} is running again"),
                 false => {
                     format!("{cluster}: {} {} back", back.join(" and "), if back.len() == 1 { "is" } else { "are" })

@@ -135,7 +135,7 @@ fn follow_up_actions(Account { progress, absences, .. }: &Account, state: &State
         progress.warnings.iter().map(|warning| html! { strong { "Warning: " } (warning.message) }).collect();
     let Some(end) = &state.end else {
         if let Some(why) = &progress.waiting {
-            actions.push(html! { "Waiting: " (why.detail) @if let Some(what) = &why.remedy { ". " (remedy(what)) } });
+            actions.push(html! { (capitalize(progress.state().word())) ": " (why.detail) @if let Some(what) = &why.remedy { ". " (remedy(what)) } });
         }
         return actions;
     };

@@ -230,7 +230,7 @@ impl ClusterMetrics {
         let latest = updates.active_or_latest().map(|loaded| (loaded, account(loaded, nodes, clock)));
         let down = latest
             .as_ref()
-            .map(|(loaded, account)| out_of_service(account, loaded.tracked.state()))
+            .map(|(loaded, account)| out_of_service(account, &loaded.tracked.history))
             .unwrap_or_default();
         self.out_of_service.get_or_create(&labels).set(i64::try_from(down.len()).unwrap_or(i64::MAX));
         for node in &down {

@@ -8,8 +8,8 @@ use crate::aggregate::Update;
 pub(super) use crate::app::steer::SteeringCommand;
 use crate::app::steer::{SteeringAction, SteeringError, action_for, retryable_revision};
 use crate::domain::ids::{Revision, UpdateId};
-use crate::update::react::verdict_word;
 use crate::update::state::State;
+use crate::views::update_state::UpdateState;
 
 /// Parses the command in a URL path.
 pub(super) fn parse_command(name: &str) -> Result<SteeringCommand, ApiProblem> {
@@ -79,7 +79,7 @@ pub(super) fn outcome(
     let conflict = |error: String, remedy: &str| ApiProblem::new(StatusCode::CONFLICT, error, remedy);
     action_for(update, folded, command, body.answers, by, why).map_err(|error| match error {
         SteeringError::Ended => conflict(
-            format!("update {update} has ended: {}", verdict_word(folded.state())),
+            format!("update {update} has ended: {}", UpdateState::of_ended(folded).word()),
             "start a new update, or use `retry` or `rollback` on this one",
         ),
         SteeringError::WrongRevision(awaited) => conflict(

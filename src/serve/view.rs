@@ -14,8 +14,9 @@ use crate::domain::cluster::NodeState;
 use crate::domain::ids::{ClusterName, NodeName, Revision};
 use crate::ports::Clock;
 use crate::update::event::Gate;
-use crate::update::state::{Body, Recorded, State};
+use crate::update::state::{Body, Recorded};
 use crate::views::absence::Absence;
+use crate::views::current_node::down_since;
 use crate::views::gate::Override;
 use crate::views::members::Member;
 use crate::views::notice::Notice;
@@ -85,7 +86,7 @@ impl UpdateView {
         let context = EffectContext { outage, leader: leader.as_ref(), operation, skipped: skipped.as_ref(), canary };
         Self {
             does: commands.iter().map(|command| (*command, describe_effect(*command, state, context))).collect(),
-            recommended: commands.first().copied().filter(is_recommended).filter(|_| outage.is_none()),
+            recommended: commands.first().copied().filter(is_recommended).filter(|_| !account.status.is_impaired()),
             what: account.progress.what(),
             summary: account.progress.headline(),
             waiting_numbers: account.progress.waiting.as_ref().map(|why| numbers(&why.numbers)).unwrap_or_default(),
@@ -149,10 +150,12 @@ pub(super) struct OutOfService {
 }
 
 /// The released form of the absences for which an update is responsible.
-pub(super) fn out_of_service(account: &Account, state: &State) -> Vec<OutOfService> {
+pub(super) fn out_of_service(account: &Account, history: &History) -> Vec<OutOfService> {
+    let state = history.state();
     let released = |Absence { node, since, .. }: &Absence| OutOfService {
         node: node.clone(),
-        since: since.or(state.end.as_ref().and(state.last_at)),
+        // The node may have been down before the update took it out of service.
+        since: down_since(history, node).max(*since).or(state.end.as_ref().and(state.last_at)),
         comes_back: account.own_problem().is_none()
             && account.problem().is_none_or(|alert| alert.node.as_ref() != Some(node)),
     };
@@ -236,7 +239,7 @@ impl ClusterView {
             false => (status.is_impaired() || status.alerts().next().is_some()).then_some(Attention::Alert),
         };
         let out_of_service =
-            account.zip(loaded).map(|(account, loaded)| out_of_service(account, loaded.tracked.state()));
+            account.zip(loaded).map(|(account, loaded)| out_of_service(account, &loaded.tracked.history));
         let out_of_service = out_of_service.unwrap_or_default();
         let Status { headline, members, notices, .. } = status;
         let node = |member: Member| NodeView {

@@ -193,7 +193,7 @@ fn each_freeze_is_reported_and_ends_when_capacity_is_reserved() {
     events.splice(requested..requested, delays);
     let text = read(&report(&events));
     assert!(["ann", "bob"].iter().all(|by| text.contains(&format!("Change freeze: {by} froze prod"))), "{text}");
-    assert!(text.contains("Waiting: selecting the next node"), "{text}");
+    assert!(text.contains("Running: selecting the next node"), "{text}");
 }
 
 #[test]

@@ -43,7 +43,7 @@ pub struct Rollback {
 
 impl Rollback {
     /// The running or finished rollback, whether an operator requested it or the failure policy triggered it.
-    fn of(state: &State) -> Option<Self> {
+    pub(crate) fn of(state: &State) -> Option<Self> {
         let ended = match &state.end {
             Some(End::Cancelled(_) | End::Failed(_)) => state.to_roll_back().next().is_none(),
             Some(End::Completed(_) | End::Rejected(_) | End::Superseded(_)) => false,
@@ -173,7 +173,7 @@ impl Overview {
         let is_updated = |node: &&NodeName| state.results.get(*node).is_some_and(|r| r.result == NodeResult::Updated);
         let rollback = Rollback::of(state).filter(|_| is_reversible);
         Self {
-            state: UpdateState::of(&progress, state, rollback.is_some()),
+            state: UpdateState::of(state, progress.waiting.as_ref(), rollback.is_some()),
             rollback,
             not_undone: (!is_reversible && state.goes_back())
                 .then(|| state.order.iter().filter(is_updated).cloned().collect()),
@@ -363,7 +363,7 @@ impl Overview {
         let ended = self.ended_at.map(|at| at.strftime("\nended: %F %T UTC").to_string()).unwrap_or_default();
         let versions = self.server_versions.line().map(|line| format!("\n{line}")).unwrap_or_default();
         let shown = Progress { nodes: self.shown_nodes(), ..self.progress.clone() };
-        shown.write(f, &(self.headline() + &ended + &options + &versions), members)?;
+        shown.write(f, (&(self.headline() + &ended + &options + &versions), self.state.word()), members)?;
         let mut lines = notices.chain(self.not_undone_in_words()).chain(self.writes_in_words());
         lines.try_for_each(|line| writeln!(f, "{}", plain(&line)))?;
         self.drift.iter().try_for_each(|drift| write!(f, "{drift}"))

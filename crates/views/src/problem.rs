@@ -226,7 +226,7 @@ fn update_problem(progress: &Progress, state: &State) -> Option<Why> {
 
 fn left_down(progress: &Progress, left: &Absence) -> Why {
     let code = progress.code.as_deref().unwrap_or(LEFT_DOWN);
-    let why = Why::new(code, format!("the update has ended ({}), so no worker will start the node", progress.verdict));
+    let why = Why::new(code, "the update has ended, so no worker will start the node");
     Why { remedy: progress.remedy.clone().or_else(|| left.remedy.clone()), ..why }
 }
 

@@ -476,7 +476,7 @@ impl Progress {
     pub(super) fn write(
         &self,
         f: &mut fmt::Formatter<'_>,
-        headline: &str,
+        (headline, state): (&str, &str),
         (members, now): (&[Member], jiff::Timestamp),
     ) -> fmt::Result {
         writeln!(f, "update {}", self.update)?;
@@ -513,10 +513,13 @@ impl Progress {
             writeln!(f, "WAIVED: {}", plain(&waiver.to_string()))?;
         }
         if let Some(waiting) = &self.waiting {
-            match &waiting.remedy {
-                Some(remedy) => writeln!(f, "waiting: {}\n         {}", plain(&waiting.what()), plain(remedy))?,
-                None => writeln!(f, "waiting: {}", plain(&waiting.progress()))?,
-            }
+            let reason = match &waiting.remedy {
+                _ if waiting.code == state => waiting.sentence(),
+                Some(_) => format!("{state}: {}", waiting.what()),
+                None => format!("{state}: {}", waiting.progress()),
+            };
+            writeln!(f, "{}", plain(&reason))?;
+            waiting.remedy.iter().try_for_each(|remedy| writeln!(f, "         {}", plain(remedy)))?;
         }
         for reason in &self.reasons {
             writeln!(f, "rejected: {}", plain(&reason.to_string()))?;

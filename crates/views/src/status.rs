@@ -234,9 +234,13 @@ impl Facts<'_> {
     fn no_response(&self) -> Option<Notice> {
         let is_unexplained = |m: &Member| !m.is_down() && !m.restart_expected && m.tls_error.is_none();
         self.poll.filter(|poll| !poll.has_a_response() && self.members.iter().any(is_unexplained))?;
-        let message = "it is unknown whether the nodes are running".to_owned();
+        let message = "it is unknown whether they are running".to_owned();
         let remedy = "check this machine's network, such as its VPN, and the cluster's instances".to_owned();
-        Some(Notice { remedy: Some(remedy), ..Notice::new(Severity::Warning, NODE_UNREACHABLE, None, message) })
+        Some(Notice {
+            title: Some("no node responds".to_owned()),
+            remedy: Some(remedy),
+            ..Notice::new(Severity::Warning, NODE_UNREACHABLE, None, message)
+        })
     }
 
     fn missing_voters(&self) -> Option<Notice> {

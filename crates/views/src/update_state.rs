@@ -2,11 +2,11 @@
 
 use serde::{Serialize, Serializer};
 
-use super::progress::Progress;
+use super::overview::Rollback;
 use super::status::is_of_the_cluster;
 use super::trouble::{STORE_AWAY, is_observed};
-use super::why::NOT_BEFORE;
-use crate::aggregate::Activity;
+use super::why::{NOT_BEFORE, Why};
+use crate::aggregate::{Activity, Update};
 use crate::update::event::Gate;
 use crate::update::state::{End, State, WINDOW_CLOSED};
 
@@ -33,7 +33,16 @@ pub enum UpdateState {
 }
 
 impl UpdateState {
-    pub(crate) fn of(progress: &Progress, state: &State, has_rollback: bool) -> Self {
+    /// The state of an update that has ended.
+    pub fn of_ended(update: &Update) -> Self {
+        Self::of(
+            update.state(),
+            None,
+            update.spec().operation.is_reversible() && Rollback::of(update.state()).is_some(),
+        )
+    }
+
+    pub(crate) fn of(state: &State, waiting: Option<&Why>, has_rollback: bool) -> Self {
         match &state.end {
             Some(End::Completed(_)) => Self::Completed,
             Some(End::Failed(_)) => Self::Failed,
@@ -45,7 +54,7 @@ impl UpdateState {
             // No worker may ever record its end.
             None if state.holder.is_none() && state.cancelled.is_some() => Self::Cancelled,
             None if state.holder.is_none() => Self::Queued,
-            None => Self::of_assigned(state, progress.waiting.as_ref().map_or("", |why| &why.code)),
+            None => Self::of_assigned(state, waiting.map_or("", |why| &why.code)),
         }
     }
 

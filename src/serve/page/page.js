@@ -185,11 +185,11 @@ function titleOf({ notices: [first], headline, isLoading }) {
  * @returns {{ label?: string, text: string }}
  */
 function worded({ severity, title, message, code, since, orEarlier, nextTry }, pageTitle) {
-  if (!title) return severity === 'info' ? { text: sentence(message) } : { label: 'Warning', text: `${message} (\`${code}\`).` };
+  if (!title) return severity === 'info' ? { text: sentence(message) } : { label: 'Warning', text: `${message} [${code}].` };
   const time = (/** @type {string} */ at) => clock(at, now() - new Date(at) > 43200000).textContent;
   const start = since ? ` Since ${time(since)}${orEarlier ? ' or earlier' : ''}.` : '';
   const retry = !nextTry ? '' : new Date(nextTry) > now() ? ` Next retry at ${time(nextTry)}.` : ' Retrying the instance start.';
-  const text = `${message} (\`${code}\`).${start}${retry}`;
+  const text = `${message} [${code}].${start}${retry}`;
   return capitalize(title) === pageTitle ? { text: capitalize(text) } : { label: capitalize(title), text };
 }
 
@@ -248,7 +248,9 @@ function about(update, isPast) {
   const end = ended.includes(update.verdict) && `${isPast ? 'This update' : 'The last update'} ${was}${update.state} after ${took(update.seconds)}. `;
   const why = update.why ? `: “${update.why}”.` : '.';
   const worker = !end && update.worker && ` Its worker is ${update.worker}.`;
-  return [end, ...renderRequest(capitalize(update.what)), `, requested by ${update.by ?? 'an unknown user'}`, update.requestedAt && ' on ', update.requestedAt && clock(update.requestedAt, true), why, worker].filter(Boolean);
+  // The summary names the request of an unfinished update.
+  const request = end ? [end, ...renderRequest(capitalize(update.what)), ', requested'] : ['Requested'];
+  return [...request, ` by ${update.by ?? 'an unknown user'}`, update.requestedAt && ' on ', update.requestedAt && clock(update.requestedAt, true), why, worker].filter(Boolean);
 }
 
 /** The newest request of a cluster, where it was refused: whoever asked may not have heard of it. */

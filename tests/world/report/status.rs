@@ -52,7 +52,9 @@ fn each_state_has_one_word_in_the_terminal_the_report_and_json() {
     ] {
         let (status, report) = (status(&events), read(&report(&events)).to_lowercase());
         let (headline, json) = (status.progress.headline(), json!(status));
-        let is_one_word = headline.contains(&format!(": {word}")) && !headline.contains(", paused");
+        let is_one_word = headline.contains(&format!(": {word}"))
+            && !headline.contains(", paused")
+            && status.to_string().contains("\nwaiting: ") == (word == "waiting");
         if !is_one_word || !report.contains(&format!("result\n{word}")) || json["state"] != word {
             wrong.push(format!("{word}: {headline}"));
         }

@@ -88,7 +88,7 @@ impl Progress {
 
 impl fmt::Display for Progress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.write(f, &self.headline(), Default::default())
+        self.write(f, (&self.headline(), "waiting"), Default::default())
     }
 }
 
