@@ -203,6 +203,7 @@ mod tests {
         let names: Vec<&str> =
             done.said.iter().flat_map(|line| line.split(' ')).map(|pair| pair.split('=').next().unwrap()).collect();
         let expected = [
+            "ADDRESS",
             "ARGUMENT_VERSION",
             "CLUSTER",
             "INSTANCE",
@@ -215,7 +216,7 @@ mod tests {
             "UPDATE",
         ];
         let expected: Vec<String> = expected.iter().map(|name| format!("ESDB_ROLLOUT_{name}")).collect();
-        assert_eq!(names[..10], expected, "{names:?}");
+        assert_eq!(names[..11], expected, "{names:?}");
         assert!(done.said.last().unwrap().starts_with("one") && !done.said.last().unwrap().contains('\u{1b}'));
         assert!(names.iter().all(|name| !name.starts_with("CARGO")), "{names:?}");
     }

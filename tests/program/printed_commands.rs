@@ -7,7 +7,7 @@ use esdb_rollout::sim::world::Shape;
 
 use crate::site::{FILE, Outcome, PLAN, Site, assert_outcome, has_resolver, outcome};
 
-const CLUSTER: &str = "Bob's \"prod\"";
+const CLUSTER: &str = "Bob's-\"prod\"";
 const NODE: &str = "EventStore Node 2, `b`";
 const CONFIG: &str = "my two.toml";
 
@@ -23,12 +23,13 @@ fn paste(site: &Site, (_, output): &Outcome, after: &str, until: &str) -> Outcom
 
 fn site() -> Site {
     let site = Site::new(Shape::default(), None);
-    site.world.with(|world| {
-        let instance = world.instance_of(1).clone();
-        world.create_tags(&[instance], &[("Name".into(), NODE.into())]).unwrap();
+    let instance = site.world.with(|world| {
         world.facts_mut().instances[1].details.ena = Some(false);
+        world.instance_of(1).clone()
     });
-    assert_outcome(site.setup(&[&site.node(1), "--cluster", CLUSTER]), 0, &[]);
+    assert_outcome(site.setup(&[&site.node(1), "--cluster", "prod"]), 0, &[]);
+    let config = format!("{}[clusters.prod.nodes.{NODE:?}]\ninstance_id = '{instance}'\n", site.written());
+    fs::write(site.path(FILE), config.replace("[clusters.prod", &format!("[clusters.{CLUSTER:?}"))).unwrap();
     site
 }
 

@@ -5,7 +5,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 
 use crate::domain::ids::UPDATE_PREFIX;
-use crate::domain::words::{json_error, json_type};
+use crate::domain::words::{comma_list, json_error, json_type, list_items};
 use crate::update::event::Event;
 use crate::update::spec::Operation;
 use crate::update::strategy::Strategy;
@@ -80,11 +80,11 @@ fn normalize(name: &str, value: &mut Value) {
 
 /// Converts instance types to lower case and preserves node names, as in `m6i.xlarge,ESDB-4=m6i.large`.
 fn lowercase_types(types: &str) -> String {
-    let each = types.split(',').map(|part| match part.rsplit_once('=') {
+    let each = list_items(types).into_iter().map(|part| match part.rsplit_once('=') {
         Some((node, of_node)) => format!("{node}={}", of_node.to_lowercase()),
         None => part.to_lowercase(),
     });
-    each.collect::<Vec<_>>().join(",")
+    comma_list(each)
 }
 
 /// The alternative interpretations of a value.
@@ -94,7 +94,8 @@ fn alternatives(value: &Value) -> Vec<Value> {
             let scalar =
                 serde_json::from_str(&text.to_lowercase()).ok().filter(|v: &Value| v.is_number() || v.is_boolean());
             let id = text.strip_prefix(UPDATE_PREFIX).map(Value::from);
-            let parts = text.split(',').map(str::trim).filter(|part| !part.is_empty());
+            let parts = list_items(text);
+            let parts = parts.iter().map(|part| part.trim()).filter(|part| !part.is_empty());
             let list: Vec<Value> = parts.map(|part| enum_value(part).unwrap_or_else(|| part.into())).collect();
             let list = Some(Value::Array(list)).filter(|list| *list != json!([]));
             [scalar, enum_value(text), id, list].into_iter().flatten().collect()
