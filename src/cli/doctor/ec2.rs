@@ -8,7 +8,7 @@ use crate::config::{Cluster, Settings};
 use crate::domain::auto_scaling::GroupAccess;
 use crate::domain::environment::{AwsAccount, UNTRUSTED_CERTIFICATE};
 use crate::domain::ids::{Address, ClusterName};
-use crate::domain::inspection::{IamAction, Inspection, Right, Unanswered};
+use crate::domain::inspection::{IamAction, Inspection, Right, UPGRADE_THE_PLAN, Unanswered, is_free_plan_restriction};
 use crate::domain::instance::Instance;
 use crate::ec2::Ec2Fleet;
 use crate::ports::{CallClass, Fleet};
@@ -166,6 +166,7 @@ fn report_inspection(inspection: &Inspection, fence: bool, findings: &mut Findin
         match (action, right) {
             (IamAction::Tag | IamAction::Untag, _) if !fence => {}
             (_, Right::Allowed) => allowed.push(action),
+            (_, Right::Denied(why)) if is_free_plan_restriction(why) => findings.fail("iam", why, UPGRADE_THE_PLAN),
             (IamAction::Reboot, Right::Denied(_)) => {
                 findings.warn("iam", format!("ec2:{action} is denied, which only reboots need"), APPLY_POLICY);
             }

@@ -87,16 +87,28 @@ impl fmt::Display for IamAction {
 pub enum Right {
     /// EC2 returned `DryRunOperation`: the call is authorized.
     Allowed,
-    /// The permission or the credentials are missing. Contains EC2's message.
+    /// The permission or the credentials are missing, or the account's plan forbids the call. Contains EC2's message.
     Denied(String),
     /// Any other response.
     Unknown(Unanswered),
 }
 
+/// Whether the message of a dry run's error has the code with which AWS limits an account on its free plan. The
+/// released [`Unanswered`] and [`Right`] have no field for a code.
+#[doc(hidden)]
+pub fn is_free_plan_restriction(why: &str) -> bool {
+    why.contains(" failed with FreeTierRestrictionError: ")
+}
+
+/// The remedy for that error.
+#[doc(hidden)]
+pub const UPGRADE_THE_PLAN: &str = "upgrade the AWS account to a paid plan, or request only what its free plan allows";
+
 impl From<Unanswered> for Right {
     /// Interprets the error of a dry run. The caller must handle `DryRunOperation`, which means success.
     fn from(error: Unanswered) -> Self {
         match error.class {
+            _ if is_free_plan_restriction(&error.why) => Right::Denied(error.why),
             CallClass::Denied | CallClass::Unauthenticated => Right::Denied(error.why),
             CallClass::Retry | CallClass::Unknown | CallClass::Wait | CallClass::Capacity | CallClass::Terminal => {
                 Right::Unknown(error)

@@ -6,6 +6,7 @@ mod cancel_and_rollback;
 mod capacity;
 mod concurrent_appends;
 mod crash;
+mod dry_runs;
 mod events;
 mod external_changes;
 mod faults;

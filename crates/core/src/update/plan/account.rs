@@ -3,7 +3,7 @@
 use super::check::CheckInput;
 use super::finding::{Finding, not_reported};
 use crate::domain::ids::InstanceType;
-use crate::domain::inspection::{IamAction, Right};
+use crate::domain::inspection::{IamAction, Right, UPGRADE_THE_PLAN, is_free_plan_restriction};
 use crate::domain::words::count;
 use crate::update::event::OnSilentNode;
 use crate::update::spec::Operation;
@@ -18,12 +18,19 @@ pub(super) fn permission(input: &CheckInput<'_>, action: IamAction) -> Finding {
     }
 }
 
-/// Evaluates the result of a dry run.
+/// Evaluates the result of a dry run. Most errors only warn, because EC2 may refuse for a running instance what it
+/// allows for a stopped one.
 pub(super) fn dry_run(input: &CheckInput<'_>, action: &str, result: &Right) -> Finding {
     match result {
         Right::Allowed => Finding::passed(format!("dry run of {action} succeeded")),
+        Right::Denied(why) if is_free_plan_restriction(why) => {
+            Finding::failed(why.clone()).advising("an AWS account plan that allows the call", UPGRADE_THE_PLAN)
+        }
         Right::Denied(why) => Finding::failed(why.clone()),
-        Right::Unknown(error) => input.unanswered(error),
+        Right::Unknown(error) => input.unanswered(error).advising(
+            "a dry run that succeeds",
+            "this dry run was not denied; check whether its error also applies to the real call",
+        ),
     }
 }
 

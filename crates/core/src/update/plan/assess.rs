@@ -21,6 +21,9 @@ use crate::update::observed::{Observed, Survey};
 use crate::update::spec::{Operation, Spec};
 use crate::update::state::REPLICA_LEFT_OUT;
 
+/// The most unknown node names that are reported, because a rejection must fit into an event.
+const UNKNOWN_NODES_MAX: usize = 20;
+
 /// The result of planning.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Planning {
@@ -306,7 +309,7 @@ fn request_checks(input: &CheckInput<'_>) -> Vec<PlannedCheck> {
     // Node names cannot be validated until the survey has found members.
     let unknown: BTreeSet<&NodeName> = named.filter(|node| !known.is_empty() && !known.contains_key(*node)).collect();
     let missing = &input.observed.watch.survey_details().absences.missing;
-    let unknown = unknown.into_iter().map(|node| {
+    let unknown = unknown.into_iter().take(UNKNOWN_NODES_MAX).map(|node| {
         let mut reason = reason("unknownNode", node.to_string());
         reason.wanted = format!("one of {}", known.keys().map(NodeName::as_str).collect::<Vec<_>>().join(", "));
         if former.contains(node) || missing.iter().any(|missing| missing.name == *node) {
@@ -372,7 +375,7 @@ fn run_check(
         Evaluation::Changed(find) => each_node(input, find, |n| n.to_be_done && !n.new_types.is_empty()),
     };
     let mut passed: BTreeMap<String, Vec<&NodeName>> = BTreeMap::new();
-    for (node, Finding { verdict, digest_text }) in found {
+    for (node, Finding { verdict, digest_text, advice }) in found {
         let (outcome, severity, text) = match verdict {
             CheckVerdict::NotApplicable => continue,
             CheckVerdict::Pending(what) => {
@@ -387,7 +390,7 @@ fn run_check(
             CheckVerdict::Warned(text) => (CheckOutcome::Failed, check.severity.max(Severity::Warn), text),
             CheckVerdict::Failed(text) => (CheckOutcome::Failed, check.severity, text),
         };
-        let mut remedy = remedy::of(check, input, node);
+        let mut remedy = advice.map_or_else(|| remedy::of(check, input, node), |(_, remedy)| remedy.to_owned());
         let is_avoidable = check.is_of_updated_nodes() && node.is_some_and(|node| replicas::seems_down(input, node));
         if severity == Severity::Refuse && is_avoidable {
             remedy += &replicas::or_leave_them_out(input);
@@ -399,7 +402,7 @@ fn run_check(
             outcome: Some(outcome),
             severity: Some(severity),
             node: node.cloned(),
-            wanted: Some(check.wanted.into()),
+            wanted: Some(advice.map_or(check.wanted, |(wanted, _)| wanted).into()),
             remedy: Some(remedy::in_region(input, &remedy)),
             ..PlannedCheck::default()
         });

@@ -22,13 +22,15 @@ pub enum CheckVerdict {
 pub(super) struct Finding {
     pub verdict: CheckVerdict,
     pub digest_text: Option<String>,
+    /// The requirement and the remedy, if those of the check do not fit this finding.
+    pub advice: Option<(&'static str, &'static str)>,
 }
 
 impl Finding {
     pub const NOT_APPLICABLE: Self = Self::new(CheckVerdict::NotApplicable);
 
     const fn new(verdict: CheckVerdict) -> Self {
-        Self { verdict, digest_text: None }
+        Self { verdict, digest_text: None, advice: None }
     }
 
     pub fn passed(text: String) -> Self {
@@ -68,6 +70,11 @@ impl Finding {
     /// An empty text leaves the finding out of the digest, for a failure that earlier releases did not detect.
     pub fn digested_as(self, text: String) -> Self {
         Self { digest_text: Some(text), ..self }
+    }
+
+    /// Replaces the check's requirement and remedy.
+    pub fn advising(self, wanted: &'static str, remedy: &'static str) -> Self {
+        Self { advice: Some((wanted, remedy)), ..self }
     }
 
     /// Returns the worst finding. Among equally bad ones, the one whose digest text sorts last wins, so rewording a

@@ -1,0 +1,48 @@
+//! What a plan makes of a dry run that EC2 answers with neither success nor a denial.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use esdb_rollout_core::domain::ec2::classify;
+use esdb_rollout_core::domain::ids::{InstanceId, InstanceType};
+use esdb_rollout_core::domain::inspection::{IamAction, Inspection, Unanswered};
+use esdb_rollout_core::ports::wrapper::FleetWrapper;
+use esdb_rollout_core::ports::{Fleet, FleetError};
+use esdb_rollout_rig::{Rig, quick_world, request};
+use esdb_rollout_views::plan::PlanView;
+use esdb_rollout_worker::preview;
+
+/// Answers the dry run of a type change with an error code.
+struct Answers(Arc<dyn Fleet>, &'static str);
+
+impl FleetWrapper for Answers {
+    fn inner(&self) -> &dyn Fleet {
+        &*self.0
+    }
+    async fn inspect(&self, instances: &BTreeMap<InstanceId, Vec<InstanceType>>) -> Inspection {
+        let (call, code, message) = (IamAction::Modify.to_string(), self.1.into(), "EC2's own words".into());
+        let error = FleetError { call, class: classify(self.1), code, message, request_id: None };
+        let mut inspection = self.0.inspect(instances).await;
+        inspection.rights.insert(IamAction::Modify, Unanswered::from(error).into());
+        inspection
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_error_is_quoted_and_only_a_denial_or_the_free_plan_refuses() {
+    for (code, verdict, advice) in [
+        ("UnauthorizedOperation", "refused", "IAM"),
+        ("FreeTierRestrictionError", "refused", "paid plan"),
+        ("IncorrectInstanceState", "readyWithWarnings", "the real call"),
+        ("SomethingNew", "readyWithWarnings", "the real call"),
+    ] {
+        let (rig, request) = (Rig::new(quick_world(767)), request("m6i.xlarge"));
+        let rig = Rig { fleet: Arc::new(Answers(rig.fleet.clone(), code)), ..rig.share() };
+        let handle = rig.worker(0).clusters.values().next().unwrap().clone();
+        let found = preview(&handle, &*rig.log, &rig.clock, &request, &[]).await.assessment;
+        let plan = PlanView::of(&request, &found, vec![]);
+        let text = plan.to_string();
+        assert!(plan.verdict == verdict && text.contains(&format!("{code}: EC2's own words")), "{text}");
+        assert!(text.contains(advice) && text.contains("IAM") == (advice == "IAM"), "{text}");
+    }
+}
