@@ -95,6 +95,11 @@ pub(crate) fn read_many(
     futures::stream::iter(updates).map(read).buffered(CONCURRENT_READS)
 }
 
+/// Awaits several reads concurrently, and returns their results in order.
+pub(crate) fn concurrently<F: Future>(reads: Vec<F>) -> impl Future<Output = Vec<F::Output>> {
+    futures::stream::iter(reads).buffered(CONCURRENT_READS).collect()
+}
+
 /// The error for an update whose stream is empty.
 pub(crate) fn no_such_update(update: UpdateId) -> Failure {
     Failure::other(anyhow::anyhow!(

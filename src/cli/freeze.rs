@@ -10,6 +10,7 @@ use jiff::Timestamp;
 use serde::Serialize;
 
 use crate::app::freeze::{lift_freeze, replace_freeze};
+use crate::app::tracked::concurrently;
 use crate::cli::command::ByAndWhy;
 use crate::cli::failure::Failure;
 use crate::cli::request::moment;
@@ -123,8 +124,10 @@ impl ActiveFreezes {
     /// Reads the freezes of `clusters`. A read error is only a warning, because no caller depends on the result.
     pub async fn read(clusters: impl IntoIterator<Item = &ClusterName>, log: &dyn EventLog, clock: &dyn Clock) -> Self {
         let mut freezes = BTreeMap::new();
-        for cluster in clusters {
-            match frozen(log, cluster, clock.wall()).await {
+        let read = |cluster| async move { (cluster, frozen(log, cluster, clock.wall()).await) };
+        let reads = clusters.into_iter().map(read).collect();
+        for (cluster, freeze) in concurrently(reads).await {
+            match freeze {
                 Ok(freeze) => freezes.extend(freeze.map(|freeze| (cluster.clone(), freeze))),
                 Err(error) => warn_unreadable(cluster, &error),
             }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 pub use self::compat::{Pulse, silences};
 use crate::app::admissions::{queue_wait, supersede_wait};
-use crate::app::tracked::Tracked;
+use crate::app::tracked::{Tracked, concurrently};
 use crate::app::waiting_requests::why_ignored;
 pub use crate::cli::compat::followed::{HeardUpdate, told};
 use crate::cli::failure::Failure;
@@ -118,8 +118,10 @@ pub(super) async fn scheduled_events(
     clusters: impl IntoIterator<Item = &ClusterName>,
 ) -> Vec<String> {
     let (now, mut lines) = (clock.wall(), Vec::new());
-    for cluster in clusters {
-        match events_of_aws(log, cluster, now).await {
+    let read = |cluster| async move { (cluster, events_of_aws(log, cluster, now).await) };
+    let reads = clusters.into_iter().map(read).collect();
+    for (cluster, events) in concurrently(reads).await {
+        match events {
             Ok(events) => lines.extend(events.iter().map(|event| {
                 let (what, command) = (event.what(now), event.command(cluster));
                 plain(&format!("{cluster}: {what}; to do so at a time of your choice: {command}"))

@@ -24,6 +24,9 @@ use crate::views::{columns, plain, short_seconds};
 use crate::worker::heir;
 use crate::worker::read_recent_admissions;
 
+/// How many clusters are read at a time. Each also reads several of its updates at a time.
+const CONCURRENT_CLUSTERS: usize = 6;
+
 /// Options of `list`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -75,8 +78,16 @@ pub(super) async fn execute(
         rejected_requests(log, clock, &clusters, total_limit, note)
     )?;
     let mut listed = UpdateList::default();
-    for cluster in &clusters {
-        listed.add(cluster, &unassigned, args.limit, log, clock).await?;
+    let (unassigned, limit) = (&unassigned, args.limit);
+    let of_cluster = |cluster| async move {
+        let mut part = UpdateList::default();
+        part.add(cluster, unassigned, limit, log, clock).await.map(|()| part)
+    };
+    let mut parts =
+        futures::stream::iter(Vec::from_iter(clusters.iter().map(of_cluster))).buffered(CONCURRENT_CLUSTERS);
+    while let Some(part) = parts.next().await.transpose()? {
+        listed.updates.extend(part.updates);
+        listed.is_incomplete |= part.is_incomplete;
     }
     let mut accounts = listed.accounts(log, clock).await?;
     for tracked in rejected {
