@@ -446,7 +446,7 @@ fn seeds(reader: &mut ConfigReader, section: &mut Section) -> Vec<address::Parse
 
 fn aws(reader: &mut ConfigReader, mut section: Section) -> Aws {
     let aws = Aws {
-        region: section.string(reader, "region"),
+        region: section.string(reader, "region").map(|region| region.to_lowercase()),
         profile: section.string(reader, "profile"),
         role_arn: section.string(reader, "role_arn"),
         endpoint: section.string(reader, "endpoint"),
@@ -801,7 +801,7 @@ max_concurrent_updates = "2"
 seeds = "'a:2113'"
 tls = "False"
 allowed_types = "M6I.*, r6i.large"
-aws = { region = " 'eu-west-1'" }
+aws = { region = " 'EU-WEST-1'" }
 nodes.n.instance_id = "I-0ABC"
 "#;
         let config = parse(Path::new("x.toml"), text).unwrap();

@@ -260,7 +260,14 @@ async fn probe_writes(args: &probe::ProbeArgs, config: &Config, clock: SystemClo
 }
 
 pub(super) fn credentials(login: Option<&LoginSource>) -> Result<Option<Credentials>, Failure> {
+    static WARNED: std::sync::Once = std::sync::Once::new();
     let login = login.map(LoginSource::load).transpose()?;
+    // It may be meant, so it is not trimmed. The warning comes before the login, because it explains a rejection.
+    if let Some(user) = login.as_ref().filter(|l| l.password.trim() != l.password).map(|l| &l.user) {
+        WARNED.call_once(|| {
+            note(&format!("warning: the password of {user:?} starts or ends with a space, which counts as part of it"))
+        });
+    }
     Ok(login.map(|l| Credentials::new(l.user, l.password)))
 }
 

@@ -110,15 +110,20 @@ fn unauthorized(error: &str, remedy: &str) -> ApiProblem {
 /// The separators that are accepted between permissions.
 const PERMISSION_SEPARATORS: [char; 6] = [',', ';', '/', '|', '+', '&'];
 
-/// Parses a token file. Each line has a name, permissions and a token. Errors never quote a line, because it contains a
-/// secret.
+/// Parses a token file. Each line has a name, permissions and a token, and may end with a comment. Errors never quote a
+/// line, because it contains a secret.
 fn parse_tokens(text: &str) -> Result<Vec<Token>, String> {
     let mut tokens: Vec<Token> = Vec::new();
     for (number, line) in (1..).zip(text.lines()) {
         if line.trim().is_empty() || line.trim_start().starts_with('#') {
             continue;
         }
-        let words: Vec<&str> = line.split_whitespace().collect();
+        let mut words: Vec<&str> = line.split_whitespace().collect();
+        // A token may start with `#` too, so a comment starts only after a word that is no permission.
+        let is_token =
+            |word: &str| word.split(PERMISSION_SEPARATORS).any(|p| !p.is_empty() && Permission::parse(p).is_none());
+        let comment = (3..words.len()).find(|at| words[*at].starts_with('#') && is_token(words[at - 1]));
+        words.truncate(comment.unwrap_or(words.len()));
         let [name, given @ .., token] = words.as_slice() else {
             return Err(format!("line {number} does not have a name, permissions and a token; {EXAMPLE}"));
         };
@@ -184,6 +189,14 @@ fn is_loopback_host(host: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_comment_may_follow_a_token() {
+        for token in ["0123456789abcdef", "#123456789abcdef"] {
+            let tokens = parse_tokens(&format!("ada steer, start {token} # until June #2")).unwrap();
+            assert_eq!((tokens[0].digest, tokens[0].caller.permissions.len()), (digest(token), 3));
+        }
+    }
 
     #[test]
     fn a_token_file_grants_permissions() {

@@ -101,6 +101,12 @@ impl Target {
                     "a ? before an @",
                     "write a ? of the password as %3F, and an @ of a parameter as %40",
                 ),
+                _ if may_lack_its_host(text) => ClientConfigError::new(
+                    WHAT,
+                    "host:port or user:password@host:port",
+                    "no port after the colon (not shown)",
+                    "correct the port, or add @host after the password",
+                ),
                 Some(_) | None => error,
             }
         })
@@ -274,6 +280,14 @@ impl Target {
     }
 }
 
+/// Whether the first host of a connection string may be a user and a password.
+fn may_lack_its_host(text: &str) -> bool {
+    let rest =
+        text.split_once("://").map(|(_, rest)| rest).filter(|rest| !rest.contains('@') && !rest.starts_with('['));
+    let first = rest.and_then(|rest| rest.split([',', '/', '?']).next()?.split_once(':'));
+    first.is_some_and(|(_, port)| port.trim().parse::<u16>().is_err())
+}
+
 fn parse_user(text: &str) -> Result<Credentials, ClientConfigError> {
     let bad =
         |found: &str, remedy: &str| ClientConfigError::new(format!("{WHAT}'s user"), "user:password", found, remedy);
@@ -387,7 +401,8 @@ mod tests {
             ("kurrentdbs://a", "kurrentdbs://", "change the scheme"),
             ("http://a", "http://", "change the scheme"),
             ("esdb://", "``", "correct it"),
-            ("esdb://a:b", "`a:b`", "correct it"),
+            ("esdb://u:secret", "no port", "add @host"),
+            ("esdb://u:x/secret?secret", "no port", "add @host"),
             ("esdb://a:0", "`a:0`", "correct it"),
             ("esdb://a:1,,b:2", "``", "correct it"),
             ("esdb://a:1/db", "the path `/db`", "remove the path"),

@@ -35,7 +35,11 @@ pub(super) struct Instances {
 /// Asks for a region until EC2 has an instance with an address of at least one member.
 pub(super) async fn discover(args: &SetupArgs, nodes: &Nodes) -> Result<Instances, Failure> {
     let seeds = nodes.members.certain_addresses();
-    let region = args.region.clone().or_else(|| seeds.iter().find_map(region_in_host_name));
+    let region = args
+        .region
+        .as_ref()
+        .map(|region| region.trim().to_lowercase())
+        .or_else(|| seeds.iter().find_map(region_in_host_name));
     // Each node needs an instance of its own, so EC2 cannot match such nodes in any region.
     let share_a_host = seeds.len() > 1 && seeds.iter().all(|node| node.has_host(&seeds[0].host));
     let mut cluster = Cluster {
@@ -84,7 +88,7 @@ pub(super) async fn discover(args: &SetupArgs, nodes: &Nodes) -> Result<Instance
                 _ => (error.message, SET_REGION),
             },
         };
-        cluster.aws.region = Some(prompt::ask(&problem, "AWS region of the instances", remedy)?);
+        cluster.aws.region = Some(prompt::ask(&problem, "AWS region of the instances", remedy)?.to_lowercase());
     }
 }
 

@@ -106,7 +106,11 @@ impl GivenCluster {
         let invalid = |found: &str| {
             Failure::usage(format!("ADDRESS: expected HOST, HOST:PORT or esdb://HOST:PORT?…, found {found}"))
         };
-        let parsed: Vec<_> = address::parse_list(text).collect::<Result<_, _>>().map_err(|e| invalid(&e.found))?;
+        // What follows a colon may be a password whose `@HOST` is missing.
+        let has_colon = text.split_once("://").map_or(text, |(_, rest)| rest).contains(':');
+        let parsed: Result<Vec<_>, _> = address::parse_list(text).collect();
+        let parsed =
+            parsed.map_err(|e| invalid(if has_colon { "an invalid host or port (not shown)" } else { &e.found }))?;
         if parsed.is_empty() {
             return Err(invalid("no host"));
         }
@@ -141,6 +145,9 @@ mod tests {
             "admin:secret,x@a",
             "https://admin:secret@a",
             "esdb://admin:secret@a:x",
+            "esdb://admin:secret",
+            "https://admin:secret",
+            "admin:secret",
             "DefaultUserCredentials=admin:secret;ConnectTo=tcp://a:1113",
             ",",
         ] {
