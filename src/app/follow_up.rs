@@ -37,6 +37,10 @@ pub(crate) fn retry_request(
         return Err(Failure::refused(format!("cannot read the request of update {of}"))
             .with_remedy("start a new update with `esdb-rollout start`"));
     };
+    if let Some(mistake) = update.request_mistakes().into_iter().next() {
+        return Err(Failure::refused(format!("the request of update {of} is invalid: {}", mistake.found))
+            .with_remedy(mistake.remedy));
+    }
     if matches!(state.end, Some(End::Completed(_))) {
         return Err(Failure::refused(format!("update {of} has completed, so there is nothing to retry")));
     }

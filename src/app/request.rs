@@ -1,16 +1,16 @@
-//! Builds an update request from a JSON document, in this program's format or that of [`article::Input`].
+//! Builds an update request from a JSON document, whose fields may be spelt as in [`article::Input`].
 
-use serde_json::Value;
+use serde_json::{Map, Value, json};
 
 use crate::aggregate::Spec;
 use crate::app::failure::Failure;
 use crate::app::names::cluster_or_only;
-use crate::codec::read_meant;
+use crate::codec::{ParsedRequest, read_meant};
 use crate::config::Config;
 use crate::domain::ids::{NodeName, Revision};
 use crate::update::event::{CheckWaived, UpdateRequested};
-use crate::update::strategy::Strategy;
-use crate::update::task::Task;
+use crate::update::fields::{ARTICLE_NAMES, FIELDS, UnusedField};
+use crate::update::window::with_short_names;
 use crate::views::article;
 
 /// A preflight check to waive, for one node or for all.
@@ -47,111 +47,86 @@ pub struct Submission {
     pub waivers: Vec<CheckWaived>,
 }
 
-/// Removes the operation and its options from a request document of either kind.
-pub(crate) fn take_spec(document: &mut Value) -> Result<Spec, Failure> {
-    let spec = if article::Input::recognises(document) { article::take_spec(document) } else { Spec::take(document) };
-    let invalid = |found: &str| Failure::usage(found).during("invalid request document");
-    let spec = spec.map_err(|found| invalid(&found))?;
-    // `rollbackOf` exempts an update from a change freeze, so a copied request must not carry it.
-    match spec.rolls_back {
-        Some(undone) => Err(invalid("only a rollback sets `rollbackOf`")
-            .with_remedy(format!("remove it, or run: `esdb-rollout rollback {undone}`"))),
-        None => Ok(spec),
+const INVALID_DOCUMENT: &str = "invalid request document";
+
+/// The fields of a node in the article's status document. Most are only output, because they are observed again.
+const ARTICLE_NODE_FIELDS: &[&str] = &[
+    "NodeName",
+    "NodeUpdateStatusDetail",
+    "NodeUpdateStatus",
+    "NodeType",
+    "NodeAddress",
+    "NodePort",
+    "Ec2InstanceId",
+    "OriginalNodePriority",
+    "CurrentNodePriority",
+    "UpdateIterations",
+];
+
+/// Parses a request document as a worker would, but refuses every field that has no effect. `cluster` overrides the
+/// cluster that the document names. `other_fields` are those that the caller has removed.
+pub(crate) fn from_document(
+    cluster: Option<&str>,
+    mut document: Value,
+    other_fields: &[&str],
+    config: &Config,
+) -> Result<(UpdateRequested, Spec), Failure> {
+    let refuse = |found: String, remedy: String| Failure::usage(found).with_remedy(remedy).during(INVALID_DOCUMENT);
+    let named = match &document["cluster"] {
+        Value::String(name) => Some(name.as_str()),
+        Value::Null => None,
+        other => return Err(refuse(format!("`cluster` is {other}"), "use a cluster name".into())),
+    };
+    let cluster = cluster_or_only(cluster.or(named), config)?;
+    let of_nodes = UnusedField::within(&document, "EventStoreNodeUpdates", ARTICLE_NODE_FIELDS);
+    if article::Input::recognises(&document) {
+        convert_article_fields(&mut document).map_err(invalid(INVALID_DOCUMENT))?;
+    }
+    if let Some(fields) = document.as_object_mut() {
+        fields.insert("cluster".into(), json!(cluster));
+    }
+    let ParsedRequest { request, spec, unused } = ParsedRequest::read(document).map_err(invalid(INVALID_DOCUMENT))?;
+    let unused: Vec<UnusedField> = unused.into_iter().chain(of_nodes).collect();
+    let mistakes = unused.iter().filter_map(|field| field.mistake.clone());
+    let (found, mut remedies): (Vec<_>, Vec<_>) = mistakes.map(|mistake| (mistake.found, mistake.remedy)).unzip();
+    remedies.dedup();
+    match (unused.first(), spec.rolls_back) {
+        _ if !found.is_empty() => Err(refuse(found.join("; "), remedies.join("; "))),
+        (Some(UnusedField { path, .. }), _) => {
+            let valid = format!(". Valid fields: {}", [FIELDS, other_fields].concat().join(", "));
+            let valid = if path.contains('.') { "" } else { &valid };
+            Err(refuse(format!("unknown field `{path}`"), format!("correct or remove it{valid}")))
+        }
+        // `rollbackOf` exempts an update from a change freeze, so a copied request must not carry it.
+        (None, Some(undone)) => Err(refuse(
+            "only a rollback sets `rollbackOf`".into(),
+            format!("remove it, or run: `esdb-rollout rollback {undone}`"),
+        )),
+        (None, None) => Ok((request, spec)),
     }
 }
 
-/// The document fields that configure a command, a scavenge, a write probe or a canary.
-pub(crate) const TASK_FIELDS: &[&str] = &["run", "scavenge", "probe", "canary"];
-
-/// The other fields of a request document.
-pub(crate) const FIELDS: &[&str] = &[
-    "cluster",
-    "strategy",
-    "targetInstanceType",
-    "nodes",
-    "fallbackTypes",
-    "onFailure",
-    "onSilentNode",
-    "nodeTimeoutSeconds",
-    "planDigest",
-    "gates",
-    "notBefore",
-    "window",
-    "dwellSeconds",
-    "acceptDowntime",
-    "supersedes",
-    "resumes",
-    "by",
-    "why",
-];
-
-/// A field from an earlier release. It is still parsed, but is never suggested to users, because validation refuses the
-/// value `true`.
-const UNSUPPORTED_FIELD: &str = "replicasTogether";
-
-/// Checks the fields that are left in a document once [`take_spec`] has removed the operation's fields. `other_fields`
-/// are those that the caller has removed.
-pub(crate) fn check_fields(document: &Value, other_fields: &[&str]) -> Result<(), Failure> {
-    let fields = document.as_object().filter(|_| !article::Input::recognises(document));
-    fields.into_iter().flatten().try_for_each(|(field, _)| check_field(field, other_fields))
-}
-
-fn check_field(field: &str, other_fields: &[&str]) -> Result<(), Failure> {
-    let needs = |strategy: &str| {
-        Failure::usage(format!("`{field}` requires `strategy` to be {strategy}"))
-            .with_remedy(format!("set \"strategy\": \"{strategy}\", or remove `{field}`"))
-    };
-    let failure = match field {
-        _ if FIELDS.contains(&field) || field == UNSUPPORTED_FIELD => return Ok(()),
-        "run" => needs(Task::COMMAND),
-        "scavenge" => needs(Task::SCAVENGE),
-        _ => Failure::usage(format!("unknown field `{field}`")).with_remedy(format!(
-            "correct or remove it. Valid fields: {}",
-            [FIELDS, TASK_FIELDS, other_fields].concat().join(", ")
-        )),
-    };
-    Err(failure.during("invalid request document"))
-}
-
-/// Parses a request document, or builds the default request if there is none. `cluster` overrides the cluster that the
-/// document names.
-pub(crate) fn from_document(
-    cluster: Option<&str>,
-    document: Option<Value>,
-    config: &Config,
-) -> Result<UpdateRequested, Failure> {
-    let named = match document.as_ref().and_then(|d| d.get("cluster")) {
-        Some(Value::String(name)) => Some(name.as_str()),
-        Some(Value::Null) | None => None,
-        Some(other) => {
-            return Err(Failure::usage(format!("`cluster` is {other}"))
-                .with_remedy("use a cluster name")
-                .during("invalid request document"));
+/// Replaces the article's fields with a request's, and keeps all others. `nodes` overrides the selection that
+/// `EventStoreNodeUpdates` implies, as `--nodes` does.
+fn convert_article_fields(document: &mut Value) -> Result<(), String> {
+    for (article, own) in ARTICLE_NAMES {
+        let (first, second) = (&document[article], &document[own]);
+        let is_repeated = first == second && !first.is_number();
+        if !first.is_null() && !second.is_null() && !is_repeated {
+            return Err(format!("`{article}` and `{own}` are the same option, so only one may be set"));
         }
-    };
-    let cluster = cluster_or_only(cluster.or(named), config)?;
-    let request = match document {
-        Some(document) if article::Input::recognises(&document) => {
-            let input: article::Input =
-                read_meant(document).map_err(invalid("invalid document in the article's format"))?;
-            input.into_request(cluster)
+    }
+    let spec = article::take_spec(document)?;
+    let names = ARTICLE_NAMES.iter().map(|(article, _)| *article).chain(["ClusterUpdateStatus"]);
+    let input: Map<String, Value> = names.filter_map(|name| document.as_object_mut()?.remove_entry(name)).collect();
+    let converted = json!(read_meant::<article::Input>(input.into())?.into_request("".into()));
+    for (name, value) in converted.as_object().into_iter().flatten() {
+        if document[name].is_null() {
+            document[name] = value.clone();
         }
-        Some(mut document) => {
-            check_fields(&document, &[])?;
-            if let Some(map) = document.as_object_mut() {
-                map.insert("cluster".into(), Value::String(cluster.0));
-            }
-            read_meant(document).map_err(invalid("invalid request document"))?
-        }
-        None => article::Input {
-            update_strategy: Strategy::default(),
-            target_instance_type: None,
-            max_number_of_iterations_per_node_update: None,
-            event_store_node_updates: None,
-        }
-        .into_request(cluster),
-    };
-    Ok(request)
+    }
+    spec.put(document);
+    Ok(())
 }
 
 /// Records who made a request and why, and normalizes the request's values as if they had come from a document.
@@ -164,7 +139,11 @@ pub(crate) fn finalize(
 ) -> Result<UpdateRequested, Failure> {
     request.by = request.by.or(by);
     request.why = why.or(request.why);
-    read_meant(serde_json::to_value(request).map_err(Failure::other)?).map_err(invalid("invalid request"))
+    if let Some(window) = &mut request.window {
+        window.cron = with_short_names(&window.cron);
+    }
+    let data = serde_json::to_value(request).map_err(Failure::other)?;
+    Ok(ParsedRequest::read(data).map_err(invalid("invalid request"))?.request)
 }
 
 fn invalid(what: &'static str) -> impl Fn(String) -> Failure {

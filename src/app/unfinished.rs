@@ -100,6 +100,7 @@ pub(crate) fn is_same_request(tracked: &Tracked, request: &UpdateRequested, spec
         ..request.clone()
     };
     tracked.history.update().spec() == spec
+        && tracked.history.update().request_mistakes().is_empty()
         && tracked.state().request.as_ref().is_some_and(|stored| comparable(stored) == comparable(request))
 }
 

@@ -118,6 +118,7 @@ pub enum Output {
 
 /// Parses a duration such as `90`, `90s`, `15m`, `1h30m` or `2d`.
 pub fn duration(text: &str) -> Result<Duration, String> {
+    let text = &*text.trim().to_lowercase();
     let (number, unit) = match text.strip_suffix(['s', 'm', 'h']) {
         Some(number) => (number, &text[number.len()..]),
         None => (text, "s"),
@@ -134,8 +135,9 @@ pub fn duration(text: &str) -> Result<Duration, String> {
         .ok_or_else(|| "expected seconds, or a duration with units, such as 90, 15m or 1h30m".into())
 }
 
-/// Parses a duration with units, of which days are the largest.
+/// Parses a duration with units, of which days are the largest. A final `M` is refused, because it may mean months.
 fn span(text: &str) -> Option<jiff::SignedDuration> {
+    let text = if text.ends_with('M') { text.to_owned() } else { text.to_lowercase() };
     text.parse::<jiff::Span>().ok()?.to_duration(jiff::SpanRelativeTo::days_are_24_hours()).ok()
 }
 

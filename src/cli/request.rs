@@ -8,21 +8,22 @@ use anyhow::Context;
 use clap::builder::PossibleValuesParser;
 use clap::{Args, builder::TypedValueParser};
 use serde::de::DeserializeOwned;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::aggregate::Spec;
 use crate::app::failure::Failure;
 pub use crate::app::request::{Submission as Wish, Waived};
-use crate::app::request::{Submission, finalize, from_document, parse_waiver, take_spec};
+use crate::app::request::{Submission, finalize, from_document, parse_waiver};
 use crate::cli::command::ByAndWhy;
-use crate::cli::{duration, update_id};
+use crate::cli::{duration, span, update_id};
 use crate::config::{Config, text};
 use crate::domain::ids::{InstanceType, NodeName, UpdateId};
 use crate::domain::words::list_items;
+use crate::ports::{Clock, SystemClock};
 use crate::update::event::{Gate, OnFailure, OnSilentNode, UpdateRequested, Window};
 use crate::update::plan::waiver_refusal;
 use crate::update::strategy::Strategy;
-use crate::update::window::check;
+use crate::update::window::{check, with_short_names};
 
 /// The description of `--from` in the help of `start` and `plan`.
 pub const FROM_HELP: &str = "\
@@ -33,7 +34,8 @@ the corresponding field.
 
 --from also accepts the two documents from the article \"Scaling up/down EventStoreDB without downtime\". The input
 document has UpdateStrategy, TargetInstanceType and MaxNumberOfIterationsPerNodeUpdate (5 s per iteration). The status
-document is what `status --output article` prints; an update started from it continues where the previous one stopped.";
+document is what `status --output article` prints; an update started from it continues where the previous one stopped.
+Both can also have the fields above. An unknown field is an error.";
 
 /// The size limit of a request document, in MiB. Real documents, including status documents, are a few KiB.
 const MAX_DOCUMENT_MIB: usize = 1;
@@ -76,7 +78,7 @@ pub struct RequestArgs {
     /// Wait for approval at these gates
     #[arg(long, value_name = "GATE,…", value_delimiter = ',', value_parser = word::<Gate>(&["beforeLeader", "afterFirst", "eachNode"]), help_heading = SCHEDULING)]
     pub gates: Vec<Gate>,
-    /// Earliest start time, such as 2026-01-31T02:00:00Z
+    /// Earliest start time, such as 2026-01-31T02:00:00Z or '2026-01-31 03:00 Europe/Madrid'
     #[arg(long, value_name = "TIME", value_parser = moment, help_heading = SCHEDULING)]
     pub not_before: Option<jiff::Timestamp>,
     /// Delay between nodes, such as 90s or 15m
@@ -108,15 +110,38 @@ pub struct RequestArgs {
     pub from: Option<PathBuf>,
 }
 
+/// Parses a date and time, followed by a UTC offset or the name of a time zone.
 pub(super) fn moment(text: &str) -> Result<jiff::Timestamp, String> {
-    text.parse().map_err(|_| {
-        "expected a date, time and UTC offset, such as 2026-01-31T02:00:00Z or 2026-01-31T03:00:00+01:00".into()
-    })
+    let text = text.trim();
+    let (local, zone) = text.rsplit_once(' ').map_or((text, ""), |(local, zone)| (local.trim_end(), zone));
+    if let Ok(at) = text.parse().or_else(|_| format!("{local}{zone}").parse()) {
+        return Ok(at);
+    }
+    // `apply` recognises its unfinished update by the request, which must therefore be the same on every run.
+    if let Some(at) = span(text).and_then(|span| SystemClock::start().wall().checked_add(span).ok()) {
+        return Err(format!(
+            "a duration would mean another time whenever the command is repeated; {text} from now is {at:.0}"
+        ));
+    }
+    let cause = match (local.parse::<jiff::civil::DateTime>(), jiff::tz::TimeZoneDatabase::bundled().get(zone)) {
+        _ if text.parse::<jiff::civil::DateTime>().is_ok() => "it has no time zone; ".to_owned(),
+        (Ok(local), Ok(zone)) => match zone.to_ambiguous_timestamp(local).unambiguous() {
+            Ok(at) => return Ok(at),
+            Err(_) => "daylight saving time skips or repeats that time; ".to_owned(),
+        },
+        (Ok(_), Err(_)) if zone.starts_with(char::is_alphabetic) => format!("`{zone}` is not an IANA time zone; "),
+        _ if text.ends_with('M') && duration(text).is_ok() => "M could mean minutes or months; ".to_owned(),
+        _ => String::new(),
+    };
+    Err(format!(
+        "{cause}expected a date, time and zone, such as 2026-01-31T02:00:00Z or '2026-01-31 03:00 Europe/Madrid'"
+    ))
 }
 
 /// Parses a duration into seconds. The range of a bare number is checked with the rest of the request.
 fn seconds(text: &str) -> Result<f64, String> {
-    text.parse().or_else(|_| duration(text).map(|duration| duration.as_secs_f64()))
+    let number = text.parse().ok().filter(|seconds: &f64| seconds.is_finite());
+    number.map_or_else(|| duration(text).map(|duration| duration.as_secs_f64()), Ok)
 }
 
 /// Parses the length of a window. A bare number is in minutes.
@@ -129,15 +154,16 @@ fn whole_minutes(text: &str) -> Option<u32> {
 }
 
 fn window(text: &str) -> Result<Window, String> {
-    // Cron expressions and time zones can both contain slashes, so look for the length after five cron fields.
-    let parts: Vec<&str> = text.split('/').collect();
-    let minutes = (1..parts.len()).find_map(|at| {
+    // Cron expressions and time zones can both contain slashes, so the length is the last number after five cron fields.
+    let parts: Vec<&str> = text.split('/').map(str::trim).collect();
+    let minutes = (1..parts.len()).rev().find_map(|at| {
         Some((at, whole_minutes(parts.get(at)?)?)).filter(|_| parts[..at].join("/").split_whitespace().count() == 5)
     });
     let Some((at, minutes)) = minutes else {
         return Err("expected CRON/DURATION/ZONE in whole minutes, such as '0 2 * * SAT/3h/Europe/Madrid'".into());
     };
-    let window = Window { cron: parts[..at].join("/"), minutes, time_zone: parts[at + 1..].join("/") };
+    let window =
+        Window { cron: with_short_names(&parts[..at].join("/")), minutes, time_zone: parts[at + 1..].join("/") };
     let reasons: Vec<String> = check(&window).iter().map(|r| format!("{}, expected {}", r.found, r.wanted)).collect();
     if reasons.is_empty() { Ok(window) } else { Err(reasons.join("; ")) }
 }
@@ -158,9 +184,7 @@ impl RequestArgs {
     /// # Errors
     /// The document is unreadable or invalid, or a waiver names a check that cannot be waived.
     pub(super) fn read(&self, config: &Config) -> Result<(Submission, Spec), Failure> {
-        let mut document = self.from.as_ref().map(read_document).transpose()?;
-        let spec = document.as_mut().map(take_spec).transpose()?.unwrap_or_default();
-        let request = with_document(self, document, config)?;
+        let (request, spec) = combine(self, self.from.as_ref().map(read_document).transpose()?, config)?;
         let ByAndWhy { by, why } = &self.asked;
         let waivers = self.waive.iter().map(|waived| waived.event(self.waive_until, by.clone(), why.clone()));
         let submission = Submission { request, waivers: waivers.collect() };
@@ -201,7 +225,16 @@ fn read_document(path: &PathBuf) -> Result<Value, Failure> {
 /// # Errors
 /// The document is invalid, or the cluster cannot be determined.
 pub fn with_document(args: &RequestArgs, document: Option<Value>, config: &Config) -> Result<UpdateRequested, Failure> {
-    let mut request = from_document(args.cluster.as_deref(), document, config)?;
+    let (request, spec) = combine(args, document, config)?;
+    if spec.task().is_some() {
+        return Err(Failure::usage(format!("the document specifies {}; pass it to `start::run`", json!(spec))));
+    }
+    Ok(request)
+}
+
+/// The request of `document` and `args`, and the spec of `document`.
+fn combine(args: &RequestArgs, document: Option<Value>, config: &Config) -> Result<(UpdateRequested, Spec), Failure> {
+    let (mut request, spec) = from_document(args.cluster.as_deref(), document.unwrap_or(json!({})), &[], config)?;
     if let Some(strategy) = args.strategy {
         request.strategy = strategy;
     }
@@ -230,13 +263,11 @@ pub fn with_document(args: &RequestArgs, document: Option<Value>, config: &Confi
     request.not_before = args.not_before.or(request.not_before);
     request.dwell_seconds = args.dwell_seconds.or(request.dwell_seconds);
     request.node_timeout_seconds = args.node_timeout_seconds.or(request.node_timeout_seconds);
-    finalize(request, args.asked.by.clone(), args.asked.why.clone())
+    Ok((finalize(request, args.asked.by.clone(), args.asked.why.clone())?, spec))
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
     use crate::cli::command_line::{CliCommand, CommandLine};
     use crate::domain::ids::Revision;

@@ -20,7 +20,7 @@ use super::problem::ApiProblem;
 use crate::aggregate::Spec;
 use crate::app::failure::Failure;
 use crate::app::follow_up::FollowUp;
-use crate::app::request::{Submission, check_fields, finalize, from_document, parse_waiver, take_spec};
+use crate::app::request::{Submission, finalize, from_document, parse_waiver};
 use crate::app::start::{await_response, encode_request, rejection};
 use crate::app::supersede::lasting_refusals;
 use crate::app::validation::validate;
@@ -61,12 +61,10 @@ impl StartBody {
         document.remove("by");
         let waive = waive.iter().map(|text| parse_waiver(text)).collect::<Result<Vec<_>, _>>();
         let waive = waive.map_err(|remedy| invalid("`waive` contains an invalid entry".into(), remedy))?;
-        let mut document = Value::Object(document);
-        let spec = take_spec(&mut document)?;
-        check_fields(&document, WAIVER_FIELDS)?;
+        let (request, spec) = from_document(None, document.into(), WAIVER_FIELDS, config)?;
         let by = Some(by.to_owned());
         let waivers = waive.iter().map(|waived| waived.event(waive_until, by.clone(), why.clone())).collect();
-        let request = finalize(from_document(None, Some(document), config)?, by, why)?;
+        let request = finalize(request, by, why)?;
         Ok((Submission { request, waivers }, spec))
     }
 }
@@ -198,13 +196,13 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::app::request::{FIELDS, TASK_FIELDS};
+    use crate::update::fields::FIELDS;
 
     #[test]
     fn openapi_lists_every_request_field() {
         let document: Value = serde_json::from_str(include_str!("openapi.json")).unwrap();
         let fields = document["components"]["schemas"]["Request"]["properties"].as_object().unwrap();
         let fields: BTreeSet<&str> = fields.keys().map(String::as_str).collect();
-        assert_eq!(fields, FIELDS.iter().chain(TASK_FIELDS).chain(WAIVER_FIELDS).copied().collect());
+        assert_eq!(fields, FIELDS.iter().chain(WAIVER_FIELDS).copied().collect());
     }
 }

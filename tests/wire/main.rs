@@ -11,6 +11,7 @@ mod diagnosis;
 mod maintenance_scripts;
 mod recorded;
 mod rehearsal;
+mod request_entry_points;
 mod scavenge;
 mod security;
 mod serve;

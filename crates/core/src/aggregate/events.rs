@@ -667,6 +667,8 @@ pub struct Entry {
     pub extension: Option<Extension>,
     /// The requested spec, if this is the request at revision 0.
     pub spec: Option<Spec>,
+    /// The fields of that request that have no effect.
+    pub(crate) unused_fields: Vec<crate::update::fields::UnusedField>,
 }
 
 impl Extension {

@@ -28,6 +28,7 @@ mod outage_watch;
 mod queries;
 mod recovery_start;
 mod signals;
+mod unused_fields;
 
 #[doc(hidden)]
 pub use canary_events::*;
@@ -67,6 +68,7 @@ use crate::domain::ids::UpdateId;
 #[doc(hidden)]
 pub use crate::update::canary::CanarySpec;
 use crate::update::event::Event;
+use crate::update::fields::UnusedField;
 pub use crate::update::plan::resolved::{Disruption, ResolvedSpec};
 pub use crate::update::spec::{Operation, ProbeSpec, Spec};
 use crate::update::state::{Body, State};
@@ -75,6 +77,7 @@ use crate::update::state::{Body, State};
 #[derive(Clone, Debug, Default)]
 pub struct Update {
     spec: Spec,
+    unused_fields: Vec<UnusedField>,
     state: State,
     current: fold::CurrentNodeFacts,
     task: fold::TaskState,
@@ -104,14 +107,14 @@ pub struct Update {
 impl Update {
     /// Folds the next event. A duplicate is ignored.
     pub fn evolve(&mut self, entry: &Entry) {
-        let Entry { recorded, extension, spec } = entry;
+        let Entry { recorded, extension, spec, unused_fields } = entry;
         if self.state.last_revision().is_some_and(|last| recorded.revision <= last) {
             return;
         }
         let changed_priority = self.changed_priority();
         let counts = self.state.try_evolve(recorded);
         if let Some(spec) = spec {
-            self.spec = spec.clone();
+            (self.spec, self.unused_fields) = (spec.clone(), unused_fields.clone());
         }
         let event = if let Body::Event(event) = &recorded.body { Some(&**event) } else { None };
         let folded = fold::Folded { recorded, event, extension: extension.as_ref() };

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::{EncodeError, Writer, decode, encode_chain, event_data};
+use super::{EncodeError, ParsedRequest, Writer, decode, encode_chain, event_data};
 use crate::aggregate::{Entry, Extension, NewEntry, Spec};
 use crate::domain::ids::{Revision, UpdateId};
 use crate::domain::time::Moment;
@@ -15,7 +15,7 @@ impl Entry {
     /// cannot be decoded.
     pub fn decode(stored: &StoredEvent, seen: Moment) -> Self {
         let mut recorded = decode(stored, seen);
-        let (mut extension, mut spec) = (None, None);
+        let mut extension = None;
         if !matches!(recorded.body, Body::Unreadable { .. }) {
             match Extension::read(&stored.event_type, &stored.data) {
                 Ok(read) => extension = read,
@@ -23,11 +23,11 @@ impl Entry {
             }
         }
         let is_request = matches!(&recorded.body, Body::Event(event) if matches!(**event, Event::UpdateRequested(_)));
-        if is_request && stored.revision == Revision(0) {
-            // This cannot fail, because `decode` has already parsed the same data.
-            spec = Spec::take(&mut stored.data.clone()).ok();
-        }
-        Self { recorded, extension, spec }
+        // This cannot fail, because `decode` has already parsed the same data.
+        let parsed = (is_request && stored.revision == Revision(0)).then(|| ParsedRequest::read(stored.data.clone()));
+        let (spec, unused_fields) =
+            parsed.and_then(Result::ok).map(|read| (Some(read.spec), read.unused)).unwrap_or_default();
+        Self { recorded, extension, spec, unused_fields }
     }
 
     /// Creates the entry for a fact that this process has just appended.
@@ -36,7 +36,7 @@ impl Entry {
             NewEntry::Released(event, extension) => (Body::Event(event), extension),
             NewEntry::Added(added) => (Body::Newer { type_name: added.type_name().to_owned() }, Some(added)),
         };
-        Self { recorded: Recorded { revision, id, at, seen, body }, extension, spec: None }
+        Self { recorded: Recorded { revision, id, at, seen, body }, extension, spec: None, unused_fields: Vec::new() }
     }
 }
 

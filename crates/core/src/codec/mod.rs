@@ -3,6 +3,7 @@
 mod compat;
 mod entry;
 mod lenient;
+mod request;
 #[cfg(test)]
 mod schema;
 
@@ -20,6 +21,8 @@ use crate::update::state::{Body, Recorded};
 
 pub use compat::task_of;
 pub use lenient::read_meant;
+#[doc(hidden)]
+pub use request::ParsedRequest;
 
 /// The UUIDv5 namespace of derived event IDs.
 const NAMESPACE: Uuid = Uuid::from_u128(0x6573_6462_2d72_6f6c_6c6f_7574_0000_0001);
@@ -267,6 +270,20 @@ fn shortened(text: &str) -> String {
     truncate(text, QUOTED_MAX)
 }
 
+/// Checks the size of a command's data, without `by` and `why`.
+fn check_size(fields: &Map<String, Value>, limit: usize) -> Result<(), String> {
+    let counted = fields.iter().filter(|(key, _)| !["by", "why"].contains(&key.as_str()));
+    let sizes: Vec<(usize, &String)> = counted.map(|(key, value)| (key.len() + value.to_string().len(), key)).collect();
+    let size: usize = sizes.iter().map(|(size, _)| size).sum();
+    match sizes.iter().max().filter(|_| size > limit) {
+        Some((_, key)) => Err(format!(
+            "the data has {size} bytes, and the limit is {limit}; `{}` is the largest field",
+            shortened(key)
+        )),
+        None => Ok(()),
+    }
+}
+
 fn body(stored: &StoredEvent) -> Body {
     let ours = stored.metadata.get("incarnation").is_some();
     let type_name = shortened(&stored.event_type);
@@ -287,24 +304,19 @@ fn body(stored: &StoredEvent) -> Body {
                 *text = truncate(text, FREE_TEXT_MAX);
             }
         }
-        let counted = map.iter().filter(|(key, _)| !["by", "why"].contains(&key.as_str()));
-        let size: usize = counted.map(|(key, value)| key.len() + value.to_string().len()).sum();
         let limit = if stored.revision == Revision(0) { REQUEST_MAX } else { COMMAND_MAX };
-        if size > limit {
-            return unreadable(format!("the data has {size} bytes, and the limit is {limit}"));
+        if let Err(problem) = check_size(map, limit) {
+            return unreadable(problem);
         }
     }
-    let request = match stored.event_type.as_str() {
-        "UpdateRequested" => Some(&mut data),
-        "UpdateAccepted" => data.get_mut("request"),
-        _ => None,
-    };
-    if let Some(Err(problem)) = request.map(Spec::take)
-        && kind == Kind::Command
-    {
-        return unreadable(problem);
+    if let Some(request) = data.get_mut("request").filter(|_| stored.event_type == "UpdateAccepted") {
+        // This copy of the spec is only removed, because the one at revision 0 counts.
+        _ = Spec::take(request);
     }
     let read = match kind {
+        Kind::Command if stored.event_type == "UpdateRequested" => {
+            ParsedRequest::read(data).map(|read| read.request.into())
+        }
         Kind::Command => lenient::command(&stored.event_type, data),
         Kind::Fact => Event::read(&stored.event_type, data).map_err(|e| e.to_string()),
     };

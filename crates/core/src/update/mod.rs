@@ -11,6 +11,8 @@ pub mod action;
 pub mod audit;
 pub(crate) mod canary;
 pub mod event;
+#[doc(hidden)]
+pub mod fields;
 pub mod limits;
 pub mod measurement;
 pub mod observed;

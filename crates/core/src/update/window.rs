@@ -23,7 +23,7 @@ pub fn check(window: &Window) -> Vec<Reason> {
             format!("cron {:?}: {error}", window.cron),
             "minute, hour, day of month, month, day of week: `0 2 * * SAT`",
         ),
-        Ok(openings) if next(&openings, &Timestamp::UNIX_EPOCH.to_zoned(TimeZone::UTC)).is_none() => {
+        Ok(openings) if never_opens(&openings) => {
             bad(format!("cron {:?}, which never opens", window.cron), "a date that exists: `0 2 * * SAT`");
         }
         Ok(_) => {}
@@ -35,6 +35,16 @@ pub fn check(window: &Window) -> Vec<Reason> {
         bad(format!("timeZone {:?}", window.time_zone), "an IANA time zone name: `Europe/Madrid`");
     }
     reasons
+}
+
+/// Shortens the full names of days and months in a pattern to the three letters that every worker reads.
+#[doc(hidden)]
+pub fn with_short_names(cron: &str) -> String {
+    const NAMES: &str = "MONDAY TUESDAY WEDNESDAY THURSDAY FRIDAY SATURDAY SUNDAY JANUARY FEBRUARY MARCH APRIL JUNE JULY \
+        AUGUST SEPTEMBER OCTOBER NOVEMBER DECEMBER";
+    let upper = cron.to_uppercase();
+    let short = NAMES.split(' ').fold(upper.clone(), |cron, name| cron.replace(name, &name[..3]));
+    if short == upper { cron.to_owned() } else { short }
 }
 
 /// Whether the window is open at `now`. An invalid window is never open.
@@ -81,6 +91,10 @@ fn next(openings: &[Cron], now: &Zoned) -> Option<Zoned> {
     openings.iter().filter_map(|cron| cron.find_next_occurrence(now, false).ok()).min()
 }
 
+fn never_opens(openings: &[Cron]) -> bool {
+    next(openings, &Timestamp::UNIX_EPOCH.to_zoned(TimeZone::UTC)).is_none()
+}
+
 /// Splits the pattern into one pattern per time of day. The `croner` crate handles daylight saving time only for such
 /// patterns: it postpones an opening in a skipped hour, and opens once in a repeated hour. A pattern with `*` as its
 /// hour or minute needs no such handling, and is kept whole.
@@ -91,6 +105,10 @@ fn openings(window: &Window) -> Result<Vec<Cron>, String> {
     let (minutes, hours) = (&whole.pattern.minutes, &whole.pattern.hours);
     if minutes.from_wildcard || hours.from_wildcard || minutes.values().len() * hours.values().len() == 1 {
         return Ok(vec![whole]);
+    }
+    // The search for a date that does not exist covers 3,000 years, so it must not be repeated for each time of day.
+    if never_opens(std::slice::from_ref(&whole)) {
+        return Ok(Vec::new());
     }
     let days: Vec<&str> = window.cron.split_whitespace().skip(2).collect();
     let days = days.join(" ");
@@ -174,6 +192,7 @@ mod tests {
             assert_eq!(found.first().is_some_and(|r| r.found.ends_with("never opens")), refused, "{cron}: {found:?}");
             assert_eq!(next_opening(&window(cron, 60, "UTC"), Timestamp::UNIX_EPOCH).is_none(), refused, "{cron}");
         }
+        assert_eq!(openings(&window("0-59 0-23 30 2 *", 1, "UTC")).unwrap().len(), 0, "nothing is left to search");
     }
 
     #[test]

@@ -128,6 +128,9 @@ impl PendingCommand {
             tracing::warn!(%update, %cluster, "ignoring the request: its cluster is not configured on this worker; another worker may handle it");
             return Ok(CommandProgress::Settled);
         }
+        if let Some(rejected) = folded.rejection_for_mistakes() {
+            return append(worker, update, state, rejected.into()).await;
+        }
         let spec = resolve_spec(folded.spec(), cluster, &*self.commands);
         let why = match admit(worker, &spec, update, state, request).await {
             Err(StoreFailure::Transient(why)) if !self.grace_period.is_running(worker.clock.now()) => why,

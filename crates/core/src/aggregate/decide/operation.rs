@@ -25,6 +25,10 @@ use crate::update::task::run_id;
 impl Deciding<'_> {
     /// The decision before a plan exists. Adds the extension fields to `UpdateAccepted` and `UpdatePlanned`.
     pub(super) fn accept(&self) -> Decision {
+        // An older worker may have admitted the request.
+        if let Some(rejected) = self.update.rejection_for_mistakes() {
+            return Decision::record_event(rejected);
+        }
         if !self.proposed().iter().any(|event| matches!(event, Event::UpdatePlanned(_))) {
             return self.proposal.clone().into();
         }

@@ -1,0 +1,139 @@
+//! The field names of a request, and the fields of a document that would have no effect.
+
+use serde_json::Value;
+
+use super::event::Reason;
+use super::task::Task;
+
+/// The fields of a request that users may set.
+pub const FIELDS: &[&str] = &[
+    "cluster",
+    "strategy",
+    "targetInstanceType",
+    "nodes",
+    "fallbackTypes",
+    "onFailure",
+    "onSilentNode",
+    "nodeTimeoutSeconds",
+    "planDigest",
+    "gates",
+    "notBefore",
+    "window",
+    "dwellSeconds",
+    "acceptDowntime",
+    "supersedes",
+    "resumes",
+    "by",
+    "why",
+    "run",
+    "scavenge",
+    "probe",
+    "canary",
+];
+
+/// Fields that are read, but never offered: validation refuses the first, and only a rollback sets the second.
+const UNLISTED: &[&str] = &["replicasTogether", "rollbackOf"];
+
+/// The fields within these fields. The other objects of a request refuse unknown fields when they are parsed.
+const NESTED: [(&str, &[&str]); 2] =
+    [("window", &["cron", "minutes", "timeZone"]), ("resumes", &["node", "done", "originalPriority", "spentSeconds"])];
+
+/// The names in the article's documents, each with the request's. Clients convert them before they append a request,
+/// because older workers and the projections do not read them.
+pub const ARTICLE_NAMES: [(&str, &str); 8] = [
+    ("UpdateStrategy", "strategy"),
+    ("TargetInstanceType", "targetInstanceType"),
+    ("MaxNumberOfIterationsPerNodeUpdate", "nodeTimeoutSeconds"),
+    ("EventStoreNodeUpdates", "resumes"),
+    ("Run", "run"),
+    ("Scavenge", "scavenge"),
+    ("Probe", "probe"),
+    ("Canary", "canary"),
+];
+
+/// A shorter name is one letter away from too many ordinary words, as `nodes` is from `notes`.
+const TYPO_FROM_LETTERS: usize = 6;
+
+/// The most fields that are reported, and the most characters of each name. A rejection must fit into an event.
+const REPORTED_MAX: usize = 10;
+const NAME_MAX: usize = 60;
+
+/// A field of a request that has no effect.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct UnusedField {
+    /// Such as `ticket` or `window.days`.
+    pub path: String,
+    /// Why the request must not run. `None` if the field resembles no known one, so that it may be the client's own.
+    pub mistake: Option<Reason>,
+}
+
+impl UnusedField {
+    /// Lists the unused fields of a request from which the spec has been taken, mistakes first.
+    pub(crate) fn all_in(data: &Value) -> Vec<Self> {
+        let mut unused = Self::among("", data, &[FIELDS, UNLISTED].concat());
+        for field in unused.iter_mut().filter(|field| field.mistake.is_none()) {
+            field.mistake = from_the_article(&field.path);
+        }
+        for (name, strategy) in [("run", Task::COMMAND), ("scavenge", Task::SCAVENGE)] {
+            if !data[name].is_null() {
+                let found = format!("`{name}` requires `strategy` to be {strategy}");
+                let remedy = format!("set \"strategy\": \"{strategy}\", or remove `{name}`");
+                unused.push(Self { path: name.into(), mistake: Some(mistake(found, remedy)) });
+            }
+        }
+        unused.extend(NESTED.iter().flat_map(|(parent, known)| Self::within(data, parent, known)));
+        unused.sort_by_key(|field| (field.mistake.is_none(), field.path.clone()));
+        unused.dedup();
+        unused.truncate(REPORTED_MAX);
+        unused
+    }
+
+    /// Lists the fields other than `known` in the field `parent`, which is an object or a list of them.
+    pub fn within(data: &Value, parent: &str, known: &[&str]) -> Vec<Self> {
+        let objects = data[parent].as_array().map_or(std::slice::from_ref(&data[parent]), Vec::as_slice);
+        objects.iter().flat_map(|object| Self::among(&format!("{parent}."), object, known)).collect()
+    }
+
+    fn among(prefix: &str, object: &Value, known: &[&str]) -> Vec<Self> {
+        let names = object.as_object().into_iter().flat_map(|fields| fields.keys());
+        let unused = |name: &String| {
+            let name: String = name.chars().take(NAME_MAX).collect();
+            let path = format!("{prefix}{name}");
+            let mistake = known.iter().find(|known| resembles(&name, known)).map(|meant| {
+                mistake(format!("unknown field `{path}`, which resembles `{meant}`"), "rename or remove it".into())
+            });
+            Self { path, mistake }
+        };
+        names.filter(|name| !known.contains(&name.as_str())).map(unused).collect()
+    }
+}
+
+fn mistake(found: String, remedy: String) -> Reason {
+    Reason::new("badRequest", found, "a request in which every known field takes effect", remedy)
+}
+
+fn from_the_article(name: &str) -> Option<Reason> {
+    let remedy = match ARTICLE_NAMES.iter().find(|(article, _)| resembles(name, article)) {
+        Some((_, meant)) => format!("use `{meant}` instead"),
+        None if resembles(name, "HoldCapacity") => {
+            format!("add the suffix {} to `strategy` instead", Task::WITH_CAPACITY)
+        }
+        None => return None,
+    };
+    Some(mistake(format!("unknown field `{name}`"), remedy))
+}
+
+/// Whether a name differs from a known one only in case and separators, or by one added, missing, wrong or swapped
+/// letter.
+fn resembles(name: &str, known: &str) -> bool {
+    let letters = |text: &str| Vec::from_iter(text.to_lowercase().chars().filter(|c| c.is_alphanumeric()));
+    let (name, known) = (letters(name), letters(known));
+    let start = name.iter().zip(&known).take_while(|(a, b)| a == b).count();
+    let end = name[start..].iter().rev().zip(known[start..].iter().rev()).take_while(|(a, b)| a == b).count();
+    match (&name[start..name.len() - end], &known[start..known.len() - end]) {
+        ([], []) => true,
+        _ if known.len() < TYPO_FROM_LETTERS => false,
+        ([a, b], [c, d]) => (a, b) == (d, c),
+        (typed, meant) => typed.len().max(meant.len()) == 1,
+    }
+}

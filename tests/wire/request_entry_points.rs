@@ -1,0 +1,243 @@
+//! A seeded property: whichever way a request arrives, a worker reads the same `UpdateRequested` and `Spec`, or the
+//! request is refused with the name of the field.
+
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use esdb_rollout::cli::today::{Today, Verb};
+use esdb_rollout::cli::{Command, start};
+use esdb_rollout::config::{Config, parse};
+use esdb_rollout::domain::ids::{Revision, StreamName};
+use esdb_rollout::ports::{AppendError, Appended, EventLog, Expected, NewEvent, ReadError, StoredEvent};
+use esdb_rollout::serve::{Access, beside};
+use esdb_rollout::update::event::UpdateRequested;
+use esdb_rollout_core::aggregate::{Entry, Spec, Update};
+use esdb_rollout_core::ports::wrapper::LogWrapper;
+use esdb_rollout_rig::{Rig, quick_world};
+use esdb_rollout_sim::world::Random;
+use serde_json::{Value, json};
+
+use crate::support::free_addresses;
+
+const TOKEN: &str = "0123456789abcdef";
+
+/// What a worker runs, or why the request was refused.
+type Reading = Result<(UpdateRequested, Spec), String>;
+
+/// An initialized event store without updates. It keeps a request and refuses it, so that nobody waits for a worker.
+struct Capture(Arc<dyn EventLog>, Mutex<Option<Value>>);
+
+impl LogWrapper for Capture {
+    fn inner(&self) -> &dyn EventLog {
+        &*self.0
+    }
+    async fn append(&self, s: &StreamName, _: Expected, events: Vec<NewEvent>) -> Result<Appended, AppendError> {
+        *self.1.lock().unwrap() = Some(events[0].data.clone());
+        Err(AppendError::Denied { stream: s.clone(), found: "captured".into() })
+    }
+    async fn read(&self, _: &StreamName, _: Revision, _: usize) -> Result<Vec<StoredEvent>, ReadError> {
+        Ok(Vec::new())
+    }
+    async fn read_last(&self, s: &StreamName) -> Result<Option<StoredEvent>, ReadError> {
+        let checkpoint = stored("CheckpointMoved", &json!({ "commit": 0, "prepare": 0 }));
+        Ok((s.as_str() == "updateWorkerCheckpoint").then_some(checkpoint))
+    }
+}
+
+fn stored(event_type: &str, data: &Value) -> StoredEvent {
+    StoredEvent {
+        stream: "clusterUpdate-1".into(),
+        revision: Revision(0),
+        position: None,
+        id: uuid::Uuid::nil(),
+        event_type: event_type.into(),
+        data: data.clone(),
+        metadata: json!({}),
+        is_json: true,
+        created: jiff::Timestamp::UNIX_EPOCH,
+    }
+}
+
+fn appended(data: &Value) -> Reading {
+    let mut update = Update::default();
+    update.evolve(&Entry::decode(&stored("UpdateRequested", data), Default::default()));
+    let reasons: Vec<_> = update.state().bad_request.clone().into_iter().chain(update.request_mistakes()).collect();
+    match update.state().request.clone() {
+        Some(request) if reasons.is_empty() => Ok((request, update.spec().clone())),
+        _ => Err(format!("{reasons:?}")),
+    }
+}
+
+struct Clients {
+    rig: Rig,
+    store: Arc<Capture>,
+    config: Config,
+    api: SocketAddr,
+    http: reqwest::Client,
+}
+
+impl Clients {
+    fn reading(&self, error: String) -> Reading {
+        self.store.1.lock().unwrap().take().map_or(Err(error), |data| appended(&data))
+    }
+
+    async fn typed(&self, options: &[String]) -> Reading {
+        let line = ["x", "start", "--by=ada"].into_iter().chain(options.iter().map(String::as_str));
+        let Today { verb, added, .. } = Today::try_parse_from(line).map_err(|error| error.to_string())?;
+        let Verb::Released(Command::Start(args)) = verb else { panic!("expected the start subcommand") };
+        let result = start::run_with(args, added.start, &self.config, &*self.store, &*self.rig.clock).await;
+        self.reading(result.unwrap_err().to_string())
+    }
+
+    /// Sends a document with `--from`, and to the API.
+    async fn sent(&self, document: &Value) -> [Reading; 2] {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, document.to_string()).unwrap();
+        let from_file = self.typed(&[format!("--from={}", file.path().display())]).await;
+        let post = self.http.post(format!("http://{}/api/updates", self.api)).bearer_auth(TOKEN).json(document);
+        [from_file, self.reading(post.send().await.unwrap().text().await.unwrap())]
+    }
+}
+
+/// A valid request as a document, and as options unless it has a field without one.
+fn draw(r: &mut Random) -> (Value, Option<Vec<String>>) {
+    let operations = [
+        ("Ec2InstanceTypeUpdate", "--strategy=resize"),
+        ("Ec2InstanceTypeUpdateWithCapacity", "--hold-capacity"),
+        ("Ec2InstanceRestart", "--strategy=restart"),
+        ("Ec2InstanceReboot", "--strategy=reboot"),
+        ("Scavenge", "--strategy=scavenge"),
+        ("Command", "--run=patch"),
+    ];
+    let ((strategy, option), n, id) = (r.pick(&operations).unwrap(), 5 + r.below(50), r.uuid());
+    let resize = u32::from(strategy.contains("TypeUpdate"));
+    let only = |wanted: &str| 100 * u32::from(strategy == wanted);
+    let time = format!("2027-06-01T02:{n:02}:00Z");
+    let window = json!({ "cron": "0 2 * * SAT", "minutes": n, "timeZone": "Europe/Madrid" });
+    let fields = [
+        (100 * resize, "targetInstanceType", json!("m6i.xlarge"), "target-type=m6i.xlarge".into()),
+        (50 * resize, "fallbackTypes", json!(["r6i.large"]), "fallback-types=r6i.large".into()),
+        (50 * resize, "canary", json!({ "seconds": n }), format!("canary={n}s")),
+        (50 * resize, "planDigest", json!("9f86d081884c7d65"), "plan-digest=9f86d081884c7d65".into()),
+        (only("Scavenge"), "scavenge", json!({ "throttlePercent": n }), format!("throttle={n}")),
+        (only("Command"), "run", json!({ "command": "patch", "arguments": { "A_b": "C" } }), "argument=A_b=C".into()),
+        (50, "probe", json!({ "maxWriteGapSeconds": n }), format!("max-write-gap={n}s")),
+        (50, "nodes", json!(["esdb-2"]), "nodes=esdb-2".into()),
+        (50, "onFailure", json!("hold"), "on-failure=hold".into()),
+        (50, "onSilentNode", json!("reboot"), "on-silent-node=reboot".into()),
+        (50, "nodeTimeoutSeconds", json!(n * 60), format!("node-timeout={n}m")),
+        (50, "gates", json!(["beforeLeader", "eachNode"]), "gates=beforeLeader,eachNode".into()),
+        (50, "notBefore", json!(time), format!("not-before={time}")),
+        (50, "window", window, format!("window=0 2 * * SAT/{n}/Europe/Madrid")),
+        (50, "dwellSeconds", json!(n), format!("dwell={n}")),
+        (50, "acceptDowntime", json!(true), "accept-downtime".into()),
+        (5, "supersedes", json!(id), format!("supersede={id}")),
+        (50, "why", json!(" More Memory"), "why= More Memory".into()),
+        (20, "resumes", json!([{ "node": "esdb-2", "done": true, "originalPriority": n }]), String::new()),
+    ];
+    let mut document = json!({ "cluster": "prod", "strategy": strategy, "by": "ada" });
+    let mut options = vec![option.to_owned()];
+    for (_, field, value, option) in fields.into_iter().filter(|(percent, ..)| r.percent(*percent)) {
+        document[field] = value;
+        options.push(format!("--{option}"));
+    }
+    let options = document.get("resumes").is_none().then_some(options);
+    (document, options)
+}
+
+fn rename(document: &mut Value, from: &str, to: &str, convert: impl Fn(Value) -> Value) {
+    if let Some(value) = document.as_object_mut().unwrap().remove(from) {
+        document[to] = convert(value);
+    }
+}
+
+/// Spells some fields as the article does. Returns one of their names too.
+fn as_in_the_article(r: &mut Random, mut document: Value) -> (Value, &'static str) {
+    if document["strategy"] == "Ec2InstanceTypeUpdateWithCapacity" && r.percent(50) {
+        (document["strategy"], document["HoldCapacity"]) = (json!("Ec2InstanceTypeUpdate"), json!(true));
+    }
+    let names = [
+        ("strategy", "UpdateStrategy"),
+        ("targetInstanceType", "TargetInstanceType"),
+        ("run", "Run"),
+        ("scavenge", "Scavenge"),
+        ("probe", "Probe"),
+        ("canary", "Canary"),
+    ];
+    let certain = names[usize::from(document.get("targetInstanceType").is_some() && r.percent(50))];
+    for (from, to) in names.into_iter().filter(|names| *names == certain || r.percent(50)) {
+        rename(&mut document, from, to, |value| value);
+    }
+    if r.percent(50) {
+        let iterations = |seconds: Value| json!(seconds.as_u64().unwrap() / 5);
+        rename(&mut document, "nodeTimeoutSeconds", "MaxNumberOfIterationsPerNodeUpdate", iterations);
+    }
+    if document.get("nodes").is_some() {
+        rename(&mut document, "resumes", "EventStoreNodeUpdates", |resumes| {
+            let priority = &resumes[0]["originalPriority"];
+            json!([{ "NodeName": "esdb-2", "NodeUpdateStatus": "Success", "OriginalNodePriority": priority }])
+        });
+    }
+    (document, certain.1)
+}
+
+fn misspell(r: &mut Random, name: &str) -> String {
+    let (head, tail) = name.split_at(r.below(name.len() as u64) as usize);
+    match r.below(if name.len() < 6 { 2 } else { 5 }) {
+        0 => name.to_uppercase(),
+        1 => format!("{head}{}{tail}", r.pick(&['_', '-', ' ']).unwrap()),
+        2 => format!("{head}{}", &tail[1..]),
+        3 => format!("{head}q{}", &tail[1..]),
+        _ => format!("{head}q{tail}"),
+    }
+}
+
+#[track_caller]
+fn assert_names(reading: &Reading, names: &[&str], document: &Value) {
+    let is_named = |error: &String| names.iter().all(|name| error.contains(&format!("`{name}`")));
+    assert!(reading.as_ref().is_err_and(is_named), "{names:?} in {document}: {reading:?}");
+}
+
+#[tokio::test]
+async fn every_entry_point_reads_the_same_request_or_names_the_field() {
+    let rig = Rig::new(quick_world(76));
+    let store = Arc::new(Capture(rig.log.clone(), Mutex::default()));
+    let config = parse("x.toml".as_ref(), "[clusters.prod]\nseeds = ['10.0.1.1:2113']").unwrap();
+    let api: SocketAddr = free_addresses(1)[0].to_string().parse().unwrap();
+    let mut worker = Rig { log: store.clone(), ..rig.share() }.worker(0);
+    // Without its cluster, the server does not plan a superseding request first.
+    worker.clusters = Arc::default();
+    let _worker = beside(worker, &config, api, Access::for_one("ada", TOKEN));
+    while tokio::net::TcpStream::connect(api).await.is_err() {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    let clients = Clients { rig, store, config, api, http: reqwest::Client::new() };
+    for seed in 0..100 {
+        let r = &mut Random::named(seed, "request");
+        let (document, options) = draw(r);
+        let expected = Ok(appended(&document).unwrap());
+        if let Some(options) = options {
+            assert_eq!(clients.typed(&options).await, expected, "{options:?}");
+        }
+        let (article, article_name) = as_in_the_article(r, document.clone());
+        for document in [&document, &article] {
+            assert_eq!(clients.sent(document).await, [expected.clone(), expected.clone()], "{document}");
+        }
+        assert_names(&appended(&article), &[article_name], &article);
+
+        let names: Vec<&str> = document.as_object().unwrap().keys().map(String::as_str).collect();
+        let (name, mut misspelt) = (r.pick(&names).unwrap(), document.clone());
+        let typo = misspell(r, name);
+        rename(&mut misspelt, name, &typo, |value| value);
+        for reading in clients.sent(&misspelt).await.into_iter().chain([appended(&misspelt)]) {
+            assert_names(&reading, &[&typo, name], &misspelt);
+        }
+
+        let [mut extended, mut article] = [document, article];
+        (extended["ticket"], article["ticket"]) = (json!(7), json!(7));
+        assert_eq!(appended(&extended), expected, "{extended}");
+        let strict = if r.percent(50) { extended } else { article };
+        clients.sent(&strict).await.iter().for_each(|reading| assert_names(reading, &["ticket"], &strict));
+    }
+}
