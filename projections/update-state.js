@@ -226,7 +226,8 @@
         }),
         WritesProbed: both(obj({
             by: str, measuredFrom: def(time), measuredUntil: def(time), limitSeconds: opt(num), writes: obj({
-                acknowledged: revision, longestGapSeconds: num, longestGapSince: opt(time), errors: revision, missing: revision, doubled: revision
+                acknowledged: revision, longestGapSeconds: num, longestGapSince: opt(time), errors: revision, missing: revision, doubled: revision,
+                connectionError: opt(str)
             })
         }), function (v) { return has(v, "measuredFrom") === has(v, "measuredUntil"); }),
         ApprovalAwaited: obj({ gate: gate, node: opt(str), detail: str }), UpdatePaused: obj(plain), UpdateResumed: obj(plain),
@@ -253,7 +254,7 @@
         ReplicaLeftOut: obj({ node: str, skipped: bool }),
         QuorumLost: obj({ nodes: list(str), since: time, flapping: def(bool) }), QuorumRestored: obj({ until: time }),
         CanarySelected: obj({ node: str, type: str, resignUrl: str }), CanaryStarted: obj({ node: str, process: uuid, epoch: i32 }),
-        LeaderMeasured: obj({ node: str, machine: str, seconds: num, medianSeconds: num, load: opt(num), memoryBytes: opt(revision) }),
+        LeaderMeasured: obj({ node: str, machine: str, seconds: num, medianSeconds: num, load: opt(num), memoryBytes: opt(revision), provisional: def(bool) }),
         ElectionPriorityRequested: obj({ node: str, priority: i32, original: i32 }), ElectionPriorityRestored: obj({ node: str, priority: i32 }),
         ElectionRequested: obj({ node: str, epoch: i32, purpose: one("canary", "baseline", "recovery"), attempt: u32, followers: followers }),
         FailoverFailed: obj({ node: str, replication: obj({ host: str, port: whole(0, 65535) }), leader: str }),

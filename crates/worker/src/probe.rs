@@ -63,6 +63,8 @@ struct ProbeFindings {
     waits: Option<(Moment, jiff::Timestamp)>,
     /// When measurement starts: at the first acknowledgement, or when the time allowed for connecting ends.
     measures_from: Option<jiff::Timestamp>,
+    /// Whether the wait for the first acknowledgement is left out of the measurements, however long it is.
+    skips_first_wait: bool,
     /// The acknowledged writes that have not been read back yet.
     written: VecDeque<AcknowledgedWrite>,
     /// When the writes since the last call to [`Probe::latencies`] were first sent, and acknowledged.
@@ -135,6 +137,11 @@ impl Probe {
     /// Switches between about one write per second (`true`) and the initial ten per second.
     pub fn write_seldom(&self, seldom: bool) {
         self.client.is_rate_reduced.store(seldom, Ordering::Relaxed);
+    }
+
+    /// Starts the measurement at the first acknowledgement, because the wait for it may be the probe's own fault.
+    pub(crate) fn skip_first_wait(&self) {
+        self.client.findings().skips_first_wait = true;
     }
 
     /// All measurements so far.
@@ -258,6 +265,9 @@ impl Client {
         let mut findings = self.findings();
         (findings.last_error, findings.last_acknowledged) = (None, Some(self.clock.wall()));
         findings.measures_from = findings.measures_from.min(Some(self.clock.wall()));
+        if std::mem::take(&mut findings.skips_first_wait) {
+            (findings.waits, findings.measures_from) = (None, findings.last_acknowledged);
+        }
         let (since, sent) = findings.waits.take().unzip();
         let waited = since.map_or(0.0, |since| at.since(since).as_secs_f64());
         findings.note(|writes| {

@@ -26,12 +26,16 @@ stored! {
         machine: String,
         /// The measured time that this event adds, in seconds.
         seconds: f64,
-        /// The median write of the last minute, or of the canary's duration if that is shorter, in seconds.
+        /// The median write of the last minute, or of the canary's duration if that is shorter, in seconds. Each write
+        /// is weighted by its time; older workers weighted all alike.
         median_seconds: f64,
         /// The leader's one-minute load average, if it reported one.
         load?: f64,
         /// The memory of the leader's process in bytes, if it reported that.
         memory_bytes?: u64,
+        /// Whether this is the median of only the canary's first seconds. It is shown, but not judged, and adds no time.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        provisional: bool,
     }
 
     /// Intent: change a voter's priority for an election, or restore it afterwards.

@@ -15,7 +15,7 @@ const WRITES_KEPT: usize = 1200;
 /// A longer pause between two writes was not measured. The probe writes at least once a second.
 const PAUSE_MAX: Duration = Duration::from_millis(1500);
 
-/// The most time that one write accounts for, so that a single outage cannot be a median by itself.
+/// The most time that one write accounts for, so that a single outage cannot fill a period by itself.
 const WRITE_COUNTS_MAX: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Default)]
@@ -73,23 +73,48 @@ impl CanaryWatch {
     }
 
     /// The median write of the last `period` of measured time. `None` if less has been measured since `from`.
+    ///
+    /// Each write is weighted by its time, because only one is in flight, so that slow periods have few writes. None
+    /// weighs more than a quarter of the period, so that a single outage is not the median.
     pub(super) fn median(&self, from: Moment, period: Duration) -> Option<Duration> {
-        let (mut latencies, mut measured) = (Vec::new(), Duration::ZERO);
-        for (latency, counts) in self.since(from) {
-            latencies.push(latency);
+        let (mut writes, mut measured) = (Vec::new(), Duration::ZERO);
+        let mut newest_first = self.since(from);
+        while measured < period {
+            let (latency, counts) = newest_first.next()?;
+            writes.push((latency, counts.max(latency).min(period / 4)));
             measured += counts;
-            if measured >= period {
-                let middle = latencies.len() / 2;
-                return Some(*latencies.select_nth_unstable(middle).1);
-            }
         }
-        None
+        writes.sort_unstable();
+        let (total, mut reached) = (writes.iter().map(|(_, weight)| *weight).sum::<Duration>(), Duration::ZERO);
+        writes.into_iter().find_map(|(latency, weight)| {
+            reached += weight;
+            (reached * 2 > total).then_some(latency)
+        })
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_median_is_weighted_by_time_but_is_never_a_single_outage() {
+        let ms = Duration::from_millis;
+        // Each run of writes has a count and a latency.
+        for (period, runs, median) in [
+            (60_000, [(55, 1_000), (60, 5)], 1_000),
+            (60_000, [(26, 1_000), (350, 5)], 5),
+            (60_000, [(600, 5), (5, 20_000)], 20_000),
+            (5_000, [(50, 5), (1, 30_000)], 5),
+        ] {
+            let (mut watch, mut now) = (CanaryWatch::default(), Moment::default());
+            for takes in [5].into_iter().chain(runs.into_iter().flat_map(|(count, takes)| vec![takes; count])) {
+                watch.observe_writes(vec![(now, now.after(ms(takes)))], None);
+                now = now.after(ms(takes.max(100)));
+            }
+            assert_eq!(watch.median(Moment::default(), ms(period)), Some(ms(median)), "{runs:?}");
+        }
+    }
 
     #[test]
     fn a_median_needs_a_whole_period_of_measured_time() {

@@ -22,6 +22,8 @@ stored! {
         missing: u64,
         /// The number of events that were stored more than once.
         doubled: u64,
+        /// Why the worker's probe has not had a first write acknowledged. Until then, it measures nothing.
+        connection_error?: String,
     }
 }
 
@@ -32,6 +34,7 @@ impl ProbedWrites {
         self.errors += other.errors;
         self.missing += other.missing;
         self.doubled += other.doubled;
+        self.connection_error = other.connection_error.clone().or(self.connection_error.take());
         self.waited(other.longest_gap_seconds, other.longest_gap_since)
     }
 
@@ -49,6 +52,12 @@ impl ProbedWrites {
     /// Whether nothing has been recorded.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
+    }
+
+    /// Whether there is no result, because no probe could connect.
+    #[doc(hidden)]
+    pub fn is_unmeasured(&self) -> bool {
+        self.connection_error.is_some() && self.acknowledged == 0 && self.longest_gap_seconds == 0.0
     }
 
     /// Describes any integrity violation: acknowledged events that are missing or duplicated.
@@ -78,8 +87,9 @@ pub fn milliseconds(seconds: f64) -> String {
 impl fmt::Display for ProbedWrites {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let waited = at_most(self.longest_gap_seconds);
-        match self.acknowledged {
-            0 => write!(f, "no write was acknowledged within {waited}")?,
+        match (self.acknowledged, &self.connection_error) {
+            (_, Some(error)) if self.is_unmeasured() => write!(f, "not measured: {error}")?,
+            (0, _) => write!(f, "no write was acknowledged within {waited}")?,
             _ => write!(f, "no write waited longer than {waited}")?,
         }
         if let Some(harm) = self.harm() {

@@ -71,6 +71,10 @@ impl Driver {
         let run_id = Uuid::new_v5(&worker.writer.incarnation.0, format!("{}\n{now}", self.update).as_bytes());
         let since = self.probes.reports_counted_until.or(self.aggregate.state().accepted_at).unwrap_or(wall);
         let probe = Probe::start(cluster, worker.clock.clone(), &name, run_id);
+        // With a limit, a late first write must count, because it may have waited for the cluster.
+        if self.aggregate.spec().probe.is_some_and(|probe| probe.max_write_gap_seconds.is_none()) {
+            probe.skip_first_wait();
+        }
         let remote = ReportListener::open(worker.log.clone(), worker.clock.clone(), &self.cluster, since);
         self.probes.running = Some(RunningProbe { name, started: now, unrecorded_from: wall, probe, remote });
     }
@@ -84,8 +88,16 @@ impl Driver {
         }
         let (Some(running), watch) = (&self.probes.running, &mut self.signals.probe) else { return };
         let limit_seconds = self.aggregate.spec().probe.and_then(|probe| probe.max_write_gap_seconds);
-        let measurements =
-            std::iter::once((running.name.clone(), running.probe.news())).chain(running.remote.take_measurements());
+        let (had_written, mut own) = (running.probe.last_acknowledged().is_some(), running.probe.news());
+        let has_written = had_written || own.acknowledged > 0;
+        if !has_written && !own.is_empty() {
+            (own.longest_gap_seconds, own.longest_gap_since) = (0.0, None);
+            own.connection_error = Some(running.probe.trouble().unwrap_or_else(|| "no response".into()));
+        }
+        if let Some(unrecorded) = watch.unrecorded.as_mut().filter(|_| has_written) {
+            unrecorded.writes.connection_error = None;
+        }
+        let measurements = std::iter::once((running.name.clone(), own)).chain(running.remote.take_measurements());
         for (by, writes) in measurements.filter(|(_, writes)| !writes.is_empty()) {
             let nothing = || WritesProbed { by: by.clone(), writes: ProbedWrites::default(), limit_seconds };
             let unrecorded = watch.unrecorded.get_or_insert_with(nothing);
@@ -95,10 +107,10 @@ impl Driver {
         }
         self.signals.canary.report_delay = running.remote.delay();
         let wall = self.worker.clock.wall();
-        let measures_from = running.probe.measures_from().map_or(wall, |from| from.min(wall));
+        let measures_from = running.probe.measures_from().filter(|_| has_written).map_or(wall, |from| from.min(wall));
         watch.interval = Some(ProbeInterval::new(running.unrecorded_from.max(measures_from), wall));
         watch.status = match running.remote.silent() {
-            _ if running.probe.seen().acknowledged == 0 => {
+            _ if !has_written => {
                 let (name, error) = (running.name.clone(), running.probe.trouble());
                 ProbeStatus::Starting { name, since: running.started, error }
             }

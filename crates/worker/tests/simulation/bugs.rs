@@ -191,6 +191,8 @@ pub enum Bug {
     SkipsTheCanary,
     /// Measures the canary for less than the requested time.
     ShortensTheCanary,
+    /// Resizes a node for a canary although the probe has never written.
+    SkipsTheFirstWrite,
 }
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -296,6 +298,7 @@ impl Bug {
         (Bug::FollowsADeadWorker, "S6"),
         (Bug::SkipsTheCanary, "canary"),
         (Bug::ShortensTheCanary, "canary"),
+        (Bug::SkipsTheFirstWrite, "first write"),
     ];
 
     /// The scenario that exposes this bug: the seed's random one, unless the bug needs a rare condition.
@@ -305,6 +308,12 @@ impl Bug {
             Bug::SkipsTheCanary | Bug::ShortensTheCanary => {
                 let mut s = Scenario::calm(seed);
                 canary::add(&mut s, 30, canary::LIGHT);
+                s
+            }
+            Bug::SkipsTheFirstWrite => {
+                let mut s = Scenario::calm(seed);
+                canary::add(&mut s, 5, canary::LIGHT);
+                canary::block_the_probe(&mut s, Duration::from_secs(60));
                 s
             }
             Bug::OverlooksPriorities => {
@@ -614,7 +623,9 @@ impl Bug {
             Bug::ForgetsTheDataLoss | Bug::ForgetsTheDoubt if kind == "CaughtUp" => {
                 event.data["dataKept"]["kept"] = json!("yes")
             }
-            Bug::KeepsResigning if kind == "UpdateRequested" => event.data["rollbackOf"] = json!(uuid::Uuid::max()),
+            Bug::KeepsResigning | Bug::SkipsTheFirstWrite if kind == "UpdateRequested" => {
+                event.data["rollbackOf"] = json!(uuid::Uuid::max())
+            }
             Bug::AdoptsNoGroup if kind == "GroupLeftSuspended" => event.data["successor"] = json!(null),
             Bug::SkipsTheCanary => ["canary", "strategy"].into_iter().for_each(leave_out),
             Bug::ShortensTheCanary if kind == "UpdateRequested" => event.data["canary"]["seconds"] = json!(5),

@@ -1,9 +1,14 @@
 //! Turns a seed's resize into one to a smaller type, with a canary leader.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use esdb_rollout_core::domain::ids::StreamName;
+use esdb_rollout_core::ports::wrapper::LogWrapper;
+use esdb_rollout_core::ports::{AppendError, EventLog};
 use esdb_rollout_sim::world::Random;
 use serde_json::json;
+use tokio::time::Instant;
 
 use crate::invariants::operation_of;
 use crate::maintenance::add_option;
@@ -55,5 +60,30 @@ pub fn draw(s: &mut Scenario) {
     }
     if r.percent(15) && !s.heal_at.is_zero() {
         resign_during_a_pause(s);
+    }
+    if r.percent(25) {
+        block_the_probe(s, r.millis(5_000, 150_000).min(s.heal_at));
+    }
+}
+
+/// Keeps the probe from connecting at first, although the cluster is healthy.
+pub fn block_the_probe(s: &mut Scenario, duration: Duration) {
+    s.probe_blocked_for = duration;
+    s.steered |= !duration.is_zero();
+}
+
+/// The probe's client. Until the instant, it fails the call with which every probe starts.
+pub struct ConnectsAt(pub Instant, pub Arc<dyn EventLog>);
+
+impl LogWrapper for ConnectsAt {
+    fn inner(&self) -> &dyn EventLog {
+        &*self.1
+    }
+
+    async fn set_max_count(&self, stream: &StreamName, count: u64) -> Result<bool, AppendError> {
+        if Instant::now() < self.0 {
+            return Err(AppendError::Unavailable { stream: stream.clone(), found: "invalid certificate".into() });
+        }
+        self.1.set_max_count(stream, count).await
     }
 }

@@ -516,7 +516,7 @@ impl Play {
                 log: log.clone(),
                 admin: admin.clone(),
                 fleet: fleet.clone(),
-                client: client.clone(),
+                client: Arc::new(crate::canary::ConnectsAt(created + s.probe_blocked_for, client.clone())),
                 hooks: if s.hooks.missing_on == Some(i) { Hooks::default() } else { s.hooks },
                 runs_on: node.map(|n| shared.cluster.with(|w| w.instance_of(n).clone())),
                 described: Arc::default(),

@@ -312,6 +312,8 @@ pub struct Scenario {
     pub licensed_vcpus: Option<u32>,
     /// The vCPUs that the leader needs, if a type may be too small.
     pub leader_load: Option<f64>,
+    /// How long no write probe can connect.
+    pub probe_blocked_for: Duration,
     /// Whether the instances have Terraform's client token.
     pub launched_by_terraform: bool,
     /// Whether the nodes' types and results in the status are compared with the world, which no operator changes.
@@ -390,6 +392,7 @@ impl Scenario {
             scavenges: ScavengeHistory::default(),
             licensed_vcpus: None,
             leader_load: None,
+            probe_blocked_for: Duration::ZERO,
             launched_by_terraform: false,
             checks_progress: false,
             heal_at: Duration::ZERO,

@@ -142,6 +142,8 @@ enum Canary {
     TooSmall,
     /// An operator makes it resign during a pause.
     Resigns,
+    /// The probe cannot connect at first, which parks the update.
+    ConnectsLate,
     /// The cluster has five voters.
     PassesOfFive,
     TooSmallOfFive,
@@ -155,6 +157,9 @@ impl Canary {
     fn add_to(self, s: &mut Scenario) {
         if matches!(self, Self::PassesOfFive | Self::TooSmallOfFive) {
             s.set_size(5, 0);
+        }
+        if self == Self::ConnectsLate {
+            canary::block_the_probe(s, Duration::from_secs(60));
         }
         if self == Self::Resigns {
             canary::resign_during_a_pause(s);
@@ -248,6 +253,7 @@ fn setups() -> Vec<Setup> {
     }
     let resize = all[0];
     all.extend([Setup { doubted: true, ..resize }, Setup { canary: Some(Canary::Resigns), ..resize }]);
+    all.push(Setup { canary: Some(Canary::ConnectsLate), ..resize });
     all.extend([None, Some(Canary::Passes)].map(|canary| Setup { closed: true, canary, ..resize }));
     all.push(Setup { hazards: true, hooks: true, ..resize });
     all

@@ -126,6 +126,16 @@ fn every_prefix_of_a_canary_folds_as_it_did_in_its_release() {
     assert!(update.canary().is_some_and(|canary| canary.baseline.is_some()) && update.due_canary().is_none());
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_canary_is_finished_from_each_of_its_stages() {
+    let name = "87b04854/resize-with-canary";
+    let (events, _) = recorded(name);
+    let stages = ["UpdatePlanned", "CanarySelected", "LeaderMeasured", "CanaryStarted", "CanaryPassed"];
+    for cut in (1..events.len()).filter(|cut| stages.contains(&events[cut - 1].event_type.as_str())) {
+        is_finished(name, &events, cut, RESIZE).await;
+    }
+}
+
 /// The expected effect of an operation on each node.
 #[derive(Clone, Copy)]
 struct Effect {

@@ -73,21 +73,47 @@ impl Deciding<'_> {
         (ends || self.ends_the_node_update() || is_overridden).then(|| self.unrecorded_writes())?
     }
 
-    /// Parks a canary whose probe cannot write, for example for lack of a permission.
+    /// Parks a canary whose probe has stopped writing.
     pub(super) fn probe_failure(&self) -> Option<Decision> {
-        let since = self.signals.canary.waiting_since?;
+        (self.now.since(self.signals.canary.waiting_since?) > PERSON_AFTER).then(|| self.park_unmeasured_canary())
+    }
+
+    /// No `retry` overrides this park, because a canary cannot pass without the probe.
+    fn park_unmeasured_canary(&self) -> Decision {
         let error = match &self.signals.probe.status {
             ProbeStatus::Starting { error: Some(error), .. } => format!(": {error}"),
             _ => String::new(),
         };
         let found = format!("the canary cannot be measured, because the probe's writes are not acknowledged{error}");
-        let remedy = "fix the cause, and the update continues automatically; the worker's user must be allowed to write \
-            the streams `probeWrites-*` of the cluster";
-        (self.now.since(since) > PERSON_AFTER).then(|| self.park(None, CANARY_NOT_MEASURED, found, remedy.into()))
+        let remedy = format!(
+            "the worker's user must be allowed to write the cluster's streams `probeWrites-*`, and each node's \
+             certificate must cover its advertised address; the update then continues automatically; or end it: \
+             `esdb-rollout cancel {}`",
+            self.observed.update
+        );
+        self.park(None, CANARY_NOT_MEASURED, found, remedy)
+    }
+
+    /// No node is resized for a canary that could not be measured. Once it is selected, its own measurements wait.
+    fn first_write(&self) -> Option<Decision> {
+        self.update.spec.canary.filter(|_| self.update.canary().is_none() && !self.update.is_rollback())?;
+        match &self.signals.probe.status {
+            ProbeStatus::Writing | ProbeStatus::Unresponsive { .. } => None,
+            ProbeStatus::Starting { since, .. } if self.now.since(*since) >= FIRST_WRITE_WITHIN => {
+                Some(self.park_unmeasured_canary())
+            }
+            ProbeStatus::Starting { .. } | ProbeStatus::Off => {
+                Some(self.wait(None, CANARY, "the canary needs a first write of the probe".into()))
+            }
+        }
     }
 
     /// The write gap gate. It does not block a rollback.
     pub(super) fn write_gap(&self) -> Option<Decision> {
+        self.first_write().or_else(|| self.write_gap_limit())
+    }
+
+    fn write_gap_limit(&self) -> Option<Decision> {
         self.update.spec.probe?.max_write_gap_seconds?;
         if self.state.goes_back() || self.is_overridden(GateName::WriteGap) {
             return None;

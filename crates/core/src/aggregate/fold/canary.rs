@@ -26,6 +26,8 @@ pub struct Canary {
     pub started: Option<CanaryStarted>,
     /// The canary's measurement with the highest median.
     pub slowest: Option<LeaderMeasured>,
+    /// The canary's last measurement, which may be provisional.
+    pub latest: Option<LeaderMeasured>,
     pub measured_seconds: f64,
     /// Whether it has won the update's last election.
     pub is_elected: bool,
@@ -94,6 +96,7 @@ impl CanaryState {
                 started: None,
                 interrupted: None,
                 slowest: None,
+                latest: None,
                 measured_seconds: 0.0,
                 is_elected: false,
                 measuring_since: at,
@@ -115,6 +118,9 @@ impl CanaryState {
         match (folded.event, folded.extension) {
             (Some(Event::WritesProbed(probed)), _) if canary.started.is_some() => {
                 canary.violation = probed.too_much().or(canary.violation.take());
+            }
+            (_, Some(Extension::LeaderMeasured(measured))) if measured.provisional => {
+                canary.latest = Some(measured.clone())
             }
             (_, Some(Extension::LeaderMeasured(measured))) => {
                 (canary.measuring_since, canary.measuring_seen) = (at, seen);
@@ -188,7 +194,7 @@ impl CanaryState {
 impl Canary {
     /// Discards the measurements of an earlier leadership.
     fn start_over(&mut self) {
-        (self.started, self.interrupted, self.slowest) = (None, None, None);
+        (self.started, self.interrupted, self.slowest, self.latest) = (None, None, None, None);
         (self.measured_seconds, self.violation) = (0.0, None);
     }
 
@@ -197,6 +203,7 @@ impl Canary {
             self.baseline = Some(measured.clone());
             return;
         }
+        self.latest = Some(measured.clone());
         self.measured_seconds += measured.seconds;
         if self.slowest.as_ref().is_none_or(|slowest| measured.median_seconds >= slowest.median_seconds) {
             self.slowest = Some(measured.clone());

@@ -1,5 +1,6 @@
 //! The `canary` rule: no second voter is stopped before a canary has passed, each verdict is true of the world, and
-//! its elections lose no write and leave no priority changed.
+//! its elections lose no write and leave no priority changed. The `first write` rule: no node is selected for a canary
+//! before the cluster has accepted a write of the probe.
 
 use std::time::Duration;
 
@@ -32,6 +33,14 @@ impl Checker {
         };
         if history.last().is_none_or(|last| last.id != entry.id) {
             return;
+        }
+        let has_written = self.probe_writes.last().is_some_and(|at| *at >= history[0].at);
+        if entry.kind == "NodeSelected" && !has_written && !is_rolling_back(history) {
+            self.violation(
+                "first write",
+                entry.at,
+                format!("{} is selected before any probe write", entry.text("node")),
+            );
         }
         let n = self.names.iter().position(|name| name == entry.text("node"));
         let has_lost = |leader: usize| self.voters > 2 && !w.has_every_acknowledged_record(leader);

@@ -147,6 +147,11 @@ fn index_of(world: &World, node: &Value) -> Option<usize> {
 async fn in_this_world(rig: &Rig, event: &StoredEvent) -> Value {
     let mut data = event.data.clone();
     let Some(n) = rig.world.with(|w| index_of(w, &data["node"])) else { return data };
+    // An election's winner is random, so elections are held until the recorded canary leads.
+    while event.event_type == "CanaryStarted" && rig.world.with(|w| w.leader()) != Some(n) {
+        rig.world.with(|w| w.leader().into_iter().for_each(|leader| w.resign(leader)));
+        sleep(Duration::from_secs(5)).await;
+    }
     let is_true = |w: &mut World| match event.event_type.as_str() {
         "InstanceStopped" | "InstanceStarted" => json!(w.instance_state(n)) == event.data["ec2"]["state"],
         "LeadershipTransferred" => w.leader().is_some_and(|leader| leader != n),
@@ -183,7 +188,7 @@ async fn perform(rig: &Rig, scripts: &Arc<Scripts>, event: &StoredEvent, records
         "NodeUpdated" if !records_hooks => _ = scripts.drained.lock().unwrap().remove(&node),
         "TagRequested" if data["remove"] == true => w.delete_tags(instances, &[(FENCE_TAG.into(), None)]).unwrap(),
         "TagRequested" => w.create_tags(instances, &[(FENCE_TAG.into(), text("value"))]).unwrap(),
-        "PriorityLoweringRequested" | "PriorityRestorationRequested" => {
+        "PriorityLoweringRequested" | "PriorityRestorationRequested" | "ElectionPriorityRequested" => {
             w.set_priority(n, data["priority"].as_i64().unwrap().try_into().unwrap());
         }
         "ResignationRequested" => w.resign(n),

@@ -27,6 +27,9 @@ const SLOWER_BY: Duration = Duration::from_millis(50);
 /// A baseline is measured again if the canary has not been elected within this time, because the load changes.
 const BASELINE_MAX_AGE: jiff::SignedDuration = jiff::SignedDuration::from_mins(10);
 
+/// The canary's first figure is taken over this time, which is less than the shortest canary.
+const PROVISIONAL_OVER: Duration = Duration::from_secs(3);
+
 const USAGE_MAX_AGE: Duration = Duration::from_secs(10);
 
 impl Deciding<'_> {
@@ -52,7 +55,7 @@ impl Deciding<'_> {
         })
     }
 
-    /// The current leader's measurement. `Err`: the read that it needs first.
+    /// The current leader's measurement, which is provisional if it adds no time. `Err`: the read that it needs first.
     fn measurement(&self, measured: Duration, median: Duration) -> Option<Result<LeaderMeasured, Query>> {
         let (leader, _) = self.leader()?;
         let usage = self.signals.canary.usage.as_ref();
@@ -67,6 +70,7 @@ impl Deciding<'_> {
             median_seconds: round_ms(median.as_secs_f64()),
             load: usage.recent_load,
             memory_bytes: usage.process_memory,
+            provisional: measured.is_zero(),
         }))
     }
 
@@ -153,7 +157,11 @@ impl Deciding<'_> {
         let Some(median) =
             (measured >= left.min(spec.period())).then(|| watch.median(settled_at, spec.period())).flatten()
         else {
-            return Some(self.measuring(canary));
+            let first = canary.latest.is_none().then(|| watch.median(settled_at, PROVISIONAL_OVER)).flatten();
+            return Some(match first.and_then(|median| self.measurement(Duration::ZERO, median)) {
+                Some(provisional) => provisional.map_or_else(Decision::Observe, Decision::record),
+                None => self.measuring(canary),
+            });
         };
         let measurement = match self.measurement(measured, median)? {
             Ok(measurement) => measurement,
