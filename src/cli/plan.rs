@@ -24,9 +24,9 @@ use crate::config::{Config, without_password};
 use crate::domain::ids::ClusterName;
 use crate::exit::Exit;
 use crate::ports::{Clock, EventLog};
-use crate::update::event::{Reason, UpdateRequested};
+use crate::update::event::Reason;
 use crate::update::limits::SURVEY_TIMEOUT;
-use crate::views::plan::{OperationPlan, not_yet};
+use crate::views::plan::OperationPlan;
 use crate::views::quoted;
 use crate::worker::{ClusterHandle, Neighbours};
 
@@ -140,7 +140,7 @@ pub(crate) async fn show(
     let is_ready = view.verdict == "ready" || view.verdict == "readyWithWarnings" && !args.strict;
     let text = match args.output {
         Output::Table => {
-            let mut text = text(&plan, &sizes, request, verbose, clock.wall());
+            let mut text = text(&plan, &sizes, verbose);
             let digest = view.digest.as_ref().filter(|_| is_ready && view.has_work());
             let next = if standing_worker { "start" } else { "apply" };
             if let Some(line) = digest.and_then(|digest| start_line(typed, next, digest)) {
@@ -164,20 +164,13 @@ pub(super) async fn note_ahead(cluster: &ClusterName, config: &Config, log: &dyn
     updates_ahead(log, clock, config, cluster).await.iter().for_each(|notice| note(&notice.advice(clock.wall())));
 }
 
-/// Formats a plan with the nodes' sizes and the start time.
-pub(super) fn text(
-    plan: &OperationPlan,
-    sizes: &[sizes::Size],
-    request: &UpdateRequested,
-    verbose: bool,
-    now: jiff::Timestamp,
-) -> String {
+/// Formats a plan with the nodes' sizes.
+pub(super) fn text(plan: &OperationPlan, sizes: &[sizes::Size], verbose: bool) -> String {
     let (view, mut text) = (plan.view(), plan.text(verbose));
     let is_viable = view.verdict != "refused" || view.only_lacks_a_worker();
     if verbose || is_viable && sizes::scales_down(sizes) {
         text.push_str(&sizes::text(sizes));
     }
-    text.extend(not_yet(request, now).filter(|_| is_viable && view.has_work()).map(|when| format!("{when}\n")));
     text
 }
 

@@ -28,7 +28,7 @@ use crate::exit::{self, Exit};
 use crate::ports::{Clock, EventLog};
 use crate::update::event::Reason;
 use crate::views::plain;
-use crate::views::plan::not_yet;
+use crate::views::plan::{not_yet, past_start};
 use crate::views::trouble::Heard;
 use crate::views::why::NO_WORKER;
 use crate::worker::{ClusterHandle, frozen};
@@ -128,6 +128,7 @@ pub(super) async fn execute<Access: Future<Output = Result<(ClusterHandle, Arc<d
         }
     }
     let initialized = is_initialized(log, note).await;
+    past_start(&submission.request, clock.wall()).iter().for_each(|check| note(&format!("warning: {}", check.found)));
     let later = not_yet(&submission.request, clock.wall());
     let update = submit(&submission, &spec, log, clock).await?;
     if args.output == Output::Table {

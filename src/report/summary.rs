@@ -173,6 +173,11 @@ fn follow_up_actions(Account { progress, absences, .. }: &Account, state: &State
         End::Superseded(e) => {
             actions.push(html! { "Check the superseding update: " code { "esdb-rollout report " (e.superseded_by) } });
         }
+        // A retry would try the same type again.
+        End::Failed(e) if e.code == "canaryFailed" && changed > 0 => actions.push(html! {
+            "The new instance type is still on " (count(changed, "node")) ". To roll back: "
+            code { "esdb-rollout rollback " (update) }
+        }),
         End::Cancelled(_) | End::Failed(_) if is_half_done => {
             actions.push(html! {
                 "The new instance type is on " (changed) " of " (count(progress.nodes.len(), "node")) ". To update the rest: "

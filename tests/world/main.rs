@@ -3,6 +3,7 @@
 
 mod apply;
 mod architecture;
+mod as_typed;
 mod docs_install;
 mod drift;
 mod ec2_reactions;

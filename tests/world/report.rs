@@ -285,3 +285,14 @@ fn the_report_allows_only_its_own_style_and_loads_nothing() {
     let used = named("var(--");
     assert!(!used.is_empty() && used.iter().all(|name| defined.contains(name) || *name == "fill"), "{used:?}");
 }
+
+#[test]
+fn a_failed_canary_is_followed_by_a_rollback_instead_of_a_retry() {
+    for (code, suggests_a_retry) in [("dataLost", true), ("canaryFailed", false)] {
+        let mut events = recorded("data-lost");
+        events.last_mut().unwrap()["data"]["code"] = code.into();
+        let text = read(&report(&events));
+        assert!(text.contains("esdb-rollout rollback"), "{text}");
+        assert_eq!(text.contains("esdb-rollout retry"), suggests_a_retry, "{text}");
+    }
+}

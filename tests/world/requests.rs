@@ -8,16 +8,20 @@ use esdb_rollout::cli::failure::Failure;
 use esdb_rollout::cli::freeze::{FreezeArgs, freeze};
 use esdb_rollout::cli::today::{Today, Verb};
 use esdb_rollout::cli::{Command, start};
+use esdb_rollout::codec::{encode_admission, encode_facts};
 use esdb_rollout::config::{Config, parse};
 use esdb_rollout::domain::ids::{ClusterName, Revision, UpdateId};
 use esdb_rollout::exit::Exit;
 use esdb_rollout::ports::{Expected, NewEvent};
-use esdb_rollout::update::event::{CancelRequested, Reason};
+use esdb_rollout::update::event::{
+    Admission, AdmissionEvent, CancelRequested, Event, Reason, UpdateAccepted, WorkerAssigned,
+};
 use esdb_rollout::update::state::End;
 use esdb_rollout::update::task::Run;
 use esdb_rollout::views::article::status_document;
+use esdb_rollout::views::trouble::{Account, Heard};
 use esdb_rollout::worker::{Commands, Job, RunResult, StartPoint, Stop, Terms, read_all, read_history};
-use esdb_rollout_rig::{Rig, lines, outline, quick_world};
+use esdb_rollout_rig::{Rig, lines, outline, quick_world, request};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 use uuid::Uuid;
@@ -164,6 +168,7 @@ async fn options_replace_only_the_fields_of_a_document_that_they_name() {
         (json!({ "TargetInstanceType": "m6i.xlarge", "rollbackOf": rig.update }), "", "only a rollback sets"),
         (json!({ "UpdateStrategy": "Ec2InstanceRestart", "Run": { "command": "x" } }), "", "`Run` does not apply"),
         (json!({ "UpdateStrategy": "Command" }), "", "`run`"),
+        (json!({ "UpdateStrategy": "Scavenge", "strategy": "Command" }), "", "`UpdateStrategy` and `strategy`"),
         (json!({ "run": { "command": "x" } }), "", "`run` requires `strategy` to be Command"),
         (json!({ "strategy": "Ec2InstanceReboot", "scavenge": {} }), "", "requires `strategy` to be Scavenge"),
     ] {
@@ -280,4 +285,58 @@ async fn a_rollback_of_a_command_says_that_nothing_is_undone_and_which_nodes_sta
         assert!(failure.exit() == Exit::Refused && failure.to_string().ends_with(&expected), "{failure}");
     }
     assert_eq!(newest(&rig).await.0.update, rig.update, "no other update was requested");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_field_that_would_be_dropped_rejects_an_appended_request_and_its_retry() {
+    let (active, _stop) = world(763).await;
+    append(&active, json!({ "targetInstanceType": "m6i.xlarge", "notBefore": "2026-06-01T00:00:00Z" })).await;
+    active.until("WorkerAssigned", 1).await;
+    let rows = [
+        (json!({ "not_before": "2026-06-01T00:00:00Z" }), ["`not_before`", "`notBefore`"]),
+        (json!({ "windwo": {} }), ["`windwo`", "`window`"]),
+        (json!({ "Window": {} }), ["`Window`", "`window`"]),
+        (json!({ "Canary": { "seconds": 60 } }), ["`Canary`", "`canary`"]),
+        (json!({ "holdCapacity": true }), ["`holdCapacity`", "WithCapacity"]),
+        (json!({ "run": { "command": "patch" } }), ["`run`", "Command"]),
+        (json!({ "resumes": [{ "node": "esdb-1", "Done": true }] }), ["`resumes.Done`", "`done`"]),
+    ];
+    for ((mut data, names), n) in rows.into_iter().zip(1..) {
+        let rig = Rig { update: UpdateId(Uuid::from_u128(n)), ..active.share() };
+        (data["targetInstanceType"], data["supersedes"]) = (json!("m6i.xlarge"), json!(active.update));
+        append(&rig, data).await;
+        let (history, state) = rig.ended(LIMIT).await;
+        let Some(End::Rejected(rejected)) = state.end else { panic!("{}", outline(&history)) };
+        let retried = retry(same_update(&rig), &*rig.log, &*rig.clock).await.unwrap_err();
+        for text in [format!("{rejected:?}"), retried.to_string()] {
+            assert!(names.iter().all(|name| text.contains(name)), "{text}");
+        }
+    }
+    assert!(!outline(&active.history().await).contains("CancelRequested"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn other_fields_are_only_mentioned_and_an_accepted_update_continues() {
+    // The facts of an older worker, which has died: its assignment, and then its acceptance.
+    for (field, facts, completes) in [("notes", 1, true), ("not_before", 1, false), ("not_before", 2, true)] {
+        let rig = Rig::new(quick_world(764));
+        append(&rig, json!({ "targetInstanceType": "m6i.xlarge", "nodes": ["esdb-4"], field: "x" })).await;
+        let (older, now, cluster) = (rig.worker(5).writer, rig.clock.wall(), ClusterName::from("prod"));
+        let admitted = AdmissionEvent::UpdateAdmitted(Admission { update: rig.update });
+        let admitted = encode_admission(&cluster, &admitted, None, &older, now).unwrap();
+        rig.log.append(&cluster.admission_stream(), Expected::NoStream, vec![admitted]).await.unwrap();
+        let assigned = json!({ "worker": older.worker, "incarnation": older.incarnation, "reason": "admitted" });
+        let all: [Event; 2] = [
+            serde_json::from_value::<WorkerAssigned>(assigned).unwrap().into(),
+            UpdateAccepted { request: request("m6i.xlarge"), cluster_id: String::new() }.into(),
+        ];
+        let events = encode_facts(rig.update, &all[..facts], Some((Revision(0), Uuid::nil())), &older, now).unwrap();
+        rig.log.append(&rig.update.stream(), Expected::after(Some(Revision(0))), events).await.unwrap();
+        let _worker = rig.spawn(0);
+        let (_, state) = rig.ended(LIMIT).await;
+        let history = read_history(&*rig.log, rig.update, rig.clock.now()).await.unwrap();
+        let status = Account::in_history(rig.update, &history, &Heard::default(), rig.clock.wall()).to_string();
+        assert_eq!(matches!(state.end, Some(End::Completed(_))), completes, "{status}");
+        assert!(status.contains(field), "{status}");
+    }
 }

@@ -19,6 +19,7 @@ const UPDATES: [&str; 12] = [
     "crates/core/src/update/state",
     "crates/core/src/update/safety.rs",
     "crates/views/src/canary.rs",
+    "crates/views/src/request_notices.rs",
     "crates/views/src/why.rs",
     "crates/views/src/trouble.rs",
     "crates/views/src/problem.rs",

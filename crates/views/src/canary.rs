@@ -4,20 +4,27 @@ use jiff::Timestamp;
 
 use super::notice::{Notice, Severity};
 use super::why::Why;
-use super::{seconds_between, short_seconds};
+use super::{names, seconds_between, short_seconds};
 use crate::aggregate::codes::CANARY;
 use crate::aggregate::{Canary, CanarySpec, ElectionPurpose, LeaderMeasured, Update, resign_by_hand};
 use crate::domain::disk::gigabytes;
+use crate::domain::ids::UpdateId;
 use crate::domain::writes::milliseconds;
 use crate::update::limits::CANARY_RESIGNATIONS_MAX;
 use crate::update::measurement::Measurement;
+use crate::update::state::End;
 
 /// The line of a plan.
 pub(crate) fn planned(spec: CanarySpec) -> String {
+    let time = short_seconds(spec.seconds);
+    format!("canary: the first voter that has a new type leads for {time} before another is stopped")
+}
+
+/// A plan's line about elections. Their winner is not certain, so their number is not either.
+pub(crate) fn planned_elections() -> String {
     format!(
-        "canary: the first voter that has a new type leads for {} before another is stopped; electing it may take up \
-         to {CANARY_RESIGNATIONS_MAX} further elections, and replacing it as many more",
-        short_seconds(spec.seconds)
+        "Electing the canary takes up to {CANARY_RESIGNATIONS_MAX} leader elections, as does replacing it if it fails. \
+         Each pauses writes for a second or two."
     )
 }
 
@@ -63,7 +70,8 @@ pub(crate) fn activity(update: &Update, now: Timestamp) -> Option<Why> {
 pub(crate) fn measurement(measured: &LeaderMeasured) -> String {
     let load = measured.load.map(|load| format!(", load {load:.1}")).unwrap_or_default();
     let memory = measured.memory_bytes.map(|bytes| format!(", memory {}", gigabytes(bytes))).unwrap_or_default();
-    format!("median write {}{load}{memory}", milliseconds(measured.median_seconds))
+    let so_far = if measured.provisional { " in the first seconds" } else { "" };
+    format!("median write {}{so_far}{load}{memory}", milliseconds(measured.median_seconds))
 }
 
 /// The canary, if the stream shows that it may lead without having passed.
@@ -87,7 +95,8 @@ pub fn notice(update: &Update) -> Option<Notice> {
         None => ("canaryUndecided", "has no verdict".to_owned()),
     };
     let recovered = canary.replaced.as_ref().map(|e| format!("{} led {:.1} s later", e.node, e.seconds));
-    let leaders = canary.slowest.iter().chain(&canary.baseline).map(|of| format!("{}: {}", of.node, measurement(of)));
+    let own = canary.slowest.as_ref().filter(|_| !canary.is_undecided()).or(canary.latest.as_ref());
+    let leaders = own.into_iter().chain(&canary.baseline).map(|of| format!("{}: {}", of.node, measurement(of)));
     let is_watched = state.end.is_none() && state.paused.is_none();
     let by_hand = unproven_leader(update).filter(|_| !is_watched).map(|c| resign_by_hand(&c.selected.resign_url).0);
     let by_hand = by_hand.map(|advice| format!("it was left as the leader; {advice}"));
@@ -95,4 +104,14 @@ pub fn notice(update: &Update) -> Option<Notice> {
     let verdict = format!("the canary {node} ({}) {verdict}", canary.selected.instance_type);
     let parts: Vec<String> = [verdict].into_iter().chain(recovered).chain(leaders).chain(by_hand).collect();
     Some(Notice::new(severity, code, Some(node), parts.join("; ")))
+}
+
+/// [`notice`], and how to roll back the nodes that a failed canary has left resized.
+pub(crate) fn notice_with_rollback(id: UpdateId, update: &Update) -> Option<Notice> {
+    let (mut notice, state) = (notice(update)?, update.state());
+    let left = Vec::from_iter(state.left_changed().cloned());
+    if update.canary()?.failed.is_some() && matches!(state.end, Some(End::Failed(_))) && !left.is_empty() {
+        notice.message += &format!("; {} kept the new type; to roll back: `esdb-rollout rollback {id}`", names(&left));
+    }
+    Some(notice)
 }

@@ -29,6 +29,7 @@ pub mod plan;
 mod problem;
 pub mod progress;
 mod reclaimed;
+mod request_notices;
 mod server_versions;
 mod start_error;
 #[doc(hidden)]

@@ -249,7 +249,7 @@ impl Overview {
         let probed: Vec<&WritesProbed> = probed.collect();
         let mut writes = ProbedWrites::default();
         probed.iter().for_each(|probed| _ = writes.add(&probed.writes));
-        self.writes = (!probed.is_empty()).then_some(writes);
+        self.writes = (!probed.is_empty() && !writes.is_unmeasured()).then_some(writes);
         let worst = probed.iter().max_by(|a, b| a.writes.longest_gap_seconds.total_cmp(&b.writes.longest_gap_seconds));
         let worst = worst.and_then(|probed| probed.too_much());
         self.writes_warning = worst.or_else(|| probed.iter().find_map(|probed| probed.too_much()));

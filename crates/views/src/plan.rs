@@ -1,10 +1,13 @@
 //! The output of `plan`: whether the update can start, the findings of the preflight checks, and the steps in order.
 
 mod operation_plan;
+mod schedule;
 
 use serde::Serialize;
 
 pub use self::operation_plan::{OperationPlan, PlannedFreeze};
+#[doc(hidden)]
+pub use self::schedule::past_start;
 use super::operation::{preposition, with_arguments};
 use super::{columns, plain, short_seconds};
 use crate::aggregate::Operation;
@@ -238,6 +241,8 @@ pub(super) struct Wording {
     keeps_serving: bool,
     /// Whether a warning makes the plan not ready.
     is_strict: bool,
+    /// Whether a canary replaces the election of the leader's step with its own.
+    has_canary: bool,
     /// Lines below the steps.
     details: Vec<String>,
 }
@@ -250,7 +255,7 @@ impl Wording {
         let target = target.map(|target| format!(" to {target}")).unwrap_or_default();
         let update =
             format!("{article}{} {} {}{target}", with_arguments(operation), preposition(operation), view.cluster);
-        Self { update, keeps_serving: false, is_strict: false, details: Vec::new() }
+        Self { update, keeps_serving: false, is_strict: false, has_canary: false, details: Vec::new() }
     }
 }
 
@@ -404,6 +409,7 @@ impl PlanView {
     /// The lines on leader elections and the time out of service.
     fn impact(&self, wording: &Wording, verbose: bool) -> impl Iterator<Item = String> {
         let elections = match self.elections {
+            _ if wording.has_canary => Some(super::canary::planned_elections()),
             0 => verbose.then(|| "No leader election is planned.".into()),
             1 => Some("One leader election pauses writes for a second or two.".into()),
             n => Some(format!("{n} leader elections pause writes for a second or two each.")),

@@ -226,7 +226,7 @@ impl Apply<'_> {
         // This loads the credentials, which may take longer than the plan's checks allow.
         let expiry = (self.foreground.credentials_expiry)(self.cluster.clone()).await;
         let (plan, sizes) = plan::with_progress(Box::pin(planning), &self.cluster, waits::OBSERVATION, false).await;
-        self.show(&plan::text(&plan, &sizes, request, self.args.display.verbose, clock.wall()))?;
+        self.show(&plan::text(&plan, &sizes, self.args.display.verbose))?;
         let plan = plan.view().clone();
         if plan.verdict == "refused" || !plan.has_work() {
             if self.args.start.output == Output::Json {

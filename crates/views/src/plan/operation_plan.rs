@@ -4,7 +4,7 @@ use jiff::Timestamp;
 use serde::{Serialize, Serializer};
 use serde_json::json;
 
-use super::{PlanView, Wording, node_label};
+use super::{PlanView, Wording, node_label, schedule};
 use crate::aggregate::{Disruption, Hook, HookNames, Operation, ResolvedSpec};
 use crate::operation::{planned_erasure, with_arguments};
 use crate::plain;
@@ -63,6 +63,7 @@ pub struct OperationPlan {
     server_versions: ServerVersions,
     /// What a scavenge erases if it is requested now.
     erases: Option<String>,
+    schedule: Option<String>,
     /// Whether the text calls a plan with warnings not ready.
     #[doc(hidden)]
     pub is_strict: bool,
@@ -82,8 +83,11 @@ impl OperationPlan {
         refused.extend(binding.and_then(|freeze| freeze.blocks(request, now)));
         let server_versions = ServerVersions::of(found.plan.as_ref(), |_| None);
         let erases = planned_erasure(spec.operation(), request, found.plan.as_ref(), now);
+        let mut found = found.clone();
+        found.checks.extend(schedule::past_start(request, now));
         Self {
-            view: PlanView::of(request, found, refused),
+            view: PlanView::of(request, &found, refused),
+            schedule: schedule::line(request, now),
             spec,
             hooks,
             freeze,
@@ -103,6 +107,7 @@ impl OperationPlan {
         let wording = Wording {
             keeps_serving: self.spec.disruption() == Disruption::None,
             is_strict: self.is_strict,
+            has_canary: self.spec.spec().canary.is_some(),
             details: self.details(verbose),
             ..Wording::new(&self.view, self.spec.operation())
         };
@@ -131,6 +136,7 @@ impl OperationPlan {
             Some(format!("{name}: {}", value.as_deref().or(verbose.then_some(off))?))
         };
         let lines = [
+            self.schedule.clone(),
             self.server_versions.line().filter(|_| verbose || self.server_versions.differ()),
             (verbose || has_custom_steps).then(|| format!("each node: {}", self.node_steps().join(", "))),
             option("hooks", hooks, "none in this configuration"),

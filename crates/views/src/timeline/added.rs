@@ -45,6 +45,7 @@ pub(super) fn essence(extension: &Extension) -> String {
         }
         Extension::CapacityReserved(e) => capacity(e),
         Extension::CanarySelected(e) => format!("{} is tried as the leader", e.instance_type),
+        Extension::LeaderMeasured(e) if e.provisional => measurement(e),
         Extension::LeaderMeasured(e) => format!("{} (measured for {})", measurement(e), short_seconds(e.seconds)),
         Extension::ElectionPriorityRequested(e) if e.priority == e.original => {
             format!("restore priority {}", e.priority)
@@ -140,6 +141,7 @@ pub(super) fn extended(event: &Event, extension: &Extension) -> String {
             join([released(), license])
         }
         (_, Extension::Parked(e)) => format!("at the {} gate: {}", gate_name(e.gate), released()),
+        (_, Extension::Probed(interval)) if interval.measured_from == interval.measured_until => released(),
         (_, Extension::Probed(interval)) => {
             let seconds = interval.measured_until.duration_since(interval.measured_from).as_secs_f64();
             format!("{} (measured for {})", released(), short_seconds(seconds))

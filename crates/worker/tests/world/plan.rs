@@ -566,6 +566,7 @@ const ELSEWHERE: &[(&str, &str)] = &[
     ("clockDiffers", "crates/worker/tests/world/operations/preconditions.rs"),
     ("typeNotAllowed", "crates/worker/tests/world/node_discovery.rs"),
     ("clusterNotObservable", "crates/worker/tests/world/node_discovery.rs"),
+    ("notBeforePassed", "tests/world/as_typed.rs"),
     ("commandNotChecked", "crates/worker/tests/world/operation_plans.rs"),
     ("scavengeApiDisabled", "crates/worker/tests/world/operation_plans.rs"),
     ("scavengeDiskSpace", "crates/worker/tests/world/operation_plans.rs"),

@@ -74,6 +74,10 @@ pub const CATALOGUE: &[Check] = &[
         "plan matches the requested digest",
         "the same plan that the request was created for",
         "review the new plan with `esdb-rollout plan`, and start the update with its digest"]),
+    check(Theme::Request, "notBeforePassed", Warn, 0, External, [
+        "start time is in the future",
+        "a start time in the future",
+        "correct the date of --not-before, or omit it"]),
     check(Theme::Request, "commandNotChecked", Warn, W, Cluster(request::command_not_checked), [
         "command and arguments are valid",
         "the worker's [commands] section in the configuration that `plan` uses",

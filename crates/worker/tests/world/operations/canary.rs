@@ -1,11 +1,17 @@
 //! What a canary shows an operator, and its inputs that the seeded search lacks.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use async_trait::async_trait;
 use esdb_rollout_core::aggregate::{ResolvedSpec, Spec};
 use esdb_rollout_core::domain::ids::NodeName;
 use esdb_rollout_core::ports::Expected;
 use esdb_rollout_core::update::event::{ApprovalGranted, CancelRequested, PauseRequested, ResumeRequested};
+use esdb_rollout_rig::tap::{Kind, Tap, tapped};
 use esdb_rollout_rig::{Rig, quick_world};
 use esdb_rollout_sim::model::WorldConfig;
+use esdb_rollout_sim::world::SimWorld;
 use esdb_rollout_views::trouble::{Account, Heard};
 use esdb_rollout_worker::{Neighbours, preview_for};
 use serde_json::{Value, json};
@@ -214,4 +220,92 @@ async fn a_canary_that_resigns_during_a_pause_is_elected_again_but_one_that_cras
         let stream = Stream::ended(&rig).await;
         assert_eq!((stream.verdict(), stream.count("ElectionRequested") > elections), (verdict, !crashes), "{stream}");
     }
+}
+
+/// The probe cannot connect until the flag is set.
+#[derive(Default)]
+struct ProbeConnects(AtomicBool);
+
+#[async_trait]
+impl Tap for ProbeConnects {
+    async fn before(&self, _: Kind, _: &str) -> usize {
+        0
+    }
+    async fn after(&self, _: usize) {}
+    fn denies(&self, _: Kind, stream: &str) -> bool {
+        stream.starts_with("probeWrites-") && !self.0.load(Ordering::SeqCst)
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_node_is_selected_for_a_canary_before_the_probe_has_written() {
+    for (is_repaired, verdict) in [(true, "completed"), (false, "cancelled")] {
+        let (rig, connects) = (cluster(639, 2.0), Arc::new(ProbeConnects::default()));
+        request(&rig, request_data(5)).await;
+        let _worker = tapped(&rig, connects.clone()).spawn(0);
+        Stream::until(&rig, "UpdateParked").await;
+        retry(&rig, 2).await;
+        sleep(seconds(60)).await;
+        let stream = Stream::read(&rig).await;
+        assert_eq!(stream.count("NodeSelected"), 0, "{stream}");
+        assert!(notice(&stream.status(&rig), "canaryNotMeasured").contains("access denied"), "{stream}");
+        match is_repaired {
+            true => connects.0.store(true, Ordering::SeqCst),
+            false => rig.append(CancelRequested::default().into(), 3).await,
+        }
+        let stream = Stream::ended(&rig).await;
+        let gap = stream.status(&rig)["writes"]["longestGapSeconds"].as_f64();
+        assert!(stream.verdict() == verdict && gap < Some(10.0), "{gap:?} {stream}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_probe_that_cannot_connect_reports_its_error_instead_of_a_write_gap() {
+    let rig = cluster(640, 2.0);
+    request(&rig, json!({ "cluster": "prod", "targetInstanceType": "m6i.large", "probe": {} })).await;
+    let _worker = tapped(&rig, Arc::new(ProbeConnects::default())).spawn(0);
+    let stream = Stream::ended(&rig).await;
+    let status = stream.status(&rig);
+    assert!(status["writes"].is_null() && status["unmeasuredSeconds"].as_f64() > Some(30.0), "{}", status["writes"]);
+    assert!(notice(&status, "writesNotMeasured").contains("access denied") && stream.verdict() == "completed");
+}
+
+/// Under a small leader, the probe's writes take a second for this many seconds of each minute.
+struct SlowFor(SimWorld, u64);
+
+#[async_trait]
+impl Tap for SlowFor {
+    async fn before(&self, kind: Kind, stream: &str) -> usize {
+        let is_small = self.0.with(|w| w.leader().is_some_and(|leader| w.instance_type(leader) == "m6i.large"));
+        let is_probe = kind == Kind::Append && stream.starts_with("probeWrites-");
+        if is_probe && is_small && self.0.with(|w| w.now()).as_secs() % 60 < self.1 {
+            sleep(seconds(1)).await;
+        }
+        0
+    }
+    async fn after(&self, _: usize) {}
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_canary_fails_if_it_is_slow_most_of_the_time_although_most_writes_are_fast() {
+    for (slow_for, verdict) in [(52, "failed"), (20, "completed")] {
+        let rig = cluster(641, 2.0);
+        request(&rig, request_data(60)).await;
+        let _worker = tapped(&rig, Arc::new(SlowFor(rig.world.clone(), slow_for))).spawn(0);
+        assert_eq!(Stream::ended(&rig).await.verdict(), verdict, "{slow_for}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn both_leaders_are_shown_before_the_verdict_and_the_replicas_rollback_after_it() {
+    let rig = Rig::new(WorldConfig { instance_type: "m6i.2xlarge".into(), ..quick_world(642) });
+    rig.world.with(|w| w.set_leader_load(8.0));
+    request(&rig, request_data(30)).await;
+    let _worker = rig.spawn(0);
+    Stream::until(&rig, "CanaryStarted").await;
+    sleep(seconds(12)).await;
+    let running = notice(&Stream::read(&rig).await.status(&rig), "canaryUndecided");
+    let failed = notice(&Stream::ended(&rig).await.status(&rig), "canaryFailed");
+    let has_rollback = failed.contains("esdb-4") && failed.contains(&format!("`esdb-rollout rollback {}`", rig.update));
+    assert_eq!((running.matches("median write").count(), has_rollback), (2, true), "{running}\n{failed}");
 }
