@@ -12,7 +12,7 @@ const DOC: &str = include_str!("../../docs/troubleshooting.md");
 const CHECKS: &str = include_str!("../../docs/checks.md");
 
 /// Sources that report on a planned update. Every code in them needs an entry.
-const UPDATES: [&str; 12] = [
+const UPDATES: [&str; 13] = [
     "crates/core/src/aggregate/codes.rs",
     "crates/core/src/aggregate/decide",
     "crates/core/src/update/react",
