@@ -15,9 +15,9 @@ use toml::{Table, Value};
 use crate::domain::auto_scaling::GroupAccess;
 use crate::domain::ids::{Address, ClusterName, InstanceId, NodeName, WorkerName};
 
+mod account;
 pub(crate) mod address;
 mod auto_scaling;
-mod aws_account;
 pub mod capacity;
 pub(crate) mod cluster_dns;
 pub mod commands;
@@ -359,7 +359,7 @@ fn clusters(
         places.insert(ClusterName(name.clone()), capacity::places(reader, &mut section));
         group_access.insert(ClusterName(name.clone()), auto_scaling::group_access(reader, &mut section));
         dns_names.extend(cluster_dns::read(reader, &mut section).map(|dns| (ClusterName(name.clone()), dns)));
-        accounts.extend(aws_account::read(reader, &mut section).map(|id| (ClusterName(name.clone()), id)));
+        accounts.extend(account::read(reader, &mut section).map(|id| (ClusterName(name.clone()), id)));
         let cluster = cluster(reader, section);
         clusters.insert(ClusterName(name), cluster);
     }

@@ -513,6 +513,28 @@ fn oversized_events_keep_the_state_within_the_servers_limit() {
 }
 
 #[test]
+fn the_park_of_a_precondition_ends_with_its_worker_or_with_the_wait_that_follows_its_repair() {
+    let lines = recorded("rolled-back-on-request");
+    let at = |kind: &str| lines.iter().position(|l| l.event_type == kind).unwrap();
+    let delayed =
+        |reason| Line::new("StepDelayed", &json!({ "step": "between nodes", "reason": reason, "detail": "x" }));
+    let assigned = || lines[at("WorkerAssigned")].clone();
+    for (gate, code, next, verdict) in [
+        ("clock", "clockDiffers", delayed("windowClosed"), "running"),
+        ("clusterSize", "clusterSizeDiffers", delayed("voterRestarted"), "running"),
+        ("clusterSize", "clusterSizeDiffers", assigned(), "parked"),
+        ("credentials", "credentialsExpiring", assigned(), "running"),
+        ("credentials", "credentialsExpiring", delayed("windowClosed"), "parked"),
+    ] {
+        let parked = Line::new("UpdateParked", &json!({ "gate": gate, "code": code, "found": "x", "remedy": "y" }));
+        let records = records(&[&lines[..=at("NodeUpdated")], &[parked, next][..]].concat());
+        let (projected, folded) = both(&records).expect("a trusted state");
+        assert_eq!(projected, folded);
+        assert_eq!(folded.verdict, verdict, "{code}");
+    }
+}
+
+#[test]
 fn pauses_and_approvals_are_reported_during_a_node_update_and_a_rollback() {
     let lines = recorded("rolled-back-on-request");
     let at = |kind: &str| lines.iter().position(|l| l.event_type == kind).unwrap();

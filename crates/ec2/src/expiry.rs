@@ -14,7 +14,7 @@ use crate::domain::environment::CredentialsState;
 const EXPIRATION_VARIABLE: &str = "AWS_CREDENTIAL_EXPIRATION";
 
 const RESTART: &str = "restart the worker, or apply, with new credentials in its environment; the AWS CLI prints them: \
-                       `aws configure export-credentials --format env`";
+                       `aws configure export-credentials --profile NAME --format env`";
 const LOG_IN: &str =
     "their source returns no newer ones, so log in again, for example with `aws login` or `aws sso login`";
 

@@ -16,7 +16,7 @@ use super::why::{APPROVAL_AWAITED, NO_WORKER, Why, held_by_a_person, resume_comm
 use super::{events, names, quoted, short_seconds};
 use crate::aggregate::codes::{GROUP_NOT_RESUMED, GROUP_NOT_SUSPENDED, GROUP_SUSPENSION_LIFTED};
 use crate::aggregate::codes::{HOOK_FAILED, HOOKS_MISSING, REPLICA_FAILED, RESTART_NOT_SEEN};
-use crate::aggregate::{Activity, CanarySelected, CurrentNode, History, Service, resign_by_hand};
+use crate::aggregate::{Activity, CanarySelected, CurrentNode, GateName, History, Service, resign_by_hand};
 use crate::domain::ids::NodeName;
 use crate::update::event::{Event, UpdateParked};
 use crate::update::plan::LEAVING_CHECK;
@@ -96,7 +96,9 @@ fn next_command(progress: &Progress, state: &State, history: &History, heard: &H
     let update = progress.update;
     let current = CurrentNode::of(state, history.update());
     let is_parked = state.parked.as_ref().is_some_and(|parked| parked.code == code) && state.cancelled.is_none();
-    let can_override = history.update().parked_gate().is_some_and(|gate| Override::of(gate, None).is_some());
+    // A retry could leave a node down without credentials, whereas a login continues the update by itself.
+    let gate = history.update().parked_gate().filter(|gate| *gate != GateName::Credentials);
+    let can_override = gate.is_some_and(|gate| Override::of(gate, None).is_some());
     match (code, &state.awaited) {
         _ if state.end.is_some() => None,
         (NO_WORKER, _) => Some(restart_command(progress, current, heard)),

@@ -359,12 +359,15 @@ fn the_documented_rules_match_the_rules_of_the_injected_bugs() {
     assert_eq!(told, broken);
 }
 
-/// Shows that the checker can fail.
+/// Shows that the checker can fail. `ESDB_ROLLOUT_RULE` selects the bugs of one rule.
 #[test]
 fn every_injected_bug_is_caught_by_its_rule() {
     const SEEDS: u64 = 60;
     let mut missed = Vec::new();
-    for (bug, rule) in Bug::ALL {
+    let wanted = std::env::var("ESDB_ROLLOUT_RULE").ok();
+    let bugs: Vec<_> = Bug::ALL.iter().filter(|(_, rule)| wanted.as_ref().is_none_or(|w| w == rule)).collect();
+    assert!(!bugs.is_empty(), "no rule is named {wanted:?}");
+    for (bug, rule) in bugs {
         let caught = (1..=SEEDS).find_map(|seed| {
             let played = play(&bug.scenario(seed), Some(*bug));
             played.violations.into_iter().find(|b| b.rule == *rule).map(|b| (seed, b))
