@@ -56,7 +56,7 @@ pub struct ByAndWhy {
 /// Options of `pause`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
-Prints the revision of the command, and waits up to 10 s for the worker's response. Exits with code 3 if the worker
+Prints the command's revision to a pipe, and waits up to 10 s for the worker's response. Exits with code 3 if the worker
 rejects the command.
 
 Example:
@@ -73,7 +73,7 @@ pub struct PauseArgs {
 /// Options of `cancel`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
-Prints the revision of the command, and returns without waiting. The update ends once its current node is back; use
+Prints the command's revision to a pipe, and returns without waiting. The update ends once its current node is back; use
 `watch` to follow it. Exits with code 3 if the update has already ended.
 
 To replace an update with another, use `start --supersede ID` instead. If you cancel a superseding request, the update
@@ -93,7 +93,7 @@ pub struct CancelArgs {
 /// Options of `resume`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
-Prints the revision of the command, and waits up to 10 s for the worker's response. Exits with code 3 if the worker
+Prints the command's revision to a pipe, and waits up to 10 s for the worker's response. Exits with code 3 if the worker
 rejects the command.
 
 --after-failures takes no ID. Workers that run with --stop-after-failures start no new updates after that many
@@ -121,7 +121,7 @@ pub struct ResumeArgs {
 revision, so that you approve only what you have reviewed. Without --answers, nothing is approved: the full command is
 printed, and the exit code is 2.
 
-Prints the revision of the command, and waits up to 10 s for the worker's response. Exits with code 3 if the worker
+Prints the command's revision to a pipe, and waits up to 10 s for the worker's response. Exits with code 3 if the worker
 rejects the command.
 
 Example:
@@ -159,10 +159,9 @@ pub async fn cancel(args: CancelArgs, log: &dyn EventLog, clock: &dyn Clock) -> 
     steer(&Tracked::read(log, clock, args.id).await?, SteeringCommand::Cancel, None, args.asked, log, clock).await
 }
 
-/// Prints a command's revision. Scripts get the bare number.
+/// Prints a command's revision for scripts.
 fn print_revision(revision: Revision) -> Result<(), Failure> {
-    let label = if std::io::stdout().is_terminal() { "command stored as revision " } else { "" };
-    ignore_broken_pipe(print(&format!("{label}{revision}")))
+    if std::io::stdout().is_terminal() { Ok(()) } else { ignore_broken_pipe(print(&revision.to_string())) }
 }
 
 /// Appends a cancellation. It does not wait, because the update ends only once its current node is back.
@@ -215,7 +214,7 @@ async fn note_missing_worker(tracked: &Tracked, log: &dyn EventLog, clock: &dyn 
 /// The text after the options in the help of `retry`.
 pub(super) const RETRY_HELP: &str = "\
 If the update is parked, the failed step is retried. If it is waiting after a failure (`--on-failure hold`), the
-failed node is updated again. Prints the revision of the command, and waits up to 10 s for the worker's response.
+failed node is updated again. Prints the command's revision to a pipe, and waits up to 10 s for the worker's response.
 Exits with code 3 if the worker rejects the command.
 
 If the update has ended, starts a new update with the same request and prints its id. Nodes that are already updated
@@ -227,7 +226,7 @@ Example:
 /// The text after the options in the help of `rollback`.
 pub(super) const ROLLBACK_HELP: &str = "\
 If the update is running, each updated node returns to its previous type, one at a time and with the same safety
-checks. The update then ends as cancelled. Prints the revision of the command, and waits up to 10 s for the worker's
+checks. The update then ends as cancelled. Prints the command's revision to a pipe, and waits up to 10 s for the worker's
 response. Exits with code 3 if the worker rejects the command.
 
 The rollback starts immediately, even if the update is paused or its maintenance window is closed. With --in-window,
@@ -375,6 +374,8 @@ async fn send(update: UpdateId, command: Event, log: &dyn EventLog, clock: &dyn 
     print_revision(revision)?;
     let started = clock.now();
     let mut tracked = Tracked::read(log, clock, update).await?;
+    // A standing worker would have taken over from an `apply` that has exited.
+    let has_exited = of_worker(log, clock, tracked.state()).await.has_exited();
     loop {
         if let Some(reasons) = rejection_reasons(&tracked, revision) {
             let describe = |r: &Reason| format!("{} ({}); {}", r.found, r.code, r.remedy);
@@ -397,18 +398,23 @@ async fn send(update: UpdateId, command: Event, log: &dyn EventLog, clock: &dyn 
                  {update}"
             )));
         }
-        if clock.now().since(started) >= RESPONSE_TIMEOUT {
+        if has_exited || clock.now().since(started) >= RESPONSE_TIMEOUT {
             if let (Event::RollbackRequested(_), Some(text)) =
                 (&command, irreversibility_notice(tracked.history.update()))
             {
                 note(&text);
             }
-            note(&format!(
-                "no worker responded within {} s. The command is stored and takes effect when a worker reads it; \
-                 check that a worker is running.\n{}",
-                RESPONSE_TIMEOUT.as_secs(),
-                without_a_worker(update)
-            ));
+            note(&match has_exited {
+                true => format!(
+                    "the command is stored, and takes effect when you run: esdb-rollout apply --update {update}"
+                ),
+                false => format!(
+                    "no worker responded within {} s. The command is stored and takes effect when a worker reads it; \
+                     check that a worker is running.\n{}",
+                    RESPONSE_TIMEOUT.as_secs(),
+                    without_a_worker(update)
+                ),
+            });
             return Ok(Exit::Completed);
         }
         tokio::time::sleep(POLL_INTERVAL).await;

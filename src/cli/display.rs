@@ -5,7 +5,7 @@ use std::io::IsTerminal;
 use indicatif::ProgressDrawTarget;
 
 use crate::cli::failure::Failure;
-use crate::cli::{Output, console, note, print, printed_commands};
+use crate::cli::{Output, console, note, print, terminal};
 use crate::update::event::NodeResult;
 use crate::views::notice::{Notice, Severity};
 use crate::views::plain;
@@ -41,7 +41,7 @@ impl UpdateDisplay {
 
     pub fn account(self, account: &Account, now: jiff::Timestamp) {
         if let Self::Live = self {
-            console::draw_live(printed_commands::complete(&live_text(account, now)).into_owned());
+            console::draw_live(terminal::fit(&live_text(account, now), &std::io::stderr()));
         }
     }
 
@@ -72,6 +72,7 @@ fn live_text(account: &Account, now: jiff::Timestamp) -> String {
     let nodes = progress.shown_nodes().into_iter().map(|node| {
         let mark = match node.result {
             NodeResult::Updated | NodeResult::Skipped => '✓',
+            NodeResult::RolledBack if progress.rollback.is_some() => '✓',
             NodeResult::RolledBack | NodeResult::Failed => '✗',
             NodeResult::Pending if progress.in_hand.as_ref() == Some(&node.name) => '▶',
             NodeResult::Pending => '·',

@@ -60,6 +60,7 @@ pub mod sim;
 pub mod start;
 pub mod status;
 pub mod store;
+mod terminal;
 pub mod waiting_requests;
 pub mod watch;
 #[cfg(all(feature = "esdb", feature = "ec2"))]
@@ -146,7 +147,7 @@ fn span(text: &str) -> Option<jiff::SignedDuration> {
 /// # Errors
 /// Returns [`Failure::BrokenPipe`] if the reader has closed the pipe, or another failure if stdout cannot be written.
 pub fn print(text: &str) -> Result<(), Failure> {
-    let text = printed_commands::complete_on_stdout(text);
+    let text = if printed_commands::stdout_is_text() { &terminal::fit(text, &std::io::stdout()) } else { text };
     console::write_stdout(format!("{}\n", text.trim_end_matches('\n'))).map_err(|error| {
         if error.kind() == ErrorKind::BrokenPipe {
             Failure::BrokenPipe
@@ -158,13 +159,15 @@ pub fn print(text: &str) -> Result<(), Failure> {
 
 /// Prints a message to stderr. Write errors are ignored, because there is nowhere to report them.
 pub fn note(text: &str) {
-    let text = printed_commands::complete(text);
+    let text = terminal::fit(text, &std::io::stderr());
     console::write_stderr(format!("{text}\n").into_bytes());
 }
 
 /// Loads the settings from the file and overrides that the options and the environment specify.
 pub(crate) fn settings(global: &Global) -> Result<Settings, Failure> {
-    Settings::load(&overrides(global)).map_err(Failure::from)
+    let settings = Settings::load(&overrides(global))?;
+    terminal::abbreviate_ids(!settings.config.clusters.is_empty());
+    Ok(settings)
 }
 
 /// Collects the options and environment variables that select or override the configuration file.

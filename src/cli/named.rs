@@ -189,7 +189,13 @@ impl ShortId {
                     ids.extend(admissions(log, cluster).await?.ever);
                 }
                 ids.extend(recent_updates(log).await?);
-                ids.retain(|update| update.to_string().starts_with(prefix));
+                let matches = |update: &UpdateId| update.to_string().starts_with(prefix);
+                if !ids.iter().any(matches) {
+                    ids.extend(
+                        unassigned_requests(log, clock, clusters, note).await?.iter().map(|request| request.update),
+                    );
+                }
+                ids.retain(matches);
                 read_each(ids, log, clock).await
             }
             ShortId::TheOnly => {

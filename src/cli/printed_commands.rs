@@ -19,7 +19,7 @@ const INTRODUCTIONS: [&str; 4] = ["`", ": ", "&& ", "  "];
 const UNCONFIGURED: [&str; 3] = ["rehearse", "sim", "completions"];
 
 /// The subcommands that print a document, whatever `--output` says.
-const DOCUMENTS: [&str; 2] = ["report", "policy"];
+const DOCUMENTS: [&str; 4] = ["report", "policy", "sim", "completions"];
 
 static TYPED: OnceLock<TypedOptions> = OnceLock::new();
 
@@ -32,10 +32,11 @@ struct TypedOptions {
 
 /// Remembers the options of this process.
 pub(super) fn remember(definition: &clap::Command, line: &ArgMatches) {
-    let Some((name, line)) = line.subcommand().filter(|(name, _)| !UNCONFIGURED.contains(name)) else { return };
+    let Some((name, line)) = line.subcommand() else { return };
     let line = line.subcommand().map_or(line, |(_, inner)| inner);
     let value = |id: &str| Some(line.try_get_raw(id).ok()??.next()?.to_string_lossy().into_owned());
-    let typed = |id: &str| value(id).filter(|_| line.value_source(id) == Some(ValueSource::CommandLine));
+    let is_typed = |id: &str| !UNCONFIGURED.contains(&name) && line.value_source(id) == Some(ValueSource::CommandLine);
+    let typed = |id: &str| value(id).filter(|_| is_typed(id));
     // `setup` writes its event store into the configuration.
     let store = typed("store").filter(|_| name != "setup").map(|store| without_password(&store).replace("…@", ""));
     let options = [("--config", typed("config")), ("--store", store)];
@@ -68,7 +69,7 @@ pub(super) fn complete(text: &str) -> Cow<'_, str> {
     (completed + &text[copied..]).into()
 }
 
-/// Like [`complete`], but leaves JSON and documents as they are.
-pub(super) fn complete_on_stdout(text: &str) -> Cow<'_, str> {
-    if TYPED.get().is_some_and(|typed| typed.stdout_is_data) { text.into() } else { complete(text) }
+/// Whether this process is known to print text for people on stdout, and not JSON or a document.
+pub(super) fn stdout_is_text() -> bool {
+    TYPED.get().is_some_and(|typed| !typed.stdout_is_data)
 }

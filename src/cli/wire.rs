@@ -215,6 +215,7 @@ async fn run_apply(args: &apply::ApplyArgs, settings: &Settings, clock: SystemCl
     let interrupts = apply::interrupts::listen_with_suspension(worker_starts.clone().notified_owned())?;
     let mut foreground = apply::Foreground::new(worker, commands, interrupts.clone());
     foreground.known_commands = KnownCommands::of_client(settings);
+    foreground.expects_a_worker = settings.standing_worker;
     foreground.store_user = read_all::store_user(config);
     let warning = |name: &ClusterName| Some((name.clone(), probe_warning(settings, name)?));
     foreground.probe_warnings = config.clusters.keys().filter_map(warning).collect();

@@ -62,8 +62,8 @@ export class Cluster {
     },
   };
 
-  /** Starts the simulator with the extra arguments `simulator`, runs `init`, and starts the worker. */
-  async start(/** @type {string[]} */ ...simulator) {
+  /** @returns {Promise<string>} A loopback address that no node uses, once the event store is initialised. */
+  async #simulate(/** @type {string[]} */ ...simulator) {
     if (!existsSync(binary)) throw new Error(`${binary} does not exist; run cargo build, or set ESDB_ROLLOUT_BINARY`);
     process.once('exit', () => this.stop());
     // Each node needs its own address. A random loopback subnet keeps concurrent runs apart.
@@ -74,7 +74,28 @@ export class Cluster {
     const config = join(this.directory, 'sim.toml');
     await this.until('the simulator to start', () => existsSync(config) && readFileSync(config).includes('[clusters.'));
     await this.run('init');
+    return other;
+  }
 
+  /** Starts the simulator for an `apply` that runs its update itself. */
+  async startWithoutWorker() {
+    await this.#simulate();
+    const config = join(this.directory, 'sim.toml');
+    writeFileSync(config, `standing_worker = false\n${readFileSync(config)}`);
+  }
+
+  /** Starts a command in a pseudo-terminal of this size. */
+  inTerminal(/** @type {string} */ command, /** @type {{ cols: number, rows: number }} */ { cols, rows }) {
+    const env = { ...this.#options.env, PATH: process.env.PATH, TERM: 'xterm-256color', BINARY: binary };
+    const line = `stty cols ${cols} rows ${rows}; exec setpriv --pdeathsig KILL "$BINARY" ${command}`;
+    const child = spawn('script', ['-qec', line, '/dev/null'], { cwd: this.directory, env });
+    this.#children.push(child);
+    return child;
+  }
+
+  /** Starts the simulator with the extra arguments `simulator`, runs `init`, and starts the worker. */
+  async start(/** @type {string[]} */ ...simulator) {
+    const other = await this.#simulate(...simulator);
     writeFileSync(join(this.directory, 'tokens'), `ada steer,start,approve ${this.token}\n`, { mode: 0o600 });
     const address = `${other}:${await freePort(other)}`;
     this.url = `http://${address}/`;

@@ -4,19 +4,21 @@ import { join } from 'node:path';
 import { pathToFileURL } from 'node:url';
 import { newPage, perform, startResize } from './browser.js';
 import { Cluster } from './cluster.js';
+import { takeTerminalPicture } from './terminal.js';
 
 /** @typedef {import('playwright-core').Browser} Browser */
 
 const REASON = 'More memory for the index';
 
 /**
- * Writes page.png, page-phone.png and report.png to `directory`.
+ * Writes apply.png, page.png, page-phone.png and report.png to `directory`.
  * @param {Browser} browser
  * @param {string[]} errors Receives the browser's errors.
  * @param {string} directory
  * @returns {Promise<void>}
  */
 export async function takeScreenshots(browser, errors, directory) {
+  await takeTerminalPicture(browser, join(directory, 'apply.png'));
   const [healthy, faulty] = [new Cluster(), new Cluster()];
   try {
     await Promise.all([healthy.start(), faulty.start('--fault', 'kms')]);

@@ -289,6 +289,26 @@ fn continues_after_a_clean_exit(laptop: &Laptop) {
 }
 
 #[test]
+fn a_terminal_gets_text_that_fits_and_no_noise() {
+    let laptop = Laptop::new(false);
+    assert_eq!(laptop.run(&["setup", &format!("{}.1:2179", laptop.net), "--cluster", "prod"], "").0, 0);
+    let on_terminal = |no_color: &str, line: &str| {
+        let mut script = laptop.command_of("script");
+        let line = format!("stty cols 80 rows 40; '{}' {line}", env!("CARGO_BIN_EXE_esdb-rollout"));
+        finish(script.args(["-qec", &line, "/dev/null"]).env("TERM", "xterm").env("NO_COLOR", no_color), "").1
+    };
+    let (code, piped) = laptop.run(&[&RESIZE[..], &["--yes", "--gates", "afterFirst"]].concat(), "");
+    assert!(code == 7 && !piped.contains("standing worker") && !piped.contains('\x1b'), "{piped}");
+    assert!(on_terminal("", "status").contains("\x1b[36mesdb-rollout approve"));
+    serde_json::from_str::<Value>(&on_terminal("", "status --output json")).unwrap();
+    for command in ["status", "list", "history", "doctor", "pause"] {
+        let text = on_terminal("1", command);
+        let fits = |line: &str| line.chars().count() <= 80 || line.trim_start_matches('`').starts_with("esdb-rollout ");
+        assert!(text.lines().all(fits) && !text.contains('\x1b') && !text.contains("no worker responded"), "{text}");
+    }
+}
+
+#[test]
 fn a_terminal_that_is_not_read_does_not_delay_a_signal() {
     let laptop = Laptop::configured();
     let mut script = laptop.command_of("script");

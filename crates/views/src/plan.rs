@@ -198,6 +198,8 @@ impl CheckStatus {
 /// The code of the check that estimates the time out of service. Its result is shown below the steps.
 const EXPOSURE: &str = "exposure";
 
+const MEMBER_DOWN: &str = "memberDown";
+
 /// The checks whose subject no API reports, so that they are unknown even on a healthy cluster.
 const NEVER_EVALUATED: [&str; 2] = ["restartPolicy", "vcpuQuota"];
 
@@ -332,12 +334,22 @@ impl PlanView {
                 && c.outcome == Some(CheckOutcome::Unknown)
                 && c.waived_by.is_none()
         };
+        // The checks that need a member that is down are listed under its warning.
+        let is_down =
+            |node: &NodeName| self.checks.iter().any(|c| c.code == MEMBER_DOWN && c.node.as_ref() == Some(node));
+        let needs_a_down_member = |c: &PlannedCheck| {
+            !verbose
+                && c.code != MEMBER_DOWN
+                && c.outcome == Some(CheckOutcome::Unknown)
+                && CheckStatus::of(c) == CheckStatus::Warning
+                && c.node.as_ref().is_some_and(is_down)
+        };
         let is_shown = |c: &&PlannedCheck| {
             let is_routine = match CheckStatus::of(c) {
                 CheckStatus::Note => NEVER_EVALUATED.contains(&c.code.as_str()),
                 status => status == CheckStatus::Passed,
             };
-            verbose || !(is_routine || c.code == EXPOSURE || is_moot(c))
+            verbose || !(is_routine || c.code == EXPOSURE || is_moot(c) || needs_a_down_member(c))
         };
         let mut checks: Vec<&PlannedCheck> = self.checks.iter().filter(is_shown).collect();
         checks.sort_by_key(|c| CheckStatus::of(c));
@@ -353,6 +365,14 @@ impl PlanView {
                 *text = format!("{}: {text}", first.code);
             }
             let mut details = Vec::new();
+            let is_unchecked = |c: &&PlannedCheck| {
+                needs_a_down_member(c)
+                    && !is_moot(c)
+                    && alike.iter().any(|down| down.code == MEMBER_DOWN && down.node == c.node)
+            };
+            let mut unchecked: Vec<&str> = self.checks.iter().filter(is_unchecked).map(|c| c.code.as_str()).collect();
+            unchecked.dedup();
+            details.extend((!unchecked.is_empty()).then(|| format!("not checked there: {}", unchecked.join(", "))));
             if let Some(by) = &first.waived_by {
                 let until = first.until.map(|at| format!(", until {at}")).unwrap_or_default();
                 let why = first.why.as_deref().unwrap_or("no reason given");
@@ -466,6 +486,24 @@ mod tests {
             let check = PlannedCheck { node, found, ..check(code, outcome, Severity::Warn) };
             assert_eq!(node_label(&check), label, "{code}");
         }
+    }
+
+    #[test]
+    fn a_member_that_is_down_has_one_warning() {
+        let of = |node: &str, code, outcome| PlannedCheck {
+            node: Some(node.into()),
+            ..check(code, outcome, Severity::Warn)
+        };
+        let checks = vec![
+            of("a", MEMBER_DOWN, CheckOutcome::Failed),
+            of("a", "scavengeRunning", CheckOutcome::Unknown),
+            of("a", "inMemoryDatabase", CheckOutcome::Unknown),
+            of("b", "inMemoryDatabase", CheckOutcome::Unknown),
+        ];
+        let request = serde_json::from_value(serde_json::json!({ "cluster": "prod" })).unwrap();
+        let text = PlanView::of(&request, &found(checks), vec![]).finding_lines(false).join("\n");
+        assert!(text.contains("not checked there: scavengeRunning, inMemoryDatabase"), "{text}");
+        assert!(text.matches("warning").count() == 2 && text.contains("inMemoryDatabase: b: unknown"), "{text}");
     }
 
     #[test]

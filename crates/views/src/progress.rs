@@ -492,7 +492,7 @@ impl Progress {
         }
         if !self.nodes.is_empty() {
             let role = if members.is_empty() { "ROLE" } else { "NOW" };
-            let mut rows = vec![["NODE", role, "TYPE", "CURRENT", "PHASE", "SECONDS"].map(String::from).to_vec()];
+            let mut rows = vec![["NODE", role, "TYPE", "CURRENT", "PHASE", "TIME"].map(String::from).to_vec()];
             for node in &self.nodes {
                 rows.push(vec![
                     node.name.to_string(),
@@ -504,7 +504,7 @@ impl Progress {
                     types(&node.from_type, &node.to_type),
                     node.instance_type.to_string(),
                     node.left_in.as_ref().map_or(node.standing().to_owned(), |left| format!("{}: {left}", node.phase)),
-                    format!("{:.1}", node.seconds.total),
+                    if node.seconds.total > 0.0 { short_seconds(node.seconds.total) } else { String::new() },
                 ]);
             }
             f.write_str(&columns(&rows))?;
@@ -559,7 +559,7 @@ Resize of prod to m6i.xlarge: completed after 3m10s, 2 of 4 nodes updated, 2 ski
 by: ada
 why: more memory
 worker: w1
-NODE    ROLE             TYPE                    CURRENT     PHASE    SECONDS
+NODE    ROLE             TYPE                    CURRENT     PHASE    TIME
 esdb-4  ReadOnlyReplica  m6i.large → m6i.xlarge  m6i.large   skipped  0.0
 esdb-3  Follower         m6i.large → m6i.xlarge  m6i.large   skipped  0.0
 esdb-2  Follower         m6i.large → m6i.xlarge  m6i.xlarge  updated  84.0

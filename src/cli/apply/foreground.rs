@@ -28,6 +28,8 @@ pub struct Foreground {
     pub(super) commands: Arc<dyn Commands>,
     pub(super) interrupts: watch::Receiver<Interrupt>,
     pub(crate) known_commands: KnownCommands,
+    /// The setting `standing_worker`.
+    pub(crate) expects_a_worker: bool,
     /// The event store's user, for the command that grants it a missing permission.
     pub(crate) store_user: Option<String>,
     /// The warning for each cluster to which the write probe may be unable to connect.
@@ -44,6 +46,7 @@ impl Foreground {
             commands,
             interrupts,
             known_commands: KnownCommands::default(),
+            expects_a_worker: true,
             store_user: None,
             probe_warnings: BTreeMap::new(),
             credentials_expiry: Box::new(|_| async { None }.boxed()),

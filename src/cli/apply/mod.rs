@@ -90,7 +90,8 @@ pub async fn run(args: &ApplyArgs, config: &Config, foreground: &Foreground) -> 
             "cluster {cluster} is not in this configuration; correct --cluster, or add [clusters.{cluster}]"
         ))
     })?;
-    let heartbeats = Heartbeats::new(Some(cluster.clone()), clock.now());
+    let heartbeats =
+        Heartbeats::new(Some(cluster.clone()), clock.now()).expecting_a_worker(foreground.expects_a_worker);
     let apply = Apply { args, config, foreground, cluster, handle, heartbeats, deadline: OnceLock::new() };
     tokio::select! {
         biased;

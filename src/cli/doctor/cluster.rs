@@ -156,7 +156,7 @@ fn note_stale_seeds(members: &Members, cluster: &Cluster, findings: &mut Finding
         none if none.is_empty() => none,
         unlisted => format!(", but lists {unlisted}, which `seeds` lacks"),
     };
-    for seed in cluster.seeds.iter().filter(|seed| !addresses.contains(seed)) {
+    for seed in cluster.seeds.iter().filter(|seed| !members.addresses().contains(seed)) {
         let fix = "if that node was replaced or retired, correct `seeds` and the event store's `connection`";
         findings.note_cause(seed, format!("gossip does not list it as a member{others}"), fix);
     }

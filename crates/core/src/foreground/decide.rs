@@ -299,6 +299,7 @@ impl Deciding<'_> {
         self.signals.goal != Goal::Recover
             && self.signals.standing_worker_at.is_none()
             && !is_held_by_apply
+            && !self.signals.knows_no_standing_worker
             && self.now.since(self.signals.listening_since) < LISTEN_FOR
     }
 

@@ -25,6 +25,8 @@ pub struct Signals {
     pub worker: OwnWorker,
     /// Since when this process has listened for standing workers.
     pub listening_since: Moment,
+    /// Whether none is expected, and the event store shows no earlier heartbeat of one.
+    pub knows_no_standing_worker: bool,
     /// A standing worker for the cluster has sent a heartbeat at or after this moment.
     pub standing_worker_at: Option<Moment>,
     /// `None` until the lease holder's heartbeat has been read.

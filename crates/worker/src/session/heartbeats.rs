@@ -20,6 +20,9 @@ use crate::update::state::Holder;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
+/// How many of the event store's latest events are searched for the heartbeat of a worker that is not expected.
+const RECENT_EVENTS: usize = 10_000;
+
 /// What is known about one worker.
 #[derive(Default)]
 struct Monitored {
@@ -36,18 +39,28 @@ struct Monitored {
 struct Workers {
     by_name: BTreeMap<WorkerName, Monitored>,
     holder: Option<WorkerName>,
+    /// Whether no standing worker is expected, and the recent events have no heartbeat of one.
+    none_is_known: bool,
 }
 
 pub struct Heartbeats {
     /// `None` if standing workers do not matter.
     cluster: Option<ClusterName>,
+    expects_a_worker: bool,
     since: Moment,
     workers: Mutex<Workers>,
 }
 
 impl Heartbeats {
     pub fn new(cluster: Option<ClusterName>, now: Moment) -> Self {
-        Self { cluster, since: now, workers: Mutex::default() }
+        Self { cluster, expects_a_worker: true, since: now, workers: Mutex::default() }
+    }
+
+    /// Unless a standing worker is expected, only an earlier heartbeat is a reason to wait for one. It is safe to miss
+    /// it, because the lease admits one worker.
+    #[doc(hidden)]
+    pub fn expecting_a_worker(self, expects_a_worker: bool) -> Self {
+        Self { expects_a_worker, ..self }
     }
 
     fn workers(&self) -> MutexGuard<'_, Workers> {
@@ -67,7 +80,7 @@ impl Heartbeats {
 
     /// Whether a standing worker may be running that has not been heard yet.
     pub fn is_listening(&self, now: Moment) -> bool {
-        self.standing_worker().is_none() && now.since(self.since) < LISTEN_FOR
+        self.standing_worker().is_none() && !self.workers().none_is_known && now.since(self.since) < LISTEN_FOR
     }
 
     pub async fn monitor(&self, log: &dyn EventLog, clock: &dyn Clock) -> Infallible {
@@ -84,6 +97,9 @@ impl Heartbeats {
                 Ok(end) => {
                     let from = end.map_or(StartFrom::Beginning, StartFrom::After);
                     let mut feed = log.subscribe(from, &[WORKER_PREFIX]).await;
+                    if !self.expects_a_worker {
+                        self.search_recent_events(log).await;
+                    }
                     while let Some(item) = feed.recv().await {
                         let Feed::Event(event) = item else { continue };
                         let heartbeat = heartbeat_of(Some(&event));
@@ -101,10 +117,20 @@ impl Heartbeats {
         }
     }
 
+    async fn search_recent_events(&self, log: &dyn EventLog) {
+        match log.read_back(&[WORKER_PREFIX], RECENT_EVENTS, RECENT_EVENTS).await {
+            Ok((events, _)) => {
+                let is_known = events.iter().any(|event| self.is_standing(heartbeat_of(Some(event)).as_ref()));
+                self.workers().none_is_known = !is_known;
+            }
+            Err(error) => tracing::debug!(%error, "cannot search for earlier heartbeats"),
+        }
+    }
+
     async fn poll(&self, log: &dyn EventLog, clock: &dyn Clock) -> Infallible {
         loop {
             let names: Vec<WorkerName> = {
-                let Workers { by_name, holder } = &mut *self.workers();
+                let Workers { by_name, holder, .. } = &mut *self.workers();
                 by_name.retain(|name, w| holder.as_ref() == Some(name) || self.is_standing(w.heartbeat.as_ref()));
                 by_name.keys().cloned().collect()
             };
@@ -144,6 +170,7 @@ impl Heartbeats {
 
     pub(super) fn report(&self, signals: &mut Signals, update: UpdateId, holder: Option<&Holder>) {
         (signals.listening_since, signals.standing_worker_at) = (self.since, self.standing_worker().map(|(at, _)| at));
+        signals.knows_no_standing_worker = self.workers().none_is_known;
         signals.holder = holder.and_then(|holder| {
             let (workers, offer) = (self.workers(), HandedOver { update, incarnation: holder.incarnation });
             let Monitored { read, heartbeat, alive_at, .. } = workers.by_name.get(&holder.worker)?;

@@ -134,7 +134,8 @@ impl Process {
             (worker, ports as Arc<dyn Commands>)
         });
         let (cluster, handle) = own.clusters.first_key_value().expect("one cluster");
-        let heartbeats = Heartbeats::new(Some(cluster.clone()), clock.now());
+        let heartbeats = Heartbeats::new(Some(cluster.clone()), clock.now())
+            .expecting_a_worker(self.life.incarnation.0.as_u128().is_multiple_of(2));
         let runner = Runner { cluster: cluster.clone(), handle, new_worker, why: None };
         // `apply` has read the update before its session starts, from single nodes if the event store has no leader.
         let history = match esdb_rollout_worker::read_history(log, self.update, clock.now()).await {

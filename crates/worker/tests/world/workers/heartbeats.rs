@@ -35,3 +35,16 @@ async fn a_heartbeat_that_arrives_long_after_the_previous_one_does_not_show_a_li
         () = scenario => {}
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_worker_is_awaited_only_if_it_is_expected_or_has_sent_a_heartbeat() {
+    for (is_expected, has_run) in [(false, false), (false, true), (true, false)] {
+        let rig = Rig::new(quick_world(78));
+        let worker = has_run.then(|| rig.spawn(0));
+        sleep(Duration::from_secs(12)).await;
+        worker.iter().for_each(|(worker, _)| worker.abort());
+        let heartbeats = Heartbeats::new(Some("prod".into()), rig.clock.now()).expecting_a_worker(is_expected);
+        tokio::time::timeout(Duration::from_secs(2), heartbeats.monitor(&*rig.log, &*rig.clock)).await.unwrap_err();
+        assert_eq!(heartbeats.is_listening(rig.clock.now()), is_expected || has_run);
+    }
+}
