@@ -6,6 +6,7 @@ use crate::app::tracked::Tracked;
 use crate::codec::Admissions;
 use crate::config::{Config, DEFAULT_MAX_CONCURRENT};
 use crate::domain::ids::{ClusterName, Revision, UpdateId};
+use crate::domain::reason;
 use crate::ports::{Clock, EventLog, ReadError};
 use crate::update::event::Number;
 use crate::update::state::State;
@@ -92,7 +93,7 @@ pub async fn queue_wait_in(
     let failed = queue.failures_in_a_row(log, clock, MAX_FAILURES_COUNTED).await;
     let failed = failed.map_err(|e| Failure::from(e).during("reading the previous updates".to_owned()))?;
     Ok((failed > 0).then(|| Why {
-        code: "failuresInARow".into(),
+        code: reason::FAILURES_IN_A_ROW.into(),
         detail: "no worker has picked up the update; the previous updates failed, and workers that run with \
              --stop-after-failures start no new ones"
             .into(),

@@ -14,6 +14,7 @@ use crate::app::failure::Failure;
 use crate::app::tracked::{Tracked, read_many, skip_unreadable};
 use crate::codec::WorkerHeartbeat;
 use crate::domain::ids::{ClusterName, Revision, UPDATE_PREFIX, UpdateId, WORKER_PREFIX, WorkerName};
+use crate::domain::reason;
 use crate::foreground::LISTEN_FOR;
 use crate::ports::{Clock, EventLog, Feed, ReadError, StartFrom};
 use crate::update::event::Reason;
@@ -178,15 +179,15 @@ pub(crate) async fn missing_worker(
     };
     if let Ok((_, None)) = checkpoint(log).await {
         let remedy = format!("run `esdb-rollout init`, then start a worker: `esdb-rollout worker`; {OR_APPLY}");
-        return reason("storeNotInitialised", "the event store is not initialized".into(), remedy);
+        return reason(reason::STORE_NOT_INITIALISED, "the event store is not initialized".into(), remedy);
     }
     if others.is_empty() {
         let found = format!("no worker heartbeat in {} s", LISTEN_FOR.as_secs());
-        return reason("noWorker", found, format!("start a worker: `esdb-rollout worker`; {OR_APPLY}"));
+        return reason(reason::NO_WORKER, found, format!("start a worker: `esdb-rollout worker`; {OR_APPLY}"));
     }
     let others: Vec<&str> = others.iter().map(WorkerName::as_str).collect();
     let found = format!("no running worker has {cluster} in its configuration (running: {})", others.join(", "));
-    reason("noWorker", found, format!("add [clusters.{cluster}] to the worker's configuration, and restart it"))
+    reason(reason::NO_WORKER, found, format!("add [clusters.{cluster}] to the worker's configuration, and restart it"))
 }
 
 /// Returns the requests after the checkpoint that are still waiting for a worker, oldest first.
@@ -302,7 +303,7 @@ pub(crate) async fn why_ignored(log: &dyn EventLog, update: UpdateId, state: &St
     let why = |code: &str, detail: &str, remedy: &str| Ok(Some(Why::new(code, detail).remedy(remedy)));
     if state.cancelled.is_some() {
         return Ok(Some(Why::new(
-            "cancelling",
+            reason::CANCELLING,
             "the request was cancelled before a worker picked it up, and will never run",
         )));
     }
@@ -318,7 +319,7 @@ pub(crate) async fn why_ignored(log: &dyn EventLog, update: UpdateId, state: &St
     };
     let Some(checkpoint) = checkpoint else {
         return why(
-            "storeNotInitialised",
+            reason::STORE_NOT_INITIALISED,
             "the event store is not initialized, so no worker will process this request",
             "run `esdb-rollout init`, start a worker, and submit the request again",
         );
@@ -330,7 +331,7 @@ pub(crate) async fn why_ignored(log: &dyn EventLog, update: UpdateId, state: &St
     let first = first.map_err(|e| Failure::from(e).during(format!("reading update {}", update)))?;
     if first.first().and_then(|event| event.position).is_some_and(|at| at <= checkpoint) {
         return why(
-            "askedTooEarly",
+            reason::ASKED_TOO_EARLY,
             &format!(
                 "no worker will process this request, because it was submitted before `esdb-rollout init` or while \
                  no running worker had {} in its configuration",

@@ -7,6 +7,7 @@ use super::checkpoint::{Checkpoint, Due, incident};
 use super::snapshot::{Down, Snapshot};
 use crate::aggregate::{Operation, Warning};
 use crate::domain::ids::{ClusterName, NodeName, UpdateId, WorkerName};
+use crate::domain::reason;
 use crate::domain::words::count;
 use crate::update::state::round_ms;
 use crate::views::drift::Drift;
@@ -380,7 +381,7 @@ fn wording(due: Due, snapshot: &Snapshot, checkpoint: &Checkpoint, at: jiff::Tim
                 }
             };
             let resume =
-                snapshot.notices.iter().find(|notice| notice.code == "paused").and_then(|n| n.command.as_ref());
+                snapshot.notices.iter().find(|notice| notice.code == reason::PAUSED).and_then(|n| n.command.as_ref());
             let rest = match problem {
                 Some(problem) => format!("The update still needs attention: {}: {}", problem.code, problem.message),
                 None => resume.map_or("No further action is required.".to_owned(), |command| {

@@ -4,15 +4,13 @@ use serde::Serialize;
 
 use crate::aggregate::{History, Operation};
 use crate::domain::ids::{ClusterName, Incarnation, InstanceId, NodeName, Revision, UpdateId, WorkerName};
+use crate::domain::reason;
 use crate::update::event::{AssignedBecause, Event, NodeResult};
 use crate::update::state::{Body, DATA_LOST, Recorded};
 use crate::views::notice::{Notice, Severity};
 use crate::views::operation::with_arguments;
 use crate::views::overview::Overview;
 use crate::views::trouble::{Account, Heard};
-
-/// The incident key for an update that ended with a node down.
-const LEFT_DOWN: &str = "leftDown";
 
 /// The incident key for an update that was cancelled or has failed, and left an Auto Scaling group suspended.
 const GROUP_ABANDONED: &str = "groupAbandoned";
@@ -84,7 +82,7 @@ impl Snapshot {
         if self.ended.is_none() {
             None
         } else if !self.down.is_empty() {
-            Some(LEFT_DOWN)
+            Some(reason::LEFT_DOWN)
         } else if has_lost_data {
             Some(DATA_LOST)
         } else {

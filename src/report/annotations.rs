@@ -11,6 +11,7 @@ use super::operator_actions::{gate_position, operator_action};
 use super::text::{capitalize, list, quotation, who};
 use crate::aggregate::{Activity, Extension, History, Operation, Outcome, Refusal, describe_foreign_change};
 use crate::domain::ids::{InstanceType, NodeName, Revision, UpdateId};
+use crate::domain::reason;
 use crate::update::event::{AssignedBecause, Event, Role, StepDelayed};
 use crate::update::measurement::Measurement;
 use crate::update::state::{Body, CANCELLED, DWELLING, FROZEN, ROLLED_BACK, Recorded, State, WINDOW_CLOSED};
@@ -96,8 +97,8 @@ fn wait(update: UpdateId, state: &State, at: Timestamp) -> Option<(WaitKind, Str
         _ if state.parked.is_some() || state.broken.is_some() => {
             (WaitKind::Parked, html! { "The update needed attention: " (why.detail) })
         }
-        "paused" => (WaitKind::Paused, paused(state)),
-        "approvalAwaited" => {
+        reason::PAUSED => (WaitKind::Paused, paused(state)),
+        reason::APPROVAL_AWAITED => {
             let gate = state.awaited.as_ref().map(|awaited| gate_position(awaited.gate)).unwrap_or_default();
             (WaitKind::Gate, html! { "The update waited for approval " (gate) })
         }

@@ -10,6 +10,7 @@ use super::nodes::{left_in, result};
 use super::text::{capitalize, list, moment, quotation, remedy, span, who};
 use crate::aggregate::{History, Operation};
 use crate::domain::ids::{ClusterName, InstanceId, NodeName};
+use crate::domain::reason;
 use crate::domain::words::count;
 use crate::update::event::{Event, NodeResult};
 use crate::update::state::{Body, End, Recorded, State};
@@ -174,7 +175,7 @@ fn follow_up_actions(Account { progress, absences, .. }: &Account, state: &State
             actions.push(html! { "Check the superseding update: " code { "esdb-rollout report " (e.superseded_by) } });
         }
         // A retry would try the same type again.
-        End::Failed(e) if e.code == "canaryFailed" && changed > 0 => actions.push(html! {
+        End::Failed(e) if e.code == reason::CANARY_FAILED && changed > 0 => actions.push(html! {
             "The new instance type is still on " (count(changed, "node")) ". To roll back: "
             code { "esdb-rollout rollback " (update) }
         }),

@@ -14,11 +14,12 @@ use super::status::{Status, is_of_the_cluster};
 use super::trouble::{Heard, Trouble};
 use super::update_notices::{self, REQUEST_QUEUED};
 use super::update_state::UpdateState;
-use super::why::{APPROVAL_AWAITED, Why};
+use super::why::Why;
 use super::{canary, plain, problem, stopped_projections};
 use crate::aggregate::codes::NODE_SILENT;
 use crate::aggregate::{Activity, CurrentNode, History};
 use crate::domain::ids::{ClusterName, UpdateId};
+use crate::domain::reason;
 use crate::update::state::State;
 
 /// The full status of an update: its progress and its problem, if any.
@@ -44,7 +45,8 @@ pub struct Account {
 }
 
 /// The waits that also last while another voter is down, so that their own reason would blame a healthy node.
-const NEED_ALL_VOTERS: [&str; 4] = ["catchUpAwaited", "agreementAwaited", "safeToStopAwaited", "betweenNodes"];
+const NEED_ALL_VOTERS: [&str; 4] =
+    [reason::CATCH_UP_AWAITED, reason::AGREEMENT_AWAITED, reason::SAFE_TO_STOP_AWAITED, reason::BETWEEN_NODES];
 
 impl Account {
     /// Builds the status from an update's full history, including the operation and the added events.
@@ -114,7 +116,7 @@ impl Account {
     /// Whether the only reason for an operator's attention is an approval that the request asked for.
     #[doc(hidden)]
     pub fn only_awaits_approval(&self) -> bool {
-        self.problem().is_some_and(|problem| problem.code == APPROVAL_AWAITED)
+        self.problem().is_some_and(|problem| problem.code == reason::APPROVAL_AWAITED)
             && self.progress.state() == UpdateState::Waiting
             && !self.status.is_impaired()
     }
@@ -141,7 +143,7 @@ fn report_unresponsive(progress: &mut Progress, state: &State, history: &History
     progress.nodes.iter_mut().filter(|shown| shown.name == *node).for_each(|shown| shown.phase = "down".to_owned());
     if state.parked.is_none() {
         let (code, when) =
-            if activity == Activity::Task { (NODE_SILENT, "during") } else { ("answerAwaited", "after") };
+            if activity == Activity::Task { (NODE_SILENT, "during") } else { (reason::ANSWER_AWAITED, "after") };
         let task = noun(&history.update().spec().operation);
         progress.waiting = Some(Why::new(code, format!("{node} is not responding {when} {task}")));
     }

@@ -9,6 +9,7 @@ use crate::aggregate::codes::CANARY;
 use crate::aggregate::{Canary, CanarySpec, ElectionPurpose, LeaderMeasured, Update, resign_by_hand};
 use crate::domain::disk::gigabytes;
 use crate::domain::ids::UpdateId;
+use crate::domain::reason;
 use crate::domain::writes::milliseconds;
 use crate::update::limits::CANARY_RESIGNATIONS_MAX;
 use crate::update::measurement::Measurement;
@@ -90,9 +91,9 @@ pub fn notice(update: &Update) -> Option<Notice> {
     let (canary, state) = (update.canary()?, update.state());
     let (node, measured) = (&canary.selected.node, short_seconds(canary.measured_seconds));
     let (code, verdict) = match &canary.failed {
-        Some(failed) => ("canaryFailed", format!("FAILED: {}", failed.found)),
-        None if canary.has_passed => ("canaryPassed", format!("passed after {measured} as the leader")),
-        None => ("canaryUndecided", "has no verdict".to_owned()),
+        Some(failed) => (reason::CANARY_FAILED, format!("FAILED: {}", failed.found)),
+        None if canary.has_passed => (reason::CANARY_PASSED, format!("passed after {measured} as the leader")),
+        None => (reason::CANARY_UNDECIDED, "has no verdict".to_owned()),
     };
     let recovered = canary.replaced.as_ref().map(|e| format!("{} led {:.1} s later", e.node, e.seconds));
     let own = canary.slowest.as_ref().filter(|_| !canary.is_undecided()).or(canary.latest.as_ref());

@@ -12,6 +12,7 @@ use super::operation::{preposition, with_arguments};
 use super::{columns, plain, short_seconds};
 use crate::aggregate::Operation;
 use crate::domain::ids::{Address, ClusterName, InstanceId, InstanceType, NodeName};
+use crate::domain::reason;
 use crate::update::event::{CheckOutcome, PlannedCheck, Reason, Role, Severity, UpdateRequested};
 use crate::update::plan::{Assessment, Check, NO_HISTORY, find as catalogued};
 use crate::update::state::{ACCOUNT_DIFFERS, FROZEN};
@@ -292,7 +293,7 @@ impl PlanView {
 
     /// Whether the only obstacle is that no worker would pick up the request, so that the steps are valid.
     pub fn only_lacks_a_worker(&self) -> bool {
-        matches!(self.reasons.as_slice(), [only] if ["noWorker", "storeNotInitialised"].contains(&only.code.as_str()))
+        matches!(self.reasons.as_slice(), [only] if [reason::NO_WORKER, reason::STORE_NOT_INITIALISED].contains(&only.code.as_str()))
     }
 
     /// Whether a change freeze is the only obstacle.

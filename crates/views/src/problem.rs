@@ -12,19 +12,17 @@ use super::notice::{ALERT_DELAY, Notice, Severity};
 use super::progress::Progress;
 use super::status::{QUORUM_LOST, Status, VOTER_DOWN};
 use super::trouble::{Heard, Restarts, STORE_AWAY, STORE_AWAY_AFTER, WORKER_KEEPS_ENDING};
-use super::why::{APPROVAL_AWAITED, NO_WORKER, Why, held_by_a_person, resume_command};
+use super::why::{NO_WORKER, Why, held_by_a_person, resume_command};
 use super::{events, names, quoted, short_seconds};
 use crate::aggregate::codes::{GROUP_NOT_RESUMED, GROUP_NOT_SUSPENDED, GROUP_SUSPENSION_LIFTED};
 use crate::aggregate::codes::{HOOK_FAILED, HOOKS_MISSING, REPLICA_FAILED, RESTART_NOT_SEEN};
 use crate::aggregate::{Activity, CanarySelected, CurrentNode, GateName, History, Service, resign_by_hand};
 use crate::domain::ids::NodeName;
+use crate::domain::reason;
 use crate::update::event::{Event, UpdateParked};
 use crate::update::plan::LEAVING_CHECK;
 use crate::update::react::next_start_after;
 use crate::update::state::{OTHER_OFF, Recorded, State, Step, TLS_FAILED};
-
-/// The code for an update that ended with a node down, if it has no failure code.
-const LEFT_DOWN: &str = "leftDown";
 
 /// Diagnoses an update. Returns `None` if it needs no attention.
 pub(crate) fn of(
@@ -86,7 +84,7 @@ pub(crate) fn of(
 pub(crate) fn is_covered(problem: &Notice, status: &Status) -> bool {
     status.alerts().any(|alert| match problem.code.as_str() {
         STORE_AWAY => alert.code == QUORUM_LOST,
-        OTHER_OFF | LEFT_DOWN => alert.code == VOTER_DOWN && alert.node == problem.node,
+        OTHER_OFF | reason::LEFT_DOWN => alert.code == VOTER_DOWN && alert.node == problem.node,
         _ => false,
     })
 }
@@ -106,8 +104,8 @@ fn next_command(progress: &Progress, state: &State, history: &History, heard: &H
             unproven_leader(history.update()).map(|canary| resign_by_hand(&canary.selected.resign_url).1)
         }
         (STORE_AWAY, _) => current.filter(is_stopped).map(|current| start_command(&current, state, heard)),
-        ("paused", _) => Some(resume_command(update, state)),
-        (APPROVAL_AWAITED, Some(awaited)) => {
+        (reason::PAUSED, _) => Some(resume_command(update, state)),
+        (reason::APPROVAL_AWAITED, Some(awaited)) => {
             Some(format!("esdb-rollout approve {update} --answers {}", awaited.revision))
         }
         _ => (is_parked && can_override).then(|| format!("esdb-rollout retry {update}")),
@@ -227,7 +225,7 @@ fn update_problem(progress: &Progress, state: &State) -> Option<Why> {
 }
 
 fn left_down(progress: &Progress, left: &Absence) -> Why {
-    let code = progress.code.as_deref().unwrap_or(LEFT_DOWN);
+    let code = progress.code.as_deref().unwrap_or(reason::LEFT_DOWN);
     let why = Why::new(code, "the update has ended, so no worker will start the node");
     Why { remedy: progress.remedy.clone().or_else(|| left.remedy.clone()), ..why }
 }
@@ -293,7 +291,7 @@ fn title(
         (STORE_AWAY, false, true) => not_responding(unresponsive),
         (STORE_AWAY, false, false) => format!("{}, and {} {is} DOWN", not_responding(unresponsive), names(down)),
         (NO_WORKER | WORKER_KEEPS_ENDING, _, true) => "the update is stalled: its worker is down".to_owned(),
-        (APPROVAL_AWAITED, _, true) => "the update is waiting for approval".to_owned(),
+        (reason::APPROVAL_AWAITED, _, true) => "the update is waiting for approval".to_owned(),
         (RESTART_NOT_SEEN, _, true) => format!("{node} has not restarted"),
         (GROUP_NOT_SUSPENDED, _, true) => "the Auto Scaling group is not suspended".to_owned(),
         (LEAVING_CHECK, _, true) => "a voter is leaving its Auto Scaling group".to_owned(),

@@ -560,10 +560,10 @@ by: ada
 why: more memory
 worker: w1
 NODE    ROLE             TYPE                    CURRENT     PHASE    TIME
-esdb-4  ReadOnlyReplica  m6i.large → m6i.xlarge  m6i.large   skipped  0.0
-esdb-3  Follower         m6i.large → m6i.xlarge  m6i.large   skipped  0.0
-esdb-2  Follower         m6i.large → m6i.xlarge  m6i.xlarge  updated  84.0
-esdb-1  Leader           m6i.large → m6i.xlarge  m6i.xlarge  updated  84.0
+esdb-4  ReadOnlyReplica  m6i.large → m6i.xlarge  m6i.large   skipped
+esdb-3  Follower         m6i.large → m6i.xlarge  m6i.large   skipped
+esdb-2  Follower         m6i.large → m6i.xlarge  m6i.xlarge  updated  1m24s
+esdb-1  Leader           m6i.large → m6i.xlarge  m6i.xlarge  updated  1m24s
 "
         );
     }

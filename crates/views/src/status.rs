@@ -16,21 +16,19 @@ use crate::domain::availability::{Availability, ClusterPoll};
 use crate::domain::cluster::NodeState;
 use crate::domain::ids::{ClusterName, InstanceId, NodeName};
 use crate::domain::instance::InstanceState;
+use crate::domain::reason;
 use crate::domain::words::count;
 use crate::update::state::State;
 
-pub const QUORUM_LOST: &str = "quorumLost";
-pub const VOTER_DOWN: &str = "voterDown";
-const REPLICA_DOWN: &str = "replicaDown";
-const NODE_UNREACHABLE: &str = "nodeUnreachable";
-const NO_LEADER: &str = "noLeader";
+pub const QUORUM_LOST: &str = reason::QUORUM_LOST;
+pub const VOTER_DOWN: &str = reason::VOTER_DOWN;
 
 /// A lost quorum is certain once a second poll has confirmed it.
 const QUORUM_DELAY: Duration = Duration::from_secs(3);
 
 /// Whether a notice with this code describes the cluster, and not an update. It resolves itself.
 pub fn is_of_the_cluster(code: &str) -> bool {
-    [QUORUM_LOST, VOTER_DOWN, REPLICA_DOWN, NODE_UNREACHABLE, NO_LEADER].contains(&code)
+    [QUORUM_LOST, VOTER_DOWN, reason::REPLICA_DOWN, reason::NODE_UNREACHABLE, reason::NO_LEADER].contains(&code)
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
@@ -86,14 +84,15 @@ impl Status {
 
     /// Whether an operator should check the cluster: a member is down or cannot be verified, or no node responds.
     pub fn is_impaired(&self) -> bool {
-        let is_serious = |n: &Notice| n.severity == Severity::Alert || n.code == NODE_UNREACHABLE && n.node.is_none();
+        let is_serious =
+            |n: &Notice| n.severity == Severity::Alert || n.code == reason::NODE_UNREACHABLE && n.node.is_none();
         self.members.iter().chain(&self.down).any(Member::needs_attention)
             || self.notices.iter().any(|notice| is_of_the_cluster(&notice.code) && is_serious(notice))
     }
 
     /// The notice about a member that is down, although no update has stopped it.
     pub(crate) fn outage_of(&self, node: &NodeName) -> Option<&Notice> {
-        let is_outage = |notice: &&Notice| [VOTER_DOWN, REPLICA_DOWN].contains(&notice.code.as_str());
+        let is_outage = |notice: &&Notice| [VOTER_DOWN, reason::REPLICA_DOWN].contains(&notice.code.as_str());
         self.notices.iter().filter(is_outage).find(|notice| notice.node.as_ref() == Some(node))
     }
 
@@ -227,7 +226,7 @@ impl Facts<'_> {
 
     fn no_leader(&self) -> Option<Notice> {
         let message = "no node that responds is the leader; an election takes a few seconds".to_owned();
-        self.has_a_response().then(|| Notice::new(Severity::Warning, NO_LEADER, None, message))
+        self.has_a_response().then(|| Notice::new(Severity::Warning, reason::NO_LEADER, None, message))
     }
 
     /// The notice that no node responds, unless the update, EC2 or a TLS error explains that for every member.
@@ -239,7 +238,7 @@ impl Facts<'_> {
         Some(Notice {
             title: Some("no node responds".to_owned()),
             remedy: Some(remedy),
-            ..Notice::new(Severity::Warning, NODE_UNREACHABLE, None, message)
+            ..Notice::new(Severity::Warning, reason::NODE_UNREACHABLE, None, message)
         })
     }
 
@@ -276,7 +275,7 @@ impl Facts<'_> {
         };
         let by = if self.is_unfinished() { "; this update did not stop it" } else { "" };
         let (severity, code) =
-            if member.voter { (Severity::Alert, VOTER_DOWN) } else { (Severity::Warning, REPLICA_DOWN) };
+            if member.voter { (Severity::Alert, VOTER_DOWN) } else { (Severity::Warning, reason::REPLICA_DOWN) };
         let (remedy, command) = self.repair(&[member]);
         let since = flapping.map(|outage| outage.since).or(member.since);
         Some(Notice {
@@ -298,7 +297,7 @@ impl Facts<'_> {
         let remedy =
             member.tls_error.as_ref().map(|_| "check that `ca_file` has the CA of the node's certificate".into());
         (member.availability == Availability::Unreachable && is_informative)
-            .then(|| Notice { remedy, ..Notice::new(Severity::Warning, NODE_UNREACHABLE, Some(node), message) })
+            .then(|| Notice { remedy, ..Notice::new(Severity::Warning, reason::NODE_UNREACHABLE, Some(node), message) })
     }
 
     fn repair(&self, down: &[&Member]) -> (String, Option<String>) {

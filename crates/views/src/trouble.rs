@@ -13,16 +13,17 @@ use super::why::{NO_WORKER, Why};
 use crate::aggregate::Activity;
 use crate::domain::availability::{Availability, ClusterPoll};
 use crate::domain::ids::{Address, NodeName};
+use crate::domain::reason;
 use crate::lease::Elders;
 use crate::update::event::{PlannedMember, Role};
 use crate::update::limits::TICKET_AFTER;
 use crate::update::state::State;
 
 /// The code for an update whose worker is in a crash loop.
-pub const WORKER_KEEPS_ENDING: &str = "workerKeepsEnding";
+pub const WORKER_KEEPS_ENDING: &str = reason::WORKER_KEEPS_ENDING;
 
 /// The code for an event store that is unavailable while a node is out of service.
-pub const STORE_AWAY: &str = "storeAway";
+pub const STORE_AWAY: &str = reason::STORE_AWAY;
 
 /// Whether a problem with this code comes from live observations, and not from the update's history.
 #[doc(hidden)]

@@ -5,26 +5,25 @@ use jiff::Timestamp;
 use super::notice::{Notice, Severity};
 use super::operation::planned_erasure;
 use super::overview::Overview;
-use super::why::{NOT_BEFORE, resume_command};
+use super::why::resume_command;
 use super::{canary, events, length, names, seconds_between, short_seconds};
 use crate::aggregate::{Activity, History, Outage, Update, Warning};
 use crate::domain::ids::UpdateId;
+use crate::domain::reason;
 use crate::update::event::{Event, NodeResult};
 use crate::update::plan::INDEXES_CHECK;
 use crate::update::state::{End, State};
 
 /// The code of a request that no worker has picked up.
-pub const REQUEST_QUEUED: &str = "requestQueued";
+pub const REQUEST_QUEUED: &str = reason::REQUEST_QUEUED;
 
 /// The code of an update that the concurrency limit delays.
-pub const WAITS_FOR_ROOM: &str = "waitsForRoom";
+pub const WAITS_FOR_ROOM: &str = reason::WAITS_FOR_ROOM;
 
 /// The code of an outage that is over.
-pub const OUTAGE: &str = "outage";
+pub const OUTAGE: &str = reason::OUTAGE;
 
-pub const SPACE_RECLAIMED: &str = "spaceReclaimed";
-
-const NOT_WATCHED: &str = "notWatched";
+pub const SPACE_RECLAIMED: &str = reason::SPACE_RECLAIMED;
 
 /// A worker's first poll of a member has timed out within this many seconds of its assignment.
 const FIRST_POLL_SECONDS: f64 = 5.0;
@@ -46,7 +45,7 @@ pub(crate) fn of(overview: &Overview, state: &State, history: &History) -> Vec<N
 pub(crate) fn of_overview(overview: &Overview) -> impl Iterator<Item = Notice> {
     let warning = |w: &Warning| Notice::new(Severity::Warning, w.code, Some(&w.node), w.message.clone());
     let suspended =
-        |group| info("groupSuspended", format!("Auto Scaling group {group} is suspended until the update ends"));
+        |group| info(reason::GROUP_SUSPENDED, format!("Auto Scaling group {group} is suspended until the update ends"));
     let space = overview.reclaimed_in_words().map(|totals| info(SPACE_RECLAIMED, format!("disk space: {totals}")));
     overview.warnings.iter().map(warning).chain(overview.suspended_groups.iter().map(suspended)).chain(space)
 }
@@ -91,18 +90,21 @@ pub fn outage_in_words(outage: &Outage, history: &History) -> String {
 
 fn paused(id: UpdateId, state: &State) -> Option<Notice> {
     state.paused.as_ref().filter(|_| state.end.is_none() && state.cancelled.is_none() && state.foreign.is_none())?;
-    Some(Notice { command: Some(resume_command(id, state)), ..info("paused", "the update is paused".to_owned()) })
+    Some(Notice { command: Some(resume_command(id, state)), ..info(reason::PAUSED, "the update is paused".to_owned()) })
 }
 
 /// The notice for an update that waits for an operator after its `apply` has exited.
 pub(crate) fn unwatched(id: UpdateId) -> Notice {
     let message = "its `apply` has exited, so nothing watches the cluster, and commands wait for the next `apply`";
-    Notice { command: Some(format!("esdb-rollout apply --update {id}")), ..info(NOT_WATCHED, message.to_owned()) }
+    Notice {
+        command: Some(format!("esdb-rollout apply --update {id}")),
+        ..info(reason::NOT_WATCHED, message.to_owned())
+    }
 }
 
 fn scheduled(overview: &Overview) -> Option<Notice> {
-    overview.waiting.as_ref().filter(|why| why.code == NOT_BEFORE)?;
-    Some(info(NOT_WATCHED, "no member is watched until the update starts".to_owned()))
+    overview.waiting.as_ref().filter(|why| why.code == reason::NOT_BEFORE)?;
+    Some(info(reason::NOT_WATCHED, "no member is watched until the update starts".to_owned()))
 }
 
 /// The cut-off of a scavenge that has completed or may still do so.
@@ -121,21 +123,21 @@ fn erasure(state: &State, update: &Update) -> Option<Notice> {
         nodes => format!("; any secondary indexes on {} keep their entries", names(nodes)),
     };
     let copies = "backups, snapshots and events that projections emitted keep their copies (docs/scavenge.md)";
-    Some(info("erasureCutOff", format!("the scavenge {verb} {cut_off}{indexes}; {copies}")))
+    Some(info(reason::ERASURE_CUT_OFF, format!("the scavenge {verb} {cut_off}{indexes}; {copies}")))
 }
 
 fn kept_node(state: &State) -> Option<Notice> {
     let current = state.in_hand.as_ref().filter(|current| Activity::of(current) == Activity::Preparing)?;
     let tag = if current.fence.is_some() { " and keeps its tag" } else { "" };
     let message = format!("{} stays selected{tag} while the update waits", current.node);
-    state.stands_still().then(|| Notice::new(Severity::Info, "nodeKept", Some(&current.node), message))
+    state.stands_still().then(|| Notice::new(Severity::Info, reason::NODE_KEPT, Some(&current.node), message))
 }
 
 fn reservations(update: &Update) -> Option<Notice> {
     let (node, types) = update.reservations()?;
     let types: Vec<&str> = types.iter().map(|t| t.as_str()).collect();
     let message = format!("capacity for {node} is reserved and billed: {}", types.join(", "));
-    Some(Notice::new(Severity::Info, "capacityReserved", Some(node), message))
+    Some(Notice::new(Severity::Info, reason::CAPACITY_RESERVED, Some(node), message))
 }
 
 /// The notice for another request, which will run whenever a worker picks it up.

@@ -5,8 +5,9 @@ use serde::{Serialize, Serializer};
 use super::overview::Rollback;
 use super::status::is_of_the_cluster;
 use super::trouble::{STORE_AWAY, is_observed};
-use super::why::{NOT_BEFORE, Why};
+use super::why::Why;
 use crate::aggregate::{Activity, Update};
+use crate::domain::reason;
 use crate::update::event::Gate;
 use crate::update::state::{End, State, WINDOW_CLOSED};
 
@@ -67,7 +68,9 @@ impl UpdateState {
             _ if state.paused.is_some() && is_wanted => Self::Paused,
             Some(Gate::DataUnknown) => Self::Parked,
             Some(_) => Self::Waiting,
-            None if reason == NOT_BEFORE || reason == WINDOW_CLOSED && state.order.is_empty() => Self::Scheduled,
+            None if reason == reason::NOT_BEFORE || reason == WINDOW_CLOSED && state.order.is_empty() => {
+                Self::Scheduled
+            }
             // An outage of the event store is recorded when it is over.
             None if is_delayed && reason == STORE_AWAY => Self::Running,
             None if is_observed(reason) || !is_working && (is_delayed || is_of_the_cluster(reason)) => Self::Waiting,

@@ -13,6 +13,7 @@ use super::{names, seconds_between, short_seconds};
 use crate::aggregate::codes::{HOOK_RUNS, NODE_SILENT, RESTART_AWAITED};
 use crate::aggregate::{Activity, CurrentNode, History, Operation, Service};
 use crate::domain::ids::{NodeName, UpdateId};
+use crate::domain::reason;
 use crate::update::event::{Gate, Number, StepDelayed, UpdateParked};
 use crate::update::measurement::Measurement;
 use crate::update::state::{HISTORY_ILLEGAL_REMEDY, InHand, State, Step, TASK_RUNS, WINDOW_CLOSED};
@@ -188,7 +189,7 @@ pub fn why_in(update: UpdateId, state: &State, history: &History, now: jiff::Tim
     }
     let context = Context { update, state, history, now };
     let found = Source::ALL.into_iter().find_map(|source| Some((source, source.reason(context)?)));
-    let Some((source, why)) = found else { return Some(Why::new("betweenNodes", "selecting the next node")) };
+    let Some((source, why)) = found else { return Some(Why::new(reason::BETWEEN_NODES, "selecting the next node")) };
     let clauses: Vec<String> = [why.detail].into_iter().chain(source.notes(state, history)).collect();
     Some(Why { detail: clauses.join("; "), ..why })
 }
@@ -201,7 +202,7 @@ pub fn blocker(update: UpdateId, state: &State, now: jiff::Timestamp) -> Option<
 }
 
 fn illegal_history(state: &State) -> Option<Why> {
-    Some(Why::new("historyIllegal", state.broken.as_deref()?).remedy(state.with_region(HISTORY_ILLEGAL_REMEDY)))
+    Some(Why::new(reason::HISTORY_ILLEGAL, state.broken.as_deref()?).remedy(state.with_region(HISTORY_ILLEGAL_REMEDY)))
 }
 
 /// A rollback request outdates the remedy of an earlier park, except at a gate. If the update still needs attention,
@@ -225,7 +226,7 @@ fn not_started(update: UpdateId, state: &State, now: jiff::Timestamp) -> Option<
         return None;
     }
     if state.last.is_none() {
-        return Some(Why::new("noRequest", "the update's stream is empty"));
+        return Some(Why::new(reason::NO_REQUEST, "the update's stream is empty"));
     }
     if let Some(bad) = &state.bad_request {
         return Some(Why::new(&bad.code, bad.found.as_str()).remedy(bad.remedy.as_str()));
@@ -235,12 +236,12 @@ fn not_started(update: UpdateId, state: &State, now: jiff::Timestamp) -> Option<
         // Only the superseded update's own stream shows whether it has ended.
         let Some(old) = request.and_then(|r| r.supersedes) else { return Some(no_worker(&update, state, now)) };
         let waits = format!("requested {} ago; starts when update {old} has ended", waited(state, now));
-        return Some(Why::new("waitsForSuperseded", waits).remedy(status_remedy(old)));
+        return Some(Why::new(reason::WAITS_FOR_SUPERSEDED, waits).remedy(status_remedy(old)));
     }
     let not_before = request.and_then(|r| r.not_before).filter(|at| *at > now);
     Some(match not_before {
-        Some(at) => Why::new(NOT_BEFORE, format!("scheduled to start at {at}")),
-        None => Why::new("surveying", "inspecting the cluster and its instances"),
+        Some(at) => Why::new(reason::NOT_BEFORE, format!("scheduled to start at {at}")),
+        None => Why::new(reason::SURVEYING, "inspecting the cluster and its instances"),
     })
 }
 
@@ -262,14 +263,8 @@ pub(crate) const RESTART_WORKER_REMEDY: &str = "restart it, or start another wor
 /// requested.
 pub const PAUSED_BY_APPLY: &str = crate::foreground::BY_APPLY;
 
-/// The code for an update whose start time has not come.
-pub(crate) const NOT_BEFORE: &str = "notBefore";
-
-/// The code for an update at an approval gate.
-pub(crate) const APPROVAL_AWAITED: &str = "approvalAwaited";
-
 /// The code for an update that has no live worker.
-pub const NO_WORKER: &str = "noWorker";
+pub const NO_WORKER: &str = reason::NO_WORKER;
 
 fn no_worker(id: &dyn std::fmt::Display, state: &State, now: jiff::Timestamp) -> Why {
     Why::new(NO_WORKER, format!("no worker has picked up the update; requested {} ago", waited(state, now))).remedy(
@@ -304,7 +299,7 @@ pub fn awaiting_predecessor(
         None => ("it has ended, and this update starts shortly".to_owned(), None),
     };
     let waits = format!("update {old} must end first and {cancellation}; {activity}");
-    Some(Why::new("waitsForSuperseded", waits).remedy(remedy.unwrap_or_else(|| status_remedy(old))))
+    Some(Why::new(reason::WAITS_FOR_SUPERSEDED, waits).remedy(remedy.unwrap_or_else(|| status_remedy(old))))
 }
 
 /// Describes a running hook. Returns `None` if the worker that started the hook has exited, because the recorded
@@ -341,14 +336,14 @@ fn in_task(state: &State, history: &History, now: jiff::Timestamp) -> Option<Why
         }
         (Service::InTask, _) if is_running => (TASK_RUNS, format!("running {task} on {node} ({elapsed})")),
         (Service::InTask, _) => {
-            ("answerAwaited", format!("{task} has finished; checking that {node} responds ({elapsed})"))
+            (reason::ANSWER_AWAITED, format!("{task} has finished; checking that {node} responds ({elapsed})"))
         }
         (Service::Down, _) if *operation == Operation::Reboot => {
-            let code = if is_running { TASK_RUNS } else { "answerAwaited" };
+            let code = if is_running { TASK_RUNS } else { reason::ANSWER_AWAITED };
             (code, format!("{node} is rebooting ({})", since(down_since(history, node))))
         }
         (Service::Down, _) => {
-            let (code, when) = if is_running { (NODE_SILENT, "during") } else { ("answerAwaited", "after") };
+            let (code, when) = if is_running { (NODE_SILENT, "during") } else { (reason::ANSWER_AWAITED, "after") };
             (code, format!("{node} is not responding {when} {task} ({})", since(down_since(history, node))))
         }
         _ => return None,
@@ -361,28 +356,38 @@ fn current_step(state: &State, now: jiff::Timestamp) -> Option<Why> {
     let since = current.marks.get(&current.step).map_or(0.0, |at| seconds_between(*at, now));
     let node = &current.node;
     let (code, what) = match current.step {
-        Step::Selected | Step::Tagged => ("safeToStopAwaited", format!("running pre-stop checks for {node}")),
-        Step::LoweringPriority => {
-            ("priorityAwaited", format!("lowering the priority of leader {node} so that another node is elected"))
+        Step::Selected | Step::Tagged => (reason::SAFE_TO_STOP_AWAITED, format!("running pre-stop checks for {node}")),
+        Step::LoweringPriority => (
+            reason::PRIORITY_AWAITED,
+            format!("lowering the priority of leader {node} so that another node is elected"),
+        ),
+        Step::PriorityLowered => {
+            (reason::SAFE_TO_STOP_AWAITED, format!("waiting until leader {node} can resign safely"))
         }
-        Step::PriorityLowered => ("safeToStopAwaited", format!("waiting until leader {node} can resign safely")),
-        Step::Resigning => ("resignationAwaited", format!("transferring leadership from {node} to another node")),
-        Step::Transferred => ("safeToStopAwaited", format!("running pre-stop checks for former leader {node}")),
-        Step::Tagging => ("tagAwaited", format!("tagging the instance of {node}")),
-        Step::Stopping => ("stopAwaited", format!("stopping {node}")),
-        Step::Stopped => ("typeAwaited", format!("{node} is stopped")),
-        Step::Modifying => ("typeAwaited", format!("changing the instance type of {node}")),
-        Step::Modified => ("typeAwaited", format!("{node} has its new instance type and is about to be started")),
-        Step::Starting => ("startAwaited", format!("starting {node}")),
-        Step::StartFailed => ("startAwaited", format!("{node} failed to start; retrying")),
-        Step::Started => {
-            ("answerAwaited", format!("{node} is booting: the instance is running but the node is not responding yet"))
+        Step::Resigning => {
+            (reason::RESIGNATION_AWAITED, format!("transferring leadership from {node} to another node"))
         }
-        Step::Rebooting => ("answerAwaited", format!("rebooting {node} because it did not respond")),
-        Step::Rejoined => ("catchUpAwaited", format!("{node} is catching up with the leader")),
-        Step::CaughtUp => ("catchUpAwaited", format!("{node} has caught up")),
-        Step::RestoringPriority => ("priorityAwaited", format!("restoring the priority of {node}")),
-        Step::Untagging => ("tagAwaited", format!("removing the update's tag from {node}")),
+        Step::Transferred => {
+            (reason::SAFE_TO_STOP_AWAITED, format!("running pre-stop checks for former leader {node}"))
+        }
+        Step::Tagging => (reason::TAG_AWAITED, format!("tagging the instance of {node}")),
+        Step::Stopping => (reason::STOP_AWAITED, format!("stopping {node}")),
+        Step::Stopped => (reason::TYPE_AWAITED, format!("{node} is stopped")),
+        Step::Modifying => (reason::TYPE_AWAITED, format!("changing the instance type of {node}")),
+        Step::Modified => {
+            (reason::TYPE_AWAITED, format!("{node} has its new instance type and is about to be started"))
+        }
+        Step::Starting => (reason::START_AWAITED, format!("starting {node}")),
+        Step::StartFailed => (reason::START_AWAITED, format!("{node} failed to start; retrying")),
+        Step::Started => (
+            reason::ANSWER_AWAITED,
+            format!("{node} is booting: the instance is running but the node is not responding yet"),
+        ),
+        Step::Rebooting => (reason::ANSWER_AWAITED, format!("rebooting {node} because it did not respond")),
+        Step::Rejoined => (reason::CATCH_UP_AWAITED, format!("{node} is catching up with the leader")),
+        Step::CaughtUp => (reason::CATCH_UP_AWAITED, format!("{node} has caught up")),
+        Step::RestoringPriority => (reason::PRIORITY_AWAITED, format!("restoring the priority of {node}")),
+        Step::Untagging => (reason::TAG_AWAITED, format!("removing the update's tag from {node}")),
     };
     Some(Why::new(code, format!("{what} ({})", short_seconds(since))))
 }
@@ -417,7 +422,7 @@ fn paused(update: UpdateId, state: &State) -> Option<Why> {
             format!("paused by {}{why}", by.as_deref().unwrap_or("an unknown user"))
         }
     };
-    Some(Why::new("paused", detail).remedy(format!("to continue: `{}`", resume_command(update, state))))
+    Some(Why::new(reason::PAUSED, detail).remedy(format!("to continue: `{}`", resume_command(update, state))))
 }
 
 /// The command that continues a paused update.
@@ -444,7 +449,7 @@ fn awaited(update: UpdateId, state: &State) -> Option<Why> {
         false => (String::new(), ""),
     };
     Some(
-        Why::new(APPROVAL_AWAITED, format!("approval required{node} (gate {}){doubt}", awaited.gate))
+        Why::new(reason::APPROVAL_AWAITED, format!("approval required{node} (gate {}){doubt}", awaited.gate))
             .remedy(format!("{check}to approve: `esdb-rollout approve {update} --answers {}`", awaited.revision)),
     )
 }
@@ -452,7 +457,7 @@ fn awaited(update: UpdateId, state: &State) -> Option<Why> {
 fn ending(state: &State, operation: &Operation) -> Option<Why> {
     if state.cancelled.is_some() {
         return Some(Why::new(
-            "cancelling",
+            reason::CANCELLING,
             "the update was cancelled and ends once its current node is back in service",
         ));
     }
@@ -460,7 +465,7 @@ fn ending(state: &State, operation: &Operation) -> Option<Why> {
         true => "restoring the previous instance type of the updated nodes",
         false => "the operation cannot be undone; the update ends once its current node is back in service",
     };
-    state.goes_back().then(|| Why::new("rollingBack", detail))
+    state.goes_back().then(|| Why::new(reason::ROLLING_BACK, detail))
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ use crate::aggregate::{CommandTerms, DeclaredRestart, OnRestartTimeout, RestartK
 use crate::domain::auto_scaling::GroupAccess;
 use crate::domain::capacity::RESERVED_PLACES;
 use crate::domain::ids::{Address, ClusterName, InstanceId, NodeName, UpdateId};
+use crate::domain::reason;
 use crate::ports::EventLog;
 use crate::update::event::{Reason, Role};
 use crate::update::task::Run;
@@ -216,7 +217,7 @@ impl Commands for NoCommands {
 /// The rejection reason for a command that is not among the `known` configured ones.
 pub fn unknown(run: &Run, known: &[&str]) -> Reason {
     Reason {
-        code: "commandUnknown".into(),
+        code: reason::COMMAND_UNKNOWN.into(),
         found: format!("command `{}`", run.command),
         wanted: match known {
             [] => "a command defined in the worker's configuration (none is defined)".into(),

@@ -18,6 +18,7 @@ use crate::cli::note;
 use crate::cli::start::StartArgs;
 use crate::cli::worker::worker_failure;
 use crate::domain::ids::UpdateId;
+use crate::domain::reason;
 use crate::exit::Exit;
 use crate::foreground::{Ending, Goal, is_paused_by_an_operator};
 use crate::update::state::State;
@@ -234,7 +235,7 @@ async fn report_queue(apply: &Apply<'_>, update: UpdateId, view: &watch::Receive
         tokio::time::sleep(QUEUE_CHECK_INTERVAL).await;
         let history = view.borrow().history.clone();
         let wait = queue_wait(log, clock, apply.config, update, history.state(), note).await;
-        let line = wait.ok().flatten().filter(|why| why.code == "waitsForRoom").map(|why| plain(&why.line()));
+        let line = wait.ok().flatten().filter(|why| why.code == reason::WAITS_FOR_ROOM).map(|why| plain(&why.line()));
         if let Some(line) = line.filter(|line| reported.as_ref() != Some(line)) {
             note(&format!("{line}; to see those updates: esdb-rollout list"));
             reported = Some(line);

@@ -5,9 +5,10 @@
 
 use jiff::Timestamp;
 
-use super::codes::{INSTANCE_STOPPED, NODE_SILENT};
+use super::codes::INSTANCE_STOPPED;
 use super::{Operation, Outcome, Update};
 use crate::domain::ids::{InstanceId, NodeName};
+use crate::domain::reason;
 use crate::domain::watch::ClusterWatch;
 use crate::update::state::{InHand, NODE_NOT_REACHED, State, Step, TLS_FAILED};
 
@@ -82,7 +83,7 @@ pub struct CurrentNode<'a> {
 
 /// Whether a delay or park with this code means that the current node is down.
 pub fn means_down(code: &str) -> bool {
-    [NODE_SILENT, INSTANCE_STOPPED].contains(&code)
+    [reason::NODE_SILENT, INSTANCE_STOPPED].contains(&code)
 }
 
 #[doc(hidden)]

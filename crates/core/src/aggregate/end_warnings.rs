@@ -1,9 +1,8 @@
 //! The warnings about what an update leaves unresolved at its end.
 
-use super::codes::DATA_UNKNOWN;
 use super::{Update, Warning};
 use crate::domain::ids::NodeName;
-use crate::update::react::PRIORITY_NOT_RESTORED;
+use crate::domain::reason;
 
 impl Warning {
     #[doc(hidden)]
@@ -27,14 +26,14 @@ impl Update {
                 "cannot confirm that {node} kept its data; check that its volume is mounted (findmnt), and compare its \
                  database size with the other nodes'"
             );
-            self.warnings.push(Warning { code: DATA_UNKNOWN, node: node.clone(), message });
+            self.warnings.push(Warning { code: reason::DATA_UNKNOWN, node: node.clone(), message });
         }
         if let Some((node, original)) = changed_priority {
             let message = format!(
                 "the priority of {node} was not restored; if the node responds again without a restart, set it as an \
                  admin: POST /admin/node/priority/{original}"
             );
-            self.warnings.push(Warning { code: PRIORITY_NOT_RESTORED, node, message });
+            self.warnings.push(Warning { code: reason::PRIORITY_NOT_RESTORED, node, message });
         }
     }
 }

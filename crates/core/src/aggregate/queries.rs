@@ -2,10 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::codes::{
-    GROUP_NOT_RESUMED, GROUP_SUSPENSION_LIFTED, HOOK_SKIPPED, LOW_PRIORITY_LEADER, RESTART_NOT_SEEN,
-    SCAVENGE_LEFT_RUNNING,
-};
+use super::codes::{GROUP_NOT_RESUMED, GROUP_SUSPENSION_LIFTED, HOOK_SKIPPED, RESTART_NOT_SEEN, SCAVENGE_LEFT_RUNNING};
 use super::fold::Folded;
 use super::{
     DeclaredRestart, Extension, GateName, Hook, HookNames, HookStarted, LowPriorityLeader, ManagedNode, Operation,
@@ -13,14 +10,13 @@ use super::{
 };
 use crate::domain::auto_scaling::processes_command;
 use crate::domain::ids::{InstanceType, NodeName};
+use crate::domain::reason;
 use crate::domain::time::lasting;
 use crate::domain::words::shell_word;
 use crate::domain::writes::ProbedWrites;
 use crate::update::event::{CheckOutcome, Event, NodeResult, PlannedCheck};
 use crate::update::plan::data_stays;
-use crate::update::state::{
-    End, MISSING_MEMBER, OUTCOME_UNKNOWN, REPLICA_LEFT_OUT, SCAVENGE_ARCHIVER, SERVER_LICENSE, Step,
-};
+use crate::update::state::{End, MISSING_MEMBER, OUTCOME_UNKNOWN, Step};
 
 /// The most warnings that are kept: several for each node of the largest cluster.
 const WARNINGS_MAX: usize = 1000;
@@ -72,14 +68,14 @@ fn warning_of_check(check: &PlannedCheck, operation: &Operation) -> Option<Warni
     // Only a check that has not passed names a node.
     let node = check.node.clone()?;
     let (code, message) = match check.code.as_str() {
-        SCAVENGE_ARCHIVER => {
+        reason::SCAVENGE_ARCHIVER => {
             let is = if check.outcome == Some(CheckOutcome::Failed) { "is" } else { "may be" };
-            (SCAVENGE_ARCHIVER, format!("{node} {is} an archiver, on which a scavenge erases no deleted data"))
+            (reason::SCAVENGE_ARCHIVER, format!("{node} {is} an archiver, on which a scavenge erases no deleted data"))
         }
         MISSING_MEMBER => {
             (MISSING_MEMBER, format!("{node} is left out{} (when planned: {})", data_stays(operation), check.found))
         }
-        REPLICA_LEFT_OUT => (REPLICA_LEFT_OUT, check.found.clone()),
+        reason::REPLICA_LEFT_OUT => (reason::REPLICA_LEFT_OUT, check.found.clone()),
         _ => return None,
     };
     Some(Warning { code, node, message })
@@ -284,10 +280,10 @@ impl Update {
                     (true, _) if self.is_rollback() => "it was not rolled back",
                     (true, _) => "it was not updated",
                 };
-                (REPLICA_LEFT_OUT, &e.node, format!("the replica {} was down, and {consequence}", e.node))
+                (reason::REPLICA_LEFT_OUT, &e.node, format!("the replica {} was down, and {consequence}", e.node))
             }
-            (Some(Event::NodeFailed(e)), _) if e.code == REPLICA_LEFT_OUT => {
-                (REPLICA_LEFT_OUT, &e.node, e.remedy.clone())
+            (Some(Event::NodeFailed(e)), _) if e.code == reason::REPLICA_LEFT_OUT => {
+                (reason::REPLICA_LEFT_OUT, &e.node, e.remedy.clone())
             }
             (_, Some(Extension::HookSkipped(e))) => {
                 let check = if e.hook == Hook::AfterNode { "; check that the node is back in use" } else { "" };
@@ -295,7 +291,7 @@ impl Update {
             }
             (Some(Event::CaughtUp(e)), Some(Extension::CaughtUp(checked))) => {
                 let Some(problem) = checked.problem() else { return };
-                (SERVER_LICENSE, &e.node, format!("{} rejoined, but {problem}; check the node's log", e.node))
+                (reason::SERVER_LICENSE, &e.node, format!("{} rejoined, but {problem}; check the node's log", e.node))
             }
             (Some(Event::TaskEnded(e)), _) if e.code.as_deref() == Some(OUTCOME_UNKNOWN) => (
                 OUTCOME_UNKNOWN,
@@ -318,7 +314,7 @@ impl Update {
                      {preferred_priority}; {}",
                     resign_by_hand(resign_url).0
                 );
-                (LOW_PRIORITY_LEADER, node, message)
+                (reason::LOW_PRIORITY_LEADER, node, message)
             }
             _ => return,
         };

@@ -27,6 +27,8 @@ pub mod instance;
 #[doc(hidden)]
 pub mod membership;
 pub mod quorum;
+#[doc(hidden)]
+pub mod reason;
 pub mod scavenge;
 pub(crate) mod stored;
 pub mod survey_details;

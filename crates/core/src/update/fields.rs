@@ -4,6 +4,7 @@ use serde_json::Value;
 
 use super::event::Reason;
 use super::task::Task;
+use crate::domain::reason;
 
 /// The fields of a request that users may set.
 pub const FIELDS: &[&str] = &[
@@ -17,7 +18,7 @@ pub const FIELDS: &[&str] = &[
     "nodeTimeoutSeconds",
     "planDigest",
     "gates",
-    "notBefore",
+    reason::NOT_BEFORE,
     "window",
     "dwellSeconds",
     "acceptDowntime",
@@ -28,7 +29,7 @@ pub const FIELDS: &[&str] = &[
     "run",
     "scavenge",
     "probe",
-    "canary",
+    reason::CANARY,
 ];
 
 /// Fields that are read, but never offered: validation refuses the first, and only a rollback sets the second.
@@ -48,7 +49,7 @@ pub const ARTICLE_NAMES: [(&str, &str); 8] = [
     ("Run", "run"),
     ("Scavenge", "scavenge"),
     ("Probe", "probe"),
-    ("Canary", "canary"),
+    ("Canary", reason::CANARY),
 ];
 
 /// A shorter name is one letter away from too many ordinary words, as `nodes` is from `notes`.
@@ -109,7 +110,7 @@ impl UnusedField {
 }
 
 fn mistake(found: String, remedy: String) -> Reason {
-    Reason::new("badRequest", found, "a request in which every known field takes effect", remedy)
+    Reason::new(reason::BAD_REQUEST, found, "a request in which every known field takes effect", remedy)
 }
 
 fn from_the_article(name: &str) -> Option<Reason> {

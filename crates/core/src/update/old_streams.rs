@@ -7,14 +7,15 @@ use std::str::FromStr;
 
 use super::event::{Evidence, UpdateParked, UpdatePlanned};
 use super::refusal::Refusal;
-use super::state::{FENCED_BY_ANOTHER, TAG_REMOVED};
+use super::state::FENCED_BY_ANOTHER;
 use crate::domain::disk::{Disk, EVIDENCE_PREFIX};
 use crate::domain::ids::{InstanceId, NodeName};
+use crate::domain::reason;
 
 /// Parses the `found` of a `ForeignChangeSeen` that has no `code`.
 pub(crate) fn refusal_by_text(found: &str) -> Refusal {
     let (code, message) = match found {
-        "something removes the tag" => (TAG_REMOVED, found),
+        "something removes the tag" => (reason::TAG_REMOVED, found),
         _ => found.split_once(": ").unwrap_or((found, "")),
     };
     let tagged = message.split(' ').next().filter(|_| code == FENCED_BY_ANOTHER);

@@ -2,10 +2,9 @@
 
 use std::fmt;
 
-use super::state::{
-    FENCE_NOT_WRITTEN, FENCED_BY_ANOTHER, INSTANCE_NOT_THE_NODES, STOP_NOT_DONE, TAG_REMOVED, TURNED_BACK,
-};
+use super::state::{FENCE_NOT_WRITTEN, FENCED_BY_ANOTHER, INSTANCE_NOT_THE_NODES, STOP_NOT_DONE, TURNED_BACK};
 use crate::domain::ids::InstanceId;
+use crate::domain::reason;
 use crate::domain::stored::stored;
 
 stored! {
@@ -56,7 +55,7 @@ impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.message {
             // Older workers recognise this refusal by its message.
-            Some(message) if self.code == TAG_REMOVED => f.write_str(message),
+            Some(message) if self.code == reason::TAG_REMOVED => f.write_str(message),
             Some(message) => write!(f, "{}: {message}", self.code),
             None => f.write_str(&self.code),
         }

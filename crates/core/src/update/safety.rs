@@ -18,6 +18,7 @@ use crate::domain::catch_up::{NotCaughtUp, level};
 use crate::domain::cluster::{NodeState, View};
 use crate::domain::ids::{Address, NodeName};
 use crate::domain::quorum::Voters;
+use crate::domain::reason;
 use crate::domain::time::Moment;
 use crate::domain::watch::{ClusterWatch, NodeTrack};
 use crate::domain::words::count;
@@ -54,14 +55,14 @@ impl Blocker {
 
     pub fn code(&self) -> &'static str {
         match self {
-            Blocker::NoAgreement(_) => "agreementAwaited",
-            Blocker::Leads => "leads",
-            Blocker::CalledLeader => "calledLeader",
-            Blocker::VoterNotReady(..) => "voterNotReady",
-            Blocker::TooFewVoters(_) => "tooFewVoters",
-            Blocker::OutOfService(_) => "outOfService",
-            Blocker::NotPlanned => "notPlanned",
-            Blocker::UnexpectedMember(_) => "unexpectedMember",
+            Blocker::NoAgreement(_) => reason::AGREEMENT_AWAITED,
+            Blocker::Leads => reason::LEADS,
+            Blocker::CalledLeader => reason::CALLED_LEADER,
+            Blocker::VoterNotReady(..) => reason::VOTER_NOT_READY,
+            Blocker::TooFewVoters(_) => reason::TOO_FEW_VOTERS,
+            Blocker::OutOfService(_) => reason::OUT_OF_SERVICE,
+            Blocker::NotPlanned => reason::NOT_PLANNED,
+            Blocker::UnexpectedMember(_) => reason::UNEXPECTED_MEMBER,
         }
     }
 }

@@ -11,6 +11,7 @@ use crate::aggregate::ResolvedSpec;
 use crate::backoff::STORE_RETRY_DELAY;
 use crate::codec::{encode_admission, encode_facts, encode_supersession};
 use crate::domain::ids::{ClusterName, Revision, UpdateId};
+use crate::domain::reason;
 use crate::ports::Expected;
 use crate::store::{fold_aggregate, recent_admissions};
 use crate::supersede::{AdmissionDecision, decide_admission};
@@ -146,7 +147,7 @@ impl PendingCommand {
 fn not_admissible(cluster: &ClusterName, found: String) -> Reason {
     let stream = cluster.admission_stream();
     Reason {
-        code: "admissionRefused".into(),
+        code: reason::ADMISSION_REFUSED.into(),
         found,
         wanted: format!("read and write access to the worker and cluster streams, in particular {stream}"),
         remedy: format!(

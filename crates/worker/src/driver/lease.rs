@@ -9,6 +9,7 @@ use std::time::Duration;
 use super::{Driver, NextIteration, READ_INTERVAL};
 use crate::discovery::admission_poll_interval;
 use crate::domain::ids::{Incarnation, NodeName, Revision};
+use crate::domain::reason;
 use crate::domain::time::Moment;
 use crate::heartbeat::{beat_of, heartbeat_of};
 use crate::lease::{Silence, expires_early};
@@ -87,7 +88,7 @@ impl Driver {
             return self.acquire_lease(AssignedBecause::Admitted).await;
         }
         if !self.shared.slots.reserve(self.update) {
-            self.wait_log.log_once("noFreeHand", "this worker is running its maximum number of updates");
+            self.wait_log.log_once(reason::NO_FREE_HAND, "this worker is running its maximum number of updates");
             return NextIteration::Sleep(SLOT_POLL_INTERVAL);
         }
         let reads_before = self.shared.reads.load(Ordering::SeqCst);
@@ -113,7 +114,7 @@ impl Driver {
             Err(error) => error.to_string(),
         };
         self.shared.slots.free(self.update);
-        self.wait_log.log_once("notBegun", &why);
+        self.wait_log.log_once(reason::NOT_BEGUN, &why);
         NextIteration::Sleep(admission_poll_interval(&self.worker))
     }
 
@@ -187,7 +188,8 @@ impl Driver {
         if self.lease.silence.expired() {
             return self.acquire_lease(AssignedBecause::Silent).await;
         }
-        self.wait_log.log_once("heldByAnother", &format!("lease held by {} ({})", holder.worker, holder.incarnation));
+        self.wait_log
+            .log_once(reason::HELD_BY_ANOTHER, &format!("lease held by {} ({})", holder.worker, holder.incarnation));
         NextIteration::Sleep(READ_INTERVAL)
     }
 }

@@ -2,6 +2,7 @@
 
 use super::{Driver, NextIteration, READ_INTERVAL};
 use crate::discovery::{StoreFailure, release};
+use crate::domain::reason;
 
 impl Driver {
     /// Releases the cluster and logs the update's result.
@@ -12,7 +13,7 @@ impl Driver {
             // would not reveal a deletion, so drop the cached state.
             Ok(false) => self.shared.queue.lock().await.forget(&self.cluster),
             Err(StoreFailure::Unavailable(why) | StoreFailure::Transient(why)) => {
-                self.wait_log.log_once("notReleased", &why);
+                self.wait_log.log_once(reason::NOT_RELEASED, &why);
                 return NextIteration::Sleep(READ_INTERVAL);
             }
             Err(StoreFailure::Permanent(why)) => {

@@ -32,9 +32,11 @@ use esdb_rollout_core::domain::capacity::ReservationState;
 use esdb_rollout_core::domain::cluster::NodeState;
 use esdb_rollout_core::domain::ids::{Incarnation, ProcessId, Revision, UpdateId};
 use esdb_rollout_core::domain::instance::{FENCE_TAG, InstanceState};
+use esdb_rollout_core::domain::reason;
 use esdb_rollout_core::domain::time::Moment;
 use esdb_rollout_core::ports::StoredEvent;
 use esdb_rollout_core::update::action::Call;
+use esdb_rollout_core::update::plan;
 use esdb_rollout_sim::model::{Reachability, Record};
 use esdb_rollout_sim::world::World;
 use serde_json::Value;
@@ -991,6 +993,15 @@ impl Checker {
     /// Checks an event against the true state of the world.
     fn check_against_world(&mut self, w: &World, update: Uuid, entry: &Entry) {
         let now = w.now();
+        let code = match entry.kind.as_str() {
+            "StepDelayed" => Some(entry.text("reason")),
+            "UpdateParked" => Some(entry.text("code")),
+            _ => None,
+        };
+        // EC2's codes start with a capital.
+        if let Some(code) = code.filter(|code| !code.starts_with(char::is_uppercase)) {
+            assert!(reason::is_known(code) || plan::find(code).is_some(), "{code} is in no table of codes");
+        }
         if entry.kind == "UpdatePlanned" {
             self.check_missing_members(now, entry);
         }

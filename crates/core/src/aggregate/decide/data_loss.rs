@@ -6,8 +6,8 @@ use crate::aggregate::codes::STORE_AWAY;
 use crate::aggregate::{Decision, GateName};
 use crate::domain::data_loss::Unreviewed;
 use crate::domain::ids::NodeName;
+use crate::domain::reason;
 use crate::update::event::{Event, Role};
-use crate::update::state::{EARLIER_DATA_LOSS, EARLIER_DATA_UNKNOWN};
 
 impl Deciding<'_> {
     /// The findings to record in the proposed plan. `Err`: the wait while they are unknown.
@@ -16,8 +16,8 @@ impl Deciding<'_> {
         let mut earlier = read.map_err(|error| {
             Box::new(self.wait(None, STORE_AWAY, format!("cannot read the cluster's earlier updates: {error}")))
         })?;
-        earlier.losses.retain(|loss| !self.is_acknowledged(EARLIER_DATA_LOSS, &loss.node, loss.at));
-        earlier.doubts.retain(|doubt| !self.is_acknowledged(EARLIER_DATA_UNKNOWN, &doubt.node, doubt.at));
+        earlier.losses.retain(|loss| !self.is_acknowledged(reason::EARLIER_DATA_LOSS, &loss.node, loss.at));
+        earlier.doubts.retain(|doubt| !self.is_acknowledged(reason::EARLIER_DATA_UNKNOWN, &doubt.node, doubt.at));
         Ok(earlier)
     }
 
@@ -43,7 +43,7 @@ impl Deciding<'_> {
     pub(super) fn park_for_review(&self, next: &str) -> Option<Decision> {
         let earlier = &self.update.data_losses.earlier;
         earlier.findings().next()?;
-        let code = if earlier.losses.is_empty() { EARLIER_DATA_UNKNOWN } else { EARLIER_DATA_LOSS };
+        let code = if earlier.losses.is_empty() { reason::EARLIER_DATA_UNKNOWN } else { reason::EARLIER_DATA_LOSS };
         let found = format!("{earlier}; {next}");
         let id = self.observed.update;
         let remedy = format!(

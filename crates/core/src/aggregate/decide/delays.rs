@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use crate::aggregate::codes::{HOOK_RUNS, RESTART_AWAITED, SCAVENGE_RUNNING, STORE_AWAY};
 use crate::aggregate::{Decision, Inputs, Update};
+use crate::domain::reason;
 use crate::domain::time::Moment;
 use crate::update::event::{StepDelayed, UpdateParked};
 use crate::update::limits::{DELAY_CALLS_AFTER, HOLD_CALLS_AFTER, SETTLE_AFTER};
@@ -86,7 +87,7 @@ impl Update {
     pub fn after_failed_audit(&self, action: &str, violations: &str, inputs: &Inputs<'_>, now: Moment) -> Decision {
         let lasts = inputs.observed.intent.is_some_and(|intent| now.since(intent.first_sent) >= REPORT_VIOLATION_AFTER);
         let detail = format!("the final safety check blocked the call to {action}: {violations}");
-        let wait = Decision::Wait(waiting(&self.state, "lastLookObjects", detail, vec![], true));
+        let wait = Decision::Wait(waiting(&self.state, reason::LAST_LOOK_OBJECTS, detail, vec![], true));
         if lasts { self.with_delay_records(wait, inputs, now) } else { wait }
     }
 }

@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use super::Deciding;
-use crate::aggregate::codes::{REPLICA_FAILED, VOTER_STARTING};
+use crate::aggregate::codes::REPLICA_FAILED;
 use crate::aggregate::{Decision, GateName, Operation, ReplicaLeftOut};
 use crate::domain::catch_up::level;
 use crate::domain::ec2::attributed;
 use crate::domain::ids::NodeName;
 use crate::domain::instance::InstanceState;
+use crate::domain::reason;
 use crate::domain::time::lasting;
 use crate::update::event::{NodeResult, PlannedMember, Role};
 use crate::update::plan::MEMBER_DOWN;
@@ -101,7 +102,7 @@ impl Deciding<'_> {
             None => self.since_start_of(member)?,
         };
         let detail = format!("{node} was just started; waiting up to {} for it to catch up", lasting(STARTS_WITHIN));
-        (waited < STARTS_WITHIN).then(|| self.delay(Some(node), VOTER_STARTING, detail))
+        (waited < STARTS_WITHIN).then(|| self.delay(Some(node), reason::VOTER_STARTING, detail))
     }
 
     /// How long the member's instance has been pending or running, if it is known to have been stopped before.

@@ -6,11 +6,10 @@
 use std::time::Duration;
 
 use super::Deciding;
-use crate::aggregate::codes::LICENSE_AWAITED;
 use crate::aggregate::{CheckedLicense, Decision, Extension, LicenseStatus, NewEntry, Query};
 use crate::domain::ids::NodeName;
+use crate::domain::reason;
 use crate::update::event::{CaughtUp, Event, ForeignChangeSeen, UpdatePlanned};
-use crate::update::state::SERVER_LICENSE;
 
 /// How long a node may take to report a valid license. A starting server reports none until the vendor's license
 /// server has responded, or until that request has timed out after 100 s.
@@ -47,7 +46,7 @@ impl Deciding<'_> {
             _ if poll.at.since(poll.first_at) < VALIDATION_TIMEOUT => {
                 let detail =
                     format!("{node} has caught up; waiting up to two minutes for it to report a valid license");
-                return Err(Box::new(self.delay(Some(node), LICENSE_AWAITED, detail)));
+                return Err(Box::new(self.delay(Some(node), reason::LICENSE_AWAITED, detail)));
             }
             Ok(false) => LicenseStatus::Invalid,
             Err(_) => LicenseStatus::Unknown,
@@ -64,7 +63,7 @@ impl Deciding<'_> {
         let lost = ForeignChangeSeen {
             node: updated.node.clone(),
             attempt: updated.attempt,
-            what: SERVER_LICENSE.into(),
+            what: reason::SERVER_LICENSE.into(),
             found: problem,
             expected: "a valid license".into(),
             observed: vec![],

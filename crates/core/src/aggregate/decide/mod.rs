@@ -36,6 +36,7 @@ use super::fold::{advances_the_node, ends_a_node_update};
 use super::{Decision, Directive, Extension, GateName, Inputs, NewEntry, ParkedFields, Polls, Signals, Update};
 use crate::domain::cluster::{MemberEntry, NodeState};
 use crate::domain::ids::NodeName;
+use crate::domain::reason;
 use crate::domain::time::Moment;
 use crate::update::action::Call;
 use crate::update::event::{Event, PlannedMember, Role, UpdateParked};
@@ -45,7 +46,7 @@ use crate::update::react::{Proposal, UpdateContext, Waiting, answer, propose, wa
 use crate::update::state::{State, Step, WINDOW_CLOSED};
 
 /// The lifecycle's waits for an operator.
-const HALTED: [&str; 2] = ["paused", "approvalAwaited"];
+const HALTED: [&str; 2] = [reason::PAUSED, reason::APPROVAL_AWAITED];
 
 impl Update {
     /// Decides the next step. The result depends only on the stream and on `inputs`, so crash recovery needs no

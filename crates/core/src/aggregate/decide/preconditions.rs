@@ -8,10 +8,10 @@ use crate::aggregate::{Decision, GateName, Query};
 use crate::domain::environment::{CredentialsState, Environment, SET_THE_CLOCK};
 use crate::domain::ids::NodeName;
 use crate::domain::instance::InstanceState;
+use crate::domain::reason;
 use crate::domain::time::lasting;
 use crate::update::event::Role;
 use crate::update::plan::{expected_node_seconds, is_scheduled};
-use crate::update::state::{CLOCK_DIFFERS, CLUSTER_SIZE_DIFFERS, CREDENTIALS_EXPIRING};
 
 /// An unmet precondition blocks at once, and parks after this time. That allows for another renewal of the credentials,
 /// for another `Date` header after this machine has slept, and for a handover.
@@ -46,17 +46,19 @@ impl Deciding<'_> {
 
     pub(super) fn clock(&self) -> Option<Decision> {
         let offset = self.environment()?.clock.filter(|offset| offset.is_excessive())?;
-        let is_waived = self.state.waivers.iter().any(|waiver| waiver.covers(CLOCK_DIFFERS, None, self.true_time()));
+        let is_waived =
+            self.state.waivers.iter().any(|waiver| waiver.covers(reason::CLOCK_DIFFERS, None, self.true_time()));
         if is_waived || self.update.is_rollback() || !is_scheduled(self.state.request.as_ref()?) {
             return None;
         }
         let found = format!("the worker's clock is {offset}, so it cannot keep to the requested times");
         let remedy = format!(
             "{SET_THE_CLOCK}, and the update continues automatically; or cancel it: `esdb-rollout cancel {}`, and \
-             start a new one with --waive {CLOCK_DIFFERS}",
-            self.observed.update
+             start a new one with --waive {}",
+            self.observed.update,
+            reason::CLOCK_DIFFERS
         );
-        Some(self.unmet(Some(GateName::Clock), CLOCK_DIFFERS, found, remedy))
+        Some(self.unmet(Some(GateName::Clock), reason::CLOCK_DIFFERS, found, remedy))
     }
 
     /// The wall clock, corrected by its offset if that is known.
@@ -88,7 +90,7 @@ impl Deciding<'_> {
             "{remedy}; the update then continues automatically; to update {node} anyway: `esdb-rollout retry {}`",
             self.observed.update
         );
-        Some(self.unmet(Some(GateName::Credentials), CREDENTIALS_EXPIRING, found, remedy))
+        Some(self.unmet(Some(GateName::Credentials), reason::CREDENTIALS_EXPIRING, found, remedy))
     }
 
     fn expected_time(&self, node: &NodeName) -> Duration {
@@ -115,7 +117,7 @@ impl Deciding<'_> {
         }
         if differing.is_empty() {
             let detail = format!("reading the ClusterSize of {}", unread.join(", "));
-            return (!unread.is_empty()).then(|| self.wait(Some(node), "surveying", detail));
+            return (!unread.is_empty()).then(|| self.wait(Some(node), reason::SURVEYING, detail));
         }
         let (voters, sizes): (Vec<_>, Vec<_>) =
             differing.iter().map(|(voter, size)| (*voter, format!("{voter} runs with ClusterSize {size}"))).unzip();
@@ -126,6 +128,6 @@ impl Deciding<'_> {
             voters.join(", then "),
             self.observed.update
         );
-        Some(self.unmet(Some(GateName::ClusterSize), CLUSTER_SIZE_DIFFERS, found, remedy))
+        Some(self.unmet(Some(GateName::ClusterSize), reason::CLUSTER_SIZE_DIFFERS, found, remedy))
     }
 }

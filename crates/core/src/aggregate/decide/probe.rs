@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use super::Deciding;
 use super::gates::Gates;
-use crate::aggregate::codes::{CANARY, CANARY_NOT_MEASURED};
+use crate::aggregate::codes::CANARY;
 use crate::aggregate::fold::duration;
 use crate::aggregate::{Decision, Extension, GateName, NewEntry, ProbeRate, ProbeStatus};
+use crate::domain::reason;
 use crate::domain::time::lasting;
 use crate::update::event::WritesProbed;
 use crate::update::limits::PERSON_AFTER;
@@ -91,7 +92,7 @@ impl Deciding<'_> {
              `esdb-rollout cancel {}`",
             self.observed.update
         );
-        self.park(None, CANARY_NOT_MEASURED, found, remedy)
+        self.park(None, reason::CANARY_NOT_MEASURED, found, remedy)
     }
 
     /// No node is resized for a canary that could not be measured. Once it is selected, its own measurements wait.

@@ -11,12 +11,13 @@ use std::time::Duration;
 
 use super::Deciding;
 use super::task::{OpenTask, RunEnd, instance_was_stopped};
-use crate::aggregate::codes::{NODE_SILENT, SCAVENGE_RUNNING, SCAVENGE_UNVERIFIED};
+use crate::aggregate::codes::{SCAVENGE_RUNNING, SCAVENGE_UNVERIFIED};
 use crate::aggregate::fold::duration;
 use crate::aggregate::{Decision, Operation, Outcome, Query, ScavengePoll, ScavengeRequested, ScavengeStep};
 use crate::domain::catch_up::Behind;
 use crate::domain::cluster::{MemberEntry, NodeState};
 use crate::domain::ids::NodeName;
+use crate::domain::reason;
 use crate::domain::scavenge::reclaimed;
 use crate::domain::time::{Moment, lasting};
 use crate::update::event::{Event, NodeResult, UpdateCompleted, UpdateFailed};
@@ -24,7 +25,6 @@ use crate::update::limits::{DELAY_CALLS_AFTER, LASTING, SILENT_FOR};
 use crate::update::react::is_put_off;
 use crate::update::spec::SCAVENGE_TIMEOUT;
 use crate::update::state::TASK_RUNS;
-use crate::update::state::{CATCH_UP_STALLED, REPLICA_LEFT_OUT};
 
 const POLL_EVERY: Duration = Duration::from_secs(5);
 
@@ -83,7 +83,7 @@ impl Deciding<'_> {
             let detail = format!("waiting for {node} to catch up, so that it knows the latest scavenge point");
             if self.now.since(idle_since) > DELAY_CALLS_AFTER {
                 let remedy = "check the node's log, its disk and its connection to the leader; the update then continues automatically";
-                return Ok(self.park(None, CATCH_UP_STALLED, detail, remedy.into()));
+                return Ok(self.park(None, reason::CATCH_UP_STALLED, detail, remedy.into()));
             }
             return Ok(Decision::Wait(self.waiting(None, TASK_RUNS, detail, self.now.since(idle_since) > LASTING)));
         };
@@ -135,9 +135,9 @@ impl Deciding<'_> {
         if silent > DELAY_CALLS_AFTER {
             let remedy =
                 "check the node's log, and start its process if it has ended; the update continues automatically";
-            return self.park(None, NODE_SILENT, format!("{found}, for {}", lasting(silent)), remedy.into());
+            return self.park(None, reason::NODE_SILENT, format!("{found}, for {}", lasting(silent)), remedy.into());
         }
-        Decision::Wait(self.waiting(None, NODE_SILENT, found, silent > SILENT_FOR))
+        Decision::Wait(self.waiting(None, reason::NODE_SILENT, found, silent > SILENT_FOR))
     }
 
     fn time_limit(&self) -> Duration {
@@ -168,7 +168,8 @@ impl Deciding<'_> {
                  `esdb-rollout retry {id}`"
             );
             return Some(
-                UpdateFailed { code: REPLICA_LEFT_OUT.into(), remedy, seconds, nodes, elections, not_running }.into(),
+                UpdateFailed { code: reason::REPLICA_LEFT_OUT.into(), remedy, seconds, nodes, elections, not_running }
+                    .into(),
             );
         }
         let unverified: Vec<&str> = self.update.unverified_scavenges().map(NodeName::as_str).collect();

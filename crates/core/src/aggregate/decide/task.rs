@@ -11,12 +11,13 @@ use crate::aggregate::{
     CommandJob, Decision, Execution, Extension, NewEntry, Operation, Outcome, SideEffect, TaskResult,
 };
 use crate::domain::instance::InstanceState;
+use crate::domain::reason;
 use crate::domain::time::Moment;
 use crate::update::event::{Evidence, TaskEnded};
 use crate::update::observed::InstanceSeen;
 use crate::update::react::{Proposal, is_put_off};
 use crate::update::safety::stop_blockers;
-use crate::update::state::{INTERRUPTED, InHand, NOT_BEGUN, OUTCOME_UNKNOWN, PUT_OFF, TASK_RUNS};
+use crate::update::state::{InHand, NOT_BEGUN, OUTCOME_UNKNOWN, PUT_OFF, TASK_RUNS};
 
 /// Backoff before a task is retried after a transient refusal.
 const REFUSAL_BACKOFF: Duration = Duration::from_secs(10);
@@ -145,7 +146,7 @@ impl Deciding<'_> {
 
     /// The outcome is unknown. The task is run again with the same id, unless the update is cancelled.
     pub(super) fn interrupted(&self, why: &str) -> RunEnd {
-        let code = if self.is_cancelled_or_rolling_back() { OUTCOME_UNKNOWN } else { INTERRUPTED };
+        let code = if self.is_cancelled_or_rolling_back() { OUTCOME_UNKNOWN } else { reason::INTERRUPTED };
         RunEnd::new(Outcome::Unknown, Some(code.into())).with_output(vec![why.to_owned()])
     }
 

@@ -1,9 +1,10 @@
 //! Records unresponsive nodes in the stream, so that readers do not have to poll the nodes or parse a delay's message.
 
 use super::Deciding;
-use crate::aggregate::codes::{NODE_SILENT, RESTART_AWAITED};
+use crate::aggregate::codes::RESTART_AWAITED;
 use crate::aggregate::{Decision, DelayedFields, Extension, NewEntry, Operation, UnresponsiveNodes, Update};
 use crate::domain::ids::NodeName;
+use crate::domain::reason;
 use crate::domain::watch::ClusterWatch;
 use crate::update::event::Event;
 use crate::update::limits::SILENT_FOR;
@@ -29,7 +30,7 @@ impl Deciding<'_> {
             return decision;
         }
         let when = if current.has_a_task() { "during" } else { "after" };
-        self.delay(None, NODE_SILENT, format!("{} does not respond {when} {}", current.node, run.command))
+        self.delay(None, reason::NODE_SILENT, format!("{} does not respond {when} {}", current.node, run.command))
     }
 }
 

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Folded, IntentRecord};
 use crate::aggregate::Extension;
-use crate::aggregate::codes::VOTER_STARTING;
 use crate::domain::ids::NodeName;
+use crate::domain::reason;
 use crate::update::event::Event;
 use crate::update::state::State;
 
@@ -27,7 +27,7 @@ impl DownMembers {
                     state.leave_out(&e.node);
                 }
             }
-            (Some(Event::StepDelayed(delay)), _) if delay.reason == VOTER_STARTING => {
+            (Some(Event::StepDelayed(delay)), _) if delay.reason == reason::VOTER_STARTING => {
                 if let Some(member) = delay.node.as_ref().and_then(|node| state.member(node)) {
                     self.start_awaited.entry(member.node.clone()).or_insert(folded.intent_record());
                 }

@@ -14,12 +14,12 @@ use super::{order, remedy, replicas};
 use crate::domain::cluster::NodeState;
 use crate::domain::ids::{InstanceType, NodeName};
 use crate::domain::instance::InstanceState;
+use crate::domain::reason;
 use crate::domain::time::Moment;
 use crate::update::event::*;
 use crate::update::limits::SILENT_FOR;
 use crate::update::observed::{Observed, Survey};
 use crate::update::spec::{Operation, Spec};
-use crate::update::state::REPLICA_LEFT_OUT;
 
 /// The most unknown node names that are reported, because a rejection must fit into an event.
 const UNKNOWN_NODES_MAX: usize = 20;
@@ -167,7 +167,7 @@ fn narrow_rollback(input: &CheckInput<'_>, waivers: &[Waiver]) -> (UpdateRequest
     nodes.retain(|node| {
         let refusal = checks.iter().filter(|check| check.node.as_ref() == Some(node)).find_map(as_reason);
         let Some(found) = replicas::why_left_out(input, node, refusal.as_ref().map(|r| &*r.found)) else { return true };
-        let check = refused(&reason(REPLICA_LEFT_OUT, found));
+        let check = refused(&reason(reason::REPLICA_LEFT_OUT, found));
         warnings.push(PlannedCheck { severity: Some(Severity::Warn), node: Some(node.clone()), ..check });
         false
     });

@@ -10,6 +10,7 @@ use crate::domain::auto_scaling::{
     processes_command, protects_members,
 };
 use crate::domain::disk::Disk;
+use crate::domain::reason;
 use crate::domain::time::lasting;
 use crate::update::event::PlannedMember;
 
@@ -21,7 +22,7 @@ pub const VOLUME_CHECK: &str = "autoScalingVolume";
 
 /// The check that no voter is leaving its group. An update that waits for such a voter has the same code.
 #[doc(hidden)]
-pub const LEAVING_CHECK: &str = "autoScalingLeaving";
+pub const LEAVING_CHECK: &str = reason::AUTO_SCALING_LEAVING;
 
 pub(crate) const LEAVING_REMEDY: &str = "wait until the member is InService or has been replaced (`aws autoscaling \
     describe-scaling-activities` shows the cause); clear a wrong mark with `aws autoscaling set-instance-health \

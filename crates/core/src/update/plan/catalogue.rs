@@ -11,12 +11,10 @@ use super::{
 };
 use crate::domain::environment::{SET_THE_CLOCK, USE_THE_ACCOUNT};
 use crate::domain::inspection::IamAction;
+use crate::domain::reason;
 use crate::update::event::Reason;
 use crate::update::event::Severity::{self, Info, Refuse, Warn};
-use crate::update::state::{
-    ACCOUNT_DIFFERS, CAPACITY_NOT_HELD, CLOCK_DIFFERS, EARLIER_DATA_LOSS, EARLIER_DATA_UNKNOWN, MISSING_MEMBER,
-    REPLICA_LEFT_OUT, SCAVENGE_ARCHIVER, VOTER_RESTARTED,
-};
+use crate::update::state::{ACCOUNT_DIFFERS, CAPACITY_NOT_HELD, MISSING_MEMBER, VOTER_RESTARTED};
 
 /// The check can be waived.
 const W: u8 = 1;
@@ -87,7 +85,7 @@ pub const CATALOGUE: &[Check] = &[
         "the same version in the argument `version` and in --expect-version; otherwise an upgrade fails after its \
          first node",
         "correct one of them"]).only(Tasks),
-    check(Theme::Request, CLOCK_DIFFERS, Refuse, W, Cluster(environment::clock), [
+    check(Theme::Request, reason::CLOCK_DIFFERS, Refuse, W, Cluster(environment::clock), [
         "clock is accurate",
         "a clock within a minute of AWS's; without a window or start time, it only warns",
         SET_THE_CLOCK]),
@@ -140,7 +138,7 @@ pub const CATALOGUE: &[Check] = &[
         "gossip lists every voter",
         "every voter in gossip",
         "confirm that this is the voter's instance; no other voter is stopped until it reports itself a voter"]),
-    check(Theme::Cluster, REPLICA_LEFT_OUT, Warn, 0, External, [
+    check(Theme::Cluster, reason::REPLICA_LEFT_OUT, Warn, 0, External, [
         "no replica is left out",
         "replicas that a rollback can restore",
         "repair or replace the replica, then resize it with --nodes"]),
@@ -163,11 +161,11 @@ pub const CATALOGUE: &[Check] = &[
         "five minutes of uptime on a voter before another voter is stopped",
         "let the update wait; or, if the restart was intended, as on a new cluster, add \
          `--waive voterRestarted --why REASON`"]),
-    check(Theme::Cluster, EARLIER_DATA_LOSS, Warn, W, Several(data_loss::losses), [
+    check(Theme::Cluster, reason::EARLIER_DATA_LOSS, Warn, W, Several(data_loss::losses), [
         "no unreviewed data loss",
         "an operator's decision before another voter is stopped",
         REVIEW_DATA]).only(Restarts),
-    check(Theme::Cluster, EARLIER_DATA_UNKNOWN, Warn, W, Several(data_loss::doubts), [
+    check(Theme::Cluster, reason::EARLIER_DATA_UNKNOWN, Warn, W, Several(data_loss::doubts), [
         "no unverified data",
         "an operator's review of unverified data",
         REVIEW_DATA]).only(Restarts),
@@ -221,7 +219,7 @@ pub const CATALOGUE: &[Check] = &[
         "auto-scavenge is idle",
         "no active auto-scavenge schedule, because two nodes could then scavenge at once",
         "pause it (POST /auto-scavenge/pause), and resume it after the update"]).only(Scavenges),
-    check(Theme::Cluster, SCAVENGE_ARCHIVER, Warn, W, Node(scavenge::archiver), [
+    check(Theme::Cluster, reason::SCAVENGE_ARCHIVER, Warn, W, Node(scavenge::archiver), [
         "no archiver",
         "nodes that a scavenge can clean; an archiver skips every chunk that it keeps, and still reports success",
         "for an erasure, do not count on this node or on the archive (see docs/scavenge.md)"]).only(Scavenges),

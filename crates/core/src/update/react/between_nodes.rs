@@ -4,12 +4,11 @@
 use super::super::event::*;
 use super::super::measurement::Measurement;
 use super::super::state::{
-    CANARY_FAILED, DATA_LOST, DWELLING, INSTANCE_NOT_THE_NODES, INSTANCE_TERMINATED, OTHER_OFF, OTHER_TERMINATED,
-    round_ms,
+    DATA_LOST, DWELLING, INSTANCE_NOT_THE_NODES, INSTANCE_TERMINATED, OTHER_OFF, OTHER_TERMINATED, round_ms,
 };
-use super::end::{HELD_AFTER_FAILURE, end, not_running};
-use super::pre_stop_checks::UNEXPECTED_MEMBER;
+use super::end::{end, not_running};
 use super::{Proposal, UpdateContext, record};
+use crate::domain::reason;
 
 impl UpdateContext<'_> {
     pub(super) fn between_nodes(&self) -> Proposal {
@@ -19,7 +18,7 @@ impl UpdateContext<'_> {
         }
         if let Some(failure) = state.failure.as_ref().filter(|_| state.held()) {
             let found = format!("{}; the update is on hold, and {}", failure.code, self.describe_down_nodes());
-            return self.parked(HELD_AFTER_FAILURE, found, &self.hold_remedy(&failure.code));
+            return self.parked(reason::HELD_AFTER_FAILURE, found, &self.hold_remedy(&failure.code));
         }
         if let Some(paused) = &state.paused {
             let by = paused.by.as_ref().map(|b| format!(" by {b}")).unwrap_or_default();
@@ -27,8 +26,8 @@ impl UpdateContext<'_> {
             // Even while paused, record that a node was stopped externally, and that it is running again.
             return match (self.externally_stopped_voter(None), &state.delayed) {
                 (Some((member, found)), _) => self.delayed_by_node(&member.node, OTHER_OFF, found, vec![]),
-                (None, Some(recorded)) if recorded.reason == OTHER_OFF => self.delayed("paused", detail, vec![]),
-                (None, _) => self.wait("paused", detail, vec![]),
+                (None, Some(recorded)) if recorded.reason == OTHER_OFF => self.delayed(reason::PAUSED, detail, vec![]),
+                (None, _) => self.wait(reason::PAUSED, detail, vec![]),
             };
         }
         if let Some(changed) = self.changed_between_nodes() {
@@ -68,14 +67,14 @@ impl UpdateContext<'_> {
         let is_gone = [INSTANCE_TERMINATED, OTHER_TERMINATED].contains(&failure);
         let first = if is_gone || self.terminated_voters().next().is_some() {
             "replace the node whose instance was terminated before you stop any other node"
-        } else if failure == UNEXPECTED_MEMBER {
+        } else if failure == reason::UNEXPECTED_MEMBER {
             "identify the new member before you stop or restart any node"
         } else if failure == INSTANCE_NOT_THE_NODES {
             "correct the node's instance_id and address in the worker's configuration"
         } else {
             let again = match failure {
                 DATA_LOST => "to continue once you know why the node's volume was missing",
-                CANARY_FAILED => "to try the canary again",
+                reason::CANARY_FAILED => "to try the canary again",
                 _ => "to retry the node",
             };
             let back =

@@ -5,6 +5,7 @@ use std::fmt::Display;
 use super::super::event::*;
 use super::super::plan::answer_waiver;
 use super::super::state::{State, UnansweredCommand};
+use crate::domain::reason;
 
 /// Returns the event that acknowledges or refuses the oldest pending command, if one is due now.
 pub fn answer_command(state: &State) -> Option<Event> {
@@ -26,34 +27,34 @@ fn acknowledge(unanswered: &UnansweredCommand, state: &State, id: &dyn Display) 
     };
     let requested = match &unanswered.command {
         Err(problem) => {
-            return refuse("unreadable", problem, "a documented command, as JSON", "append a corrected command");
+            return refuse(reason::UNREADABLE, problem, "a documented command, as JSON", "append a corrected command");
         }
         Ok(event) => event,
     };
     if state.end.is_some() {
         let remedy =
             format!("to repeat the update: `esdb-rollout retry {id}`; to undo it: `esdb-rollout rollback {id}`");
-        return refuse("ended", "the update has ended", "", &remedy);
+        return refuse(reason::ENDED, "the update has ended", "", &remedy);
     }
     let see = format!("check the update's status: `esdb-rollout status {id}`");
     let is_granted = state.granting.first() == Some(&unanswered.revision);
     match &**requested {
         Event::UpdateRequested(_) => refuse(
-            "secondRequest",
+            reason::SECOND_REQUEST,
             "this stream already has a request",
             "",
             "append the new request to a new stream, named clusterUpdate- followed by a new UUID",
         ),
         Event::PauseRequested(_) if Some(unanswered.revision) < state.rollback_at => {
             let remedy = format!("to pause the rollback: `esdb-rollout pause {id}`");
-            refuse("rollingBack", "a rollback was requested after this pause", "", &remedy)
+            refuse(reason::ROLLING_BACK, "a rollback was requested after this pause", "", &remedy)
         }
         Event::PauseRequested(_) if state.paused.is_some() => {
-            refuse("alreadyPaused", "the update is already paused", "", "no action is needed")
+            refuse(reason::ALREADY_PAUSED, "the update is already paused", "", "no action is needed")
         }
         Event::PauseRequested(c) => Some(UpdatePaused { by: c.by.clone(), why: c.why.clone() }.into()),
         Event::ResumeRequested(_) if state.paused.is_none() => {
-            refuse("notPaused", "the update is not paused", "", &see)
+            refuse(reason::NOT_PAUSED, "the update is not paused", "", &see)
         }
         Event::ResumeRequested(ResumeRequested { by, why }) => resumed(by, why),
         Event::RetryRequested(RetryRequested { by, why, .. })
@@ -77,10 +78,10 @@ fn acknowledge(unanswered: &UnansweredCommand, state: &State, id: &dyn Display) 
                     ("the update has not changed anything yet", format!("to cancel it: `esdb-rollout cancel {id}`"))
                 }
             };
-            refuse("nothingToRollBack", found, "", &remedy)
+            refuse(reason::NOTHING_TO_ROLL_BACK, found, "", &remedy)
         }
         Event::RetryRequested(_) if state.cancelled.is_some() => refuse(
-            "nothingToRetry",
+            reason::NOTHING_TO_RETRY,
             "the update is being cancelled",
             "",
             "no action is needed: the update ends automatically once its current node is back in service",
@@ -88,12 +89,12 @@ fn acknowledge(unanswered: &UnansweredCommand, state: &State, id: &dyn Display) 
         Event::RetryRequested(c) => {
             let found = format!("the update is not waiting for a retry of revision {}", c.answers);
             let wanted = "the revision of the UpdateParked event or failure that blocks the update";
-            refuse("nothingToRetry", &found, wanted, &see)
+            refuse(reason::NOTHING_TO_RETRY, &found, wanted, &see)
         }
         Event::ApprovalGranted(c) => {
             let found = format!("the update is not waiting for approval of revision {}", c.answers);
             refuse(
-                "nothingToApprove",
+                reason::NOTHING_TO_APPROVE,
                 &found,
                 "the revision of the latest ApprovalAwaited event, if it is not approved yet",
                 &see,

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::{Proposal, Verdict, Waiting, describe_change, disrupts_a_node, held_by_checks_for, propose, start_types};
 use crate::domain::ids::{InstanceType, NodeName};
+use crate::domain::reason;
 use crate::domain::time::Moment;
 use crate::update::action::Action;
 use crate::update::event::{CancelRequested, Event, Reason};
@@ -82,8 +83,11 @@ pub fn not_wanted(cancel: &CancelRequested) -> Reason {
             let follow = format!("follow that one: `esdb-rollout watch {new}`");
             Reason::new("superseded", format!("{who} asked for {new} in its place"), wanted, follow)
         }
-        None => {
-            Reason::new("cancelled", format!("{who} cancelled it before it began"), wanted, "nothing needs to be done")
-        }
+        None => Reason::new(
+            reason::CANCELLED,
+            format!("{who} cancelled it before it began"),
+            wanted,
+            "nothing needs to be done",
+        ),
     }
 }

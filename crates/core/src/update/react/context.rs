@@ -18,6 +18,7 @@ use crate::domain::cluster::MemberEntry;
 use crate::domain::ec2::{in_its_words, readable_message};
 use crate::domain::ids::{InstanceId, NodeName};
 use crate::domain::instance::InstanceState;
+use crate::domain::reason;
 use crate::domain::time::{Moment, lasting};
 
 /// The inputs to a decision about an update that has a plan.
@@ -152,11 +153,14 @@ impl NodeContext<'_> {
                 "check the worker's credentials and its connection to EC2; the update continues automatically once \
                  this command works on the worker's machine: `aws ec2 describe-instances --instance-ids {id}`"
             );
-            return self.parked("instanceUnseen", found, &remedy);
+            return self.parked(reason::INSTANCE_UNSEEN, found, &remedy);
         }
         let numbers = vec![Measurement::Seconds.of(age.as_secs_f64())];
-        let recorded =
-            if is_parked { original } else { self.waiting("describingInstances", why.to_owned(), numbers, true) };
+        let recorded = if is_parked {
+            original
+        } else {
+            self.waiting(reason::DESCRIBING_INSTANCES, why.to_owned(), numbers, true)
+        };
         Proposal::Wait(Waiting { for_another: trouble.is_some(), ..recorded })
     }
 
@@ -232,8 +236,8 @@ impl NodeContext<'_> {
 
     pub(super) fn no_description(&self) -> Proposal {
         match self.observed.fleet_trouble {
-            Some(trouble) => self.delayed("describingInstances", &trouble.why, vec![]),
-            None => self.wait("describingInstances", "EC2 has not described the instance yet", vec![]),
+            Some(trouble) => self.delayed(reason::DESCRIBING_INSTANCES, &trouble.why, vec![]),
+            None => self.wait(reason::DESCRIBING_INSTANCES, "EC2 has not described the instance yet", vec![]),
         }
     }
 }

@@ -11,10 +11,8 @@ use super::{Proposal, UpdateContext, record};
 use crate::domain::availability::peers_report_alive;
 use crate::domain::ids::NodeName;
 use crate::domain::instance::InstanceState;
+use crate::domain::reason;
 use crate::domain::time::Moment;
-
-/// Park code: a node failed, and the update is on hold until an operator decides.
-pub(super) const HELD_AFTER_FAILURE: &str = "heldAfterFailure";
 
 fn outcomes(state: &State) -> Vec<NodeOutcome> {
     let Some(plan) = &state.plan else { return Vec::new() };
@@ -77,7 +75,7 @@ pub(crate) fn unwanted_end(state: &State, observed: &Observed<'_>, now: Moment) 
 pub(super) fn broken(state: &State, observed: &Observed<'_>, why: &str, now: Moment) -> Proposal {
     match &state.cancelled {
         Some(cancel) => record(cancelled(state, observed, cancel, now)),
-        None => parked(state, "historyIllegal", why.to_owned(), HISTORY_ILLEGAL_REMEDY),
+        None => parked(state, reason::HISTORY_ILLEGAL, why.to_owned(), HISTORY_ILLEGAL_REMEDY),
     }
 }
 
@@ -100,7 +98,7 @@ pub(super) fn end(state: &State, observed: &Observed<'_>, now: Moment) -> Option
 /// nodes are running. The wait is limited: EC2 stops describing an instance an hour after its termination.
 pub(super) fn await_descriptions_before_end(next: Proposal, at: &UpdateContext<'_>) -> Proposal {
     let reports_node_states = |f: &Event| {
-        f.ends_the_update() || matches!(f, Event::UpdateParked(parked) if parked.code == HELD_AFTER_FAILURE)
+        f.ends_the_update() || matches!(f, Event::UpdateParked(parked) if parked.code == reason::HELD_AFTER_FAILURE)
     };
     let waited = at.state.last_seen.map_or(Duration::ZERO, |last| at.now.since(last));
     if !matches!(&next, Proposal::Record(facts, _) if facts.iter().any(reports_node_states))
@@ -113,7 +111,7 @@ pub(super) fn await_descriptions_before_end(next: Proposal, at: &UpdateContext<'
     let described = known.all(|m| at.observed.instances.contains_key(&m.instance));
     let trouble = at.observed.fleet_trouble.map(|trouble| &*trouble.why);
     match trouble.or((!described).then_some("EC2 has not described every instance yet")) {
-        Some(why) => at.wait("describingInstances", why, vec![]),
+        Some(why) => at.wait(reason::DESCRIBING_INSTANCES, why, vec![]),
         None if next.events().iter().any(Event::ends_the_update) => await_members(at).unwrap_or(next),
         None => next,
     }
@@ -127,7 +125,7 @@ fn await_members(at: &UpdateContext<'_>) -> Option<Proposal> {
             && !at.cluster.is_down(&m.node)
     };
     let node = &at.cluster.plan.members.iter().find(is_in_doubt)?.node;
-    Some(at.wait("answerAwaited", format!("waiting for {node} to respond before the update ends"), vec![]))
+    Some(at.wait(reason::ANSWER_AWAITED, format!("waiting for {node} to respond before the update ends"), vec![]))
 }
 
 pub(super) fn failure_end(state: &State, observed: &Observed<'_>, code: &str, remedy: &str, now: Moment) -> Event {

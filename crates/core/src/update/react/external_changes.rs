@@ -4,13 +4,12 @@
 use super::super::event::*;
 use super::super::limits::SETTLE_AFTER;
 use super::super::observed::InstanceSeen;
-use super::super::state::{
-    FOREIGN_START, FOREIGN_STOP, FOREIGN_TYPE, ForeignChange, OTHER_OFF, SERVER_LICENSE, SERVER_VERSION, State,
-};
+use super::super::state::{FOREIGN_START, FOREIGN_STOP, FOREIGN_TYPE, ForeignChange, OTHER_OFF, SERVER_VERSION, State};
 use super::{Proposal, UpdateContext};
 use crate::domain::ec2::attributed;
 use crate::domain::ids::NodeName;
 use crate::domain::instance::InstanceState;
+use crate::domain::reason;
 use crate::update::event::Role;
 
 /// Describes the external change that has this `what` and `found`.
@@ -64,7 +63,7 @@ impl<'a> UpdateContext<'a> {
             ),
             (FOREIGN_STOP, None) => "; it is running again".to_owned(),
             (FOREIGN_START, _) => "; if a schedule or a script did that, disable it before you resume".to_owned(),
-            (SERVER_LICENSE, _) => {
+            (reason::SERVER_LICENSE, _) => {
                 "; check its log, and correct the license before you resume; or roll back a resize".to_owned()
             }
             (SERVER_VERSION, _) => {

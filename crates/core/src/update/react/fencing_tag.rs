@@ -13,12 +13,12 @@ use super::super::limits::{ACT_WINDOW, CALL_TRIES_MAX, EC2_CALL_TIMEOUT, FENCE_A
 use super::super::measurement::Measurement;
 use super::super::observed::InstanceSeen;
 use super::super::refusal::Refusal;
-use super::super::state::{FENCE_NOT_WRITTEN, FENCED_BY_ANOTHER, Step, TAG_REMOVED, round_ms};
-use super::intent::{CALLED_OFF, STORE_SLOW, UNANSWERED};
+use super::super::state::{FENCE_NOT_WRITTEN, FENCED_BY_ANOTHER, Step, round_ms};
 use super::{NodeContext, Proposal, record, record_all};
 use crate::domain::ec2::{CallClass, classify};
 use crate::domain::ids::{InstanceType, Revision};
 use crate::domain::instance::{FENCE_TAG, InstanceState, is_fence_of};
+use crate::domain::reason;
 use crate::domain::words::without_code;
 
 /// The owner of the fencing tag on an instance.
@@ -50,12 +50,12 @@ impl NodeContext<'_> {
         }
         let code = refusal.code.as_str();
         let repair = match (code, classify(code)) {
-            (STORE_SLOW, _) => "check the event store's nodes for a slow disk or a heavy write load",
-            (TAG_REMOVED, _) => {
+            (reason::STORE_SLOW, _) => "check the event store's nodes for a slow disk or a heavy write load",
+            (reason::TAG_REMOVED, _) => {
                 "find out what removes it, such as Terraform (see the provider's ignore_tags) or an AWS Config rule, \
                  and exempt this tag"
             }
-            (UNANSWERED | CALLED_OFF, _) => "check that the worker can reach EC2",
+            (reason::UNANSWERED | reason::CALLED_OFF, _) => "check that the worker can reach EC2",
             ("TagLimitExceeded", _) => "the instance has the maximum of 50 tags: remove one",
             ("TagPolicyViolation", _) => "allow this key in the organization's tag policy",
             (_, CallClass::Retry | CallClass::Unknown | CallClass::Wait | CallClass::Capacity) => {
@@ -143,8 +143,12 @@ impl NodeContext<'_> {
 
     pub(super) fn await_tag_confirmation(&self) -> Proposal {
         match self.observed.fleet_trouble {
-            Some(trouble) => self.delayed("describingInstances", &trouble.why, vec![]),
-            None => self.wait("fenceUnseen", "waiting for a second EC2 response to confirm the instance's tag", vec![]),
+            Some(trouble) => self.delayed(reason::DESCRIBING_INSTANCES, &trouble.why, vec![]),
+            None => self.wait(
+                reason::FENCE_UNSEEN,
+                "waiting for a second EC2 response to confirm the instance's tag",
+                vec![],
+            ),
         }
     }
 
@@ -154,7 +158,7 @@ impl NodeContext<'_> {
         }
         let attempt = self.current.tags + 1;
         if attempt > CALL_TRIES_MAX {
-            return self.tag_refused(UNANSWERED, "");
+            return self.tag_refused(reason::UNANSWERED, "");
         }
         // The append is conditional, so the event is stored at exactly this revision or not at all.
         let revision = self.state.last_revision().map_or(Revision(0), Revision::next);
@@ -176,15 +180,15 @@ impl NodeContext<'_> {
         if gone_twice {
             let detail =
                 format!("something removes the tag {FENCE_TAG} from {} after every write", self.current.instance);
-            return self.delayed(TAG_REMOVED, detail, vec![Measurement::Attempt.of(f64::from(tries))]);
+            return self.delayed(reason::TAG_REMOVED, detail, vec![Measurement::Attempt.of(f64::from(tries))]);
         }
-        self.wait("tagAwaited", "EC2 does not show the instance's new tag yet", vec![])
+        self.wait(reason::TAG_AWAITED, "EC2 does not show the instance's new tag yet", vec![])
     }
 
     pub(super) fn tag_refused(&self, code: &str, message: &str) -> Proposal {
-        let is_removed = code == UNANSWERED && (self.accepted() || self.was_tagged());
+        let is_removed = code == reason::UNANSWERED && (self.accepted() || self.was_tagged());
         if is_removed {
-            self.not_tagged(Refusal::new(TAG_REMOVED, "something removes the tag"))
+            self.not_tagged(Refusal::new(reason::TAG_REMOVED, "something removes the tag"))
         } else {
             self.not_tagged(Refusal::new(code, message))
         }
@@ -259,7 +263,11 @@ impl NodeContext<'_> {
         let shown = self.description().and_then(|seen| seen.instance.fence());
         let has_arrived = self.current.tags == 1 && shown == Some(&fence.value);
         if !has_arrived && self.tag_is_recent() {
-            return Some(self.wait("tagUnresolved", "a call to tag the instance may still be in flight", vec![]));
+            return Some(self.wait(
+                reason::TAG_UNRESOLVED,
+                "a call to tag the instance may still be in flight",
+                vec![],
+            ));
         }
         Some(self.request_untag(before))
     }
@@ -303,7 +311,7 @@ impl NodeContext<'_> {
         let value = self.current.fence.as_ref().and_then(|fence| fence.remove.clone()).unwrap_or_default();
         let unseen = || Ec2Word { state: InstanceState::Unrecognized, reason: None, request_id: None };
         let ec2 = self.description().map_or_else(unseen, |seen| self.ec2(seen));
-        let code = code.map(|code| if code == UNANSWERED { "tagNotRemoved" } else { code }.to_owned());
+        let code = code.map(|code| if code == reason::UNANSWERED { reason::TAG_NOT_REMOVED } else { code }.to_owned());
         record(Untagged { node, attempt, instance, instance_type, value, ec2, code, observed })
     }
 }

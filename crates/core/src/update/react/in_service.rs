@@ -14,6 +14,7 @@ use super::stop::REPLACE_NODE;
 use super::{NodeContext, Proposal, record};
 use crate::domain::catch_up::Baseline;
 use crate::domain::instance::InstanceState;
+use crate::domain::reason;
 
 impl NodeContext<'_> {
     /// Decides the next step for a node in service. Until the stop, the node can be abandoned without downtime.
@@ -39,7 +40,7 @@ impl NodeContext<'_> {
         if let Some(paused) = &self.state.paused {
             let who = paused.by.as_deref().unwrap_or("an operator");
             let detail = format!("paused by {who}; to continue: `esdb-rollout resume {}`", self.observed.update);
-            return self.wait("paused", detail, vec![]);
+            return self.wait(reason::PAUSED, detail, vec![]);
         }
         if let Some((code, remedy)) = self.abandon_reason() {
             return self.fail_in_service(code, &remedy);
@@ -77,12 +78,12 @@ impl NodeContext<'_> {
         if let Some(found) = &self.current.fence_refused {
             return Some(self.why_not_tagged(&self.recorded_refusal(found)));
         }
-        self.failover_failure().or_else(|| self.is_timed_out().then(|| ("nodeTimedOut", self.timeout_remedy())))
+        self.failover_failure().or_else(|| self.is_timed_out().then(|| (reason::NODE_TIMED_OUT, self.timeout_remedy())))
     }
 
     pub(super) fn request_stop(&self, seen: &InstanceSeen) -> Proposal {
         let Some(request) = &self.state.request else {
-            return self.wait("noRequest", "there is no request", vec![]);
+            return self.wait(reason::NO_REQUEST, "there is no request", vec![]);
         };
         let (has, rolling_back) = (&self.current.old_type, self.current.rolling_back);
         let change = change(self.state, self.operation, request, &self.current.node, seen, has, rolling_back);
@@ -157,7 +158,7 @@ impl NodeContext<'_> {
         let (code, remedy) = why.unwrap_or_else(|| {
             let id = self.observed.update;
             let found = "the node was left unchanged; the preceding events give the reason";
-            ("nodeLetGo", format!("{found}: `esdb-rollout history {id}`"))
+            (reason::NODE_LET_GO, format!("{found}: `esdb-rollout history {id}`"))
         });
         self.abandon_event(code, &remedy)
     }

@@ -14,16 +14,8 @@ use super::steps::CallStep;
 use super::{NodeContext, Proposal};
 use crate::domain::ec2::{CallClass, classify};
 use crate::domain::ids::Revision;
+use crate::domain::reason;
 use crate::domain::time::Moment;
-
-/// Error code: the outcome of the call is still unknown after the last attempt.
-pub(super) const UNANSWERED: &str = "unanswered";
-
-/// Error code: the call was never made, because the event store acknowledged every intent too late.
-pub(super) const STORE_SLOW: &str = "storeSlow";
-
-/// Error code: the call was never made, because each time a check failed after the intent had been recorded.
-pub(super) const CALLED_OFF: &str = "calledOff";
 
 /// The status of the open intent.
 pub(super) enum IntentStatus<'a> {
@@ -48,7 +40,7 @@ impl NodeContext<'_> {
             IntentStatus::Called if self.intent_age() < step.visible_within => (step.awaited)(self),
             IntentStatus::Refused { code, message, again, at } => self.after_refusal(step, code, message, again, at),
             IntentStatus::Unresolved { settled: false } if !self.may_have_called() => {
-                self.wait("storeAwaited", "waiting for the event store to acknowledge the next step", vec![])
+                self.wait(reason::STORE_AWAITED, "waiting for the event store to acknowledge the next step", vec![])
             }
             IntentStatus::Called | IntentStatus::Unresolved { .. } => self.after_unknown_outcome(step),
         }
@@ -69,7 +61,7 @@ impl NodeContext<'_> {
             return waits;
         }
         if self.now.since(at) < self.backoff(tries) {
-            let reason = if self.is_node_call() { "nodeRefused" } else { "ec2Refused" };
+            let reason = if self.is_node_call() { reason::NODE_REFUSED } else { reason::EC2_REFUSED };
             return self.delayed(reason, format!("{code}: {message}"), vec![Measurement::Attempt.of(f64::from(tries))]);
         }
         (step.retry)(self)
@@ -92,9 +84,9 @@ impl NodeContext<'_> {
             return self.with_slow_store_delay((step.retry)(self));
         }
         let code = match never_called {
-            true if self.acknowledged_too_late() => STORE_SLOW,
-            true => CALLED_OFF,
-            false => UNANSWERED,
+            true if self.acknowledged_too_late() => reason::STORE_SLOW,
+            true => reason::CALLED_OFF,
+            false => reason::UNANSWERED,
         };
         (step.refused)(self, code, "")
     }
@@ -123,15 +115,15 @@ impl NodeContext<'_> {
                 "the event store took more than {seconds} s to acknowledge the next step, so the step did not run; \
                  retrying"
             );
-            return self.delayed(STORE_SLOW, detail, vec![]);
+            return self.delayed(reason::STORE_SLOW, detail, vec![]);
         }
         if self.never_called() {
-            return self.wait(CALLED_OFF, "the call was not made in time; retrying", numbers);
+            return self.wait(reason::CALLED_OFF, "the call was not made in time; retrying", numbers);
         }
         let (code, detail) = if self.is_node_call() {
-            ("nodeUnanswered", "the node has not confirmed the request")
+            (reason::NODE_UNANSWERED, "the node has not confirmed the request")
         } else {
-            ("ec2Unanswered", "EC2 has not confirmed the request")
+            (reason::EC2_UNANSWERED, "EC2 has not confirmed the request")
         };
         Proposal::Wait(self.waiting(code, detail.to_owned(), numbers, tries > 1))
     }
@@ -177,9 +169,9 @@ impl NodeContext<'_> {
             let remedy = "renew the credentials in the worker's profile or role, and the update continues \
                 automatically; if they are set in the worker's environment, change them there, stop the worker with \
                 two SIGTERM signals (one is not enough while a node is down), and start it again";
-            return Some(self.parked("credentialsRefused", found, remedy));
+            return Some(self.parked(reason::CREDENTIALS_REFUSED, found, remedy));
         }
-        Some(self.delayed("credentialsRefused", found, vec![Measurement::Attempt.of(f64::from(tries))]))
+        Some(self.delayed(reason::CREDENTIALS_REFUSED, found, vec![Measurement::Attempt.of(f64::from(tries))]))
     }
 
     fn act(&self, call: Call) -> Proposal {

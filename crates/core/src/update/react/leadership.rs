@@ -14,21 +14,13 @@ use crate::domain::agreement::{Agreement, in_words};
 use crate::domain::cluster::NodeState;
 use crate::domain::ids::NodeName;
 use crate::domain::instance::InstanceState;
-
-/// Park code: the node's original priority cannot be restored.
-pub(crate) const PRIORITY_NOT_RESTORED: &str = "priorityNotRestored";
-
-/// Failure code: the leader's priority could not be lowered.
-const PRIORITY_NOT_LOWERED: &str = "priorityNotLowered";
-
-/// Failure code: the node is still the leader after the last resignation.
-const LEADER_DOES_NOT_RESIGN: &str = "leaderDoesNotResign";
+use crate::domain::reason;
 
 impl UpdateContext<'_> {
     /// Whether a node has been unresponsive for too long to wait for the restoration of its priority. Its process has
     /// probably ended, and the changed priority with it.
     pub(crate) fn is_priority_unrestorable(&self, node: &NodeName) -> bool {
-        let is_parked = self.state.parked.as_ref().is_some_and(|parked| parked.code == PRIORITY_NOT_RESTORED);
+        let is_parked = self.state.parked.as_ref().is_some_and(|parked| parked.code == reason::PRIORITY_NOT_RESTORED);
         is_parked && self.cluster.is_down(node) || self.observed.watch.polls_failed_for(node, self.now) > PERSON_AFTER
     }
 }
@@ -42,7 +34,7 @@ impl NodeContext<'_> {
             return self.fail_in_service(code, &remedy);
         }
         let Some(own) = self.own_entry() else {
-            return self.wait("nodeSilent", "the leader is not responding", vec![]);
+            return self.wait(reason::NODE_SILENT, "the leader is not responding", vec![]);
         };
         // The node may have been elected after it was selected as a follower.
         if let Some(gate) = self.leader_approval() {
@@ -93,20 +85,20 @@ impl NodeContext<'_> {
                 "the leader's priority could not be lowered; add the worker's user to $ops, check that the node serves \
                  /admin, then {again}"
             );
-            return Some((PRIORITY_NOT_LOWERED, remedy));
+            return Some((reason::PRIORITY_NOT_LOWERED, remedy));
         }
         (self.current.resignations >= RESIGNATIONS_MAX).then(|| {
             let remedy = format!(
                 "the node is still the leader after {RESIGNATIONS_MAX} resignations; check its log and that all voters \
                  can reach each other, then {again}"
             );
-            (LEADER_DOES_NOT_RESIGN, remedy)
+            (reason::LEADER_DOES_NOT_RESIGN, remedy)
         })
     }
 
     /// The failure code and remedy if the cluster cannot fail over. They do not wait for the voter that has restarted.
     pub(super) fn failover_failure(&self) -> Option<(&'static str, String)> {
-        Some((LEADER_DOES_NOT_RESIGN, format!("{}, then {}", self.no_failover?, self.try_again())))
+        Some((reason::LEADER_DOES_NOT_RESIGN, format!("{}, then {}", self.no_failover?, self.try_again())))
     }
 
     pub(super) fn priority_lowered(&self) -> Option<Proposal> {
@@ -129,13 +121,13 @@ impl NodeContext<'_> {
     fn set_priority(&self, priority: Option<i32>) -> Result<Call, Proposal> {
         match self.own_entry().zip(priority) {
             Some((own, priority)) => Ok(Call::SetPriority { address: own.address.clone(), priority }),
-            None => Err(self.wait("nodeSilent", "the node is not responding", vec![])),
+            None => Err(self.wait(reason::NODE_SILENT, "the node is not responding", vec![])),
         }
     }
 
     pub(super) fn priority_awaited(&self) -> Proposal {
         let found = self.own_entry().map(|own| format!("the node's priority is still {}", own.priority));
-        self.wait("priorityAwaited", found.unwrap_or_else(|| "the node is not responding".into()), vec![])
+        self.wait(reason::PRIORITY_AWAITED, found.unwrap_or_else(|| "the node is not responding".into()), vec![])
     }
 
     /// Waits for a node with a long gossip interval to refresh its entry, which cannot show a new priority before that.
@@ -156,7 +148,7 @@ impl NodeContext<'_> {
     pub(super) fn resignation_call(&self) -> Result<Call, Proposal> {
         match self.own_entry() {
             Some(own) => Ok(Call::Resign { address: own.address.clone() }),
-            None => Err(self.wait("nodeSilent", "the leader is not responding", vec![])),
+            None => Err(self.wait(reason::NODE_SILENT, "the leader is not responding", vec![])),
         }
     }
 
@@ -165,7 +157,7 @@ impl NodeContext<'_> {
         let is_still_leader = agreement.leader_node() == Some(&self.current.node);
         let detail =
             if is_still_leader { "the node is still the leader".to_owned() } else { in_words(agreement.doubts()) };
-        self.wait("electionAwaited", detail, vec![Measurement::Seconds.of(self.intent_age().as_secs_f64())])
+        self.wait(reason::ELECTION_AWAITED, detail, vec![Measurement::Seconds.of(self.intent_age().as_secs_f64())])
     }
 
     /// The priority to restore: the original one, or the current one if an operator or a restart has changed it.
@@ -205,7 +197,7 @@ impl NodeContext<'_> {
             let since = self.now.since(self.current.step_seen);
             if since <= PERSON_AFTER {
                 let numbers = vec![Measurement::Seconds.of(since.as_secs_f64())];
-                return Some(self.delayed("nodeSilent", "the node is not responding", numbers));
+                return Some(self.delayed(reason::NODE_SILENT, "the node is not responding", numbers));
             }
             let found = format!(
                 "{} is not responding, so its priority cannot be restored to {}",
@@ -213,7 +205,7 @@ impl NodeContext<'_> {
             );
             let remedy = "check the node's log and start its process, which resets it to its configured priority; the \
                  update then continues automatically";
-            return Some(self.parked(PRIORITY_NOT_RESTORED, found, remedy));
+            return Some(self.parked(reason::PRIORITY_NOT_RESTORED, found, remedy));
         };
         // Make the call before trusting the gossip entry: the call that lowered the priority may still be in flight,
         // and the entry may be older than both calls.
@@ -228,7 +220,7 @@ impl NodeContext<'_> {
             let failure = self.current.caught_up.is_none().then(|| self.failure_after_restoring());
             return Some(record_all([restored.into()].into_iter().chain(failure)));
         }
-        let is_recorded = self.state.parked.as_ref().is_some_and(|parked| parked.code == PRIORITY_NOT_RESTORED);
+        let is_recorded = self.state.parked.as_ref().is_some_and(|parked| parked.code == reason::PRIORITY_NOT_RESTORED);
         (self.current.attempt > PRIORITY_TRIES_MAX && !is_recorded).then(|| {
             let found =
                 format!("the node's priority is still {}, and must be restored to {}", own.priority, lowered.original);
@@ -237,7 +229,7 @@ impl NodeContext<'_> {
                  the worker keeps retrying",
                 lowered.original, own.address
             );
-            self.parked(PRIORITY_NOT_RESTORED, found, &remedy)
+            self.parked(reason::PRIORITY_NOT_RESTORED, found, &remedy)
         })
     }
 }

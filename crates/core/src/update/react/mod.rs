@@ -39,6 +39,7 @@ use super::plan::ResolvedSpec;
 use super::refusal::Refusal;
 use super::state::{End, State, UNANSWERED_MAX};
 use crate::domain::ids::NodeName;
+use crate::domain::reason;
 use crate::domain::time::Moment;
 use context::NodeContext;
 use end::{await_descriptions_before_end, broken};
@@ -52,13 +53,11 @@ pub use compat::{Next, change_in_words, held_by_checks, not_wanted, react, touch
 pub(crate) use context::{UpdateContext, ec2_message};
 pub(crate) use end::unwanted_end;
 pub(crate) use external_changes::describe_change;
-pub(crate) use leadership::PRIORITY_NOT_RESTORED;
 pub use preflight::left_to_do;
 pub(crate) use preflight::{disrupts_a_node, held_by_checks_for};
 pub use request::cancelled_before_plan;
 pub(crate) use select::start_types;
 pub use task::is_put_off;
-pub(crate) use unresponsive::NODE_SILENT;
 pub use unresponsive::serves_unheard;
 
 /// The next step. Every state has one.
@@ -127,7 +126,7 @@ pub(crate) fn propose(
     now: Moment,
 ) -> Proposal {
     let Some(holder) = &state.holder else {
-        return wait(state, "notAssigned", "no worker is assigned to the update", vec![]);
+        return wait(state, reason::NOT_ASSIGNED, "no worker is assigned to the update", vec![]);
     };
     if holder.incarnation != observed.me {
         return Proposal::Done(Verdict::HeldByAnother);

@@ -13,6 +13,7 @@ use crate::domain::catch_up::{DataJudgement, DataKept};
 use crate::domain::cluster::MemberEntry;
 use crate::domain::ids::InstanceType;
 use crate::domain::instance::InstanceState;
+use crate::domain::reason;
 
 /// The major, minor and patch numbers of a version. The rest identifies the build, in varying formats.
 fn release(version: &str) -> Vec<u32> {
@@ -35,7 +36,7 @@ impl NodeContext<'_> {
             return self.restore(lowered, 1);
         }
         if self.current.lowered.is_some() && !restarted {
-            return self.wait("priorityAwaited", "the node's process has not been restarted yet", vec![]);
+            return self.wait(reason::PRIORITY_AWAITED, "the node's process has not been restarted yet", vec![]);
         }
         let mut facts: Vec<Event> =
             self.current.lowered.iter().map(|lowered| self.restored_by_restart(lowered)).collect();
@@ -138,7 +139,7 @@ impl NodeContext<'_> {
             "{instance} could not be restored to its original type {wanted} ({why}), and is running as {has}; after \
              the update has ended, try again: `esdb-rollout rollback {id}`"
         );
-        let (node, code, left_in) = (self.node(), "rollBackFailed".into(), format!("running as {has}"));
+        let (node, code, left_in) = (self.node(), reason::ROLL_BACK_FAILED.into(), format!("running as {has}"));
         NodeFailed { node, attempt: 1, code, remedy, left_in, observed: vec![] }.into()
     }
 
@@ -162,10 +163,13 @@ impl NodeContext<'_> {
             let found = format!(
                 "the node was started with its original type because the worker could not write to the event store{or}"
             );
-            ("storeLost", format!("{found}; check the worker's network and the event store's nodes, then {again}"))
+            (
+                reason::STORE_LOST,
+                format!("{found}; check the worker's network and the event store's nodes, then {again}"),
+            )
         } else {
             let found = "another voter stopped responding, so the node was started with its original type";
-            ("voterLost", format!("{found}; restore that voter, then {again}"))
+            (reason::VOTER_LOST, format!("{found}; restore that voter, then {again}"))
         }
     }
 

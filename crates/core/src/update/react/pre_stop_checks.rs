@@ -15,6 +15,7 @@ use super::parking::park;
 use super::{Proposal, UpdateContext, Waiting};
 use crate::domain::catch_up::NotCaughtUp;
 use crate::domain::ids::NodeName;
+use crate::domain::reason;
 
 /// A reason, other than being the leader, why a node cannot be taken out of service now.
 pub(super) enum Obstacle {
@@ -23,12 +24,6 @@ pub(super) enum Obstacle {
     /// Waiting does not help. The node fails with this code and remedy.
     Permanent(&'static str, String),
 }
-
-/// Wait and park code: this worker cannot continue, because it runs on the next node's instance.
-const OWN_MACHINE: &str = "ownMachine";
-
-/// Failure code: the cluster's membership no longer matches the plan.
-pub(super) const UNEXPECTED_MEMBER: &str = "unexpectedMember";
 
 /// The request's maintenance window, if it is closed. A rollback that an operator requests ignores the window; an
 /// automatic rollback after a failure respects it.
@@ -41,7 +36,7 @@ impl<'a> UpdateContext<'a> {
     /// The first obstacle to stopping `node`, given the `blockers` that [`safety`] found.
     pub(super) fn obstacle(&self, node: &NodeName, blockers: &[Blocker]) -> Option<Obstacle> {
         if blockers.iter().any(|b| matches!(b, Blocker::UnexpectedMember(_))) {
-            return Some(Obstacle::Permanent(UNEXPECTED_MEMBER, self.membership_change_remedy()));
+            return Some(Obstacle::Permanent(reason::UNEXPECTED_MEMBER, self.membership_change_remedy()));
         }
         let Some(first) = blockers.iter().find(|b| !matches!(b, Blocker::Leads | Blocker::CalledLeader)) else {
             return self.restarted_beside(node, "stopping").map(Obstacle::Transient);
@@ -70,13 +65,13 @@ impl<'a> UpdateContext<'a> {
     pub(crate) fn takeover_quiet_period(&self) -> Option<Proposal> {
         let left = TAKE_OVER_QUIET.checked_sub(self.now.since(self.observed.took_over_at?)).filter(|l| !l.is_zero())?;
         let detail = "waiting for any call by the previous worker to take effect";
-        Some(self.wait("tookOver", detail, vec![Measurement::SecondsLeft.of(left.as_secs_f64())]))
+        Some(self.wait(reason::TOOK_OVER, detail, vec![Measurement::SecondsLeft.of(left.as_secs_f64())]))
     }
 
     pub(super) fn approval_awaited(&self) -> Option<Proposal> {
         let AwaitedApproval { gate, revision, .. } = self.state.awaited.as_ref()?;
         let detail = format!("waiting at gate {gate} for approval of revision {revision}");
-        Some(self.wait("approvalAwaited", detail, vec![]))
+        Some(self.wait(reason::APPROVAL_AWAITED, detail, vec![]))
     }
 
     pub(super) fn window_closed(&self) -> Option<Proposal> {
@@ -106,7 +101,12 @@ impl<'a> UpdateContext<'a> {
         // while it omits another one from every response.
         let age = self.now.since(seen.at.min(trouble.since));
         let numbers = vec![Measurement::Seconds.of(age.as_secs_f64())];
-        Some(Proposal::Wait(self.waiting("describingInstances", trouble.why.clone(), numbers, age > UNSEEN_AFTER)))
+        Some(Proposal::Wait(self.waiting(
+            reason::DESCRIBING_INSTANCES,
+            trouble.why.clone(),
+            numbers,
+            age > UNSEEN_AFTER,
+        )))
     }
 
     /// Blocks if this worker runs on the instance of `node`, because stopping it would kill the worker. The update is
@@ -116,16 +116,16 @@ impl<'a> UpdateContext<'a> {
         let instance =
             self.observed.own_instance.filter(|own| state.member(node).is_some_and(|m| m.instance == **own))?;
         let found = format!("{node} is next, and this worker runs on the same machine ({instance})");
-        let recorded = state.delayed.as_ref().is_some_and(|d| d.reason == OWN_MACHINE);
+        let recorded = state.delayed.as_ref().is_some_and(|d| d.reason == reason::OWN_MACHINE);
         let overdue = recorded && state.last_seen.is_some_and(|at| self.now.since(at) > PERSON_AFTER);
-        if overdue && state.parked.as_ref().is_none_or(|p| p.code != OWN_MACHINE) {
+        if overdue && state.parked.as_ref().is_none_or(|p| p.code != reason::OWN_MACHINE) {
             return Some(park(
-                OWN_MACHINE,
+                reason::OWN_MACHINE,
                 found,
                 "start a worker on another machine; it takes over the update automatically",
             ));
         }
-        let waiting = self.waiting(OWN_MACHINE, found, vec![], true);
+        let waiting = self.waiting(reason::OWN_MACHINE, found, vec![], true);
         Some(Proposal::Wait(Waiting { node: Some(node.clone()), for_another: true, ..waiting }))
     }
 

@@ -10,6 +10,7 @@ use super::super::plan::{self, ResolvedSpec};
 use super::super::state::{State, Step};
 use super::parking::parked;
 use super::{Proposal, delayed, wait};
+use crate::domain::reason;
 use crate::domain::time::Moment;
 
 /// Whether `facts` select, tag, demote or stop a node that is in service.
@@ -52,7 +53,7 @@ pub(crate) fn held_by_checks_for(
     let Some(survey) = observed.survey else {
         return Some(wait(
             state,
-            "surveying",
+            reason::SURVEYING,
             "repeating the preflight checks before the next change to a node",
             vec![],
         ));
@@ -81,7 +82,7 @@ pub(crate) fn held_by_checks_for(
     }
     // As in a plan, a check that gets no response counts as unknown. The delay is recorded first, so that the history
     // shows which checks were unknown when the node was selected.
-    let timed_out = unanswered_for > SURVEY_TIMEOUT && (state.in_hand.is_some() || is_recorded("surveying"));
+    let timed_out = unanswered_for > SURVEY_TIMEOUT && (state.in_hand.is_some() || is_recorded(reason::SURVEYING));
     let detail = || format!("waiting up to a minute for EC2, then continuing without: {}", unanswered.join(", "));
-    (!unanswered.is_empty() && !timed_out).then(|| delayed(state, "surveying", detail(), vec![]))
+    (!unanswered.is_empty() && !timed_out).then(|| delayed(state, reason::SURVEYING, detail(), vec![]))
 }

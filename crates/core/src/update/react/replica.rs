@@ -4,10 +4,11 @@
 use super::context::NodeContext;
 use super::{Proposal, record};
 use crate::domain::instance::InstanceState;
+use crate::domain::reason;
 use crate::update::event::{Event, NodeFailed};
 use crate::update::limits::DELAY_CALLS_AFTER;
 use crate::update::safety;
-use crate::update::state::{REPLICA_LEFT_OUT, Step};
+use crate::update::state::Step;
 
 impl NodeContext<'_> {
     /// Replaces `next` if only an operator could still bring such a replica back.
@@ -40,7 +41,7 @@ impl NodeContext<'_> {
 
     fn replica_not_repaired(&self) -> Proposal {
         let Some(seen) = self.description() else { return self.no_description() };
-        let (node, code) = (self.node(), REPLICA_LEFT_OUT.into());
+        let (node, code) = (self.node(), reason::REPLICA_LEFT_OUT.into());
         let left_in = format!("{} as {}, and not in service", seen.instance.state, seen.instance.instance_type);
         let remedy = format!("the replica {node} was already down, and could not be restarted; repair or replace it");
         record(NodeFailed { node, attempt: 1, code, remedy, left_in, observed: safety::evidence(&self.cluster) })

@@ -2,8 +2,9 @@
 
 use super::super::event::*;
 use super::facts::is_intentional;
-use super::{ADDED_TYPES, Body, CANARY_FAILED, CATCH_UP_STALLED, End, Recorded, State, WILL_NOT_START, node_of};
+use super::{ADDED_TYPES, Body, End, Recorded, State, node_of};
 use crate::domain::ids::Revision;
+use crate::domain::reason;
 use crate::domain::time::Moment;
 
 impl State {
@@ -60,10 +61,11 @@ impl State {
     /// Applies the part of an added event that its type alone determines. `aggregate` folds the data.
     fn apply_added(&mut self, recorded: &Recorded, type_name: &str) {
         match type_name {
-            "CanaryFailed" => self.fail(CANARY_FAILED, "see the event CanaryFailed", recorded.revision),
+            "CanaryFailed" => self.fail(reason::CANARY_FAILED, "see the event CanaryFailed", recorded.revision),
             "CanarySelected" | "LeaderMeasured" | "CanaryStarted" | "CanaryPassed" | "CanaryReplaced" => {}
             "ElectionRequested" | "ElectionPriorityRestored" => {}
-            "ScavengeRequested" if self.parked.as_ref().is_some_and(|parked| parked.code == CATCH_UP_STALLED) => {}
+            "ScavengeRequested"
+                if self.parked.as_ref().is_some_and(|parked| parked.code == reason::CATCH_UP_STALLED) => {}
             _ => return,
         }
         if self.broken.is_none() {
@@ -76,7 +78,7 @@ impl State {
         let bad = |found: String| {
             let wanted = "a valid UpdateRequested as the first event of the stream";
             let remedy = "append a corrected UpdateRequested to a new clusterUpdate-{uuid} stream";
-            Reason::new("badRequest", found, wanted, remedy)
+            Reason::new(reason::BAD_REQUEST, found, wanted, remedy)
         };
         match body {
             Body::Event(event) => {
@@ -143,7 +145,7 @@ impl State {
         }
         if is_progress(event) {
             self.delayed = None;
-            self.parked.take_if(|parked| !(parked.code == WILL_NOT_START && retries_a_start(event)));
+            self.parked.take_if(|parked| !(parked.code == reason::INSTANCE_WILL_NOT_START && retries_a_start(event)));
         }
         match event {
             _ if event.kind() == Kind::Command => self.command(recorded, event),

@@ -2,17 +2,19 @@
 
 use super::super::event::*;
 use super::{
-    ACCOUNT_DIFFERS, AwaitedApproval, CLOCK_DIFFERS, CLUSTER_SIZE_DIFFERS, CREDENTIALS_EXPIRING, DWELLING, End,
-    FOREIGN_TYPE, FROZEN, FirstFailure, ForeignChange, Holder, InHand, Recorded, SERVER_LICENSE, SERVER_VERSION, State,
-    Step, VOTER_RESTARTED, WINDOW_CLOSED, side_effect,
+    ACCOUNT_DIFFERS, AwaitedApproval, DWELLING, End, FOREIGN_TYPE, FROZEN, FirstFailure, ForeignChange, Holder, InHand,
+    Recorded, SERVER_VERSION, State, Step, VOTER_RESTARTED, WINDOW_CLOSED, side_effect,
 };
 use crate::domain::ids::{NodeName, Revision};
+use crate::domain::reason;
 use crate::domain::time::Moment;
 
 impl State {
     pub(super) fn assign(&mut self, e: &WorkerAssigned, recorded: &Recorded) {
         // These parks describe the previous process.
-        self.parked.take_if(|parked| [ACCOUNT_DIFFERS, CLOCK_DIFFERS, CREDENTIALS_EXPIRING].contains(&&*parked.code));
+        self.parked.take_if(|parked| {
+            [ACCOUNT_DIFFERS, reason::CLOCK_DIFFERS, reason::CREDENTIALS_EXPIRING].contains(&&*parked.code)
+        });
         self.holder = Some(Holder {
             worker: e.worker.clone(),
             incarnation: e.incarnation,
@@ -102,7 +104,7 @@ impl State {
         self.parked.take_if(|parked| {
             matches!(
                 (&*parked.code, &*e.reason),
-                (CLOCK_DIFFERS, WINDOW_CLOSED) | (CLUSTER_SIZE_DIFFERS, VOTER_RESTARTED)
+                (reason::CLOCK_DIFFERS, WINDOW_CLOSED) | (reason::CLUSTER_SIZE_DIFFERS, VOTER_RESTARTED)
             )
         });
     }
@@ -151,7 +153,7 @@ impl State {
             }
             return Ok(());
         }
-        if e.what == SERVER_LICENSE {
+        if e.what == reason::SERVER_LICENSE {
             self.foreign = Some(ForeignChange::of(e));
             return Ok(());
         }

@@ -18,6 +18,7 @@ use uuid::Uuid;
 use super::event::*;
 use super::plan::Waiver;
 use crate::domain::ids::{Incarnation, InstanceType, NodeName, Revision, WorkerName};
+use crate::domain::reason;
 use crate::domain::time::Moment;
 
 pub use codes::*;
@@ -48,10 +49,7 @@ pub const HISTORY_ILLEGAL_REMEDY: &str = "inspect that event with `esdb-rollout 
     --resources INSTANCE --tags Key=esdb-rollout:update`";
 
 /// Park code: other members report the current node in service, but the worker cannot reach it.
-pub const NODE_NOT_REACHED: &str = "nodeNotReached";
-
-/// Park code: the instance cannot be started with any type. The park lasts through the retries.
-pub(crate) const WILL_NOT_START: &str = "instanceWillNotStart";
+pub const NODE_NOT_REACHED: &str = reason::NODE_NOT_REACHED;
 
 /// The lease holder.
 #[derive(Clone, Debug, PartialEq, Eq)]

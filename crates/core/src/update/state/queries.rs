@@ -1,9 +1,10 @@
 //! Values derived from the state of an update.
 
 use super::super::event::*;
-use super::{CANARY_FAILED, DATA_LOST, INSTANCE_TERMINATED, InHand, OTHER_TERMINATED, State, Step, WINDOW_CLOSED};
+use super::{DATA_LOST, INSTANCE_TERMINATED, InHand, OTHER_TERMINATED, State, Step, WINDOW_CLOSED};
 use crate::domain::ids::{InstanceType, NodeName, Revision};
 use crate::domain::instance::FenceValue;
+use crate::domain::reason;
 
 impl State {
     /// The expected revision of the next append.
@@ -31,7 +32,7 @@ impl State {
 
     /// A canary fails after its node's update has ended, so `rollBackNode` has to select that node again.
     fn rolls_back_only_the_canary(&self) -> bool {
-        let has_failed = self.failure.as_ref().is_some_and(|failure| failure.code == CANARY_FAILED);
+        let has_failed = self.failure.as_ref().is_some_and(|failure| failure.code == reason::CANARY_FAILED);
         has_failed && self.on_failure() == OnFailure::RollBackNode && self.rollback.is_none()
     }
 

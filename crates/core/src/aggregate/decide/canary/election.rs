@@ -6,13 +6,14 @@ use std::time::Duration;
 use super::super::Deciding;
 use super::super::intent::EffectStatus;
 use super::Next;
-use crate::aggregate::codes::{CANARY, CANARY_NOT_ELECTED};
+use crate::aggregate::codes::CANARY;
 use crate::aggregate::fold::Election;
 use crate::aggregate::{
     Canary, Decision, EffectReport, ElectionEnded, ElectionPurpose, ElectionRequested, Execution, GateName, Outcome,
     SideEffect,
 };
 use crate::domain::ids::NodeName;
+use crate::domain::reason;
 use crate::update::action::CallOutcome;
 use crate::update::limits::{CANARY_RESIGNATIONS_MAX, LASTING, RESIGNATION_TIMEOUT};
 use crate::update::state::round_ms;
@@ -59,7 +60,7 @@ impl Deciding<'_> {
         let id = self.observed.update;
         let remedy =
             format!("{check}; to try again: `esdb-rollout retry {id}`; to end the update: `esdb-rollout cancel {id}`");
-        self.park(Some(GateName::Canary), CANARY_NOT_ELECTED, found, remedy)
+        self.park(Some(GateName::Canary), reason::CANARY_NOT_ELECTED, found, remedy)
     }
 
     /// The priority change or resignation whose intent was just recorded.

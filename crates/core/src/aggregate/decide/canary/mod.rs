@@ -8,8 +8,9 @@ mod priority;
 mod verdict;
 
 use super::Deciding;
-use crate::aggregate::codes::{CANARY, CANARY_STILL_LEADS};
+use crate::aggregate::codes::CANARY;
 use crate::aggregate::{Canary, CanaryReplaced, CanarySelected, Decision, ElectionPurpose, Update, resign_by_hand};
+use crate::domain::reason;
 use crate::update::event::{ApprovalAwaited, Event, Gate};
 use crate::update::limits::PERSON_AFTER;
 use crate::update::react::{Proposal, Waiting, waiting};
@@ -26,10 +27,10 @@ impl Next {
     /// An obstacle to an election. The priority is kept only during a wait that normally ends within seconds.
     fn blocked(decision: Decision) -> Self {
         match decision {
-            Decision::Observe(_) | Decision::Wait(Waiting { delay: false, code: "agreementAwaited", .. }) => {
+            Decision::Observe(_) | Decision::Wait(Waiting { delay: false, code: reason::AGREEMENT_AWAITED, .. }) => {
                 Self::Electing(decision)
             }
-            Decision::Wait(Waiting { delay: false, code: "voterNotReady" | "tookOver", .. }) => {
+            Decision::Wait(Waiting { delay: false, code: reason::VOTER_NOT_READY | reason::TOOK_OVER, .. }) => {
                 Self::Electing(decision)
             }
             decision => Self::Other(decision),
@@ -51,7 +52,7 @@ impl Update {
         let Some(node) = self.due_canary() else { return proposal };
         let (code, detail) = match (&proposal, proposal.events().first(), self.state.paused.is_some()) {
             (_, Some(Event::UpdateCompleted(_)), true) => {
-                ("paused", format!("paused before the canary {node} has passed"))
+                (reason::PAUSED, format!("paused before the canary {node} has passed"))
             }
             (Proposal::Done(_), ..) | (_, Some(Event::UpdateFailed(_)), _) | (.., true) => return proposal,
             (_, Some(event), _) if only_reports(event) => return proposal,
@@ -192,7 +193,7 @@ impl Deciding<'_> {
                 let found = format!("the canary {node} has failed, and no other voter leads: {}", waiting.detail);
                 let (by_hand, _) = resign_by_hand(&canary.selected.resign_url);
                 let remedy = format!("fix the cause, and the update continues automatically; {by_hand}");
-                Next::Other(self.park(None, CANARY_STILL_LEADS, found, remedy))
+                Next::Other(self.park(None, reason::CANARY_STILL_LEADS, found, remedy))
             }
             blocked => Next::blocked(blocked.into()),
         })

@@ -9,9 +9,9 @@ use crate::aggregate::fold::PriorityChange;
 use crate::aggregate::{Decision, ElectionPriorityRequested, ElectionPriorityRestored, Execution, SideEffect};
 use crate::domain::ids::NodeName;
 use crate::domain::instance::InstanceState;
+use crate::domain::reason;
 use crate::domain::time::Moment;
 use crate::update::limits::{PERSON_AFTER, PRIORITY_TIMEOUT, PRIORITY_TRIES_MAX};
-use crate::update::react::PRIORITY_NOT_RESTORED;
 
 /// The backoff between restorations once the update is parked for them.
 const PARKED_BACKOFF: Duration = Duration::from_secs(60);
@@ -91,7 +91,7 @@ impl Deciding<'_> {
         if change.restorations > 0 && confirmed.is_some_and(|own| own.priority == *original) {
             return restored();
         }
-        let is_parked = self.is_parked(None, PRIORITY_NOT_RESTORED);
+        let is_parked = self.is_parked(None, reason::PRIORITY_NOT_RESTORED);
         let backoff = if is_parked { PARKED_BACKOFF } else { PRIORITY_TIMEOUT };
         let is_due = change.restorations == 0 || confirmed.is_some() && self.now.since(ended) >= backoff;
         if let Some(own) = own.filter(|_| is_due && (is_parked || change.restorations < PRIORITY_TRIES_MAX)) {
@@ -113,7 +113,7 @@ impl Deciding<'_> {
         );
         Some(self.park(
             None,
-            PRIORITY_NOT_RESTORED,
+            reason::PRIORITY_NOT_RESTORED,
             format!("the priority of {node} could not be restored to {original}"),
             remedy,
         ))

@@ -2,11 +2,12 @@
 
 use super::super::super::event::*;
 use super::super::{
-    FENCE_NOT_WRITTEN, FOREIGN_STOP, FOREIGN_TYPE, FailedStart, INTERRUPTED, InHand, NODE_ANSWERS, NOT_BEGUN,
-    NOT_RESTARTED, NOT_RUNNING, OUTCOME_UNKNOWN, PUT_OFF, Recorded, STOP_NOT_DONE, State, Step, TURNED_BACK,
+    FENCE_NOT_WRITTEN, FOREIGN_STOP, FOREIGN_TYPE, FailedStart, InHand, NODE_ANSWERS, NOT_BEGUN, NOT_RESTARTED,
+    NOT_RUNNING, OUTCOME_UNKNOWN, PUT_OFF, Recorded, STOP_NOT_DONE, State, Step, TURNED_BACK,
 };
 use crate::domain::ec2::{lacks_capacity, may_pass};
 use crate::domain::ids::{InstanceId, InstanceType};
+use crate::domain::reason;
 use crate::domain::time::Moment;
 
 /// The number of most recent failed starts that are kept: three days' worth at one start every five minutes.
@@ -114,7 +115,7 @@ impl InHand {
             // A suspended task may have run all night. That time does not count towards the node timeout.
             self.selected_seen = self.selected_seen.after(recorded.seen.since(self.step_seen));
         }
-        if matches!(e.code.as_deref(), Some(NOT_BEGUN | PUT_OFF | INTERRUPTED)) {
+        if matches!(e.code.as_deref(), Some(NOT_BEGUN | PUT_OFF | reason::INTERRUPTED)) {
             return self.reach(Step::Selected, recorded);
         }
         // The task counts as the single reboot that an unresponsive node may get.

@@ -2,10 +2,11 @@
 
 use super::super::super::event::*;
 use super::super::{
-    CANCELLED, FOREIGN_CHANGE, FOREIGN_TYPE, ForeignChange, INSTANCE_TERMINATED, InHand, REPLICA_LEFT_OUT, ROLLED_BACK,
-    Recorded, State, Step,
+    CANCELLED, FOREIGN_CHANGE, FOREIGN_TYPE, ForeignChange, INSTANCE_TERMINATED, InHand, ROLLED_BACK, Recorded, State,
+    Step,
 };
 use crate::domain::ids::{ProcessId, Revision};
+use crate::domain::reason;
 
 impl InHand {
     pub(super) fn rejoin(&mut self, e: &NodeRejoined, recorded: &Recorded) {
@@ -51,10 +52,10 @@ impl State {
     pub(super) fn node_failed(&mut self, e: &NodeFailed, revision: Revision) {
         // A replica that cannot be restored is no reason to leave the voters unrestored.
         let is_lost = |current: &InHand| {
-            current.role == Role::ReadOnlyReplica && [REPLICA_LEFT_OUT, INSTANCE_TERMINATED].contains(&&*e.code)
+            current.role == Role::ReadOnlyReplica && [reason::REPLICA_LEFT_OUT, INSTANCE_TERMINATED].contains(&&*e.code)
         };
         self.rollback_failed |= self.in_hand.take().is_some_and(|current| current.rolling_back && !is_lost(&current));
-        if e.code != REPLICA_LEFT_OUT {
+        if e.code != reason::REPLICA_LEFT_OUT {
             self.fail(&e.code, &e.remedy, revision);
         }
         self.settle(&e.node, NodeResult::Failed, Some(e.left_in.clone()));

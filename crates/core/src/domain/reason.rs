@@ -1,0 +1,243 @@
+//! The reason codes: why an update waits, parks or fails, why a command is refused, and what a notice is about.
+//!
+//! Streams store them and scripts match on them, so a code's text never changes. Each has an entry in
+//! `docs/troubleshooting.md`. The codes of the preflight checks are in their catalogue, and EC2's are in [`super::ec2`].
+
+macro_rules! reasons {
+    ($($(#[$doc:meta])* $name:ident = $text:literal,)*) => {
+        $($(#[$doc])* pub const $name: &str = $text;)*
+
+        pub const ALL: &[&str] = &[$($name),*];
+
+        /// Whether `code` is in the table. A text that is listed twice does not compile.
+        #[deny(unreachable_patterns)]
+        pub fn is_known(code: &str) -> bool {
+            matches!(code, $($name)|*)
+        }
+    };
+}
+
+reasons! {
+    ADMISSION_REFUSED = "admissionRefused",
+    AGREEMENT_AWAITED = "agreementAwaited",
+    ALREADY_PAUSED = "alreadyPaused",
+    ANSWER_AWAITED = "answerAwaited",
+    /// The code for an update at an approval gate.
+    APPROVAL_AWAITED = "approvalAwaited",
+    ASKED_TOO_EARLY = "askedTooEarly",
+    AUTO_SCALING_LEAVING = "autoScalingLeaving",
+    AWS_ACCOUNT_DIFFERS = "awsAccountDiffers",
+    BAD_REQUEST = "badRequest",
+    BETWEEN_NODES = "betweenNodes",
+    CALLED_LEADER = "calledLeader",
+    /// Error code: the call was never made, because each time a check failed after the intent had been recorded.
+    CALLED_OFF = "calledOff",
+    CANARY = "canary",
+    /// Update failure: the canary failed as the leader.
+    CANARY_FAILED = "canaryFailed",
+    /// The wanted voter has won none of the elections that a canary may cause.
+    CANARY_NOT_ELECTED = "canaryNotElected",
+    /// The probe that a canary needs cannot write.
+    CANARY_NOT_MEASURED = "canaryNotMeasured",
+    CANARY_PASSED = "canaryPassed",
+    /// A canary has failed, and cannot resign safely.
+    CANARY_STILL_LEADS = "canaryStillLeads",
+    CANARY_UNDECIDED = "canaryUndecided",
+    CANCELLED = "cancelled",
+    CANCELLING = "cancelling",
+    CAPACITY_AWAITED = "capacityAwaited",
+    CAPACITY_NOT_HELD = "capacityNotHeld",
+    CAPACITY_NOT_RELEASED = "capacityNotReleased",
+    CAPACITY_RESERVED = "capacityReserved",
+    CATCHING_UP = "catchingUp",
+    CATCH_UP_AWAITED = "catchUpAwaited",
+    /// Park code: the current node does not catch up.
+    CATCH_UP_STALLED = "catchUpStalled",
+    CATCH_UP_TAKES_LONG = "catchUpTakesLong",
+    /// Check and park code: the worker's clock is wrong.
+    CLOCK_DIFFERS = "clockDiffers",
+    /// Park code: a voter runs with another `ClusterSize` than the plan has.
+    CLUSTER_SIZE_DIFFERS = "clusterSizeDiffers",
+    COMMAND_UNKNOWN = "commandUnknown",
+    /// Park code: the worker's AWS credentials may expire before the next node is back.
+    CREDENTIALS_EXPIRING = "credentialsExpiring",
+    CREDENTIALS_REFUSED = "credentialsRefused",
+    DATA_LOST = "dataLost",
+    /// The update ended, and no operator has reviewed a node whose data could not be verified.
+    DATA_UNKNOWN = "dataUnknown",
+    DESCRIBING_INSTANCES = "describingInstances",
+    DISK_AWAITED = "diskAwaited",
+    DWELLING = "dwelling",
+    /// A node lost its data in an earlier update, and no operator has reviewed that.
+    EARLIER_DATA_LOSS = "earlierDataLoss",
+    /// Check and park code: an earlier update could not verify a node's data, and no operator has reviewed that.
+    EARLIER_DATA_UNKNOWN = "earlierDataUnknown",
+    EC2_REFUSED = "ec2Refused",
+    EC2_UNANSWERED = "ec2Unanswered",
+    ELECTION_AWAITED = "electionAwaited",
+    ENDED = "ended",
+    ERASURE_CUT_OFF = "erasureCutOff",
+    FAILURES_IN_A_ROW = "failuresInARow",
+    FENCED_BY_ANOTHER = "fencedByAnother",
+    FENCE_MISSING = "fenceMissing",
+    FENCE_NOT_WRITTEN = "fenceNotWritten",
+    FENCE_UNSEEN = "fenceUnseen",
+    FIELDS_IGNORED = "fieldsIgnored",
+    FOREIGN_CHANGE = "foreignChange",
+    FOREIGN_STOP_SETTLING = "foreignStopSettling",
+    FROZEN = "frozen",
+    GROUP_NOT_RESUMED = "groupNotResumed",
+    GROUP_NOT_SUSPENDED = "groupNotSuspended",
+    GROUP_SUSPENDED = "groupSuspended",
+    GROUP_SUSPENSION_LIFTED = "groupSuspensionLifted",
+    HEALTH_AWAITED = "healthAwaited",
+    /// Park code: a node failed, and the update is on hold until an operator decides.
+    HELD_AFTER_FAILURE = "heldAfterFailure",
+    HELD_BY_ANOTHER = "heldByAnother",
+    HELD_STOPPED = "heldStopped",
+    HISTORY_ILLEGAL = "historyIllegal",
+    HOOKS_MISSING = "hooksMissing",
+    HOOK_FAILED = "hookFailed",
+    HOOK_RUNS = "hookRuns",
+    HOOK_SKIPPED = "hookSkipped",
+    INSTANCE_NOT_RUNNING = "instanceNotRunning",
+    INSTANCE_NOT_THE_NODES = "instanceNotTheNodes",
+    INSTANCE_STARTED = "instanceStarted",
+    INSTANCE_STARTING = "instanceStarting",
+    INSTANCE_STARTS_NOT = "instanceStartsNot",
+    INSTANCE_STOPPED = "instanceStopped",
+    INSTANCE_STOPPING = "instanceStopping",
+    INSTANCE_STOPS_NOT = "instanceStopsNot",
+    INSTANCE_TERMINATED = "instanceTerminated",
+    INSTANCE_TYPE = "instanceType",
+    INSTANCE_UNSEEN = "instanceUnseen",
+    /// Park code: the instance cannot be started with any type. The park lasts through the retries.
+    INSTANCE_WILL_NOT_START = "instanceWillNotStart",
+    /// Task outcome: unknown. The task is repeated with the same run id.
+    INTERRUPTED = "interrupted",
+    LAST_LOOK_OBJECTS = "lastLookObjects",
+    /// Failure code: the node is still the leader after the last resignation.
+    LEADER_DOES_NOT_RESIGN = "leaderDoesNotResign",
+    LEADS = "leads",
+    /// The code for an update that ended with a node down, if it has no failure code.
+    LEFT_DOWN = "leftDown",
+    /// A licensed node has caught up, but has not reported a valid license yet.
+    LICENSE_AWAITED = "licenseAwaited",
+    /// The update ended with a leader whose priority is lower than another voter's.
+    LOW_PRIORITY_LEADER = "lowPriorityLeader",
+    MISSING_MEMBER = "missingMember",
+    NODE_ANSWERS = "nodeAnswers",
+    NODE_BOOTING = "nodeBooting",
+    NODE_KEEPS_ENDING = "nodeKeepsEnding",
+    NODE_KEPT = "nodeKept",
+    NODE_LET_GO = "nodeLetGo",
+    NODE_NOT_REACHED = "nodeNotReached",
+    NODE_NOT_READY = "nodeNotReady",
+    NODE_REFUSED = "nodeRefused",
+    /// Wait and park code: the instance is running, but the node is not responding.
+    NODE_SILENT = "nodeSilent",
+    NODE_TIMED_OUT = "nodeTimedOut",
+    NODE_UNANSWERED = "nodeUnanswered",
+    NODE_UNREACHABLE = "nodeUnreachable",
+    NOTHING_LEFT = "nothingLeft",
+    NOTHING_TO_APPROVE = "nothingToApprove",
+    NOTHING_TO_RETRY = "nothingToRetry",
+    NOTHING_TO_ROLL_BACK = "nothingToRollBack",
+    NOT_ASSIGNED = "notAssigned",
+    /// The code for an update whose start time has not come.
+    NOT_BEFORE = "notBefore",
+    NOT_BEGUN = "notBegun",
+    NOT_PAUSED = "notPaused",
+    NOT_PLANNED = "notPlanned",
+    NOT_RELEASED = "notReleased",
+    NOT_WATCHED = "notWatched",
+    NO_FREE_HAND = "noFreeHand",
+    NO_LEADER = "noLeader",
+    NO_REQUEST = "noRequest",
+    NO_WORKER = "noWorker",
+    OTHER_INSTANCE_OFF = "otherInstanceOff",
+    OTHER_INSTANCE_TERMINATED = "otherInstanceTerminated",
+    OUTAGE = "outage",
+    OUTCOME_UNKNOWN = "outcomeUnknown",
+    OUT_OF_SERVICE = "outOfService",
+    /// Wait and park code: this worker cannot continue, because it runs on the next node's instance.
+    OWN_MACHINE = "ownMachine",
+    PAUSED = "paused",
+    PRIORITY_AWAITED = "priorityAwaited",
+    PRIORITY_LOST = "priorityLost",
+    /// Failure code: the leader's priority could not be lowered.
+    PRIORITY_NOT_LOWERED = "priorityNotLowered",
+    /// Park code: the node's original priority cannot be restored.
+    PRIORITY_NOT_RESTORED = "priorityNotRestored",
+    PROJECTIONS_STOPPED = "projectionsStopped",
+    PUT_OFF = "putOff",
+    QUORUM_LOST = "quorumLost",
+    REBOOT_UNRESOLVED = "rebootUnresolved",
+    REPLICA_DOWN = "replicaDown",
+    REPLICA_FAILED = "replicaFailed",
+    /// Check, warning and node outcome: the update goes without a read-only replica that is down. This fails only a scavenge.
+    REPLICA_LEFT_OUT = "replicaLeftOut",
+    REQUEST_QUEUED = "requestQueued",
+    RESIGNATION_AWAITED = "resignationAwaited",
+    RESTART_AWAITED = "restartAwaited",
+    RESTART_NOT_SEEN = "restartNotSeen",
+    ROLLED_BACK = "rolledBack",
+    ROLLING_BACK = "rollingBack",
+    ROLL_BACK_FAILED = "rollBackFailed",
+    SAFE_TO_STOP_AWAITED = "safeToStopAwaited",
+    /// A preflight check and a warning: a scavenge leaves deleted data on an archiver.
+    SCAVENGE_ARCHIVER = "scavengeArchiver",
+    SCAVENGE_LEFT_RUNNING = "scavengeLeftRunning",
+    SCAVENGE_RUNNING = "scavengeRunning",
+    SCAVENGE_UNVERIFIED = "scavengeUnverified",
+    SECOND_REQUEST = "secondRequest",
+    /// `ForeignChangeSeen::what` and warning code: a licensed node rejoined without a valid license. The update pauses.
+    SERVER_LICENSE = "serverLicense",
+    SERVER_UPGRADED = "serverUpgraded",
+    SERVER_VERSION = "serverVersion",
+    SPACE_RECLAIMED = "spaceReclaimed",
+    START_AWAITED = "startAwaited",
+    START_DID_NOT_HAPPEN = "startDidNotHappen",
+    START_FAILED = "startFailed",
+    STOP_AWAITED = "stopAwaited",
+    STOP_CALLED_OFF = "stopCalledOff",
+    STOP_NOT_DONE = "stopNotDone",
+    STOP_REFUSED = "stopRefused",
+    STOP_UNRESOLVED = "stopUnresolved",
+    STORE_AWAITED = "storeAwaited",
+    STORE_AWAY = "storeAway",
+    STORE_LOST = "storeLost",
+    STORE_NOT_INITIALISED = "storeNotInitialised",
+    /// Error code: the call was never made, because the event store acknowledged every intent too late.
+    STORE_SLOW = "storeSlow",
+    SURVEYING = "surveying",
+    TAG_AWAITED = "tagAwaited",
+    TAG_NOT_REMOVED = "tagNotRemoved",
+    TAG_REMOVED = "tagRemoved",
+    TAG_UNRESOLVED = "tagUnresolved",
+    TASK_FAILED = "taskFailed",
+    TASK_RUNS = "taskRuns",
+    TLS_FAILED = "tlsFailed",
+    TOOK_OVER = "tookOver",
+    TOO_FEW_VOTERS = "tooFewVoters",
+    TURNED_BACK = "turnedBack",
+    TYPE_AWAITED = "typeAwaited",
+    TYPE_NOT_MODIFIED = "typeNotModified",
+    /// Error code: the outcome of the call is still unknown after the last attempt.
+    UNANSWERED = "unanswered",
+    /// Failure code: the cluster's membership no longer matches the plan.
+    UNEXPECTED_MEMBER = "unexpectedMember",
+    UNREADABLE = "unreadable",
+    VOTER_DOWN = "voterDown",
+    VOTER_LOST = "voterLost",
+    VOTER_NOT_READY = "voterNotReady",
+    VOTER_RESTARTED = "voterRestarted",
+    /// The next node is a voter whose instance has just been started from outside the update.
+    VOTER_STARTING = "voterStarting",
+    WAITS_FOR_ROOM = "waitsForRoom",
+    WAITS_FOR_SUPERSEDED = "waitsForSuperseded",
+    WINDOW_CLOSED = "windowClosed",
+    WORKER_KEEPS_ENDING = "workerKeepsEnding",
+    WRITES_NOT_MEASURED = "writesNotMeasured",
+    WRITE_GAP = "writeGap",
+}
