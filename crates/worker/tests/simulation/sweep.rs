@@ -75,6 +75,10 @@ enum Operation {
     Upgrade,
     /// A command that restarts the service, and reboots the machine a minute after it has returned.
     Patch,
+    /// A patch that fails before it reaches the node.
+    RefusedPatch,
+    /// A patch that does so only when it is repeated, while the first attempt's reboot is pending.
+    RefusedRerun,
 }
 
 /// What happens to an `apply`, besides the crash.
@@ -246,7 +250,7 @@ fn setups() -> Vec<Setup> {
         let incidents: &[Apply] = match operation {
             Resize => &[Apply::Recovered, Apply::Interrupted, Apply::Doubled, Apply::Orphaned, Apply::Storeless],
             Scavenge | Patch => &[Apply::Recovered, Apply::TimedOut],
-            Restart | Reboot | Inspect | Upgrade => &[Apply::Repeated],
+            Restart | Reboot | Inspect | Upgrade | RefusedPatch | RefusedRerun => &[Apply::Repeated],
         };
         let (group, bits) = (operation == Resize, (combinations - 1) & !2);
         all.extend(incidents.iter().map(|apply| Setup { apply: Some(*apply), group, ..setup(bits) }));
@@ -256,6 +260,7 @@ fn setups() -> Vec<Setup> {
     all.push(Setup { canary: Some(Canary::ConnectsLate), ..resize });
     all.extend([None, Some(Canary::Passes)].map(|canary| Setup { closed: true, canary, ..resize }));
     all.push(Setup { hazards: true, hooks: true, ..resize });
+    all.extend([RefusedPatch, RefusedRerun].map(|operation| Setup { operation, ..resize }));
     all
 }
 
@@ -349,6 +354,8 @@ impl Case {
             Operation::Inspect => (command, Script::INSPECT),
             Operation::Upgrade => (command, Script::UPGRADE),
             Operation::Patch => (command, Script::PATCH),
+            Operation::RefusedPatch => (command, Script::REFUSED),
+            Operation::RefusedRerun => (command, Script::RERUN_REFUSED),
         };
         s.request["cluster"] = json!("prod");
         if self.setup.operation == Operation::Scavenge {
@@ -473,6 +480,15 @@ impl Case {
             let is_right = played.trace.contains(code) && played.stops.iter().sum::<u32>() == stops;
             return (command.is_none() && !is_right)
                 .then(|| format!("expected {code} and {stops} stops, found {:?}", played.stops));
+        }
+        // The invariants judge the wait for the restart.
+        let task_failed = played.verdict == "UpdateFailed taskFailed";
+        if self.setup.operation == Operation::RefusedPatch {
+            let was_cancelled = command.is_some() && played.verdict == "UpdateCancelled";
+            return (!task_failed && !was_cancelled).then(|| format!("ended as {}", played.verdict));
+        }
+        if self.setup.operation == Operation::RefusedRerun && self.crash.is_some() && task_failed {
+            return None;
         }
         if self.setup.apply == Some(Apply::Superseded) {
             let is_right = command.is_some() || played.trace.contains("UpdateCompleted");
