@@ -1,0 +1,58 @@
+# Checks whose result can change without a commit. They are separate from .ci/run, so that they block no change.
+name: scheduled
+on:
+  schedule:
+    - cron: "17 3 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+concurrency:
+  group: scheduled-${{ github.ref }}
+  cancel-in-progress: true
+
+jobs:
+  simulation:
+    name: Fault simulation with new seeds
+    runs-on: ubuntu-24.04
+    timeout-minutes: 180
+    steps:
+      - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install 1.95.0 --profile minimal && rustup default 1.95.0
+      # Each run takes the next range above the seeds of .ci/run. A rerun keeps its number, and so its seeds.
+      - name: Simulate
+        run: |
+          export ESDB_ROLLOUT_SEEDS=10000
+          export ESDB_ROLLOUT_SEED=$((100000000 + GITHUB_RUN_NUMBER * ESDB_ROLLOUT_SEEDS))
+          echo "ESDB_ROLLOUT_SEED=$ESDB_ROLLOUT_SEED ESDB_ROLLOUT_SEEDS=$ESDB_ROLLOUT_SEEDS"
+          cargo simulate --locked
+
+  properties:
+    name: Property tests with a new seed
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install 1.95.0 --profile minimal && rustup default 1.95.0
+      - name: Test
+        run: |
+          export PROPTEST_RNG_SEED="$GITHUB_RUN_NUMBER"
+          echo "PROPTEST_RNG_SEED=$PROPTEST_RNG_SEED"
+          cargo most --locked --no-fail-fast --test world -- hostile:: projections::
+
+  dependencies:
+    name: Advisories, licenses and sources of the dependencies
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install 1.95.0 --profile minimal && rustup default 1.95.0
+      - run: cargo install --locked cargo-deny --version 0.19.0
+      - run: cargo deny --locked check
