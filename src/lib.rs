@@ -6,16 +6,18 @@
 //! # Example
 //!
 //! This example resizes a cluster in the in-process [simulator](sim), which provides `worker`. For a real cluster,
-//! `cli::wire::assemble` builds the worker from a configuration.
+//! run `esdb-rollout worker`, get `log` from `cli::wire::store`, and use [`SystemClock`](ports::SystemClock).
 //!
 //! ```
 //! use std::time::Duration;
 //!
-//! use esdb_rollout::cli::store::{Followed, request};
 //! use esdb_rollout::cli::{failure::Failure, fresh_id};
+//! use esdb_rollout::codec::encode_command;
 //! use esdb_rollout::domain::ids::UpdateId;
-//! use esdb_rollout::update::event::UpdateRequested;
-//! use esdb_rollout::worker::{StartPoint, Stop};
+//! use esdb_rollout::ports::Expected;
+//! use esdb_rollout::update::event::{Event, UpdateRequested};
+//! use esdb_rollout::views::trouble::{Account, Heard};
+//! use esdb_rollout::worker::{StartPoint, Stop, read_history};
 //! use serde_json::json;
 //!
 //! # #[tokio::main(flavor = "current_thread", start_paused = true)]
@@ -31,20 +33,26 @@
 //! // Start the update.
 //! let resize = json!({ "cluster": "prod", "targetInstanceType": "m6i.xlarge" });
 //! let resize: UpdateRequested = serde_json::from_value(resize).map_err(Failure::usage)?;
+//! let request = encode_command(&Event::from(resize), fresh_id(), json!({})).map_err(Failure::other)?;
 //! let id = UpdateId(fresh_id());
-//! request(&*log, &*clock, id, &[resize.into()]).await?;
+//! log.append(&id.stream(), Expected::NoStream, vec![request]).await?;
 //!
 //! // Follow it until it ends.
-//! let mut update = Followed::read(&*log, &*clock, id).await?;
-//! while update.state.end.is_none() {
-//!     println!("{}", update.progress(&*clock).headline());
+//! let verdict = loop {
 //!     tokio::time::sleep(Duration::from_secs(5)).await;
-//!     if let Err(error) = update.read_on(&*log, &*clock).await {
+//!     match read_history(&*log, id, clock.now()).await {
+//!         Ok(history) => {
+//!             let status = Account::in_history(id, &history, &Heard::default(), clock.wall());
+//!             println!("{}", status.progress.headline());
+//!             if history.state().end.is_some() {
+//!                 break status.progress.verdict;
+//!             }
+//!         }
 //!         // The cluster stores its own updates, so a read can fail during a leader election.
-//!         eprintln!("retrying: {error}");
+//!         Err(error) => eprintln!("retrying: {error}"),
 //!     }
-//! }
-//! assert_eq!(update.progress(&*clock).verdict, "completed");
+//! };
+//! assert_eq!(verdict, "completed");
 //! # assert!(simulator.world.with(|w| (0..w.node_count()).all(|node| w.instance_type(node) == "m6i.xlarge")));
 //! # Ok(())
 //! # }
