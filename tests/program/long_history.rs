@@ -1,4 +1,4 @@
-//! A benchmark of `status`, `list` and a restarted worker, with a short and a long history. See CONTRIBUTING.md.
+//! A benchmark of `status`, `list` and a restarted worker, with a short and a long history. See tests/README.md.
 
 use std::process::Stdio;
 use std::sync::Arc;

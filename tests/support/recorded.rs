@@ -11,7 +11,7 @@ pub type Recording = Map<String, Value>;
 pub struct File {
     /// The file name in `tests/fixtures/recorded`.
     pub name: &'static str,
-    /// A description of the requests, used as a heading in `CONTRIBUTING.md`.
+    /// A description of the requests, used as a heading in `crates/wire/README.md`.
     pub what: &'static str,
     /// The test that replays it.
     pub replayed_by: &'static str,
@@ -119,7 +119,7 @@ impl File {
 }
 
 impl File {
-    /// Returns the text that `CONTRIBUTING.md` shows for a recording.
+    /// Returns the text that `crates/wire/README.md` shows for a recording.
     pub fn told(&self, recording: &Recording) -> &'static str {
         let case = recording.get("case").and_then(Value::as_str).unwrap_or_default();
         let noted = || self.noted.iter().find(|(c, _)| *c == case).map(|(_, note)| *note);

@@ -2,7 +2,7 @@
 
     target/python/bin/python tests/terraform/run.py [TEST …]
 
-CONTRIBUTING.md lists the tools and settings. Every AWS call goes to a moto server that the test starts.
+tests/README.md lists the tools and settings. Every AWS call goes to a moto server that the test starts.
 """
 
 import json

@@ -443,7 +443,7 @@ fn pages(paths: &[&str]) -> Vec<PathBuf> {
 #[test]
 fn every_relative_link_resolves() {
     let mut checked = 0;
-    for page in pages(&["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "docs", "tests/fixtures"]) {
+    for page in pages(&["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "docs", "tests", "crates", "compose"]) {
         let text = without_code_blocks(&read(&page));
         let links = text.split("](").skip(1).filter_map(|rest| rest.split(')').next());
         for link in links.filter(|link| !link.contains("://")) {

@@ -1,4 +1,4 @@
-//! Checks that `CONTRIBUTING.md` lists the differences from the recordings and the features that are not simulated.
+//! Checks that `crates/wire/README.md` lists the differences from the recordings and the unsupported features.
 
 use std::path::{Path, PathBuf};
 
@@ -10,7 +10,7 @@ const REFRESH: &str = "ESDB_ROLLOUT_REFRESH_DOCS=1 cargo test --test wire record
 const BEGIN: &str = "<!-- the recorded lines: refreshed by tests/wire/recorded/docs.rs -->\n";
 
 fn page() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("CONTRIBUTING.md")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("crates/wire/README.md")
 }
 
 /// Renders a file's section: the number of matching recordings and a table of the others.
@@ -36,7 +36,7 @@ fn told(file: &File) -> String {
 
 #[test]
 fn differences_from_the_recordings_are_documented() {
-    let kept = std::fs::read_to_string(page()).expect("CONTRIBUTING.md");
+    let kept = std::fs::read_to_string(page()).expect("crates/wire/README.md");
     let (before, _) = kept.split_once(BEGIN).expect("the marker before the tables");
     let made = FILES.iter().fold(format!("{before}{BEGIN}"), |text, file| text + &told(file));
     if std::env::var_os("ESDB_ROLLOUT_REFRESH_DOCS").is_some() {
@@ -89,7 +89,7 @@ const REQUESTS: &[(&str, &str, &str, u16)] = &[
 #[tokio::test]
 async fn unsimulated_features_fail_clearly_and_are_documented() {
     let cluster = Cluster::start_with_atom_pub(config("23.10.5.0")).await;
-    let page = std::fs::read_to_string(page()).expect("CONTRIBUTING.md");
+    let page = std::fs::read_to_string(page()).expect("crates/wire/README.md");
     let http = reqwest::Client::builder().http2_prior_knowledge().timeout(PATIENCE).build().expect("a client");
     for call in CALLS {
         let message_text = services::not_implemented(&http, &cluster, &format!("/event_store.client.{call}")).await;

@@ -1,4 +1,4 @@
-//! Checks the invariants listed in CONTRIBUTING.md. The checker uses the true state of the simulated world (the calls
+//! Checks the invariants listed in ./README.md. The checker uses the true state of the simulated world (the calls
 //! that were made, the events that a quorum of the event store acknowledged, the nodes that are serving) and the raw
 //! JSON of the events. It shares no code with the product's decisions or call audit.
 

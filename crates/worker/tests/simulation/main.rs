@@ -351,7 +351,7 @@ fn the_same_seed_gives_the_same_bytes() {
 
 #[test]
 fn the_documented_rules_match_the_rules_of_the_injected_bugs() {
-    let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../CONTRIBUTING.md")).unwrap();
+    let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/simulation/README.md")).unwrap();
     let (_, table) = page.split_once("| rule | what it says |\n| --- | --- |\n").unwrap();
     let rules = table.lines().take_while(|line| line.starts_with('|')).filter_map(|line| line.split('|').nth(1));
     let told: BTreeSet<&str> = rules.flat_map(|rules| rules.trim().split(", ")).collect();
