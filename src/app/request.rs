@@ -47,6 +47,34 @@ pub struct Submission {
     pub waivers: Vec<CheckWaived>,
 }
 
+/// The fields of a document, none of which is repeated. A [`Map`] would silently keep the last value.
+#[derive(Debug, Default)]
+pub(crate) struct UniqueFields(pub Map<String, Value>);
+
+impl<'de> serde::Deserialize<'de> for UniqueFields {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_map(Self::default())
+    }
+}
+
+impl<'de> serde::de::Visitor<'de> for UniqueFields {
+    type Value = Self;
+
+    fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("a JSON object")
+    }
+
+    fn visit_map<A: serde::de::MapAccess<'de>>(mut self, mut fields: A) -> Result<Self, A::Error> {
+        while let Some((name, value)) = fields.next_entry::<String, Value>()? {
+            if self.0.get(&name).is_some_and(|earlier| *earlier != value) {
+                return Err(serde::de::Error::custom(format!("`{name}` has two values")));
+            }
+            self.0.insert(name, value);
+        }
+        Ok(self)
+    }
+}
+
 const INVALID_DOCUMENT: &str = "invalid request document";
 
 /// The fields of a node in the article's status document. Most are only output, because they are observed again.
@@ -78,6 +106,9 @@ pub(crate) fn from_document(
         other => return Err(refuse(format!("`cluster` is {other}"), "use a cluster name".into())),
     };
     let cluster = cluster_or_only(cluster.or(named), config)?;
+    if document["nodes"] == json!([]) {
+        return Err(refuse("`nodes` is empty".into(), "name a node, or remove it to update every node".into()));
+    }
     let of_nodes = UnusedField::within(&document, "EventStoreNodeUpdates", ARTICLE_NODE_FIELDS);
     if article::Input::recognises(&document) {
         convert_article_fields(&mut document).map_err(invalid(INVALID_DOCUMENT))?;

@@ -16,7 +16,7 @@ use crate::app::steer::{SteeringAction, SteeringCommand, SteeringError, action_f
 use crate::app::tracked::Tracked;
 pub use crate::cli::compat::entry_points::rollback;
 use crate::cli::failure::ignore_broken_pipe;
-use crate::cli::heard::of_worker;
+use crate::cli::heard::{has_only_apply, of_worker};
 use crate::cli::start::{report_response, without_a_worker};
 use crate::cli::{note, print, update_id};
 use crate::config::Config;
@@ -288,7 +288,7 @@ pub async fn rollback_when(
     let (id, update, state) = (args.id, tracked.history.update(), tracked.state());
     if when.in_window {
         let ByAndWhy { by, why } = args.asked;
-        return start_follow_up(id, rollback_request_in_window(update, id, by, why)?, log, clock).await;
+        return start_follow_up(&tracked, rollback_request_in_window(update, id, by, why)?, log, clock).await;
     }
     let window = state.request.as_ref().and_then(|request| request.window.as_ref());
     let closed = window.and_then(|window| closed(window, clock.wall()));
@@ -315,7 +315,7 @@ async fn steer(
     match action.map_err(|error| explain(error, command, tracked))? {
         SteeringAction::Append(event) if command == SteeringCommand::Cancel => send_cancel(id, event, log, clock).await,
         SteeringAction::Append(event) => send(id, event, log, clock).await,
-        SteeringAction::Start(follow_up) => start_follow_up(id, follow_up, log, clock).await,
+        SteeringAction::Start(follow_up) => start_follow_up(tracked, follow_up, log, clock).await,
     }
 }
 
@@ -343,13 +343,13 @@ fn explain(error: SteeringError, command: SteeringCommand, tracked: &Tracked) ->
 }
 
 async fn start_follow_up(
-    of: UpdateId,
+    earlier: &Tracked,
     follow_up: FollowUp,
     log: &dyn EventLog,
     clock: &dyn Clock,
 ) -> Result<Exit, Failure> {
     let (submission, spec) = follow_up.into_parts();
-    let request = &submission.request;
+    let (of, request) = (earlier.update, &submission.request);
     let summary = match request.supersedes {
         Some(_) => format!("update {of} ends first, with every node running; the new update then replaces it"),
         None => format!("update {of} has ended, so a new update was requested"),
@@ -358,7 +358,11 @@ async fn start_follow_up(
     let update = submit(&submission, &spec, log, clock).await?;
     ignore_broken_pipe(print(&update.to_string()))?;
     note(&format!("{summary}{later}"));
-    report_response(log, clock, &Config::default(), update).await?;
+    if earlier.state().end.is_some() && has_only_apply(log, clock, earlier.state()).await {
+        note(&format!("to run it: esdb-rollout apply --update {update}"));
+    } else {
+        report_response(log, clock, &Config::default(), update).await?;
+    }
     Ok(Exit::Completed)
 }
 
@@ -458,7 +462,7 @@ fn confirmation(update: UpdateId, folded: &Update, command: &Event) -> String {
         }
         Event::PauseRequested(_) => {
             format!(
-                "pausing: the current node is finished first, and no other node is stopped. To continue: \
+                "pausing: a node that is out of service returns first, and no other is stopped. To continue: \
                  esdb-rollout resume {update}"
             )
         }

@@ -69,6 +69,8 @@ fn live_text(account: &Account, now: jiff::Timestamp) -> String {
     let is_repeated = |notice: &&Notice| problem.is_some_and(|problem| problem.key == notice.key);
     let notices = status.notices.iter().filter(is_news).filter(|n| !is_repeated(n)).map(|notice| notice.advice(now));
     let width = progress.nodes.iter().map(|node| node.name.as_str().chars().count()).max().unwrap_or_default();
+    // The recorded roles are outdated after an election.
+    let has_new_roles = progress.elections > 0 || progress.spec.as_ref().is_some_and(|spec| spec.canary.is_some());
     let nodes = progress.shown_nodes().into_iter().map(|node| {
         let mark = match node.result {
             NodeResult::Updated | NodeResult::Skipped => '✓',
@@ -77,7 +79,9 @@ fn live_text(account: &Account, now: jiff::Timestamp) -> String {
             NodeResult::Pending if progress.in_hand.as_ref() == Some(&node.name) => '▶',
             NodeResult::Pending => '·',
         };
-        format!("{mark} {:<width$}  {}", node.name.as_str(), node.line())
+        let line = node.line();
+        let line = line.split_once("  ").filter(|_| has_new_roles).map_or(&*line, |(_role, rest)| rest.trim_start());
+        format!("{mark} {:<width$}  {line}", node.name.as_str())
     });
     let writes = progress.writes_warning.iter().map(|warning| format!("WARNING: {warning}"));
     let lines = [progress.headline()].into_iter().chain(failure).chain(step).chain(notices).chain(writes).chain(nodes);

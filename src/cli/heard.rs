@@ -20,6 +20,7 @@ use crate::update::state::State;
 use crate::views::hearing::Hearing;
 use crate::views::trouble::{Account, Heard, STORE_AWAY_AFTER};
 use crate::views::{plain, short_seconds};
+use crate::worker::session::Heartbeats;
 use crate::worker::{events_of_aws, listen, read_without_leader};
 
 /// The interval between heartbeat reads while a worker may be unresponsive.
@@ -28,6 +29,15 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Checks the health of an update's lease holder. This takes several seconds if the worker appears unresponsive.
 pub async fn of_worker(log: &dyn EventLog, clock: &dyn Clock, state: &State) -> Heard {
     of_workers(log, clock, &[state]).await.pop().unwrap_or_default()
+}
+
+/// Whether an `apply` ran this update, and the recent events show no standing worker for its cluster.
+pub(super) async fn has_only_apply(log: &dyn EventLog, clock: &dyn Clock, state: &State) -> bool {
+    let Some((holder, request)) = state.holder.as_ref().zip(state.request.as_ref()) else { return false };
+    let mut monitor = Hearing::of(holder, clock.now());
+    listen(&mut monitor, log, clock).await;
+    monitor.heard(clock.now()).is_foreground()
+        && Heartbeats::new(Some(request.cluster.clone()), clock.now()).finds_none_recently(log).await
 }
 
 /// An update together with the observations made when it was read.

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use crate::aggregate::Spec;
 use crate::app::failure::Failure;
 pub use crate::app::request::{Submission as Wish, Waived};
-use crate::app::request::{Submission, finalize, from_document, parse_waiver};
+use crate::app::request::{Submission, UniqueFields, finalize, from_document, parse_waiver};
 use crate::cli::command::ByAndWhy;
 use crate::cli::{duration, span, update_id};
 use crate::config::{Config, text};
@@ -212,7 +212,8 @@ fn read_document(path: &PathBuf) -> Result<Value, Failure> {
     let value: Value =
         serde_json::from_str(&text).with_context(|| format!("{name} is not valid JSON; correct it")).map_err(usage)?;
     if value.is_object() {
-        Ok(value)
+        let unique = serde_json::from_str::<UniqueFields>(&text);
+        unique.map(|_| value).map_err(|error| Failure::usage(format!("{name}: {error}; remove one")))
     } else {
         Err(Failure::usage(format!(
             "{name} is not a JSON object; use a document such as {{\"targetInstanceType\": …}}"

@@ -11,7 +11,7 @@ use axum::http::StatusCode;
 use axum::http::header::LOCATION;
 use axum::response::{IntoResponse, Response};
 use serde::Deserialize;
-use serde_json::{Map, Value, json};
+use serde_json::json;
 
 use super::ServerState;
 use super::links::link;
@@ -20,7 +20,7 @@ use super::problem::ApiProblem;
 use crate::aggregate::Spec;
 use crate::app::failure::Failure;
 use crate::app::follow_up::FollowUp;
-use crate::app::request::{Submission, finalize, from_document, parse_waiver};
+use crate::app::request::{Submission, UniqueFields, finalize, from_document, parse_waiver};
 use crate::app::start::{await_response, encode_request, rejection};
 use crate::app::supersede::lasting_refusals;
 use crate::app::validation::validate;
@@ -44,12 +44,12 @@ pub(super) struct StartBody {
     waive_until: Option<jiff::Timestamp>,
     why: Option<String>,
     #[serde(flatten)]
-    document: Map<String, Value>,
+    document: UniqueFields,
 }
 
 impl StartBody {
     pub fn into_submission(self, by: &str, config: &Config) -> Result<(Submission, Spec), ApiProblem> {
-        let Self { waive, waive_until, why, mut document } = self;
+        let Self { waive, waive_until, why, document: UniqueFields(mut document) } = self;
         let invalid = |error: String, remedy: String| ApiProblem::new(StatusCode::UNPROCESSABLE_ENTITY, error, remedy);
         if !document.contains_key("cluster") && config.clusters.len() > 1 {
             return Err(invalid(
@@ -200,7 +200,7 @@ mod tests {
 
     #[test]
     fn openapi_lists_every_request_field() {
-        let document: Value = serde_json::from_str(include_str!("openapi.json")).unwrap();
+        let document: serde_json::Value = serde_json::from_str(include_str!("openapi.json")).unwrap();
         let fields = document["components"]["schemas"]["Request"]["properties"].as_object().unwrap();
         let fields: BTreeSet<&str> = fields.keys().map(String::as_str).collect();
         assert_eq!(fields, FIELDS.iter().chain(WAIVER_FIELDS).copied().collect());

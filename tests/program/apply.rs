@@ -206,7 +206,7 @@ fn follow_the_readme(is_secure: bool) {
     let (code, output) = if is_secure { laptop.run(&plan, "") } else { (code, output) };
     assert!(code == 0 && output.contains("esdb-3") && output.contains(" apply --target-type"), "{output}");
     let (code, output) = laptop.run(&apply, "yes\n");
-    assert!(code == 0 && output.contains("nothing brings a stopped node back"), "{output}");
+    assert!(code == 0 && output.contains("nothing starts a stopped node"), "{output}");
     assert!(!output.contains("AWS credentials"), "a long-term key does not expire: {output}");
     assert_ne!(laptop.events(), before.0);
     laptop.assert_running(3);
@@ -297,8 +297,11 @@ fn a_terminal_gets_text_that_fits_and_no_noise() {
         let line = format!("stty cols 80 rows 40; '{}' {line}", env!("CARGO_BIN_EXE_esdb-rollout"));
         finish(script.args(["-qec", &line, "/dev/null"]).env("TERM", "xterm").env("NO_COLOR", no_color), "").1
     };
+    let (code, refusal) = laptop.run(&["plan", "--from", "-"], r#"{"gates": ["eachNode"], "gates": []}"#);
+    assert!(code == 2 && refusal.contains("`gates` has two values"), "{refusal}");
     let (code, piped) = laptop.run(&[&RESIZE[..], &["--yes", "--gates", "afterFirst"]].concat(), "");
     assert!(code == 7 && !piped.contains("standing worker") && !piped.contains('\x1b'), "{piped}");
+    assert_eq!(piped.matches("esdb-rollout approve").count(), 1, "{piped}");
     assert!(on_terminal("", "status").contains("\x1b[36mesdb-rollout approve"));
     serde_json::from_str::<Value>(&on_terminal("", "status --output json")).unwrap();
     for command in ["status", "list", "history", "doctor", "pause"] {

@@ -110,7 +110,7 @@ async fn a_plan_is_shown_and_changes_nothing() {
     let mut fixture = Fixture::new().await;
     let (code, healthy, _) = fixture.run(&["plan", "--target-type", "m6i.2xlarge", "--strict"]).await;
     let first_words: Vec<&str> = healthy.lines().map(|line| line.split(' ').next().unwrap()).collect();
-    assert_eq!(first_words, ["READY:", "", "STEP", "1", "2", "3", "4", "One", "", "To", ""], "{healthy}");
+    assert_eq!(first_words, ["READY:", "", "AWS", "STEP", "1", "2", "3", "4", "One", "", "To", ""], "{healthy}");
     assert!(code == 0 && !healthy.contains("unknown"), "{code}: {healthy}");
     let (_, verbose, _) = fixture.run(&["plan", "--target-type", "m6i.2xlarge", "--verbose"]).await;
     for part in [

@@ -234,6 +234,7 @@ class WholeConfiguration(unittest.TestCase):
             ("IntIp", "", "loopback.*set ReplicationIp"),
             ("ExtIp", "", "loopback.*set NodeIp"),
             ("ReplicationHostAdvertiseAs", "localhost", "loopback"),
+            ("NodeHostAdvertiseAs", "127.0.0.1", "loopback"),
         ]:
             with self.subTest(setting=setting, value=value):
                 self.assert_refused(node, cause, setting, value)

@@ -168,6 +168,7 @@ async fn options_replace_only_the_fields_of_a_document_that_they_name() {
         (json!({ "TargetInstanceType": "m6i.xlarge", "rollbackOf": rig.update }), "", "only a rollback sets"),
         (json!({ "UpdateStrategy": "Ec2InstanceRestart", "Run": { "command": "x" } }), "", "`Run` does not apply"),
         (json!({ "UpdateStrategy": "Command" }), "", "`run`"),
+        (json!({ "targetInstanceType": "m6i.xlarge", "nodes": [] }), "", "`nodes` is empty"),
         (json!({ "UpdateStrategy": "Scavenge", "strategy": "Command" }), "", "`UpdateStrategy` and `strategy`"),
         (json!({ "run": { "command": "x" } }), "", "`run` requires `strategy` to be Command"),
         (json!({ "strategy": "Ec2InstanceReboot", "scavenge": {} }), "", "requires `strategy` to be Scavenge"),

@@ -165,6 +165,13 @@ impl fmt::Display for Account {
         if self.problem.is_some() || status.headline.is_some() {
             progress.not_running.clear();
         }
+        let next = status.next_command().filter(|_| status.headline.is_some()).map(|command| format!("`{command}`"));
+        if let Some(waiting) = &mut progress.waiting {
+            waiting.remedy.take_if(|remedy| {
+                let instruction = remedy.strip_prefix("to ").and_then(|remedy| remedy.split_once(": "));
+                instruction.is_some_and(|(_, command)| next.as_deref() == Some(command))
+            });
+        }
         let waiting = self.progress.waiting.as_ref().map(|why| why.code.as_str());
         let is_shown = |notice: &&Notice| {
             let code = notice.code.as_str();

@@ -295,9 +295,14 @@ impl Overview {
             let (from, to) = match &self.rollback {
                 None => (&node.from_type, &node.to_type),
                 Some(rollback) if !rollback.nodes.contains(&node.name) => (has, has),
+                // It was released before its stop.
+                Some(_) if node.result == NodeResult::RolledBack && node.left_in.is_some() => (has, has),
                 Some(_) => (if *has == node.from_type { &node.to_type } else { has }, &node.from_type),
             };
-            NodeProgress { from_type: from.clone(), to_type: to.clone(), phase: node.standing().into(), ..node.clone() }
+            let is_due = self.rollback.is_some() && node.result == NodeResult::Updated && from != to;
+            let (result, phase) =
+                if is_due { (NodeResult::Pending, "to roll back") } else { (node.result, node.standing()) };
+            NodeProgress { from_type: from.clone(), to_type: to.clone(), result, phase: phase.into(), ..node.clone() }
         };
         self.nodes.iter().map(shown).collect()
     }

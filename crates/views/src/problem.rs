@@ -68,7 +68,7 @@ pub(crate) fn of(
     let outage = node.as_ref().and_then(|node| status.outage_of(node));
     let command = next_command(progress, state, history, heard, &why.code).or_else(|| outage?.command.clone());
     let subject = outage.filter(|_| stopped.is_some()).cloned().unwrap_or_else(|| Notice {
-        title: Some(title(progress, history, &down, &heard.mute, node.as_ref(), &why)),
+        title: Some(title(progress, history, &down, heard, node.as_ref(), &why)),
         since,
         next_try,
         lasted: lasted.unwrap_or_default(),
@@ -281,15 +281,17 @@ fn title(
     progress: &Progress,
     history: &History,
     down: &[NodeName],
-    unresponsive: &[NodeName],
+    heard: &Heard,
     node: Option<&NodeName>,
     why: &Why,
 ) -> String {
+    let unresponsive = &heard.mute[..];
     let node = node.map_or("a node", NodeName::as_str);
     let (is, was) = if down.len() == 1 { ("is", "was") } else { ("are", "were") };
     match (why.code.as_str(), unresponsive.is_empty(), down.is_empty()) {
         (STORE_AWAY, false, true) => not_responding(unresponsive),
         (STORE_AWAY, false, false) => format!("{}, and {} {is} DOWN", not_responding(unresponsive), names(down)),
+        (NO_WORKER, _, true) if heard.has_exited => "the update is waiting for `apply`".to_owned(),
         (NO_WORKER | WORKER_KEEPS_ENDING, _, true) => "the update is stalled: its worker is down".to_owned(),
         (reason::APPROVAL_AWAITED, _, true) => "the update is waiting for approval".to_owned(),
         (RESTART_NOT_SEEN, _, true) => format!("{node} has not restarted"),

@@ -491,7 +491,7 @@ impl Progress {
             (None, None) => {}
         }
         if !self.nodes.is_empty() {
-            let role = if members.is_empty() { "ROLE" } else { "NOW" };
+            let role = if members.is_empty() { "ROLE BEFORE" } else { "NOW" };
             let mut rows = vec![["NODE", role, "TYPE", "CURRENT", "PHASE", "TIME"].map(String::from).to_vec()];
             for node in &self.nodes {
                 rows.push(vec![
@@ -516,6 +516,7 @@ impl Progress {
             let reason = match &waiting.remedy {
                 _ if waiting.code == state => waiting.sentence(),
                 Some(_) => format!("{state}: {}", waiting.what()),
+                None if self.verdict == "parked" => format!("{state}: {}", waiting.what()),
                 None => format!("{state}: {}", waiting.progress()),
             };
             writeln!(f, "{}", plain(&reason))?;
@@ -559,7 +560,7 @@ Resize of prod to m6i.xlarge: completed after 3m10s, 2 of 4 nodes updated, 2 ski
 by: ada
 why: more memory
 worker: w1
-NODE    ROLE             TYPE                    CURRENT     PHASE    TIME
+NODE    ROLE BEFORE      TYPE                    CURRENT     PHASE    TIME
 esdb-4  ReadOnlyReplica  m6i.large → m6i.xlarge  m6i.large   skipped
 esdb-3  Follower         m6i.large → m6i.xlarge  m6i.large   skipped
 esdb-2  Follower         m6i.large → m6i.xlarge  m6i.xlarge  updated  1m24s

@@ -4,7 +4,8 @@
 # not read gossip, which may need a user.
 
 # The options that these checks read, as a pattern for a name in lower case.
-membership_options='memdb|clustersize|readonlyreplica|(node|ext|replication|int)ip|(replication|int)hostadvertiseas'
+membership_options='memdb|clustersize|readonlyreplica|(node|ext|replication|int)ip|(replication|int|node|ext)hostadvertiseas'
+membership_options+='|advertisehosttoclientas'
 membership_options+='|(node|http|replication|replicationtcp|inttcp)port(advertiseas)?|advertise(node|http)porttoclientas'
 
 # read_option DEFAULT NAME [OLD_NAME]: sets `option` to the value that applies, in lower case. Before 25.0, the old name
@@ -33,6 +34,8 @@ membership() {
     read_option false ReadOnlyReplica && element ReadOnlyReplica "$option"
 
     read_option 127.0.0.1 NodeIp ExtIp && element NodeIp "$option"
+    read_option '' NodeHostAdvertiseAs ExtHostAdvertiseAs && element NodeHostAdvertiseAs "$option"
+    read_option '' AdvertiseHostToClientAs && element AdvertiseHostToClientAs "$option"
     read_option 2113 NodePort HttpPort && port=$option
     element 'the HTTP port' "$port"
     read_option 0 NodePortAdvertiseAs HttpPortAdvertiseAs
@@ -78,9 +81,9 @@ check_membership() {
             fail "nothing was changed, because a rolling update cannot change $name from ${before[$name]} to\
  ${after[$name]}; change it by hand, or to rename an option, set its new name first"
     done
-    for name in NodeIp ReplicationIp ReplicationHostAdvertiseAs; do
+    for name in NodeIp NodeHostAdvertiseAs AdvertiseHostToClientAs ReplicationIp ReplicationHostAdvertiseAs; do
         [[ ${after[$name]} == "${before[$name]}" || ! ${after[$name]} =~ ^((::ffff:)?127\.|localhost|[0:]+1$) ]] ||
-            fail "nothing was changed, because other nodes cannot reach the loopback address ${after[$name]};\
+            fail "nothing was changed, because other machines cannot reach the loopback address ${after[$name]};\
  first set $name to this node's address"
     done
     if accepts_connections "${before[ReplicationHostAdvertiseAs]}" "${before[replication_port]}"; then

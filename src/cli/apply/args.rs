@@ -31,7 +31,7 @@ If a standing worker serves the cluster, that worker runs the update, and this c
 does. If that worker dies, this command takes over.
 
 The command never exits by itself while a node that it stopped is down. Ctrl-C, Ctrl-Z, SIGTERM, a closed terminal and
---timeout bring the current node back and pause the update. A second Ctrl-C exits immediately. Exit code 0 means that no
+--timeout return the current node to service and pause the update. A second Ctrl-C exits immediately. Exit code 0 means that no
 member is down and no cleanup is due.
 
 If this process is killed, a stopped node stays down. Run the same command again to bring the node back and continue

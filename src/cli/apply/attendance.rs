@@ -12,6 +12,7 @@ use super::{Apply, CHECKING_MEMBERS, explained, members_unknown, prompt};
 use crate::app::admissions::queue_wait;
 use crate::app::tracked::Tracked;
 use crate::app::unfinished::recover_command;
+use crate::cli::Output;
 use crate::cli::failure::Failure;
 use crate::cli::follow::{Follow, Follower, UNREADABLE, store_lost};
 use crate::cli::note;
@@ -148,10 +149,8 @@ impl<'a> Attendance<'a> {
         // After a forced exit, do not wait for the event store.
         let is_forced = *foreground.interrupts.borrow() == Interrupt::Exit;
         let poll = self.session.poll().filter(|_| ending != Ending::Completed);
-        if failure.is_none()
-            && !is_forced
-            && let Err(error) = self.follower.finish(poll, log, clock).await
-        {
+        let is_shown = failure.is_none() && !is_forced;
+        if is_shown && let Err(error) = self.follower.finish(poll, log, clock).await {
             // The terminal may be gone, which must not hide the update's exit code.
             note(&format!("cannot print the final status: {error}"));
         }
@@ -168,9 +167,14 @@ impl<'a> Attendance<'a> {
                 "WARNING: {known} when the update was last read. Unless a worker is running, run: {command}"
             )));
         }
+        let is_halted = self.tracked().state().needs_a_person() || is_paused_by_an_operator(self.tracked().state());
         match ending {
             Ending::NodeNotRunning if self.tracked().state().end.is_none() => {
                 note(&member_down(self.tracked().update, &view));
+            }
+            // The status has the commands.
+            Ending::NeedsOperator if is_shown && is_halted && self.apply.args.start.output == Output::Table => {
+                note(&with_watcher(afterwards(self.tracked().update, &view), &view));
             }
             _ => self.note_next_step(),
         }
@@ -189,29 +193,32 @@ impl<'a> Attendance<'a> {
 fn next_step(update: UpdateId, state: &State, view: &View) -> String {
     let has_parked = state.parked.is_some() && state.cancelled.is_none();
     let is_waiting = state.paused.is_some() || state.needs_a_person();
-    let run = format!("repeat its command or run: esdb-rollout apply --update {update}");
-    let then = match view.has_standing_worker {
-        true => format!("The standing worker then continues; to watch it: esdb-rollout watch {update}"),
-        false => format!("Then {run}"),
-    };
+    let then = afterwards(update, view);
     let step = if is_paused_by_an_operator(state) {
         format!("apply did not pause the update, so first run `esdb-rollout resume {update}`. {then}")
     } else if has_parked {
-        format!(
-            "the update is parked; first follow its remedy, including `esdb-rollout retry {update}` if the remedy \
-             names it. {then}"
-        )
+        format!("the update is parked; first follow its remedy. {then}")
     } else if let Some(awaited) = state.awaited.as_ref().filter(|_| state.cancelled.is_none()) {
         format!("to approve the next step: `esdb-rollout approve {update} --answers {}`. {then}", awaited.revision)
     } else if view.is_watched_by_another && !is_waiting {
         format!("the update continues; to watch it: esdb-rollout watch {update}")
     } else {
-        format!("the update has not ended; to continue it, {run}")
+        format!(
+            "the update has not ended; to continue it, repeat its command or run: esdb-rollout apply --update {update}"
+        )
     };
     with_watcher(step, view)
 }
 
-/// The same while a member is down, which is more urgent than whatever the update waits for.
+/// How the update continues once an operator has acted.
+fn afterwards(update: UpdateId, view: &View) -> String {
+    match view.has_standing_worker {
+        true => format!("The standing worker then continues; to watch it: esdb-rollout watch {update}"),
+        false => format!("Then repeat this command, or run: esdb-rollout apply --update {update}"),
+    }
+}
+
+/// The next step while a member is down, which is more urgent than whatever the update waits for.
 fn member_down(update: UpdateId, view: &View) -> String {
     let step = format!(
         "a member is down, and the update has not ended. Follow the remedy above, and then run: esdb-rollout apply \

@@ -367,7 +367,7 @@ impl Apply<'_> {
             return true;
         }
         let clock = self.foreground.clock();
-        let is_certain = !self.heartbeats.is_listening(clock.now());
+        let is_certain = !self.foreground.expects_a_worker || !self.heartbeats.is_listening(clock.now());
         let subject = match is_certain {
             true => "This process",
             false => {

@@ -11,7 +11,7 @@ use crate::update::window::{date, is_open, next_opening};
 
 /// The risks of running an update without a standing worker.
 pub(super) const FOREGROUND: &str = "\
-If it is killed, or this machine sleeps or loses its network, nothing brings a stopped node back until you run the same \
+If it is killed, or this machine sleeps or loses its network, nothing starts a stopped node until you run the same \
 command again. Ctrl-C is safe: it returns the current node to service, and pauses.";
 
 /// The same for an operation that takes no node out of service.

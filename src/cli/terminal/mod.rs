@@ -15,6 +15,9 @@ use anstream::stream::RawStream;
 use anstream::{AutoStream, ColorChoice};
 use regex_lite::Regex;
 
+/// A column of sentences is comfortable to read from this width on.
+const SENTENCE_WIDTH: usize = 26;
+
 /// Whether a command can look up an abbreviated id. It searches the updates of the configured clusters.
 static RESOLVES_PREFIXES: AtomicBool = AtomicBool::new(false);
 

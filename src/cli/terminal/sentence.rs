@@ -7,7 +7,7 @@ use regex_lite::{Captures, Regex};
 use textwrap::core::{Word, display_width};
 use textwrap::wrap_algorithms::wrap_first_fit;
 
-use super::{Layout, pattern};
+use super::{Layout, SENTENCE_WIDTH, pattern};
 
 const BAD: Style = AnsiColor::Red.on_default().bold();
 const WAITING: Style = AnsiColor::Yellow.on_default();
@@ -17,7 +17,7 @@ const COMMAND: Style = AnsiColor::Cyan.on_default();
 /// Text to copy: in backticks, a line of the configuration, or a command at the start or after a colon.
 static VERBATIM: LazyLock<Regex> = LazyLock::new(|| {
     pattern(concat!(
-        r"(`[^`]+`)|(^\w+ = .*)|(?:^|: )((?:\w+=\S+ )*(?:\S*esdb-rollout|aws|curl|sudo|export|terraform|openssl|chmod) ",
+        r"`([^`]+)`|(^\w+ = .*)|(?:^|: )((?:\w+=\S+ )*(?:\S*esdb-rollout|aws|curl|sudo|export|terraform|openssl|chmod) ",
         r#"(?:'[^']*'|"[^"]*"|\\.|[^;.]|\.[^ ])*)"#
     ))
 });
@@ -27,7 +27,7 @@ static MARKED: LazyLock<[(Regex, Style); 3]> = LazyLock::new(|| {
     [
         ("DOWN|FAILED|REFUSED|NO QUORUM|NO HEARTBEAT|NOT RUNNING|NOT READY", "error|failed|rejected|down|✗", BAD),
         ("WARNING|BLOCKED|WAIVED", "warning|waiting|queued|scheduled|paused|parked|▶", WAITING),
-        ("^READY", "completed|updated|ok|✓", GOOD),
+        ("^READY", "completed|updated$|ok|✓", GOOD),
     ]
     .map(|(anywhere, state, style)| (pattern(&format!(r"\b({anywhere})\b|(?:^|: )({state})(?:$|[ :,])")), style))
 });
@@ -36,13 +36,20 @@ fn group<'a>(found: Captures<'a>) -> Option<regex_lite::Match<'a>> {
     found.iter().skip(1).flatten().next()
 }
 
+fn is_unit_of(number: &str, word: &str) -> bool {
+    number.trim_end().ends_with(|c: char| c.is_ascii_digit())
+        && ["ms", "s", "min", "h"].contains(&word.trim_end_matches([' ', ',', ';', '.', ')']))
+}
+
 impl Layout {
     /// Wraps a line. Its continuation is aligned with the last column, if the line starts with short columns.
     pub(super) fn sentence(self, line: &str) -> Vec<String> {
         let text = line.trim_start_matches(' ');
         let margin = &line[..line.len() - text.len()];
         let gaps = line.rmatch_indices("  ").map(|(at, _)| display_width(&line[..at + 2]));
-        let indent = gaps.max().map_or(2, |column| if column <= self.width / 2 { column } else { margin.len() + 4 });
+        let indent = gaps
+            .max()
+            .map_or(2, |column| if column + SENTENCE_WIDTH <= self.width { column } else { margin.len() + 4 });
         let widths = [margin.len(), indent].map(|taken| self.width.saturating_sub(taken));
         let indented = |(row, text): (usize, String)| match row {
             0 => format!("{margin}{text}"),
@@ -69,7 +76,7 @@ impl Layout {
         spans.sort_by_key(|(span, _)| span.start());
         let (mut words, mut done) = (Vec::<String>::new(), 0);
         let mut push = |piece: &str| match words.last_mut() {
-            Some(word) if piece == " " || !word.ends_with(' ') => word.push_str(piece),
+            Some(word) if piece == " " || !word.ends_with(' ') || is_unit_of(word, piece) => word.push_str(piece),
             _ => words.push(piece.to_owned()),
         };
         for (span, style) in spans {

@@ -4,11 +4,9 @@ use std::iter::Peekable;
 
 use textwrap::core::display_width;
 
-use super::Layout;
+use super::{Layout, SENTENCE_WIDTH};
 
 const GAP: &str = "  ";
-/// A column of sentences is not wrapped to less than this.
-const SENTENCE_WIDTH: usize = 26;
 
 /// The rows of a table, with its titles first.
 pub(super) struct Table(Vec<Vec<String>>);
@@ -30,13 +28,20 @@ impl Table {
     }
 
     pub fn lines(&self, layout: Layout) -> Vec<String> {
-        let (widths, mut lines) = (self.widths(layout.width), Vec::new());
+        // Narrower gaps and cells are preferred to a column below its row.
+        let fits = |(gap, narrowest)| {
+            Some((gap, self.widths(layout.width, gap, narrowest))).filter(|(_, widths)| widths.len() == self.0[0].len())
+        };
+        let whole =
+            [(GAP, SENTENCE_WIDTH), (" ", SENTENCE_WIDTH), (" ", SENTENCE_WIDTH / 2)].into_iter().find_map(fits);
+        let (gap, widths) = whole.unwrap_or_else(|| (GAP, self.widths(layout.width, GAP, SENTENCE_WIDTH)));
+        let mut lines = Vec::new();
         for (number, row) in self.0.iter().enumerate() {
             let cells: Vec<Vec<String>> = row.iter().zip(&widths).map(|(cell, w)| layout.wrap(cell, &[*w])).collect();
             for line in 0..cells.iter().map(Vec::len).max().unwrap_or_default() {
                 let padded = |(cell, width): (&Vec<String>, &usize)| {
                     let text = cell.get(line).map_or("", String::as_str);
-                    format!("{text}{}{GAP}", " ".repeat(width.saturating_sub(display_width(text))))
+                    format!("{text}{}{gap}", " ".repeat(width.saturating_sub(display_width(text))))
                 };
                 lines.push(cells.iter().zip(&widths).map(padded).collect::<String>().trim_end().to_owned());
             }
@@ -50,14 +55,18 @@ impl Table {
     }
 
     /// The widths of the leading columns that fit.
-    fn widths(&self, available: usize) -> Vec<usize> {
+    fn widths(&self, available: usize, gap: &str, narrowest: usize) -> Vec<usize> {
         let (mut columns, mut used) = (Vec::new(), 0);
         for column in 0..self.0[0].len() {
             let cells = || self.0.iter().map(|row| row[column].as_str());
             let full = cells().map(display_width).max().unwrap_or_default();
-            let word = cells().flat_map(|cell| cell.split(' ')).map(display_width).max().unwrap_or_default();
-            let least = word.max(full.min(SENTENCE_WIDTH));
-            let needed = if column == 0 { least } else { used + GAP.len() + least };
+            let word = cells()
+                .flat_map(|cell| Layout { width: available, has_colour: false }.wrap(cell, &[0]))
+                .map(|word| display_width(&word))
+                .max()
+                .unwrap_or_default();
+            let least = word.max(full.min(narrowest));
+            let needed = if column == 0 { least } else { used + gap.len() + least };
             if column > 0 && needed > available {
                 break;
             }

@@ -76,6 +76,7 @@ fn a_node_that_somebody_else_resized_is_not_called_rolled_back() {
 #[test]
 fn a_rollback_shows_the_types_in_its_own_direction() {
     let text = status(&until("rolled-back-on-request", "NodeRolledBack")).to_string();
+    assert!(!text.contains("  updated"), "{text}");
     assert!(text.contains("m6i.xlarge → m6i.large") && !text.contains("→ m6i.xlarge"), "{text}");
 }
 

@@ -97,8 +97,8 @@ impl Heartbeats {
                 Ok(end) => {
                     let from = end.map_or(StartFrom::Beginning, StartFrom::After);
                     let mut feed = log.subscribe(from, &[WORKER_PREFIX]).await;
-                    if !self.expects_a_worker {
-                        self.search_recent_events(log).await;
+                    if !self.expects_a_worker && self.finds_none_recently(log).await {
+                        self.workers().none_is_known = true;
                     }
                     while let Some(item) = feed.recv().await {
                         let Feed::Event(event) = item else { continue };
@@ -117,14 +117,11 @@ impl Heartbeats {
         }
     }
 
-    async fn search_recent_events(&self, log: &dyn EventLog) {
-        match log.read_back(&[WORKER_PREFIX], RECENT_EVENTS, RECENT_EVENTS).await {
-            Ok((events, _)) => {
-                let is_known = events.iter().any(|event| self.is_standing(heartbeat_of(Some(event)).as_ref()));
-                self.workers().none_is_known = !is_known;
-            }
-            Err(error) => tracing::debug!(%error, "cannot search for earlier heartbeats"),
-        }
+    /// Whether the recent events are known to have no heartbeat of a standing worker.
+    pub async fn finds_none_recently(&self, log: &dyn EventLog) -> bool {
+        let read = log.read_back(&[WORKER_PREFIX], RECENT_EVENTS, RECENT_EVENTS).await;
+        read.inspect_err(|error| tracing::debug!(%error, "cannot search for earlier heartbeats"))
+            .is_ok_and(|(events, _)| !events.iter().any(|event| self.is_standing(heartbeat_of(Some(event)).as_ref())))
     }
 
     async fn poll(&self, log: &dyn EventLog, clock: &dyn Clock) -> Infallible {

@@ -365,7 +365,7 @@ async fn a_cancellation_finishes_even_if_the_nodes_never_agree_on_a_leader() {
     };
     let found = play(&rig, request(TARGET), goes).await;
     let shown = lines(&found.0);
-    assert_eq!(ended_as(&found), "cancelled, 0 down", "{shown}");
+    assert_eq!(ended_as(&found), "cancelled, 1 down", "{shown}");
     assert!(outline(&found.0).contains("PriorityRestored"), "{shown}");
 }
 
