@@ -12,8 +12,8 @@ use serde_json::{Value, json};
 
 use crate::aggregate::Spec;
 use crate::app::failure::Failure;
-pub use crate::app::request::{Submission as Wish, Waived};
 use crate::app::request::{Submission, UniqueFields, finalize, from_document, parse_waiver};
+pub use crate::app::request::{Submission as Wish, Waived};
 use crate::cli::command::ByAndWhy;
 use crate::cli::{duration, span, update_id};
 use crate::config::{Config, text};

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use esdb_rollout::domain::instance::{FENCE_TAG, Instance, InstanceState};
 use esdb_rollout::exit::Exit;
-use esdb_rollout::sim::model::{Fault, WorldConfig};
+use esdb_rollout::sim::model::{Fault, Reachability, WorldConfig};
 use esdb_rollout::sim::world::World;
 use esdb_rollout::update::event::{Event, ResumeRequested, UpdateRequested};
 use esdb_rollout::update::state::{End, Recorded, State, fold};
@@ -204,7 +204,9 @@ async fn check_row(row: Row) {
         assert_eq!(verdict(&state), row.then, "{name}, after the intervention\n{shown}");
         assert_eq!(down(&rig), Vec::<usize>::new(), "{name}\n{shown}");
     }
-    assert_eq!(not_running(&state), down(&rig).len(), "{name}\n{shown}");
+    let silent =
+        rig.world.with(|w| (0..w.node_count()).filter(|n| w.reachability(*n) != Reachability::Answers).count());
+    assert_eq!(not_running(&state), silent, "{name}\n{shown}");
     let tagged =
         rig.world.with(|w| w.facts().instances.iter().filter(|i| i.details.tags.contains_key(FENCE_TAG)).count());
     assert!(state.end.is_none() || tagged == 0, "{name}: {tagged} tags are left\n{shown}");
@@ -240,7 +242,8 @@ fn named() -> Vec<Row> {
         n("data-lost", "failed dataLost", 4, &["CaughtUp", "NodeFailed"]),
         n("resign-ignored", "completed", 0, &["LeadershipTransferred"]),
         n("leader-reelected", "completed", 0, &["LeadershipTransferred"]),
-        n("store-lost", "failed storeLost", 4, &["NodeRolledBack"]),
+        // The second voter is still frozen at the end.
+        n("store-lost", "failed storeLost", 5, &["NodeRolledBack"]),
         n("store-hangs", "failed storeLost", 4, &["NodeRolledBack"]),
         // A call that was never made must not be reported as having an unknown outcome.
         n("store-slow", "failed storeLost", 4, &["storeSlow", "NodeRolledBack"])
