@@ -165,6 +165,8 @@ impl fmt::Display for Account {
         if self.problem.is_some() || status.headline.is_some() {
             progress.not_running.clear();
         }
+        // The notices about the cluster and the next command are printed above.
+        progress.waiting.take_if(|why| status.headline.is_some() && is_of_the_cluster(&why.code));
         let next = status.next_command().filter(|_| status.headline.is_some()).map(|command| format!("`{command}`"));
         if let Some(waiting) = &mut progress.waiting {
             waiting.remedy.take_if(|remedy| {

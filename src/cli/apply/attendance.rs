@@ -167,14 +167,20 @@ impl<'a> Attendance<'a> {
                 "WARNING: {known} when the update was last read. Unless a worker is running, run: {command}"
             )));
         }
-        let is_halted = self.tracked().state().needs_a_person() || is_paused_by_an_operator(self.tracked().state());
+        let has_status = is_shown && self.apply.args.start.output == Output::Table;
+        let state = self.tracked().state();
+        let is_halted = state.needs_a_person() || is_paused_by_an_operator(state);
+        let is_paused_here = !is_halted && state.paused.is_some() && state.end.is_none() && !self.apply.args.recover;
         match ending {
             Ending::NodeNotRunning if self.tracked().state().end.is_none() => {
                 note(&member_down(self.tracked().update, &view));
             }
             // The status has the commands.
-            Ending::NeedsOperator if is_shown && is_halted && self.apply.args.start.output == Output::Table => {
+            Ending::NeedsOperator if has_status && is_halted => {
                 note(&with_watcher(afterwards(self.tracked().update, &view), &view));
+            }
+            Ending::Interrupted | Ending::TimedOut if has_status && is_paused_here => {
+                note(&with_watcher("Repeating this command also continues the update.".into(), &view));
             }
             _ => self.note_next_step(),
         }

@@ -27,6 +27,7 @@ use crate::app::unfinished::{
     unfinished_update,
 };
 use crate::cli::advice::init_command;
+use crate::cli::display::UpdateDisplay;
 use crate::cli::failure::{Failure, ignore_broken_pipe};
 use crate::cli::follow::show_account;
 use crate::cli::init::initialise;
@@ -175,7 +176,10 @@ impl Apply<'_> {
             }
             None => submit(&submission, spec, log, clock).await?,
         };
-        note(&format!("update {update}"));
+        // The final status replaces the live lines, and starts with the id.
+        if !matches!(UpdateDisplay::new(self.args.start.output, false), UpdateDisplay::Live) {
+            note(&format!("update {update}"));
+        }
         Ok(update)
     }
 
