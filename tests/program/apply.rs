@@ -312,6 +312,16 @@ fn a_terminal_gets_text_that_fits_and_no_noise() {
 }
 
 #[test]
+fn doctor_gives_one_cause_for_a_dead_member() {
+    let laptop = Laptop::configured();
+    let kill = reqwest::Client::new().post(format!("http://{}.1:2179/admin/shutdown", laptop.net));
+    Runtime::new().unwrap().block_on(async { kill.send().await }).unwrap();
+    laptop.until("gossip to report it", || laptop.run(&["doctor"], "").1.contains("as down"));
+    let (_, text) = laptop.run(&["doctor"], "");
+    assert!(!text.contains("VPN") && !text.contains("does not list"), "{text}");
+}
+
+#[test]
 fn a_terminal_that_is_not_read_does_not_delay_a_signal() {
     let laptop = Laptop::configured();
     let mut script = laptop.command_of("script");

@@ -177,7 +177,8 @@ impl<'a> Attendance<'a> {
             }
             // The status has the commands.
             Ending::NeedsOperator if has_status && is_halted => {
-                note(&with_watcher(afterwards(self.tracked().update, &view), &view));
+                let then = afterwards(self.tracked().update, &view);
+                note(&with_watcher(format!("First follow the advice above. {then}"), &view));
             }
             Ending::Interrupted | Ending::TimedOut if has_status && is_paused_here => {
                 note(&with_watcher("Repeating this command also continues the update.".into(), &view));

@@ -135,7 +135,11 @@ fn check_members(members: &Members, configured: Option<u32>, findings: &mut Find
     let down: Vec<_> = members.all().filter(|member| !member.is_alive).collect();
     if !down.is_empty() {
         for member in down {
-            findings.warn("members", format!("gossip reports {} as down", member.address), "start the server there");
+            findings.warn(
+                "members",
+                format!("gossip reports {} as down", member.address),
+                "start the server there, or remove it from the configuration if it was retired",
+            );
             findings.mark_unresponsive(&member.address);
         }
     } else if let Some(configured) = configured.filter(|configured| *configured != voters) {

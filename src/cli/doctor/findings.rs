@@ -96,6 +96,12 @@ impl Findings {
 
     /// Explains every finding that such a node does not respond.
     pub fn explain_causes(&mut self) {
+        // If its peers report a member as down, this machine's network is not the cause.
+        let down = self.all.iter().filter(|finding| finding.check == "members");
+        for (node, fix) in Vec::from_iter(down.filter_map(|down| down.unresponsive.clone().zip(down.fix.clone()))) {
+            let of_node = self.all.iter_mut().filter(|finding| finding.unresponsive.as_ref() == Some(&node));
+            of_node.for_each(|finding| finding.fix = Some(fix.clone()));
+        }
         for (node, cause, fix) in std::mem::take(&mut self.causes) {
             self.explain_unresponsive(&node, &cause, &fix);
         }

@@ -695,8 +695,8 @@ async fn a_healthy_cluster_passes_and_each_check_reports_only_its_own_fault() {
             "leaderNotAgreed" => ["leaderNotAgreed", "notCaughtUp", "quorumMargin"].into(),
             // A frozen node reports neither its options, its license nor its scavenges.
             "memberDown" => ["memberDown", "inMemoryDatabase", "licensedMachineChanges", "scavengeRunning"].into(),
-            // An overloaded leader replicates late.
-            "typeTooSmall" => ["typeTooSmall", "notCaughtUp", "quorumMargin"].into(),
+            // An overloaded leader replicates late. One row advances only the world's clock.
+            "typeTooSmall" => ["typeTooSmall", "notCaughtUp", "quorumMargin", "clockDiffers"].into(),
             code => [code].into(),
         };
         assert!(codes.contains(code) && codes.is_subset(&allowed), "{code}: {findings:#?}");
