@@ -539,7 +539,9 @@ impl Case {
         let once = u32::from(matches!(self.setup.operation, Operation::Resize | Operation::Restart));
         let least = if played.verdict == "UpdateCompleted" { once } else { 0 };
         let most = if command == Some(Command::Rollback) { 2 * once } else { once };
-        let is_right = played.stops.iter().all(|stops| (least..=most).contains(stops));
+        let by_the_fault = |n: usize| u32::from(n == 3 && self.setup.replica == Some(lasting::Damage::NeverStarts));
+        let is_right =
+            played.stops.iter().enumerate().all(|(n, stops)| (least..=most + by_the_fault(n)).contains(stops));
         (!is_right).then(|| format!("instances were stopped {:?} times", played.stops))
     }
 }
