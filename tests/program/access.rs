@@ -1,24 +1,20 @@
 //! Event stores with a restrictive default ACL or stream policies. The tests run the printed commands in a shell.
 
+use std::convert::identity;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
-use std::process::{Command, Stdio};
 
 use esdb_rollout::domain::ids::Address;
 use esdb_rollout::rehearsal::{START_TYPE, VERSION, Wishes, world_config};
 use esdb_rollout::sim::model::{ExpectedRevision, ProposedEvent, Write, WriteOutcome};
-use esdb_rollout::sim::wire::{ADMINS, Certificates, OPS, Options, Security, User, WireCluster, serve_with};
-use esdb_rollout::sim::world::{SimWorld, World};
+use esdb_rollout::sim::wire::{ADMINS, Certificates, OPS, Security, User};
+use esdb_rollout::sim::world::World;
 use serde_json::{Value, json};
-use tempfile::TempDir;
-use tokio::runtime::Runtime;
 use uuid::Uuid;
 
-use crate::processes::stage::net;
+use crate::fixture::{FILE, Fixture};
 use crate::support::all_know_all;
 
-const PORT: u16 = 2181;
 /// A user whose name needs quoting in a shell.
 const ODD: &str = "-o'neil $(id)";
 const USERS: [(&str, &[&str]); 6] = [
@@ -33,143 +29,115 @@ const PLAN: &str = "esdb-rollout plan --target-type m6i.xlarge";
 const DOCTOR: &str = "esdb-rollout doctor";
 
 /// A secure cluster without AtomPub, and a working directory with each user's credentials.
-struct Site {
-    world: SimWorld,
-    wire: WireCluster,
-    node: Address,
-    dir: TempDir,
-    runtime: Runtime,
+fn start(version: &str, configure: fn(Security) -> Security) -> Fixture {
+    let mut fixture = Fixture::new();
+    let wishes = Wishes {
+        seed: 7,
+        speed: 50.0,
+        voters: 3,
+        replicas: 0,
+        version: version.into(),
+        target_type: START_TYPE.into(),
+        fallback_types: Vec::new(),
+        faults: Vec::new(),
+        tls: None,
+        atom_pub: false,
+    };
+    let addresses: Vec<Address> = (1..=3).map(|n| fixture.node(n).parse().unwrap()).collect();
+    let certificates = Certificates::make(&addresses.iter().map(|a| vec![a.host.clone()]).collect::<Vec<_>>());
+    let certificates = certificates.unwrap();
+    fixture.write("ca.pem", certificates.ca_pem());
+    fixture.write("ADMIN.cred", "admin:secret");
+    let users = USERS.iter().map(|(name, groups)| User::new(name, "secret", groups)).collect();
+    let security = configure(Security::new(certificates, users));
+    fixture.serve(World::new(world_config(&wishes, addresses).unwrap()), Some(security));
+    fixture.set_aws_env();
+    fixture
 }
 
-impl Site {
-    fn new(version: &str) -> Self {
-        Self::with(version, |security| security)
-    }
+/// Appends an event without a JSON content type, which the server does not require.
+fn append(fixture: &Fixture, stream: &str, event_type: &str, data: &Value) {
+    let (leader, records) = fixture.world().with(|world| (world.leader().unwrap(), world.committed_len()));
+    let event = ProposedEvent {
+        id: Uuid::from_u128(records as u128),
+        event_type: event_type.into(),
+        is_json: false,
+        data: data.to_string().into_bytes(),
+        metadata: Vec::new(),
+    };
+    fixture.runtime.block_on(async {
+        let outcome =
+            fixture.world().write(leader, true, stream, ExpectedRevision::Any, Write::Append(vec![event])).await;
+        assert!(matches!(outcome, WriteOutcome::Done { .. }), "{outcome:?}");
+        fixture.world().until(|world| all_know_all(world).then_some(())).await;
+    });
+}
 
-    fn with(version: &str, configure: fn(Security) -> Security) -> Self {
-        let (net, runtime, dir) = (net(), Runtime::new().unwrap(), tempfile::tempdir().unwrap());
-        let wishes = Wishes {
-            seed: 7,
-            speed: 50.0,
-            voters: 3,
-            replicas: 0,
-            version: version.into(),
-            target_type: START_TYPE.into(),
-            fallback_types: Vec::new(),
-            faults: Vec::new(),
-            tls: None,
-            atom_pub: false,
-        };
-        let addresses: Vec<Address> = (1..=3).map(|n| Address::new(format!("{net}.{n}"), PORT)).collect();
-        let certificates = Certificates::make(&addresses.iter().map(|a| vec![a.host.clone()]).collect::<Vec<_>>());
-        let certificates = certificates.unwrap();
-        fs::write(dir.path().join("ca.pem"), certificates.ca_pem()).unwrap();
-        fs::write(dir.path().join("ADMIN.cred"), "admin:secret").unwrap();
-        let users = USERS.iter().map(|(name, groups)| User::new(name, "secret", groups)).collect();
-        let options = Options { security: Some(configure(Security::new(certificates, users))), atom_pub: false };
-        let node = addresses[0].clone();
-        let (world, wire) = runtime.block_on(async {
-            let world = SimWorld::new(World::new(world_config(&wishes, addresses).unwrap()));
-            let wire = serve_with(world.clone(), None, options).await.unwrap();
-            world.until(|world| world.leader()).await;
-            (world, wire)
-        });
-        Self { world, wire, node, dir, runtime }
-    }
+fn set_default_acl(fixture: &Fixture, acl: &Value) {
+    append(fixture, "$settings", "update-default-acl", &json!({ "$userStreamAcl": acl }));
+}
 
-    /// Appends an event without a JSON content type, which the server does not require.
-    fn write(&self, stream: &str, event_type: &str, data: &Value) {
-        let (leader, records) = self.world.with(|world| (world.leader().unwrap(), world.committed_len()));
-        let event = ProposedEvent {
-            id: Uuid::from_u128(records as u128),
-            event_type: event_type.into(),
-            is_json: false,
-            data: data.to_string().into_bytes(),
-            metadata: Vec::new(),
-        };
-        self.runtime.block_on(async {
-            let outcome =
-                self.world.write(leader, true, stream, ExpectedRevision::Any, Write::Append(vec![event])).await;
-            assert!(matches!(outcome, WriteOutcome::Done { .. }), "{outcome:?}");
-            self.world.until(|world| all_know_all(world).then_some(())).await;
-        });
-    }
+fn select_policies(fixture: &Fixture) {
+    let selection = json!({ "streamAccessPolicyType": "streampolicy" });
+    append(fixture, "$authorization-policy-settings", "$authorization-policy-changed", &selection);
+}
 
-    fn set_default_acl(&self, acl: &Value) {
-        self.write("$settings", "update-default-acl", &json!({ "$userStreamAcl": acl }));
-    }
+/// The stream and data of every event, except the simulator's own load.
+fn events(fixture: &Fixture) -> Vec<(String, Value)> {
+    fixture.world().with(|world| {
+        let records = world.committed_from(0).filter(|record| !record.stream.starts_with("load-"));
+        records.map(|r| (r.stream.clone(), serde_json::from_slice(&r.data).unwrap_or_default())).collect()
+    })
+}
 
-    fn select_policies(&self) {
-        let selection = json!({ "streamAccessPolicyType": "streampolicy" });
-        self.write("$authorization-policy-settings", "$authorization-policy-changed", &selection);
-    }
+fn last(fixture: &Fixture, stream: &str) -> Value {
+    events(fixture).into_iter().rfind(|(name, _)| name == stream).map(|(_, data)| data).unwrap_or_default()
+}
 
-    /// The stream and data of every event, except the simulator's own load.
-    fn events(&self) -> Vec<(String, Value)> {
-        self.world.with(|world| {
-            let records = world.committed_from(0).filter(|record| !record.stream.starts_with("load-"));
-            records.map(|r| (r.stream.clone(), serde_json::from_slice(&r.data).unwrap_or_default())).collect()
-        })
-    }
+/// Runs a shell command, checks its exit code and output, and returns its stdout followed by its stderr.
+#[track_caller]
+fn shell(fixture: &Fixture, line: &str, code: i32, parts: &[&str]) -> String {
+    let (found, text) = fixture.program("/bin/sh", &["-c", line]).outcome();
+    let is_expected = found == code && parts.iter().all(|part| text.contains(part));
+    assert!(is_expected, "{line}: expected {code} and {parts:?}, found {found}\n{text}");
+    text
+}
 
-    fn last(&self, stream: &str) -> Value {
-        self.events().into_iter().rfind(|(name, _)| name == stream).map(|(_, data)| data).unwrap_or_default()
-    }
+/// Sets the credentials that the configuration refers to.
+fn log_in(fixture: &Fixture, credentials: &str) {
+    let file = fixture.path("user.cred");
+    fs::write(&file, credentials).unwrap();
+    fs::set_permissions(file, fs::Permissions::from_mode(0o600)).unwrap();
+}
 
-    /// Runs a shell command, checks its exit code and output, and returns its stdout followed by its stderr.
-    #[track_caller]
-    fn run(&self, line: &str, code: i32, parts: &[&str]) -> String {
-        let programs = Path::new(env!("CARGO_BIN_EXE_esdb-rollout")).parent().unwrap();
-        let mut shell = Command::new("/bin/sh");
-        shell.args(["-c", line]).current_dir(self.dir.path()).stdin(Stdio::null()).env_clear();
-        shell.env("PATH", programs).env("HOME", self.dir.path()).env("AWS_EC2_METADATA_DISABLED", "true");
-        shell.env("AWS_ACCESS_KEY_ID", "simulated").env("AWS_SECRET_ACCESS_KEY", "simulated");
-        shell.env("AWS_REGION", "eu-west-1");
-        shell.env("AWS_ENDPOINT_URL", format!("http://{}", self.wire.ec2_endpoint().unwrap()));
-        let output = shell.output().unwrap();
-        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-        let is_expected = output.status.code() == Some(code) && parts.iter().all(|part| text.contains(part));
-        assert!(is_expected, "{line}: expected {code} and {parts:?}, found {}\n{text}", output.status);
-        text
+/// Runs `setup` as this user, replacing any earlier configuration.
+#[track_caller]
+fn setup(fixture: &Fixture, user: &str, options: &str) -> String {
+    if fixture.exists(FILE) {
+        fs::remove_file(fixture.path(FILE)).unwrap();
     }
+    log_in(fixture, &format!("{user}:secret"));
+    let line =
+        format!("esdb-rollout setup {} --ca-file ca.pem --credentials-file user.cred {options}", fixture.node(1));
+    shell(fixture, &line, 0, &[])
+}
 
-    /// Sets the credentials that the configuration refers to.
-    fn log_in(&self, credentials: &str) {
-        let file = self.dir.path().join("user.cred");
-        fs::write(&file, credentials).unwrap();
-        fs::set_permissions(file, fs::Permissions::from_mode(0o600)).unwrap();
-    }
+/// Checks that `plan` is ready, and that neither it nor `doctor` reports a permission.
+#[track_caller]
+fn assert_ready(fixture: &Fixture, options: &str) {
+    let output = shell(fixture, &format!("{PLAN} {options}"), 0, &["READY"])
+        + &shell(fixture, &format!("{DOCTOR} {options}"), 0, &["0 checks failed, 0 warnings"]);
+    assert!(!output.contains("ADMIN.cred") && !output.contains("warning:"), "{output}");
+}
 
-    /// Runs `setup` as this user, replacing any earlier configuration.
-    #[track_caller]
-    fn setup(&self, user: &str, options: &str) -> String {
-        let file = self.dir.path().join("esdb-rollout.toml");
-        if file.exists() {
-            fs::remove_file(file).unwrap();
-        }
-        self.log_in(&format!("{user}:secret"));
-        let line = format!("esdb-rollout setup {} --ca-file ca.pem --credentials-file user.cred {options}", self.node);
-        self.run(&line, 0, &[])
-    }
-
-    /// Checks that `plan` is ready, and that neither it nor `doctor` reports a permission.
-    #[track_caller]
-    fn assert_ready(&self, options: &str) {
-        let output = self.run(&format!("{PLAN} {options}"), 0, &["READY"])
-            + &self.run(&format!("{DOCTOR} {options}"), 0, &["0 checks failed, 0 warnings"]);
-        assert!(!output.contains("ADMIN.cred") && !output.contains("warning:"), "{output}");
-    }
-
-    #[track_caller]
-    fn assert_resizes(&self) {
-        let output = self.run("esdb-rollout apply --target-type m6i.xlarge --yes", 0, &[]);
-        assert!(!output.contains("denied") && !output.contains("accumulate"), "{output}");
-        let instances = self.world.with(|world| world.describe_instances(&[]).unwrap());
-        assert!(instances.iter().all(|instance| instance.instance_type.as_str() == "m6i.xlarge"), "{output}");
-        let is_limit =
-            |(stream, data): &(String, Value)| stream.starts_with("$$updateWorker-") && data["$maxCount"] == 1;
-        assert!(self.events().iter().any(is_limit), "the heartbeat stream is limited");
-    }
+#[track_caller]
+fn assert_resizes(fixture: &Fixture) {
+    let output = shell(fixture, "esdb-rollout apply --target-type m6i.xlarge --yes", 0, &[]);
+    assert!(!output.contains("denied") && !output.contains("accumulate"), "{output}");
+    let instances = fixture.world().with(|world| world.describe_instances(&[]).unwrap());
+    assert!(instances.iter().all(|instance| instance.instance_type.as_str() == "m6i.xlarge"), "{output}");
+    let is_limit = |(stream, data): &(String, Value)| stream.starts_with("$$updateWorker-") && data["$maxCount"] == 1;
+    assert!(events(fixture).iter().any(is_limit), "the heartbeat stream is limited");
 }
 
 /// The admin's command in an output.
@@ -195,70 +163,70 @@ fn policies() -> Value {
 
 #[test]
 fn a_default_acl_for_admins_is_explained_and_changed_only_by_grant() {
-    let site = Site::new("23.10.5.0");
+    let fixture = start("23.10.5.0", identity);
     let system = json!({ "$r": "auditors" });
     let acl = json!({ "$r": ADMINS, "$w": [ADMINS, "shop"], "$d": ADMINS, "$mr": ADMINS, "$mw": ADMINS });
-    site.write("$settings", "update-default-acl", &json!({ "$userStreamAcl": acl, "$systemStreamAcl": system }));
+    append(&fixture, "$settings", "update-default-acl", &json!({ "$userStreamAcl": acl, "$systemStreamAcl": system }));
     // This version ignores policies.
-    site.select_policies();
-    site.write("$policies", "$policy-updated", &policies());
-    let before = site.events();
+    select_policies(&fixture);
+    append(&fixture, "$policies", "$policy-updated", &policies());
+    let before = events(&fixture);
 
     let init = "esdb-rollout init --worker-user rollout --credentials-file ADMIN.cred";
     let outputs = [
-        site.setup("rollout", ""),
-        site.run(DOCTOR, 1, &[]),
-        site.run(PLAN, 3, &[]),
-        site.run("esdb-rollout init", 1, &[]),
-        site.run(init, 3, &["Nothing was changed"]),
-        site.run(&format!("{init} --dry-run"), 3, &[]),
+        setup(&fixture, "rollout", ""),
+        shell(&fixture, DOCTOR, 1, &[]),
+        shell(&fixture, PLAN, 3, &[]),
+        shell(&fixture, "esdb-rollout init", 1, &[]),
+        shell(&fixture, init, 3, &["Nothing was changed"]),
+        shell(&fixture, &format!("{init} --dry-run"), 3, &[]),
     ];
     let command = advice(&outputs[0]);
     for output in &outputs {
         assert!(output.contains("the default ACL in $settings denies it") && advice(output) == command, "{output}");
     }
-    let text = fs::read_to_string(site.dir.path().join("esdb-rollout.toml")).unwrap();
-    fs::write(site.dir.path().join("standing.toml"), text.replace("standing_worker = false", "")).unwrap();
-    site.run(&format!("{PLAN} --config standing.toml"), 3, &[&format!("{command} --config standing.toml")]);
-    site.run("esdb-rollout apply --target-type m6i.xlarge --yes", 1, &[DOCTOR]);
-    site.run(&format!("{command} --dry-run"), 0, &["Would add", "the default ACL"]);
-    assert_eq!(site.events(), before);
+    let text = fixture.read(FILE);
+    fixture.write("standing.toml", text.replace("standing_worker = false", ""));
+    shell(&fixture, &format!("{PLAN} --config standing.toml"), 3, &[&format!("{command} --config standing.toml")]);
+    shell(&fixture, "esdb-rollout apply --target-type m6i.xlarge --yes", 1, &[DOCTOR]);
+    shell(&fixture, &format!("{command} --dry-run"), 0, &["Would add", "the default ACL"]);
+    assert_eq!(events(&fixture), before);
 
-    site.run(command, 0, &["User rollout can now"]);
+    shell(&fixture, command, 0, &["User rollout can now"]);
     let both = [ADMINS, "rollout"];
     let acl = json!({ "$r": both, "$w": [ADMINS, "shop", "rollout"], "$d": ADMINS, "$mr": both, "$mw": both });
-    assert_eq!(site.last("$settings"), json!({ "$userStreamAcl": acl, "$systemStreamAcl": system }));
-    assert_eq!(site.last("$$$all"), json!({ "$acl": { "$r": ["auditors", "rollout"] } }));
-    assert_eq!(site.last("$policies"), policies());
-    site.assert_ready("");
-    site.assert_resizes();
+    assert_eq!(last(&fixture, "$settings"), json!({ "$userStreamAcl": acl, "$systemStreamAcl": system }));
+    assert_eq!(last(&fixture, "$$$all"), json!({ "$acl": { "$r": ["auditors", "rollout"] } }));
+    assert_eq!(last(&fixture, "$policies"), policies());
+    assert_ready(&fixture, "");
+    assert_resizes(&fixture);
 }
 
 #[test]
 fn stream_policies_get_rules_for_the_streams_of_updates_alone() {
-    let site = Site::new(VERSION);
+    let fixture = start(VERSION, identity);
     let mut given = policies();
     given["note"] = json!("kept");
     let rule = |prefix: &str, policy: &str| json!({ "startsWith": prefix, "policy": policy });
     // Rules with a longer and with a shorter prefix than ours, and one for another team's cluster.
     let rules = [("clusterUpdate-f", "admins"), ("updatedCluster-theirs", "sales"), ("update", "sales")];
     given["streamRules"] = rules.map(|(prefix, policy)| rule(prefix, policy)).into();
-    site.select_policies();
-    site.write("$policies", "$policy-updated", &given);
+    select_policies(&fixture);
+    append(&fixture, "$policies", "$policy-updated", &given);
     // The server skips an invalid policy, and ignores ACLs.
-    site.write("$policies", "$policy-updated", &json!({ "streamRules": [] }));
-    site.write("$$$all", "$metadata", &json!({ "$acl": { "$r": "rollout" } }));
-    let before = site.events();
+    append(&fixture, "$policies", "$policy-updated", &json!({ "streamRules": [] }));
+    append(&fixture, "$$$all", "$metadata", &json!({ "$acl": { "$r": "rollout" } }));
+    let before = events(&fixture);
 
-    let outputs = [site.setup("rollout", ""), site.run(DOCTOR, 1, &[]), site.run(PLAN, 3, &[])];
+    let outputs = [setup(&fixture, "rollout", ""), shell(&fixture, DOCTOR, 1, &[]), shell(&fixture, PLAN, 3, &[])];
     for output in &outputs {
         assert!(output.contains("stream policy") && advice(output) == advice(&outputs[0]), "{output}");
     }
-    assert_eq!(site.events(), before);
-    site.run(advice(&outputs[0]), 0, &["clusterUpdate-* in $policies", "User rollout can now"]);
-    assert_eq!(site.events().len(), before.len() + 1, "only the policies change");
+    assert_eq!(events(&fixture), before);
+    shell(&fixture, advice(&outputs[0]), 0, &["clusterUpdate-* in $policies", "User rollout can now"]);
+    assert_eq!(events(&fixture).len(), before.len() + 1, "only the policies change");
 
-    let now = site.last("$policies");
+    let now = last(&fixture, "$policies");
     let policy_of = |stream: &str| {
         let mut rules = now["streamRules"].as_array().unwrap().iter();
         let rule = rules.find(|rule| stream.starts_with(rule["startsWith"].as_str().unwrap()));
@@ -281,91 +249,94 @@ fn stream_policies_get_rules_for_the_streams_of_updates_alone() {
         assert_eq!(policy_of(stream), expected, "{stream}");
     }
     assert_eq!(now["note"], "kept");
-    site.assert_ready("");
-    site.assert_resizes();
+    assert_ready(&fixture, "");
+    assert_resizes(&fixture);
 }
 
 #[test]
 fn each_denied_permission_gets_the_narrowest_advice() {
-    let site = Site::new(VERSION);
+    let fixture = start(VERSION, identity);
     // On a default cluster, only `$all` is missing, and an admin lacks nothing.
-    assert!(!site.setup("root", "").contains("warning"));
-    site.assert_ready("");
-    let output = site.setup("member", "");
+    assert!(!setup(&fixture, "root", "").contains("warning"));
+    assert_ready(&fixture, "");
+    let output = setup(&fixture, "member", "");
     assert!(output.contains("cannot read $all, so") && !output.contains("default ACL"), "{output}");
-    site.run(advice(&output), 0, &["Added user member to the readers of $all.", "Initialised"]);
-    site.assert_ready("");
+    shell(&fixture, advice(&output), 0, &["Added user member to the readers of $all.", "Initialised"]);
+    assert_ready(&fixture, "");
 
     // A group is enough, whether the user's access is tested or derived from the rules.
-    site.set_default_acl(&only(&["platform"]));
-    site.assert_ready("");
-    let before = site.events();
+    set_default_acl(&fixture, &only(&["platform"]));
+    assert_ready(&fixture, "");
+    let before = events(&fixture);
     let init = |user: &str| format!("esdb-rollout init --worker-user {user} --credentials-file ADMIN.cred");
-    site.run(&init("member"), 0, &["can already"]);
-    site.setup("root", "");
-    site.run(&init("member"), 0, &["can already"]);
-    site.run(&init("rollout"), 3, &["the default ACL"]);
-    assert_eq!(site.events(), before);
+    shell(&fixture, &init("member"), 0, &["can already"]);
+    setup(&fixture, "root", "");
+    shell(&fixture, &init("member"), 0, &["can already"]);
+    shell(&fixture, &init("rollout"), 3, &["the default ACL"]);
+    assert_eq!(events(&fixture), before);
 
     // A stream's own ACL is extended, and its other metadata is kept.
-    site.setup("member", "--cluster prod");
-    site.write("$$updatedCluster-prod", "$metadata", &json!({ "$maxAge": 9000, "$acl": { "$w": "rollout" } }));
-    let output = site.run(DOCTOR, 1, &["cannot write updatedCluster-prod, so"]);
+    setup(&fixture, "member", "--cluster prod");
+    append(&fixture, "$$updatedCluster-prod", "$metadata", &json!({ "$maxAge": 9000, "$acl": { "$w": "rollout" } }));
+    let output = shell(&fixture, DOCTOR, 1, &["cannot write updatedCluster-prod, so"]);
     assert_eq!(advice(&output), init("member"));
-    site.run(advice(&output), 0, &[]);
-    assert_eq!(site.last("$$updatedCluster-prod"), json!({ "$maxAge": 9000, "$acl": { "$w": ["rollout", "member"] } }));
+    shell(&fixture, advice(&output), 0, &[]);
+    assert_eq!(
+        last(&fixture, "$$updatedCluster-prod"),
+        json!({ "$maxAge": 9000, "$acl": { "$w": ["rollout", "member"] } })
+    );
 
     // Updates can run without metadata writes, so that is only a warning.
-    site.set_default_acl(&json!({ "$mw": ADMINS }));
-    site.run(&init("member"), 0, &["warning", "heartbeats"]);
-    assert_eq!(site.last("$settings"), json!({ "$userStreamAcl": { "$mw": ADMINS } }));
-    let output = site.run(DOCTOR, 0, &["WARNING", "cannot write the metadata of updateWorker-*"]);
-    site.run(advice(&output), 0, &[]);
-    assert_eq!(site.last("$settings"), json!({ "$userStreamAcl": { "$mw": [ADMINS, "member"] } }));
-    site.assert_ready("");
+    set_default_acl(&fixture, &json!({ "$mw": ADMINS }));
+    shell(&fixture, &init("member"), 0, &["warning", "heartbeats"]);
+    assert_eq!(last(&fixture, "$settings"), json!({ "$userStreamAcl": { "$mw": ADMINS } }));
+    let output = shell(&fixture, DOCTOR, 0, &["WARNING", "cannot write the metadata of updateWorker-*"]);
+    shell(&fixture, advice(&output), 0, &[]);
+    assert_eq!(last(&fixture, "$settings"), json!({ "$userStreamAcl": { "$mw": [ADMINS, "member"] } }));
+    assert_ready(&fixture, "");
 }
 
 #[test]
 fn denied_writes_are_found_without_writing_and_the_advice_is_quoted() {
-    let site = Site::new(VERSION);
-    site.set_default_acl(&json!({ "$w": "shop" }));
-    let (before, config) = (site.events(), "--config 'my file.toml'");
-    site.setup(ODD, config);
-    let output = site.run(&format!("{PLAN} {config}"), 3, &["write clusterUpdate-*", "the default ACL"]);
-    site.run(&format!("{DOCTOR} {config}"), 1, &[advice(&output)]);
-    assert_eq!(site.events(), before);
-    site.run(advice(&output), 0, &[]);
-    assert_eq!(site.last("$settings"), json!({ "$userStreamAcl": { "$w": ["shop", ODD] } }));
-    site.assert_ready(config);
+    let fixture = start(VERSION, identity);
+    set_default_acl(&fixture, &json!({ "$w": "shop" }));
+    let (before, config) = (events(&fixture), "--config 'my file.toml'");
+    setup(&fixture, ODD, config);
+    let output = shell(&fixture, &format!("{PLAN} {config}"), 3, &["write clusterUpdate-*", "the default ACL"]);
+    shell(&fixture, &format!("{DOCTOR} {config}"), 1, &[advice(&output)]);
+    assert_eq!(events(&fixture), before);
+    shell(&fixture, advice(&output), 0, &[]);
+    assert_eq!(last(&fixture, "$settings"), json!({ "$userStreamAcl": { "$w": ["shop", ODD] } }));
+    assert_ready(&fixture, config);
 
     // A wrong password is not blamed on an ACL.
-    site.setup("rollout", "");
-    site.log_in("rollout:wrong");
-    let output = site.run(DOCTOR, 1, &["rejected the configured user name or password"]);
+    setup(&fixture, "rollout", "");
+    log_in(&fixture, "rollout:wrong");
+    let output = shell(&fixture, DOCTOR, 1, &["rejected the configured user name or password"]);
     assert!(!output.contains("ACL"), "{output}");
     let init = "esdb-rollout init --credentials-file ADMIN.cred --worker-user";
-    site.run(&format!("{init} rollout"), 3, &["rejected the configured user name or password"]);
+    shell(&fixture, &format!("{init} rollout"), 3, &["rejected the configured user name or password"]);
     // No permission on streams helps a user that cannot manage the nodes.
-    site.log_in("app:secret");
-    site.run(&format!("{init} app"), 3, &["is not in $ops"]);
+    log_in(&fixture, "app:secret");
+    shell(&fixture, &format!("{init} app"), 3, &["is not in $ops"]);
 }
 
 #[test]
 fn init_finds_policies_that_a_server_option_selects_and_never_assumes_success() {
-    let site = Site::with(VERSION, Security::with_policies_by_default);
-    site.setup("member", "");
+    let fixture = start(VERSION, Security::with_policies_by_default);
+    setup(&fixture, "member", "");
     let init = "esdb-rollout init --worker-user member --credentials-file ADMIN.cred";
     // Without a valid policy, the server allows only admins, although the ACLs allow the user.
-    let output = site.run(init, 1, &["still cannot", "license"]);
-    assert!(!output.contains("can now") && site.last("updateWorkerCheckpoint").is_null(), "{output}");
+    let output = shell(&fixture, init, 1, &["still cannot", "license"]);
+    assert!(!output.contains("can now") && last(&fixture, "updateWorkerCheckpoint").is_null(), "{output}");
 
     // The role `$all` includes a member of `$ops` that has another group too, so only `$all` is denied.
-    site.write("$policies", "$policy-updated", &policies());
-    let output = site.run(DOCTOR, 1, &["cannot read $all, so"]);
+    append(&fixture, "$policies", "$policy-updated", &policies());
+    let output = shell(&fixture, DOCTOR, 1, &["cannot read $all, so"]);
     assert_eq!(advice(&output), init);
-    site.run(init, 0, &["the readers of $all in $policies"]);
-    site.assert_ready("");
+    shell(&fixture, init, 0, &["the readers of $all in $policies"]);
+    assert_ready(&fixture, "");
 
-    site.write("$authorization-policy-settings", "$authorization-policy-changed", &json!({}));
-    site.run(&init.replace("member", "rollout"), 3, &["selects neither"]);
+    append(&fixture, "$authorization-policy-settings", "$authorization-policy-changed", &json!({}));
+    shell(&fixture, &init.replace("member", "rollout"), 3, &["selects neither"]);
 }

@@ -1,8 +1,6 @@
 //! What the program makes of AWS's responses and settings: the account, the date, credentials, and a company's CA. Also
 //! the causes that `setup` names for CA files and addresses that it cannot use.
 
-use std::fs;
-use std::process::Command;
 use std::sync::Arc;
 
 use axum::http::HeaderMap;
@@ -15,122 +13,121 @@ use tokio_rustls::rustls::ServerConfig;
 use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::PrivatePkcs8KeyDer;
 
-use crate::site::{FILE, Outcome, PLAN, Site, assert_outcome, outcome};
+use crate::fixture::process::{Invocation, Outcome, assert_outcome};
+use crate::fixture::{FILE, Fixture, PLAN};
 use crate::support::{Cluster, VERSION, config};
 
 const APPLY: [&str; 4] = ["apply", "--target-type", "m6i.xlarge", "--yes"];
 const ACCOUNT_LINE: &str = "aws_account = \"123456789012\"";
 
-fn configured() -> Site {
-    let site = Site::new(Shape::default(), None);
-    assert_outcome(site.setup(&[&site.node(1)]), 0, &[]);
-    site
+fn configured() -> Fixture {
+    let fixture = Fixture::with_shape(Shape::default(), None);
+    assert_outcome(fixture.setup(&[&fixture.node(1)]), 0, &[]);
+    fixture
 }
 
 /// Serves the simulator's EC2 with changed responses, and returns the URL.
-fn altered_ec2(site: &Site, alter: fn(&mut HeaderMap, String) -> String) -> String {
-    let (ec2, client) = (site.ec2(), reqwest::Client::builder().no_proxy().build().unwrap());
+fn altered_ec2(fixture: &Fixture, alter: fn(&mut HeaderMap, String) -> String) -> String {
+    let (ec2, client) = (fixture.ec2(), reqwest::Client::builder().no_proxy().build().unwrap());
     let forward = move |headers: HeaderMap, body: String| async move {
         let response = client.post(ec2).headers(headers).body(body).send().await.unwrap();
         let (status, mut headers) = (response.status(), HeaderMap::new());
         let body = alter(&mut headers, response.text().await.unwrap());
         (status, headers, body)
     };
-    let listener = site.runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
+    let listener = fixture.runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
-    site.runtime.spawn(async { axum::serve(listener, axum::Router::new().fallback(forward)).await });
+    fixture.runtime.spawn(async { axum::serve(listener, axum::Router::new().fallback(forward)).await });
     url
 }
 
-fn through(site: &Site, ec2: &str, line: &[&str]) -> Outcome {
-    outcome(site.command(line).env("AWS_ENDPOINT_URL", ec2))
+fn through(fixture: &Fixture, ec2: &str, line: &[&str]) -> Outcome {
+    fixture.command(line).env("AWS_ENDPOINT_URL", ec2).outcome()
 }
 
 /// A command whose credentials come from a `[default]` profile with these settings.
-fn with_profile(site: &Site, settings: &str, line: &[&str]) -> Command {
-    fs::write(site.path("aws-config"), format!("[default]\n{settings}\n")).unwrap();
-    let mut command = site.command(line);
-    command.env("AWS_CONFIG_FILE", "aws-config").env("PATH", "/usr/bin:/bin").env_remove("AWS_ACCESS_KEY_ID");
-    command
+fn with_profile<'a>(fixture: &'a Fixture, settings: &str, line: &[&str]) -> Invocation<'a> {
+    fixture.write("aws-config", format!("[default]\n{settings}\n"));
+    fixture.command(line).env("AWS_CONFIG_FILE", "aws-config").env_remove("AWS_ACCESS_KEY_ID")
 }
 
 #[track_caller]
-fn assert_unchanged(site: &Site) {
-    site.world.with(|w| assert_eq!([0, 1, 2, 3].map(|n| w.instance_type(n)), ["m6i.large"; 4]));
+fn assert_unchanged(fixture: &Fixture) {
+    fixture.world().with(|w| assert_eq!([0, 1, 2, 3].map(|n| w.instance_type(n)), ["m6i.large"; 4]));
 }
 
 #[test]
 fn another_account_with_the_same_addresses_is_refused() {
-    let site = configured();
-    let other = altered_ec2(&site, |_, body| body.replace("123456789012", "210987654321"));
+    let fixture = configured();
+    let other = altered_ec2(&fixture, |_, body| body.replace("123456789012", "210987654321"));
     let both = "for AWS account 210987654321, but the cluster belongs to 123456789012";
-    assert_outcome(through(&site, &other, &PLAN), 3, &["awsAccountDiffers", both]);
-    assert_outcome(through(&site, &other, &APPLY), 3, &[both]);
-    assert_outcome(through(&site, &other, &["doctor"]), 1, &[both]);
-    assert_unchanged(&site);
-    assert_outcome(site.run_with(ACCOUNT_LINE, "", &PLAN), 0, &["AWS account: 123456789012"]);
-    assert_outcome(site.run_with(ACCOUNT_LINE, "", &["doctor"]), 0, &["every worker is upgraded", ACCOUNT_LINE]);
-    assert_outcome(site.run_with("123456789012", "1234-5678-9012", &["doctor"]), 0, &["0 warnings"]);
-    assert_outcome(site.run_with("123456789012", "prod", &PLAN), 2, &["aws_account", "12 digits"]);
+    assert_outcome(through(&fixture, &other, &PLAN), 3, &["awsAccountDiffers", both]);
+    assert_outcome(through(&fixture, &other, &APPLY), 3, &[both]);
+    assert_outcome(through(&fixture, &other, &["doctor"]), 1, &[both]);
+    assert_unchanged(&fixture);
+    assert_outcome(fixture.outcome_with(ACCOUNT_LINE, "", &PLAN), 0, &["AWS account: 123456789012"]);
+    assert_outcome(fixture.outcome_with(ACCOUNT_LINE, "", &["doctor"]), 0, &["every worker is upgraded", ACCOUNT_LINE]);
+    assert_outcome(fixture.outcome_with("123456789012", "1234-5678-9012", &["doctor"]), 0, &["0 warnings"]);
+    assert_outcome(fixture.outcome_with("123456789012", "prod", &PLAN), 2, &["aws_account", "12 digits"]);
 }
 
 #[test]
 fn a_slow_clock_is_noticed_and_is_not_in_the_digest() {
-    let site = configured();
-    let later = altered_ec2(&site, |headers, body| {
+    let fixture = configured();
+    let later = altered_ec2(&fixture, |headers, body| {
         headers.insert("date", "Fri, 01 Jan 2100 00:00:00 GMT".parse().unwrap());
         body
     });
-    assert_outcome(through(&site, &later, &["doctor"]), 0, &["behind AWS's", "timedatectl", "1 warning"]);
+    assert_outcome(through(&fixture, &later, &["doctor"]), 0, &["behind AWS's", "timedatectl", "1 warning"]);
     let verbose = [&PLAN[..], &["--verbose"]].concat();
-    let (_, accurate) = site.run(&verbose);
+    let (_, accurate) = fixture.outcome(&verbose);
     let digest = accurate.lines().find(|line| line.starts_with("digest: ")).unwrap();
-    assert_outcome(through(&site, &later, &verbose), 0, &["warning  clockDiffers", digest]);
+    assert_outcome(through(&fixture, &later, &verbose), 0, &["warning  clockDiffers", digest]);
     let scheduled = [&PLAN[..], &["--window", "0 2 * * */3h/UTC"]].concat();
-    assert_outcome(through(&site, &later, &scheduled), 3, &["REFUSED  clockDiffers"]);
+    assert_outcome(through(&fixture, &later, &scheduled), 3, &["REFUSED  clockDiffers"]);
     let freeze = ["freeze", "--until", "2h"];
-    assert_outcome(through(&site, &later, &freeze), 0, &["warning: this machine's clock is", "behind AWS's"]);
-    let (code, output) = outcome(site.command(&freeze).env_remove("AWS_ACCESS_KEY_ID"));
+    assert_outcome(through(&fixture, &later, &freeze), 0, &["warning: this machine's clock is", "behind AWS's"]);
+    let (code, output) = fixture.command(&freeze).env_remove("AWS_ACCESS_KEY_ID").outcome();
     assert!(code == 0 && !output.contains("clock"), "without AWS, a node confirms the clock: {output}");
 }
 
 #[test]
 #[expect(clippy::disallowed_methods, reason = "the SDK compares an expiry with the real time")]
 fn no_node_is_stopped_with_the_last_credentials_of_a_session() {
-    let site = configured();
+    let fixture = configured();
     let log_in = |seconds| {
         let expiry = jiff::Timestamp::now() + jiff::SignedDuration::from_secs(seconds);
         let session = serde_json::json!({
             "Version": 1, "AccessKeyId": "a", "SecretAccessKey": "s", "SessionToken": "t", "Expiration": expiry
         });
-        fs::write(site.path("session"), session.to_string()).unwrap();
+        fixture.write("session", session.to_string());
     };
     let helper = "credential_process = cat session && rm session";
     let apply = [&APPLY[..], &["--nodes", "node-4"]].concat();
     log_in(200);
     let expected = ["credentialsExpiring", "cannot be renewed", "No such file", "aws configure export-credentials"];
-    assert_outcome(outcome(&mut with_profile(&site, helper, &apply)), 7, &expected);
-    assert_unchanged(&site);
+    assert_outcome(with_profile(&fixture, helper, &apply).outcome(), 7, &expected);
+    assert_unchanged(&fixture);
     // Credentials of `aws login` always last 15 minutes at most.
     log_in(600);
-    let (code, output) = outcome(&mut with_profile(&site, helper, &apply));
+    let (code, output) = with_profile(&fixture, helper, &apply).outcome();
     assert!(code == 0 && !output.contains("WARNING: the AWS credentials"), "{output}");
 }
 
 #[test]
 fn a_ca_bundle_is_honoured_as_by_the_aws_cli() {
-    let site = configured();
+    let fixture = configured();
     let [own, other] = [(); 2].map(|()| generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap());
     let unparsable = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
-    fs::write(site.path("company.pem"), format!("{unparsable}# Company\n{}", own.cert.pem())).unwrap();
-    fs::write(site.path("other.pem"), other.cert.pem()).unwrap();
+    fixture.write("company.pem", format!("{unparsable}# Company\n{}", own.cert.pem()));
+    fixture.write("other.pem", other.cert.pem());
     let tls = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()));
     let tls = tls.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
     let key = PrivatePkcs8KeyDer::from(own.signing_key.serialize_der());
     let acceptor = TlsAcceptor::from(Arc::new(tls.with_single_cert(vec![own.cert.into()], key.into()).unwrap()));
-    let listener = site.runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
-    let (url, ec2) = (format!("https://{}", listener.local_addr().unwrap()), site.ec2().replace("http://", ""));
-    site.runtime.spawn(async move {
+    let listener = fixture.runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
+    let (url, ec2) = (format!("https://{}", listener.local_addr().unwrap()), fixture.ec2().replace("http://", ""));
+    fixture.runtime.spawn(async move {
         while let Ok((client, _)) = listener.accept().await {
             let (client, server) = (acceptor.accept(client), TcpStream::connect(ec2.clone()));
             tokio::spawn(async { tokio::io::copy_bidirectional(&mut client.await?, &mut server.await?).await });
@@ -138,7 +135,7 @@ fn a_ca_bundle_is_honoured_as_by_the_aws_cli() {
     });
     let run = |variable: &str, of_profile: &str, line: &[&str]| {
         let settings = format!("aws_access_key_id = a\naws_secret_access_key = s\nca_bundle = {of_profile}");
-        outcome(with_profile(&site, &settings, line).env("AWS_ENDPOINT_URL", &url).env("AWS_CA_BUNDLE", variable))
+        with_profile(&fixture, &settings, line).env("AWS_ENDPOINT_URL", &url).env("AWS_CA_BUNDLE", variable).outcome()
     };
     assert_outcome(run("company.pem", "other.pem", &["doctor"]), 0, &[]);
     assert_outcome(run("", "company.pem", &["doctor"]), 0, &[]);
@@ -150,28 +147,28 @@ fn a_ca_bundle_is_honoured_as_by_the_aws_cli() {
 
 #[test]
 fn setup_names_what_is_wrong_with_a_ca_file() {
-    let site = Site::new(Shape::default(), Some(|_, ip| vec![ip]));
+    let fixture = Fixture::with_shape(Shape::default(), Some(|_, ip| vec![ip]));
     let root = generate_simple_self_signed([]).unwrap().cert;
     for (contents, expected) in [
         (&root.der()[..], "openssl x509 -inform DER -in ca.pem"),
         (b"\x30\x82\x09\x00\x02\x01\x03\x30", "openssl pkcs12 -nokeys -in ca.pem"),
         (root.pem().as_bytes(), "the node omits its intermediate certificate"),
     ] {
-        fs::write(site.path("ca.pem"), contents).unwrap();
-        assert_outcome(site.setup(&[&site.node(1)]), 2, &[expected]);
+        fixture.write("ca.pem", contents);
+        assert_outcome(fixture.setup(&[&fixture.node(1)]), 2, &[expected]);
     }
 }
 
 #[test]
 fn setup_writes_the_sections_to_fill_in_if_two_vpcs_have_the_addresses() {
-    let site = Site::new(Shape::default(), None);
-    let doubled = altered_ec2(&site, |_, body| {
+    let fixture = Fixture::with_shape(Shape::default(), None);
+    let doubled = altered_ec2(&fixture, |_, body| {
         let set = body.split_once("<reservationSet>").and_then(|(_, rest)| rest.split_once("</reservationSet>"));
         let twins = set.unwrap_or_default().0.replace("<instanceId>i-", "<instanceId>i-f");
         body.replace("</reservationSet>", &format!("{twins}</reservationSet>"))
     });
-    assert_outcome(through(&site, &doubled, &["setup", &site.node(1)]), 0, &["several VPCs", "VpcId"]);
-    assert_eq!(site.written().matches("\n#instance_id").count(), 4);
+    assert_outcome(through(&fixture, &doubled, &["setup", &fixture.node(1)]), 0, &["several VPCs", "VpcId"]);
+    assert_eq!(fixture.read(FILE).matches("\n#instance_id").count(), 4);
 }
 
 #[test]
@@ -179,14 +176,18 @@ fn nodes_that_advertise_ipv6_addresses_are_no_event_store() {
     if std::net::TcpListener::bind("[::1]:0").is_err() {
         return eprintln!("skipped: this machine has no IPv6 loopback address");
     }
-    let site = configured();
+    let fixture = configured();
     let mut ipv6 = config(VERSION);
     ipv6.addresses.iter_mut().for_each(|address| *address = Address::new("::1", address.port));
-    let cluster = site.runtime.block_on(Cluster::start(ipv6));
+    let cluster = fixture.runtime.block_on(Cluster::start(ipv6));
     let replica = cluster.addresses[3].to_string();
     for scheme in ["esdb+discover", "esdb"] {
-        let (code, output) = site.run(&["list", "--store", &format!("{scheme}://{replica}?tls=false")]);
+        let (code, output) = fixture.outcome(&["list", "--store", &format!("{scheme}://{replica}?tls=false")]);
         assert!(code == 9 && output.contains("AdvertiseHostToClientAs") && !output.contains("panicked"), "{output}");
     }
-    assert_outcome(site.setup(&[&replica, "--config", "new.toml"]), 2, &["IPv6", "AdvertiseHostToClientAs", "--store"]);
+    assert_outcome(
+        fixture.setup(&[&replica, "--config", "new.toml"]),
+        2,
+        &["IPv6", "AdvertiseHostToClientAs", "--store"],
+    );
 }

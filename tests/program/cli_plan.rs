@@ -1,88 +1,30 @@
 //! The `plan` command end to end: the AWS SDK and HTTP clients against healthy and misconfigured simulated clusters.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
-use std::process::Stdio;
-use std::time::Duration;
 
 use esdb_rollout::domain::inspection::ScheduledEvent;
 use serde_json::Value;
-use tempfile::TempDir;
-use tokio::process::{Child, Command};
-use tokio::time::timeout;
 
-use crate::support::{Cluster, VERSION, config};
+use crate::fixture::{FILE, Fixture};
+use crate::support::{VERSION, config};
 
-/// The timeout for one command.
-const COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
-
-struct Fixture {
-    cluster: Cluster,
-    dir: TempDir,
-    /// A plan is ready only while a worker is running.
-    worker: Option<Child>,
+/// A cluster and its worker, because a plan is ready only while a worker is running.
+fn with_worker() -> Fixture {
+    let mut world = config(VERSION);
+    world.instance_type = "m6i.xlarge".into();
+    world.offered_types = ["m6i.xlarge", "r6i.large", "m4.xlarge"].map(|t| (t.into(), "x86_64".into())).to_vec();
+    world.offered_types.extend([("m6i.2xlarge".into(), "x86_64".into()), ("r7g.large".into(), "arm64".into())]);
+    let mut fixture = Fixture::with_cluster(world);
+    fixture.timeout_seconds = 120;
+    fixture.run_ok(&["init"]);
+    fixture.servers.push(fixture.worker());
+    fixture
 }
 
-impl Fixture {
-    async fn new() -> Fixture {
-        let mut world = config(VERSION);
-        world.instance_type = "m6i.xlarge".into();
-        world.offered_types = ["m6i.xlarge", "r6i.large", "m4.xlarge"].map(|t| (t.into(), "x86_64".into())).to_vec();
-        world.offered_types.extend([("m6i.2xlarge".into(), "x86_64".into()), ("r7g.large".into(), "arm64".into())]);
-        let cluster = Cluster::start(world).await;
-        cluster.until("a leader", |w| w.leader().is_some()).await;
-        let mut fixture = Fixture { cluster, dir: tempfile::tempdir().expect("a directory"), worker: None };
-        std::fs::write(fixture.file(), fixture.configuration()).expect("the configuration");
-        let (code, _, stderr) = fixture.run(&["init"]).await;
-        assert_eq!(code, 0, "{stderr}");
-        fixture.worker =
-            Some(fixture.command(&["worker", "--name", "w1"]).stderr(Stdio::null()).spawn().expect("a worker"));
-        fixture
-    }
-
-    fn file(&self) -> PathBuf {
-        self.dir.path().join("esdb-rollout.toml")
-    }
-
-    fn configuration(&self) -> String {
-        let (ec2, addresses) = (self.cluster.wire.ec2_endpoint().expect("EC2 is served"), &self.cluster.addresses);
-        let seeds: Vec<String> = addresses.iter().map(|a| format!("\"{a}\"")).collect();
-        let mut text = format!(
-            "[store]\nconnection = \"{}\"\n\n[clusters.prod]\nseeds = [{}]\nvoters = 3\ntls = false\n\
-             aws = {{ region = \"eu-west-1\", endpoint = \"http://{ec2}\" }}\n",
-            self.cluster.voters(),
-            seeds.join(", ")
-        );
-        for (n, address) in addresses.iter().enumerate() {
-            let instance = self.cluster.world.with(|w| w.instance_of(n).clone());
-            let node = format!("[clusters.prod.nodes.esdb-{}]\ninstance_id = \"{instance}\"\n", n + 1);
-            text.push_str(&format!("{node}address = \"{address}\"\n"));
-        }
-        text
-    }
-
-    fn command(&self, line: &[&str]) -> Command {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_esdb-rollout"));
-        command.args(line).env("ESDB_ROLLOUT_CONFIG", self.file()).env("USER", "ada").env_remove("RUST_LOG");
-        command.env("AWS_ACCESS_KEY_ID", "simulated").env("AWS_SECRET_ACCESS_KEY", "simulated");
-        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
-        command
-    }
-
-    async fn run(&self, line: &[&str]) -> (i32, String, String) {
-        let output = timeout(COMMAND_TIMEOUT, self.command(line).output())
-            .await
-            .unwrap_or_else(|_| panic!("never ended: {line:?}"));
-        let output = output.expect("the command runs");
-        let text = |bytes: Vec<u8>| String::from_utf8(bytes).expect("text");
-        (output.status.code().expect("no signal"), text(output.stdout), text(output.stderr))
-    }
-
-    async fn plan(&self, line: &[&str]) -> (i32, Value) {
-        let all = [&["plan", "--output", "json"], line].concat();
-        let (code, stdout, stderr) = self.run(&all).await;
-        (code, serde_json::from_str(&stdout).unwrap_or_else(|e| panic!("{e}: {stdout}\n{stderr}")))
-    }
+fn json_plan(fixture: &Fixture, line: &[&str]) -> (i32, Value) {
+    let all = [&["plan", "--output", "json"], line].concat();
+    let (code, stdout, stderr) = fixture.run(&all);
+    (code, serde_json::from_str(&stdout).unwrap_or_else(|e| panic!("{e}: {stdout}\n{stderr}")))
 }
 
 /// Returns the code, outcome and severity of each check that did not pass, except informational ones.
@@ -95,24 +37,24 @@ fn failed_checks(plan: &Value) -> BTreeSet<(&str, &str, &str)> {
     output.filter(|(_, outcome, severity)| *outcome != "passed" && *severity != "info").collect()
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_plan_refuses_to_stop_the_instance_that_the_environment_names() {
-    let fixture = Fixture::new().await;
-    let own = fixture.cluster.world.with(|w| w.instance_of(1).to_string()).to_uppercase();
-    let mut plan = fixture.command(&["plan", "--strategy", "restart", "--output", "json"]);
-    let output = plan.env("ESDB_ROLLOUT_OWN_INSTANCE", own).output().await.unwrap();
-    let plan: Value = serde_json::from_slice(&output.stdout).unwrap();
+#[test]
+fn a_plan_refuses_to_stop_the_instance_that_the_environment_names() {
+    let fixture = with_worker();
+    let own = fixture.world().with(|w| w.instance_of(1).to_string()).to_uppercase();
+    let plan = fixture.command(&["plan", "--strategy", "restart", "--output", "json"]);
+    let (_, stdout, _) = plan.env("ESDB_ROLLOUT_OWN_INSTANCE", &own).run();
+    let plan: Value = serde_json::from_str(&stdout).unwrap();
     assert!(failed_checks(&plan).contains(&("ownMachine", "failed", "refuse")), "{plan}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_plan_is_shown_and_changes_nothing() {
-    let mut fixture = Fixture::new().await;
-    let (code, healthy, _) = fixture.run(&["plan", "--target-type", "m6i.2xlarge", "--strict"]).await;
+#[test]
+fn a_plan_is_shown_and_changes_nothing() {
+    let mut fixture = with_worker();
+    let (code, healthy, _) = fixture.run(&["plan", "--target-type", "m6i.2xlarge", "--strict"]);
     let first_words: Vec<&str> = healthy.lines().map(|line| line.split(' ').next().unwrap()).collect();
     assert_eq!(first_words, ["READY:", "", "AWS", "STEP", "1", "2", "3", "4", "One", "", "To", ""], "{healthy}");
     assert!(code == 0 && !healthy.contains("unknown"), "{code}: {healthy}");
-    let (_, verbose, _) = fixture.run(&["plan", "--target-type", "m6i.2xlarge", "--verbose"]).await;
+    let (_, verbose, _) = fixture.run(&["plan", "--target-type", "m6i.2xlarge", "--verbose"]);
     for part in [
         "note     restartPolicy",
         "note     vcpuQuota",
@@ -122,10 +64,10 @@ async fn a_plan_is_shown_and_changes_nothing() {
     ] {
         assert!(verbose.contains(part), "{part} in {verbose}");
     }
-    fixture.cluster.world.with(|w| w.make_archiver(3));
-    let (_, scavenge) = fixture.plan(&["--strategy", "scavenge"]).await;
+    fixture.world().with(|w| w.make_archiver(3));
+    let (_, scavenge) = json_plan(&fixture, &["--strategy", "scavenge"]);
     assert_eq!(failed_checks(&scavenge), [("scavengeArchiver", "failed", "warn")].into());
-    let (code, plan) = fixture.plan(&["--target-type", "r6i.large", "--strict"]).await;
+    let (code, plan) = json_plan(&fixture, &["--target-type", "r6i.large", "--strict"]);
     assert_eq!(failed_checks(&plan), BTreeSet::new());
     assert_eq!((code, plan["verdict"].as_str()), (0, Some("ready")));
     let steps = plan["steps"].as_array().unwrap();
@@ -137,7 +79,7 @@ async fn a_plan_is_shown_and_changes_nothing() {
     let digest = plan["digest"].as_str().unwrap();
 
     // The text output includes the `start` command with the digest.
-    let (code, table, _) = fixture.run(&["plan", "--target-type", "r6i.large", "--plan-digest", digest]).await;
+    let (code, table, _) = fixture.run(&["plan", "--target-type", "r6i.large", "--plan-digest", digest]);
     assert_eq!(code, 0, "{table}");
     for line in [
         &*format!(" start --target-type r6i.large --plan-digest {digest}"),
@@ -147,33 +89,29 @@ async fn a_plan_is_shown_and_changes_nothing() {
     ] {
         assert!(table.contains(line), "{line} in {table}");
     }
-    let (code, other) = fixture.plan(&["--target-type", "r6i.large", "--plan-digest", "0123456789abcdef"]).await;
+    let (code, other) = json_plan(&fixture, &["--target-type", "r6i.large", "--plan-digest", "0123456789abcdef"]);
     assert_eq!((code, other["reasons"][0]["code"].as_str()), (3, Some("planDigestDiffers")));
 
     // Every unknown configuration key is reported.
     let text = fixture.configuration().replace("tls = false", "tls = false\nvoterz = 3") + "\n[clustrs]\nx = 1\n";
-    std::fs::write(fixture.file(), text).unwrap();
-    let (code, _, stderr) = fixture.run(&["plan", "--target-type", "r6i.large"]).await;
+    fixture.write(FILE, text);
+    let (code, _, stderr) = fixture.run(&["plan", "--target-type", "r6i.large"]);
     assert_eq!(code, 2);
     assert!(stderr.contains("voterz") && stderr.contains("clustrs"), "{stderr}");
-    assert_eq!(
-        fixture.cluster.world.with(|w| (w.elections(), w.instance_type(3).to_owned())),
-        (0, "m6i.xlarge".into())
-    );
+    assert_eq!(fixture.world().with(|w| (w.elections(), w.instance_type(3).to_owned())), (0, "m6i.xlarge".into()));
 
     // Without a worker, the plan is refused.
-    std::fs::write(fixture.file(), fixture.configuration()).unwrap();
-    fixture.worker.take().unwrap().kill().await.unwrap();
-    let (code, alone) = fixture.plan(&["--target-type", "R6I.large "]).await;
+    fixture.write(FILE, fixture.configuration());
+    fixture.servers.clear();
+    let (code, alone) = json_plan(&fixture, &["--target-type", "R6I.large "]);
     assert_eq!((code, alone["verdict"].as_str(), alone["digest"].as_str()), (3, Some("refused"), Some(digest)));
     assert_eq!(alone["reasons"][0]["code"], "noWorker");
-    fixture.cluster.wire.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn preflight_checks_detect_misconfigured_instances() {
-    let fixture = Fixture::new().await;
-    fixture.cluster.world.with(|w| {
+#[test]
+fn preflight_checks_detect_misconfigured_instances() {
+    let fixture = with_worker();
+    fixture.world().with(|w| {
         let facts = w.facts_mut();
         facts.denied.insert("StartInstances".into());
         facts.scavenges.insert(3, "9cd55be2".into());
@@ -209,7 +147,7 @@ async fn preflight_checks_detect_misconfigured_instances() {
         details.tags.insert("terraform".into(), "true".into());
         w.keep_in_memory(0);
     });
-    let (code, plan) = fixture.plan(&["--target-type", "r6i.large"]).await;
+    let (code, plan) = json_plan(&fixture, &["--target-type", "r6i.large"]);
     let refused = [
         "startDenied",
         "typeNotOffered",
@@ -246,13 +184,12 @@ async fn preflight_checks_detect_misconfigured_instances() {
     expected.insert(("encryptedVolumes", "unknown", "warn"));
     assert_eq!(failed_checks(&plan), expected);
     assert_eq!((code, plan["verdict"].as_str()), (3, Some("refused")));
-    fixture.cluster.wire.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_denied_check_is_unknown_and_a_waiver_makes_the_plan_ready() {
-    let fixture = Fixture::new().await;
-    fixture.cluster.world.with(|w| {
+#[test]
+fn a_denied_check_is_unknown_and_a_waiver_makes_the_plan_ready() {
+    let fixture = with_worker();
+    fixture.world().with(|w| {
         for action in ["DescribeInstanceAttribute", "DescribeInstanceStatus", "DescribeVolumes"] {
             w.facts_mut().denied.insert(action.into());
         }
@@ -261,7 +198,7 @@ async fn a_denied_check_is_unknown_and_a_waiver_makes_the_plan_ready() {
     let line = ["--target-type", "r6i.large"];
     let waive = [&line[..], &["--waive", "autoScalingGroup@esdb-4", "--why", "its processes are suspended"]].concat();
     let unknown = ["stopProtection", "terminateOnShutdown", "scheduledEvent", "encryptedVolumes", "ebsIopsShrink"];
-    let (code, plan) = fixture.plan(&waive).await;
+    let (code, plan) = json_plan(&fixture, &waive);
     let mut expected: BTreeSet<(&str, &str, &str)> = unknown.map(|c| (c, "unknown", "warn")).into();
     expected.insert(("autoScalingGroup", "failed", "refuse"));
     assert_eq!(failed_checks(&plan), expected);
@@ -271,21 +208,20 @@ async fn a_denied_check_is_unknown_and_a_waiver_makes_the_plan_ready() {
     let found = plan["checks"].as_array().unwrap().iter().find(|c| c["code"] == "stopProtection").unwrap();
     assert!(found["found"].as_str().unwrap().contains("UnauthorizedOperation"), "{found}");
 
-    let (code, strict, _) = fixture.run(&[&["plan", "--strict"], &waive[..]].concat()).await;
+    let (code, strict, _) = fixture.run(&[&["plan", "--strict"], &waive[..]].concat());
     assert!(code == 3 && strict.starts_with("NOT READY: ") && !strict.contains("--plan-digest"), "{code}: {strict}");
-    assert_eq!(fixture.plan(&line).await.0, 3, "nothing is waived by default");
+    assert_eq!(json_plan(&fixture, &line).0, 3, "nothing is waived by default");
 
     // With the same options, `start` appends the waiver directly after the request.
     let start = [&["start"], &waive[..], &["--plan-digest", plan["digest"].as_str().unwrap()]].concat();
-    let (code, id, stderr) = fixture.run(&start).await;
+    let (code, id, stderr) = fixture.run(&start);
     assert_eq!(code, 0, "{stderr}");
-    let (_, history, _) = fixture.run(&["history", id.trim(), "--output", "json"]).await;
+    let (_, history, _) = fixture.run(&["history", id.trim(), "--output", "json"]);
     let history: Vec<Value> = history.lines().map(|l| serde_json::from_str(l).unwrap()).collect();
     assert_eq!(history[0]["data"]["planDigest"], plan["digest"]);
     assert_eq!((history[1]["type"].as_str(), history[1]["data"]["answers"].as_u64()), (Some("CheckWaived"), Some(0)));
-    let (_, status, _) = fixture.run(&["status", id.trim()]).await;
+    let (_, status, _) = fixture.run(&["status", id.trim()]);
     assert!(status.contains("WAIVED: autoScalingGroup on esdb-4 by ada: its processes are suspended"), "{status}");
-    fixture.cluster.wire.shutdown().await;
 }
 
 const COMMANDS: &str = r#"
@@ -303,38 +239,38 @@ restarts = "process"
 arguments = { version = '24\.10\.\d+' }
 "#;
 
-#[tokio::test(flavor = "multi_thread")]
-async fn plan_and_start_validate_a_command_if_the_configuration_has_commands() {
-    let fixture = Fixture::new().await;
+#[test]
+fn plan_and_start_validate_a_command_if_the_configuration_has_commands() {
+    let fixture = with_worker();
     let upgrade = ["--run", "upgrade", "--argument", "version=24.10.14", "--max-write-gap", "5s"];
-    let start = async |line: &[&str]| fixture.run(&[&["start"], line].concat()).await;
+    let start = |line: &[&str]| fixture.run(&[&["start"], line].concat());
 
     // This configuration has no `[commands]` section, so only the worker can validate the command.
-    let (code, unchecked) = fixture.plan(&upgrade).await;
+    let (code, unchecked) = json_plan(&fixture, &upgrade);
     assert_eq!((code, failed_checks(&unchecked)), (0, [("commandNotChecked", "unknown", "warn")].into()));
-    let (_, id, stderr) = start(&upgrade).await;
+    let (_, id, stderr) = start(&upgrade);
     assert!(!id.is_empty() && !stderr.contains("nothing was started"), "{stderr}");
-    fixture.run(&["watch", id.trim()]).await;
+    fixture.run(&["watch", id.trim()]);
 
-    std::fs::write(fixture.file(), fixture.configuration() + COMMANDS).unwrap();
+    fixture.write(FILE, fixture.configuration() + COMMANDS);
     for (line, refused) in [
         (&["--run", "nosuch"][..], "commandUnknown"),
         (&["--run", "upgrade"], "commandRefused"),
         (&["--run", "upgrade", "--argument", "version=latest"], "commandRefused"),
         (&["--strategy", "Scavenge", "--plan-digest", unchecked["digest"].as_str().unwrap()], "planDigestDiffers"),
     ] {
-        let ((planned, plan), (started, id, stderr)) = tokio::join!(fixture.plan(line), start(line));
+        let ((planned, plan), (started, id, stderr)) = (json_plan(&fixture, line), start(line));
         assert_eq!((planned, plan["reasons"][0]["code"].as_str()), (3, Some(refused)), "{line:?}");
         assert!(started == 3 && id.is_empty() && stderr.contains(refused), "{line:?}: {stderr}");
     }
-    let (code, plan) = fixture.plan(&upgrade).await;
+    let (code, plan) = json_plan(&fixture, &upgrade);
     assert_eq!((code, &plan["verdict"], &plan["digest"]), (0, &"ready".into(), &unchecked["digest"]));
     assert_eq!(plan["strategy"], "Command");
     assert_eq!(plan["spec"]["operation"]["arguments"]["version"], "24.10.14");
     assert_eq!(plan["hooks"], serde_json::json!({ "beforeNode": "drain", "whileOut": "127.0.0.1:9" }));
 
-    assert_eq!(fixture.run(&["freeze", "--until", "2040-01-01T00:00:00Z", "--why", "sales"]).await.0, 0);
-    let (code, text, _) = fixture.run(&[&["plan"], &upgrade[..]].concat()).await;
+    assert_eq!(fixture.run(&["freeze", "--until", "2040-01-01T00:00:00Z", "--why", "sales"]).0, 0);
+    let (code, text, _) = fixture.run(&[&["plan"], &upgrade[..]].concat());
     assert_eq!(code, 3, "{text}");
     for line in [
         "NOT READY: command `upgrade version=24.10.14` on prod would wait, because the cluster is frozen\n",
@@ -345,49 +281,43 @@ async fn plan_and_start_validate_a_command_if_the_configuration_has_commands() {
     ] {
         assert!(text.contains(line), "{line} in {text}");
     }
-    fixture.cluster.wire.shutdown().await;
 }
 
 /// Runs a worker in an empty environment, with no region except from these arguments. Returns its exit code and stderr.
-async fn worker_without_a_region(aws: &str, region: Option<&str>) -> (Option<i32>, String) {
-    let directory = tempfile::tempdir().expect("a directory");
-    let file = directory.path().join("esdb-rollout.toml");
+fn worker_without_a_region(aws: &str, region: Option<&str>) -> (i32, String) {
+    let mut fixture = Fixture::new();
+    fixture.timeout_seconds = 120;
+    fixture.set_env(region.map(|region| ("AWS_REGION", region)));
     let store = "[store]\nconnection = \"esdb://127.0.0.1:9?tls=false\"\n";
-    std::fs::write(&file, format!("{store}[clusters.prod]\nseeds = [\"127.0.0.1:9\"]\n{aws}"))
-        .expect("the configuration");
-    let mut command = Command::new(env!("CARGO_BIN_EXE_esdb-rollout"));
-    command.arg("worker").env_clear().env("ESDB_ROLLOUT_CONFIG", file).env("AWS_EC2_METADATA_DISABLED", "true");
-    command.envs(region.map(|region| ("AWS_REGION", region)));
-    command.env("HOME", directory.path()).stdin(Stdio::null()).kill_on_drop(true);
-    let output =
-        timeout(COMMAND_TIMEOUT, command.output()).await.expect("the process exits").expect("the command runs");
-    (output.status.code(), String::from_utf8_lossy(&output.stderr).into_owned())
+    fixture.write(FILE, format!("{store}[clusters.prod]\nseeds = [\"127.0.0.1:9\"]\n{aws}"));
+    let (code, _, stderr) = fixture.run(&["worker"]);
+    (code, stderr)
 }
 
 /// Simulates a booting machine: no region is configured, and the metadata service is not available yet.
-#[tokio::test]
-async fn a_worker_without_a_region_exits_with_a_retryable_code() {
-    let (code, printed) = worker_without_a_region("", None).await;
-    assert_eq!(code, Some(9), "{printed}");
+#[test]
+fn a_worker_without_a_region_exits_with_a_retryable_code() {
+    let (code, printed) = worker_without_a_region("", None);
+    assert_eq!(code, 9, "{printed}");
     assert!(printed.contains("cluster prod") && printed.contains("AWS_REGION"), "{printed}");
 }
 
-#[tokio::test]
-async fn an_invalid_region_is_a_usage_error_that_suggests_the_correct_one() {
+#[test]
+fn an_invalid_region_is_a_usage_error_that_suggests_the_correct_one() {
     for (aws, region, output) in [
         ("aws = { region = \"eu_west_1\" }\n", None, "set eu-west-1 in the cluster's `aws` section"),
         ("", Some("eu-west-1a"), "set eu-west-1 in AWS_REGION"),
     ] {
-        let (code, printed) = worker_without_a_region(aws, region).await;
-        assert_eq!(code, Some(2), "{printed}");
+        let (code, printed) = worker_without_a_region(aws, region);
+        assert_eq!(code, 2, "{printed}");
         assert!(printed.contains("cluster prod") && printed.contains(output), "{printed}");
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_refusal_keeps_its_exit_code_on_a_broken_pipe() {
-    let fixture = Fixture::new().await;
-    let (_, id, stderr) = fixture.run(&["start", "--target-type", "r7g.large", "--wait"]).await;
+#[test]
+fn a_refusal_keeps_its_exit_code_on_a_broken_pipe() {
+    let fixture = with_worker();
+    let (_, id, stderr) = fixture.run(&["start", "--target-type", "r7g.large", "--wait"]);
     let id = id.lines().next().unwrap_or_else(|| panic!("{stderr}"));
     for line in [
         &["plan", "--target-type", "r7g.large"][..],
@@ -397,31 +327,29 @@ async fn a_refusal_keeps_its_exit_code_on_a_broken_pipe() {
     ] {
         let (reader, writer) = std::io::pipe().unwrap();
         drop(reader);
-        let status = fixture.command(line).stdout(writer).stderr(Stdio::null()).status().await.unwrap();
-        assert_eq!(status.code(), Some(3), "{line:?}");
+        assert_eq!(fixture.command(line).stdout(writer).run().0, 3, "{line:?}");
     }
-    fixture.cluster.wire.shutdown().await;
 }
 
 /// A request that stays unfinished.
 const SCHEDULED: [&str; 4] = ["--target-type", "m6i.2xlarge", "--not-before", "2099-01-01T00:00:00Z"];
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_superseding_request_that_would_be_rejected_cancels_nothing() {
-    let fixture = Fixture::new().await;
-    let (_, old, _) = fixture.run(&[&["start"], &SCHEDULED[..]].concat()).await;
-    let (code, _, stderr) = fixture.run(&["start", "--target-type", "r7g.large", "--supersede", old.trim()]).await;
+#[test]
+fn a_superseding_request_that_would_be_rejected_cancels_nothing() {
+    let fixture = with_worker();
+    let (_, old, _) = fixture.run(&[&["start"], &SCHEDULED[..]].concat());
+    let (code, _, stderr) = fixture.run(&["start", "--target-type", "r7g.large", "--supersede", old.trim()]);
     assert!(code == 3 && stderr.contains("architectureDiffers") && stderr.contains("nothing was started"), "{stderr}");
-    let (code, _, stderr) = fixture.run(&["start", "--target-type", "r6i.large", "--supersede", old.trim()]).await;
+    let (code, _, stderr) = fixture.run(&["start", "--target-type", "r6i.large", "--supersede", old.trim()]);
     assert!(code == 0 && !stderr.contains("not checked"), "{stderr}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn the_plan_of_an_unfinished_request_says_that_apply_continues_it() {
-    let fixture = Fixture::new().await;
-    fixture.run(&[&["start"], &SCHEDULED[..]].concat()).await;
+#[test]
+fn the_plan_of_an_unfinished_request_says_that_apply_continues_it() {
+    let fixture = with_worker();
+    fixture.run(&[&["start"], &SCHEDULED[..]].concat());
     for (line, continues) in [(&SCHEDULED[..], true), (&SCHEDULED[..2], false)] {
-        let (code, plan) = fixture.plan(line).await;
+        let (code, plan) = json_plan(&fixture, line);
         let reason = plan["reasons"][0].to_string();
         assert!(code == 3 && reason.contains("clusterBusy"), "{plan}");
         assert_eq!(reason.contains("would continue it"), continues, "{reason}");

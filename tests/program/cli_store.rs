@@ -1,151 +1,69 @@
 //! The client commands and the worker end to end, against a simulated cluster on loopback ports.
 
+use std::io::{BufRead, BufReader};
 use std::os::unix::fs::MetadataExt;
-use std::path::PathBuf;
-use std::process::{Output, Stdio};
+use std::process::Stdio;
 use std::time::Duration;
 
 use esdb_rollout::sim::model::{ExpectedRevision, ProposedEvent, WorldConfig, Write, WriteOutcome};
 use serde_json::Value;
-use tempfile::TempDir;
-use tokio::io::{AsyncBufReadExt, BufReader};
-use tokio::process::{Child, Command};
-use tokio::time::timeout;
 use uuid::Uuid;
 
-use crate::support::{Cluster, VERSION, config, free_addresses};
+use crate::fixture::process::Process;
+use crate::fixture::{FILE, Fixture, wait_for, wait_until};
+use crate::support::{VERSION, config, free_addresses};
 
 /// The timeout for one command. An update of three nodes takes about half a minute, because gossip runs in real time.
-const COMMAND_TIMEOUT: Duration = Duration::from_secs(180);
+const TIMEOUT_SECONDS: u64 = 180;
 
-struct Fixture {
-    cluster: Cluster,
-    dir: TempDir,
+fn three_voters() -> Fixture {
+    three_voters_with(|_| {})
 }
 
-impl Fixture {
-    async fn new() -> Fixture {
-        Self::with(|_| {}).await
-    }
-
-    async fn with(change: impl FnOnce(&mut WorldConfig)) -> Fixture {
-        let mut world = config(VERSION);
-        world.replicas = 0;
-        world.addresses.truncate(3);
-        world.names.truncate(3);
-        change(&mut world);
-        let cluster = Cluster::start(world).await;
-        cluster.until("a leader", |w| w.leader().is_some()).await;
-        let fixture = Fixture { cluster, dir: tempfile::tempdir().expect("a directory") };
-        std::fs::write(fixture.file(), fixture.configuration()).expect("the configuration");
-        fixture
-    }
-
-    fn file(&self) -> PathBuf {
-        self.dir.path().join("esdb-rollout.toml")
-    }
-
-    fn configuration(&self) -> String {
-        let (ec2, addresses) = (self.cluster.wire.ec2_endpoint().expect("EC2 is served"), &self.cluster.addresses);
-        let seeds: Vec<String> = addresses.iter().map(|a| format!("\"{a}\"")).collect();
-        let mut text = format!(
-            "[store]\nconnection = \"{}\"\n\n[clusters.prod]\nseeds = [{}]\nvoters = 3\ntls = false\n\
-             aws = {{ region = \"eu-west-1\", endpoint = \"http://{ec2}\" }}\n",
-            self.cluster.voters(),
-            seeds.join(", ")
-        );
-        for (n, address) in addresses.iter().enumerate() {
-            let instance = self.cluster.world.with(|w| w.instance_of(n).clone());
-            text.push_str(&format!(
-                "[clusters.prod.nodes.esdb-{}]\ninstance_id = \"{instance}\"\naddress = \"{address}\"\n",
-                n + 1
-            ));
-        }
-        text
-    }
-
-    fn command(&self, line: &[&str]) -> Command {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_esdb-rollout"));
-        command.args(line).env("ESDB_ROLLOUT_CONFIG", self.file()).env("USER", "ada").env_remove("RUST_LOG");
-        command.env("AWS_ACCESS_KEY_ID", "simulated").env("AWS_SECRET_ACCESS_KEY", "simulated");
-        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
-        command
-    }
-
-    async fn run(&self, line: &[&str]) -> (i32, String, String) {
-        let output = timeout(COMMAND_TIMEOUT, self.command(line).output())
-            .await
-            .unwrap_or_else(|_| panic!("never ended: {line:?}"));
-        decode(output.expect("the command runs"))
-    }
-
-    /// Runs a command that must succeed, and returns its stdout.
-    async fn data(&self, line: &[&str]) -> String {
-        let (code, stdout, stderr) = self.run(line).await;
-        assert_eq!(code, 0, "{line:?}\n{stdout}\n{stderr}");
-        stdout
-    }
-
-    fn worker(&self) -> Child {
-        self.worker_named("w1")
-    }
-
-    fn worker_named(&self, name: &str) -> Child {
-        let mut command = self.command(&["worker", "--name", name, "--log-format", "json"]);
-        command.stderr(std::fs::File::create(self.dir.path().join("worker.log")).expect("a log"));
-        command.spawn().expect("a worker")
-    }
-
-    /// Polls `status` until the predicate holds.
-    async fn until(&self, id: &str, what: &str, holds: impl Fn(&Value) -> bool) -> Value {
-        let polling = async {
-            loop {
-                let status = json(&self.data(&["status", id, "--output", "json"]).await);
-                if holds(&status) {
-                    return status;
-                }
-                tokio::time::sleep(Duration::from_millis(200)).await;
-            }
-        };
-        timeout(COMMAND_TIMEOUT, polling)
-            .await
-            .unwrap_or_else(|_| panic!("timed out waiting until {what}\n{}", self.worker_log()))
-    }
-
-    fn worker_log(&self) -> String {
-        std::fs::read_to_string(self.dir.path().join("worker.log")).expect("the worker's log")
-    }
+fn three_voters_with(change: impl FnOnce(&mut WorldConfig)) -> Fixture {
+    let mut world = config(VERSION);
+    world.replicas = 0;
+    world.addresses.truncate(3);
+    world.names.truncate(3);
+    change(&mut world);
+    let mut fixture = Fixture::with_cluster(world);
+    fixture.timeout_seconds = TIMEOUT_SECONDS;
+    fixture
 }
 
-fn decode(output: Output) -> (i32, String, String) {
-    let text = |bytes: Vec<u8>| String::from_utf8(bytes).expect("UTF-8");
-    (output.status.code().unwrap_or(-1), text(output.stdout), text(output.stderr))
+fn start_worker(fixture: &Fixture, name: &str) -> Process {
+    fixture.command(&["worker", "--name", name, "--log-format", "json"]).spawn(name)
+}
+
+/// Polls `status` until the predicate holds.
+fn wait_for_status(fixture: &Fixture, id: &str, what: &str, holds: impl Fn(&Value) -> bool) -> Value {
+    wait_for(what, TIMEOUT_SECONDS, || Some(json(&fixture.run_ok(&["status", id, "--output", "json"]))).filter(&holds))
 }
 
 fn json(text: &str) -> Value {
     serde_json::from_str(text).unwrap_or_else(|e| panic!("{e}: {text}"))
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn an_update_runs_end_to_end_from_the_command_line() {
-    let fixture = Fixture::new().await;
+#[test]
+fn an_update_runs_end_to_end_from_the_command_line() {
+    let fixture = three_voters();
 
     // A worker refuses to start before `init` has set the checkpoint.
-    let (code, _, stderr) = fixture.run(&["worker", "--name", "w1"]).await;
+    let (code, _, stderr) = fixture.run(&["worker", "--name", "w1"]);
     assert_eq!(code, 2, "{stderr}");
     assert!(stderr.contains("esdb-rollout init"), "{stderr}");
 
-    let dry = fixture.data(&["init", "--dry-run"]).await;
+    let dry = fixture.run_ok(&["init", "--dry-run"]);
     assert!(dry.contains("Would initialise the event store."), "{dry}");
-    let old = fixture.data(&["start", "--cluster", "prod", "--target-type", "m6i.xlarge"]).await;
-    let (code, set, stderr) = fixture.run(&["init"]).await;
+    let old = fixture.run_ok(&["start", "--cluster", "prod", "--target-type", "m6i.xlarge"]);
+    let (code, set, stderr) = fixture.run(&["init"]);
     assert_eq!(code, 0, "{stderr}");
     assert!(set.starts_with("Initialised the event store. Workers") && !set.contains("$maxCount"), "{set}");
     assert!(set.contains(old.trim()) && stderr.contains("Found 1 "), "the earlier request is listed: {set}{stderr}");
-    let again = fixture.data(&["init"]).await;
+    let again = fixture.run_ok(&["init"]);
     assert_eq!(again.trim(), "The event store is already initialised.", "the first run has limited the stream");
 
-    let mut worker = fixture.worker();
+    let mut worker = start_worker(&fixture, "w1");
     let line = [
         "start",
         "--target-type",
@@ -158,8 +76,8 @@ async fn an_update_runs_end_to_end_from_the_command_line() {
         "--output",
         "json",
     ];
-    let (code, stdout, stderr) = fixture.run(&line).await;
-    assert_eq!(code, 0, "{stdout}\n{stderr}\n{}", fixture.worker_log());
+    let (code, stdout, stderr) = fixture.run(&line);
+    assert_eq!(code, 0, "{stdout}\n{stderr}");
     let done = json(&stdout);
     assert_eq!((done["verdict"].as_str(), done["by"].as_str()), (Some("completed"), Some("ada")));
     assert_eq!((&done["notRunning"], done["nodes"].as_array().map(Vec::len)), (&Value::Array(vec![]), Some(3)));
@@ -175,7 +93,7 @@ async fn an_update_runs_end_to_end_from_the_command_line() {
     );
     let id = done["update"].as_str().expect("an id").to_owned();
 
-    let history = fixture.data(&["history", &id, "--output", "json"]).await;
+    let history = fixture.run_ok(&["history", &id, "--output", "json"]);
     let events: Vec<Value> = history.lines().map(json).collect();
     for (n, event) in events.iter().enumerate() {
         assert_eq!(event["revision"], n);
@@ -183,36 +101,36 @@ async fn an_update_runs_end_to_end_from_the_command_line() {
         assert_eq!(keys, ["at", "data", "metadata", "revision", "type"]);
     }
     assert_eq!((&events[0]["type"], &events[0]["data"]["why"]), (&"UpdateRequested".into(), &"more memory".into()));
-    let table = fixture.data(&["history", &id]).await;
+    let table = fixture.run_ok(&["history", &id]);
     assert_eq!(table.lines().count(), events.len() + 1);
 
     // With no update in progress, these commands default to the latest one, also among several clusters.
     for more_clusters in ["[clusters.idle]\nseeds = [\"127.0.0.1:9\"]\n", ""] {
-        std::fs::write(fixture.file(), fixture.configuration() + more_clusters).expect("the configuration");
-        assert!(fixture.data(&["history", "--output", "json"]).await.starts_with(&history));
+        fixture.write(FILE, fixture.configuration() + more_clusters);
+        assert!(fixture.run_ok(&["history", "--output", "json"]).starts_with(&history));
         for command in ["status", "report", "watch"] {
-            assert!(fixture.data(&[command]).await.contains(&id), "{command}");
+            assert!(fixture.run_ok(&[command]).contains(&id), "{command}");
         }
-        let (code, _, stderr) = fixture.run(&["rollback"]).await;
+        let (code, _, stderr) = fixture.run(&["rollback"]);
         assert!(code == 2 && stderr.contains("no update is in progress"), "{code}: {stderr}");
     }
 
-    let status = fixture.data(&["status", "--cluster", "prod"]).await;
+    let status = fixture.run_ok(&["status", "--cluster", "prod"]);
     assert!(status.contains("completed") && status.contains(&id), "{status}");
-    let (code, _, _) = fixture.run(&["status", &id, "--exit-code"]).await;
+    let (code, _, _) = fixture.run(&["status", &id, "--exit-code"]);
     assert_eq!(code, 0);
-    let article = json(&fixture.data(&["status", &id, "--output", "article"]).await);
+    let article = json(&fixture.run_ok(&["status", &id, "--output", "article"]));
     assert_eq!(article["ClusterUpdateStatus"], "Success");
     assert_eq!(article["EventStoreNodeUpdates"][0]["NodeUpdateStatusDetail"], "Success");
 
     // Commands to an update that has ended are refused without being written.
-    let (code, _, stderr) = fixture.run(&["pause", &id]).await;
+    let (code, _, stderr) = fixture.run(&["pause", &id]);
     assert_eq!(code, 3, "{stderr}");
     assert!(stderr.contains("has already ended (completed)"), "{stderr}");
 
     // A second update stops at an approval gate after its first node.
     let line = ["start", "--strategy", "Ec2InstanceRestart", "--gates", "afterFirst", "--wait", "--output", "json"];
-    let (code, stdout, stderr) = fixture.run(&line).await;
+    let (code, stdout, stderr) = fixture.run(&line);
     assert_eq!(code, 7, "{stdout}\n{stderr}");
     let waiting = json(&stdout);
     assert_eq!(
@@ -221,73 +139,70 @@ async fn an_update_runs_end_to_end_from_the_command_line() {
     );
     let second = waiting["update"].as_str().expect("an id").to_owned();
     // A third is rejected, which both `start` and `list` report.
-    let (code, stdout, stderr) = fixture.run(&["start", "--target-type", "M6I.large"]).await;
+    let (code, stdout, stderr) = fixture.run(&["start", "--target-type", "M6I.large"]);
     let third = stdout.trim().to_owned();
     assert!(code == 3 && stderr.contains("clusterBusy") && stderr.contains(&second), "{code}: {stdout}\n{stderr}");
-    let list = fixture.data(&["list"]).await;
+    let list = fixture.run_ok(&["list"]);
     assert!(list.lines().nth(1).is_some_and(|line| line.starts_with(&third) && line.contains("rejected")), "{list}");
     // The id of the only running update may be omitted, and any id may be abbreviated.
-    let (_, _, stderr) = fixture.run(&["pause", "--why", "lunch"]).await;
+    let (_, _, stderr) = fixture.run(&["pause", "--why", "lunch"]);
     assert!(stderr.contains(&format!("update {second} of prod")), "{stderr}");
-    assert!(fixture.data(&["status", &id[..13]]).await.contains(&id));
-    let (code, _, stderr) = fixture.run(&["pause", &second]).await;
+    assert!(fixture.run_ok(&["status", &id[..13]]).contains(&id));
+    let (code, _, stderr) = fixture.run(&["pause", &second]);
     assert_eq!(code, 3, "{stderr}");
     assert!(stderr.contains("alreadyPaused"), "{stderr}");
-    let (code, _, stderr) = fixture.run(&["approve", &second]).await;
+    let (code, _, stderr) = fixture.run(&["approve", &second]);
     assert_eq!(code, 2, "{stderr}");
     let answers = stderr.rsplit_once("--answers ").expect("the suggested command").1.trim().to_owned();
-    fixture.data(&["approve", &second, "--answers", &answers]).await;
-    fixture.data(&["cancel", &second]).await;
-    let (code, stdout, stderr) = fixture.run(&["watch", &second, "--timeout", "60"]).await;
+    fixture.run_ok(&["approve", &second, "--answers", &answers]);
+    fixture.run_ok(&["cancel", &second]);
+    let (code, stdout, stderr) = fixture.run(&["watch", &second, "--timeout", "60"]);
     assert_eq!(code, 6, "{stdout}\n{stderr}");
     assert!(stdout.contains("UpdateCancelled") && stdout.contains("cancelled after"), "{stdout}");
 
-    let list = fixture.data(&["list", "--output", "json"]).await;
+    let list = fixture.run_ok(&["list", "--output", "json"]);
     let ids: Vec<String> = list.lines().map(|l| json(l)["update"].as_str().expect("an id").to_owned()).collect();
     assert_eq!(ids, [third.as_str(), &second, &id], "newest first, without requests from before `init`");
     // A deleted update is reported, and the others are still listed.
-    let leader = fixture.cluster.world.with(|w| w.leader()).expect("a leader");
+    let leader = fixture.world().with(|w| w.leader()).expect("a leader");
     let stream = format!("clusterUpdate-{id}");
-    let gone = fixture.cluster.world.write(leader, true, &stream, ExpectedRevision::Any, Write::Tombstone).await;
+    let gone =
+        fixture.runtime.block_on(fixture.world().write(leader, true, &stream, ExpectedRevision::Any, Write::Tombstone));
     assert!(matches!(gone, WriteOutcome::Done { .. }), "{gone:?}");
-    let (code, stdout, stderr) = fixture.run(&["list"]).await;
+    let (code, stdout, stderr) = fixture.run(&["list"]);
     assert_eq!((code, stdout.contains(&second)), (1, true), "{stdout}\n{stderr}");
     assert!(stderr.contains(&format!("update {id} of prod: the event store rejected the read")), "{stderr}");
 
-    let log = fixture.worker_log();
+    let log = worker.log();
     assert!(!log.contains("tlsCAFile"), "a warning about a setting that was never set: {log}");
 
     // With no current node, the worker exits immediately and successfully on SIGTERM.
-    let pid = worker.id().expect("a process").to_string();
-    assert!(Command::new("kill").args(["-TERM", &pid]).status().await.expect("kill runs").success());
-    let ended = timeout(Duration::from_secs(20), worker.wait()).await.expect("the process exits").expect("its status");
-    assert_eq!(ended.code(), Some(0), "{}", fixture.worker_log());
-    fixture.cluster.wire.shutdown().await;
+    worker.signal("TERM");
+    assert_eq!(worker.wait(20), Some(0));
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn history_list_and_watch_name_a_command_with_its_argument_and_probe() {
-    let fixture = Fixture::new().await;
+#[test]
+fn history_list_and_watch_name_a_command_with_its_argument_and_probe() {
+    let fixture = three_voters();
     let commands = "[commands.tune]\ncommand = [\"true\"]\nrestarts = \"nothing\"\narguments = { s = '\\d+' }\n";
-    std::fs::write(fixture.file(), fixture.configuration() + commands).expect("the configuration");
-    fixture.data(&["init"]).await;
-    let _worker = fixture.worker();
+    fixture.write(FILE, fixture.configuration() + commands);
+    fixture.run_ok(&["init"]);
+    let _worker = start_worker(&fixture, "w1");
     let line = ["start", "--run", "tune", "--argument", "s=66", "--max-write-gap", "60s", "--nodes", "esdb-2"];
-    let id = fixture.data(&line).await;
-    let watch = fixture.data(&["watch", id.trim()]).await;
-    let (history, list) = (fixture.data(&["history", id.trim()]).await, fixture.data(&["list"]).await);
+    let id = fixture.run_ok(&line);
+    let watch = fixture.run_ok(&["watch", id.trim()]);
+    let (history, list) = (fixture.run_ok(&["history", id.trim()]), fixture.run_ok(&["list"]));
     for (output, row) in [(&watch, "UpdateRequested"), (&history, "UpdateRequested"), (&list, id.trim())] {
         let row = output.lines().find(|line| line.contains(row)).unwrap_or_else(|| panic!("{output}"));
         assert!(row.contains("command `tune s=66`"), "{output}");
         assert!(output == &list || row.contains("probe"), "{output}");
         assert!(!output.contains("WithProbe") && !output.to_lowercase().contains("restart"), "{output}");
     }
-    fixture.cluster.wire.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn the_report_draws_unresponsive_nodes_from_the_field_and_not_from_the_text() {
-    let fixture = Fixture::new().await;
+#[test]
+fn the_report_draws_unresponsive_nodes_from_the_field_and_not_from_the_text() {
+    let fixture = three_voters();
     // This history records unresponsive nodes in a typed field, so the report never parses an event's `detail`.
     let recorded = include_str!("../fixtures/projections/command-with-hooks.jsonl").lines().map(json);
     let prefix: Vec<Value> = recorded.take_while(|event| event["type"] != "HealthChanged").collect();
@@ -310,110 +225,105 @@ async fn the_report_draws_unresponsive_nodes_from_the_field_and_not_from_the_tex
         });
         let id = Uuid::from_u64_pair(number, 0).to_string();
         let (stream, write) = (format!("clusterUpdate-{id}"), Write::Append(events.collect()));
-        let leader = fixture.cluster.leader();
-        let written = fixture.cluster.world.write(leader, true, &stream, ExpectedRevision::Any, write).await;
+        let leader = fixture.cluster().leader();
+        let written =
+            fixture.runtime.block_on(fixture.world().write(leader, true, &stream, ExpectedRevision::Any, write));
         assert!(matches!(written, WriteOutcome::Done { .. }), "{written:?}");
-        let html = fixture.data(&["report", &id]).await;
+        let html = fixture.run_ok(&["report", &id]);
         assert_eq!(html.matches("<rect class=\"silent\"").count(), bars, "{detail}");
     }
-    fixture.cluster.wire.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn init_lists_an_earlier_request_with_its_operation() {
-    let fixture = Fixture::new().await;
-    let (_, id, _) = fixture.run(&["start", "--strategy", "scavenge", "--throttle", "50"]).await;
-    let listed = fixture.data(&["init"]).await;
+#[test]
+fn init_lists_an_earlier_request_with_its_operation() {
+    let fixture = three_voters();
+    let (_, id, _) = fixture.run(&["start", "--strategy", "scavenge", "--throttle", "50"]);
+    let listed = fixture.run_ok(&["init"]);
     let row = listed.lines().find(|row| row.starts_with(id.trim()));
     assert!(row.is_some_and(|row| row.contains("prod     scavenge (throttle 50%)")), "{id}: {listed}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_missing_worker_is_reported() {
-    let fixture = Fixture::new().await;
-    let (_, early, stderr) = fixture.run(&["start", "--target-type", "m6i.large"]).await;
+#[test]
+fn a_missing_worker_is_reported() {
+    let fixture = three_voters();
+    let (_, early, stderr) = fixture.run(&["start", "--target-type", "m6i.large"]);
     assert!(stderr.contains("the event store is not initialized"), "{stderr}");
     let early = early.trim();
-    assert!(fixture.data(&["status", early]).await.contains("storeNotInitialised"));
-    fixture.data(&["init"]).await;
-    let output = fixture.data(&["status", early]).await;
+    assert!(fixture.run_ok(&["status", early]).contains("storeNotInitialised"));
+    fixture.run_ok(&["init"]);
+    let output = fixture.run_ok(&["status", early]);
     assert!(output.contains("askedTooEarly") && output.contains("queued"), "{output}");
 
-    let (code, stdout, stderr) = fixture.run(&["start", "--cluster", "prdo", "--target-type", "m6i.xlarge"]).await;
+    let (code, stdout, stderr) = fixture.run(&["start", "--cluster", "prdo", "--target-type", "m6i.xlarge"]);
     assert!(code == 0 && stderr.contains("cluster prdo is not in this configuration (configured: prod)"), "{stderr}");
     let elsewhere = stdout.trim().to_owned();
 
-    let (code, stdout, stderr) =
-        fixture.run(&["start", "--target-type", "m6i.xlarge", "--wait", "--timeout", "12"]).await;
+    let (code, stdout, stderr) = fixture.run(&["start", "--target-type", "m6i.xlarge", "--wait", "--timeout", "12"]);
     assert_eq!(code, 8, "{stdout}\n{stderr}");
     assert!(!stderr.contains("not initialized"), "{stderr}");
     assert!(stderr.contains("no worker has picked up the update after 10 s"), "{stderr}");
     let id = stdout.lines().next().expect("the id").to_owned();
-    let (code, stdout, _) = fixture.run(&["status", &id, "--exit-code"]).await;
+    let (code, stdout, _) = fixture.run(&["status", &id, "--exit-code"]);
     assert_eq!(code, 1, "an update without a worker counts as running");
     assert!(stdout.contains("noWorker"), "{stdout}");
-    let list = fixture.data(&["list"]).await;
+    let list = fixture.run_ok(&["list"]);
     assert!(list.contains(&id) && list.contains("queued"), "{list}");
     assert!(
         !list.contains(early) && !list.contains(&elsewhere),
         "one precedes `init`, and the other is for another cluster: {list}"
     );
-    let of_cluster = fixture.data(&["status", "--cluster", "prod"]).await;
+    let of_cluster = fixture.run_ok(&["status", "--cluster", "prod"]);
     assert!(of_cluster.contains(&id), "{of_cluster}");
-    let (code, stdout, stderr) = fixture.run(&["pause", &id]).await;
+    let (code, stdout, stderr) = fixture.run(&["pause", &id]);
     assert_eq!((code, stdout.trim()), (0, "1"), "{stderr}");
     assert!(stderr.contains("no worker responded"), "{stderr}");
-    fixture.cluster.wire.shutdown().await;
 }
 
 /// The only worker dies while a node is stopped. Every status command must show that.
-#[tokio::test(flavor = "multi_thread")]
-async fn an_unresponsive_worker_and_its_stopped_node_are_reported() {
+#[test]
+fn an_unresponsive_worker_and_its_stopped_node_are_reported() {
     // Stop slowly, so that the test can kill the worker while the instance is still stopping.
-    let fixture = Fixture::with(|world| world.ec2_stop = Duration::from_secs(15)).await;
-    fixture.data(&["init"]).await;
-    let mut worker = fixture.worker();
-    let id = fixture.data(&["start", "--target-type", "m6i.xlarge"]).await.trim().to_owned();
-    let status = fixture.until(&id, "a node is down", |s| s["notRunning"] != Value::Array(vec![])).await;
-    worker.kill().await.expect("the worker is killed");
+    let fixture = three_voters_with(|world| world.ec2_stop = Duration::from_secs(15));
+    fixture.run_ok(&["init"]);
+    let worker = start_worker(&fixture, "w1");
+    let id = fixture.run_ok(&["start", "--target-type", "m6i.xlarge"]).trim().to_owned();
+    let status = wait_for_status(&fixture, &id, "a node is down", |s| s["notRunning"] != Value::Array(vec![]));
+    drop(worker);
     let down = status["notRunning"][0].as_str().expect("a node").to_owned();
     assert!(status.get("workerSilentSeconds").is_none(), "{status}");
 
-    let watch = fixture.command(&["watch", &id]).spawn().expect("a watch");
-    let status =
-        fixture.until(&id, "the worker is unresponsive", |s| s["workerSilentSeconds"].as_f64() > Some(19.0)).await;
+    let mut watch = fixture.command(&["watch", &id]).stdout(Stdio::null()).spawn("watch");
+    let status = wait_for_status(&fixture, &id, "the worker is unresponsive", |s| {
+        s["workerSilentSeconds"].as_f64() > Some(19.0)
+    });
     assert_eq!((status["verdict"].as_str(), status["worker"].as_str()), (Some("running"), Some("w1")));
     let expected = "has sent no heartbeat for";
-    let (table, list) = (fixture.data(&["status", &id]).await, fixture.data(&["list"]).await);
+    let (table, list) = (fixture.run_ok(&["status", &id]), fixture.run_ok(&["list"]));
     for output in [&table, &list] {
         assert!(output.contains(expected) && output.contains(&format!("{down} is DOWN")), "{output}");
     }
-    let (code, _, stderr) = fixture.run(&["cancel", &id]).await;
+    let (code, _, stderr) = fixture.run(&["cancel", &id]);
     assert!(code == 0 && stderr.contains(expected), "{stderr}");
-    let table = fixture.data(&["status", &id]).await;
+    let table = fixture.run_ok(&["status", &id]);
     assert!(table.contains(", cancelling"), "{table}");
-    let (code, _, stderr) = fixture.run(&["retry", &id]).await;
+    let (code, _, stderr) = fixture.run(&["retry", &id]);
     assert!(code == 3 && stderr.contains("is being cancelled"), "{code}: {stderr}");
 
     // By now `watch` has detected the missing heartbeats itself. Ctrl-C stops only the watching.
-    let pid = watch.id().expect("a process").to_string();
-    assert!(Command::new("kill").args(["-INT", &pid]).status().await.expect("kill runs").success());
-    let (code, stdout, stderr) = decode(
-        timeout(COMMAND_TIMEOUT, watch.wait_with_output()).await.expect("the process exits").expect("its output"),
-    );
-    assert_eq!(code, 130, "{stdout}\n{stderr}");
+    watch.signal("INT");
+    assert_eq!(watch.wait(TIMEOUT_SECONDS), Some(130));
+    let stderr = watch.log();
     assert!(stderr.contains(expected) && stderr.contains("the update continues"), "{stderr}");
 
-    let successor = fixture.worker_named("w2");
-    let (code, stdout, stderr) = fixture.run(&["watch", &id]).await;
-    assert_eq!(code, 6, "cancelled, every node runs\n{stdout}\n{stderr}\n{}", fixture.worker_log());
+    let successor = start_worker(&fixture, "w2");
+    let (code, stdout, stderr) = fixture.run(&["watch", &id]);
+    assert_eq!(code, 6, "cancelled, every node runs\n{stdout}\n{stderr}");
     drop(successor);
-    fixture.cluster.wire.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn errors_have_an_exit_code_and_a_remedy() {
-    let fixture = Fixture::new().await;
+#[test]
+fn errors_have_an_exit_code_and_a_remedy() {
+    let fixture = three_voters();
     let unreachable = free_addresses(1);
     let unreachable = format!("esdb://{}?tls=false", unreachable[0]);
     let unknown = "6f1c2a34-5b6c-4d7e-8f90-a1b2c3d4e5f6";
@@ -433,73 +343,70 @@ async fn errors_have_an_exit_code_and_a_remedy() {
         (&["status", unknown, "--store", "http://a"], 2, "change the scheme"),
     ];
     for (line, code, expected) in table {
-        let (found, stdout, stderr) = fixture.run(line).await;
+        let (found, stdout, stderr) = fixture.run(line);
         assert_eq!(found, code, "{line:?}\n{stdout}\n{stderr}");
         assert!(stderr.contains(expected) && stdout.is_empty(), "{line:?}: {stderr}");
     }
     // After the cluster's headline and table, the error is one line that names the host, without the client library's
     // retry messages.
-    let (_, _, stderr) = fixture.run(&["status", unknown, "--store", &unreachable]).await;
+    let (_, _, stderr) = fixture.run(&["status", unknown, "--store", &unreachable]);
     let host = unreachable.trim_start_matches("esdb://").trim_end_matches("?tls=false");
     let error: Vec<&str> = stderr.lines().skip(5).collect();
     assert!(stderr.starts_with("prod: 3 of 3 nodes") && error.len() == 1 && error[0].contains(host), "{stderr}");
     // In the systemd journal it has error priority, so `journalctl -p err` finds it.
-    let journal = std::fs::File::create(fixture.dir.path().join("journal")).expect("a file");
+    let journal = std::fs::File::create(fixture.path("journal")).expect("a file");
     let place = journal.metadata().map(|m| format!("{}:{}", m.dev(), m.ino())).expect("the file's metadata");
-    let mut command = fixture.command(&["status", unknown]);
-    command.env("JOURNAL_STREAM", place).stderr(journal).status().await.expect("the command runs");
-    let line = std::fs::read_to_string(fixture.dir.path().join("journal")).expect("the journal");
+    fixture.command(&["status", unknown]).env("JOURNAL_STREAM", &place).stderr(journal).run();
+    let line = fixture.read("journal");
     assert!(line.starts_with(&format!("<3>error: update {unknown} not found")), "{line}");
-    std::fs::write(fixture.file(), "[stoer]\n").expect("a configuration");
-    let (code, _, stderr) = fixture.run(&["list"]).await;
+    fixture.write(FILE, "[stoer]\n");
+    let (code, _, stderr) = fixture.run(&["list"]);
     assert_eq!(code, 2);
     assert!(stderr.contains("esdb-rollout.toml: stoer: expected one of store, clusters"), "{stderr}");
-    fixture.cluster.wire.shutdown().await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_closed_pipe_is_not_an_error() {
-    let fixture = Fixture::new().await;
-    let id = fixture.data(&["start", "--target-type", "m6i.xlarge"]).await;
-    let mut watch = fixture.command(&["watch", id.trim()]).spawn().expect("a watch");
-    let mut lines = BufReader::new(watch.stdout.take().expect("its stdout")).lines();
-    let first = timeout(COMMAND_TIMEOUT, lines.next_line()).await.expect("a line").expect("a line").expect("a line");
+#[test]
+fn a_closed_pipe_is_not_an_error() {
+    let fixture = three_voters();
+    let id = fixture.run_ok(&["start", "--target-type", "m6i.xlarge"]);
+    let mut watch = fixture.command(&["watch", id.trim()]).stdout(Stdio::piped()).spawn("watch");
+    let stdout = BufReader::new(watch.child.stdout.take().expect("its stdout"));
+    // The thread closes the pipe after the first line.
+    let reader = std::thread::spawn(|| stdout.lines().next());
+    wait_until("a line", TIMEOUT_SECONDS, || reader.is_finished());
+    let first = reader.join().unwrap().expect("a line").expect("text");
     assert!(first.contains("UpdateRequested"), "{first}");
-    drop(lines);
-    fixture.data(&["cancel", id.trim()]).await;
-    let ended = timeout(Duration::from_secs(20), watch.wait()).await.expect("the process exits").expect("its status");
-    assert_eq!(ended.code(), Some(0));
-    fixture.cluster.wire.shutdown().await;
+    fixture.run_ok(&["cancel", id.trim()]);
+    assert_eq!(watch.wait(20), Some(0));
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn an_active_freeze_is_shown_and_shortening_it_is_reported() {
-    let fixture = Fixture::new().await;
-    fixture.data(&["init"]).await;
-    let freeze = async |until: &str| {
-        let (code, _, stderr) = fixture.run(&["freeze", "--until", until, "--why", "sales"]).await;
+#[test]
+fn an_active_freeze_is_shown_and_shortening_it_is_reported() {
+    let fixture = three_voters();
+    fixture.run_ok(&["init"]);
+    let freeze = |until: &str| {
+        let (code, _, stderr) = fixture.run(&["freeze", "--until", until, "--why", "sales"]);
         assert_eq!(code, 0, "{stderr}");
         stderr
     };
-    assert!(!freeze("1h").await.contains("shortens"));
-    assert!(!freeze("2090-01-01T00:00:00Z").await.contains("shortens"));
-    let shortened = freeze("2h").await;
+    assert!(!freeze("1h").contains("shortens"));
+    assert!(!freeze("2090-01-01T00:00:00Z").contains("shortens"));
+    let shortened = freeze("2h");
     assert!(shortened.contains("shortens the freeze set by ada until 2090-01-01T00:00:00Z (sales)"), "{shortened}");
     for command in ["status", "list"] {
-        let (_, _, stderr) = fixture.run(&[command]).await;
+        let (_, _, stderr) = fixture.run(&[command]);
         assert!(stderr.contains("FROZEN: "), "{command} of a cluster without updates: {stderr}");
     }
 
-    let id = fixture.data(&["start", "--target-type", "m6i.xlarge"]).await;
+    let id = fixture.run_ok(&["start", "--target-type", "m6i.xlarge"]);
     for is_frozen in [true, false] {
         for line in [&["status", id.trim()][..], &["list"]] {
-            let text = fixture.data(line).await;
+            let text = fixture.run_ok(line);
             assert_eq!(text.contains("\nFROZEN: "), is_frozen, "{text}");
-            let status = json(&fixture.data(&[line, &["--output", "json"]].concat()).await);
+            let status = json(&fixture.run_ok(&[line, &["--output", "json"]].concat()));
             assert_eq!(status["update"], id.trim());
             assert_eq!(status.get("frozen").map(|freeze| &freeze["why"]), is_frozen.then_some(&"sales".into()));
         }
-        fixture.data(&["thaw"]).await;
+        fixture.run_ok(&["thaw"]);
     }
-    fixture.cluster.wire.shutdown().await;
 }

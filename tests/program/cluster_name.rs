@@ -18,18 +18,20 @@ use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::PrivatePkcs8KeyDer;
 use tokio_rustls::rustls::{ServerConfig, ServerConnection, StreamOwned};
 
-use crate::site::{FILE, NAME, PLAN, PORT, Site, WILDCARD, assert_outcome, has_resolver};
+use crate::fixture::cluster::{NAME, WILDCARD, has_resolver};
+use crate::fixture::process::assert_outcome;
+use crate::fixture::{FILE, Fixture, PLAN, PORT};
 use crate::support::PATIENCE;
 
 /// Nodes that advertise IP addresses and have wildcard certificates.
-fn wildcard_site() -> Site {
-    Site::new(Shape::default(), Some(|_, _| vec![WILDCARD.into()]))
+fn with_wildcard() -> Fixture {
+    Fixture::with_shape(Shape::default(), Some(|_, _| vec![WILDCARD.into()]))
 }
 
 /// Returns the ways out that `setup` prints for the cluster's name.
-fn refusal(site: &Site) -> String {
-    let (code, output) = site.setup(&[&format!("{NAME}:{PORT}")]);
-    assert!(code == 2 && output.contains("cannot be its own event store") && !site.path(FILE).exists(), "{output}");
+fn refusal(fixture: &Fixture) -> String {
+    let (code, output) = fixture.setup(&[&format!("{NAME}:{PORT}")]);
+    assert!(code == 2 && output.contains("cannot be its own event store") && !fixture.exists(FILE), "{output}");
     output
 }
 
@@ -38,25 +40,29 @@ fn a_resize_completes_if_the_user_disables_verification_for_the_store() {
     if !has_resolver() {
         return;
     }
-    let site = wildcard_site();
-    let refusal = refusal(&site);
+    let fixture = with_wildcard();
+    let refusal = refusal(&fixture);
     let address = refusal.split_once("to ADDRESS, as in '").unwrap().1.split('\'').next().unwrap();
-    assert_outcome(site.setup(&[address]), 0, &["warning: tlsVerifyCert=false applies to the event store"]);
-    assert_outcome(site.run(&["doctor"]), 0, &["certificates are not verified", "`cluster_dns` verifies"]);
-    assert_outcome(site.run(&["policy"]), 0, &["ec2:StopInstances"]);
-    assert_outcome(site.run(&[&PLAN[..], &["--probe"]].concat()), 0, &["READY", "write probe (--probe"]);
-    let (_, unconfirmed) = site.run(&[&["apply"], &PLAN[1..], &["--probe"]].concat());
+    assert_outcome(fixture.setup(&[address]), 0, &["warning: tlsVerifyCert=false applies to the event store"]);
+    assert_outcome(fixture.outcome(&["doctor"]), 0, &["certificates are not verified", "`cluster_dns` verifies"]);
+    assert_outcome(fixture.outcome(&["policy"]), 0, &["ec2:StopInstances"]);
+    assert_outcome(fixture.outcome(&[&PLAN[..], &["--probe"]].concat()), 0, &["READY", "write probe (--probe"]);
+    let (_, unconfirmed) = fixture.outcome(&[&["apply"], &PLAN[1..], &["--probe"]].concat());
     assert!(unconfirmed.contains("write probe (--probe"), "{unconfirmed}");
 
     // The nodes are still verified, whatever the store's connection string says.
     let key = format!("cluster_dns = \"{NAME}\"");
-    assert_outcome(site.run_with(&key, "", &PLAN), 3, &["nodeNotTrusted", "set `cluster_dns`"]);
-    assert_outcome(site.run_with(&key, "", &["doctor"]), 1, &["valid only for *.lab.test. Fix: set `cluster_dns`"]);
-    assert_outcome(site.run_with(NAME, "lab.test", &PLAN), 3, &["nodeNotTrusted", "nor does it cover lab.test"]);
-    fs::write(site.path("other.pem"), Certificates::make(&[]).unwrap().ca_pem()).unwrap();
-    assert_outcome(site.run_with("ca.pem", "other.pem", &PLAN), 3, &["nodeNotTrusted"]);
+    assert_outcome(fixture.outcome_with(&key, "", &PLAN), 3, &["nodeNotTrusted", "set `cluster_dns`"]);
+    assert_outcome(
+        fixture.outcome_with(&key, "", &["doctor"]),
+        1,
+        &["valid only for *.lab.test. Fix: set `cluster_dns`"],
+    );
+    assert_outcome(fixture.outcome_with(NAME, "lab.test", &PLAN), 3, &["nodeNotTrusted", "nor does it cover lab.test"]);
+    fixture.write("other.pem", Certificates::make(&[]).unwrap().ca_pem());
+    assert_outcome(fixture.outcome_with("ca.pem", "other.pem", &PLAN), 3, &["nodeNotTrusted"]);
 
-    site.resize();
+    fixture.resize();
 }
 
 #[test]
@@ -64,12 +70,12 @@ fn a_store_elsewhere_has_its_own_ca_and_credentials() {
     if !has_resolver() {
         return;
     }
-    let (site, other) = (wildcard_site(), Site::new(Shape::default(), Some(|_, ip| vec![ip])));
-    assert!(refusal(&site).contains("add --store esdb://HOST:2113"));
-    let with_store = |store: &str| site.setup(&[&format!("Cluster.LAB.test.:{PORT}"), "--store", store]);
-    let (host, ca) = (other.node(1), other.path("ca.pem").display().to_string());
+    let (fixture, other) = (with_wildcard(), Fixture::with_shape(Shape::default(), Some(|_, ip| vec![ip])));
+    assert!(refusal(&fixture).contains("add --store esdb://HOST:2113"));
+    let with_store = |store: &str| fixture.setup(&[&format!("Cluster.LAB.test.:{PORT}"), "--store", store]);
+    let (host, ca) = (other.node(1), other.path("ca.pem"));
 
-    assert_outcome(with_store(&format!("esdb://{}.9:{PORT}", site.net)), 9, &["--store", "refused"]);
+    assert_outcome(with_store(&format!("esdb://{}.9:{PORT}", fixture.net)), 9, &["--store", "refused"]);
     assert_outcome(with_store(&format!("esdb://{host}?tls=false")), 2, &["set tls=true"]);
     assert_outcome(with_store(&format!("esdb://{host}")), 2, &["not signed by a trusted CA", "tlsCaFile"]);
     // The name leads to a node, but the client is then sent to the leader's IP address.
@@ -77,25 +83,29 @@ fn a_store_elsewhere_has_its_own_ca_and_credentials() {
 
     // The other store would accept the cluster's password, but is not given it.
     assert_outcome(with_store(&format!("esdb://{host}?tlsCaFile={ca}")), 0, &["an anonymous user cannot run updates"]);
-    fs::remove_file(site.path(FILE)).unwrap();
+    fs::remove_file(fixture.path(FILE)).unwrap();
 
     assert_outcome(with_store(&format!("esdb+discover://admin:changeit@{host}?tlsCaFile={ca}")), 0, &[]);
-    let text = site.written();
+    let text = fixture.read(FILE);
     assert!(text.contains(&format!("cluster_dns = \"{NAME}\"\n")), "{text}");
     assert!(
         text.contains("esdb-rollout.store.cred") && !text.contains("changeit") && !text.contains("Verify"),
         "{text}"
     );
-    assert_outcome(site.run(&PLAN), 0, &["READY"]);
+    assert_outcome(fixture.outcome(&PLAN), 0, &["READY"]);
 
-    assert_outcome(site.run(&["probe", "--for", "7s"]), 9, &["AdvertiseHostToClientAs"]);
+    assert_outcome(fixture.outcome(&["probe", "--for", "7s"]), 9, &["AdvertiseHostToClientAs"]);
 
     // A store that is configured by hand gets the same ways out.
     let store = text.split_once("[store]").unwrap().1.split_once("[clusters").unwrap().0;
     let own = format!("\nconnection = 'esdb+discover://{NAME}:{PORT}'\nca_file = 'ca.pem'\n");
     let ways_out = ["AdvertiseHostToClientAs", "another", "add tlsVerifyCert=false"];
-    assert_outcome(site.run_with(store, &own, &["doctor"]), 1, &[&ways_out[..], &["Fix: the event store's"]].concat());
-    assert_outcome(site.run_with(store, &own, &PLAN), 3, &ways_out);
+    assert_outcome(
+        fixture.outcome_with(store, &own, &["doctor"]),
+        1,
+        &[&ways_out[..], &["Fix: the event store's"]].concat(),
+    );
+    assert_outcome(fixture.outcome_with(store, &own, &PLAN), 3, &ways_out);
 }
 
 #[test]
@@ -103,14 +113,15 @@ fn names_that_are_advertised_to_clients_need_no_exception() {
     if !has_resolver() {
         return;
     }
-    assert!(refusal(&wildcard_site()).contains("set AdvertiseHostToClientAs to a name"));
-    let site = Site::new(Shape::addressed(Private, Private, Some(AbsoluteName)), Some(|_, _| vec![WILDCARD.into()]));
-    assert_outcome(site.setup(&[&format!("esdb+discover://{NAME}:{PORT}?tlsVerifyCert=false")]), 0, &[]);
-    let text = site.written();
+    assert!(refusal(&with_wildcard()).contains("set AdvertiseHostToClientAs to a name"));
+    let fixture =
+        Fixture::with_shape(Shape::addressed(Private, Private, Some(AbsoluteName)), Some(|_, _| vec![WILDCARD.into()]));
+    assert_outcome(fixture.setup(&[&format!("esdb+discover://{NAME}:{PORT}?tlsVerifyCert=false")]), 0, &[]);
+    let text = fixture.read(FILE);
     assert!(text.contains(&format!("\"esdb1.lab.test.:{PORT}\"")), "{text}");
     assert!(!text.contains("cluster_dns") && !text.contains("tlsVerifyCert"), "{text}");
-    assert_outcome(site.run(&["doctor"]), 0, &[]);
-    assert_outcome(site.run(&PLAN), 0, &["READY"]);
+    assert_outcome(fixture.outcome(&["doctor"]), 0, &[]);
+    assert_outcome(fixture.outcome(&PLAN), 0, &["READY"]);
 }
 
 #[test]
@@ -119,32 +130,32 @@ fn a_name_from_gossip_or_from_a_certificate_does_not_count() {
         return;
     }
     // Every certificate covers the name that the first node advertises, and only the first covers an IP address.
-    let site = Site::new(
+    let fixture = Fixture::with_shape(
         Shape::addressed(Name, Name, None),
         Some(|number, ip| {
             ["esdb1.lab.test".into(), NAME.into()].into_iter().chain((number == 1).then_some(ip)).collect()
         }),
     );
-    let [first, second] = [1, 2].map(|number| site.node(number));
+    let [first, second] = [1, 2].map(|number| fixture.node(number));
     let rejected = format!("is valid only for esdb1.lab.test, {NAME}");
     for hosts in [&first, &second, &format!("esdb1.lab.test:{PORT},{NAME}:{PORT}")] {
         let address = format!("esdb://{hosts}?tlsVerifyCert=false");
-        assert_outcome(site.setup(&[&address]), 2, &[&rejected, "the servers' ClusterDns) as the only host"]);
+        assert_outcome(fixture.setup(&[&address]), 2, &[&rejected, "the servers' ClusterDns) as the only host"]);
     }
-    assert_outcome(site.setup(&[&format!("esdb://{NAME}:{PORT}?tlsVerifyCert=false")]), 0, &[]);
-    assert_outcome(site.run(&PLAN), 0, &["READY"]);
+    assert_outcome(fixture.setup(&[&format!("esdb://{NAME}:{PORT}?tlsVerifyCert=false")]), 0, &[]);
+    assert_outcome(fixture.outcome(&PLAN), 0, &["READY"]);
 }
 
 #[test]
 fn a_worker_that_the_library_assembles_uses_the_name() {
-    let site = wildcard_site();
-    let (node, ec2): (&Address, _) = (&site.node(1).parse().unwrap(), site.ec2());
+    let fixture = with_wildcard();
+    let (node, ec2): (&Address, _) = (&fixture.node(1).parse().unwrap(), fixture.ec2());
     let text = format!(
         "[store]\nconnection = 'esdb://{node}?tlsVerifyCert=false'\n[clusters.prod]\nseeds = ['{node}']\n\
          cluster_dns = '{NAME}'\nca_file = 'ca.pem'\naws = {{ region = 'eu-west-1', endpoint = '{ec2}' }}\n"
     );
-    fs::write(site.path(FILE), text).unwrap();
-    let config = config::load(&Overrides { file: Some(site.path(FILE)), ..Overrides::default() }).unwrap();
+    fixture.write(FILE, text);
+    let config = config::load(&Overrides { file: Some(fixture.path(FILE).into()), ..Overrides::default() }).unwrap();
     let args = WorkerArgs {
         name: None,
         max_concurrent_updates: 1,
@@ -153,7 +164,7 @@ fn a_worker_that_the_library_assembles_uses_the_name() {
         from_beginning: false,
         log_format: LogFormat::Text,
     };
-    site.runtime.block_on(async {
+    fixture.runtime.block_on(async {
         let worker = assemble(&config, &args, SystemClock::start()).await.unwrap();
         worker.clusters[&ClusterName::from("prod")].admin.gossip(node).await.unwrap();
     });

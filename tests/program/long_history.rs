@@ -1,6 +1,5 @@
 //! A benchmark of `status`, `list` and a restarted worker, with a short and a long history. See tests/README.md.
 
-use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,10 +9,11 @@ use esdb_rollout::sim::ports::SimPorts;
 use esdb_rollout::sim::world::Shape;
 use uuid::Uuid;
 
-use crate::site::{Site, assert_outcome};
+use crate::fixture::Fixture;
+use crate::fixture::process::assert_outcome;
 
 struct Bench {
-    site: Site,
+    fixture: Fixture,
     log: Arc<dyn EventLog>,
 }
 
@@ -33,11 +33,11 @@ fn median(measure: impl Fn() -> f64) -> f64 {
 impl Bench {
     /// A cluster with one real resize, and copies of it.
     fn with_updates(count: u128) -> Self {
-        let site = Site::new(Shape::default(), None);
-        assert_outcome(site.setup(&[&site.node(1), "--cluster", "prod"]), 0, &[]);
-        site.resize();
-        let log = site.runtime.block_on(async { SimPorts::new(site.world.clone(), 1).event_log() });
-        let (bench, admissions) = (Self { site, log }, StreamName::from("updatedCluster-prod"));
+        let fixture = Fixture::with_shape(Shape::default(), None);
+        assert_outcome(fixture.setup(&[&fixture.node(1), "--cluster", "prod"]), 0, &[]);
+        fixture.resize();
+        let log = fixture.runtime.block_on(async { SimPorts::new(fixture.world().clone(), 1).event_log() });
+        let (bench, admissions) = (Self { fixture, log }, StreamName::from("updatedCluster-prod"));
         let admitted = bench.read(&admissions);
         let first = UpdateId(admitted[0].data["update"].as_str().unwrap().parse().unwrap());
         let events = bench.read(&first.stream());
@@ -54,7 +54,7 @@ impl Bench {
                 [(&update.stream(), Expected::NoStream, &events), (&admissions, last, &admitted)]
             {
                 bench
-                    .site
+                    .fixture
                     .runtime
                     .block_on(bench.log.append(stream, expected, events.iter().map(copy).collect()))
                     .unwrap();
@@ -64,14 +64,14 @@ impl Bench {
     }
 
     fn read(&self, stream: &StreamName) -> Vec<StoredEvent> {
-        self.site.runtime.block_on(self.log.read(stream, Revision(0), 500)).unwrap()
+        self.fixture.runtime.block_on(self.log.read(stream, Revision(0), 500)).unwrap()
     }
 
     /// Starts a worker and a request, and returns the time until the plan is recorded. The update changes nothing.
     fn first_plan(&self) -> f64 {
-        let mut worker = self.site.command(&["worker", "--name", "w1"]).stderr(Stdio::null()).spawn().unwrap();
+        let _worker = self.fixture.worker();
         let took = seconds(|| {
-            let (_, output) = self.site.run(&["start", "--target-type", "m6i.xlarge"]);
+            let (_, output) = self.fixture.outcome(&["start", "--target-type", "m6i.xlarge"]);
             let stream = UpdateId(output.lines().next().unwrap().parse().unwrap()).stream();
             while !self.read(&stream).iter().any(|event| event.event_type == "UpdatePlanned") {
                 std::thread::sleep(Duration::from_millis(20));
@@ -79,8 +79,6 @@ impl Bench {
         });
         // By then the worker has moved its checkpoint, as one does that ran the past updates.
         std::thread::sleep(Duration::from_secs(12));
-        worker.kill().unwrap();
-        worker.wait().unwrap();
         took
     }
 }
@@ -91,7 +89,8 @@ fn a_long_history() {
     let [short, long] = [20, 1000].map(|count| {
         let bench = Bench::with_updates(count);
         println!("{count} updates: the worker that first reads them plans after {:.2} s", bench.first_plan());
-        let command = |name: &str| median(|| seconds(|| assert_outcome(bench.site.run(&[name]), 0, &["completed"])));
+        let command =
+            |name: &str| median(|| seconds(|| assert_outcome(bench.fixture.outcome(&[name]), 0, &["completed"])));
         [command("status"), command("list"), median(|| bench.first_plan())]
     });
     for (n, name) in ["status", "list", "first plan"].iter().enumerate() {

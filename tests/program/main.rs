@@ -9,6 +9,7 @@ mod cli_secure;
 mod cli_store;
 mod cluster_name;
 mod ec2_api;
+mod fixture;
 mod fleet;
 mod long_history;
 mod moto;
@@ -21,7 +22,6 @@ mod projections;
 mod rehearse;
 mod setup;
 mod shapes;
-mod site;
 mod status;
 mod store_lost;
 #[path = "../support/mod.rs"]

@@ -8,10 +8,7 @@
 //!   Automate posts no version above 1.4.
 //! - ntfy: `docs/publish.md` in `binwiederhier/ntfy`, on templates, parameters and limits.
 
-use std::path::Path;
-use std::process::{Command, Output, Stdio};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use axum::Router;
 use axum::body::{Body, Bytes};
@@ -24,7 +21,8 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
 
-use crate::processes::stage::Stage;
+use crate::fixture::process::Output;
+use crate::fixture::{Fixture, wait_until};
 
 const KEY: &str = "0123456789abcdef0123456789abcdef";
 
@@ -264,21 +262,18 @@ fn relay(runtime: &Runtime) -> (String, Arc<Mutex<Vec<String>>>) {
     (at, mails)
 }
 
-fn notify_test(config: &Path, more: &[&str]) -> Output {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_esdb-rollout"));
-    command.args(["notify", "test"]).args(more).env("ESDB_ROLLOUT_CONFIG", config);
-    command
-        .env("NO_PROXY", "127.0.0.1")
-        .env("ESDB_ROLLOUT_STORE_PASSWORD", "topsecret")
-        .env("ESDB_ROLLOUT_STORE_USER", "x");
-    command.stdin(Stdio::null()).output().unwrap()
+/// The configuration is outside the working directory, because its relative paths must not depend on that.
+fn notify_test(fixture: &Fixture, more: &[&str]) -> Output {
+    let command =
+        fixture.command(&["notify", "test"]).args(more).env("ESDB_ROLLOUT_CONFIG", &fixture.scratch("x.toml"));
+    command.env("ESDB_ROLLOUT_STORE_PASSWORD", "topsecret").env("ESDB_ROLLOUT_STORE_USER", "x").run()
 }
 
 #[test]
 fn notify_test_sends_each_channel_a_valid_payload_and_prints_the_response() {
     let server = Server::start();
-    let dir = tempfile::tempdir().unwrap();
-    let write = |name: &str, text: &str| std::fs::write(dir.path().join(name), text).unwrap();
+    let fixture = Fixture::new();
+    let write = |name: &str, text: &str| fixture.write(&fixture.scratch(name), text);
     let at = &server.at;
     write("slack.url", &format!("{at}/services/T0/B0/topsecret\n"));
     write("teams.url", &format!("{at}/workflows/topsecret\n"));
@@ -315,15 +310,13 @@ command = ["python3", "{dir}/mail.py", "{relay}", "esdb@example.com", "oncall@ex
 {teams}
 {ntfy}
 "#,
-        dir = dir.path().display(),
+        dir = fixture.scratch("."),
         teams = example("toml", "teams_url_file"),
         ntfy = example("toml", "ntfy.sh").replace("https://ntfy.sh", at),
     );
     write("x.toml", &sections);
-    let file = dir.path().join("x.toml");
-    let output = notify_test(&file, &["--output", "json"]);
-    let (shown, stderr) = (String::from_utf8(output.stdout).unwrap(), String::from_utf8(output.stderr).unwrap());
-    assert_eq!(output.status.code(), Some(0), "{shown}{stderr}");
+    let (code, shown, stderr) = notify_test(&fixture, &["--output", "json"]);
+    assert_eq!(code, 0, "{shown}{stderr}");
     let responses: Vec<Value> = shown.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     let names: Vec<&str> = responses.iter().map(|response| response["receiver"].as_str().unwrap()).collect();
     assert_eq!(names, ["sh", "bearer", "placed", "slack", "pagerduty", "mail", "teams", "phone"]);
@@ -335,9 +328,9 @@ command = ["python3", "{dir}/mail.py", "{relay}", "esdb@example.com", "oncall@ex
         assert!(mail.contains(part), "{part}\n{mail}");
     }
 
-    let message: Value = serde_json::from_slice(&std::fs::read(dir.path().join("message.json")).unwrap()).unwrap();
+    let message: Value = serde_json::from_slice(&std::fs::read(fixture.scratch("message.json")).unwrap()).unwrap();
     assert_eq!((&message["test"], &message["moment"]), (&json!(true), &json!("needsPerson")), "{message}");
-    let env = std::fs::read_to_string(dir.path().join("message.json.env")).unwrap();
+    let env = std::fs::read_to_string(fixture.scratch("message.json.env")).unwrap();
     assert!(env.contains("ESDB_ROLLOUT_MOMENT=needsPerson\n") && !env.contains("topsecret"), "{env}");
 
     let (headers, body) = server.to("bearer").pop().unwrap();
@@ -366,10 +359,9 @@ command = ["python3", "{dir}/mail.py", "{relay}", "esdb@example.com", "oncall@ex
     write("slack.url", &format!("{at}/gone"));
     write("teams.url", "xoxb-topsecret");
     write("pagerduty.key", "short");
-    std::fs::remove_file(dir.path().join("hook.secret")).unwrap();
-    let output = notify_test(&file, &["slack", "pagerduty", "bearer", "teams"]);
-    let shown = String::from_utf8(output.stdout).unwrap();
-    assert_eq!(output.status.code(), Some(1), "{shown}");
+    std::fs::remove_file(fixture.scratch("hook.secret")).unwrap();
+    let (code, shown, _) = notify_test(&fixture, &["slack", "pagerduty", "bearer", "teams"]);
+    assert_eq!(code, 1, "{shown}");
     for expected in [
         "410 Gone: channel_is_archived",
         "400 Bad Request",
@@ -382,13 +374,13 @@ command = ["python3", "{dir}/mail.py", "{relay}", "esdb@example.com", "oncall@ex
     assert!(!shown.contains("topsecret") && shown.lines().count() == 5, "{shown}");
 
     write("x.toml", "");
-    assert_eq!(notify_test(&file, &[]).status.code(), Some(2), "no channel is configured");
+    assert_eq!(notify_test(&fixture, &[]).0, 2, "no channel is configured");
 }
 
 #[test]
 fn only_the_start_of_a_response_is_read_and_it_is_quoted_without_secrets() {
-    let (server, dir) = (Server::start(), tempfile::tempdir().unwrap());
-    let write = |name: &str, text: &str| std::fs::write(dir.path().join(name), text).unwrap();
+    let (server, fixture) = (Server::start(), Fixture::new());
+    let write = |name: &str, text: &str| fixture.write(&fixture.scratch(name), text);
     let at = &server.at;
     write("slack.url", &format!("{at}/echo/topsecret1?sig=topsecret2"));
     write("secret", "topsecret3");
@@ -398,26 +390,20 @@ fn only_the_start_of_a_response_is_read_and_it_is_quoted_without_secrets() {
         format!("pagerduty_url = '{at}/echo'\npagerduty_key_file = 'secret'"),
     ];
     write("x.toml", &channels.map(|channel| format!("[[notify]]\n{channel}\n")).concat());
-    let shown = String::from_utf8(notify_test(&dir.path().join("x.toml"), &["--output", "json"]).stdout).unwrap();
+    let (_, shown, _) = notify_test(&fixture, &["--output", "json"]);
     assert!(shown.matches("404 Not Found: Cannot POST /").count() == 3 && !shown.contains("topsecret"), "{shown}");
 }
 
 #[test]
-#[expect(clippy::disallowed_methods, reason = "the processes under test run in real time")]
 fn a_worker_process_sends_notifications_and_heartbeats() {
     let server = Server::start();
-    let stage = Stage::new();
+    let fixture = Fixture::initialised();
     let sections =
         format!("\n[[notify]]\nwebhook = \"{at}/hook\"\n[heartbeat]\nurl = \"{at}/ping/{{worker}}\"\n", at = server.at);
-    let config = std::fs::read_to_string(stage.file()).unwrap();
-    std::fs::write(stage.file(), config + &sections).unwrap();
-    let _worker = stage.worker(1);
-    let update = stage.try_run(&["start", "--cluster", "sim", "--target-type", "m6i.xlarge"]).unwrap();
-    let limit = std::time::Instant::now() + Duration::from_secs(120);
-    while server.to("hook").is_empty() || server.to("ping/w1").is_empty() {
-        assert!(std::time::Instant::now() < limit, "{}", stage.log("worker-1.log"));
-        std::thread::sleep(Duration::from_millis(100));
-    }
+    fixture.extend_config(&sections);
+    let _worker = fixture.worker();
+    let update = fixture.run_ok(&["start", "--cluster", "sim", "--target-type", "m6i.xlarge"]);
+    wait_until("both requests", 120, || !server.to("hook").is_empty() && !server.to("ping/w1").is_empty());
     let (_, notification) = server.to("hook").remove(0);
     assert_eq!(
         (&notification["moment"], notification["update"].as_str()),
@@ -426,11 +412,8 @@ fn a_worker_process_sends_notifications_and_heartbeats() {
     );
 
     // The worker sends the test, except to a channel that was configured after the worker started.
-    let config = std::fs::read_to_string(stage.file()).unwrap();
-    std::fs::write(stage.file(), config + &format!("[[notify]]\nname = \"new\"\nwebhook = \"{}/new\"\n", server.at))
-        .unwrap();
-    let tested = stage.command().args(["notify", "test", "--output", "json"]).output().unwrap();
-    let (shown, stderr) = (String::from_utf8(tested.stdout).unwrap(), String::from_utf8(tested.stderr).unwrap());
+    fixture.extend_config(&format!("[[notify]]\nname = \"new\"\nwebhook = \"{}/new\"\n", server.at));
+    let (_, shown, stderr) = fixture.run(&["notify", "test", "--output", "json"]);
     let outcomes: Vec<Value> = shown.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     let outcomes: Vec<_> =
         outcomes.iter().map(|o| (o["receiver"].as_str().unwrap(), &o["taken"], &o["worker"])).collect();

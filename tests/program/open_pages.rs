@@ -1,22 +1,18 @@
 //! A worker's server with more open pages than it has connections.
 
-use std::fs::File;
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
-use crate::processes::stage::{Process, Stage};
+use crate::fixture::Fixture;
 
 #[test]
 fn open_pages_get_their_events_and_do_not_starve_the_metrics() {
-    let stage = Stage::new();
-    let (address, log) =
-        (format!("{}:2120", stage.first), File::create(stage.dir.path().join("worker-1.log")).unwrap());
-    let mut command = stage.command();
-    command.args(["worker", "--listen", &address]).env("AWS_EC2_METADATA_DISABLED", "true").stderr(log);
-    let mut worker = Process(command.spawn().unwrap());
-    let update = stage.try_run(&["start", "--target-type", "m6i.xlarge", "--gates", "eachNode"]).unwrap();
-    stage.until(&mut worker, 1, update.trim(), "UpdatePlanned", 1);
+    let fixture = Fixture::initialised();
+    let address = format!("{}.1:2120", fixture.net);
+    let mut worker = fixture.command(&["worker", "--listen", &address]).spawn("worker");
+    let update = fixture.run_ok(&["start", "--target-type", "m6i.xlarge", "--gates", "eachNode"]);
+    fixture.wait_for_event(&mut worker, update.trim(), "UpdatePlanned");
 
     let get = |path: &str, expected: &str| {
         let mut stream = TcpStream::connect(&address).unwrap();
@@ -28,5 +24,5 @@ fn open_pages_get_their_events_and_do_not_starve_the_metrics() {
     let events = format!("/api/updates/{}/events", update.trim());
     let _pages: Vec<_> = (0..160).map(|_| [get("/", "200 OK"), get(&events, "UpdateRequested")]).collect();
     get("/metrics", "# TYPE");
-    assert_eq!(stage.log("worker-1.log").matches("close unused pages").count(), 1);
+    assert_eq!(worker.log().matches("close unused pages").count(), 1);
 }

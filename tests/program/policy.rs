@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use esdb_rollout::ports::{Expected, NewEvent};
@@ -12,6 +11,8 @@ use esdb_rollout_rig::{Rig, quick_world};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
+use crate::fixture::process::Output;
+use crate::fixture::{AWS_KEYS, FILE, Fixture};
 use crate::support::{Cluster, VERSION, config};
 
 /// A cluster that is never contacted.
@@ -20,16 +21,11 @@ const WITHOUT_DISCOVERY: &str = "--tag Cluster=eventstore-prod --account 1234567
 const KEY: &str = "arn:aws:kms:eu-west-1:123456789012:key/KEY";
 
 /// Runs `policy`, and returns its exit code, stdout and stderr.
-fn run(configuration: &str, options: &str) -> (i32, String, String) {
-    let dir = tempfile::tempdir().expect("a directory");
-    let file = dir.path().join("esdb-rollout.toml");
-    std::fs::write(&file, configuration).expect("the configuration");
-    let mut command = Command::new(env!("CARGO_BIN_EXE_esdb-rollout"));
-    command.arg("policy").args(options.split_whitespace()).env("ESDB_ROLLOUT_CONFIG", file).stdin(Stdio::null());
-    command.env("AWS_ACCESS_KEY_ID", "simulated").env("AWS_SECRET_ACCESS_KEY", "simulated");
-    let output = command.env("AWS_EC2_METADATA_DISABLED", "true").output().expect("the command runs");
-    let text = |bytes| String::from_utf8(bytes).expect("text");
-    (output.status.code().expect("no signal"), text(output.stdout), text(output.stderr))
+fn run(configuration: &str, options: &str) -> Output {
+    let mut fixture = Fixture::new();
+    fixture.set_env(AWS_KEYS);
+    fixture.write(FILE, configuration);
+    fixture.command(&["policy"]).args(&Vec::from_iter(options.split_whitespace())).run()
 }
 
 fn statements(configuration: &str, options: &str) -> Vec<Value> {

@@ -1,7 +1,6 @@
 //! Projections over gRPC: the `projections` command, and the simulated service compared with a real server's recording.
 
 use std::collections::BTreeMap;
-use std::process::Stdio;
 use std::time::Duration;
 
 use esdb_rollout::esdb::{AdminConfig, Credentials, HttpAdmin, Projections, StoreConfig};
@@ -13,101 +12,84 @@ use esdb_rollout::sim::wire::proto::projections as wire;
 use esdb_rollout::sim::wire::proto::projections::projections_client::ProjectionsClient;
 use prost_types::value::Kind;
 use serde_json::{Value, json};
-use tempfile::TempDir;
-use tokio::process::Command;
 use tokio::time::timeout;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 use uuid::Uuid;
 
+use crate::fixture::{FILE, Fixture};
 use crate::support::{Cluster, PATIENCE, VERSION, config};
 
 const LINKS: &str = "esdb-rollout-cluster-updates";
 const STATES: &str = "esdb-rollout-update-state";
 
-struct Stage {
-    cluster: Cluster,
-    dir: TempDir,
+async fn start(version: &str) -> Cluster {
+    let cluster = Cluster::start(config(version)).await;
+    cluster.until("a leader", |w| w.leader().is_some()).await;
+    cluster
 }
 
-impl Stage {
-    async fn new() -> Stage {
-        Self::of_version(VERSION).await
-    }
+/// A fixture whose configuration has no AWS settings.
+fn configured(cluster: &Cluster) -> Fixture {
+    let mut fixture = Fixture::new();
+    fixture.timeout_seconds = PATIENCE.as_secs();
+    fixture.set_env([("RUST_LOG", "error,esdb_rollout=debug")]);
+    let (store, seeds) = (cluster.voters(), Vec::from_iter(cluster.addresses.iter().map(ToString::to_string)));
+    let text =
+        format!("[store]\nconnection = '{store}'\n[clusters.prod]\nseeds = {seeds:?}\nvoters = 3\ntls = false\n");
+    fixture.write(FILE, text);
+    fixture
+}
 
-    async fn of_version(version: &str) -> Stage {
-        let cluster = Cluster::start(config(version)).await;
-        cluster.until("a leader", |w| w.leader().is_some()).await;
-        let stage = Stage { cluster, dir: tempfile::tempdir().unwrap() };
-        let seeds: Vec<String> = stage.cluster.addresses.iter().map(|a| format!("\"{a}\"")).collect();
-        let text = format!(
-            "[store]\nconnection = \"{}\"\n[clusters.prod]\nseeds = [{}]\nvoters = 3\ntls = false\n",
-            stage.cluster.voters(),
-            seeds.join(", ")
-        );
-        std::fs::write(stage.dir.path().join("esdb-rollout.toml"), text).unwrap();
-        stage
-    }
+fn actions(fixture: &Fixture, line: &[&str]) -> (i32, BTreeMap<String, (String, String)>) {
+    let (code, stdout, stderr) = fixture.run(line);
+    let row = |line: &str| {
+        let row: Value = serde_json::from_str(line).unwrap_or_else(|e| panic!("{e}: {stdout}\n{stderr}"));
+        let text = |key: &str| row[key].as_str().unwrap_or_default().to_owned();
+        (text("name"), (text("action"), text("status")))
+    };
+    (code, stdout.lines().map(row).collect())
+}
 
-    async fn run(&self, line: &[&str]) -> (i32, String, String) {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_esdb-rollout"));
-        command.args(line).env("ESDB_ROLLOUT_CONFIG", self.dir.path().join("esdb-rollout.toml"));
-        command.env("RUST_LOG", "error,esdb_rollout=debug").stdin(Stdio::null()).kill_on_drop(true);
-        let output = timeout(PATIENCE, command.output()).await.expect("an end").expect("a run");
-        let text = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap();
-        (output.status.code().unwrap_or(-1), text(output.stdout), text(output.stderr))
-    }
+async fn connect(cluster: &Cluster, n: usize) -> ProjectionsClient<Channel> {
+    ProjectionsClient::connect(cluster.http(n, "")).await.expect("a connection")
+}
 
-    async fn actions(&self, line: &[&str]) -> (i32, BTreeMap<String, (String, String)>) {
-        let (code, stdout, stderr) = self.run(line).await;
-        let row = |line: &str| {
-            let row: Value = serde_json::from_str(line).unwrap_or_else(|e| panic!("{e}: {stdout}\n{stderr}"));
-            let text = |key: &str| row[key].as_str().unwrap_or_default().to_owned();
-            (text("name"), (text("action"), text("status")))
+/// Appends events at the leader.
+async fn append(cluster: &Cluster, stream: &str, events: &[(String, Value, Value)]) {
+    let leader = cluster.leader();
+    for (event_type, data, metadata) in events {
+        let proposed = ProposedEvent {
+            id: Uuid::new_v5(&Uuid::NAMESPACE_OID, format!("{stream} {event_type} {data} {metadata}").as_bytes()),
+            event_type: event_type.clone(),
+            is_json: true,
+            data: data.to_string().into_bytes(),
+            metadata: metadata.to_string().into_bytes(),
         };
-        (code, stdout.lines().map(row).collect())
+        let write = Write::Append(vec![proposed]);
+        let done = cluster.world.write(leader, true, stream, ExpectedRevision::Any, write).await;
+        assert!(matches!(done, WriteOutcome::Done { .. }), "{done:?}");
     }
+}
 
-    async fn service(&self, n: usize) -> ProjectionsClient<Channel> {
-        ProjectionsClient::connect(self.cluster.http(n, "")).await.expect("a connection")
-    }
-
-    /// Appends events at the leader.
-    async fn append(&self, stream: &str, events: &[(String, Value, Value)]) {
-        let leader = self.cluster.leader();
-        for (event_type, data, metadata) in events {
-            let proposed = ProposedEvent {
-                id: Uuid::new_v5(&Uuid::NAMESPACE_OID, format!("{stream} {event_type} {data} {metadata}").as_bytes()),
-                event_type: event_type.clone(),
-                is_json: true,
-                data: data.to_string().into_bytes(),
-                metadata: metadata.to_string().into_bytes(),
-            };
-            let write = Write::Append(vec![proposed]);
-            let done = self.cluster.world.write(leader, true, stream, ExpectedRevision::Any, write).await;
-            assert!(matches!(done, WriteOutcome::Done { .. }), "{done:?}");
-        }
-    }
-
-    /// Waits until a stream has `count` links and returns them.
-    async fn links(&self, stream: &str, count: usize) -> Vec<String> {
-        let leader = self.cluster.leader();
-        let read = |w: &mut esdb_rollout::sim::world::World| match w.read_stream(
-            leader,
-            true,
-            stream,
-            StreamStart::Start,
-            Direction::Forwards,
-            1000,
-        ) {
-            ReadOutcome::Found(page) => page.records,
-            ReadOutcome::NoStream | ReadOutcome::StreamDeleted | ReadOutcome::NotHandled(_) => Vec::new(),
-        };
-        self.cluster.until("the links", |w| read(w).len() >= count).await;
-        let found = self.cluster.world.with(read);
-        assert!(found.iter().all(|r| r.event_type == "$>" && !r.is_json));
-        found.into_iter().map(|r| String::from_utf8(r.data).unwrap()).collect()
-    }
+/// Waits until a stream has `count` links and returns them.
+async fn wait_for_links(cluster: &Cluster, stream: &str, count: usize) -> Vec<String> {
+    let leader = cluster.leader();
+    let read = |w: &mut esdb_rollout::sim::world::World| match w.read_stream(
+        leader,
+        true,
+        stream,
+        StreamStart::Start,
+        Direction::Forwards,
+        1000,
+    ) {
+        ReadOutcome::Found(page) => page.records,
+        ReadOutcome::NoStream | ReadOutcome::StreamDeleted | ReadOutcome::NotHandled(_) => Vec::new(),
+    };
+    cluster.until("the links", |w| read(w).len() >= count).await;
+    let found = cluster.world.with(read);
+    assert!(found.iter().all(|r| r.event_type == "$>" && !r.is_json));
+    found.into_iter().map(|r| String::from_utf8(r.data).unwrap()).collect()
 }
 
 fn history(name: &str) -> Vec<(String, Value, Value)> {
@@ -127,30 +109,31 @@ fn update(number: u128) -> (Uuid, String) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn deploy_is_idempotent_and_repairs_changed_or_faulted_projections() {
-    let stage = Stage::new().await;
-    let (code, missing) = stage.actions(&["projections", "status", "--output", "json"]).await;
+    let cluster = start(VERSION).await;
+    let fixture = configured(&cluster);
+    let (code, missing) = actions(&fixture, &["projections", "status", "--output", "json"]);
     assert_eq!((code, missing[STATES].1.as_str(), missing["$by_category"].1.as_str()), (1, "missing", "Running"));
 
     // Append the events first, so that the emitting projection reaches them before it is allowed to emit.
     let (_, stream) = update(1);
-    stage.append(&stream, &history("completed")).await;
+    append(&cluster, &stream, &history("completed")).await;
     let both_running = |action: &str| {
         let row = (action.to_owned(), "Running".to_owned());
         (0, BTreeMap::from([(STATES.to_owned(), row.clone()), (LINKS.to_owned(), row)]))
     };
     let deploy = ["projections", "deploy", "--output", "json"];
-    assert_eq!(stage.actions(&deploy).await, both_running("created"));
-    let links = stage.links("clusterUpdates-prod", 3).await;
+    assert_eq!(actions(&fixture, &deploy), both_running("created"));
+    let links = wait_for_links(&cluster, "clusterUpdates-prod", 3).await;
     assert_eq!(links, [format!("0@{stream}"), format!("2@{stream}"), format!("49@{stream}")]);
-    assert_eq!(stage.actions(&deploy).await, both_running("unchanged"));
+    assert_eq!(actions(&fixture, &deploy), both_running("unchanged"));
     // An update compares these statuses before and after a leader change.
     let admin = HttpAdmin::new(AdminConfig { tls: false, ca_file: None, credentials: None }).unwrap();
-    let leader = &stage.cluster.addresses[stage.cluster.leader()];
+    let leader = &cluster.addresses[cluster.leader()];
     let all = admin.projections(leader).await.unwrap();
     assert_eq!([&all[STATES], &all[LINKS], &all["$by_category"]], ["Running"; 3]);
 
     // Disable emitting.
-    let mut service = stage.service(stage.cluster.leader()).await;
+    let mut service = connect(&cluster, cluster.leader()).await;
     let text = include_str!("../../projections/cluster-updates.js");
     let change = |query: &str| wire::UpdateReq {
         options: Some(wire::update_req::Options {
@@ -161,39 +144,39 @@ async fn deploy_is_idempotent_and_repairs_changed_or_faulted_projections() {
     };
     service.update(change(text)).await.unwrap();
     let (_, other) = update(2);
-    stage.append(&other, &history("rejected")).await;
-    let (code, stdout, _) = stage.run(&["projections", "status"]).await;
+    append(&cluster, &other, &history("rejected")).await;
+    let (code, stdout, _) = fixture.run(&["projections", "status"]);
     assert_eq!(code, 1, "{stdout}");
     assert!(stdout.contains("Faulted (Enabled)"), "{stdout}");
     let reason = format!("{LINKS}: 'emit' is not allowed by the projection/configuration/mode");
     assert!(stdout.contains(&reason), "{stdout}");
-    let (code, rows) = stage.actions(&deploy).await;
+    let (code, rows) = actions(&fixture, &deploy);
     assert_eq!((code, rows[LINKS].0.as_str(), rows[STATES].0.as_str()), (0, "allowed to emit", "unchanged"));
-    assert_eq!(stage.links("clusterUpdates-prod", 4).await.len(), 4);
+    assert_eq!(wait_for_links(&cluster, "clusterUpdates-prod", 4).await.len(), 4);
 
     // Deploying over different source code resets the projection, which emits every link again.
     service.update(change(&format!("// older\n{text}"))).await.unwrap();
-    let (code, rows) = stage.actions(&deploy).await;
+    let (code, rows) = actions(&fixture, &deploy);
     assert_eq!((code, rows[LINKS].0.as_str()), (0, "changed"));
-    let links = stage.links("clusterUpdates-prod", 8).await;
+    let links = wait_for_links(&cluster, "clusterUpdates-prod", 8).await;
     assert_eq!(links[..4], links[4..]);
-    assert_eq!(stage.actions(&deploy).await, both_running("unchanged"));
+    assert_eq!(actions(&fixture, &deploy), both_running("unchanged"));
 
     // One projection has source code that does not load, and the other is stopped.
     service.update(change("fromAll(")).await.unwrap();
     service.disable(wire::DisableReq { options: Some(disable(STATES)) }).await.unwrap();
-    let (code, stdout, _) = stage.run(&["projections", "status"]).await;
+    let (code, stdout, _) = fixture.run(&["projections", "status"]);
     assert!(code == 1 && stdout.contains(&format!("{LINKS}: its source cannot be loaded")), "{stdout}");
-    let (code, rows) = stage.actions(&deploy).await;
+    let (code, rows) = actions(&fixture, &deploy);
     assert_eq!((code, rows[LINKS].0.as_str(), rows[STATES].0.as_str()), (0, "changed", "started"));
-    assert_eq!(stage.actions(&deploy).await, both_running("unchanged"));
+    assert_eq!(actions(&fixture, &deploy), both_running("unchanged"));
 
     // Without `$by_category` the projections have no input. The command warns, but does not start it.
     service.disable(wire::DisableReq { options: Some(disable("$by_category")) }).await.unwrap();
-    let (code, _, stderr) = stage.run(&deploy).await;
+    let (code, _, stderr) = fixture.run(&deploy);
     assert_eq!(code, 0);
     assert!(stderr.contains("$by_category is Stopped"), "{stderr}");
-    stage.cluster.wire.shutdown().await;
+    cluster.wire.shutdown().await;
 }
 
 fn disable(name: &str) -> wire::disable_req::Options {
@@ -302,7 +285,7 @@ fn refused(status: &Status) -> Value {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_service_responds_as_recorded() {
-    let stage = Stage::of_version("23.10.5.0").await;
+    let cluster = start("23.10.5.0").await;
     let recording = include_str!("../fixtures/recorded/projections-23.10.5.jsonl");
     let recording: Vec<Value> = recording.lines().map(|l| serde_json::from_str(l).unwrap()).collect();
     let streams = ["7eaf0baa-a637-4e2b-b7d6-08d1ca90393d", "079a7397-c0c6-4a0e-b032-c9981c419f17"]
@@ -314,10 +297,10 @@ async fn the_service_responds_as_recorded() {
             event("NodeSelected", json!({})),
             event("UpdateCompleted", json!({})),
         ];
-        stage.append(stream, &events).await;
+        append(&cluster, stream, &events).await;
     }
-    let mut leader = stage.service(stage.cluster.leader()).await;
-    let mut follower = stage.service(stage.cluster.follower()).await;
+    let mut leader = connect(&cluster, cluster.leader()).await;
+    let mut follower = connect(&cluster, cluster.follower()).await;
     let mut replayed = 0;
     for line in &recording {
         let case = line["case"].as_str().unwrap();
@@ -366,7 +349,7 @@ async fn the_service_responds_as_recorded() {
         let line = recording.iter().find(|l| l["case"] == case).unwrap();
         let data = |e: &Value| e["event"].get("link").unwrap_or(&e["event"]["event"])["data"].clone();
         let expected: Vec<Value> = line["out"].as_array().unwrap().iter().map(data).collect();
-        let reader = stage.cluster.leader();
+        let reader = cluster.leader();
         let read = |w: &mut esdb_rollout::sim::world::World| match w.read_stream(
             reader,
             true,
@@ -378,12 +361,12 @@ async fn the_service_responds_as_recorded() {
             ReadOutcome::Found(page) => page.records,
             ReadOutcome::NoStream | ReadOutcome::StreamDeleted | ReadOutcome::NotHandled(_) => Vec::new(),
         };
-        stage.cluster.until(case, |w| read(w).len() >= expected.len()).await;
-        let found = stage.cluster.world.with(read).into_iter();
+        cluster.until(case, |w| read(w).len() >= expected.len()).await;
+        let found = cluster.world.with(read).into_iter();
         let found: Vec<Value> = found.map(|r| String::from_utf8(r.data).unwrap().into()).collect();
         assert_eq!(found, expected, "{stream}");
     }
-    stage.cluster.wire.shutdown().await;
+    cluster.wire.shutdown().await;
 }
 
 /// Waits until the projection has passed the system projections' events, as it had in the recording.

@@ -1,27 +1,27 @@
 //! `setup`, `doctor`, `plan` and `apply` on healthy clusters whose gossip has more than their members, or whose nodes
 //! give other addresses to clients.
 
-use std::fs;
-
 use esdb_rollout::sim::world::Spelling::{Name, Private, Public, Translated, Unreachable, UpperCaseName};
 use esdb_rollout::sim::world::{Shape, World};
 
-use crate::site::{Covered, FILE, NAME, PLAN, PORT, Site, WILDCARD, assert_outcome, has_resolver};
+use crate::fixture::cluster::{Covered, NAME, WILDCARD, has_resolver};
+use crate::fixture::process::assert_outcome;
+use crate::fixture::{FILE, Fixture, PLAN, PORT};
 use crate::support::{self, VERSION};
 
 const NAMES_ONLY: Option<Covered> = Some(|_, _| vec![WILDCARD.into()]);
 
 /// Checks that `setup` wrote the four nodes and no other address, and that `doctor` and `plan` accept them.
 #[track_caller]
-fn assert_ready(site: &Site, notes: &[&str]) {
-    let mut nodes = site.world.with(|world| [0, 1, 2, 3].map(|n| world.address(n).to_string()));
+fn assert_ready(fixture: &Fixture, notes: &[&str]) {
+    let mut nodes = fixture.world().with(|world| [0, 1, 2, 3].map(|n| world.address(n).to_string()));
     nodes.sort();
-    let text = site.written();
+    let text = fixture.read(FILE);
     let expected = [format!("seeds = {nodes:?}\n"), format!("esdb://{}?", nodes.join(",")), "voters = 3\n".into()];
     assert!(expected.iter().all(|part| text.contains(part)), "{text}");
-    let (code, findings) = site.run(&["doctor"]);
+    let (code, findings) = fixture.outcome(&["doctor"]);
     assert!(code == 0 && !findings.contains("as down"), "{findings}");
-    let (code, plan) = site.run(&PLAN);
+    let (code, plan) = fixture.outcome(&PLAN);
     assert_eq!(plan.contains("gossip"), !notes.is_empty(), "{plan}");
     assert_outcome((code, plan), 0, &[&["READY"], notes].concat());
 }
@@ -34,11 +34,12 @@ fn dns_discovery_with_advertised_names_and_tls() {
     }
     let leader = World::new(support::config(VERSION)).leader().unwrap();
     let priorities = (0..3).map(|n| if n == leader { 10 } else { 0 }).collect();
-    let site = Site::new(Shape::addressed(Private, Name, None).with(|s| s.priorities = priorities), NAMES_ONLY);
-    assert_outcome(site.setup(&[&format!("esdb+discover://{NAME}:{PORT}")]), 0, &[]);
-    assert_ready(&site, &[]);
-    let output = site.resize();
-    let leader = site.world.with(|world| world.address(world.leader().unwrap()).clone());
+    let fixture =
+        Fixture::with_shape(Shape::addressed(Private, Name, None).with(|s| s.priorities = priorities), NAMES_ONLY);
+    assert_outcome(fixture.setup(&[&format!("esdb+discover://{NAME}:{PORT}")]), 0, &[]);
+    assert_ready(&fixture, &[]);
+    let output = fixture.resize();
+    let leader = fixture.world().with(|world| world.address(world.leader().unwrap()).clone());
     assert!(output.contains(&format!("-X POST -d '' https://{leader}/admin/node/resign")), "{output}");
 }
 
@@ -47,10 +48,10 @@ fn names_as_seeds_with_advertised_ip_addresses_and_tls() {
     if !has_resolver() {
         return;
     }
-    let site = Site::new(Shape::addressed(Name, Private, None), Some(|_, ip| vec![ip]));
-    assert_outcome(site.setup(&[&site.node(2)]), 0, &[]);
-    assert_ready(&site, &[]);
-    site.resize();
+    let fixture = Fixture::with_shape(Shape::addressed(Name, Private, None), Some(|_, ip| vec![ip]));
+    assert_outcome(fixture.setup(&[&fixture.node(2)]), 0, &[]);
+    assert_ready(&fixture, &[]);
+    fixture.resize();
 }
 
 /// An earlier `setup` listed the placeholders among the seeds and the hosts of the event store.
@@ -59,18 +60,19 @@ fn a_configuration_with_every_gossip_entry_as_a_seed_still_works() {
     if !has_resolver() {
         return;
     }
-    let site = Site::new(Shape::addressed(Private, Name, None), None);
-    let mut entries: Vec<_> = site.world.with(|w| w.view(0)).members.iter().map(|m| m.address.to_string()).collect();
+    let fixture = Fixture::with_shape(Shape::addressed(Private, Name, None), None);
+    let mut entries: Vec<_> =
+        fixture.world().with(|w| w.view(0)).members.iter().map(|m| m.address.to_string()).collect();
     entries.reverse();
     let text = format!(
         "standing_worker = false\n[store]\nconnection = 'esdb://{}?tls=false'\n[clusters.node]\nseeds = {entries:?}\n\
          voters = 3\ntls = false\naws = {{ region = 'eu-west-1' }}\n",
         entries.join(",")
     );
-    fs::write(site.path(FILE), text).unwrap();
-    assert_outcome(site.run(&["doctor"]), 0, &["4 alive, of which 3 voting"]);
-    assert_outcome(site.run(&PLAN), 0, &["READY"]);
-    site.resize();
+    fixture.write(FILE, text);
+    assert_outcome(fixture.outcome(&["doctor"]), 0, &["4 alive, of which 3 voting"]);
+    assert_outcome(fixture.outcome(&PLAN), 0, &["READY"]);
+    fixture.resize();
 }
 
 #[test]
@@ -85,10 +87,10 @@ fn placeholders_with_the_addresses_of_the_members() {
     std::thread::scope(|scope| {
         for (shape, tls) in shapes {
             scope.spawn(move || {
-                let site = Site::new(shape, tls);
-                assert_outcome(site.setup(&[&format!("esdb1.lab.test:{PORT}")]), 0, &[]);
-                assert_ready(&site, &[]);
-                site.resize();
+                let fixture = Fixture::with_shape(shape, tls);
+                assert_outcome(fixture.setup(&[&format!("esdb1.lab.test:{PORT}")]), 0, &[]);
+                assert_ready(&fixture, &[]);
+                fixture.resize();
             });
         }
     });
@@ -96,66 +98,68 @@ fn placeholders_with_the_addresses_of_the_members() {
 
 #[test]
 fn a_retired_seed_without_a_reported_cluster_size() {
-    let site = Site::new(Shape::default().with(|s| (s.retired_seed, s.hides_options) = (true, true)), None);
-    let (node, retired) = (site.node(1), site.node(97));
-    assert_outcome(site.setup(&[&node]), 2, &["3 live voters", &retired, "--voters N"]);
-    assert_outcome(site.setup(&[&node, "--voters", "2"]), 2, &["ClusterSize is not 2", "--voters N"]);
-    assert_outcome(site.setup(&[&node, "--voters", "3"]), 0, &["note: ", &retired]);
-    assert_ready(&site, &["note", &retired]);
-    site.resize();
+    let fixture =
+        Fixture::with_shape(Shape::default().with(|s| (s.retired_seed, s.hides_options) = (true, true)), None);
+    let (node, retired) = (fixture.node(1), fixture.node(97));
+    assert_outcome(fixture.setup(&[&node]), 2, &["3 live voters", &retired, "--voters N"]);
+    assert_outcome(fixture.setup(&[&node, "--voters", "2"]), 2, &["ClusterSize is not 2", "--voters N"]);
+    assert_outcome(fixture.setup(&[&node, "--voters", "3"]), 0, &["note: ", &retired]);
+    assert_ready(&fixture, &["note", &retired]);
+    fixture.resize();
 }
 
 #[test]
 fn a_replaced_voter_and_a_removed_replica() {
-    let site = Site::new(Shape::default().with(|s| (s.replaced_voter, s.removed_replica) = (true, true)), None);
-    let (node, former) = (site.node(1), [site.node(98), site.node(99)]);
-    assert_outcome(site.setup(&[&node, "--voters", "4"]), 2, &["ClusterSize is 3; omit the option"]);
-    let (code, output) = site.setup(&[&node]);
+    let fixture =
+        Fixture::with_shape(Shape::default().with(|s| (s.replaced_voter, s.removed_replica) = (true, true)), None);
+    let (node, former) = (fixture.node(1), [fixture.node(98), fixture.node(99)]);
+    assert_outcome(fixture.setup(&[&node, "--voters", "4"]), 2, &["ClusterSize is 3; omit the option"]);
+    let (code, output) = fixture.setup(&[&node]);
     assert!(code == 0 && output.matches("note: ").count() == 2 && !output.contains("warning"), "{output}");
-    assert_ready(&site, &["note", &former[0], &former[1]]);
+    assert_ready(&fixture, &["note", &former[0], &former[1]]);
     for command in [&PLAN[..], &["doctor"]] {
-        let (code, output) = site.run_with("voters = 3", "voters = 4", command);
+        let (code, output) = fixture.outcome_with("voters = 3", "voters = 4", command);
         assert!(code != 0 && output.contains("set `voters = 3`"), "{output}");
     }
-    site.resize();
+    fixture.resize();
 }
 
 #[test]
 fn public_addresses_for_clients() {
-    let site = Site::new(Shape::addressed(Private, Private, Some(Public)), None);
-    assert_outcome(site.setup(&[&site.node(1)]), 0, &[]);
-    assert_ready(&site, &[]);
+    let fixture = Fixture::with_shape(Shape::addressed(Private, Private, Some(Public)), None);
+    assert_outcome(fixture.setup(&[&fixture.node(1)]), 0, &[]);
+    assert_ready(&fixture, &[]);
 }
 
 #[test]
 fn addresses_for_clients_that_this_machine_cannot_reach() {
-    let site = Site::new(Shape::addressed(Private, Private, Some(Unreachable)), None);
+    let fixture = Fixture::with_shape(Shape::addressed(Private, Private, Some(Unreachable)), None);
     let advice = ["cannot reach any node", "set AdvertiseHostToClientAs on each node to one that this machine reaches"];
-    assert_outcome(site.setup(&[&site.node(1)]), 9, &advice);
+    assert_outcome(fixture.setup(&[&fixture.node(1)]), 9, &advice);
 
-    let corrected = Site::new(Shape::addressed(Private, Private, Some(Private)), None);
+    let corrected = Fixture::with_shape(Shape::addressed(Private, Private, Some(Private)), None);
     assert_outcome(corrected.setup(&[&corrected.node(1)]), 0, &[]);
     assert_ready(&corrected, &[]);
 
-    let text = corrected.written().replace(&corrected.net, &site.net);
-    fs::write(site.path(FILE), text).unwrap();
-    assert_outcome(site.run(&PLAN), 3, &advice);
-    assert_outcome(site.run(&["doctor"]), 1, &advice);
+    let text = corrected.read(FILE).replace(&corrected.net, &fixture.net);
+    fixture.write(FILE, text);
+    assert_outcome(fixture.outcome(&PLAN), 3, &advice);
+    assert_outcome(fixture.outcome(&["doctor"]), 1, &advice);
 }
 
 #[test]
 fn addresses_for_clients_that_ec2_does_not_know() {
-    let site = Site::new(Shape::addressed(Private, Private, Some(Translated)), None);
-    assert_outcome(site.setup(&[&site.node(1)]), 0, &["warning: no instance for", "address_translated = true"]);
-    let (code, refusal) = site.run(&PLAN);
+    let fixture = Fixture::with_shape(Shape::addressed(Private, Private, Some(Translated)), None);
+    assert_outcome(fixture.setup(&[&fixture.node(1)]), 0, &["warning: no instance for", "address_translated = true"]);
+    let (code, refusal) = fixture.outcome(&PLAN);
     let refusal = refusal.split_whitespace().collect::<Vec<_>>().join(" ");
-    let mut text = site.written();
+    let mut text = fixture.read(FILE);
     let cluster = text.split("[clusters.").nth(1).unwrap().split(']').next().unwrap().to_owned();
     for (number, advice) in refusal.split("with instance_id").skip(1).enumerate() {
         let keys = advice.split_inclusive("= true").next().unwrap().replace(", ", "\n").replace(" and ", "\n");
         text += &format!("[clusters.{cluster}.nodes.n{number}]\ninstance_id{keys}\n");
     }
     assert!(code == 3 && text.matches("\ninstance_id").count() == 4, "{refusal}");
-    fs::write(site.path(FILE), text).unwrap();
-    assert_outcome(site.run(&PLAN), 0, &["READY"]);
+    fixture.write(FILE, text);
+    assert_outcome(fixture.outcome(&PLAN), 0, &["READY"]);
 }

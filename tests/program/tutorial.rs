@@ -4,18 +4,17 @@
 //! in parallel. A command must succeed unless its comment says `exits with N`. The test answers `yes` to `apply`, and
 //! presses Ctrl-C where a comment says so.
 
-use std::fs::{self, File};
+use std::fs;
 use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
-use std::process::{Command, Stdio};
 use std::thread;
 
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Runtime;
 
+use crate::fixture::{EC2_PORT, Fixture, PORT, PROGRAM, read_log};
 use crate::processes::required_in_ci;
-use crate::processes::stage::net;
 
 const PAGE: &str = include_str!("../../docs/tutorial.md");
 const SCRIPTS: &str = include_str!("../../docs/scripts.md");
@@ -60,37 +59,21 @@ fn checked(line: &str) -> String {
 }
 
 /// Runs the commands in an empty home directory. The simulator gets its own addresses and runs faster than by default.
-fn run(commands: &str) {
-    run_on(&net(), commands);
-}
-
-fn run_on(net: &str, commands: &str) {
-    let home = tempfile::tempdir().unwrap();
-    let wrapper = home.path().join("wrapper");
-    let sim = format!("--speed 100 --base-ip {net}.1 --port 2177 --ec2-ip {net}.100 --ec2-port 4577");
-    let binary = env!("CARGO_BIN_EXE_esdb-rollout");
-    fs::write(&wrapper, format!("#!/bin/sh\n[ \"$1\" != sim ] || set -- \"$@\" {sim}\nexec '{binary}' \"$@\"\n"))
-        .unwrap();
-    fs::set_permissions(&wrapper, fs::Permissions::from_mode(0o755)).unwrap();
+fn run(fixture: &Fixture, commands: &str) {
+    let net = &fixture.net;
+    let sim = format!("--speed 100 --base-ip {net}.1 --port {PORT} --ec2-ip {net}.100 --ec2-port {EC2_PORT}");
+    fixture.write("wrapper", format!("#!/bin/sh\n[ \"$1\" != sim ] || set -- \"$@\" {sim}\nexec '{PROGRAM}' \"$@\"\n"));
+    fs::set_permissions(fixture.path("wrapper"), fs::Permissions::from_mode(0o755)).unwrap();
 
     let install = INSTALL.split("```sh\n").find(|block| block.starts_with("cargo install")).unwrap();
     let (install, _) = install.split_once("```").unwrap();
-    let commands = commands.replace(NODE, &format!("{net}.1:2177")).replace(EC2, &format!("{net}.100:4577"));
+    let commands = commands.replace(NODE, &fixture.node(1)).replace(EC2, &format!("{net}.100:{EC2_PORT}"));
     let script = PRELUDE.to_owned() + install + &commands.lines().map(checked).collect::<String>();
-    let log = File::create(home.path().join("shell.log")).unwrap();
     // `timeout` kills its whole process group, including the background jobs.
-    let status = Command::new("timeout")
-        .args(["--signal=KILL", "300", "bash", "-c", &script])
-        .current_dir(home.path())
-        .env_clear()
-        .envs([("HOME", home.path().to_str().unwrap()), ("PATH", "/usr/bin:/bin")])
-        .stdin(Stdio::null())
-        .stdout(log.try_clone().unwrap())
-        .stderr(log)
-        .status()
-        .unwrap();
-    let read = |name: &str| fs::read_to_string(home.path().join(name)).unwrap_or_default();
-    assert!(status.success(), "{status}\n{}\n{}\n{}", read("shell.log"), read("sim.log"), read("worker.log"));
+    let shell = fixture.program("timeout", &["--signal=KILL", "300", "bash", "-c", &script]);
+    let code = shell.env("PATH", "/usr/bin:/bin").spawn("shell").wait(330);
+    let log = |name: &str| read_log(&fixture.path(name));
+    assert_eq!(code, Some(0), "{}\n{}", log("sim.log"), log("worker.log"));
 }
 
 #[test]
@@ -103,7 +86,7 @@ fn every_command_exits_as_documented() {
     thread::scope(|scope| {
         for (heading, commands) in steps {
             assert!(commands.contains("esdb-rollout apply"), "no update is started in \"{heading}\"");
-            scope.spawn(move || run(&format!("{set_up}{commands}{clean_up}")));
+            scope.spawn(move || run(&Fixture::new(), &format!("{set_up}{commands}{clean_up}")));
         }
     });
 }
@@ -143,8 +126,8 @@ fn proxy(runtime: &Runtime, target: String) -> SocketAddr {
 #[test]
 fn the_packaged_patch_works_with_a_default_profile_behind_a_proxy() {
     let Some((set_up, apply)) = packaged_patch() else { return };
-    let (net, runtime) = (net(), Runtime::new().unwrap());
-    let proxy = proxy(&runtime, format!("{net}.100:4577"));
+    let fixture = Fixture::new();
+    let proxy = proxy(&fixture.runtime, fixture.ec2().replace("http://", ""));
     let restarts = |count: usize| {
         let ended = "esdb-rollout history --output json | tr -d ' \\n' | grep -o '\"restarted\":[a-z]*'";
         format!("[ $({ended} | grep -c true) = {count} ]")
@@ -152,7 +135,7 @@ fn the_packaged_patch_works_with_a_default_profile_behind_a_proxy() {
     let (first, second) = (restarts(4), restarts(0));
     let commands = format!(
         "{set_up}mkdir .aws
-sed 's/profile simulated/default/; s/:4577/:4578/' aws.conf > .aws/config
+sed 's/profile simulated/default/; s/:{EC2_PORT}/:4578/' aws.conf > .aws/config
 (unset AWS_CONFIG_FILE AWS_PROFILE; export HTTP_PROXY=http://{proxy} HTTPS_PROXY=http://{proxy}
 {apply}
 )
@@ -160,25 +143,27 @@ sed 's/profile simulated/default/; s/:4577/:4578/' aws.conf > .aws/config
 {apply} --nodes esdb-4
 {second}"
     );
-    run_on(&net, &commands);
+    run(&fixture, &commands);
 }
 
 #[test]
 fn a_patch_without_credentials_is_predicted_and_waits_for_no_restart() {
     let Some((set_up, apply)) = packaged_patch() else { return };
-    run(&format!(
-        "{set_up}sed -i /_key/d aws.conf
+    run(
+        &Fixture::new(),
+        &format!(
+            "{set_up}sed -i /_key/d aws.conf
 export AWS_ACCESS_KEY_ID=simulated AWS_SECRET_ACCESS_KEY=simulated
 esdb-rollout plan --run patch 2>&1 | grep 'would have no AWS credentials'
 {apply} # exits with 4
 esdb-rollout history --output json | grep 'Unable to locate credentials' | grep TaskEnded | grep -v restartPending"
-    ));
+        ),
+    );
 }
 
 #[test]
 fn the_page_uses_the_default_addresses_of_the_simulator() {
-    let help = Command::new(env!("CARGO_BIN_EXE_esdb-rollout")).args(["sim", "--help"]).output().unwrap();
-    let help = String::from_utf8(help.stdout).unwrap();
+    let help = Fixture::new().run_ok(&["sim", "--help"]);
     for address in [NODE, EC2] {
         assert!(PAGE.contains(address), "{address}");
         assert!(address.split(':').all(|part| help.contains(&format!(" {part}]"))), "{address}: {help}");

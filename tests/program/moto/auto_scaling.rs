@@ -9,7 +9,7 @@ use esdb_rollout_core::domain::ids::InstanceId;
 use esdb_rollout_core::domain::instance::InstanceState;
 use esdb_rollout_core::ports::Fleet;
 
-use super::Moto;
+use super::{boto, start_moto};
 
 /// Creates the group `db`, with a launch template, both kinds of load balancer and a suspended `Launch` process, and the
 /// group `old` with a launch configuration. The first member of `db` gets a data volume that survives a termination.
@@ -38,9 +38,9 @@ ec2.attach_volume(VolumeId=volume, InstanceId=first['InstanceId'], Device='/dev/
 
 #[tokio::test]
 async fn the_adapter_reads_suspends_and_resumes_a_group() {
-    let Some(moto) = Moto::start() else { return };
-    moto.boto(GROUPS);
-    let config = AwsConfig { region: Some("eu-west-1".into()), endpoint: Some(moto.url.clone()), ..Default::default() };
+    let Some(fixture) = start_moto() else { return };
+    boto(&fixture, GROUPS);
+    let config = AwsConfig { region: Some("eu-west-1".into()), endpoint: Some(fixture.ec2()), ..Default::default() };
     let fleet = Ec2Fleet::connect_with_key(config, "moto", "moto").await.unwrap();
 
     assert_eq!(fleet.describe_group("missing").await.unwrap(), None);
