@@ -64,7 +64,9 @@ impl From<Proposal> for Decision {
             Proposal::Record(events, refusal) => {
                 Self::Record(events.into_iter().map(|event| NewEntry::with_refusal(event, refusal.as_ref())).collect())
             }
-            Proposal::Wait(waiting) => Self::Wait(waiting),
+            Proposal::Wait(w) | Proposal::TaskRuns(w) | Proposal::Halted(_, w) | Proposal::CanaryDue(w) => {
+                Self::Wait(w)
+            }
             Proposal::Done(verdict) => Self::Done(verdict),
         }
     }

@@ -112,12 +112,12 @@ impl Update {
             return;
         }
         let changed_priority = self.changed_priority();
-        let counts = self.state.try_evolve(recorded);
         if let Some(spec) = spec {
             (self.spec, self.unused_fields) = (spec.clone(), unused_fields.clone());
         }
         let event = if let Body::Event(event) = &recorded.body { Some(&**event) } else { None };
         let folded = fold::Folded { recorded, event, extension: extension.as_ref() };
+        let counts = fold::evolve_lifecycle(&mut self.state, folded);
         // Capacity must be released, groups resumed, and measurements and data losses kept even if the history is
         // illegal.
         let retried = self.overrides.retried_gate(folded, &self.state);
@@ -128,7 +128,7 @@ impl Update {
         self.groups.evolve(folded, retried);
         self.data_losses.evolve(folded, &self.state, retried);
         self.probe.evolve(folded);
-        self.canary.evolve(folded, &mut self.state, retried);
+        self.canary.evolve(folded, &self.state, retried);
         if !self.spec.operation.leaves_the_node_serving() {
             self.processes.evolve(folded);
         }
@@ -147,7 +147,7 @@ impl Update {
             self.overrides.evolve(folded, &self.state);
             self.license.evolve(folded);
             self.versions.evolve(folded);
-            self.down_members.evolve(folded, &mut self.state);
+            self.down_members.evolve(folded, &self.state);
             self.failovers.evolve(folded, retried);
             if event.is_some_and(|event| event.ends_the_update()) {
                 self.note_end_warnings(changed_priority);

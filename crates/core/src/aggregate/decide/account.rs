@@ -1,12 +1,12 @@
 //! A lease holder whose credentials belong to another AWS account than the cluster. It makes no call and runs no command
 //! or hook, because that account may have instances with the same addresses, and groups with the same names.
 
+use super::Deciding;
 use super::preconditions::PARKS_AFTER;
-use super::{Deciding, HALTED};
 use crate::aggregate::Decision;
 use crate::update::event::Event;
 use crate::update::react::{Proposal, answer};
-use crate::update::state::{ACCOUNT_DIFFERS, WINDOW_CLOSED};
+use crate::update::state::ACCOUNT_DIFFERS;
 
 impl Deciding<'_> {
     /// The next step of such a worker, while it offers the lease. `None` for any other.
@@ -24,13 +24,13 @@ impl Deciding<'_> {
             return Some(Decision::record(entry));
         }
         // An update that has nothing to undo can end, so that it can be cancelled without another worker.
-        if let Decision::Record(entries) = self.decide(self.gates())
+        if let Decision::Record(entries) = self.decide(&self.gates())
             && entries.iter().any(|entry| entry.event().is_some_and(Event::ends_the_update))
         {
             return Some(Decision::Record(entries));
         }
-        // The update would wait for these with any worker.
-        if matches!(self.proposal, Proposal::Wait(w) if w.code == WINDOW_CLOSED || HALTED.contains(&w.code)) {
+        // The update would be halted with any worker.
+        if matches!(self.proposal, Proposal::Halted(..)) {
             return Some(self.proposal.clone().into());
         }
         let remedy = "start a worker, or apply, with the AWS profile or role of the cluster's account; it takes over the \

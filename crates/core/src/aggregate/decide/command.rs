@@ -37,6 +37,7 @@ impl Deciding<'_> {
 
     /// Returns the moment by which the run's command had exited, or `Err` with a wait if it may still be running.
     pub(super) fn command_exited(&self, name: &str, node: &NodeName, run: &TaskRun) -> Result<Moment, Box<Decision>> {
+        let still_runs = |detail| self.during_task(self.waiting(None, TASK_RUNS, detail, true));
         let waits = match (self.status(run.announced), self.terms(run)) {
             (EffectStatus::Finished(at, _), _) => return Ok(at),
             (EffectStatus::Expired, _) => return Ok(run.announced.seen),
@@ -50,7 +51,7 @@ impl Deciding<'_> {
                         let detail = format!(
                             "a previous worker may have started {name} on {node}, and it may run until {until} UTC{again}"
                         );
-                        self.delay(None, TASK_RUNS, detail)
+                        still_runs(detail)
                     }
                 }
             }
@@ -58,7 +59,7 @@ impl Deciding<'_> {
                 let unknown = || self.delay(None, COMMAND_UNKNOWN, format!("the time limit of {name} is unknown"));
                 self.command_is_configured(node).unwrap_or_else(unknown)
             }
-            _ => self.delay(None, TASK_RUNS, format!("{name} is still running for {node}")),
+            _ => still_runs(format!("{name} is still running for {node}")),
         };
         Err(Box::new(waits))
     }
@@ -109,7 +110,7 @@ impl Deciding<'_> {
         // An attempt that had no effect says nothing about the restart that an earlier one may have scheduled.
         let is_untouched = report.had_no_effect && report.failure.is_some() && !task.run.is_rerun;
         let may_restart = !report.no_restart_pending && !is_untouched;
-        let declared = self.terms(task.run).and_then(|terms| terms.restart).filter(|_| may_restart);
+        let declared = if may_restart { self.terms(task.run).and_then(|terms| terms.restart) } else { None };
         let pending = declared.filter(|r| self.is_restart_pending(task.current, r));
         (end.result.exit_code, end.result.restart_pending) = (report.exit_code, pending);
         // Record the serving process in the same append, because the machine may go down within a second.

@@ -39,8 +39,13 @@ impl Deciding<'_> {
         self.park_for_review(&format!("the next node, {node}, is a voter"))
     }
 
+    /// The gate before a canary. Its own finding counts too, because a node without its volume must not lead.
+    pub(super) fn data_loss_before_canary(&self, canary: &NodeName) -> Option<Decision> {
+        self.park_for_review(&format!("the election of the canary {canary} is next"))
+    }
+
     /// Parks before the step `next` if there is any finding. All are named, because a retry reviews them all.
-    pub(super) fn park_for_review(&self, next: &str) -> Option<Decision> {
+    fn park_for_review(&self, next: &str) -> Option<Decision> {
         let earlier = &self.update.data_losses.earlier;
         earlier.findings().next()?;
         let code = if earlier.losses.is_empty() { reason::EARLIER_DATA_UNKNOWN } else { reason::EARLIER_DATA_LOSS };

@@ -69,7 +69,10 @@ impl Update {
 
     /// The record of an event store outage that has ended, unless the stream has it.
     fn unrecorded_outage(&self, waiting: &Waiting, inputs: &Inputs<'_>, now: Moment) -> Option<StepDelayed> {
-        let (from, to) = inputs.store_outage.filter(|_| inputs.heartbeats_fail_since.is_none())?;
+        if inputs.heartbeats_fail_since.is_some() {
+            return None;
+        }
+        let (from, to) = inputs.store_outage?;
         if self.delays.outage_seen.is_some_and(|seen| seen >= to) {
             return None;
         }

@@ -1,8 +1,9 @@
-//! The gates that a node must pass before it is selected, as one ordered table. The first gate that blocks decides the
-//! next step.
+//! The gates before a node's selection and stop, and before a canary's steps, as one ordered table. The first gate that
+//! blocks decides the next step.
 
 use std::time::Duration;
 
+use self::Gated::{Baseline, Continuation, Election, Selection, Stop};
 use super::{Deciding, parked_at};
 use crate::aggregate::codes::STORE_AWAY;
 use crate::aggregate::fold::advances_the_node;
@@ -15,31 +16,51 @@ use crate::update::observed::Observed;
 use crate::update::react::{disrupts_a_node, held_by_checks_for};
 use crate::update::state::{FROZEN, Step};
 
-/// Returns `None` if the node passes, and otherwise the step to take instead of selecting it.
+/// A step that gates can block.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Gated {
+    /// The selection of the next node.
+    Selection,
+    /// Continuing with the current node, after its drain or reservation was undone while the update waited.
+    Continuation,
+    /// Each step towards the current node's stop or task.
+    Stop,
+    /// Anything that a canary does before it leads, starting with measuring the baseline. The node is the canary.
+    Baseline,
+    /// Recording the baseline, and each election but a failed canary's. The node is the leader, or else the canary.
+    Election,
+}
+
+/// Returns `None` if the node passes, and otherwise the step to take instead.
 type GateCheck = fn(&Deciding<'_>, &NodeName) -> Option<Decision>;
 
 /// Read-only gates come first, because a reservation costs money and a drain takes the node out of use.
-const GATES: [(GateName, GateCheck); 13] = [
-    (GateName::Freeze, |d, _| d.freeze()),
-    (GateName::ReplicaFailed, |d, node| d.failed_replicas(node)),
-    (GateName::Clock, |d, _| d.clock()),
-    (GateName::Credentials, |d, node| d.credentials(node)),
-    (GateName::Checks, |d, node| d.starting_voter(node).or_else(|| d.checks())),
-    (GateName::DataLoss, |d, node| d.data_loss(node)),
-    (GateName::ClusterSize, |d, node| d.cluster_size(node)),
-    (GateName::HooksMissing, |d, node| d.command_is_configured(node).or_else(|| d.hooks_are_configured(node))),
-    (GateName::WriteGap, |d, _| d.write_gap()),
-    (GateName::WhileOut, |d, node| d.health(node)),
-    (GateName::GroupSuspension, |d, node| d.group_gate(node)),
-    (GateName::Capacity, |d, node| d.capacity_before_selection(node)),
-    (GateName::BeforeNode, |d, node| d.before_node(node)),
+const GATES: &[(GateName, &[Gated], GateCheck)] = &[
+    (GateName::GroupLifted, &[Election], |d, _| d.lift_blocks()),
+    (GateName::Freeze, &[Selection, Election], |d, _| d.freeze()),
+    (GateName::HooksMissing, &[Election], |d, _| d.hooks_are_configured(d.update.due_canary()?)),
+    (GateName::ReplicaFailed, &[Selection], |d, node| d.failed_replicas(node)),
+    (GateName::Clock, &[Selection, Stop, Election], |d, _| d.clock()),
+    (GateName::Credentials, &[Selection, Stop, Election], |d, node| d.credentials(node)),
+    (GateName::Checks, &[Selection, Continuation], |d, node| d.starting_voter(node).or_else(|| d.checks())),
+    (GateName::DataLoss, &[Selection], |d, node| d.data_loss(node)),
+    (GateName::DataLoss, &[Baseline], |d, canary| d.data_loss_before_canary(canary)),
+    (GateName::Canary, &[Baseline], |d, canary| d.elections_are_allowed(canary)),
+    (GateName::ClusterSize, &[Selection, Stop, Election], |d, node| d.cluster_size(node)),
+    (GateName::HooksMissing, &[Selection, Continuation], |d, node| d.command_is_configured(node)),
+    (GateName::HooksMissing, &[Selection, Continuation], |d, node| d.hooks_are_configured(node)),
+    (GateName::WriteGap, &[Selection, Election], |d, _| d.write_gap()),
+    (GateName::WhileOut, &[Selection], |d, node| d.health(node)),
+    (GateName::WhileOut, &[Election], |d, _| d.health(d.update.due_canary()?)),
+    (GateName::GroupSuspension, &[Selection], |d, node| d.group_gate(node)),
+    (GateName::Capacity, &[Selection, Continuation], |d, node| d.capacity_before_selection(node)),
+    (GateName::BeforeNode, &[Selection, Continuation], |d, node| d.before_node(node)),
 ];
 
-/// The gates that the current node passes again if its drain or reservation was undone while the update waited.
-const REPEATED: [GateName; 4] = [GateName::Checks, GateName::HooksMissing, GateName::Capacity, GateName::BeforeNode];
-
-/// The gates that the current node passes again before each step towards its stop.
-const PRECONDITIONS: [GateName; 3] = [GateName::Clock, GateName::Credentials, GateName::ClusterSize];
+/// The gates before `step`, in order.
+fn gates_before(step: Gated) -> impl Iterator<Item = (GateName, GateCheck)> {
+    GATES.iter().filter(move |(_, steps, _)| steps.contains(&step)).map(|(name, _, check)| (*name, *check))
+}
 
 /// A survey is stale after this time.
 const SURVEY_MAX_AGE: Duration = Duration::from_secs(60);
@@ -60,7 +81,7 @@ pub(super) struct Gates<'a> {
 impl Gates<'_> {
     /// Whether the node has passed every gate before this one.
     pub fn reached(&self, gate: GateName) -> bool {
-        let position = |gate| GATES.iter().position(|(name, _)| *name == gate);
+        let position = |gate| gates_before(Selection).position(|(name, _)| name == gate);
         self.node.is_some() && self.blocked.as_ref().is_none_or(|(at, _)| position(*at) >= position(gate))
     }
 
@@ -79,8 +100,9 @@ impl Gates<'_> {
         if let Some((_, Decision::Observe(query))) = &self.blocked { Some(query.clone()) } else { None }
     }
 
-    pub fn into_blocker(self) -> Option<Decision> {
-        self.blocked.map(|(_, decision)| decision)
+    /// The step that the blocking gate takes instead.
+    pub fn blocker(&self) -> Option<&Decision> {
+        self.blocked.as_ref().map(|(_, decision)| decision)
     }
 }
 
@@ -90,15 +112,13 @@ impl Deciding<'_> {
             return Gates { node: Some(node), blocked: Some(blocked) };
         }
         let node = self.selected_node().or(self.resumed_node());
-        let mut gates = GATES.iter().filter(|(gate, _)| self.state.in_hand.is_none() || REPEATED.contains(gate));
-        let blocked = node.and_then(|node| gates.find_map(|(gate, check)| Some((*gate, check(self, node)?))));
-        Gates { node, blocked }
+        let step = if self.state.in_hand.is_none() { Selection } else { Continuation };
+        Gates { node, blocked: node.and_then(|node| self.blocking_gate(step, node)) }
     }
 
-    /// The first precondition that blocks `node`, and the step to take instead.
-    pub(super) fn unmet_precondition(&self, node: &NodeName) -> Option<(GateName, Decision)> {
-        let mut gates = GATES.iter().filter(|(gate, _)| PRECONDITIONS.contains(gate));
-        gates.find_map(|(gate, check)| Some((*gate, check(self, node)?)))
+    /// The first gate that blocks `step`, and the step to take instead.
+    pub(super) fn blocking_gate(&self, step: Gated, node: &NodeName) -> Option<(GateName, Decision)> {
+        gates_before(step).find_map(|(gate, check)| Some((gate, check(self, node)?)))
     }
 
     /// The same for the current node, if the proposal leads to its first stop or its task. A further stop recovers the
@@ -107,7 +127,7 @@ impl Deciding<'_> {
         let current = self.state.in_hand.as_ref().filter(|c| c.step <= Step::Stopping && c.started_type.is_none())?;
         let is_left_down = self.update.task.may_have_run && self.own_entry(&current.node).is_none();
         let advances = self.proposed().iter().any(advances_the_node) && !is_left_down;
-        Some((&current.node, advances.then(|| self.unmet_precondition(&current.node))??))
+        if advances { Some((&current.node, self.blocking_gate(Stop, &current.node)?)) } else { None }
     }
 
     pub(super) fn is_parked_before_the_stop(&self) -> bool {

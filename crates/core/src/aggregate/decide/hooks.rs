@@ -19,7 +19,6 @@ use crate::domain::ids::NodeName;
 use crate::domain::time::Moment;
 use crate::update::event::Event;
 use crate::update::limits::PERSON_AFTER;
-use crate::update::react::Proposal;
 
 /// The number of attempts of `after_node` that use the short backoff. The update parks if they all fail.
 const QUICK_ATTEMPTS: u32 = 3;
@@ -259,8 +258,8 @@ impl Deciding<'_> {
 
     /// Reports a node that stays drained during a pause. Outside the window, the recorded delay must remain that one.
     pub(super) fn drained_during_pause(&self, gates: &Gates<'_>) -> Option<Decision> {
-        let node = self.node_left_drained(gates).filter(|_| self.state.paused.is_some())?;
-        Some(self.hooks_are_missing(node, Hook::AfterNode.key()))
+        let node = self.node_left_drained(gates)?;
+        if self.state.paused.is_some() { Some(self.hooks_are_missing(node, Hook::AfterNode.key())) } else { None }
     }
 
     /// The cleanup that runs `after_node`. Returns `None` if the hook is not due or has already run.
@@ -292,7 +291,7 @@ impl Deciding<'_> {
             }
             let gate = Some(GateName::AfterNode);
             // If the node lifecycle has its own reason to park, that takes precedence.
-            let may_park = self.state.parked.is_none() || !matches!(self.proposal, Proposal::Wait(_));
+            let may_park = self.state.parked.is_none() || self.proposal.waiting().is_none();
             let backs_off = self.backs_off(Hook::AfterNode, at, after);
             if backs_off && is_exhausted && may_park && !self.is_parked(gate, HOOK_FAILED) {
                 let remedy = format!(

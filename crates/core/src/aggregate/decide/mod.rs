@@ -1,7 +1,7 @@
 //! The one decision function of an update.
 //!
-//! The node lifecycle (`react`) proposes a step. [`Deciding::decide`] ranks that proposal against pending effects,
-//! their outcomes, the cleanups, and the gates before a node.
+//! The node lifecycle (`react`) proposes a step. `stages.rs` ranks that proposal against pending effects, their
+//! outcomes, the cleanups, and the gates before a node.
 
 mod account;
 mod canary;
@@ -26,6 +26,7 @@ mod probe;
 mod reboot;
 mod restart;
 mod scavenge;
+mod stages;
 mod superseding;
 mod task;
 mod unresponsive;
@@ -36,17 +37,12 @@ use super::fold::{advances_the_node, ends_a_node_update};
 use super::{Decision, Directive, Extension, GateName, Inputs, NewEntry, ParkedFields, Polls, Signals, Update};
 use crate::domain::cluster::{MemberEntry, NodeState};
 use crate::domain::ids::NodeName;
-use crate::domain::reason;
 use crate::domain::time::Moment;
-use crate::update::action::Call;
 use crate::update::event::{Event, PlannedMember, Role, UpdateParked};
 use crate::update::limits::TAKE_OVER_QUIET;
 use crate::update::observed::Observed;
-use crate::update::react::{Proposal, UpdateContext, Waiting, answer, propose, waiting};
-use crate::update::state::{State, Step, WINDOW_CLOSED};
-
-/// The lifecycle's waits for an operator.
-const HALTED: [&str; 2] = [reason::PAUSED, reason::APPROVAL_AWAITED];
+use crate::update::react::{AddedFacts, Halt, Proposal, UpdateContext, Waiting, propose, waiting};
+use crate::update::state::{State, Step};
 
 impl Update {
     /// Decides the next step. The result depends only on the stream and on `inputs`, so crash recovery needs no
@@ -69,9 +65,8 @@ impl Update {
             Observed { instances: unheld.as_ref().unwrap_or(inputs.observed.instances), ..inputs.observed.clone() };
         let refusal = self.current.refusal.as_ref();
         let no_failover = self.cannot_fail_over().map(|(found, check)| format!("{found}; {check}"));
-        let proposal =
-            propose(&self.state, &inputs.signals.setup.spec, refusal, no_failover.as_deref(), &for_lifecycle, now);
-        let proposal = self.held_for_canary(proposal);
+        let added = AddedFacts { refusal, no_failover: no_failover.as_deref(), due_canary: self.due_canary() };
+        let proposal = propose(&self.state, &inputs.signals.setup.spec, added, &for_lifecycle, now);
         let Inputs { observed, signals, .. } = inputs;
         let deciding =
             Deciding { update: self, state: &self.state, inputs, observed, signals, proposal: &proposal, now };
@@ -96,7 +91,7 @@ impl Update {
             next_node_is_ready: gates.reached(GateName::Capacity),
         };
         let needs_another_worker = deciding.node_left_drained(&gates).cloned();
-        let decision = deciding.with_unresponsive_current_node(deciding.decide(gates));
+        let decision = deciding.with_silence_after_command(deciding.decide(&gates));
         Directive {
             decision: deciding.with_lift_alert(decision),
             polls,
@@ -119,64 +114,6 @@ struct Deciding<'a> {
 }
 
 impl Deciding<'_> {
-    fn decide(&self, gates: gates::Gates<'_>) -> Decision {
-        if let Some(execution) = self.due_group_call() {
-            return Decision::Execute(execution);
-        }
-        if let Proposal::Act(action) = self.proposal {
-            let takes_down = matches!(action.call, Call::StopInstance { .. } | Call::RebootInstance { .. });
-            return takes_down.then(|| self.read_back()).flatten().unwrap_or_else(|| Decision::Call(action.clone()));
-        }
-        if let Some(execution) = self.due_effect() {
-            let takes_down = execution.effect.starts_the_task() && self.takes_nodes_down();
-            return takes_down.then(|| self.read_back()).flatten().unwrap_or(Decision::Execute(execution));
-        }
-        if let Some(step) = self.group_step() {
-            return step;
-        }
-        // Returning a node to service takes precedence over everything else.
-        let is_out = self.state.in_hand.as_ref().is_some_and(|current| current.step.out_of_service());
-        let records = matches!(self.proposal, Proposal::Record(..));
-        let restart = self.outstanding_restart();
-        if is_out && records && restart.is_none() && !self.ends_the_update() {
-            return self.lifecycle_step();
-        }
-        if let Some(outcome) = self.unrecorded_outcome() {
-            return Decision::record(outcome);
-        }
-        match restart {
-            // The lifecycle does not process operators' commands while a node is out of service, so do that here.
-            Some(waits @ Decision::Wait(_)) => {
-                return answer(self.state, &self.observed.update).map_or(waits, Decision::record_event);
-            }
-            Some(step) => return step,
-            None => {}
-        }
-        if let Some(step) = self.canary_step() {
-            return step;
-        }
-        let needs_cleanups = self.needs_cleanups(&gates);
-        if records && !needs_cleanups {
-            return self.lifecycle_step();
-        }
-        if let Some(query) = gates.query() {
-            return Decision::Observe(query);
-        }
-        // Cleanups run while the lifecycle waits. They block only the next node and the end of the update.
-        let mut blocker = None;
-        for cleanup in [Self::release_capacity, Self::after_node] {
-            match cleanup(self, &gates) {
-                Some(wait @ Decision::Wait(_)) => blocker = blocker.or(Some(wait)),
-                Some(step) => return step,
-                None => {}
-            }
-        }
-        let blocker = blocker.filter(|_| needs_cleanups).or_else(|| self.drained_during_pause(&gates));
-        // Groups are resumed last, because a node that is still drained may fail the health checks.
-        let blocker = blocker.or_else(|| self.resume_groups()).or(gates.into_blocker());
-        blocker.or_else(|| self.select_canary()).or_else(|| self.task_step()).unwrap_or_else(|| self.lifecycle_step())
-    }
-
     /// Whether the next step must wait for the cleanups of the previous node.
     fn needs_cleanups(&self, gates: &gates::Gates<'_>) -> bool {
         gates.node.is_some() || self.ends_the_update() || self.awaits_canary()
@@ -209,18 +146,17 @@ impl Deciding<'_> {
     /// The current node, if the lifecycle proposes to continue with it after its drain or reservation was undone.
     fn resumed_node(&self) -> Option<&NodeName> {
         let resumes = self.update.current.is_unprepared && self.proposed().iter().any(advances_the_node);
-        self.state.in_hand.as_ref().filter(|_| resumes).map(|current| &current.node)
+        if resumes { self.state.in_hand.as_ref().map(|current| &current.node) } else { None }
     }
 
     /// Whether the update is paused, outside its window or parked for a precondition, while the current node is in
     /// service with nothing outstanding. That may last for days.
     fn waits_with_a_serving_node(&self) -> bool {
-        // With one of these codes the lifecycle has no call in flight, and makes none.
-        let is_halted = |code| code == WINDOW_CLOSED || self.state.paused.is_some() && HALTED.contains(&code);
+        let is_halted =
+            matches!(self.proposal, Proposal::Halted(halt, _) if *halt == Halt::Window || self.state.paused.is_some());
         self.state.in_hand.as_ref().is_some_and(|current| current.step < Step::Stopping)
             && self.update.awaited_restart().is_none()
-            && (matches!(self.proposal, Proposal::Wait(waiting) if is_halted(waiting.code))
-                || self.is_parked_before_the_stop())
+            && (is_halted || self.is_parked_before_the_stop())
     }
 
     fn ends_the_node_update(&self) -> bool {
@@ -263,7 +199,7 @@ impl Deciding<'_> {
     /// the node before `moment`, even if it arrived later.
     fn own_entry_since(&self, node: &NodeName, moment: Moment) -> Option<&MemberEntry> {
         let requested = self.observed.watch.node(node)?.view_requested_at?;
-        self.own_entry(node).filter(|_| requested > moment)
+        if requested > moment { self.own_entry(node) } else { None }
     }
 
     /// Whether a call from the previous lease holder may still be in flight.

@@ -72,6 +72,9 @@ impl Deciding<'_> {
 
     /// The lifecycle's proposal, adapted to this operation and its options.
     pub(super) fn lifecycle_step(&self) -> Decision {
+        if let Proposal::TaskRuns(waiting) = self.proposal {
+            return self.during_task(waiting.clone());
+        }
         let Proposal::Record(events, refusal) = self.proposal else { return self.proposal.clone().into() };
         // For a selection, the gates have already run the checks.
         if let Some(blocked) = self.selected_node().is_none().then(|| self.checks()).flatten() {
@@ -163,7 +166,10 @@ impl Deciding<'_> {
 
     /// The last run of the current node's task, ignoring runs that never started.
     fn last_run(&self) -> Option<&LastRun> {
-        let current = self.state.in_hand.as_ref().filter(|_| self.update.task.may_have_run)?;
+        if !self.update.task.may_have_run {
+            return None;
+        }
+        let current = self.state.in_hand.as_ref()?;
         self.update.last_run(&current.node)
     }
 

@@ -15,7 +15,6 @@ use crate::domain::cluster::NodeState;
 use crate::domain::ids::NodeName;
 use crate::domain::time::{Moment, lasting};
 use crate::update::event::{Event, TagRequested};
-use crate::update::react::Proposal;
 use crate::update::state::{INSTANCE_TERMINATED, InHand, Step, round_ms};
 
 /// Whether the event marks the node as back in service, or ends its update.
@@ -34,7 +33,10 @@ impl Deciding<'_> {
         if let Some(decision) = self.restart_before_rerun(&command.command) {
             return Some(decision);
         }
-        let current = self.state.in_hand.as_ref().filter(|_| self.proposed().iter().any(releases_the_node))?;
+        if !self.proposed().iter().any(releases_the_node) {
+            return None;
+        }
+        let current = self.state.in_hand.as_ref()?;
         let mut exited = Moment::default();
         if let Some(run) = self.update.task.run.as_ref().filter(|run| run.ended == Some(Outcome::Unknown)) {
             match self.command_exited(&command.command, &current.node, run) {
@@ -51,19 +53,28 @@ impl Deciding<'_> {
     fn restart_before_rerun(&self, task: &str) -> Option<Decision> {
         let current = self.state.in_hand.as_ref().filter(|current| !current.step.out_of_service())?;
         let pending = self.update.task.restart.as_ref()?;
-        if !matches!(self.proposal, Proposal::Wait(waiting) if !waiting.for_another) {
+        if self.proposal.waiting()?.for_another {
             return None;
         }
         if self.own_entry(&current.node).is_none() {
             // The wait does not time out while the node is down.
             let detail = format!("waiting for {} to restart after {task}", current.node);
-            return Some(self.delay(None, RESTART_AWAITED, detail));
+            return Some(self.restart_wait(current, detail));
         }
         let decision = self.await_restart(task, current, pending, pending.since);
         // Do not park an update that is already parked: the two reasons would keep replacing each other.
         let parks =
             matches!(&decision, Decision::Record(entries) if entries.iter().any(|entry| entry.event().is_some()));
         (!parks || self.state.parked.is_none()).then_some(decision)
+    }
+
+    fn restart_wait(&self, current: &InHand, detail: String) -> Decision {
+        if !current.step.out_of_service()
+            && let Some(delay) = self.silence_delay()
+        {
+            return delay;
+        }
+        self.delay(None, RESTART_AWAITED, detail)
     }
 
     /// Whether a restart counts only if it begins after the command has ended. This applies to a machine restart. It
@@ -105,7 +116,7 @@ impl Deciding<'_> {
         if waited < limit {
             let detail =
                 format!("{task} has ended; waiting up to {} for the {what} of {node} to restart", lasting(limit));
-            return self.delay(None, RESTART_AWAITED, detail);
+            return self.restart_wait(current, detail);
         }
         // A cancellation counts as an override, because a cancelled update refuses `retry` and will not touch another
         // node.

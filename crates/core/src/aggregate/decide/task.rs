@@ -87,7 +87,10 @@ impl Deciding<'_> {
     /// The start of the task, unless the update was paused or cancelled after `TaskStarted`, or a pre-stop check has
     /// failed since. The intent then expires, and the step starts over.
     pub(super) fn due_task(&self) -> Option<Execution> {
-        let OpenTask { current, run, .. } = self.open_task().filter(|_| !is_put_off(self.state, self.observed))?;
+        if is_put_off(self.state, self.observed) {
+            return None;
+        }
+        let OpenTask { current, run, .. } = self.open_task()?;
         let (node, cluster) = (&current.node, self.lifecycle()?.cluster);
         self.if_due(run.announced, node, || match &self.update.spec.operation {
             // Each run of a scavenge has an intent of its own.
@@ -102,7 +105,10 @@ impl Deciding<'_> {
 
     /// The next step of the task, while the lifecycle waits for it.
     pub(super) fn task_step(&self) -> Option<Decision> {
-        let task = self.open_task().filter(|_| matches!(self.proposal, Proposal::Wait(w) if w.code == TASK_RUNS))?;
+        if !matches!(self.proposal, Proposal::TaskRuns(_)) {
+            return None;
+        }
+        let task = self.open_task()?;
         if let Operation::Scavenge(_) = self.update.spec.operation {
             return Some(self.scavenge_step(task, self.stopped_instance(task.current).is_some()));
         }
@@ -133,7 +139,7 @@ impl Deciding<'_> {
     pub(super) fn task_waits(&self, task: OpenTask<'_>, how: &str) -> Decision {
         let detail = format!("{} {how} on {}", task.name, task.current.node);
         let replaces = self.state.delayed.as_ref().is_some_and(|delayed| delayed.reason != STORE_AWAY);
-        Decision::Wait(self.waiting(None, TASK_RUNS, detail, replaces))
+        self.during_task(self.waiting(None, TASK_RUNS, detail, replaces))
     }
 
     /// Handles a transient refusal: after a backoff the task is started again, with all checks.

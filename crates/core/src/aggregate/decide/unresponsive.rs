@@ -1,36 +1,41 @@
 //! Records unresponsive nodes in the stream, so that readers do not have to poll the nodes or parse a delay's message.
 
 use super::Deciding;
-use crate::aggregate::codes::RESTART_AWAITED;
 use crate::aggregate::{Decision, DelayedFields, Extension, NewEntry, Operation, UnresponsiveNodes, Update};
 use crate::domain::ids::NodeName;
 use crate::domain::reason;
 use crate::domain::watch::ClusterWatch;
 use crate::update::event::Event;
 use crate::update::limits::SILENT_FOR;
-use crate::update::state::{Step, TASK_RUNS};
+use crate::update::react::Waiting;
+use crate::update::state::Step;
 
 impl Deciding<'_> {
-    /// Turns a wait into a recorded delay if the current node is down. Readers cannot infer from the step that the node
-    /// is down, because a node may keep serving during and after its command.
-    pub(super) fn with_unresponsive_current_node(&self, decision: Decision) -> Decision {
-        let (Decision::Wait(waiting), Some(current), Operation::Run(run)) =
-            (&decision, &self.state.in_hand, &self.update.spec.operation)
-        else {
-            return decision;
+    /// The delay that replaces an ordinary wait if the current node of a command is down. Readers cannot infer that from
+    /// the step, because a node may keep serving during and after its command.
+    pub(super) fn silence_delay(&self) -> Option<Decision> {
+        let (Some(current), Operation::Run(run)) = (&self.state.in_hand, &self.update.spec.operation) else {
+            return None;
         };
-        let is_ordinary = match current.step {
-            Step::Rebooting => waiting.code == TASK_RUNS,
-            Step::Started => {
-                !waiting.delay && !current.marks.contains_key(&Step::Starting) && self.state.parked.is_none()
-            }
-            step => !step.out_of_service() && waiting.code == RESTART_AWAITED,
-        };
-        if !is_ordinary || self.observed.watch.silent_for(&current.node, self.now) <= SILENT_FOR {
-            return decision;
+        if self.observed.watch.silent_for(&current.node, self.now) <= SILENT_FOR {
+            return None;
         }
         let when = if current.has_a_task() { "during" } else { "after" };
-        self.delay(None, reason::NODE_SILENT, format!("{} does not respond {when} {}", current.node, run.command))
+        Some(self.delay(None, reason::NODE_SILENT, format!("{} does not respond {when} {}", current.node, run.command)))
+    }
+
+    /// The wait for a running task, or that delay.
+    pub(super) fn during_task(&self, waiting: Waiting) -> Decision {
+        let is_running = self.state.in_hand.as_ref().is_some_and(|current| current.step == Step::Rebooting);
+        if is_running && let Some(delay) = self.silence_delay() { delay } else { Decision::Wait(waiting) }
+    }
+
+    /// Replaces an ordinary wait for the node's return from its command with that delay.
+    pub(super) fn with_silence_after_command(&self, decision: Decision) -> Decision {
+        let (Decision::Wait(waiting), Some(current)) = (&decision, &self.state.in_hand) else { return decision };
+        let follows_the_task = current.step == Step::Started && !current.marks.contains_key(&Step::Starting);
+        let is_ordinary = follows_the_task && !waiting.delay && self.state.parked.is_none();
+        if is_ordinary { self.silence_delay().unwrap_or(decision) } else { decision }
     }
 }
 

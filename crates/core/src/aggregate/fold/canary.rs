@@ -11,7 +11,7 @@ use crate::aggregate::{
 };
 use crate::domain::ids::{InstanceType, NodeName};
 use crate::domain::time::Moment;
-use crate::update::event::{Event, Gate, NodeResult, PlannedMember, Role};
+use crate::update::event::{Event, NodeResult, PlannedMember, Role};
 use crate::update::limits::CANARY_RESIGNATIONS_MAX;
 use crate::update::state::State;
 
@@ -79,14 +79,14 @@ pub(in crate::aggregate) struct CanaryState {
 }
 
 impl CanaryState {
-    /// Folds one event. `state` must already include it, and gets the facts that the event's type does not imply.
-    pub fn evolve(&mut self, folded: Folded<'_>, state: &mut State, retried: Option<GateName>) {
+    /// Folds one event. `state` must already include it.
+    pub fn evolve(&mut self, folded: Folded<'_>, state: &State, retried: Option<GateName>) {
         if retried == Some(GateName::Canary) {
             self.resignations = None;
         }
         // A retry of an update that is on hold clears its failure.
         self.latest.take_if(|canary| canary.failed.is_some() && state.failure.is_none());
-        self.evolve_election(folded, state);
+        self.evolve_election(folded);
         let (at, seen) = (folded.recorded.at, folded.recorded.seen);
         if let Some(Extension::CanarySelected(selected)) = folded.extension {
             self.resignations = None;
@@ -107,12 +107,6 @@ impl CanaryState {
                 failed_at: at,
                 violation: None,
             });
-        }
-        if let Some(Extension::CanaryFailed(failed)) = folded.extension {
-            // A retry causes new elections, which need a new approval.
-            state.approved.remove(&(Gate::BeforeLeader, Some(failed.node.clone())));
-            let failure = state.failure.as_mut().filter(|failure| failure.revision == folded.recorded.revision);
-            failure.into_iter().for_each(|failure| failure.remedy.clone_from(&failed.remedy));
         }
         let Some(canary) = &mut self.latest else { return };
         match (folded.event, folded.extension) {
@@ -153,7 +147,7 @@ impl CanaryState {
         }
     }
 
-    fn evolve_election(&mut self, folded: Folded<'_>, state: &mut State) {
+    fn evolve_election(&mut self, folded: Folded<'_>) {
         let intent = folded.intent_record();
         match folded.extension {
             Some(Extension::ElectionPriorityRequested(e)) => {
@@ -179,7 +173,6 @@ impl CanaryState {
                 {
                     self.resignations = Some((requested.purpose, requested.attempt));
                 }
-                state.elections = state.elections.saturating_add(u32::from(ended.outcome == Outcome::Succeeded));
             }
             _ => {}
         }
@@ -233,9 +226,10 @@ impl Update {
     /// That is the first voter with a new type that has not passed, while another voter has a different type. A
     /// fallback type is therefore tried too.
     pub fn due_canary(&self) -> Option<&NodeName> {
-        let (state, plan) = (&self.state, self.state.plan.as_ref().filter(|_| self.spec.canary.is_some())?);
+        let (state, plan) = (&self.state, self.state.plan.as_ref()?);
         let is_unwanted = state.failure.is_some() || state.cancelled.is_some() || state.rollback.is_some();
-        if is_unwanted || state.in_hand.is_some() || state.end.is_some() || state.broken.is_some() {
+        let is_between_nodes = state.in_hand.is_none() && state.end.is_none() && state.broken.is_none();
+        if self.spec.canary.is_none() || is_unwanted || !is_between_nodes {
             return None;
         }
         if let Some(canary) = self.canary().filter(|canary| canary.is_undecided()) {

@@ -19,13 +19,10 @@ pub(in crate::aggregate) struct DownMembers {
 
 impl DownMembers {
     /// Folds one event. `state` must already include it.
-    pub fn evolve(&mut self, folded: Folded<'_>, state: &mut State) {
+    pub fn evolve(&mut self, folded: Folded<'_>, state: &State) {
         match (folded.event, folded.extension) {
             (_, Some(Extension::ReplicaLeftOut(e))) if state.member(&e.node).is_some() => {
                 self.left_out.insert(e.node.clone());
-                if e.skipped {
-                    state.leave_out(&e.node);
-                }
             }
             (Some(Event::StepDelayed(delay)), _) if delay.reason == reason::VOTER_STARTING => {
                 if let Some(member) = delay.node.as_ref().and_then(|node| state.member(node)) {

@@ -1,4 +1,4 @@
-//! The parts of an update's state outside the node lifecycle. Each depends only on the stream.
+//! The parts of an update's state. Each depends only on the stream, and only `lifecycle.rs` changes `State`.
 
 mod canary;
 mod capacity;
@@ -9,6 +9,7 @@ mod down_members;
 mod failover;
 mod groups;
 mod hooks;
+mod lifecycle;
 mod outages;
 mod overrides;
 mod probe;
@@ -29,6 +30,7 @@ pub(super) use down_members::*;
 pub(super) use failover::*;
 pub(super) use groups::*;
 pub(super) use hooks::*;
+pub(super) use lifecycle::*;
 pub use outages::Outage;
 pub(super) use outages::Outages;
 pub(super) use overrides::*;

@@ -7,7 +7,7 @@ use super::super::state::{
     DATA_LOST, DWELLING, INSTANCE_NOT_THE_NODES, INSTANCE_TERMINATED, OTHER_OFF, OTHER_TERMINATED, round_ms,
 };
 use super::end::{end, not_running};
-use super::{Proposal, UpdateContext, record};
+use super::{Halt, Proposal, UpdateContext, record};
 use crate::domain::reason;
 
 impl UpdateContext<'_> {
@@ -16,7 +16,9 @@ impl UpdateContext<'_> {
         if let Some(end) = end(state, observed, self.now) {
             return record(end);
         }
-        if let Some(failure) = state.failure.as_ref().filter(|_| state.held()) {
+        if let Some(failure) = &state.failure
+            && state.held()
+        {
             let found = format!("{}; the update is on hold, and {}", failure.code, self.describe_down_nodes());
             return self.parked(reason::HELD_AFTER_FAILURE, found, &self.hold_remedy(&failure.code));
         }
@@ -24,11 +26,11 @@ impl UpdateContext<'_> {
             let by = paused.by.as_ref().map(|b| format!(" by {b}")).unwrap_or_default();
             let detail = format!("paused{by}; to continue: `esdb-rollout resume {}`", observed.update);
             // Even while paused, record that a node was stopped externally, and that it is running again.
-            return match (self.externally_stopped_voter(None), &state.delayed) {
-                (Some((member, found)), _) => self.delayed_by_node(&member.node, OTHER_OFF, found, vec![]),
-                (None, Some(recorded)) if recorded.reason == OTHER_OFF => self.delayed(reason::PAUSED, detail, vec![]),
-                (None, _) => self.wait(reason::PAUSED, detail, vec![]),
-            };
+            if let Some((member, found)) = self.externally_stopped_voter(None) {
+                return self.delayed_by_node(&member.node, OTHER_OFF, found, vec![]);
+            }
+            let was_stopped = state.delayed.as_ref().is_some_and(|delay| delay.reason == OTHER_OFF);
+            return Proposal::Halted(Halt::Resume, self.waiting(reason::PAUSED, detail, vec![], was_stopped));
         }
         if let Some(changed) = self.changed_between_nodes() {
             return record(changed);
@@ -43,7 +45,10 @@ impl UpdateContext<'_> {
     /// Waits for the requested delay between nodes. The delay follows every node update, even if that node's result has
     /// since been cleared for a retry.
     fn delay_between_nodes(&self) -> Option<Proposal> {
-        let dwell = self.state.request.as_ref().filter(|_| !self.state.goes_back())?.dwell_seconds?;
+        if self.state.goes_back() {
+            return None;
+        }
+        let dwell = self.state.request.as_ref()?.dwell_seconds?;
         // Measured on the monotonic clock, because the wall clock can be set back by hours.
         let waited = self.now.since(self.state.turn_ended?).as_secs_f64();
         let left = vec![Measurement::SecondsLeft.of(round_ms(dwell - waited))];

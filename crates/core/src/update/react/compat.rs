@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use super::{Proposal, Verdict, Waiting, describe_change, disrupts_a_node, held_by_checks_for, propose, start_types};
+use super::{
+    AddedFacts, Proposal, Verdict, Waiting, describe_change, disrupts_a_node, held_by_checks_for, propose, start_types,
+};
 use crate::domain::ids::{InstanceType, NodeName};
 use crate::domain::reason;
 use crate::domain::time::Moment;
@@ -32,7 +34,7 @@ fn released(proposal: Proposal) -> Next {
     match proposal {
         Proposal::Act(action) => Next::Act(action),
         Proposal::Record(events, _) => Next::Record(events),
-        Proposal::Wait(waiting) => Next::Wait(waiting),
+        Proposal::Wait(w) | Proposal::TaskRuns(w) | Proposal::Halted(_, w) | Proposal::CanaryDue(w) => Next::Wait(w),
         Proposal::Done(verdict) => Next::Done(verdict),
     }
 }
@@ -43,7 +45,7 @@ fn spec(state: &State) -> ResolvedSpec {
 
 /// Decides the next step.
 pub fn react(state: &State, observed: &Observed<'_>, now: Moment) -> Next {
-    released(propose(state, &spec(state), None, None, observed, now))
+    released(propose(state, &spec(state), AddedFacts::default(), observed, now))
 }
 
 /// Whether `next` selects, tags, demotes or stops a node that is in service.

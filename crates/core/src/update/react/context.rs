@@ -124,17 +124,15 @@ impl NodeContext<'_> {
         if let Some(gives_up) = self.give_up_replica(&next) {
             return gives_up;
         }
-        match next {
-            Proposal::Wait(waiting) if step.out_of_service() && step < Step::Started => {
-                self.escalate_if_undescribed(waiting)
-            }
-            Proposal::Wait(_) | Proposal::Act(_) | Proposal::Record(..) | Proposal::Done(_) => next,
+        if next.waiting().is_some() && step.out_of_service() && step < Step::Started {
+            return self.escalate_if_undescribed(next);
         }
+        next
     }
 
     /// Escalates a wait while the node is down and EC2 is not describing its instance: records the delay, offers the
     /// update to a worker that can reach EC2, and parks if the problem persists.
-    fn escalate_if_undescribed(&self, original: Waiting) -> Proposal {
+    fn escalate_if_undescribed(&self, original: Proposal) -> Proposal {
         let trouble = self.observed.fleet_trouble;
         let why = trouble.map_or("EC2 no longer describes its instance", |t| &t.why);
         // Count from the takeover at the earliest, because this worker was not polling before it.
@@ -142,7 +140,7 @@ impl NodeContext<'_> {
         let since = self.description().map_or(held, |seen| seen.at).max(held).max(self.current.step_seen);
         let age = self.now.since(since);
         if age <= UNSEEN_AFTER {
-            return Proposal::Wait(original);
+            return original;
         }
         let is_parked = self.state.parked.is_some();
         if age > PERSON_AFTER && !is_parked {
@@ -156,12 +154,11 @@ impl NodeContext<'_> {
             return self.parked(reason::INSTANCE_UNSEEN, found, &remedy);
         }
         let numbers = vec![Measurement::Seconds.of(age.as_secs_f64())];
-        let recorded = if is_parked {
-            original
-        } else {
-            self.waiting(reason::DESCRIBING_INSTANCES, why.to_owned(), numbers, true)
-        };
-        Proposal::Wait(Waiting { for_another: trouble.is_some(), ..recorded })
+        let mut next = if is_parked { original } else { self.delayed(reason::DESCRIBING_INSTANCES, why, numbers) };
+        if let Some(waiting) = next.waiting_mut() {
+            waiting.for_another = trouble.is_some();
+        }
+        next
     }
 
     /// Whether this update has taken the instance down: the stop is recorded as complete, or EC2 reports it.

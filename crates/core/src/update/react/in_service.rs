@@ -6,12 +6,12 @@ use super::super::event::*;
 use super::super::limits::NODE_TIMEOUT;
 use super::super::observed::InstanceSeen;
 use super::super::safety::{self, Blocker};
-use super::super::state::{CANCELLED, INSTANCE_TERMINATED, ROLLED_BACK, Step, WINDOW_CLOSED};
+use super::super::state::{CANCELLED, INSTANCE_TERMINATED, ROLLED_BACK, Step};
 use super::end::{cancelled, failure_end};
 use super::pre_stop_checks::Obstacle;
 use super::select::{change, with_scarce_types_last};
 use super::stop::REPLACE_NODE;
-use super::{NodeContext, Proposal, record};
+use super::{Halt, NodeContext, Proposal, record};
 use crate::domain::catch_up::Baseline;
 use crate::domain::instance::InstanceState;
 use crate::domain::reason;
@@ -19,12 +19,11 @@ use crate::domain::reason;
 impl NodeContext<'_> {
     /// Decides the next step for a node in service. Until the stop, the node can be abandoned without downtime.
     pub(super) fn in_service(&self) -> Proposal {
-        let recorded = self.state.delayed.as_ref().is_some_and(|d| d.reason == WINDOW_CLOSED);
         let mut next = self.replica_given_up().unwrap_or_else(|| self.take_out_of_service());
         // The node timeout is suspended as long as the last recorded delay says that the window is closed. Record the
         // next wait as a delay too, so that the timeout resumes.
-        if let Proposal::Wait(waiting) = &mut next {
-            waiting.delay |= recorded;
+        if let Some(waiting) = next.waiting_mut() {
+            waiting.delay |= self.state.is_delayed_by_window();
         }
         next
     }
@@ -40,7 +39,7 @@ impl NodeContext<'_> {
         if let Some(paused) = &self.state.paused {
             let who = paused.by.as_deref().unwrap_or("an operator");
             let detail = format!("paused by {who}; to continue: `esdb-rollout resume {}`", self.observed.update);
-            return self.wait(reason::PAUSED, detail, vec![]);
+            return self.wait(reason::PAUSED, detail, vec![]).halted_for(Halt::Resume);
         }
         if let Some((code, remedy)) = self.abandon_reason() {
             return self.fail_in_service(code, &remedy);
@@ -89,7 +88,7 @@ impl NodeContext<'_> {
         let change = change(self.state, self.operation, request, &self.current.node, seen, has, rolling_back);
         let change = with_scarce_types_last(change, self.state, &self.current.node, self.now);
         // A node that is stopped a second time keeps the baseline from before its first stop.
-        let before = self.own_entry().filter(|_| !self.has_run());
+        let before = if self.has_run() { None } else { self.own_entry() };
         let samples = self.observed.watch.samples();
         let leader = samples.writer().zip(samples.commit());
         let baseline = before.zip(leader).map(|(own, (leader_writer, leader_commit))| Baseline {

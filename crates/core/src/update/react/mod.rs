@@ -5,11 +5,11 @@
 
 mod backoff;
 mod between_nodes;
+mod canary;
 mod catch_up;
 mod commands;
 mod compat;
 mod context;
-mod election;
 mod end;
 mod external_changes;
 mod fencing_tag;
@@ -20,6 +20,7 @@ mod outcome;
 mod parking;
 mod pre_stop_checks;
 mod preflight;
+mod proposal;
 mod replica;
 mod request;
 mod select;
@@ -32,11 +33,9 @@ mod unresponsive;
 
 use std::fmt;
 
-use super::action::Action;
 use super::event::*;
 use super::observed::Observed;
 use super::plan::ResolvedSpec;
-use super::refusal::Refusal;
 use super::state::{End, State, UNANSWERED_MAX};
 use crate::domain::ids::NodeName;
 use crate::domain::reason;
@@ -55,32 +54,11 @@ pub(crate) use end::unwanted_end;
 pub(crate) use external_changes::describe_change;
 pub use preflight::left_to_do;
 pub(crate) use preflight::{disrupts_a_node, held_by_checks_for};
+pub(crate) use proposal::{AddedFacts, Halt, Proposal};
 pub use request::cancelled_before_plan;
 pub(crate) use select::start_types;
 pub use task::is_put_off;
 pub use unresponsive::serves_unheard;
-
-/// The next step. Every state has one.
-#[derive(Clone, Debug, PartialEq)]
-#[must_use = "a decision that is not carried out is lost"]
-pub(crate) enum Proposal {
-    /// Make this call, if it passes the audit.
-    Act(Action),
-    /// Append these events, conditional on the revision that was folded. The refusal belongs to the
-    /// `ForeignChangeSeen` among them.
-    Record(Vec<Event>, Option<Refusal>),
-    /// Wait, for the given reason.
-    Wait(Waiting),
-    /// Stop: the update has ended, or another worker holds its lease.
-    Done(Verdict),
-}
-
-impl Proposal {
-    /// The events that are proposed, if any.
-    pub(crate) fn events(&self) -> &[Event] {
-        if let Self::Record(events, _) = self { events } else { &[] }
-    }
-}
 
 /// The reason for a wait, with the related measurements.
 #[derive(Clone, Debug, PartialEq)]
@@ -116,15 +94,29 @@ impl From<Waiting> for StepDelayed {
     }
 }
 
-/// Decides the next step. `refusal` is the last one in the stream, which [`State`] holds only as text.
+/// Decides the next step.
 pub(crate) fn propose(
     state: &State,
     spec: &ResolvedSpec,
-    refusal: Option<&Refusal>,
-    no_failover: Option<&str>,
+    added: AddedFacts<'_>,
     observed: &Observed<'_>,
     now: Moment,
 ) -> Proposal {
+    let next = next_step(state, spec, added, observed, now);
+    match added.due_canary {
+        Some(node) => canary::wait_for_canary(next, state, node),
+        None => next,
+    }
+}
+
+fn next_step(
+    state: &State,
+    spec: &ResolvedSpec,
+    added: AddedFacts<'_>,
+    observed: &Observed<'_>,
+    now: Moment,
+) -> Proposal {
+    let AddedFacts { refusal, no_failover, .. } = added;
     let Some(holder) = &state.holder else {
         return wait(state, reason::NOT_ASSIGNED, "no worker is assigned to the update", vec![]);
     };

@@ -26,8 +26,8 @@ pub(super) fn parked(state: &State, code: &'static str, found: String, remedy: &
 /// Parks an update that has been delayed for too long, whatever the cause. The limit is shorter while a node is out of
 /// service.
 pub(super) fn park_if_delayed_too_long(next: Proposal, state: &State, now: Moment) -> Proposal {
-    let Proposal::Wait(waiting) = &next else { return next };
-    let held = state.delayed_seen.filter(|_| state.delayed.is_some()).map_or(Duration::ZERO, |since| now.since(since));
+    let Some(waiting) = next.waiting() else { return next };
+    let held = state.delayed_since().map_or(Duration::ZERO, |since| now.since(since));
     let out = state.in_hand.as_ref().filter(|current| current.step.out_of_service());
     let is_long = held > if out.is_some() { DELAY_CALLS_AFTER } else { HOLD_CALLS_AFTER };
     let is_intentional = [WINDOW_CLOSED, DWELLING].contains(&waiting.code);

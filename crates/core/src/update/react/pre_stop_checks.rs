@@ -12,7 +12,7 @@ use super::super::safety::{self, Blocker, Restarted};
 use super::super::state::{AwaitedApproval, OTHER_OFF, OTHER_TERMINATED, State, VOTER_RESTARTED, WINDOW_CLOSED};
 use super::super::window;
 use super::parking::park;
-use super::{Proposal, UpdateContext, Waiting};
+use super::{Halt, Proposal, UpdateContext, Waiting};
 use crate::domain::catch_up::NotCaughtUp;
 use crate::domain::ids::NodeName;
 use crate::domain::reason;
@@ -28,7 +28,10 @@ pub(super) enum Obstacle {
 /// The request's maintenance window, if it is closed. A rollback that an operator requests ignores the window; an
 /// automatic rollback after a failure respects it.
 pub(super) fn closed_window<'a>(state: &'a State, observed: &Observed<'_>) -> Option<&'a Window> {
-    let request = state.request.as_ref().filter(|_| state.rollback.is_none())?;
+    if state.rollback.is_some() {
+        return None;
+    }
+    let request = state.request.as_ref()?;
     request.window.as_ref().filter(|w| !window::is_open(w, observed.wall))
 }
 
@@ -71,12 +74,12 @@ impl<'a> UpdateContext<'a> {
     pub(super) fn approval_awaited(&self) -> Option<Proposal> {
         let AwaitedApproval { gate, revision, .. } = self.state.awaited.as_ref()?;
         let detail = format!("waiting at gate {gate} for approval of revision {revision}");
-        Some(self.wait(reason::APPROVAL_AWAITED, detail, vec![]))
+        Some(self.wait(reason::APPROVAL_AWAITED, detail, vec![]).halted_for(Halt::Approval))
     }
 
     pub(super) fn window_closed(&self) -> Option<Proposal> {
         let window = closed_window(self.state, self.observed)?;
-        Some(match window::next_opening(window, self.observed.wall) {
+        let next = match window::next_opening(window, self.observed.wall) {
             Some(at) => {
                 let opens = window::date(&at, self.observed.wall);
                 self.delayed(WINDOW_CLOSED, format!("the maintenance window is closed; it opens {opens}"), vec![])
@@ -91,7 +94,8 @@ impl<'a> UpdateContext<'a> {
                     &format!("cancel the update, and start a new one with another window: `esdb-rollout cancel {id}`"),
                 )
             }
-        })
+        };
+        Some(next.halted_for(Halt::Window))
     }
 
     /// Waits while EC2 fails to describe the instances. Nothing is changed without a current description.

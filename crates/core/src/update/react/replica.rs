@@ -22,13 +22,12 @@ impl NodeContext<'_> {
         if self.current.step == Step::StartFailed && was_running && !self.is_rollback && state.rollback.is_none() {
             return None;
         }
-        let needs_an_operator = match next {
-            Proposal::Wait(waiting) if waiting.delay => {
-                state.delayed.is_some() && state.delayed_seen.is_some_and(|at| self.now.since(at) > DELAY_CALLS_AFTER)
+        let needs_an_operator = match next.waiting() {
+            Some(waiting) if waiting.delay => {
+                state.delayed_since().is_some_and(|at| self.now.since(at) > DELAY_CALLS_AFTER)
             }
-            Proposal::Wait(waiting) => state.parked.as_ref().is_some_and(|parked| parked.code == waiting.code),
-            Proposal::Record(events, _) => matches!(events[..], [Event::UpdateParked(_)]),
-            Proposal::Act(_) | Proposal::Done(_) => false,
+            Some(waiting) => state.parked.as_ref().is_some_and(|parked| parked.code == waiting.code),
+            None => matches!(next.events(), [Event::UpdateParked(_)]),
         };
         needs_an_operator.then(|| self.remove_tag(vec![]).unwrap_or_else(|| self.replica_not_repaired()))
     }

@@ -20,11 +20,8 @@ impl NodeContext<'_> {
         if let Some(seen) = self.description().filter(|seen| gone(seen.instance.state)) {
             return self.terminated(seen);
         }
-        let since = self.now.since(self.current.step_seen);
-        self.wait(
-            TASK_RUNS,
-            "the requested operation is running on the node",
-            vec![Measurement::Seconds.of(since.as_secs_f64())],
-        )
+        let seconds = Measurement::Seconds.of(self.now.since(self.current.step_seen).as_secs_f64());
+        let detail = "the requested operation is running on the node".into();
+        Proposal::TaskRuns(self.waiting(TASK_RUNS, detail, vec![seconds], false))
     }
 }

@@ -29,7 +29,7 @@ impl NodeContext<'_> {
         let node = &self.current.node;
         let error = self.tls_error(node).filter(|_| !self.needs_rollback_restart(seen))?;
         let found = format!("{node} is running, but this worker cannot connect: {error}");
-        let since = self.state.delayed_seen.filter(|_| self.state.delayed.is_some());
+        let since = self.state.delayed_since();
         Some(if since.is_some_and(|since| self.now.since(since) > PERSON_AFTER) {
             self.parked(TLS_FAILED, found, &format!("{REMEDY}; the update then continues automatically"))
         } else {

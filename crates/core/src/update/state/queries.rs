@@ -5,6 +5,7 @@ use super::{DATA_LOST, INSTANCE_TERMINATED, InHand, OTHER_TERMINATED, State, Ste
 use crate::domain::ids::{InstanceType, NodeName, Revision};
 use crate::domain::instance::FenceValue;
 use crate::domain::reason;
+use crate::domain::time::Moment;
 
 impl State {
     /// The expected revision of the next append.
@@ -104,8 +105,17 @@ impl State {
     /// Whether the node timeout is suspended: the update is paused, or is waiting for an approval or its maintenance
     /// window.
     pub fn stands_still(&self) -> bool {
-        let window = self.delayed.as_ref().is_some_and(|d| d.reason == WINDOW_CLOSED);
-        self.paused.is_some() || self.awaited.is_some() || window
+        self.paused.is_some() || self.awaited.is_some() || self.is_delayed_by_window()
+    }
+
+    /// Whether the last recorded delay is a closed maintenance window. The window may have opened since.
+    pub(crate) fn is_delayed_by_window(&self) -> bool {
+        self.delayed.as_ref().is_some_and(|delay| delay.reason == WINDOW_CLOSED)
+    }
+
+    /// Since when the update has been delayed, if it is.
+    pub(crate) fn delayed_since(&self) -> Option<Moment> {
+        if self.delayed.is_some() { self.delayed_seen } else { None }
     }
 
     /// The finished nodes whose type has changed, and which a rollback must restore.

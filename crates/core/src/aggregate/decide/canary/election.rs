@@ -74,8 +74,10 @@ impl Deciding<'_> {
                     ElectionPurpose::Recovery => lifecycle.resignation_blocked(leader),
                     ElectionPurpose::Canary | ElectionPurpose::Baseline => lifecycle.election_blocked(leader),
                 };
-                let member = self.state.member(leader).filter(|_| blocked.is_none())?;
-                Some(SideEffect::Resign(member.address.clone()))
+                if blocked.is_some() {
+                    return None;
+                }
+                Some(SideEffect::Resign(self.state.member(leader)?.address.clone()))
             })
         })
     }
@@ -103,13 +105,9 @@ impl Deciding<'_> {
             }
             (_, Some(((winner, _), at))) if self.now.since(at) >= SETTLES_WITHIN + self.signals.canary.report_delay => {
                 // Another process does not know when the election ended.
-                let seconds = Some(round_ms(at.since(intent.seen).as_secs_f64()));
-                end(
-                    &winner.node,
-                    Outcome::Succeeded,
-                    seconds.filter(|_| !matches!(status, EffectStatus::OtherProcess)),
-                    None,
-                )
+                let is_own = !matches!(status, EffectStatus::OtherProcess);
+                let seconds = is_own.then(|| round_ms(at.since(intent.seen).as_secs_f64()));
+                end(&winner.node, Outcome::Succeeded, seconds, None)
             }
             (_, None) if leader.is_some() && age > RESIGNATION_TIMEOUT => {
                 not_held(Outcome::Failed, "it did not resign")

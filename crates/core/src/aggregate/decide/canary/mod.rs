@@ -8,13 +8,14 @@ mod priority;
 mod verdict;
 
 use super::Deciding;
-use crate::aggregate::codes::CANARY;
-use crate::aggregate::{Canary, CanaryReplaced, CanarySelected, Decision, ElectionPurpose, Update, resign_by_hand};
+use super::gates::Gated;
+use crate::aggregate::{Canary, CanaryReplaced, CanarySelected, Decision, ElectionPurpose, resign_by_hand};
+use crate::domain::ids::NodeName;
 use crate::domain::reason;
-use crate::update::event::{ApprovalAwaited, Event, Gate};
+use crate::update::event::{ApprovalAwaited, Gate};
 use crate::update::limits::PERSON_AFTER;
-use crate::update::react::{Proposal, Waiting, waiting};
-use crate::update::state::{WINDOW_CLOSED, round_ms};
+use crate::update::react::Proposal;
+use crate::update::state::round_ms;
 
 /// The canary's next step.
 enum Next {
@@ -24,48 +25,17 @@ enum Next {
 }
 
 impl Next {
-    /// An obstacle to an election. The priority is kept only during a wait that normally ends within seconds.
-    fn blocked(decision: Decision) -> Self {
-        match decision {
-            Decision::Observe(_) | Decision::Wait(Waiting { delay: false, code: reason::AGREEMENT_AWAITED, .. }) => {
-                Self::Electing(decision)
-            }
-            Decision::Wait(Waiting { delay: false, code: reason::VOTER_NOT_READY | reason::TOOK_OVER, .. }) => {
-                Self::Electing(decision)
-            }
-            decision => Self::Other(decision),
-        }
-    }
-}
-
-/// Whether an event only acknowledges a command or reports an external change, so that no canary delays it.
-fn only_reports(event: &Event) -> bool {
-    matches!(
-        event,
-        Event::UpdatePaused(_) | Event::UpdateResumed(_) | Event::CommandRefused(_) | Event::ForeignChangeSeen(_)
-    )
-}
-
-impl Update {
-    /// Replaces the lifecycle's proposal with a wait while a canary is due.
-    pub(super) fn held_for_canary(&self, proposal: Proposal) -> Proposal {
-        let Some(node) = self.due_canary() else { return proposal };
-        let (code, detail) = match (&proposal, proposal.events().first(), self.state.paused.is_some()) {
-            (_, Some(Event::UpdateCompleted(_)), true) => {
-                (reason::PAUSED, format!("paused before the canary {node} has passed"))
-            }
-            (Proposal::Done(_), ..) | (_, Some(Event::UpdateFailed(_)), _) | (.., true) => return proposal,
-            (_, Some(event), _) if only_reports(event) => return proposal,
-            _ => (CANARY, format!("{node} is tried as the leader")),
-        };
-        Proposal::Wait(waiting(&self.state, code, detail, vec![], false))
+    /// The lifecycle's obstacle to a resignation. The priority is kept only during a wait that is not a delay.
+    fn blocked(proposal: Proposal) -> Self {
+        let is_short = proposal.waiting().is_some_and(|waiting| !waiting.delay);
+        if is_short { Self::Electing(proposal.into()) } else { Self::Other(proposal.into()) }
     }
 }
 
 impl Deciding<'_> {
     /// Whether only the canary keeps the update from continuing.
     pub(super) fn awaits_canary(&self) -> bool {
-        matches!(self.proposal, Proposal::Wait(Waiting { code: CANARY, .. }))
+        matches!(self.proposal, Proposal::CanaryDue(_))
     }
 
     /// Whether the canary is being watched as the leader.
@@ -75,7 +45,10 @@ impl Deciding<'_> {
 
     /// Selects the canary. The cleanups of its node must have finished.
     pub(super) fn select_canary(&self) -> Option<Decision> {
-        let member = self.state.member(self.update.due_canary().filter(|_| self.awaits_canary())?)?;
+        if !self.awaits_canary() {
+            return None;
+        }
+        let member = self.state.member(self.update.due_canary()?)?;
         let (node, instance_type) = (member.node.clone(), self.state.types.get(&member.node)?.clone());
         Some(Decision::record(CanarySelected { node, instance_type, resign_url: self.resign_url(member) }))
     }
@@ -102,12 +75,11 @@ impl Deciding<'_> {
         };
         // The window counts as closed, and `while_out` is not polled, until the stream has a later delay.
         if let Decision::Wait(waiting) = &mut step {
-            waiting.delay |= self.state.delayed.as_ref().is_some_and(|delay| delay.reason == WINDOW_CLOSED);
+            waiting.delay |= self.state.is_delayed_by_window();
         }
         // A pause is acknowledged only when the priority is restored, or an alert says that it is not.
         let is_restored = !self.must_restore_priority();
-        let yields =
-            matches!(step, Decision::Wait(_)) && is_restored && self.proposed().first().is_some_and(only_reports);
+        let yields = matches!(step, Decision::Wait(_)) && is_restored && self.proposal.only_reports();
         (!yields).then_some(step)
     }
 
@@ -119,17 +91,13 @@ impl Deciding<'_> {
         let (node, lifecycle) = (&canary.selected.node, self.lifecycle()?);
         let leader = self.leader().map(|(member, _)| &member.node);
         let baseline = canary.baseline.as_ref().filter(|baseline| baseline.machine == self.signals.setup.machine);
-        if let Some(baseline) = baseline.filter(|_| canary.started.is_some() || leader == Some(node)) {
+        if let Some(baseline) = baseline
+            && (canary.started.is_some() || leader == Some(node))
+        {
             return self.watch_canary(canary, baseline).map(Next::Other);
         }
-        // The canary's own finding counts too, because a node without its volume must not lead.
-        let unreviewed = || self.park_for_review(&format!("the election of the canary {node} is next"));
-        let no_failover = || self.update.cannot_fail_over().map(|(found, check)| self.park_elections(found, &check));
-        if let Some(parked) = unreviewed().or_else(no_failover) {
-            return Some(Next::Other(parked));
-        }
-        if let Some(waits) = lifecycle.election_not_allowed().map(Decision::from).or_else(|| self.approval(canary)) {
-            return Some(Next::Other(waits));
+        if let Some((_, blocked)) = self.blocking_gate(Gated::Baseline, node) {
+            return Some(Next::Other(blocked));
         }
         let has_baseline = baseline.is_some() && !self.is_baseline_outdated(canary);
         // Only a leader of another type is a baseline.
@@ -141,11 +109,13 @@ impl Deciding<'_> {
             },
             None => None,
         };
-        let gates = self.lift_blocks().or_else(|| self.freeze()).or_else(|| self.hooks_are_configured(node));
-        let gates = gates.or_else(|| Some(self.unmet_precondition(leader.unwrap_or(node))?.1));
-        let gates = gates.or_else(|| self.write_gap()).or_else(|| self.health(node));
-        if let Some(blocked) = gates.or_else(|| lifecycle.election_blocked(leader.unwrap_or(node)).map(Decision::from))
-        {
+        let resigning = leader.unwrap_or(node);
+        match self.blocking_gate(Gated::Election, resigning) {
+            Some((_, query @ Decision::Observe(_))) => return Some(Next::Electing(query)),
+            Some((_, blocked)) => return Some(Next::Other(blocked)),
+            None => {}
+        }
+        if let Some(blocked) = lifecycle.election_blocked(resigning) {
             return Some(Next::blocked(blocked));
         }
         match measurement {
@@ -155,9 +125,17 @@ impl Deciding<'_> {
         }
     }
 
+    /// The gate that needs a cluster that can fail over, an open window, and every approval.
+    pub(super) fn elections_are_allowed(&self, canary: &NodeName) -> Option<Decision> {
+        if let Some((found, check)) = self.update.cannot_fail_over() {
+            return Some(self.park_elections(found, &check));
+        }
+        self.lifecycle()?.election_not_allowed().map(Decision::from).or_else(|| self.approval(canary))
+    }
+
     /// Requests the approvals that a change of leader needs.
-    fn approval(&self, canary: &Canary) -> Option<Decision> {
-        let node = Some(canary.selected.node.clone());
+    fn approval(&self, canary: &NodeName) -> Option<Decision> {
+        let node = Some(canary.clone());
         let is_gated =
             self.state.request.iter().flat_map(|r| r.gates.iter().flatten()).any(|g| *g == Gate::BeforeLeader);
         let (gate, detail) = match self.state.data_unknown.first() {
@@ -165,10 +143,9 @@ impl Deciding<'_> {
                 Gate::DataUnknown,
                 format!("cannot confirm that {unknown} kept its data; compare its database size with the other nodes'"),
             ),
-            None if is_gated && !self.state.approved.contains(&(Gate::BeforeLeader, node.clone())) => (
-                Gate::BeforeLeader,
-                format!("the leader resigns next, so that the canary {} leads", canary.selected.node),
-            ),
+            None if is_gated && !self.state.approved.contains(&(Gate::BeforeLeader, node.clone())) => {
+                (Gate::BeforeLeader, format!("the leader resigns next, so that the canary {canary} leads"))
+            }
             None => return None,
         };
         Some(Decision::record_event(ApprovalAwaited { gate, node, detail }))
@@ -186,8 +163,7 @@ impl Deciding<'_> {
         let Some(blocked) = self.lifecycle()?.resignation_blocked(node) else {
             return self.elect(canary, ElectionPurpose::Recovery);
         };
-        let is_overdue = self.state.delayed.is_some()
-            && self.state.delayed_seen.is_some_and(|since| self.now.since(since) > PERSON_AFTER);
+        let is_overdue = self.state.delayed_since().is_some_and(|since| self.now.since(since) > PERSON_AFTER);
         Some(match blocked {
             Proposal::Wait(waiting) if is_overdue => {
                 let found = format!("the canary {node} has failed, and no other voter leads: {}", waiting.detail);
@@ -195,7 +171,7 @@ impl Deciding<'_> {
                 let remedy = format!("fix the cause, and the update continues automatically; {by_hand}");
                 Next::Other(self.park(None, reason::CANARY_STILL_LEADS, found, remedy))
             }
-            blocked => Next::blocked(blocked.into()),
+            blocked => Next::blocked(blocked),
         })
     }
 }

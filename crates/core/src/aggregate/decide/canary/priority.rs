@@ -94,7 +94,10 @@ impl Deciding<'_> {
         let is_parked = self.is_parked(None, reason::PRIORITY_NOT_RESTORED);
         let backoff = if is_parked { PARKED_BACKOFF } else { PRIORITY_TIMEOUT };
         let is_due = change.restorations == 0 || confirmed.is_some() && self.now.since(ended) >= backoff;
-        if let Some(own) = own.filter(|_| is_due && (is_parked || change.restorations < PRIORITY_TRIES_MAX)) {
+        if let Some(own) = own
+            && is_due
+            && (is_parked || change.restorations < PRIORITY_TRIES_MAX)
+        {
             // Any other value was set by an operator or by a restart, and is kept.
             let priority = Some(own.priority).filter(|own| !change.requested.contains(own)).unwrap_or(*original);
             return Some(Decision::record(ElectionPriorityRequested {

@@ -107,7 +107,9 @@ impl Deciding<'_> {
         let unhealthy = health.filter(|answer| answer.failures >= HEALTH_FAILURES_MAX).and_then(|a| a.reason.as_ref());
         let (fault, found) = if own.is_some_and(|own| own.process != *process) {
             (CanaryFault::Restarted, "its process restarted".to_owned())
-        } else if let Some((successor, _)) = successor.filter(|_| must_lead) {
+        } else if let Some((successor, _)) = successor
+            && must_lead
+        {
             (CanaryFault::LostLeadership, format!("it lost its leadership to {}", successor.node))
         } else if !is_watched {
             (CanaryFault::WriteGap, canary.violation.clone()?)

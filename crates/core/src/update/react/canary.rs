@@ -1,9 +1,26 @@
-//! The waits before a leader is made to resign between two nodes, which a canary needs.
+//! The lifecycle's part in a canary: it waits for the verdict, and says when a leader may resign between two nodes.
 
+use super::super::event::Event;
 use super::super::safety;
+use super::super::state::State;
 use super::parking::park_if_delayed_too_long;
-use super::{Proposal, UpdateContext};
+use super::{Halt, Proposal, UpdateContext, wait, waiting};
 use crate::domain::ids::NodeName;
+use crate::domain::reason;
+
+/// Replaces `next` with a wait, unless it may happen before the canary `node` has passed.
+pub(super) fn wait_for_canary(next: Proposal, state: &State, node: &NodeName) -> Proposal {
+    let is_paused = state.paused.is_some();
+    if is_paused && matches!(next.events(), [Event::UpdateCompleted(_), ..]) {
+        let detail = format!("paused before the canary {node} has passed");
+        return wait(state, reason::PAUSED, detail, vec![]).halted_for(Halt::Resume);
+    }
+    let is_over = matches!(next, Proposal::Done(_)) || matches!(next.events(), [Event::UpdateFailed(_), ..]);
+    if is_paused || is_over || next.only_reports() {
+        return next;
+    }
+    Proposal::CanaryDue(waiting(state, reason::CANARY, format!("{node} is tried as the leader"), vec![], false))
+}
 
 impl UpdateContext<'_> {
     /// Waits for a pending approval, and for the maintenance window.
@@ -11,7 +28,8 @@ impl UpdateContext<'_> {
         self.approval_awaited().or_else(|| self.window_closed())
     }
 
-    /// Waits until `leader` can resign without endangering the quorum.
+    /// Waits until `leader` can resign without endangering the quorum. A wait that is not a delay normally ends
+    /// within seconds.
     pub(crate) fn resignation_blocked(&self, leader: &NodeName) -> Option<Proposal> {
         self.takeover_quiet_period().or_else(|| {
             let blockers = safety::resign_blockers(&self.cluster, leader);

@@ -1,0 +1,82 @@
+//! What the node lifecycle and `aggregate::decide` tell each other.
+
+use super::super::action::Action;
+use super::super::event::Event;
+use super::super::refusal::Refusal;
+use super::{Verdict, Waiting};
+use crate::domain::ids::NodeName;
+
+/// What the lifecycle needs from the added events and fields, which the released `State` cannot hold.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct AddedFacts<'a> {
+    /// The last refusal in the stream.
+    pub refusal: Option<&'a Refusal>,
+    /// Why the leader must not resign again, if its resignations have restarted other voters.
+    pub no_failover: Option<&'a str>,
+    /// The voter that must pass as the leader before the update continues.
+    pub due_canary: Option<&'a NodeName>,
+}
+
+/// The next step. Every state has one.
+///
+/// A wait that `decide` treats specially has its own variant. A wait's code is only for the stream and its readers.
+#[derive(Clone, Debug, PartialEq)]
+#[must_use = "a decision that is not carried out is lost"]
+pub(crate) enum Proposal {
+    /// Make this call, if it passes the audit.
+    Act(Action),
+    /// Append these events, conditional on the revision that was folded. The refusal belongs to the
+    /// `ForeignChangeSeen` among them.
+    Record(Vec<Event>, Option<Refusal>),
+    /// Wait, for the given reason.
+    Wait(Waiting),
+    /// Wait until `decide` has run the current node's task.
+    TaskRuns(Waiting),
+    /// Wait, possibly for days. No call is in flight, and none is made.
+    Halted(Halt, Waiting),
+    /// Wait until `decide` has tried the canary as the leader.
+    CanaryDue(Waiting),
+    /// Stop: the update has ended, or another worker holds its lease.
+    Done(Verdict),
+}
+
+/// What a halted update waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Halt {
+    Resume,
+    Approval,
+    Window,
+}
+
+impl Proposal {
+    /// The events that are proposed, if any.
+    pub(crate) fn events(&self) -> &[Event] {
+        if let Self::Record(events, _) = self { events } else { &[] }
+    }
+
+    /// The reason, if this is any kind of wait.
+    pub(crate) fn waiting(&self) -> Option<&Waiting> {
+        match self {
+            Self::Wait(w) | Self::TaskRuns(w) | Self::Halted(_, w) | Self::CanaryDue(w) => Some(w),
+            Self::Act(_) | Self::Record(..) | Self::Done(_) => None,
+        }
+    }
+
+    pub(super) fn waiting_mut(&mut self) -> Option<&mut Waiting> {
+        match self {
+            Self::Wait(w) | Self::TaskRuns(w) | Self::Halted(_, w) | Self::CanaryDue(w) => Some(w),
+            Self::Act(_) | Self::Record(..) | Self::Done(_) => None,
+        }
+    }
+
+    /// Marks a wait as a halt.
+    pub(super) fn halted_for(self, halt: Halt) -> Self {
+        if let Self::Wait(waiting) = self { Self::Halted(halt, waiting) } else { self }
+    }
+
+    /// Whether this only acknowledges a command or reports an external change, so that no canary delays it.
+    pub(crate) fn only_reports(&self) -> bool {
+        use Event::{CommandRefused, ForeignChangeSeen, UpdatePaused, UpdateResumed};
+        matches!(self.events(), [UpdatePaused(_) | UpdateResumed(_) | CommandRefused(_) | ForeignChangeSeen(_), ..])
+    }
+}
