@@ -14,6 +14,9 @@ use crate::domain::instance::InstanceState;
 use crate::domain::reason;
 use crate::domain::time::Moment;
 
+/// How long a peer may list a dead member as alive. After that, only this worker is assumed to be cut off from it.
+const GOSSIP_LAG_MAX: Duration = Duration::from_secs(30);
+
 fn outcomes(state: &State) -> Vec<NodeOutcome> {
     let Some(plan) = &state.plan else { return Vec::new() };
     // An update with an invalid history can end while a node is still selected.
@@ -47,9 +50,13 @@ pub(super) fn not_running(state: &State, observed: &Observed<'_>, now: Moment) -
 
 /// Whether a member responds neither to this worker nor to its peers.
 fn is_dead(member: &PlannedMember, observed: &Observed<'_>, now: Moment) -> bool {
-    let views = observed.watch.nodes().filter_map(|(_, peer)| peer.fresh_view(now));
     observed.watch.polls_failed_for(&member.node, now) >= SILENT_FOR
-        && peers_report_alive(&member.address, views) == Some(false)
+        && is_alive_in_gossip(member, observed, now) == Some(false)
+}
+
+/// `None` if no peer responds.
+fn is_alive_in_gossip(member: &PlannedMember, observed: &Observed<'_>, now: Moment) -> Option<bool> {
+    peers_report_alive(&member.address, observed.watch.nodes().filter_map(|(_, peer)| peer.fresh_view(now)))
 }
 
 /// The final event for a cancellation: `UpdateSuperseded` if another update replaces this one, else `UpdateCancelled`.
@@ -120,9 +127,10 @@ pub(super) fn await_descriptions_before_end(next: Proposal, at: &UpdateContext<'
 /// Waits until each member on a running instance has responded, or has been silent for long enough to count as down.
 fn await_members(at: &UpdateContext<'_>) -> Option<Proposal> {
     let is_in_doubt = |m: &&PlannedMember| {
+        let limit = if is_alive_in_gossip(m, at.observed, at.now) == Some(true) { GOSSIP_LAG_MAX } else { SILENT_FOR };
         at.observed.instances.get(&m.instance).is_some_and(|seen| seen.instance.state == InstanceState::Running)
             && !at.cluster.answers(&m.node)
-            && !at.cluster.is_down(&m.node)
+            && at.observed.watch.polls_failed_for(&m.node, at.now) < limit
     };
     let node = &at.cluster.plan.members.iter().find(is_in_doubt)?.node;
     Some(at.wait(reason::ANSWER_AWAITED, format!("waiting for {node} to respond before the update ends"), vec![]))
