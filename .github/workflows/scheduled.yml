@@ -43,7 +43,7 @@ jobs:
         run: |
           export PROPTEST_RNG_SEED="$GITHUB_RUN_NUMBER"
           echo "PROPTEST_RNG_SEED=$PROPTEST_RNG_SEED"
-          cargo most --locked --no-fail-fast --test world -- hostile:: projections::
+          cargo most --locked --no-fail-fast --test world -- --include-ignored hostile:: projections::
 
   dependencies:
     name: Advisories, licenses and sources of the dependencies

@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io::{self, Write};
 use std::os::fd::AsFd;
 use std::os::unix::fs::MetadataExt;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
 use std::time::Duration;
 
@@ -45,6 +45,18 @@ fn detached() -> MutexGuard<'static, Option<Queues>> {
 
 /// The live lines at the bottom of the terminal. Every access may block, so it goes through [`on_stderr`].
 static LIVE: Mutex<Option<ProgressBar>> = Mutex::new(None);
+
+static IS_CAPTURED: AtomicBool = AtomicBool::new(false);
+
+/// For tests: writes all further output of this process with `print!` and `eprint!`, which the test harness captures.
+/// The program avoids them, because they panic if a pipe is closed.
+pub fn capture_output() {
+    IS_CAPTURED.store(true, Ordering::Relaxed);
+}
+
+pub(super) fn is_captured() -> bool {
+    IS_CAPTURED.load(Ordering::Relaxed)
+}
 
 impl Queue {
     fn start() -> io::Result<Self> {
@@ -107,6 +119,10 @@ pub(super) async fn attach() {
 
 /// Writes data. It is never dropped. While detached, an error is reported on stderr instead of being returned.
 pub(super) fn write_stdout(text: String) -> io::Result<()> {
+    if is_captured() {
+        print!("{text}");
+        return Ok(());
+    }
     let write = move || {
         let mut stdout = io::stdout().lock();
         stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush())
@@ -124,6 +140,10 @@ pub(super) fn write_stdout(text: String) -> io::Result<()> {
 
 /// Writes a message. Errors are ignored, because there is nowhere to report them.
 pub(super) fn write_stderr(bytes: Vec<u8>) {
+    if is_captured() {
+        eprint!("{}", String::from_utf8_lossy(&bytes));
+        return;
+    }
     on_stderr(MAX_MESSAGES, move |live| {
         let write = || drop(io::stderr().lock().write_all(&bytes));
         match live {

@@ -25,7 +25,7 @@ impl UpdateDisplay {
     pub fn new(output: Output, events_are_data: bool) -> Self {
         let can_redraw = !ProgressDrawTarget::stderr().is_hidden() && std::io::stdout().is_terminal();
         match output {
-            Output::Table if can_redraw => Self::Live,
+            Output::Table if can_redraw && !console::is_captured() => Self::Live,
             _ => Self::Lines { data: events_are_data && output == Output::Table },
         }
     }

@@ -68,6 +68,8 @@ pub mod wire;
 pub mod worker;
 
 pub use self::compat::{Cli, Command, configuration, today};
+#[doc(hidden)]
+pub use self::console::capture_output;
 /// The former name of [`waiting_requests`].
 #[doc(hidden)]
 pub use self::waiting_requests as untaken;

@@ -181,7 +181,7 @@ fn event(id: Uuid) -> NewEvent {
 #[test]
 fn scripted_responses_in_a_child_process() {
     let tests = std::env::current_exe().expect("this binary");
-    let run = Command::new(tests).args(["--ignored", "--exact", "adapter_scripted::scripted_responses"]).output();
+    let run = Command::new(tests).args(["--ignored", "--exact", "adapter_scripted::child_process"]).output();
     let run = run.expect("it starts");
     let output_text = String::from_utf8_lossy(&run.stdout);
     assert!(run.status.success() && output_text.contains("1 passed"), "{output_text}");
@@ -189,7 +189,7 @@ fn scripted_responses_in_a_child_process() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "run by the test above"]
-async fn scripted_responses() {
+async fn child_process() {
     let script = Script::default();
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();

@@ -324,6 +324,7 @@ fn assert_reports_outage(report: &str, (from, to): (jiff::Timestamp, jiff::Times
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn all_outputs_agree_on_a_problem_while_it_lasts() {
     let mut needed = BTreeSet::new();
     for (name, _) in Fault::NAMES {

@@ -23,16 +23,19 @@ fn commands_are_delivered_once_and_report_their_cause() {
 }
 
 #[test]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 fn settings_are_changed_refused_or_reverted() {
     run("test_setting");
 }
 
 #[test]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 fn upgrades_succeed_or_leave_a_server() {
     run("test_upgrade");
 }
 
 #[test]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 fn scripts_that_are_killed_at_any_step_leave_a_server_and_can_be_repeated() {
     run("test_interruptions");
 }

@@ -80,6 +80,7 @@ async fn a_type_that_no_zone_supports_fails_with_every_node_running() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_write_gap_parks_the_update_even_if_every_node_is_healthy() {
     let mut probed = Beside::default();
     probed.task = Some(Task::Probed(Probing::new(Some(Duration::from_secs(5)))));
@@ -96,6 +97,7 @@ async fn a_write_gap_parks_the_update_even_if_every_node_is_healthy() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn hooks_a_freeze_a_group_and_per_node_types_work_together() {
     let mut options = options(5, &[]);
     options.wishes.target_type = "m6i.xlarge,esdb-4=m6i.2xlarge".into();

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use esdb_rollout::cli::capture_output;
 use esdb_rollout::cli::today::{Today, Verb};
 use esdb_rollout::cli::{Command, start};
 use esdb_rollout::config::{Config, parse};
@@ -83,6 +84,7 @@ impl Clients {
     }
 
     async fn typed(&self, options: &[String]) -> Reading {
+        capture_output();
         let line = ["x", "start", "--by=ada"].into_iter().chain(options.iter().map(String::as_str));
         let Today { verb, added, .. } = Today::try_parse_from(line).map_err(|error| error.to_string())?;
         let Verb::Released(Command::Start(args)) = verb else { panic!("expected the start subcommand") };

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use clap::Parser;
 use esdb_rollout::cli::apply::{self, ApplyArgs, Foreground, Interrupt};
+use esdb_rollout::cli::capture_output;
 use esdb_rollout::cli::store::admissions;
 use esdb_rollout::config::Config;
 use esdb_rollout::domain::auto_scaling::GroupAccess;
@@ -119,6 +120,7 @@ impl Fixture {
     }
 
     fn spawn(&self, args: ApplyArgs) -> Process {
+        capture_output();
         let (signals, interrupts) = watch::channel(Interrupt::None);
         let foreground = Foreground::new(self.rig.worker(0), self.drain.clone(), interrupts);
         let task = tokio::spawn(async move {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use esdb_rollout::cli::capture_output;
 use esdb_rollout::cli::today::{Today, Verb};
 use esdb_rollout::cli::{Command, list};
 use esdb_rollout::config::{Config, parse};
@@ -119,6 +120,7 @@ impl Tap for Distant {
 
 #[tokio::test(start_paused = true)]
 async fn list_reads_many_clusters_concurrently() {
+    capture_output();
     let rig = tapped(&Rig::new(quick_world(762)), Arc::new(Distant));
     let text: String = (0..100).map(|n| format!("[clusters.c{n}]\nseeds = ['10.0.{n}.1:2113']\n")).collect();
     let Ok(Command::List(args)) = command(&["list"]) else { panic!("expected the list subcommand") };

@@ -346,6 +346,7 @@ async fn transient_errors_only_delay_the_update() {
 
 /// A call fails ten times. What then happens to the node depends on which call it is.
 #[tokio::test(start_paused = true)]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_call_is_attempted_at_most_ten_times() {
     let silent = |code: &'static str, times, verdict, exit, expected| {
         let mut row = Row::named("no-rejoin", verdict, exit, expected).with_fields(json!({ "onSilentNode": "reboot" }));

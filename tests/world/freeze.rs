@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use esdb_rollout::cli::capture_output;
 use esdb_rollout::cli::command::ByAndWhy;
 use esdb_rollout::cli::freeze::{FreezeArgs, ThawArgs, freeze, thaw};
 use esdb_rollout::config::{Config, parse};
@@ -26,6 +27,7 @@ fn ann(why: &str) -> ByAndWhy {
 }
 
 async fn freeze_until(rig: &Rig, until: &str) -> Result<Exit, String> {
+    capture_output();
     let args = FreezeArgs { cluster: None, until: until.parse().unwrap(), asked: ann("sales") };
     freeze(args, &config(), &*rig.log, &*rig.clock).await.map_err(|e| e.to_string())
 }
@@ -44,6 +46,7 @@ fn freeze_delays(history: &[Recorded]) -> (usize, Vec<String>) {
 
 /// The times in this test assume that the simulated clock starts at midnight on 1 January 2026.
 #[tokio::test(start_paused = true)]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn an_update_waits_for_the_freeze_to_end_and_continues_automatically() {
     let rig = Rig::new(quick_world(51));
     assert!(freeze_until(&rig, "2025-12-31T00:00:00Z").await.unwrap_err().contains("is in the past"));
@@ -91,6 +94,7 @@ async fn a_freeze_lets_the_current_node_finish_and_does_not_block_a_rollback() {
 
 #[tokio::test(start_paused = true)]
 async fn an_unreadable_freeze_lasts_until_it_is_thawed() {
+    capture_output();
     let rig = Rig::new(quick_world(53));
     let prod = "prod".into();
     let typed = NewEvent {

@@ -506,6 +506,7 @@ async fn crash_at_each_point(next: &str, is_there: bool) -> (usize, usize) {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_crash_during_delivery_loses_nothing_and_causes_at_most_one_duplicate() {
     let (points, repeats) = crash_at_each_point("w1", false).await;
     // One point is the initial checkpoint. Each of the four messages adds a claim, a delivery and a confirmation. A
@@ -583,6 +584,7 @@ async fn a_failing_channel_blocks_neither_other_channels_nor_the_update() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn an_undelivered_alert_is_retried_every_five_minutes() {
     let rig = with(41, Fault::CredentialsExpire { for_: Duration::from_secs(4 * 3600) });
     let calls = Arc::new(Mutex::new(Vec::new()));

@@ -220,6 +220,7 @@ async fn the_projection_handles_every_added_event_type() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn generated_histories_agree_with_the_fold_throughout() {
     for name in HISTORIES {
         let generated = as_fixture(name, resizes::generate(name).await);
@@ -692,6 +693,7 @@ fn fitted(example: &Line, state: &Value) -> Line {
 }
 
 #[test]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 fn any_event_in_any_state_agrees_with_the_fold_or_is_odd() {
     let examples = example_events();
     let mut run = engine(UPDATE_STATE, false);

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Parser;
+use esdb_rollout::cli::capture_output;
 use esdb_rollout::cli::failure::Failure;
 use esdb_rollout::cli::named::ShortId;
 use esdb_rollout::cli::waiting_requests::{refused, unattended};
@@ -26,12 +27,14 @@ fn config() -> Config {
 }
 
 async fn run_init(rig: &Rig) {
+    capture_output();
     let Command::Init(args) = Cli::parse_from(["x", "init"]).command else { panic!("expected the init subcommand") };
     init::run(args, &*rig.log, &*rig.clock).await.unwrap();
 }
 
 /// Runs the `start` subcommand.
 async fn start(rig: &Rig, line: &[&str]) -> Result<Exit, Failure> {
+    capture_output();
     let Command::Start(args) = Cli::parse_from(["x", "start"].iter().chain(line)).command else {
         panic!("expected the start subcommand")
     };

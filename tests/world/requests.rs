@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use esdb_rollout::cli::capture_output;
 use esdb_rollout::cli::command::{AgainArgs, ByAndWhy, RollbackArgs, retry, rollback, rollback_when};
 use esdb_rollout::cli::failure::Failure;
 use esdb_rollout::cli::freeze::{FreezeArgs, freeze};
@@ -80,6 +81,7 @@ async fn world(seed: u64) -> (Rig, watch::Sender<Stop>) {
 
 /// Runs `start --from`, and returns the stored request. The update is cancelled, so that another can follow.
 async fn start_from(rig: &Rig, document: &Value, options: &str) -> Result<Value, Failure> {
+    capture_output();
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, document.to_string()).unwrap();
     let line = ["x", "start", "--from", file.path().to_str().unwrap()].into_iter().chain(options.split_whitespace());
@@ -219,6 +221,7 @@ async fn a_status_document_continues_the_same_operation() {
 
 #[tokio::test(start_paused = true)]
 async fn a_rollback_of_an_ended_update_and_its_retry_keep_the_options_and_pass_a_freeze() {
+    capture_output();
     let (rig, _stop) = world(403).await;
     let mut spec =
         json!({ "strategy": "Ec2InstanceTypeUpdateWithCapacityWithProbe", "probe": { "maxWriteGapSeconds": 30.0 } });
@@ -250,6 +253,7 @@ async fn a_rollback_of_an_ended_update_and_its_retry_keep_the_options_and_pass_a
 
 #[tokio::test(start_paused = true)]
 async fn a_retry_and_a_status_document_keep_the_canary_and_a_rollback_drops_it() {
+    capture_output();
     let (rig, _stop) = world(406).await;
     let spec = json!({ "strategy": "Ec2InstanceTypeUpdateWithProbeWithCanary", "canary": { "seconds": 10.0 } });
     append(&rig, json!({ "targetInstanceType": "m6i.xlarge", "canary": { "seconds": 10 } })).await;
@@ -270,6 +274,7 @@ async fn a_retry_and_a_status_document_keep_the_canary_and_a_rollback_drops_it()
 
 #[tokio::test(start_paused = true)]
 async fn a_rollback_of_a_command_says_that_nothing_is_undone_and_which_nodes_stay_changed() {
+    capture_output();
     let (rig, _stop) = world(404).await;
     append(&rig, json!({ "strategy": "Command", "run": { "command": "upgrade" } })).await;
     let (history, state) = rig.ended(LIMIT).await;
@@ -290,6 +295,7 @@ async fn a_rollback_of_a_command_says_that_nothing_is_undone_and_which_nodes_sta
 
 #[tokio::test(start_paused = true)]
 async fn a_field_that_would_be_dropped_rejects_an_appended_request_and_its_retry() {
+    capture_output();
     let (active, _stop) = world(763).await;
     append(&active, json!({ "targetInstanceType": "m6i.xlarge", "notBefore": "2026-06-01T00:00:00Z" })).await;
     active.until("WorkerAssigned", 1).await;

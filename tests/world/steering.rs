@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use esdb_rollout::cli::capture_output;
 use esdb_rollout::cli::command::{AgainArgs, ByAndWhy, RollbackArgs, retry, rollback, rollback_when};
 use esdb_rollout::domain::catch_up::DataKept;
 use esdb_rollout::domain::ids::{ClusterName, Revision, UpdateId};
@@ -79,6 +80,7 @@ async fn a_rollback_reverts_updated_nodes_and_ends_as_cancelled() {
 
 #[tokio::test(start_paused = true)]
 async fn rollback_reports_whether_it_was_accepted() {
+    capture_output();
     for cancelled in [false, true] {
         let rig = Rig::new(quick_world(18));
         rig.append(request(TARGET).into(), 1).await;
@@ -162,6 +164,7 @@ async fn data_loss_aborts_a_rollback_requested_earlier() {
 
 #[tokio::test(start_paused = true)]
 async fn cancelling_an_automatic_rollback_leaves_updated_nodes_updated() {
+    capture_output();
     let mut config = quick_world(12);
     config.faults.push(Fault::FallsBackToStopped { node: Some(1), reason: "Client.InternalError".into(), times: 1 });
     let rig = Rig::new(config);
@@ -379,6 +382,7 @@ async fn an_update_starts_at_not_before() {
 
 #[tokio::test(start_paused = true)]
 async fn retry_and_rollback_of_an_ended_update_request_a_new_one() {
+    capture_output();
     let mut config = quick_world(17);
     config.faults.push(Fault::FallsBackToStopped { node: Some(1), reason: "Client.InternalError".into(), times: 1 });
     let rig = Rig::new(config);
@@ -415,6 +419,7 @@ async fn retry_and_rollback_of_an_ended_update_request_a_new_one() {
 /// A node's state does not show whether it was restarted, so the retry must use the history.
 #[tokio::test(start_paused = true)]
 async fn retrying_a_restart_restarts_only_the_remaining_nodes() {
+    capture_output();
     let rig = Rig::new(quick_world(21));
     let truth = rig.watch_truth();
     let request = json!({ "cluster": "prod", "strategy": "Ec2InstanceRestart" });
@@ -464,6 +469,7 @@ async fn a_rollback_skips_a_manually_reverted_node_once() {
 /// The original type has no capacity during the first rollback, but does during the second.
 #[tokio::test(start_paused = true)]
 async fn a_second_rollback_reverts_nodes_that_the_first_could_not() {
+    capture_output();
     let mut config = quick_world(22);
     let (instance_type, code) = (OLD.to_owned(), "InsufficientInstanceCapacity".to_owned());
     config.faults.push(Fault::StartFails { instance_type, code, times: u32::MAX });
@@ -608,6 +614,7 @@ fn stops(history: &[Recorded]) -> Vec<i64> {
 
 #[tokio::test(start_paused = true)]
 async fn a_rollback_starts_immediately_or_in_the_window_as_requested() {
+    capture_output();
     for in_window in [false, true] {
         let rig = Rig::new(quick_world(24));
         let truth = rig.watch_truth();
@@ -738,6 +745,7 @@ async fn a_current_node_that_becomes_leader_waits_at_the_leader_gate() {
 
 #[tokio::test(start_paused = true)]
 async fn a_rollback_restores_per_node_instance_types() {
+    capture_output();
     let rig = Rig::new(quick_world(27));
     let truth = rig.watch_truth();
     let mixed = ["m6i.xlarge", "m6i.xlarge", "m6i.xlarge", "m6i.2xlarge"];

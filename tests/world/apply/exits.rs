@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use esdb_rollout::cli::Output;
+use esdb_rollout::cli::capture_output;
 use esdb_rollout::cli::watch::{self as watch_command, WatchArgs};
 use esdb_rollout::domain::ids::StreamName;
 use esdb_rollout::ports::{Expected, NewEvent};
@@ -153,6 +154,7 @@ async fn a_repeated_scavenge_erases_what_was_deleted_since_the_first() {
 
 #[tokio::test(start_paused = true)]
 async fn watch_waits_for_the_cancellation_of_a_parked_update() {
+    capture_output();
     let mut fixture = Fixture::new(vec![]).await;
     let process = fixture.apply(RESIZE);
     let down = fixture.voter_goes_down().await;

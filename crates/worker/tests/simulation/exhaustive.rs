@@ -61,6 +61,7 @@ fn problem(planned: Planned, played: &Played) -> Option<String> {
 }
 
 #[test]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 fn an_update_survives_every_single_fault_of_an_append_or_call() {
     let calm = play(&scenario(None), None);
     assert_eq!((calm.verdict.as_str(), &calm.violations), ("UpdateCompleted", &vec![]), "{}", calm.trace);

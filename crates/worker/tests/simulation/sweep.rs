@@ -3,30 +3,7 @@
 //!
 //! It covers each operation with each combination of hooks, write probe and capacity reservation, both unattended and
 //! with pause, cancel and rollback. It checks the invariants of the seeded search, and also the status view. `cargo
-//! most` runs a sample, and `cargo crashes` runs every case.
-
-#![expect(dead_code, reason = "the modules are shared with the seeded search, which uses the rest of them")]
-
-mod apply;
-mod bugs;
-mod canary;
-mod commands;
-mod groups;
-mod invariants;
-mod lasting;
-mod maintenance;
-mod on_call;
-mod operator;
-mod parallel;
-mod play;
-mod policy;
-mod ports;
-mod preconditions;
-mod rare;
-mod scavenges;
-mod scenario;
-mod shapes;
-mod status;
+//! test` runs a sample, and `cargo crashes` runs every case.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -35,19 +12,16 @@ use std::time::Duration;
 use esdb_rollout_sim::world::Random;
 use serde_json::json;
 
-use apply::Launch;
-use groups::{Groups, Incident};
-use maintenance::{Hooks, Script, add_option};
-use operator::Operator;
-use parallel::on_all_processors;
-use play::{Played, play};
-use preconditions::Hazard;
-use scavenges::Ending;
-use scenario::{Act, Command, Cue, FaultKind, Planned, Scenario, Site};
-
-/// Small allocations take much of the time, and this allocator is faster.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+use crate::apply::Launch;
+use crate::groups::{Groups, Incident};
+use crate::maintenance::{Hooks, Script, add_option};
+use crate::operator::Operator;
+use crate::parallel::on_all_processors;
+use crate::play::{Played, play};
+use crate::preconditions::Hazard;
+use crate::scavenges::Ending;
+use crate::scenario::{Act, Command, Cue, FaultKind, Planned, Scenario, Site};
+use crate::{apply, canary, lasting, preconditions, rare, shapes};
 
 /// The crash points. A crash before an append is omitted, because it equals a crash after the previous append or call.
 const CRASHES: [(Site, FaultKind); 4] = [
@@ -581,6 +555,7 @@ fn conclude(tally: Mutex<Tally>) -> usize {
 }
 
 #[test]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 fn sampled_crashes_keep_the_stream_accurate_and_leak_nothing() {
     let (setups, tally) = (setups(), Mutex::default());
     on_all_processors(0, setups.len() as u64, |number| {

@@ -64,6 +64,7 @@ fn result_of(state: &State, node: &str) -> Option<NodeResult> {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn cancel_and_rollback_restore_the_old_type_of_an_unresponsive_node() {
     // The replica, which is updated first, and a voter.
     for (node, rolls_back) in [(3, false), (1, false), (1, true)] {
@@ -140,6 +141,7 @@ async fn resize_manually(rig: &Rig, node: usize, to: &str) {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_type_that_an_operator_sets_on_an_unresponsive_node_is_kept_even_if_it_is_the_old_one() {
     for (to, cancelled) in [(OLD, false), ("r6i.large", false), ("r6i.large", true)] {
         let rig = unresponsive_with_new_type(82, 3);

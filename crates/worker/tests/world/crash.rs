@@ -62,6 +62,7 @@ async fn crashes_at_each(when: When) {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_crash_before_any_append_or_call_loses_nothing_and_stops_no_node_twice() {
     crashes_at_each(When::Before).await;
 }

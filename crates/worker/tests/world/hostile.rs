@@ -232,6 +232,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 1500, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
+    #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
     fn a_tampered_history_is_folded_audited_and_displayed_without_a_panic(
         forgeries in prop::collection::vec(forgery(), 1..8),
         which in 0..4_usize,
@@ -528,6 +529,7 @@ async fn a_request_that_is_too_large_is_rejected() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_flood_of_commands_does_not_keep_a_node_from_coming_back() {
     let (one, other, worker) = two_clusters(51);
     let truth = one.watch_truth();

@@ -244,12 +244,14 @@ async fn a_resize_and_a_restart_in_progress_are_finished() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_reboot_in_progress_is_finished() {
     is_finished_from_anywhere("reboot", REBOOT).await;
     is_finished_from_anywhere("reboot-with-probe", REBOOT).await;
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_command_in_progress_is_finished() {
     is_finished_from_anywhere("command", Effect { commands: 3, ..REBOOT }).await;
     is_finished_from_anywhere("command-taken-over", Effect { commands: 3, ..NOTHING }).await;
@@ -257,16 +259,19 @@ async fn a_command_in_progress_is_finished() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_scavenge_in_progress_is_finished() {
     is_finished_from_anywhere("scavenge-paused", Effect { scavenges: true, ..NOTHING }).await;
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn an_update_with_reserved_capacity_is_finished_and_leaves_no_reservation() {
     is_finished_from_anywhere("resize-with-capacity-and-probe", RESIZE).await;
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn an_update_with_hooks_is_finished_and_leaves_no_node_drained() {
     is_finished_from_anywhere("restart-with-hooks", RESTART).await;
 }

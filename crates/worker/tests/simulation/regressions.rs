@@ -1,0 +1,219 @@
+//! Fixed scenarios that the seeded search draws too rarely.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use crate::bugs::Bug;
+use crate::parallel::on_all_processors;
+use crate::play::play;
+use crate::scenario::{Act, FaultKind, Planned, Scenario, Side, Site};
+use crate::{apply, canary, groups, maintenance, shapes};
+
+#[test]
+fn a_cluster_with_every_kind_of_stale_gossip_entry_is_updated() {
+    on_all_processors(0, 6, |seed| {
+        let played = play(&Scenario { shape: shapes::hardest(), ..Scenario::calm(seed) }, None);
+        assert!(played.violations.is_empty(), "{}", played.excerpt());
+    });
+}
+
+#[test]
+fn a_canary_of_the_right_size_passes_and_one_that_is_too_small_is_rolled_back() {
+    on_all_processors(0, 12, |seed| {
+        let (mut s, is_small) = (Scenario::calm(seed), seed % 4 == 0);
+        s.set_size(if seed % 3 == 0 { 5 } else { 3 }, 0);
+        // Every election takes longer than this.
+        s.request["probe"] = serde_json::json!({ "maxWriteGapSeconds": 0.3 });
+        canary::add(&mut s, 10, if is_small { canary::HEAVY } else { canary::LIGHT });
+        let played = play(&s, None);
+        let voters = &played.stops[..s.world.voters];
+        let (verdict, stops) =
+            if is_small { ("UpdateFailed canaryFailed", 2) } else { ("UpdateCompleted", voters.len()) };
+        let seen = (played.verdict.as_str(), played.violations.len(), voters.iter().sum::<u32>() as usize);
+        assert_eq!(seen, (verdict, 0, stops), "{}", played.trace);
+        assert!(
+            !played.trace.contains("gate=writeGap") && !played.trace.contains("ResignationRequested"),
+            "{}",
+            played.trace
+        );
+    });
+}
+
+/// A cluster of fewer than three voters. The request accepts downtime, and the event store is separate.
+fn few(voters: usize, replicas: usize) -> Scenario {
+    let mut s = Scenario::calm(5);
+    s.set_size(voters, replicas);
+    s.store_elsewhere = true;
+    s.request["acceptDowntime"] = serde_json::json!(true);
+    s.steered = true;
+    s
+}
+
+#[test]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
+fn clusters_of_one_and_two_voters_are_updated() {
+    let check = |s: &Scenario| {
+        let played = play(s, None);
+        let seen = (played.verdict.as_str(), played.violations.len(), &played.stops);
+        assert_eq!(seen, ("UpdateCompleted", 0, &vec![1; s.world.names.len()]), "{}", played.trace);
+        played.counted[Site::Append as usize]
+    };
+    for (voters, replicas) in [(1, 2), (2, 0), (2, 1)] {
+        check(&few(voters, replicas));
+    }
+    // A sole node has no gossip peers, so the worker must not depend on its gossip entry being refreshed.
+    for at in 0..check(&few(1, 0)) {
+        for wrong in [FaultKind::ResponseLost, FaultKind::RequestLost, FaultKind::CrashAfter] {
+            check(&Scenario { planned: Some(Planned { site: Site::Append, at, wrong }), ..few(1, 0) });
+        }
+    }
+}
+
+#[test]
+fn a_worker_that_is_cut_off_from_the_nodes_reboots_none_of_them() {
+    let mut s = Scenario::calm(5);
+    s.store_elsewhere = true;
+    s.request["onSilentNode"] = serde_json::json!("reboot");
+    s.first_answer_timeout = Duration::from_secs(60);
+    s.heal_at = Duration::from_secs(400);
+    // The replica is updated first. The worker cannot reach any node from the replica's stop onwards.
+    s.acts = vec![(Duration::from_secs(8), Act::CutOff(0, Side::Nodes, Duration::from_secs(300)))];
+    s.steered = true;
+    let played = play(&s, None);
+    assert!(played.violations.is_empty() && played.verdict == "UpdateCompleted", "{}", played.trace);
+    assert!(played.trace.contains("InstanceStarted") && !played.trace.contains("Reboot"), "{}", played.trace);
+}
+
+#[test]
+fn a_step_of_the_wall_clock_does_not_change_the_wait_for_the_task_of_a_dead_worker() {
+    for step in [-7200, 7200] {
+        let mut s = Scenario::calm(5);
+        s.request = serde_json::json!({ "cluster": "prod", "strategy": "Command", "run": { "command": "upgrade" } });
+        s.acts = vec![(Duration::from_secs(5), Act::CrashWorker(0)), (Duration::from_secs(6), Act::ClockSteps(step))];
+        s.heal_at = Duration::from_secs(60);
+        s.ends_within = Duration::from_secs(1800);
+        let played = play(&s, None);
+        assert!(played.violations.is_empty() && played.verdict == "UpdateCompleted", "{}", played.trace);
+        assert!(played.trace.contains("reason=taskRuns"), "{}", played.trace);
+    }
+}
+
+#[test]
+fn a_node_that_is_stopped_and_resized_externally_during_its_task_keeps_the_new_type() {
+    let mut s = Scenario::calm(5);
+    s.store_elsewhere = true;
+    s.request = serde_json::json!({ "cluster": "prod", "strategy": "Ec2InstanceReboot" });
+    let unseen = Act::CutOff(0, Side::Ec2, Duration::from_secs(20));
+    let acts = [
+        (3, unseen),
+        (3, Act::OperatorStops(3)),
+        // With a voter down, the worker prefers to start the node with its previous type, although no stop intent lists
+        // that type.
+        (10, Act::OperatorStops(2)),
+        (15, Act::OperatorModifies(3, "m6i.2xlarge")),
+    ];
+    s.acts = acts.map(|(at, act)| (Duration::from_secs(at), act)).into();
+    s.heal_at = Duration::from_secs(120);
+    s.steered = true;
+    let played = play(&s, None);
+    assert!(played.violations.is_empty(), "{}", played.trace);
+    assert!(played.trace.contains("InstanceStartRequested esdb-4 type=m6i.2xlarge"), "{}", played.trace);
+}
+
+#[test]
+fn a_node_is_drained_once_and_selected_when_the_window_opens_again() {
+    let mut s = Scenario { hooks: maintenance::Hooks::ALL, steered: true, ..Scenario::calm(5) };
+    maintenance::add_option(&mut s, "WithCapacity");
+    s.request["window"] = serde_json::json!({ "cron": "*/3 * * * *", "minutes": 1, "timeZone": "UTC" });
+    s.request["dwellSeconds"] = serde_json::json!(45);
+    s.ends_within = Duration::from_secs(900);
+    let played = play(&s, None);
+    assert!(played.violations.is_empty() && played.verdict == "UpdateCompleted", "{}", played.trace);
+    let drains = played.trace.matches("calls: beforeNode").count();
+    assert!(played.trace.contains("reason=windowClosed") && drains == 4, "{}", played.trace);
+}
+
+#[test]
+fn an_apply_that_times_out_while_it_listens_for_a_dead_worker_pauses_the_update() {
+    let seconds = Duration::from_secs;
+    let mut s = Scenario { workers: 2, applies: 1, heal_at: seconds(120), steered: true, ..Scenario::calm(5) };
+    s.request["notBefore"] = serde_json::json!("2026-01-01T00:01:30Z");
+    (s.worker_starts, s.acts) = (vec![seconds(40), seconds(0)], vec![(seconds(5), Act::RetireWorker(1))]);
+    s.launches = vec![apply::Launch::Timeout(seconds(1))];
+    let played = play(&s, None);
+    assert!(played.violations.is_empty() && played.trace.contains("as TimedOut"), "{}", played.trace);
+}
+
+#[test]
+fn a_restart_waiver_covers_only_restarts_from_before_the_update() {
+    let new_cluster = Scenario { ran_before: Duration::from_secs(30), steered: true, ..Scenario::calm(5) };
+    let waived = Scenario { waivers: vec!["voterRestarted"], heal_at: Duration::from_secs(600), ..new_cluster.clone() };
+    let mut restarted_later = waived.clone();
+    restarted_later.acts.push((Duration::from_secs(10), Act::Kill(1)));
+    for (s, must_wait) in [(new_cluster, true), (waived, false), (restarted_later, true)] {
+        let played = play(&s, None);
+        assert!(played.violations.is_empty() && played.verdict == "UpdateCompleted", "{}", played.trace);
+        assert_eq!(played.trace.contains("reason=voterRestarted"), must_wait, "{}", played.trace);
+    }
+}
+
+/// The command restarts the service just before it returns, so the old process's last response arrives after that.
+#[test]
+fn a_late_response_of_the_old_process_does_not_end_the_wait_for_a_reboot() {
+    on_all_processors(1, 8, |seed| {
+        let mut s = Scenario { script: maintenance::Script::PATCH, ..Scenario::calm(seed) };
+        s.request = serde_json::json!({ "cluster": "prod", "strategy": "Command", "run": { "command": "upgrade" } });
+        s.wire.slow_ms = 1_000;
+        let played = play(&s, None);
+        assert!(played.violations.is_empty() && played.verdict == "UpdateCompleted", "{}", played.trace);
+    });
+}
+
+/// The node hangs, so that no worker sees its process, and then resumes.
+#[test]
+fn a_reboot_of_a_hung_node_that_was_never_sent_does_not_succeed() {
+    let mut s = Scenario { heal_at: Duration::from_secs(45), respawn: Duration::from_secs(1), ..Scenario::calm(5) };
+    s.request = serde_json::json!({ "cluster": "prod", "strategy": "Ec2InstanceReboot" });
+    (s.acts, s.worker_starts) = (vec![(Duration::ZERO, Act::Freeze(3))], vec![Duration::from_secs(20)]);
+    s.planned = Some(Planned { site: Site::Call, at: 1, wrong: FaultKind::CrashBefore });
+    let played = play(&s, None);
+    assert!(played.violations.is_empty() && played.trace.contains("outcome=unknown"), "{}", played.trace);
+}
+
+#[test]
+fn the_restart_rule_applies_to_a_new_cluster_without_a_waiver() {
+    let s = Scenario { ran_before: Duration::from_secs(30), ..Scenario::calm(5) };
+    let played = play(&s, Some(Bug::OverlooksARestart));
+    assert!(played.violations.iter().any(|violation| violation.rule == "restart"), "{}", played.trace);
+}
+
+#[test]
+fn a_group_that_is_resumed_from_outside_causes_an_alert_and_no_further_stop() {
+    let alerts = AtomicU64::new(0);
+    on_all_processors(1, 8, |seed| {
+        let mut s = Scenario { heal_at: Duration::from_secs(90), ..Scenario::calm(seed) };
+        groups::add(&mut s, &mut esdb_rollout_sim::world::Random::named(seed, "groups"), true);
+        let played = play(&s, None);
+        assert!(played.violations.is_empty(), "{}", played.trace);
+        alerts.fetch_add(u64::from(played.trace.contains("code=groupSuspensionLifted")), Ordering::Relaxed);
+    });
+    assert!(alerts.into_inner() >= 4, "too few seeds lift a suspension during the update");
+}
+
+/// A worker that has seen a lease expire does not restart its wait when the event store fails to respond.
+#[test]
+fn a_lost_takeover_is_retried_immediately() {
+    let mut s = Scenario::calm(5);
+    (s.workers, s.worker_starts) = (2, vec![Duration::ZERO, Duration::from_secs(5)]);
+    s.acts = vec![(Duration::from_secs(15), Act::CrashWorker(0))];
+    (s.heal_at, s.respawn) = (Duration::from_secs(300), Duration::from_secs(300));
+    let waited: Vec<f64> = (5..30)
+        .filter_map(|at| {
+            let planned = Some(Planned { site: Site::Append, at, wrong: FaultKind::RequestLost });
+            let trace = play(&Scenario { planned, ..s.clone() }, None).trace;
+            let at = |what| trace.lines().find(|l| l.contains(what))?.split_whitespace().next()?.parse::<f64>().ok();
+            Some(at("reason=silent")? - at("w2.1: WorkerAssigned: ")?)
+        })
+        .collect();
+    assert!(waited.len() == 1 && waited[0] < 5.0, "{waited:?}");
+}
