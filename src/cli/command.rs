@@ -467,7 +467,7 @@ fn confirmation(update: UpdateId, folded: &Update, command: &Event) -> String {
             )
         }
         Event::ResumeRequested(_) | Event::ApprovalGranted(_) | Event::RetryRequested(_) => {
-            "the update continues".to_owned()
+            format!("the update continues once its checks pass. Follow it with: esdb-rollout watch {update}")
         }
         _ => format!("{} was accepted", command.type_name()),
     }

@@ -14,8 +14,8 @@ use crate::cli::worker::LogFormat;
 pub const OF_COMMANDS: &str = "esdb_rollout=error";
 
 /// The default filter for a worker. It excludes the EventStoreDB client, which logs every lost connection as an error.
-/// The worker itself logs what a lost connection means for an update.
-pub const OF_WORKERS: &str = "info,eventstore=off";
+/// The worker itself logs what a lost connection means for an update. At `info`, `aws_config` logs access key ids.
+pub const OF_WORKERS: &str = "info,eventstore=off,aws_config=warn";
 
 /// The default filter for `apply`. The progress display already shows the recorded events, but it cannot show that a
 /// node was started while the event store was unavailable.

@@ -130,12 +130,19 @@ pub(super) fn moment(text: &str) -> Result<jiff::Timestamp, String> {
             Err(_) => "daylight saving time skips or repeats that time; ".to_owned(),
         },
         (Ok(_), Err(_)) if zone.starts_with(char::is_alphabetic) => format!("`{zone}` is not an IANA time zone; "),
+        _ if is_impossible_date(text) => "that date does not exist; ".to_owned(),
         _ if text.ends_with('M') && duration(text).is_ok() => "M could mean minutes or months; ".to_owned(),
         _ => String::new(),
     };
     Err(format!(
         "{cause}expected a date, time and zone, such as 2026-01-31T02:00:00Z or '2026-01-31 03:00 Europe/Madrid'"
     ))
+}
+
+/// Whether `text` starts like a date, but with a month or day that the calendar lacks.
+fn is_impossible_date(text: &str) -> bool {
+    let has_the_form = |date: &&str| date.replace(|c: char| c.is_ascii_digit(), "0") == "0000-00-00";
+    text.get(..10).filter(has_the_form).is_some_and(|date| date.parse::<jiff::civil::Date>().is_err())
 }
 
 /// Parses a duration into seconds. The range of a bare number is checked with the rest of the request.
@@ -409,6 +416,7 @@ mod tests {
         assert!(failure(&["--cluster", "p"], json!({ "UpdateStrategy": "Reboot" })).contains("Ec2InstanceRestart"));
         assert!(CommandLine::read_from(["x", "start", "--gates", "never"]).is_err());
         assert!(CommandLine::read_from(["x", "start", "--timeout", "5"]).is_err(), "--timeout needs --wait");
+        assert!(moment("2027-02-30T02:00:00Z").unwrap_err().starts_with("that date does not exist"));
         for option in ["--not-before", "--waive-until"] {
             let line = ["x", "start", "--waive", "fence", "--why", "x", option, "tomorrow"];
             let error = CommandLine::read_from(line).unwrap_err().to_string();

@@ -62,6 +62,9 @@ fn read(path: &Path) -> Result<TlsContext, String> {
     let text = String::from_utf8_lossy(&bytes);
     let blocks = text.trim_start_matches('\u{feff}').split_inclusive("-----END CERTIFICATE-----");
     let usable: Vec<&str> = blocks.filter(is_usable).collect();
+    if usable.is_empty() && text.contains("-----BEGIN CERTIFICATE-----") {
+        return Err("it has no certificate that can be parsed; it may be truncated, so export it again".into());
+    }
     if usable.is_empty() {
         return Err("it has no certificate in PEM form (-----BEGIN CERTIFICATE-----)".into());
     }

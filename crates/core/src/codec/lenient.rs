@@ -131,6 +131,9 @@ fn expected(field: &str, error: &str) -> String {
             Task::SCAVENGE
         );
     }
+    if ["notBefore", "until"].contains(&field) {
+        return "expected a valid date and time with a UTC offset, such as 2026-01-31T02:00:00Z".into();
+    }
     let Some((_, wanted)) = error.rsplit_once("expected ") else { return error.to_owned() };
     format!("expected {}", json_type(wanted))
 }
@@ -185,6 +188,10 @@ mod tests {
             (json!({ "window": {} }), "`window` is {}: missing field `cron`"),
             (json!({ "window": "0 2 * * *" }), "`window` is \"0 2 * * *\": expected an object with cron"),
             (json!({ "dwellSeconds": "x", "nodeTimeoutSeconds": "x" }), "`dwellSeconds` is \"x\""),
+            (
+                json!({ "notBefore": "2027-01-31 02:00 UTC" }),
+                "`notBefore` is \"2027-01-31 02:00 UTC\": expected a valid date",
+            ),
             (json!({ "supersedes": "6f1c" }), "`supersedes` is \"6f1c\": "),
         ];
         for (typed, expected) in table {

@@ -18,7 +18,7 @@ pub const FIELDS: &[&str] = &[
     "nodeTimeoutSeconds",
     "planDigest",
     "gates",
-    reason::NOT_BEFORE,
+    "notBefore",
     "window",
     "dwellSeconds",
     "acceptDowntime",
@@ -29,7 +29,7 @@ pub const FIELDS: &[&str] = &[
     "run",
     "scavenge",
     "probe",
-    reason::CANARY,
+    "canary",
 ];
 
 /// Fields that are read, but never offered: validation refuses the first, and only a rollback sets the second.
@@ -49,7 +49,7 @@ pub const ARTICLE_NAMES: [(&str, &str); 8] = [
     ("Run", "run"),
     ("Scavenge", "scavenge"),
     ("Probe", "probe"),
-    ("Canary", reason::CANARY),
+    ("Canary", "canary"),
 ];
 
 /// A shorter name is one letter away from too many ordinary words, as `nodes` is from `notes`.
