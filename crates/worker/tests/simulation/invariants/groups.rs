@@ -122,8 +122,9 @@ impl Checker {
         let judged = std::mem::replace(&mut self.groups.terminated, w.terminated_by_groups().len());
         for &n in &w.terminated_by_groups()[judged..] {
             self.note(w.now(), format!("its group terminates {}", self.names[n]));
-            // A group that is active replaces a broken member, as it should.
-            let is_replaced = self.is_broken(n) && self.current_node() != Some(n);
+            // A group that is active replaces a broken member, as it should. A scavenge suspends no group.
+            let is_scavenged = || operation(self.history()) == "Scavenge";
+            let is_replaced = self.is_broken(n) && (self.current_node() != Some(n) || is_scavenged());
             if !self.groups.exposed.contains(&n) && !is_replaced {
                 self.violation("terminated", w.now(), format!("{} was terminated by its group", self.names[n]));
             }
