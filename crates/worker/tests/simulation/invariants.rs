@@ -230,7 +230,7 @@ struct NodeTruth {
     startable_since: Option<Duration>,
     /// The total time since the stop during which the product was free to start it.
     startable_for: Duration,
-    /// Whether a start was refused, or had an unknown outcome, since the product stopped it.
+    /// Whether a start was refused, fell back to `stopped` or had an unknown outcome, since the product stopped it.
     start_failed: bool,
     /// When the product made a stop call that is still in flight.
     stop_called: Option<Duration>,
@@ -765,7 +765,8 @@ impl Checker {
             }
             let ran = truth.state.is_none_or(|s| s == InstanceState::Running);
             let stops = matches!(instance, InstanceState::Stopping | InstanceState::Stopped);
-            truth.state = Some(instance);
+            truth.start_failed |= stops && truth.state == Some(InstanceState::Pending);
+truth.state = Some(instance);
             let mut stopped = false;
             if ran && stops {
                 truth.stops += 1;
