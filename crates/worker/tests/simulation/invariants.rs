@@ -766,7 +766,7 @@ impl Checker {
             let ran = truth.state.is_none_or(|s| s == InstanceState::Running);
             let stops = matches!(instance, InstanceState::Stopping | InstanceState::Stopped);
             truth.start_failed |= stops && truth.state == Some(InstanceState::Pending);
-truth.state = Some(instance);
+            truth.state = Some(instance);
             let mut stopped = false;
             if ran && stops {
                 truth.stops += 1;

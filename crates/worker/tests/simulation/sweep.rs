@@ -479,8 +479,10 @@ impl Case {
             return (is_due && !played.trace.contains(recorded)).then(|| format!("{recorded} is not recorded"));
         }
         if self.setup.starting {
-            // The operator's stop adds to the update's.
-            return (command.is_none() && played.verdict != "UpdateCompleted")
+            // The operator's stop adds to the update's. While that voter is down, a start that was lost in the crash is
+            // repeated with the previous type.
+            let lost_a_start = self.crash.is_some() && played.verdict == "UpdateFailed startDidNotHappen";
+            return (command.is_none() && !lost_a_start && played.verdict != "UpdateCompleted")
                 .then(|| format!("ended as {}", played.verdict));
         }
         if self.setup.hazards && command.is_none() && self.crash.is_none() {
