@@ -19,7 +19,9 @@ const TIMEOUT_SECONDS: u64 = 180;
 
 /// A simulated cluster of three voters, with additional options of `sim`.
 fn configured(options: &str) -> Fixture {
-    Fixture::with_sim(&format!("--seed 5 --speed 15 --replicas 0 {options}"))
+    let mut fixture = Fixture::with_sim(&format!("--seed 5 --speed 15 --replicas 0 {options}"));
+    fixture.set_aws_env();
+    fixture
 }
 
 /// Like [`configured`], with an empty home directory.

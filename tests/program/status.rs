@@ -78,6 +78,7 @@ fn the_terraform_module_withdraws_a_request_that_no_worker_picks_up() {
     assert_outcome(fixture.outcome(&["init"]), 0, &[]);
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/packaging/terraform/resize/resize.sh");
     let script = fixture.program("/bin/sh", &[path, "--target-type=m6i.xlarge"]);
+    let script = script.env("PATH", &std::env::var("PATH").unwrap());
     let script = script.env("RESIZE_EXECUTABLE", PROGRAM).env("RESIZE_CLUSTER", "prod");
     let script = script.env("RESIZE_TIMEOUT", "2m").env("RESIZE_IS_NEW_CLUSTER", "false");
     assert_outcome(script.outcome(), 1, &["so it was cancelled"]);
