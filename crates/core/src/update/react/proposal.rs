@@ -19,7 +19,7 @@ pub(crate) struct AddedFacts<'a> {
 
 /// The next step. Every state has one.
 ///
-/// A wait that `decide` treats specially has its own variant. A wait's code is only for the stream and its readers.
+/// A wait that a stage of `decide` treats specially has its own variant, so that no stage matches on its code.
 #[derive(Clone, Debug, PartialEq)]
 #[must_use = "a decision that is not carried out is lost"]
 pub(crate) enum Proposal {
