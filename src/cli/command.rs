@@ -294,8 +294,7 @@ pub async fn rollback_when(
     let closed = window.and_then(|window| closed(window, clock.wall()));
     if let Some(closed) = closed.filter(|_| state.end.is_none() && state.to_roll_back().next().is_some()) {
         note(&format!(
-            "{closed}; the rollback ignores the window and stops nodes now. To wait for the window: esdb-rollout \
-             rollback {id} --in-window"
+            "{closed}; the rollback ignores the window and stops nodes now. With --in-window it would have waited"
         ));
     }
     steer(&tracked, SteeringCommand::Rollback, None, args.asked, log, clock).await

@@ -20,7 +20,8 @@ use crate::aggregate::codes::NODE_SILENT;
 use crate::aggregate::{Activity, CurrentNode, History};
 use crate::domain::ids::{ClusterName, UpdateId};
 use crate::domain::reason;
-use crate::update::state::State;
+use crate::update::event::Event;
+use crate::update::state::{State, UnansweredCommand};
 
 /// The full status of an update: its progress and its problem, if any.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -130,9 +131,20 @@ impl Account {
     }
 }
 
-/// Whether the update is paused or needs attention, and no operator has responded yet.
+/// Whether the update is paused or needs attention, and no pending command could change that.
 fn waits_for_an_operator(state: &State) -> bool {
-    (state.paused.is_some() || state.needs_a_person()) && state.unanswered.is_empty()
+    let read_up_to = state.parked_at.max(state.holder.as_ref().map(|holder| holder.revision));
+    // A rollback and a cancellation stay pending until the update ends.
+    let is_blocked = |pending: &UnansweredCommand| {
+        let was_read = Some(pending.revision) < read_up_to;
+        match pending.command.as_deref() {
+            // It has already cleared the pauses and approvals that it overrides.
+            Ok(Event::RollbackRequested(_)) => was_read || state.paused.is_some() || state.awaited.is_some(),
+            Ok(Event::CancelRequested(_)) => was_read && state.parked.is_some(),
+            Ok(_) | Err(_) => false,
+        }
+    };
+    (state.paused.is_some() || state.needs_a_person()) && state.unanswered.iter().all(is_blocked)
 }
 
 /// Marks the current node as down when it has not responded to the caller's own poll during its task. The stream may
@@ -154,7 +166,10 @@ impl fmt::Display for Account {
         let (mut progress, status) = (self.progress.clone(), &self.status);
         write!(f, "{status}{}", if status.headline.is_some() { "\n" } else { "" })?;
         progress.task_failure.iter().try_for_each(|failure| write!(f, "{failure}"))?;
-        if let Some(problem) = self.own_problem().filter(|problem| !problem::is_covered(problem, status)) {
+        if let Some(problem) = self.own_problem()
+            && !problem::is_covered(problem, status)
+            && !status.alerts().any(|alert| is_of_the_cluster(&alert.code) && alert.title == problem.title)
+        {
             writeln!(f, "{}", problem.headline(status.at))?;
         }
         for left in self.absences.iter().filter(|left| !left.serves && status.outage_of(&left.node).is_none()) {

@@ -63,8 +63,14 @@ pub(crate) fn of(
     };
     let key = format!("{code} {of}").trim_end().to_owned();
     let next_try = if lasted.is_none() { next_try(state, history.recorded(), now) } else { None };
-    // After the update has ended, an operator may have started the node.
-    let since = down.first().filter(|_| state.end.is_none()).and_then(|down| current_node::down_since(history, down));
+    let since = match still_down().next() {
+        Some(Absence { node, .. }) if current.is_some_and(|current| current.node == node) => {
+            current_node::down_since(history, node)
+        }
+        Some(absence) if state.end.is_none() => absence.since,
+        // After the update has ended, an operator may have started the node.
+        Some(_) | None => None,
+    };
     let outage = node.as_ref().and_then(|node| status.outage_of(node));
     let command = next_command(progress, state, history, heard, &why.code).or_else(|| outage?.command.clone());
     let subject = outage.filter(|_| stopped.is_some()).cloned().unwrap_or_else(|| Notice {

@@ -198,7 +198,7 @@ fn busy(cluster: &ClusterName, active: UpdateId, superseding: Option<UpdateId>) 
         None => (
             format!("update {active} of cluster {cluster} has not finished"),
             format!(
-                "check it first, which names the next command: `esdb-rollout status {active}`; then continue or wait for it, \
+                "first check its status: `esdb-rollout status {active}`; then continue or wait for it, \
                  cancel it, or replace it by adding `--supersede {active}` (the request field `supersedes`)"
             ),
         ),

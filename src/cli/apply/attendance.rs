@@ -173,7 +173,7 @@ impl<'a> Attendance<'a> {
         let is_paused_here = !is_halted && state.paused.is_some() && state.end.is_none() && !self.apply.args.recover;
         match ending {
             Ending::NodeNotRunning if self.tracked().state().end.is_none() => {
-                note(&member_down(self.tracked().update, &view));
+                note(&member_down(self.tracked().update, state, &view));
             }
             // The status has the commands.
             Ending::NeedsOperator if has_status && is_halted => {
@@ -226,10 +226,12 @@ fn afterwards(update: UpdateId, view: &View) -> String {
 }
 
 /// The next step while a member is down, which is more urgent than whatever the update waits for.
-fn member_down(update: UpdateId, view: &View) -> String {
+fn member_down(update: UpdateId, state: &State, view: &View) -> String {
+    let must_resume = is_paused_by_an_operator(state);
+    let resume = if must_resume { format!(" run `esdb-rollout resume {update}`,") } else { String::new() };
     let step = format!(
-        "a member is down, and the update has not ended. Follow the remedy above, and then run: esdb-rollout apply \
-         --update {update}\nIf the member needs another instance type, request that with: --supersede {update}\n\
+        "a member is down, and the update has not ended. Follow the remedy above,{resume} and then run: esdb-rollout \
+         apply --update {update}\nIf the member needs another instance type, request that with: --supersede {update}\n\
          If it cannot be repaired, first run: esdb-rollout cancel {update}"
     );
     with_watcher(step, view)

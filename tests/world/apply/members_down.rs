@@ -85,3 +85,36 @@ async fn a_parked_update_can_be_cancelled_although_a_stopped_member_keeps_its_gr
         assert_eq!(found, (Ok(Exit::NodeNotRunning), true), "{}", outline(&fixture.rig.history().await));
     }
 }
+
+#[cfg(feature = "esdb")]
+#[tokio::test(start_paused = true)]
+async fn the_advice_continues_a_rollback_that_a_stopped_voter_has_paused() {
+    use esdb_rollout::update::event::{ResumeRequested, RollbackRequested};
+    let mut fixture = Fixture::new(vec![]).await;
+    assert_eq!(fixture.apply(&format!("{RESIZE} --gates beforeLeader")).result().await, Ok(Exit::Waiting));
+    fixture.rig.update = fixture.updates().await[0];
+    let Rig { log, clock, update, world, .. } = &fixture.rig;
+    let status = async || {
+        sleep(Duration::from_secs(60)).await;
+        let read = esdb_rollout::cli::heard::told(&**log, &**clock, &Config::default(), *update).await;
+        read.unwrap().account(&**clock)
+    };
+    let follower = world.with(|w| [w.instance_of(usize::from(w.leader() == Some(0))).clone()]);
+    let stopped_at = clock.wall();
+    world.with(|w| w.stop_instances(&follower)).unwrap();
+    fixture.rig.append(RollbackRequested { by: None, why: None }.into(), 1).await;
+    assert_eq!(status().await.status.next_command(), Some(&*format!("esdb-rollout apply --update {update}")));
+
+    assert_eq!(fixture.apply_by_id().result().await, Ok(Exit::NodeNotRunning));
+    let shown = status().await;
+    let is_dated_after_the_stop = shown.problem().unwrap().since >= Some(stopped_at);
+    let advises_resume = shown.to_string().contains(&format!("esdb-rollout resume {update}"));
+    assert_eq!((is_dated_after_the_stop, advises_resume), (true, true), "{shown}");
+    assert_eq!(shown.to_string().matches("is DOWN").count(), 1, "{shown}");
+
+    world.with(|w| w.start_instances(&follower)).unwrap();
+    sleep(Duration::from_secs(400)).await;
+    fixture.rig.append(ResumeRequested { by: None, why: None }.into(), 2).await;
+    assert_eq!(fixture.apply_by_id().result().await, Ok(Exit::Cancelled));
+    assert!(world.with(|w| (0..3).all(|n| w.live(n) && w.instance_type(n) == "m6i.large")));
+}
