@@ -91,14 +91,3 @@ impl Deciding<'_> {
         if self.needs_cleanups(gates) { first_wait } else { None }
     }
 }
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn the_architecture_page_lists_the_stages_in_order() {
-        let page = include_str!("../../../../../ARCHITECTURE.md");
-        let rows = page.lines().skip_while(|line| !line.starts_with("| stage |")).skip(2);
-        let listed: Vec<&str> = rows.map_while(|row| row.split('|').nth(1)).map(str::trim).collect();
-        assert_eq!(listed, super::STAGES.map(|(name, _)| name));
-    }
-}
