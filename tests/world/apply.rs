@@ -157,6 +157,14 @@ impl Fixture {
         fold(&self.rig.history().await)
     }
 
+    /// What `status` shows a minute from now.
+    #[cfg(feature = "esdb")]
+    async fn later_status(&self) -> esdb_rollout::views::trouble::Account {
+        sleep(Duration::from_secs(60)).await;
+        let Rig { log, clock, update, .. } = &self.rig;
+        esdb_rollout::cli::heard::told(&**log, &**clock, &Config::default(), *update).await.unwrap().account(&**clock)
+    }
+
     /// Asserts that the update is paused after one node, with nothing left behind.
     async fn assert_paused_cleanly(&self) {
         let state = self.state().await;

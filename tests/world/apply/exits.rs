@@ -189,3 +189,25 @@ async fn recover_succeeds_only_once_a_failing_cleanup_has_run() {
     assert_eq!(fixture.apply(RESIZE).result().await, Ok(Exit::Completed));
     fixture.assert_nothing_is_left().await;
 }
+
+#[cfg(feature = "esdb")]
+#[tokio::test(start_paused = true)]
+async fn status_names_what_parks_a_rollback_after_its_apply_has_exited() {
+    use esdb_rollout::update::event::RollbackRequested;
+
+    let mut fixture = Fixture::new(vec![]).await;
+    fixture.drain.1.store(true, Ordering::SeqCst);
+    assert_eq!(fixture.apply(RESIZE).result().await, Ok(Exit::Waiting));
+    fixture.rig.update = fixture.updates().await[0];
+    fixture.rig.append(RollbackRequested { by: None, why: None }.into(), 1).await;
+    assert_eq!(fixture.later_status().await.problem().unwrap().code, "noWorker");
+
+    let exit = fixture.apply_by_id().result().await;
+    let shown = fixture.later_status().await;
+    let found = (exit, shown.problem().map(|problem| problem.code.as_str()));
+    assert_eq!(found, (Ok(Exit::Waiting), Some("hookFailed")), "{shown}");
+
+    fixture.drain.1.store(false, Ordering::SeqCst);
+    assert_eq!(fixture.apply_by_id().result().await, Ok(Exit::Cancelled));
+    assert_eq!((*fixture.drain.0.lock().unwrap(), fixture.not_running()), (0, vec![]));
+}

@@ -93,20 +93,18 @@ async fn the_advice_continues_a_rollback_that_a_stopped_voter_has_paused() {
     let mut fixture = Fixture::new(vec![]).await;
     assert_eq!(fixture.apply(&format!("{RESIZE} --gates beforeLeader")).result().await, Ok(Exit::Waiting));
     fixture.rig.update = fixture.updates().await[0];
-    let Rig { log, clock, update, world, .. } = &fixture.rig;
-    let status = async || {
-        sleep(Duration::from_secs(60)).await;
-        let read = esdb_rollout::cli::heard::told(&**log, &**clock, &Config::default(), *update).await;
-        read.unwrap().account(&**clock)
-    };
+    let Rig { clock, update, world, .. } = &fixture.rig;
     let follower = world.with(|w| [w.instance_of(usize::from(w.leader() == Some(0))).clone()]);
     let stopped_at = clock.wall();
     world.with(|w| w.stop_instances(&follower)).unwrap();
     fixture.rig.append(RollbackRequested { by: None, why: None }.into(), 1).await;
-    assert_eq!(status().await.status.next_command(), Some(&*format!("esdb-rollout apply --update {update}")));
+    assert_eq!(
+        fixture.later_status().await.status.next_command(),
+        Some(&*format!("esdb-rollout apply --update {update}"))
+    );
 
     assert_eq!(fixture.apply_by_id().result().await, Ok(Exit::NodeNotRunning));
-    let shown = status().await;
+    let shown = fixture.later_status().await;
     let is_dated_after_the_stop = shown.problem().unwrap().since >= Some(stopped_at);
     let advises_resume = shown.to_string().contains(&format!("esdb-rollout resume {update}"));
     assert_eq!((is_dated_after_the_stop, advises_resume), (true, true), "{shown}");
@@ -117,4 +115,17 @@ async fn the_advice_continues_a_rollback_that_a_stopped_voter_has_paused() {
     fixture.rig.append(ResumeRequested { by: None, why: None }.into(), 2).await;
     assert_eq!(fixture.apply_by_id().result().await, Ok(Exit::Cancelled));
     assert!(world.with(|w| (0..3).all(|n| w.live(n) && w.instance_type(n) == "m6i.large")));
+}
+
+#[cfg(feature = "esdb")]
+#[tokio::test(start_paused = true)]
+async fn a_parked_cancellation_whose_apply_was_forced_to_exit_asks_to_recover_its_node() {
+    let (fixture, _) = Fixture::without_capacity().await;
+    fixture.rig.append(CancelRequested::default().into(), 1).await;
+    let process = fixture.apply_by_id();
+    sleep(Duration::from_secs(200)).await;
+    process.signals.send_replace(Interrupt::Exit);
+    assert_eq!(process.result().await, Ok(Exit::Interrupted));
+    let shown = fixture.later_status().await;
+    assert_eq!(shown.status.next_command(), Some("esdb-rollout apply --recover --cluster prod"), "{shown}");
 }
