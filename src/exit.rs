@@ -56,6 +56,10 @@ pub const HELP: &str = help!("the update continues");
 /// The table of exit codes for `apply --help`.
 pub(crate) const APPLY_HELP: &str = help!("the update is paused");
 
+/// The table of exit codes for `rehearse --help`.
+#[cfg(feature = "store")]
+pub(crate) const REHEARSAL_HELP: &str = help!("the rehearsal ends");
+
 impl Exit {
     /// Returns the numeric exit code.
     pub fn code(self) -> u8 {

@@ -17,6 +17,7 @@ const WITHOUT_AWS_NOTE: &str = "built without the AWS client, so EC2 is simulate
 /// Rehearse an update of an EventStoreDB (KurrentDB) cluster, without the AWS client
 #[derive(Debug, Parser)]
 #[command(name = "esdb-rollout", version, max_term_width = 120)]
+#[command(after_help = "The other commands need the full program: cargo install --locked --path .")]
 pub struct FirstLook {
     /// The subcommand.
     #[command(subcommand)]

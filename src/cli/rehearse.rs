@@ -232,7 +232,7 @@ Examples:
   esdb-rollout rehearse --fault overload --canary 10s
   esdb-rollout rehearse --fault capacity --fallback-types r6i.xlarge",
         fault_names(),
-        exit::HELP
+        exit::REHEARSAL_HELP
     )
 }
 
