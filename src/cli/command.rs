@@ -173,16 +173,13 @@ async fn send_cancel(update: UpdateId, command: Event, log: &dyn EventLog, clock
         note("cancellation requested; no worker had picked up the request, so it will never run");
         return Ok(Exit::Completed);
     }
-    note(&format!(
-        "cancellation requested; the update ends once its current node is back. Follow it with: esdb-rollout watch \
-         {update}"
-    ));
+    note("cancellation requested; the update ends once its current node is back");
     match tracked {
         Ok(tracked) => {
             if let Some(warning) = unfinished_rollback(update, tracked.state()) {
                 note(&warning);
             }
-            note_missing_worker(&tracked, log, clock).await;
+            note_next_step(&tracked, log, clock).await;
         }
         // The command is stored. Only the check of the worker's heartbeat failed.
         Err(error) => tracing::debug!(%error, "cannot read the worker's heartbeat"),
@@ -190,12 +187,15 @@ async fn send_cancel(update: UpdateId, command: Event, log: &dyn EventLog, clock
     Ok(Exit::Completed)
 }
 
-/// Says how to run the update if no worker may be there to act on a stored command.
-async fn note_missing_worker(tracked: &Tracked, log: &dyn EventLog, clock: &dyn Clock) {
+/// Says how to follow the update, or how to run it if no worker may be there to act on a stored command.
+async fn note_next_step(tracked: &Tracked, log: &dyn EventLog, clock: &dyn Clock) {
     let (update, state) = (tracked.update, tracked.state());
     let heard = of_worker(log, clock, state).await;
     let mut progress = tracked.progress(clock);
     progress.worker_silent_seconds = heard.silent;
+    if progress.silence().is_none() {
+        note(&format!("Follow it with: esdb-rollout watch {update}"));
+    }
     match progress.silence() {
         Some(_) if heard.has_exited() => note(&format!("Its `apply` has exited. {}", without_a_worker(update))),
         Some(silence) => note(&format!("{silence}\n{}", without_a_worker(update))),
@@ -390,7 +390,7 @@ async fn send(update: UpdateId, command: Event, log: &dyn EventLog, clock: &dyn 
             note(&blocked.unwrap_or_else(|| confirmation(update, tracked.history.update(), &command)));
             // Every other command takes effect through a worker's response, which shows that a worker is running.
             if matches!(command, Event::RollbackRequested(_)) {
-                note_missing_worker(&tracked, log, clock).await;
+                note_next_step(&tracked, log, clock).await;
             }
             return Ok(Exit::Completed);
         }
@@ -440,13 +440,10 @@ fn has_taken_effect(state: &State, revision: Revision, command: &Event) -> bool 
 fn confirmation(update: UpdateId, folded: &Update, command: &Event) -> String {
     let state = folded.state();
     match command {
-        Event::RollbackRequested(_) => {
-            let effect = match irreversibility_notice(folded) {
-                Some(notice) => format!("{notice}. The update is to be cancelled instead, {}", when_cancelled(folded)),
-                None => "rolling back: updated nodes return to their previous type, then the update ends".to_owned(),
-            };
-            format!("{effect}. Follow it with: esdb-rollout watch {update}")
-        }
+        Event::RollbackRequested(_) => match irreversibility_notice(folded) {
+            Some(notice) => format!("{notice}. The update is to be cancelled instead, {}", when_cancelled(folded)),
+            None => "rolling back: updated nodes return to their previous type, then the update ends".to_owned(),
+        },
         Event::RetryRequested(_)
             if folded.spec().operation.is_reversible()
                 && state.in_hand.as_ref().is_some_and(|current| current.step == Step::Started) =>

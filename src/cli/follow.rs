@@ -193,17 +193,19 @@ impl Follower {
         self.show_status(&observed, clock);
     }
 
-    /// Removes the live display, and prints the final status. It starts with the cluster if there is a `poll`.
+    /// Removes the live display, and prints and returns the final status. With a `poll`, it starts with the cluster.
     pub async fn finish(
         &mut self,
         poll: Option<&ClusterPoll>,
         log: &dyn EventLog,
         clock: &dyn Clock,
-    ) -> Result<(), Failure> {
+    ) -> Result<Account, Failure> {
         self.display.close();
         // The exit does not wait for an event store that is unavailable.
         let observed = if self.has_outage { Heard::default() } else { self.observe(log, clock).await };
-        ignore_broken_pipe(show_account(&self.tracked.account_with(&observed, poll, clock), self.output))
+        let account = self.tracked.account_with(&observed, poll, clock);
+        ignore_broken_pipe(show_account(&account, self.output))?;
+        Ok(account)
     }
 
     /// Collects what the update's own stream does not show.

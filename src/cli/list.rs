@@ -18,8 +18,10 @@ use crate::domain::words::count;
 use crate::exit::Exit;
 use crate::ports::{Clock, EventLog, ReadError};
 use crate::update::state::State;
+use crate::views::notice::Notice;
 use crate::views::overview::Overview;
 use crate::views::trouble::{Account, Heard};
+use crate::views::update_state::UpdateState;
 use crate::views::{columns, plain, short_seconds};
 use crate::worker::heir;
 use crate::worker::read_recent_admissions;
@@ -114,7 +116,9 @@ pub(super) async fn execute(
                 let (progress, problem) = (&account.progress, account.problem());
                 let failure = progress.task_failure.as_ref().filter(|_| problem.is_some());
                 let failure = failure.map(|failure| failure.message.clone());
-                for line in failure.into_iter().chain(problem.map(|problem| problem.advice(clock.wall()))) {
+                let is_another = |alert: &&Notice| problem.is_some_and(|problem| problem.title != alert.title);
+                let alerts = account.status.alerts().filter(is_another).chain(problem);
+                for line in failure.into_iter().chain(alerts.map(|alert| alert.advice(clock.wall()))) {
                     text.push_str(&format!("{}: {}\n", progress.update, plain(&line)));
                 }
             }
@@ -201,11 +205,16 @@ fn insert(update: Account, found: &mut Vec<Account>) {
     found.insert(index, update);
 }
 
-/// Formats the state column, which also shows an unfinished rollback and the number of warnings.
+/// Formats the state column, which also shows an unfinished rollback or cancellation, and the number of warnings.
 fn state(update: &Overview) -> String {
-    let rollback = (update.rollback.is_some() && update.waiting.is_some()).then(|| "rolling back".to_owned());
+    let ending = match update.state() {
+        UpdateState::Cancelled => None,
+        _ if update.waiting.is_none() => None,
+        _ if update.cancelling => Some("cancelling".to_owned()),
+        _ => update.rollback.as_ref().map(|_| "rolling back".to_owned()),
+    };
     let warnings = (!update.warnings.is_empty()).then(|| count(update.warnings.len(), "warning"));
-    [update.state().word().to_owned()].into_iter().chain(rollback).chain(warnings).collect::<Vec<_>>().join(", ")
+    [update.state().word().to_owned()].into_iter().chain(ending).chain(warnings).collect::<Vec<_>>().join(", ")
 }
 
 fn rows(found: &[Account]) -> Vec<Vec<String>> {

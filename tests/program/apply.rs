@@ -253,7 +253,7 @@ fn a_terminal_that_is_not_read_does_not_delay_a_signal() {
 }
 
 #[test]
-fn the_alert_about_a_failing_hook_is_sent_before_the_exit() {
+fn a_failing_hook_is_alerted_before_the_exit_and_the_advice_fits_an_update_without_a_worker() {
     let fixture = configured("");
     let additions = format!(
         "\n[clusters.sim.hooks]\nbefore_node = \"drain\"\n[commands.drain]\ncommand = [\"/bin/false\"]\n\
@@ -263,6 +263,16 @@ fn the_alert_about_a_failing_hook_is_sent_before_the_exit() {
     fixture.extend_config(&additions);
     let (code, output) = fixture.outcome(&[&RESIZE[..], &["--yes"]].concat());
     assert!(code == 7 && fixture.read("alerts").contains("hookFailed"), "{output}{}", fixture.read("alerts"));
+    let [cancel, status, list] = ["cancel", "status", "list"].map(|command| fixture.outcome(&[command]).1);
+    let counts = [
+        (&output, "Next: fix the cause, or skip before_node: esdb-rollout retry"),
+        (&output, "nothing watches"),
+        (&cancel, ": esdb-rollout "),
+        (&status, "apply --update"),
+        (&list, "parked, cancelling"),
+    ]
+    .map(|(text, part)| text.matches(part).count());
+    assert_eq!(counts, [1; 5], "{output}{cancel}{status}{list}");
 }
 
 #[test]

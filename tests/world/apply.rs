@@ -1,6 +1,8 @@
 //! `apply` in virtual time: it is interrupted in every way while a voter is down, and started twice at once. The
 //! results are judged against the simulated instances. `tests/program/apply.rs` sends real signals.
 
+#[cfg(feature = "esdb")]
+mod countdowns;
 mod exits;
 mod members_down;
 
@@ -161,6 +163,11 @@ impl Fixture {
     #[cfg(feature = "esdb")]
     async fn later_status(&self) -> esdb_rollout::views::trouble::Account {
         sleep(Duration::from_secs(60)).await;
+        self.status().await
+    }
+
+    #[cfg(feature = "esdb")]
+    async fn status(&self) -> esdb_rollout::views::trouble::Account {
         let Rig { log, clock, update, .. } = &self.rig;
         esdb_rollout::cli::heard::told(&**log, &**clock, &Config::default(), *update).await.unwrap().account(&**clock)
     }

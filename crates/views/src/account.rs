@@ -90,10 +90,12 @@ impl Account {
         }
         let mut progress = Overview::in_history(progress, state, history);
         progress.warnings.extend(stopped_projections::warnings(history, heard.poll.as_ref().map(|poll| poll.uses_tls)));
-        let with_canary = |left: f64| left + canary::seconds_left(history.update(), now).ceil();
+        let with_canary = |left: f64| left + canary::seconds_left(history, now).ceil();
         progress.seconds_left = progress.seconds_left.filter(|_| !heard.is_overdue).map(with_canary);
-        // Whatever else is wrong, nothing progresses without a worker.
-        let (first, last) = if heard.silent.is_some() { (own, None) } else { (None, own) };
+        // A missing worker is the most urgent problem, unless its `apply` has exited and left no node out of service.
+        let is_stalled =
+            heard.silent.is_some() && (!heard.has_exited || absences.iter().any(|absence| absence.is_out_of_service));
+        let (first, last) = if is_stalled { (own, None) } else { (None, own) };
         let of_cluster = std::mem::take(&mut status.notices);
         status.add(first.into_iter().chain(of_cluster).chain(last));
         status.add(update_notices::of(&progress, state, history));

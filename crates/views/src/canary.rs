@@ -4,13 +4,14 @@ use jiff::Timestamp;
 
 use super::notice::{Notice, Severity};
 use super::why::Why;
-use super::{names, seconds_between, short_seconds};
+use super::{events, names, seconds_between, short_seconds};
 use crate::aggregate::codes::CANARY;
-use crate::aggregate::{Canary, CanarySpec, ElectionPurpose, LeaderMeasured, Update, resign_by_hand};
+use crate::aggregate::{Canary, CanarySpec, ElectionPurpose, History, LeaderMeasured, Update, resign_by_hand};
 use crate::domain::disk::gigabytes;
 use crate::domain::ids::UpdateId;
 use crate::domain::reason;
 use crate::domain::writes::milliseconds;
+use crate::update::event::Event;
 use crate::update::limits::CANARY_RESIGNATIONS_MAX;
 use crate::update::measurement::Measurement;
 use crate::update::state::End;
@@ -30,12 +31,16 @@ pub(crate) fn planned_elections() -> String {
 }
 
 /// The seconds that are still to be measured, including the baseline. Zero after the verdict.
-pub(crate) fn seconds_left(update: &Update, now: Timestamp) -> f64 {
+pub(crate) fn seconds_left(history: &History, now: Timestamp) -> f64 {
+    let update = history.update();
     let Some(spec) = update.spec().canary else { return 0.0 };
     let period = spec.period().as_secs_f64();
     let Some(canary) = update.canary() else { return period + spec.seconds };
+    // A new worker has none of the previous one's writes, and starts the period again.
+    let assigned = events(history.recorded()).rfind(|(_, event)| matches!(event, Event::WorkerAssigned(_)));
+    let since = assigned.map_or(canary.measuring_since, |(recorded, _)| recorded.at.max(canary.measuring_since));
     // A period counts only once it is recorded, which a worker that has died never does.
-    let unrecorded = seconds_between(canary.measuring_since, now).min(period);
+    let unrecorded = seconds_between(since, now).min(period);
     match (&canary.baseline, &canary.started) {
         _ if !canary.is_undecided() => 0.0,
         (_, Some(_)) => (spec.seconds - canary.measured_seconds - unrecorded).max(0.0),
@@ -45,7 +50,8 @@ pub(crate) fn seconds_left(update: &Update, now: Timestamp) -> f64 {
 }
 
 /// What the update is doing for its canary.
-pub(crate) fn activity(update: &Update, now: Timestamp) -> Option<Why> {
+pub(crate) fn activity(history: &History, now: Timestamp) -> Option<Why> {
+    let update = history.update();
     if let Some(canary) = update.failed_canary() {
         return Some(Why::new(CANARY, format!("the canary {} has failed, and resigns", canary.selected.node)));
     }
@@ -63,7 +69,7 @@ pub(crate) fn activity(update: &Update, now: Timestamp) -> Option<Why> {
         (None, Some(Canary { baseline: Some(_), .. })) => format!("electing the canary {node}"),
         (None, _) => format!("measuring the leader, to compare the canary {node} with it"),
     };
-    let left = Measurement::SecondsLeft.of(seconds_left(update, now).ceil());
+    let left = Measurement::SecondsLeft.of(seconds_left(history, now).ceil());
     Some(Why { numbers: vec![left], ..Why::new(CANARY, detail) })
 }
 

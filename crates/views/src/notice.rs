@@ -43,6 +43,9 @@ pub struct Notice {
     /// The command to run next, if one command helps.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub command: Option<String>,
+    /// The safeguard that `command` skips, if any.
+    #[serde(skip)]
+    pub(crate) skips: Option<&'static str>,
     /// When the condition began, if that is known.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub since: Option<Timestamp>,
@@ -75,6 +78,7 @@ impl Notice {
             message,
             remedy: None,
             command: None,
+            skips: None,
             since: None,
             or_earlier: false,
             next_try: None,

@@ -438,7 +438,9 @@ impl PlanView {
         let unknown = self.checks.iter().find(|c| c.code == EXPOSURE && c.outcome == Some(CheckOutcome::Unknown));
         let out_of_service = match self.exposure_seconds {
             _ if wording.keeps_serving => Some("Every node stays in service.".into()),
-            Some(seconds) => Some(format!("A node is out of service for {} in total.", about(Some(seconds)))),
+            Some(seconds) => {
+                Some(format!("One node at a time is out of service, for {} in total.", about(Some(seconds))))
+            }
             None => unknown
                 .filter(|c| verbose || !c.found.starts_with(NO_HISTORY))
                 .map(|c| format!("The time out of service cannot be estimated: {}.", plain(&c.found))),

@@ -36,7 +36,7 @@ pub(crate) fn of(
     let current = CurrentNode::of(state, history.update());
     // A node that the stream records as down may be back in service.
     let still_down = || absences.iter().filter(|absence| absence.is_down && !absence.serves);
-    let down: Vec<NodeName> = still_down().map(|absence| absence.node.clone()).collect();
+    let mut down: Vec<NodeName> = still_down().map(|absence| absence.node.clone()).collect();
     if state.end.is_some() && down.is_empty() {
         return None;
     }
@@ -63,7 +63,10 @@ pub(crate) fn of(
     };
     let key = format!("{code} {of}").trim_end().to_owned();
     let next_try = if lasted.is_none() { next_try(state, history.recorded(), now) } else { None };
-    let since = match still_down().next() {
+    // An outage has its own notice, and neither an approval nor a requested pause is its cause.
+    let is_requested = [reason::PAUSED, reason::APPROVAL_AWAITED].contains(&&*why.code) && state.foreign.is_none();
+    down.retain(|node| !is_requested || status.outage_of(node).is_none());
+    let since = match still_down().find(|absence| down.contains(&absence.node)) {
         Some(Absence { node, .. }) if current.is_some_and(|current| current.node == node) => {
             current_node::down_since(history, node)
         }
@@ -83,7 +86,8 @@ pub(crate) fn of(
     // A lifted suspension never clears by itself, and the group may be about to terminate a node.
     let delay = if why.code == GROUP_SUSPENSION_LIFTED { Duration::ZERO } else { ALERT_DELAY };
     let Why { code, detail: message, numbers, remedy } = why;
-    Some(Notice { severity: Severity::Alert, code, message, numbers, remedy, command, key, delay, ..subject })
+    let skips = skipped_by_retry(state, history, &code);
+    Some(Notice { severity: Severity::Alert, code, message, numbers, remedy, command, skips, key, delay, ..subject })
 }
 
 /// Whether a notice about the cluster reports the same problem.
@@ -99,10 +103,6 @@ pub(crate) fn is_covered(problem: &Notice, status: &Status) -> bool {
 fn next_command(progress: &Progress, state: &State, history: &History, heard: &Heard, code: &str) -> Option<String> {
     let update = progress.update;
     let current = CurrentNode::of(state, history.update());
-    let is_parked = state.parked.as_ref().is_some_and(|parked| parked.code == code) && state.cancelled.is_none();
-    // A retry could leave a node down without credentials, whereas a login continues the update by itself.
-    let gate = history.update().parked_gate().filter(|gate| *gate != GateName::Credentials);
-    let can_override = gate.is_some_and(|gate| Override::of(gate, None).is_some());
     match (code, &state.awaited) {
         _ if state.end.is_some() => None,
         (NO_WORKER, _) => Some(restart_command(progress, current, heard)),
@@ -114,8 +114,16 @@ fn next_command(progress: &Progress, state: &State, history: &History, heard: &H
         (reason::APPROVAL_AWAITED, Some(awaited)) => {
             Some(format!("esdb-rollout approve {update} --answers {}", awaited.revision))
         }
-        _ => (is_parked && can_override).then(|| format!("esdb-rollout retry {update}")),
+        _ => skipped_by_retry(state, history, code).map(|_| format!("esdb-rollout retry {update}")),
     }
+}
+
+/// What `retry` skips, if the update is parked with `code` at a gate for which that is advised.
+fn skipped_by_retry(state: &State, history: &History, code: &str) -> Option<&'static str> {
+    state.parked.as_ref().filter(|parked| parked.code == code && state.cancelled.is_none() && state.end.is_none())?;
+    // A retry could leave a node down without credentials, whereas a login continues the update by itself.
+    let gate = history.update().parked_gate().filter(|gate| *gate != GateName::Credentials)?;
+    Some(Override::of(gate, None)?.skips)
 }
 
 /// The command that replaces a dead lease holder.
@@ -163,6 +171,7 @@ fn worker_problem(
         true if current.is_some_and(|current| current.is_restart_expected) => {
             "its `apply` has ended; bring the node back"
         }
+        true if heard.has_exited => "to continue the update",
         true => "its `apply` has ended; continue the update",
     };
     let remedy = format!("{remedy}: `{}`", restart_command(progress, current, heard));

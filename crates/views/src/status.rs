@@ -124,7 +124,9 @@ impl fmt::Display for Status {
             let is_next = next.is_some() && notice.command.as_deref() == next;
             writeln!(f, "{}", if is_next { notice.line(self.at) } else { notice.advice(self.at) })?;
         }
-        next.iter().try_for_each(|command| writeln!(f, "Next: {}", plain(command)))
+        let skips = self.notices.iter().find(|notice| notice.command.as_deref() == next).and_then(|next| next.skips);
+        let choice = skips.map(|skips| format!("fix the cause, or skip {skips}: ")).unwrap_or_default();
+        next.iter().try_for_each(|command| writeln!(f, "Next: {choice}{}", plain(command)))
     }
 }
 

@@ -95,7 +95,8 @@ fn paused(id: UpdateId, state: &State) -> Option<Notice> {
 
 /// The notice for an update that waits for an operator after its `apply` has exited.
 pub(crate) fn unwatched(id: UpdateId) -> Notice {
-    let message = "its `apply` has exited, so nothing watches the cluster, and commands wait for the next `apply`";
+    let message =
+        "its `apply` has exited, so nothing watches the cluster, and only the next `apply` continues the update";
     Notice {
         command: Some(format!("esdb-rollout apply --update {id}")),
         ..info(reason::NOT_WATCHED, message.to_owned())

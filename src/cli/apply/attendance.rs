@@ -150,9 +150,13 @@ impl<'a> Attendance<'a> {
         let is_forced = *foreground.interrupts.borrow() == Interrupt::Exit;
         let poll = self.session.poll().filter(|_| ending != Ending::Completed);
         let is_shown = failure.is_none() && !is_forced;
-        if is_shown && let Err(error) = self.follower.finish(poll, log, clock).await {
-            // The terminal may be gone, which must not hide the update's exit code.
-            note(&format!("cannot print the final status: {error}"));
+        let mut is_called_unwatched = false;
+        if is_shown {
+            match self.follower.finish(poll, log, clock).await {
+                Ok(shown) => is_called_unwatched = shown.status.notices.iter().any(|n| n.code == reason::NOT_WATCHED),
+                // The terminal may be gone, which must not hide the update's exit code.
+                Err(error) => note(&format!("cannot print the final status: {error}")),
+            }
         }
         match ending {
             Ending::MembersUnknown => note(&members_unknown(poll)),
@@ -171,17 +175,18 @@ impl<'a> Attendance<'a> {
         let state = self.tracked().state();
         let is_halted = state.needs_a_person() || is_paused_by_an_operator(state);
         let is_paused_here = !is_halted && state.paused.is_some() && state.end.is_none() && !self.apply.args.recover;
+        let advise = |step| note(&if has_status && is_called_unwatched { step } else { with_watcher(step, &view) });
         match ending {
             Ending::NodeNotRunning if self.tracked().state().end.is_none() => {
-                note(&member_down(self.tracked().update, state, &view));
+                advise(member_down(self.tracked().update, state));
             }
             // The status has the commands.
             Ending::NeedsOperator if has_status && is_halted => {
                 let then = afterwards(self.tracked().update, &view);
-                note(&with_watcher(format!("First follow the advice above. {then}"), &view));
+                advise(format!("First follow the advice above. {then}"));
             }
             Ending::Interrupted | Ending::TimedOut if has_status && is_paused_here => {
-                note(&with_watcher("Repeating this command also continues the update.".into(), &view));
+                advise("Repeating this command also continues the update.".into());
             }
             _ => self.note_next_step(),
         }
@@ -226,15 +231,14 @@ fn afterwards(update: UpdateId, view: &View) -> String {
 }
 
 /// The next step while a member is down, which is more urgent than whatever the update waits for.
-fn member_down(update: UpdateId, state: &State, view: &View) -> String {
+fn member_down(update: UpdateId, state: &State) -> String {
     let must_resume = is_paused_by_an_operator(state);
     let resume = if must_resume { format!(" run `esdb-rollout resume {update}`,") } else { String::new() };
-    let step = format!(
+    format!(
         "a member is down, and the update has not ended. Follow the remedy above,{resume} and then run: esdb-rollout \
          apply --update {update}\nIf the member needs another instance type, request that with: --supersede {update}\n\
          If it cannot be repaired, first run: esdb-rollout cancel {update}"
-    );
-    with_watcher(step, view)
+    )
 }
 
 fn with_watcher(step: String, view: &View) -> String {

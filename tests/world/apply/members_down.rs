@@ -110,9 +110,11 @@ async fn the_advice_continues_a_rollback_that_a_stopped_voter_has_paused() {
     assert_eq!((is_dated_after_the_stop, advises_resume), (true, true), "{shown}");
     assert_eq!(shown.to_string().matches("is DOWN").count(), 1, "{shown}");
 
+    fixture.rig.append(ResumeRequested { by: None, why: None }.into(), 2).await;
+    let shown = fixture.later_status().await;
+    assert!(shown.status.next_command().unwrap().starts_with("aws ec2 start-instances"), "{shown}");
     world.with(|w| w.start_instances(&follower)).unwrap();
     sleep(Duration::from_secs(400)).await;
-    fixture.rig.append(ResumeRequested { by: None, why: None }.into(), 2).await;
     assert_eq!(fixture.apply_by_id().result().await, Ok(Exit::Cancelled));
     assert!(world.with(|w| (0..3).all(|n| w.live(n) && w.instance_type(n) == "m6i.large")));
 }
@@ -128,4 +130,23 @@ async fn a_parked_cancellation_whose_apply_was_forced_to_exit_asks_to_recover_it
     assert_eq!(process.result().await, Ok(Exit::Interrupted));
     let shown = fixture.later_status().await;
     assert_eq!(shown.status.next_command(), Some("esdb-rollout apply --recover --cluster prod"), "{shown}");
+}
+
+#[cfg(feature = "esdb")]
+#[tokio::test(start_paused = true)]
+async fn an_approval_or_pause_is_not_given_as_the_cause_of_an_outage() {
+    let fixture = Fixture::new(vec![]).await;
+    let (_worker, rig) = (fixture.standing_worker(), &fixture.rig);
+    let mut gated = request("m6i.xlarge");
+    gated.gates = Some(vec![esdb_rollout::update::event::Gate::AfterFirst]);
+    rig.append(gated.into(), 1).await;
+    rig.until("ApprovalAwaited", 1).await;
+    rig.world.with(|w| w.stop_instances(&[w.instance_of(2).clone()])).unwrap();
+    let awaiting = fixture.later_status().await;
+    rig.append(PauseRequested { by: Some("ann".into()), why: None }.into(), 2).await;
+    for shown in [awaiting, fixture.later_status().await] {
+        let down = shown.status.alerts().filter(|alert| alert.title.as_deref() == Some("esdb-3 is DOWN"));
+        assert_eq!(down.map(|alert| &alert.code).collect::<Vec<_>>(), ["voterDown"], "{shown}");
+        assert_eq!(shown.own_problem().unwrap().since, None, "{shown}");
+    }
 }
