@@ -134,7 +134,11 @@ fn row(index: usize, node: &NodeProgress, context: &ChartContext<'_>) -> Markup 
         (.., true) => "not started",
         _ => result(node, false, context.history),
     };
-    let role = if node.planned_role == Role::ReadOnlyReplica { "replica" } else { role(node.planned_role) };
+    let role = if node.planned_role == Role::ReadOnlyReplica {
+        "replica".to_owned()
+    } else {
+        format!("{} at start", role(node.planned_role))
+    };
     let row = html! {
         p.who { strong { (node.name) } " " span { (role) } }
         (track(node, &node_updates, context))

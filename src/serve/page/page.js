@@ -289,7 +289,7 @@ function showNodes(cluster, update, isPast) {
   const role = node => live.find(n => n.name === node.name)?.state ?? node.plannedRole;
   show('next', next.map(node => [node.name, role(node)]), names => {
     if (names.length === 0) return [];
-    if (update.canary) return [`Remaining: ${names.map(([name]) => name).join(', ')}. Their order depends on the canary's election.`];
+    if (update.canary) return [`Remaining: ${names.map(([name]) => name).join(', ')}.`];
     const leader = names.some(([, role]) => role === 'Leader') ? ' The leader is updated last. It resigns first, which interrupts writes for 1 to 2 seconds.' : '';
     return [`Next: ${names.map(([name]) => name).join(', then ')}.${leader}`];
   });
