@@ -92,7 +92,7 @@ pub(crate) enum CliCommand {
     /// An update is paused by `pause`, or by an external change to an instance. If the update is parked or has failed,
     /// use `retry`. If it is waiting for approval, use `approve`.
     Resume(command::ResumeArgs),
-    /// Cancel an update, leaving every node running
+    /// Cancel an update, once its current node is back
     ///
     /// The current node is returned to service first, and no other node is changed. Updated nodes keep their new
     /// instance type. To restore their previous type as well, use `rollback`.

@@ -117,8 +117,9 @@ pub(super) async fn execute(
                 let failure = progress.task_failure.as_ref().filter(|_| problem.is_some());
                 let failure = failure.map(|failure| failure.message.clone());
                 let is_another = |alert: &&Notice| problem.is_some_and(|problem| problem.title != alert.title);
-                let alerts = account.status.alerts().filter(is_another).chain(problem);
-                for line in failure.into_iter().chain(alerts.map(|alert| alert.advice(clock.wall()))) {
+                let unwatched = problem.and(account.status.unwatched());
+                let notices = account.status.alerts().filter(is_another).chain(problem).chain(unwatched);
+                for line in failure.into_iter().chain(notices.map(|notice| notice.advice(clock.wall()))) {
                     text.push_str(&format!("{}: {}\n", progress.update, plain(&line)));
                 }
             }

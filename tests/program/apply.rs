@@ -263,16 +263,19 @@ fn a_failing_hook_is_alerted_before_the_exit_and_the_advice_fits_an_update_witho
     fixture.extend_config(&additions);
     let (code, output) = fixture.outcome(&[&RESIZE[..], &["--yes"]].concat());
     assert!(code == 7 && fixture.read("alerts").contains("hookFailed"), "{output}{}", fixture.read("alerts"));
-    let [cancel, status, list] = ["cancel", "status", "list"].map(|command| fixture.outcome(&[command]).1);
+    let [parked, parked_list, cancel, status, list] =
+        ["status", "list", "cancel", "status", "list"].map(|command| fixture.outcome(&[command]).1);
     let counts = [
         (&output, "Next: fix the cause, or skip before_node: esdb-rollout retry"),
         (&output, "nothing watches"),
+        (&parked, "Then: esdb-rollout apply --update"),
+        (&parked_list, "only the next `apply`"),
         (&cancel, ": esdb-rollout "),
         (&status, "apply --update"),
         (&list, "parked, cancelling"),
     ]
     .map(|(text, part)| text.matches(part).count());
-    assert_eq!(counts, [1; 5], "{output}{cancel}{status}{list}");
+    assert_eq!(counts, [1; 7], "{output}{parked}{parked_list}{cancel}{status}{list}");
 }
 
 #[test]

@@ -15,12 +15,13 @@ use super::trouble::{Heard, Trouble};
 use super::update_notices::{self, REQUEST_QUEUED};
 use super::update_state::UpdateState;
 use super::why::Why;
-use super::{canary, plain, problem, stopped_projections};
+use super::{canary, events, plain, problem, seconds_between, stopped_projections};
 use crate::aggregate::codes::NODE_SILENT;
 use crate::aggregate::{Activity, CurrentNode, History};
 use crate::domain::ids::{ClusterName, UpdateId};
 use crate::domain::reason;
 use crate::update::event::Event;
+use crate::update::measurement::Measurement;
 use crate::update::state::{State, UnansweredCommand};
 
 /// The full status of an update: its progress and its problem, if any.
@@ -69,6 +70,7 @@ impl Account {
         let mut absences = absence::of_update(state, history, heard, now);
         progress.not_running = absence::not_running(&absences);
         report_unresponsive(&mut progress, state, history, heard);
+        count_down(&mut progress, history, now);
         progress.worker_silent_seconds = heard.silent;
         progress.waiting = heard.held_back.clone().or(progress.waiting);
         let cluster = progress.cluster.clone().unwrap_or_else(|| ClusterName::from("an unknown cluster"));
@@ -147,6 +149,20 @@ fn waits_for_an_operator(state: &State) -> bool {
         }
     };
     (state.paused.is_some() || state.needs_a_person()) && state.unanswered.iter().all(is_blocked)
+}
+
+/// Updates the time left of a delay, which the stream records only once.
+fn count_down(progress: &mut Progress, history: &History, now: Timestamp) {
+    let last = events(history.recorded()).rfind(|(_, event)| matches!(event, Event::StepDelayed(_)));
+    let (Some((recorded, Event::StepDelayed(delay))), Some(waiting)) = (last, &mut progress.waiting) else { return };
+    if waiting.code != delay.reason || waiting.numbers != delay.numbers {
+        return;
+    }
+    for number in &mut waiting.numbers {
+        if Measurement::named(&number.name) == Some(Measurement::SecondsLeft) {
+            number.value = (number.value - seconds_between(recorded.at, now)).max(0.0).ceil();
+        }
+    }
 }
 
 /// Marks the current node as down when it has not responded to the caller's own poll during its task. The stream may

@@ -42,11 +42,16 @@ pub(crate) fn of(
     }
     let observed =
         worker_problem(progress, state, current, heard).or_else(|| store_problem(history, state, current, heard));
-    let (why, lasted) = match observed {
+    let (mut why, lasted) = match observed {
         Some((why, seconds)) => (why, Duration::try_from_secs_f64(seconds).ok()),
         None if state.end.is_some() => (left_down(progress, still_down().next()?), None),
         None => (update_problem(progress, state)?, None),
     };
+    if why.code == NO_WORKER
+        && let Some(node) = history.update().hook_node()
+    {
+        why.detail += &format!("; {node} may still be drained, because its hook has failed");
+    }
     let unresponsive = heard.mute.first().filter(|_| why.code == STORE_AWAY).cloned();
     let hooked = history.update().hook_node().filter(|_| why.code == HOOK_FAILED).cloned();
     let stopped = status.down.first().filter(|_| why.code == OTHER_OFF).map(|member| member.name.clone());

@@ -90,6 +90,12 @@ impl Status {
             || self.notices.iter().any(|notice| is_of_the_cluster(&notice.code) && is_serious(notice))
     }
 
+    /// The notice that no process watches the cluster.
+    #[doc(hidden)]
+    pub fn unwatched(&self) -> Option<&Notice> {
+        self.notices.iter().find(|notice| notice.code == reason::NOT_WATCHED)
+    }
+
     /// The notice about a member that is down, although no update has stopped it.
     pub(crate) fn outage_of(&self, node: &NodeName) -> Option<&Notice> {
         let is_outage = |notice: &&Notice| [VOTER_DOWN, reason::REPLICA_DOWN].contains(&notice.code.as_str());
@@ -124,9 +130,12 @@ impl fmt::Display for Status {
             let is_next = next.is_some() && notice.command.as_deref() == next;
             writeln!(f, "{}", if is_next { notice.line(self.at) } else { notice.advice(self.at) })?;
         }
-        let skips = self.notices.iter().find(|notice| notice.command.as_deref() == next).and_then(|next| next.skips);
-        let choice = skips.map(|skips| format!("fix the cause, or skip {skips}: ")).unwrap_or_default();
-        next.iter().try_for_each(|command| writeln!(f, "Next: {choice}{}", plain(command)))
+        let Some(next) = next else { return Ok(()) };
+        let source = self.notices.iter().find(|notice| notice.command.as_deref() == Some(next));
+        let Some(skips) = source.and_then(|notice| notice.skips) else { return writeln!(f, "Next: {}", plain(next)) };
+        writeln!(f, "Next: fix the cause, or skip {skips}: {}", plain(next))?;
+        let apply = self.unwatched().and_then(|notice| notice.command.as_ref());
+        apply.iter().try_for_each(|apply| writeln!(f, "Then: {apply}"))
     }
 }
 

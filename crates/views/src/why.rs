@@ -9,12 +9,12 @@ use super::current_node::down_since;
 use super::old_streams::lacks_added_fields;
 use super::operation::noun;
 use super::problem::ongoing_park;
-use super::{events, names, seconds_between, short_seconds};
+use super::{names, seconds_between, short_seconds};
 use crate::aggregate::codes::{HOOK_RUNS, NODE_SILENT, RESTART_AWAITED};
 use crate::aggregate::{Activity, CurrentNode, History, Operation, Service};
 use crate::domain::ids::{NodeName, UpdateId};
 use crate::domain::reason;
-use crate::update::event::{Event, Gate, Number, StepDelayed, UpdateParked};
+use crate::update::event::{Gate, Number, StepDelayed, UpdateParked};
 use crate::update::measurement::Measurement;
 use crate::update::state::{HISTORY_ILLEGAL_REMEDY, InHand, State, Step, TASK_RUNS, WINDOW_CLOSED};
 use crate::update::window;
@@ -161,7 +161,7 @@ impl Source {
             Self::Hook => running_hook(state, history, now),
             Self::Operator => blocking_pause_or_approval(update, state),
             Self::Task => in_task(state, history, now),
-            Self::Delay => Some(counted_down(delayed(state, now)?, history, now)),
+            Self::Delay => delayed(state, now),
             Self::Request => not_started(update, state, now),
             Self::Step => current_step(state, now),
             Self::Canary => super::canary::activity(history, now),
@@ -219,18 +219,6 @@ fn delayed(state: &State, now: jiff::Timestamp) -> Option<Why> {
     let window = state.request.as_ref().and_then(|r| r.window.as_ref()).filter(|_| delay.reason == WINDOW_CLOSED);
     let closed = window.and_then(|window| window::closed(window, now));
     Some(closed.map_or_else(|| Why::of_delay(delay), |closed| Why::new(WINDOW_CLOSED, closed)))
-}
-
-/// Updates the time left of the last delay, which is recorded only once.
-fn counted_down(mut delay: Why, history: &History, now: jiff::Timestamp) -> Why {
-    let last = events(history.recorded()).rfind(|(_, event)| matches!(event, Event::StepDelayed(_)));
-    let Some((recorded, _)) = last else { return delay };
-    for number in &mut delay.numbers {
-        if Measurement::named(&number.name) == Some(Measurement::SecondsLeft) {
-            number.value = (number.value - seconds_between(recorded.at, now)).max(0.0).ceil();
-        }
-    }
-    delay
 }
 
 fn not_started(update: UpdateId, state: &State, now: jiff::Timestamp) -> Option<Why> {

@@ -153,7 +153,7 @@ impl<'a> Attendance<'a> {
         let mut is_called_unwatched = false;
         if is_shown {
             match self.follower.finish(poll, log, clock).await {
-                Ok(shown) => is_called_unwatched = shown.status.notices.iter().any(|n| n.code == reason::NOT_WATCHED),
+                Ok(shown) => is_called_unwatched = shown.status.unwatched().is_some(),
                 // The terminal may be gone, which must not hide the update's exit code.
                 Err(error) => note(&format!("cannot print the final status: {error}")),
             }

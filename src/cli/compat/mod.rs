@@ -53,7 +53,7 @@ pub enum Command {
     Pause(command::PauseArgs),
     /// Resume a paused update
     Resume(command::ResumeArgs),
-    /// Cancel an update, leaving every node running
+    /// Cancel an update, once its current node is back
     Cancel(command::CancelArgs),
     /// Retry a parked or failed update
     Retry(command::AgainArgs),

@@ -200,7 +200,9 @@ async fn status_names_what_parks_a_rollback_after_its_apply_has_exited() {
     assert_eq!(fixture.apply(RESIZE).result().await, Ok(Exit::Waiting));
     fixture.rig.update = fixture.updates().await[0];
     fixture.rig.append(RollbackRequested { by: None, why: None }.into(), 1).await;
-    assert_eq!(fixture.later_status().await.problem().unwrap().code, "noWorker");
+    let pending = fixture.later_status().await;
+    assert_eq!(pending.problem().unwrap().code, "noWorker");
+    assert!(pending.to_string().contains("esdb-1 may still be drained"), "{pending}");
 
     let exit = fixture.apply_by_id().result().await;
     let shown = fixture.later_status().await;
