@@ -167,8 +167,10 @@ fn nothing_is_written_without_a_confirmation() {
     assert_eq!(events(&fixture), before);
 }
 
-#[test]
-fn each_signal_brings_the_node_back_and_pauses() {
+#[tokio::test]
+async fn each_signal_brings_the_node_back_and_pauses() {
+    // Under `nohup`, `apply` would inherit an ignored SIGHUP. A handled signal is reset to its default instead.
+    let _handler = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::hangup()).unwrap();
     std::thread::scope(|scope| {
         for name in ["INT", "TSTP", "HUP"] {
             scope.spawn(move || {
