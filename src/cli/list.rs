@@ -18,7 +18,6 @@ use crate::domain::words::count;
 use crate::exit::Exit;
 use crate::ports::{Clock, EventLog, ReadError};
 use crate::update::state::State;
-use crate::views::notice::Notice;
 use crate::views::overview::Overview;
 use crate::views::trouble::{Account, Heard};
 use crate::views::update_state::UpdateState;
@@ -113,12 +112,11 @@ pub(super) async fn execute(
         Output::Table => {
             let mut text = columns(&rows(&accounts));
             for account in &accounts {
-                let (progress, problem) = (&account.progress, account.problem());
-                let failure = progress.task_failure.as_ref().filter(|_| problem.is_some());
-                let failure = failure.map(|failure| failure.message.clone());
-                let is_another = |alert: &&Notice| problem.is_some_and(|problem| problem.title != alert.title);
-                let unwatched = problem.and(account.status.unwatched());
-                let notices = account.status.alerts().filter(is_another).chain(problem).chain(unwatched);
+                let Some(problem) = account.problem() else { continue };
+                let Account { progress, status, .. } = account;
+                let failure = progress.task_failure.as_ref().map(|failure| failure.message.clone());
+                let others = status.alerts().filter(|alert| alert.title != problem.title);
+                let notices = others.chain([problem]).chain(status.unwatched());
                 for line in failure.into_iter().chain(notices.map(|notice| notice.advice(clock.wall()))) {
                     text.push_str(&format!("{}: {}\n", progress.update, plain(&line)));
                 }

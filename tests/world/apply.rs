@@ -438,14 +438,9 @@ async fn after_a_kill_with_a_node_down_the_one_next_command_is_recover() {
     let process = fixture.apply(RESIZE);
     fixture.voter_goes_down().await;
     drop(process);
-    let Rig { log, clock, update, .. } = &fixture.rig;
-    let status = async || {
-        let read = esdb_rollout::cli::heard::told(&**log, &**clock, &Config::default(), *update).await;
-        read.unwrap().account(&**clock)
-    };
     sleep(Duration::from_secs(10)).await;
-    assert_eq!(status().await.progress.seconds_left, None);
+    assert_eq!(fixture.status().await.progress.seconds_left, None);
     sleep(Duration::from_secs(30)).await;
-    let status = status().await;
+    let status = fixture.status().await;
     assert_eq!(status.status.next_command(), Some("esdb-rollout apply --recover --cluster prod"), "{status}");
 }

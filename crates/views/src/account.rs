@@ -153,8 +153,9 @@ fn waits_for_an_operator(state: &State) -> bool {
 
 /// Updates the time left of a delay, which the stream records only once.
 fn count_down(progress: &mut Progress, history: &History, now: Timestamp) {
+    let Some(waiting) = progress.waiting.as_mut().filter(|why| !why.numbers.is_empty()) else { return };
     let last = events(history.recorded()).rfind(|(_, event)| matches!(event, Event::StepDelayed(_)));
-    let (Some((recorded, Event::StepDelayed(delay))), Some(waiting)) = (last, &mut progress.waiting) else { return };
+    let Some((recorded, Event::StepDelayed(delay))) = last else { return };
     if waiting.code != delay.reason || waiting.numbers != delay.numbers {
         return;
     }

@@ -102,11 +102,16 @@ impl Status {
         self.notices.iter().filter(is_outage).find(|notice| notice.node.as_ref() == Some(node))
     }
 
-    /// The one command to run next. Withdrawing a queued request is only an option.
+    /// The one command to run next.
     pub fn next_command(&self) -> Option<&str> {
+        self.next_notice()?.command.as_deref()
+    }
+
+    /// The most urgent notice that has a command. Withdrawing a queued request is only an option.
+    fn next_notice(&self) -> Option<&Notice> {
         let has_alerts = self.alerts().next().is_some();
         let urgent = self.notices.iter().filter(|notice| !has_alerts || notice.severity == Severity::Alert);
-        urgent.filter(|notice| notice.code != REQUEST_QUEUED).find_map(|notice| notice.command.as_deref())
+        urgent.filter(|notice| notice.code != REQUEST_QUEUED).find(|notice| notice.command.is_some())
     }
 
     /// A table of the members.
@@ -131,8 +136,10 @@ impl fmt::Display for Status {
             writeln!(f, "{}", if is_next { notice.line(self.at) } else { notice.advice(self.at) })?;
         }
         let Some(next) = next else { return Ok(()) };
-        let source = self.notices.iter().find(|notice| notice.command.as_deref() == Some(next));
-        let Some(skips) = source.and_then(|notice| notice.skips) else { return writeln!(f, "Next: {}", plain(next)) };
+
+        let Some(skips) = self.next_notice().and_then(|notice| notice.skips) else {
+            return writeln!(f, "Next: {}", plain(next));
+        };
         writeln!(f, "Next: fix the cause, or skip {skips}: {}", plain(next))?;
         let apply = self.unwatched().and_then(|notice| notice.command.as_ref());
         apply.iter().try_for_each(|apply| writeln!(f, "Then: {apply}"))

@@ -29,7 +29,7 @@ async fn a_recorded_delay_counts_down() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_canarys_baseline_counts_down_from_its_approval() {
+async fn a_canarys_baseline_counts_down_after_a_takeover() {
     let mut fixture = Fixture::new(vec![]).await;
     let process = fixture.apply(&format!("{RESIZE} --canary 120 --gates beforeLeader"));
     fixture.voter_goes_down().await;
