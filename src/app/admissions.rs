@@ -6,13 +6,13 @@ use crate::app::tracked::Tracked;
 use crate::codec::Admissions;
 use crate::config::{Config, DEFAULT_MAX_CONCURRENT};
 use crate::domain::ids::{ClusterName, Revision, UpdateId};
-use crate::domain::reason;
+use crate::domain::reason::Code;
 use crate::ports::{Clock, EventLog, ReadError};
 use crate::update::event::Number;
 use crate::update::state::State;
 use crate::views::notice::Notice;
 use crate::views::trouble::Heard;
-use crate::views::update_notices::{WAITS_FOR_ROOM, behind};
+use crate::views::update_notices::behind;
 use crate::views::why::{Why, awaiting_predecessor, why_in};
 use crate::worker::{Queue, read_all, read_recent_admissions};
 
@@ -82,24 +82,17 @@ pub async fn queue_wait_in(
     let limit = concurrency_limit(config);
     let number = |name: &str, n: usize| Number { name: name.into(), value: n as f64 };
     if ahead >= limit {
-        return Ok(Some(Why {
-            code: WAITS_FOR_ROOM.into(),
-            detail: "queued behind other updates, because the concurrency limit (max_concurrent_updates) is reached"
-                .into(),
-            numbers: vec![number("updates ahead", ahead), number("may run", limit)],
-            remedy: None,
-        }));
+        let detail = "queued behind other updates, because the concurrency limit (max_concurrent_updates) is reached";
+        let numbers = vec![number("updates ahead", ahead), number("may run", limit)];
+        return Ok(Some(Why { numbers, ..Why::of(Code::WAITS_FOR_ROOM, detail) }));
     }
     let failed = queue.failures_in_a_row(log, clock, MAX_FAILURES_COUNTED).await;
     let failed = failed.map_err(|e| Failure::from(e).during("reading the previous updates".to_owned()))?;
-    Ok((failed > 0).then(|| Why {
-        code: reason::FAILURES_IN_A_ROW.into(),
-        detail: "no worker has picked up the update; the previous updates failed, and workers that run with \
-             --stop-after-failures start no new ones"
-            .into(),
-        numbers: vec![number("failed", failed)],
-        remedy: Some("review the failures with `list`, then run: `esdb-rollout resume --after-failures`".into()),
-    }))
+    let detail = "no worker has picked up the update; the previous updates failed, and workers that run with \
+                  --stop-after-failures start no new ones";
+    let remedy = "review the failures with `list`, then run: `esdb-rollout resume --after-failures`";
+    let why = Why::of(Code::FAILURES_IN_A_ROW, detail).remedy(remedy);
+    Ok((failed > 0).then(|| Why { numbers: vec![number("failed", failed)], ..why }))
 }
 
 fn concurrency_limit(config: &Config) -> usize {

@@ -14,7 +14,7 @@ use crate::app::failure::Failure;
 use crate::app::tracked::{Tracked, read_many, skip_unreadable};
 use crate::codec::WorkerHeartbeat;
 use crate::domain::ids::{ClusterName, Revision, UPDATE_PREFIX, UpdateId, WORKER_PREFIX, WorkerName};
-use crate::domain::reason;
+use crate::domain::reason::{self, Code};
 use crate::foreground::LISTEN_FOR;
 use crate::ports::{Clock, EventLog, Feed, ReadError, StartFrom};
 use crate::update::event::Reason;
@@ -300,10 +300,10 @@ pub(crate) async fn why_ignored(log: &dyn EventLog, update: UpdateId, state: &St
     if state.holder.is_some() || state.end.is_some() {
         return Ok(None);
     }
-    let why = |code: &str, detail: &str, remedy: &str| Ok(Some(Why::new(code, detail).remedy(remedy)));
+    let why = |code: Code, detail: &str, remedy: &str| Ok(Some(Why::of(code, detail).remedy(remedy)));
     if state.cancelled.is_some() {
-        return Ok(Some(Why::new(
-            reason::CANCELLING,
+        return Ok(Some(Why::of(
+            Code::CANCELLING,
             "the request was cancelled before a worker picked it up, and will never run",
         )));
     }
@@ -319,7 +319,7 @@ pub(crate) async fn why_ignored(log: &dyn EventLog, update: UpdateId, state: &St
     };
     let Some(checkpoint) = checkpoint else {
         return why(
-            reason::STORE_NOT_INITIALISED,
+            Code::STORE_NOT_INITIALISED,
             "the event store is not initialized, so no worker will process this request",
             "run `esdb-rollout init`, start a worker, and submit the request again",
         );
@@ -331,7 +331,7 @@ pub(crate) async fn why_ignored(log: &dyn EventLog, update: UpdateId, state: &St
     let first = first.map_err(|e| Failure::from(e).during(format!("reading update {}", update)))?;
     if first.first().and_then(|event| event.position).is_some_and(|at| at <= checkpoint) {
         return why(
-            reason::ASKED_TOO_EARLY,
+            Code::ASKED_TOO_EARLY,
             &format!(
                 "no worker will process this request, because it was submitted before `esdb-rollout init` or while \
                  no running worker had {} in its configuration",

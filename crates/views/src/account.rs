@@ -16,10 +16,9 @@ use super::update_notices::{self, REQUEST_QUEUED};
 use super::update_state::UpdateState;
 use super::why::Why;
 use super::{canary, events, plain, problem, seconds_between, stopped_projections};
-use crate::aggregate::codes::NODE_SILENT;
 use crate::aggregate::{Activity, CurrentNode, History};
 use crate::domain::ids::{ClusterName, UpdateId};
-use crate::domain::reason;
+use crate::domain::reason::{self, Code};
 use crate::update::event::Event;
 use crate::update::measurement::Measurement;
 use crate::update::state::{State, UnansweredCommand};
@@ -174,9 +173,9 @@ fn report_unresponsive(progress: &mut Progress, state: &State, history: &History
     progress.nodes.iter_mut().filter(|shown| shown.name == *node).for_each(|shown| shown.phase = "down".to_owned());
     if state.parked.is_none() {
         let (code, when) =
-            if activity == Activity::Task { (NODE_SILENT, "during") } else { (reason::ANSWER_AWAITED, "after") };
+            if activity == Activity::Task { (Code::NODE_SILENT, "during") } else { (Code::ANSWER_AWAITED, "after") };
         let task = noun(&history.update().spec().operation);
-        progress.waiting = Some(Why::new(code, format!("{node} is not responding {when} {task}")));
+        progress.waiting = Some(Why::of(code, format!("{node} is not responding {when} {task}")));
     }
 }
 

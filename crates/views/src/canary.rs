@@ -5,11 +5,10 @@ use jiff::Timestamp;
 use super::notice::{Notice, Severity};
 use super::why::Why;
 use super::{events, names, seconds_between, short_seconds};
-use crate::aggregate::codes::CANARY;
 use crate::aggregate::{Canary, CanarySpec, ElectionPurpose, History, LeaderMeasured, Update, resign_by_hand};
 use crate::domain::disk::gigabytes;
 use crate::domain::ids::UpdateId;
-use crate::domain::reason;
+use crate::domain::reason::Code;
 use crate::domain::writes::milliseconds;
 use crate::update::event::Event;
 use crate::update::limits::CANARY_RESIGNATIONS_MAX;
@@ -53,7 +52,7 @@ pub(crate) fn seconds_left(history: &History, now: Timestamp) -> f64 {
 pub(crate) fn activity(history: &History, now: Timestamp) -> Option<Why> {
     let update = history.update();
     if let Some(canary) = update.failed_canary() {
-        return Some(Why::new(CANARY, format!("the canary {} has failed, and resigns", canary.selected.node)));
+        return Some(Why::of(Code::CANARY, format!("the canary {} has failed, and resigns", canary.selected.node)));
     }
     let node = update.due_canary()?;
     let canary = update.canary().filter(|canary| canary.is_undecided());
@@ -70,7 +69,7 @@ pub(crate) fn activity(history: &History, now: Timestamp) -> Option<Why> {
         (None, _) => format!("measuring the leader, to compare the canary {node} with it"),
     };
     let left = Measurement::SecondsLeft.of(seconds_left(history, now).ceil());
-    Some(Why { numbers: vec![left], ..Why::new(CANARY, detail) })
+    Some(Why { numbers: vec![left], ..Why::of(Code::CANARY, detail) })
 }
 
 /// Such as `median write 10 ms, load 3.1, memory 10.7 GB`.
@@ -97,9 +96,9 @@ pub fn notice(update: &Update) -> Option<Notice> {
     let (canary, state) = (update.canary()?, update.state());
     let (node, measured) = (&canary.selected.node, short_seconds(canary.measured_seconds));
     let (code, verdict) = match &canary.failed {
-        Some(failed) => (reason::CANARY_FAILED, format!("FAILED: {}", failed.found)),
-        None if canary.has_passed => (reason::CANARY_PASSED, format!("passed after {measured} as the leader")),
-        None => (reason::CANARY_UNDECIDED, "has no verdict".to_owned()),
+        Some(failed) => (Code::CANARY_FAILED, format!("FAILED: {}", failed.found)),
+        None if canary.has_passed => (Code::CANARY_PASSED, format!("passed after {measured} as the leader")),
+        None => (Code::CANARY_UNDECIDED, "has no verdict".to_owned()),
     };
     let recovered = canary.replaced.as_ref().map(|e| format!("{} led {:.1} s later", e.node, e.seconds));
     let own = canary.slowest.as_ref().filter(|_| !canary.is_undecided()).or(canary.latest.as_ref());

@@ -8,6 +8,7 @@ use serde::Serialize;
 use super::why::Why;
 use super::{length, plain};
 use crate::domain::ids::NodeName;
+use crate::domain::reason::Code;
 use crate::update::event::Number;
 
 /// A problem that clears within this time raises no alert.
@@ -69,7 +70,12 @@ pub struct Notice {
 }
 
 impl Notice {
-    pub(crate) fn new(severity: Severity, code: &str, node: Option<&NodeName>, message: String) -> Self {
+    pub(crate) fn new(severity: Severity, code: Code, node: Option<&NodeName>, message: String) -> Self {
+        Self::with_stored_code(severity, code.as_str(), node, message)
+    }
+
+    /// A notice with a code from a stream, which may be EC2's or a later release's.
+    pub(crate) fn with_stored_code(severity: Severity, code: &str, node: Option<&NodeName>, message: String) -> Self {
         Self {
             code: code.to_owned(),
             severity,
@@ -96,7 +102,11 @@ impl Notice {
 
     /// The cause and the remedy.
     pub(crate) fn why(&self) -> Why {
-        Why { numbers: self.numbers.clone(), remedy: self.remedy.clone(), ..Why::new(&self.code, &self.message) }
+        Why {
+            numbers: self.numbers.clone(),
+            remedy: self.remedy.clone(),
+            ..Why::with_stored_code(&self.code, &self.message)
+        }
     }
 
     /// The title and its times, such as `esdb-4 is DOWN (1m20s); next attempt at 20:26:10 UTC`.

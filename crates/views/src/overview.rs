@@ -387,6 +387,7 @@ impl fmt::Display for Overview {
 mod tests {
     use super::super::test_history::{self, HistoryBuilder, phases};
     use super::*;
+    use crate::domain::reason::Code;
     use crate::update::event::*;
     use crate::update::state::{Body, fold};
 
@@ -409,7 +410,7 @@ mod tests {
         builder.select("esdb-4", Role::ReadOnlyReplica).stop("esdb-4").advance(200);
         assert_eq!(overview(&builder).seconds_left, Some(100.0));
         let mut stalled = of(&builder);
-        stalled.waiting = Some(crate::why::Why::new(NO_WORKER, "no heartbeat"));
+        stalled.waiting = Some(crate::why::Why::of(Code::NO_WORKER, "no heartbeat"));
         assert_eq!(Overview::new(stalled, &fold(&builder.history)).seconds_left, None);
         builder.push(UpdatePaused { by: None, why: None });
         assert_eq!(overview(&builder).seconds_left, None);

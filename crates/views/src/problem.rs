@@ -18,7 +18,7 @@ use crate::aggregate::codes::{GROUP_NOT_RESUMED, GROUP_NOT_SUSPENDED, GROUP_SUSP
 use crate::aggregate::codes::{HOOK_FAILED, HOOKS_MISSING, REPLICA_FAILED, RESTART_NOT_SEEN};
 use crate::aggregate::{Activity, CanarySelected, CurrentNode, GateName, History, Service, resign_by_hand};
 use crate::domain::ids::NodeName;
-use crate::domain::reason;
+use crate::domain::reason::{self, Code};
 use crate::update::event::{Event, UpdateParked};
 use crate::update::plan::LEAVING_CHECK;
 use crate::update::react::next_start_after;
@@ -86,7 +86,7 @@ pub(crate) fn of(
         since,
         next_try,
         lasted: lasted.unwrap_or_default(),
-        ..Notice::new(Severity::Alert, code, node.as_ref(), String::new())
+        ..Notice::with_stored_code(Severity::Alert, code, node.as_ref(), String::new())
     });
     // A lifted suspension never clears by itself, and the group may be about to terminate a node.
     let delay = if why.code == GROUP_SUSPENSION_LIFTED { Duration::ZERO } else { ALERT_DELAY };
@@ -163,7 +163,7 @@ fn worker_problem(
         let (in_all, each) = (short_seconds(within), short_seconds(lived));
         let found =
             format!("worker {worker} restarted {times} times in {in_all}, running for at most {each} each time");
-        let why = Why::new(WORKER_KEEPS_ENDING, found);
+        let why = Why::of(Code::WORKER_KEEPS_ENDING, found);
         return Some((why.remedy("check the log on the worker's host: `journalctl -u esdb-rollout -n 200`"), within));
     }
     let silent = heard.silent?;
@@ -180,7 +180,7 @@ fn worker_problem(
         true => "its `apply` has ended; continue the update",
     };
     let remedy = format!("{remedy}: `{}`", restart_command(progress, current, heard));
-    Some((Why::new(NO_WORKER, found).remedy(remedy), silent))
+    Some((Why::of(Code::NO_WORKER, found).remedy(remedy), silent))
 }
 
 /// An outage of the event store, and its duration in seconds. It is reported only while the operation is under way on
@@ -202,7 +202,7 @@ fn store_problem(
             format!("the event store has been unavailable for {} with the canary {node}", short_seconds(outage));
         let remedy =
             format!("the worker cannot replace the canary without recording that; {}", resign_by_hand(resign_url).0);
-        return Some((Why::new(STORE_AWAY, found).remedy(remedy), outage));
+        return Some((Why::of(Code::STORE_AWAY, found).remedy(remedy), outage));
     }
     let out = current.map_or_else(String::new, |CurrentNode { node, service, is_restart_expected, .. }| {
         let is_out = is_restart_expected && service != Service::InTask;
@@ -228,7 +228,7 @@ fn store_problem(
         ),
         None => repair.to_owned(),
     };
-    Some((Why::new(STORE_AWAY, found).remedy(remedy), outage))
+    Some((Why::of(Code::STORE_AWAY, found).remedy(remedy), outage))
 }
 
 fn not_responding(unresponsive: &[NodeName]) -> String {
@@ -246,7 +246,7 @@ fn update_problem(progress: &Progress, state: &State) -> Option<Why> {
 
 fn left_down(progress: &Progress, left: &Absence) -> Why {
     let code = progress.code.as_deref().unwrap_or(reason::LEFT_DOWN);
-    let why = Why::new(code, "the update has ended, so no worker will start the node");
+    let why = Why::with_stored_code(code, "the update has ended, so no worker will start the node");
     Why { remedy: progress.remedy.clone().or_else(|| left.remedy.clone()), ..why }
 }
 

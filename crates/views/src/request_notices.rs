@@ -2,7 +2,7 @@
 
 use super::notice::{Notice, Severity};
 use crate::aggregate::Update;
-use crate::domain::reason;
+use crate::domain::reason::Code;
 
 pub(crate) fn of(update: &Update) -> impl Iterator<Item = Notice> {
     ignored_fields(update).into_iter().chain(unmeasured_writes(update))
@@ -13,14 +13,14 @@ fn ignored_fields(update: &Update) -> Option<Notice> {
     let names: Vec<String> = fields.iter().map(|field| format!("{:?}", field.path)).collect();
     let severity = if fields.iter().any(|field| field.mistake.is_some()) { Severity::Warning } else { Severity::Info };
     let message = format!("these fields of the request have no effect: {}", names.join(", "));
-    (!names.is_empty()).then(|| Notice::new(severity, reason::FIELDS_IGNORED, None, message))
+    (!names.is_empty()).then(|| Notice::new(severity, Code::FIELDS_IGNORED, None, message))
 }
 
 fn unmeasured_writes(update: &Update) -> Option<Notice> {
     let error = update.probe_result()?.writes.connection_error.as_ref()?;
     Some(Notice::new(
         Severity::Warning,
-        reason::WRITES_NOT_MEASURED,
+        Code::WRITES_NOT_MEASURED,
         None,
         format!("the probe could not start to write: {error}"),
     ))

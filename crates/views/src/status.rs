@@ -16,7 +16,7 @@ use crate::domain::availability::{Availability, ClusterPoll};
 use crate::domain::cluster::NodeState;
 use crate::domain::ids::{ClusterName, InstanceId, NodeName};
 use crate::domain::instance::InstanceState;
-use crate::domain::reason;
+use crate::domain::reason::{self, Code};
 use crate::domain::words::count;
 use crate::update::state::State;
 
@@ -230,7 +230,7 @@ impl Facts<'_> {
         let to_repair: Vec<&Member> =
             down.into_iter().filter(|member| is_observed || !member.restart_expected).collect();
         let (remedy, command) = self.repair(&to_repair);
-        let notice = Notice::new(Severity::Alert, QUORUM_LOST, None, message).since(since, self.now);
+        let notice = Notice::new(Severity::Alert, Code::QUORUM_LOST, None, message).since(since, self.now);
         let or_earlier = recorded.is_some_and(|outage| began_unwatched(outage, self.history));
         Some(Notice {
             or_earlier,
@@ -244,7 +244,7 @@ impl Facts<'_> {
 
     fn no_leader(&self) -> Option<Notice> {
         let message = "no node that responds is the leader; an election takes a few seconds".to_owned();
-        self.has_a_response().then(|| Notice::new(Severity::Warning, reason::NO_LEADER, None, message))
+        self.has_a_response().then(|| Notice::new(Severity::Warning, Code::NO_LEADER, None, message))
     }
 
     /// The notice that no node responds, unless the update, EC2 or a TLS error explains that for every member.
@@ -256,7 +256,7 @@ impl Facts<'_> {
         Some(Notice {
             title: Some("no node responds".to_owned()),
             remedy: Some(remedy),
-            ..Notice::new(Severity::Warning, reason::NODE_UNREACHABLE, None, message)
+            ..Notice::new(Severity::Warning, Code::NODE_UNREACHABLE, None, message)
         })
     }
 
@@ -273,7 +273,7 @@ impl Facts<'_> {
         Some(Notice {
             title: Some(format!("{} DOWN", if missing == 1 { "a voter is" } else { "voters are" })),
             remedy: Some("check the cluster's instances, and `voters` in the configuration".to_owned()),
-            ..Notice::new(Severity::Alert, VOTER_DOWN, None, message)
+            ..Notice::new(Severity::Alert, Code::VOTER_DOWN, None, message)
         })
     }
 
@@ -293,7 +293,7 @@ impl Facts<'_> {
         };
         let by = if self.is_unfinished() { "; this update did not stop it" } else { "" };
         let (severity, code) =
-            if member.voter { (Severity::Alert, VOTER_DOWN) } else { (Severity::Warning, reason::REPLICA_DOWN) };
+            if member.voter { (Severity::Alert, Code::VOTER_DOWN) } else { (Severity::Warning, Code::REPLICA_DOWN) };
         let (remedy, command) = self.repair(&[member]);
         let since = flapping.map(|outage| outage.since).or(member.since);
         Some(Notice {
@@ -315,7 +315,7 @@ impl Facts<'_> {
         let remedy =
             member.tls_error.as_ref().map(|_| "check that `ca_file` has the CA of the node's certificate".into());
         (member.availability == Availability::Unreachable && is_informative)
-            .then(|| Notice { remedy, ..Notice::new(Severity::Warning, reason::NODE_UNREACHABLE, Some(node), message) })
+            .then(|| Notice { remedy, ..Notice::new(Severity::Warning, Code::NODE_UNREACHABLE, Some(node), message) })
     }
 
     fn repair(&self, down: &[&Member]) -> (String, Option<String>) {

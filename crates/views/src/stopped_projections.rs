@@ -4,6 +4,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::{events, quoted};
 use crate::aggregate::{History, Warning};
+use crate::domain::reason::Code;
 use crate::update::event::{Event, PlannedMember};
 use crate::update::state::PROJECTIONS_STOPPED;
 
@@ -29,7 +30,7 @@ pub(crate) fn warnings(history: &History, uses_tls: Option<bool>) -> Vec<Warning
                     e.found,
                     Vec::from_iter(urls).join(" ")
                 );
-                warnings.push(Warning::new(PROJECTIONS_STOPPED, node.clone(), message));
+                warnings.push(Warning::new(Code::PROJECTIONS_STOPPED, node.clone(), message));
             }
             _ => {}
         }

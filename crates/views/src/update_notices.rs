@@ -9,7 +9,7 @@ use super::why::resume_command;
 use super::{canary, events, length, names, seconds_between, short_seconds};
 use crate::aggregate::{Activity, History, Outage, Update, Warning};
 use crate::domain::ids::UpdateId;
-use crate::domain::reason;
+use crate::domain::reason::{self, Code};
 use crate::update::event::{Event, NodeResult};
 use crate::update::plan::INDEXES_CHECK;
 use crate::update::state::{End, State};
@@ -43,20 +43,21 @@ pub(crate) fn of(overview: &Overview, state: &State, history: &History) -> Vec<N
 }
 
 pub(crate) fn of_overview(overview: &Overview) -> impl Iterator<Item = Notice> {
-    let warning = |w: &Warning| Notice::new(Severity::Warning, w.code, Some(&w.node), w.message.clone());
+    let warning = |w: &Warning| Notice::with_stored_code(Severity::Warning, w.code, Some(&w.node), w.message.clone());
     let suspended =
-        |group| info(reason::GROUP_SUSPENDED, format!("Auto Scaling group {group} is suspended until the update ends"));
-    let space = overview.reclaimed_in_words().map(|totals| info(SPACE_RECLAIMED, format!("disk space: {totals}")));
+        |group| info(Code::GROUP_SUSPENDED, format!("Auto Scaling group {group} is suspended until the update ends"));
+    let space =
+        overview.reclaimed_in_words().map(|totals| info(Code::SPACE_RECLAIMED, format!("disk space: {totals}")));
     overview.warnings.iter().map(warning).chain(overview.suspended_groups.iter().map(suspended)).chain(space)
 }
 
-fn info(code: &str, message: String) -> Notice {
+fn info(code: Code, message: String) -> Notice {
     Notice::new(Severity::Info, code, None, message)
 }
 
 /// An outage that has ended, or that outlasted the update.
 fn past_outage(outage: &Outage, history: &History) -> Option<Notice> {
-    let notice = Notice::new(Severity::Info, OUTAGE, outage.node.as_ref(), outage_in_words(outage, history));
+    let notice = Notice::new(Severity::Info, Code::OUTAGE, outage.node.as_ref(), outage_in_words(outage, history));
     let notice = Notice { since: Some(outage.since), or_earlier: began_unwatched(outage, history), ..notice };
     (outage.until.is_some() || history.state().end.is_some()).then_some(notice)
 }
@@ -90,22 +91,19 @@ pub fn outage_in_words(outage: &Outage, history: &History) -> String {
 
 fn paused(id: UpdateId, state: &State) -> Option<Notice> {
     state.paused.as_ref().filter(|_| state.end.is_none() && state.cancelled.is_none() && state.foreign.is_none())?;
-    Some(Notice { command: Some(resume_command(id, state)), ..info(reason::PAUSED, "the update is paused".to_owned()) })
+    Some(Notice { command: Some(resume_command(id, state)), ..info(Code::PAUSED, "the update is paused".to_owned()) })
 }
 
 /// The notice for an update that waits for an operator after its `apply` has exited.
 pub(crate) fn unwatched(id: UpdateId) -> Notice {
     let message =
         "its `apply` has exited, so nothing watches the cluster, and only the next `apply` continues the update";
-    Notice {
-        command: Some(format!("esdb-rollout apply --update {id}")),
-        ..info(reason::NOT_WATCHED, message.to_owned())
-    }
+    Notice { command: Some(format!("esdb-rollout apply --update {id}")), ..info(Code::NOT_WATCHED, message.to_owned()) }
 }
 
 fn scheduled(overview: &Overview) -> Option<Notice> {
     overview.waiting.as_ref().filter(|why| why.code == reason::NOT_BEFORE)?;
-    Some(info(reason::NOT_WATCHED, "no member is watched until the update starts".to_owned()))
+    Some(info(Code::NOT_WATCHED, "no member is watched until the update starts".to_owned()))
 }
 
 /// The cut-off of a scavenge that has completed or may still do so.
@@ -124,21 +122,21 @@ fn erasure(state: &State, update: &Update) -> Option<Notice> {
         nodes => format!("; any secondary indexes on {} keep their entries", names(nodes)),
     };
     let copies = "backups, snapshots and events that projections emitted keep their copies (docs/scavenge.md)";
-    Some(info(reason::ERASURE_CUT_OFF, format!("the scavenge {verb} {cut_off}{indexes}; {copies}")))
+    Some(info(Code::ERASURE_CUT_OFF, format!("the scavenge {verb} {cut_off}{indexes}; {copies}")))
 }
 
 fn kept_node(state: &State) -> Option<Notice> {
     let current = state.in_hand.as_ref().filter(|current| Activity::of(current) == Activity::Preparing)?;
     let tag = if current.fence.is_some() { " and keeps its tag" } else { "" };
     let message = format!("{} stays selected{tag} while the update waits", current.node);
-    state.stands_still().then(|| Notice::new(Severity::Info, reason::NODE_KEPT, Some(&current.node), message))
+    state.stands_still().then(|| Notice::new(Severity::Info, Code::NODE_KEPT, Some(&current.node), message))
 }
 
 fn reservations(update: &Update) -> Option<Notice> {
     let (node, types) = update.reservations()?;
     let types: Vec<&str> = types.iter().map(|t| t.as_str()).collect();
     let message = format!("capacity for {node} is reserved and billed: {}", types.join(", "));
-    Some(Notice::new(Severity::Info, reason::CAPACITY_RESERVED, Some(node), message))
+    Some(Notice::new(Severity::Info, Code::CAPACITY_RESERVED, Some(node), message))
 }
 
 /// The notice for another request, which will run whenever a worker picks it up.
@@ -150,7 +148,7 @@ pub fn queued(overview: &Overview, history: &History, now: Timestamp) -> Notice 
     Notice {
         remedy: Some(format!("to withdraw it: `{command}`")),
         command: Some(command),
-        ..Notice::new(Severity::Warning, REQUEST_QUEUED, None, message)
+        ..Notice::new(Severity::Warning, Code::REQUEST_QUEUED, None, message)
     }
 }
 
@@ -161,5 +159,5 @@ pub fn behind(ahead: &[Overview], limit: usize) -> Option<Notice> {
     let more = if ahead.len() > 1 { format!(" and {} more", ahead.len() - 1) } else { String::new() };
     let message = format!("this update would wait for update {} ({}{reason}){more}", first.update, first.headline());
     let remedy = format!("to start sooner, cancel what is ahead, or raise `max_concurrent_updates`, which is {limit}");
-    Some(Notice { remedy: Some(remedy), ..Notice::new(Severity::Warning, WAITS_FOR_ROOM, None, message) })
+    Some(Notice { remedy: Some(remedy), ..Notice::new(Severity::Warning, Code::WAITS_FOR_ROOM, None, message) })
 }

@@ -13,10 +13,10 @@ use super::{names, seconds_between, short_seconds};
 use crate::aggregate::codes::{HOOK_RUNS, NODE_SILENT, RESTART_AWAITED};
 use crate::aggregate::{Activity, CurrentNode, History, Operation, Service};
 use crate::domain::ids::{NodeName, UpdateId};
-use crate::domain::reason;
+use crate::domain::reason::{self, Code};
 use crate::update::event::{Gate, Number, StepDelayed, UpdateParked};
 use crate::update::measurement::Measurement;
-use crate::update::state::{HISTORY_ILLEGAL_REMEDY, InHand, State, Step, TASK_RUNS, WINDOW_CLOSED};
+use crate::update::state::{HISTORY_ILLEGAL_REMEDY, InHand, State, Step, WINDOW_CLOSED};
 use crate::update::window;
 
 /// The reason why the next step has not started yet.
@@ -37,7 +37,18 @@ pub struct Why {
 
 impl Why {
     /// Creates a reason without measurements or a remedy.
+    #[doc(hidden)]
+    pub fn of(code: Code, detail: impl Into<String>) -> Self {
+        Self::with_stored_code(code.as_str(), detail)
+    }
+
+    /// Creates a reason with any code, and without measurements or a remedy.
     pub fn new(code: &str, detail: impl Into<String>) -> Self {
+        Self::with_stored_code(code, detail)
+    }
+
+    /// A reason with a code from a stream, which may be EC2's or a later release's.
+    pub(crate) fn with_stored_code(code: &str, detail: impl Into<String>) -> Self {
         Self { code: code.into(), detail: detail.into(), numbers: Vec::new(), remedy: None }
     }
 
@@ -48,12 +59,12 @@ impl Why {
 
     /// The reason why the update was parked.
     pub(crate) fn of_parked(parked: &UpdateParked) -> Self {
-        Self::new(&parked.code, parked.found.as_str()).remedy(parked.remedy.as_str())
+        Self::with_stored_code(&parked.code, parked.found.as_str()).remedy(parked.remedy.as_str())
     }
 
     /// The reason for a recorded delay.
     pub(crate) fn of_delay(delayed: &StepDelayed) -> Self {
-        Self { numbers: delayed.numbers.clone(), ..Self::new(&delayed.reason, delayed.detail.as_str()) }
+        Self { numbers: delayed.numbers.clone(), ..Self::with_stored_code(&delayed.reason, delayed.detail.as_str()) }
     }
 
     /// Formats the code, detail and measurements.
@@ -189,7 +200,7 @@ pub fn why_in(update: UpdateId, state: &State, history: &History, now: jiff::Tim
     }
     let context = Context { update, state, history, now };
     let found = Source::ALL.into_iter().find_map(|source| Some((source, source.reason(context)?)));
-    let Some((source, why)) = found else { return Some(Why::new(reason::BETWEEN_NODES, "selecting the next node")) };
+    let Some((source, why)) = found else { return Some(Why::of(Code::BETWEEN_NODES, "selecting the next node")) };
     let clauses: Vec<String> = [why.detail].into_iter().chain(source.notes(state, history)).collect();
     Some(Why { detail: clauses.join("; "), ..why })
 }
@@ -202,7 +213,7 @@ pub fn blocker(update: UpdateId, state: &State, now: jiff::Timestamp) -> Option<
 }
 
 fn illegal_history(state: &State) -> Option<Why> {
-    Some(Why::new(reason::HISTORY_ILLEGAL, state.broken.as_deref()?).remedy(state.with_region(HISTORY_ILLEGAL_REMEDY)))
+    Some(Why::of(Code::HISTORY_ILLEGAL, state.broken.as_deref()?).remedy(state.with_region(HISTORY_ILLEGAL_REMEDY)))
 }
 
 /// A rollback request outdates the remedy of an earlier park, except at a gate. If the update still needs attention,
@@ -210,7 +221,7 @@ fn illegal_history(state: &State) -> Option<Why> {
 fn parked(park: &UpdateParked, state: &State, history: &History) -> Why {
     let is_renewed = history.update().parked_gate().is_none() && !lacks_added_fields(history);
     let is_outdated = state.rollback_at > state.parked_at && is_renewed;
-    if is_outdated { Why::new(&park.code, park.found.as_str()) } else { Why::of_parked(park) }
+    if is_outdated { Why::with_stored_code(&park.code, park.found.as_str()) } else { Why::of_parked(park) }
 }
 
 fn delayed(state: &State, now: jiff::Timestamp) -> Option<Why> {
@@ -218,7 +229,7 @@ fn delayed(state: &State, now: jiff::Timestamp) -> Option<Why> {
     // A closed window is described from the request, because the time until it opens changes.
     let window = state.request.as_ref().and_then(|r| r.window.as_ref()).filter(|_| delay.reason == WINDOW_CLOSED);
     let closed = window.and_then(|window| window::closed(window, now));
-    Some(closed.map_or_else(|| Why::of_delay(delay), |closed| Why::new(WINDOW_CLOSED, closed)))
+    Some(closed.map_or_else(|| Why::of_delay(delay), |closed| Why::of(Code::WINDOW_CLOSED, closed)))
 }
 
 fn not_started(update: UpdateId, state: &State, now: jiff::Timestamp) -> Option<Why> {
@@ -226,22 +237,22 @@ fn not_started(update: UpdateId, state: &State, now: jiff::Timestamp) -> Option<
         return None;
     }
     if state.last.is_none() {
-        return Some(Why::new(reason::NO_REQUEST, "the update's stream is empty"));
+        return Some(Why::of(Code::NO_REQUEST, "the update's stream is empty"));
     }
     if let Some(bad) = &state.bad_request {
-        return Some(Why::new(&bad.code, bad.found.as_str()).remedy(bad.remedy.as_str()));
+        return Some(Why::with_stored_code(&bad.code, bad.found.as_str()).remedy(bad.remedy.as_str()));
     }
     let request = state.request.as_ref();
     if state.holder.is_none() {
         // Only the superseded update's own stream shows whether it has ended.
         let Some(old) = request.and_then(|r| r.supersedes) else { return Some(no_worker(&update, state, now)) };
         let waits = format!("requested {} ago; starts when update {old} has ended", waited(state, now));
-        return Some(Why::new(reason::WAITS_FOR_SUPERSEDED, waits).remedy(status_remedy(old)));
+        return Some(Why::of(Code::WAITS_FOR_SUPERSEDED, waits).remedy(status_remedy(old)));
     }
     let not_before = request.and_then(|r| r.not_before).filter(|at| *at > now);
     Some(match not_before {
-        Some(at) => Why::new(reason::NOT_BEFORE, format!("scheduled to start at {at}")),
-        None => Why::new(reason::SURVEYING, "inspecting the cluster and its instances"),
+        Some(at) => Why::of(Code::NOT_BEFORE, format!("scheduled to start at {at}")),
+        None => Why::of(Code::SURVEYING, "inspecting the cluster and its instances"),
     })
 }
 
@@ -267,12 +278,11 @@ pub const PAUSED_BY_APPLY: &str = crate::foreground::BY_APPLY;
 pub const NO_WORKER: &str = reason::NO_WORKER;
 
 fn no_worker(id: &dyn std::fmt::Display, state: &State, now: jiff::Timestamp) -> Why {
-    Why::new(NO_WORKER, format!("no worker has picked up the update; requested {} ago", waited(state, now))).remedy(
-        format!(
+    Why::of(Code::NO_WORKER, format!("no worker has picked up the update; requested {} ago", waited(state, now)))
+        .remedy(format!(
             "start a worker that is configured for this event store and this cluster: `esdb-rollout worker`; without a \
              standing worker: `esdb-rollout apply --update {id}`"
-        ),
-    )
+        ))
 }
 
 /// What a superseding request is waiting for, based on its own state and that of the cluster's active update.
@@ -299,7 +309,7 @@ pub fn awaiting_predecessor(
         None => ("it has ended, and this update starts shortly".to_owned(), None),
     };
     let waits = format!("update {old} must end first and {cancellation}; {activity}");
-    Some(Why::new(reason::WAITS_FOR_SUPERSEDED, waits).remedy(remedy.unwrap_or_else(|| status_remedy(old))))
+    Some(Why::of(Code::WAITS_FOR_SUPERSEDED, waits).remedy(remedy.unwrap_or_else(|| status_remedy(old))))
 }
 
 /// Describes a running hook. Returns `None` if the worker that started the hook has exited, because the recorded
@@ -308,7 +318,7 @@ fn running_hook(state: &State, history: &History, now: jiff::Timestamp) -> Optio
     let is_orphaned = state.delayed.as_ref().is_some_and(|delay| delay.reason == HOOK_RUNS);
     let (hook, started) = history.update().running_hook().filter(|_| !is_orphaned)?;
     let (key, elapsed) = (hook.hook.key(), short_seconds(seconds_between(started, now)));
-    Some(Why::new(HOOK_RUNS, format!("running {key} `{}` for {} ({elapsed})", hook.command, hook.node)))
+    Some(Why::of(Code::HOOK_RUNS, format!("running {key} `{}` for {} ({elapsed})", hook.command, hook.node)))
 }
 
 /// Describes the current node from the start of its task until it rejoins, unless a recorded delay is more specific.
@@ -332,23 +342,23 @@ fn in_task(state: &State, history: &History, now: jiff::Timestamp) -> Option<Why
             let limit = short_seconds(restart.wait_seconds);
             let detail =
                 format!("waiting for the {what} of {node} to restart after {task} ({elapsed} of up to {limit})");
-            (RESTART_AWAITED, detail)
+            (Code::RESTART_AWAITED, detail)
         }
-        (Service::InTask, _) if is_running => (TASK_RUNS, format!("running {task} on {node} ({elapsed})")),
+        (Service::InTask, _) if is_running => (Code::TASK_RUNS, format!("running {task} on {node} ({elapsed})")),
         (Service::InTask, _) => {
-            (reason::ANSWER_AWAITED, format!("{task} has finished; checking that {node} responds ({elapsed})"))
+            (Code::ANSWER_AWAITED, format!("{task} has finished; checking that {node} responds ({elapsed})"))
         }
         (Service::Down, _) if *operation == Operation::Reboot => {
-            let code = if is_running { TASK_RUNS } else { reason::ANSWER_AWAITED };
+            let code = if is_running { Code::TASK_RUNS } else { Code::ANSWER_AWAITED };
             (code, format!("{node} is rebooting ({})", since(down_since(history, node))))
         }
         (Service::Down, _) => {
-            let (code, when) = if is_running { (NODE_SILENT, "during") } else { (reason::ANSWER_AWAITED, "after") };
+            let (code, when) = if is_running { (Code::NODE_SILENT, "during") } else { (Code::ANSWER_AWAITED, "after") };
             (code, format!("{node} is not responding {when} {task} ({})", since(down_since(history, node))))
         }
         _ => return None,
     };
-    Some(Why::new(code, detail))
+    Some(Why::of(code, detail))
 }
 
 fn current_step(state: &State, now: jiff::Timestamp) -> Option<Why> {
@@ -356,40 +366,31 @@ fn current_step(state: &State, now: jiff::Timestamp) -> Option<Why> {
     let since = current.marks.get(&current.step).map_or(0.0, |at| seconds_between(*at, now));
     let node = &current.node;
     let (code, what) = match current.step {
-        Step::Selected | Step::Tagged => (reason::SAFE_TO_STOP_AWAITED, format!("running pre-stop checks for {node}")),
-        Step::LoweringPriority => (
-            reason::PRIORITY_AWAITED,
-            format!("lowering the priority of leader {node} so that another node is elected"),
-        ),
-        Step::PriorityLowered => {
-            (reason::SAFE_TO_STOP_AWAITED, format!("waiting until leader {node} can resign safely"))
+        Step::Selected | Step::Tagged => (Code::SAFE_TO_STOP_AWAITED, format!("running pre-stop checks for {node}")),
+        Step::LoweringPriority => {
+            (Code::PRIORITY_AWAITED, format!("lowering the priority of leader {node} so that another node is elected"))
         }
-        Step::Resigning => {
-            (reason::RESIGNATION_AWAITED, format!("transferring leadership from {node} to another node"))
-        }
-        Step::Transferred => {
-            (reason::SAFE_TO_STOP_AWAITED, format!("running pre-stop checks for former leader {node}"))
-        }
-        Step::Tagging => (reason::TAG_AWAITED, format!("tagging the instance of {node}")),
-        Step::Stopping => (reason::STOP_AWAITED, format!("stopping {node}")),
-        Step::Stopped => (reason::TYPE_AWAITED, format!("{node} is stopped")),
-        Step::Modifying => (reason::TYPE_AWAITED, format!("changing the instance type of {node}")),
-        Step::Modified => {
-            (reason::TYPE_AWAITED, format!("{node} has its new instance type and is about to be started"))
-        }
-        Step::Starting => (reason::START_AWAITED, format!("starting {node}")),
-        Step::StartFailed => (reason::START_AWAITED, format!("{node} failed to start; retrying")),
+        Step::PriorityLowered => (Code::SAFE_TO_STOP_AWAITED, format!("waiting until leader {node} can resign safely")),
+        Step::Resigning => (Code::RESIGNATION_AWAITED, format!("transferring leadership from {node} to another node")),
+        Step::Transferred => (Code::SAFE_TO_STOP_AWAITED, format!("running pre-stop checks for former leader {node}")),
+        Step::Tagging => (Code::TAG_AWAITED, format!("tagging the instance of {node}")),
+        Step::Stopping => (Code::STOP_AWAITED, format!("stopping {node}")),
+        Step::Stopped => (Code::TYPE_AWAITED, format!("{node} is stopped")),
+        Step::Modifying => (Code::TYPE_AWAITED, format!("changing the instance type of {node}")),
+        Step::Modified => (Code::TYPE_AWAITED, format!("{node} has its new instance type and is about to be started")),
+        Step::Starting => (Code::START_AWAITED, format!("starting {node}")),
+        Step::StartFailed => (Code::START_AWAITED, format!("{node} failed to start; retrying")),
         Step::Started => (
-            reason::ANSWER_AWAITED,
+            Code::ANSWER_AWAITED,
             format!("{node} is booting: the instance is running but the node is not responding yet"),
         ),
-        Step::Rebooting => (reason::ANSWER_AWAITED, format!("rebooting {node} because it did not respond")),
-        Step::Rejoined => (reason::CATCH_UP_AWAITED, format!("{node} is catching up with the leader")),
-        Step::CaughtUp => (reason::CATCH_UP_AWAITED, format!("{node} has caught up")),
-        Step::RestoringPriority => (reason::PRIORITY_AWAITED, format!("restoring the priority of {node}")),
-        Step::Untagging => (reason::TAG_AWAITED, format!("removing the update's tag from {node}")),
+        Step::Rebooting => (Code::ANSWER_AWAITED, format!("rebooting {node} because it did not respond")),
+        Step::Rejoined => (Code::CATCH_UP_AWAITED, format!("{node} is catching up with the leader")),
+        Step::CaughtUp => (Code::CATCH_UP_AWAITED, format!("{node} has caught up")),
+        Step::RestoringPriority => (Code::PRIORITY_AWAITED, format!("restoring the priority of {node}")),
+        Step::Untagging => (Code::TAG_AWAITED, format!("removing the update's tag from {node}")),
     };
-    Some(Why::new(code, format!("{what} ({})", short_seconds(since))))
+    Some(Why::of(code, format!("{what} ({})", short_seconds(since))))
 }
 
 /// The pause or pending approval that blocks the update, either between nodes or before the current node is stopped.
@@ -422,7 +423,7 @@ fn paused(update: UpdateId, state: &State) -> Option<Why> {
             format!("paused by {}{why}", by.as_deref().unwrap_or("an unknown user"))
         }
     };
-    Some(Why::new(reason::PAUSED, detail).remedy(format!("to continue: `{}`", resume_command(update, state))))
+    Some(Why::of(Code::PAUSED, detail).remedy(format!("to continue: `{}`", resume_command(update, state))))
 }
 
 /// The command that continues a paused update.
@@ -449,15 +450,15 @@ fn awaited(update: UpdateId, state: &State) -> Option<Why> {
         false => (String::new(), ""),
     };
     Some(
-        Why::new(reason::APPROVAL_AWAITED, format!("approval required{node} (gate {}){doubt}", awaited.gate))
+        Why::of(Code::APPROVAL_AWAITED, format!("approval required{node} (gate {}){doubt}", awaited.gate))
             .remedy(format!("{check}to approve: `esdb-rollout approve {update} --answers {}`", awaited.revision)),
     )
 }
 
 fn ending(state: &State, operation: &Operation) -> Option<Why> {
     if state.cancelled.is_some() {
-        return Some(Why::new(
-            reason::CANCELLING,
+        return Some(Why::of(
+            Code::CANCELLING,
             "the update was cancelled and ends once its current node is back in service",
         ));
     }
@@ -465,7 +466,7 @@ fn ending(state: &State, operation: &Operation) -> Option<Why> {
         true => "restoring the previous instance type of the updated nodes",
         false => "the operation cannot be undone; the update ends once its current node is back in service",
     };
-    state.goes_back().then(|| Why::new(reason::ROLLING_BACK, detail))
+    state.goes_back().then(|| Why::of(Code::ROLLING_BACK, detail))
 }
 
 #[cfg(test)]

@@ -2,12 +2,12 @@
 
 use super::{Update, Warning};
 use crate::domain::ids::NodeName;
-use crate::domain::reason;
+use crate::domain::reason::Code;
 
 impl Warning {
     #[doc(hidden)]
-    pub fn new(code: &'static str, node: NodeName, message: String) -> Self {
-        Self { code, node, message }
+    pub fn new(code: Code, node: NodeName, message: String) -> Self {
+        Self { code: code.as_str(), node, message }
     }
 }
 
@@ -26,14 +26,14 @@ impl Update {
                 "cannot confirm that {node} kept its data; check that its volume is mounted (findmnt), and compare its \
                  database size with the other nodes'"
             );
-            self.warnings.push(Warning { code: reason::DATA_UNKNOWN, node: node.clone(), message });
+            self.warnings.push(Warning::new(Code::DATA_UNKNOWN, node.clone(), message));
         }
         if let Some((node, original)) = changed_priority {
             let message = format!(
                 "the priority of {node} was not restored; if the node responds again without a restart, set it as an \
                  admin: POST /admin/node/priority/{original}"
             );
-            self.warnings.push(Warning { code: reason::PRIORITY_NOT_RESTORED, node, message });
+            self.warnings.push(Warning::new(Code::PRIORITY_NOT_RESTORED, node, message));
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::codes::{GROUP_NOT_RESUMED, GROUP_SUSPENSION_LIFTED, HOOK_SKIPPED, RESTART_NOT_SEEN, SCAVENGE_LEFT_RUNNING};
+use super::codes::{GROUP_NOT_RESUMED, HOOK_SKIPPED};
 use super::fold::Folded;
 use super::{
     DeclaredRestart, Extension, GateName, Hook, HookNames, HookStarted, LowPriorityLeader, ManagedNode, Operation,
@@ -10,7 +10,7 @@ use super::{
 };
 use crate::domain::auto_scaling::processes_command;
 use crate::domain::ids::{InstanceType, NodeName};
-use crate::domain::reason;
+use crate::domain::reason::{self, Code};
 use crate::domain::time::lasting;
 use crate::domain::words::shell_word;
 use crate::domain::writes::ProbedWrites;
@@ -70,15 +70,16 @@ fn warning_of_check(check: &PlannedCheck, operation: &Operation) -> Option<Warni
     let (code, message) = match check.code.as_str() {
         reason::SCAVENGE_ARCHIVER => {
             let is = if check.outcome == Some(CheckOutcome::Failed) { "is" } else { "may be" };
-            (reason::SCAVENGE_ARCHIVER, format!("{node} {is} an archiver, on which a scavenge erases no deleted data"))
+            (Code::SCAVENGE_ARCHIVER, format!("{node} {is} an archiver, on which a scavenge erases no deleted data"))
         }
-        MISSING_MEMBER => {
-            (MISSING_MEMBER, format!("{node} is left out{} (when planned: {})", data_stays(operation), check.found))
-        }
-        reason::REPLICA_LEFT_OUT => (reason::REPLICA_LEFT_OUT, check.found.clone()),
+        MISSING_MEMBER => (
+            Code::MISSING_MEMBER,
+            format!("{node} is left out{} (when planned: {})", data_stays(operation), check.found),
+        ),
+        reason::REPLICA_LEFT_OUT => (Code::REPLICA_LEFT_OUT, check.found.clone()),
         _ => return None,
     };
-    Some(Warning { code, node, message })
+    Some(Warning::new(code, node, message))
 }
 
 impl Update {
@@ -249,7 +250,7 @@ impl Update {
                     "{} did not restart within {waited} after command `{}` exited; a restart may still be scheduled on it",
                     e.node, e.task
                 );
-                (RESTART_NOT_SEEN, &e.node, message)
+                (Code::RESTART_NOT_SEEN, &e.node, message)
             }
             (_, Some(Extension::GroupLeftSuspended(e))) => {
                 let (group, resume) = (&e.group, processes_command("resume", &e.group, &e.processes));
@@ -261,7 +262,7 @@ impl Update {
                          update ends without a plan, and {advice}; cause: {reason}"
                     ),
                 };
-                (GROUP_NOT_RESUMED, &e.node, self.state.with_region(&message))
+                (Code::GROUP_NOT_RESUMED, &e.node, self.state.with_region(&message))
             }
             (_, Some(Extension::GroupSuspensionLifted(e))) => {
                 let current = self.state.in_hand.as_ref().map(|current| &current.node);
@@ -271,7 +272,7 @@ impl Update {
                     "Auto Scaling group {} was resumed outside this update; check that it replaced no member",
                     e.group
                 );
-                (GROUP_SUSPENSION_LIFTED, node, message)
+                (Code::GROUP_SUSPENSION_LIFTED, node, message)
             }
             (_, Some(Extension::ReplicaLeftOut(e))) => {
                 let consequence = match (e.skipped, &self.spec.operation) {
@@ -280,21 +281,25 @@ impl Update {
                     (true, _) if self.is_rollback() => "it was not rolled back",
                     (true, _) => "it was not updated",
                 };
-                (reason::REPLICA_LEFT_OUT, &e.node, format!("the replica {} was down, and {consequence}", e.node))
+                (Code::REPLICA_LEFT_OUT, &e.node, format!("the replica {} was down, and {consequence}", e.node))
             }
             (Some(Event::NodeFailed(e)), _) if e.code == reason::REPLICA_LEFT_OUT => {
-                (reason::REPLICA_LEFT_OUT, &e.node, e.remedy.clone())
+                (Code::REPLICA_LEFT_OUT, &e.node, e.remedy.clone())
             }
             (_, Some(Extension::HookSkipped(e))) => {
                 let check = if e.hook == Hook::AfterNode { "; check that the node is back in use" } else { "" };
-                (HOOK_SKIPPED, &e.node, format!("{} was skipped for {}: {}{check}", e.hook.key(), e.node, e.reason))
+                (
+                    Code::HOOK_SKIPPED,
+                    &e.node,
+                    format!("{} was skipped for {}: {}{check}", e.hook.key(), e.node, e.reason),
+                )
             }
             (Some(Event::CaughtUp(e)), Some(Extension::CaughtUp(checked))) => {
                 let Some(problem) = checked.problem() else { return };
-                (reason::SERVER_LICENSE, &e.node, format!("{} rejoined, but {problem}; check the node's log", e.node))
+                (Code::SERVER_LICENSE, &e.node, format!("{} rejoined, but {problem}; check the node's log", e.node))
             }
             (Some(Event::TaskEnded(e)), _) if e.code.as_deref() == Some(OUTCOME_UNKNOWN) => (
-                OUTCOME_UNKNOWN,
+                Code::OUTCOME_UNKNOWN,
                 &e.node,
                 format!("the outcome of {} on {} is unknown; check the node", e.task, e.node),
             ),
@@ -304,7 +309,7 @@ impl Update {
                      stop it: DELETE /admin/scavenge/{id}",
                     e.node
                 );
-                (SCAVENGE_LEFT_RUNNING, &e.node, message)
+                (Code::SCAVENGE_LEFT_RUNNING, &e.node, message)
             }
             (_, Some(Extension::Completed(end) | Extension::Failed(end) | Extension::Cancelled(end))) => {
                 let LowPriorityLeader { node, priority, preferred, preferred_priority, resign_url } =
@@ -314,12 +319,12 @@ impl Update {
                      {preferred_priority}; {}",
                     resign_by_hand(resign_url).0
                 );
-                (reason::LOW_PRIORITY_LEADER, node, message)
+                (Code::LOW_PRIORITY_LEADER, node, message)
             }
             _ => return,
         };
         if self.warnings.len() < WARNINGS_MAX {
-            self.warnings.push(Warning { code, node: node.clone(), message });
+            self.warnings.push(Warning::new(code, node.clone(), message));
         }
     }
 }

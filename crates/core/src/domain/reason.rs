@@ -2,6 +2,35 @@
 //!
 //! Streams store them and scripts match on them, so a code's text never changes. Each has an entry in
 //! `docs/troubleshooting.md`. The codes of the preflight checks are in their catalogue, and EC2's are in [`super::ec2`].
+//!
+//! Each row gives two constants. `Code::NAME` creates a wait, park, warning or notice. `reason::NAME` is its text, for
+//! comparison with stored events and released types.
+
+/// A code from the table. The field is private, so a code that the table lacks does not compile.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Code(&'static str);
+
+impl Code {
+    /// The code of a row in the catalogue of checks, for a check that fails during an update.
+    pub(crate) const fn of_check(code: &'static str) -> Self {
+        Self(code)
+    }
+
+    pub const fn as_str(self) -> &'static str {
+        self.0
+    }
+
+    /// Whether a delay with this code lasts as long as a task, hook or restart does, which may rightly be hours.
+    pub(crate) fn is_work_in_progress(self) -> bool {
+        matches!(self, Self::TASK_RUNS | Self::HOOK_RUNS | Self::RESTART_AWAITED | Self::SCAVENGE_RUNNING)
+    }
+}
+
+impl From<Code> for String {
+    fn from(code: Code) -> Self {
+        code.0.to_owned()
+    }
+}
 
 macro_rules! reasons {
     ($($(#[$doc:meta])* $name:ident = $text:literal,)*) => {
@@ -9,10 +38,17 @@ macro_rules! reasons {
 
         pub const ALL: &[&str] = &[$($name),*];
 
-        /// Whether `code` is in the table. A text that is listed twice does not compile.
-        #[deny(unreachable_patterns)]
-        pub fn is_known(code: &str) -> bool {
-            matches!(code, $($name)|*)
+        impl Code {
+            $($(#[$doc])* pub const $name: Self = Self($name);)*
+
+            /// The code with this stored text. A text that is listed twice does not compile.
+            #[deny(unreachable_patterns)]
+            pub fn parse(text: &str) -> Option<Self> {
+                match text {
+                    $($name => Some(Self::$name),)*
+                    _ => None,
+                }
+            }
         }
     };
 }

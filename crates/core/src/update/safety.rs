@@ -18,7 +18,7 @@ use crate::domain::catch_up::{NotCaughtUp, level};
 use crate::domain::cluster::{NodeState, View};
 use crate::domain::ids::{Address, NodeName};
 use crate::domain::quorum::Voters;
-use crate::domain::reason;
+use crate::domain::reason::Code;
 use crate::domain::time::Moment;
 use crate::domain::watch::{ClusterWatch, NodeTrack};
 use crate::domain::words::count;
@@ -54,15 +54,19 @@ impl Blocker {
     }
 
     pub fn code(&self) -> &'static str {
+        self.reason().as_str()
+    }
+
+    pub(crate) fn reason(&self) -> Code {
         match self {
-            Blocker::NoAgreement(_) => reason::AGREEMENT_AWAITED,
-            Blocker::Leads => reason::LEADS,
-            Blocker::CalledLeader => reason::CALLED_LEADER,
-            Blocker::VoterNotReady(..) => reason::VOTER_NOT_READY,
-            Blocker::TooFewVoters(_) => reason::TOO_FEW_VOTERS,
-            Blocker::OutOfService(_) => reason::OUT_OF_SERVICE,
-            Blocker::NotPlanned => reason::NOT_PLANNED,
-            Blocker::UnexpectedMember(_) => reason::UNEXPECTED_MEMBER,
+            Blocker::NoAgreement(_) => Code::AGREEMENT_AWAITED,
+            Blocker::Leads => Code::LEADS,
+            Blocker::CalledLeader => Code::CALLED_LEADER,
+            Blocker::VoterNotReady(..) => Code::VOTER_NOT_READY,
+            Blocker::TooFewVoters(_) => Code::TOO_FEW_VOTERS,
+            Blocker::OutOfService(_) => Code::OUT_OF_SERVICE,
+            Blocker::NotPlanned => Code::NOT_PLANNED,
+            Blocker::UnexpectedMember(_) => Code::UNEXPECTED_MEMBER,
         }
     }
 }

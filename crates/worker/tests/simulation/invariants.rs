@@ -1001,7 +1001,10 @@ impl Checker {
         };
         // EC2's codes start with a capital.
         if let Some(code) = code.filter(|code| !code.starts_with(char::is_uppercase)) {
-            assert!(reason::is_known(code) || plan::find(code).is_some(), "{code} is in no table of codes");
+            assert!(
+                reason::Code::parse(code).is_some() || plan::find(code).is_some(),
+                "{code} is in no table of codes"
+            );
         }
         if entry.kind == "UpdatePlanned" {
             self.check_missing_members(now, entry);

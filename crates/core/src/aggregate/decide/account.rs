@@ -4,9 +4,9 @@
 use super::Deciding;
 use super::preconditions::PARKS_AFTER;
 use crate::aggregate::Decision;
+use crate::domain::reason::Code;
 use crate::update::event::Event;
 use crate::update::react::{Proposal, answer};
-use crate::update::state::ACCOUNT_DIFFERS;
 
 impl Deciding<'_> {
     /// The next step of such a worker, while it offers the lease. `None` for any other.
@@ -35,7 +35,7 @@ impl Deciding<'_> {
         }
         let remedy = "start a worker, or apply, with the AWS profile or role of the cluster's account; it takes over the \
                       update automatically";
-        Some(self.unmet(None, ACCOUNT_DIFFERS, found, remedy.into()))
+        Some(self.unmet(None, Code::AWS_ACCOUNT_DIFFERS, found, remedy.into()))
     }
 
     /// Gives a worker in the right account time to take a request that this one would reject.
@@ -43,7 +43,7 @@ impl Deciding<'_> {
         let known_for = self.inputs.survey.map(|(at, _)| self.now.since(at).max(self.inputs.survey_unanswered_for));
         match self.proposed() {
             [Event::UpdateRejected(_)] if known_for.is_some_and(|time| time <= PARKS_AFTER) => {
-                self.wait(None, ACCOUNT_DIFFERS, found)
+                self.wait(None, Code::AWS_ACCOUNT_DIFFERS, found)
             }
             _ => self.accept(),
         }

@@ -13,6 +13,7 @@ use crate::aggregate::{
 use crate::domain::capacity::{Reservation, ReservationState, WantedPlace, tag_of};
 use crate::domain::ec2::in_its_words;
 use crate::domain::ids::{InstanceType, NodeName};
+use crate::domain::reason::Code;
 use crate::domain::time::lasting;
 use crate::update::action::{Again, CallOutcome};
 use crate::update::event::{
@@ -22,7 +23,7 @@ use crate::update::limits::{
     DELAY_CALLS_AFTER, EC2_CALL_TIMEOUT, LASTING, NODE_TIMEOUT, SETTLE_AFTER, TAKE_OVER_QUIET,
 };
 use crate::update::react::start_types;
-use crate::update::state::{CAPACITY_NOT_HELD, CAPACITY_NOT_RELEASED, round_ms};
+use crate::update::state::round_ms;
 
 const POLL_EVERY: Duration = Duration::from_secs(2);
 
@@ -213,7 +214,7 @@ impl Deciding<'_> {
             return Err(Box::new(poll));
         }
         let waits =
-            |detail, delay| Box::new(Decision::Wait(self.waiting(Some(node), CAPACITY_NOT_HELD, detail, delay)));
+            |detail, delay| Box::new(Decision::Wait(self.waiting(Some(node), Code::CAPACITY_NOT_HELD, detail, delay)));
         if !self.list_is_fresh() {
             let why = self.poll_error().map(|why| format!(": {why}")).unwrap_or_default();
             return Err(waits(
@@ -240,14 +241,15 @@ impl Deciding<'_> {
         });
         let mut refusals = Vec::new();
         for (t, availability) in all {
-            let pending = || self.wait(Some(node), CAPACITY_NOT_HELD, format!("reserving {t} capacity for {node}"));
+            let pending =
+                || self.wait(Some(node), Code::CAPACITY_NOT_HELD, format!("reserving {t} capacity for {node}"));
             match availability {
                 Availability::Held => return Ok(t.clone()),
                 Availability::Pending => return Err(Box::new(pending())),
                 Availability::Provisioning(age) => {
                     let detail = format!("the {t} reservation for {node} is pending, which can take five minutes");
                     let is_recorded = age > LASTING && self.state.parked.is_none();
-                    let waiting = self.waiting(Some(node), CAPACITY_NOT_HELD, detail, is_recorded);
+                    let waiting = self.waiting(Some(node), Code::CAPACITY_NOT_HELD, detail, is_recorded);
                     return Err(Box::new(Decision::Wait(waiting)));
                 }
                 Availability::NotRequested => {
@@ -258,15 +260,15 @@ impl Deciding<'_> {
         }
         let found =
             format!("{node} is not stopped, because EC2 has no capacity reserved for it; {}", refusals.join("; "));
-        if !self.delayed_for(CAPACITY_NOT_HELD, DELAY_CALLS_AFTER) {
-            return Err(Box::new(self.delay(Some(node), CAPACITY_NOT_HELD, found)));
+        if !self.delayed_for(Code::CAPACITY_NOT_HELD, DELAY_CALLS_AFTER) {
+            return Err(Box::new(self.delay(Some(node), Code::CAPACITY_NOT_HELD, found)));
         }
         let remedy = format!(
             "all nodes are in service, and the update continues automatically when capacity is available; to request \
              another instance type or no reservation instead, cancel it first: `esdb-rollout cancel {}`",
             self.observed.update
         );
-        Err(Box::new(self.park(Some(GateName::Capacity), CAPACITY_NOT_HELD, found, remedy)))
+        Err(Box::new(self.park(Some(GateName::Capacity), Code::CAPACITY_NOT_HELD, found, remedy)))
     }
 
     fn reservations_of(&self, t: &InstanceType) -> u32 {
@@ -347,7 +349,7 @@ impl Deciding<'_> {
             return None;
         }
         let waits =
-            |detail, delay| Some(Decision::Wait(self.waiting(Some(node), CAPACITY_NOT_RELEASED, detail, delay)));
+            |detail, delay| Some(Decision::Wait(self.waiting(Some(node), Code::CAPACITY_NOT_RELEASED, detail, delay)));
         if self.took_over_recently() {
             return waits("waiting for any call by the previous worker to take effect".into(), false);
         }
@@ -387,7 +389,7 @@ impl Deciding<'_> {
                  --capacity-reservation-id {}`",
                 first.id
             );
-            return self.park(Some(GateName::Capacity), CAPACITY_NOT_RELEASED, found, remedy);
+            return self.park(Some(GateName::Capacity), Code::CAPACITY_NOT_RELEASED, found, remedy);
         }
         let (node, observed) = (node.clone(), self.listed_evidence(format!("reserved: {ids}")));
         Decision::record_event(CapacityReleaseRequested { node, attempt: attempts.saturating_add(1), observed })

@@ -6,14 +6,13 @@ use std::time::Duration;
 use super::Deciding;
 use super::intent::EffectStatus;
 use super::task::{OpenTask, RunEnd, instance_was_stopped};
-use crate::aggregate::codes::{COMMAND_UNKNOWN, INSTANCE_STOPPED};
 use crate::aggregate::fold::{TaskRun, duration};
 use crate::aggregate::{CommandReport, CommandTerms, Decision, EffectReport, RestartKind};
 use crate::domain::ids::NodeName;
 use crate::domain::instance::InstanceState;
+use crate::domain::reason::Code;
 use crate::domain::time::Moment;
 use crate::update::observed::InstanceSeen;
-use crate::update::state::TASK_RUNS;
 
 /// How long a command may keep the instance stopped. This applies to a command that restarts the machine, which it may
 /// do by stopping and starting the instance.
@@ -28,7 +27,7 @@ impl Deciding<'_> {
     /// Blocks while this worker's configuration lacks the request's command.
     pub(super) fn command_is_configured(&self, node: &NodeName) -> Option<Decision> {
         let reason = self.signals.setup.command.as_ref()?.as_ref().err()?;
-        Some(self.offer(node, COMMAND_UNKNOWN, format!("{}; {}", reason.found, reason.remedy)))
+        Some(self.offer(node, Code::COMMAND_UNKNOWN, format!("{}; {}", reason.found, reason.remedy)))
     }
 
     fn terms(&self, run: &TaskRun) -> Option<CommandTerms> {
@@ -37,7 +36,7 @@ impl Deciding<'_> {
 
     /// Returns the moment by which the run's command had exited, or `Err` with a wait if it may still be running.
     pub(super) fn command_exited(&self, name: &str, node: &NodeName, run: &TaskRun) -> Result<Moment, Box<Decision>> {
-        let still_runs = |detail| self.during_task(self.waiting(None, TASK_RUNS, detail, true));
+        let still_runs = |detail| self.during_task(self.waiting(None, Code::TASK_RUNS, detail, true));
         let waits = match (self.status(run.announced), self.terms(run)) {
             (EffectStatus::Finished(at, _), _) => return Ok(at),
             (EffectStatus::Expired, _) => return Ok(run.announced.seen),
@@ -56,7 +55,8 @@ impl Deciding<'_> {
                 }
             }
             (EffectStatus::OtherProcess, None) => {
-                let unknown = || self.delay(None, COMMAND_UNKNOWN, format!("the time limit of {name} is unknown"));
+                let unknown =
+                    || self.delay(None, Code::COMMAND_UNKNOWN, format!("the time limit of {name} is unknown"));
                 self.command_is_configured(node).unwrap_or_else(unknown)
             }
             _ => still_runs(format!("{name} is still running for {node}")),
@@ -83,7 +83,7 @@ impl Deciding<'_> {
                     task.name,
                     OWN_STOP_MAX.as_secs()
                 );
-                return self.delay(None, INSTANCE_STOPPED, detail);
+                return self.delay(None, Code::INSTANCE_STOPPED, detail);
             }
             // Start the instance without waiting for the command. The node's update stays open until the command has
             // exited.

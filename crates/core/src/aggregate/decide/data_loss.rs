@@ -2,11 +2,10 @@
 //! could not verify it. The same cause, such as a wrong `/etc/fstab`, may affect the other nodes too.
 
 use super::Deciding;
-use crate::aggregate::codes::STORE_AWAY;
 use crate::aggregate::{Decision, GateName};
 use crate::domain::data_loss::Unreviewed;
 use crate::domain::ids::NodeName;
-use crate::domain::reason;
+use crate::domain::reason::{self, Code};
 use crate::update::event::{Event, Role};
 
 impl Deciding<'_> {
@@ -14,7 +13,7 @@ impl Deciding<'_> {
     pub(super) fn earlier_data_losses(&self) -> Result<Unreviewed, Box<Decision>> {
         let read = self.signals.setup.spec.data_losses().cloned().unwrap_or(Ok(Unreviewed::default()));
         let mut earlier = read.map_err(|error| {
-            Box::new(self.wait(None, STORE_AWAY, format!("cannot read the cluster's earlier updates: {error}")))
+            Box::new(self.wait(None, Code::STORE_AWAY, format!("cannot read the cluster's earlier updates: {error}")))
         })?;
         earlier.losses.retain(|loss| !self.is_acknowledged(reason::EARLIER_DATA_LOSS, &loss.node, loss.at));
         earlier.doubts.retain(|doubt| !self.is_acknowledged(reason::EARLIER_DATA_UNKNOWN, &doubt.node, doubt.at));
@@ -48,7 +47,7 @@ impl Deciding<'_> {
     fn park_for_review(&self, next: &str) -> Option<Decision> {
         let earlier = &self.update.data_losses.earlier;
         earlier.findings().next()?;
-        let code = if earlier.losses.is_empty() { reason::EARLIER_DATA_UNKNOWN } else { reason::EARLIER_DATA_LOSS };
+        let code = if earlier.losses.is_empty() { Code::EARLIER_DATA_UNKNOWN } else { Code::EARLIER_DATA_LOSS };
         let found = format!("{earlier}; {next}");
         let id = self.observed.update;
         let remedy = format!(

@@ -2,15 +2,14 @@
 
 use std::time::Duration;
 
-use crate::aggregate::codes::{HOOK_RUNS, RESTART_AWAITED, SCAVENGE_RUNNING, STORE_AWAY};
+use crate::aggregate::codes::STORE_AWAY;
 use crate::aggregate::{Decision, Inputs, Update};
-use crate::domain::reason;
+use crate::domain::reason::Code;
 use crate::domain::time::Moment;
 use crate::update::event::{StepDelayed, UpdateParked};
 use crate::update::limits::{DELAY_CALLS_AFTER, HOLD_CALLS_AFTER, SETTLE_AFTER};
 use crate::update::measurement::Measurement;
-use crate::update::react::{Waiting, waiting};
-use crate::update::state::TASK_RUNS;
+use crate::update::react::{Waiting, waiting_for};
 
 /// An audit violation that lasts this long is reported as a delay. By then the nodes have been polled several times.
 const REPORT_VIOLATION_AFTER: Duration = Duration::from_secs(3);
@@ -54,12 +53,12 @@ impl Update {
         waiting.delay && lasts && self.state.parked.is_none() && self.delays.interrupted.as_ref().is_some_and(is_old)
     }
 
-    /// Whether a delay without a time limit of its own has lasted for [`HOLD_CALLS_AFTER`].
+    /// Whether this delay has blocked the update for [`HOLD_CALLS_AFTER`].
     fn is_overdue(&self, waiting: &Waiting, now: Moment) -> bool {
-        let has_a_limit = [TASK_RUNS, HOOK_RUNS, RESTART_AWAITED, SCAVENGE_RUNNING].contains(&waiting.code);
-        let is_old = |(code, since): &(String, Moment)| code == waiting.code && now.since(*since) > HOLD_CALLS_AFTER;
         let may_park = self.state.plan.is_some() && self.state.parked.is_none();
-        waiting.delay && may_park && !has_a_limit && self.delays.last.as_ref().is_some_and(is_old)
+        waiting.delay
+            && may_park
+            && self.delays.blocked_since(waiting).is_some_and(|at| now.since(at) > HOLD_CALLS_AFTER)
     }
 
     fn is_unrecorded_delay(&self, waiting: &Waiting, now: Moment) -> bool {
@@ -90,7 +89,7 @@ impl Update {
     pub fn after_failed_audit(&self, action: &str, violations: &str, inputs: &Inputs<'_>, now: Moment) -> Decision {
         let lasts = inputs.observed.intent.is_some_and(|intent| now.since(intent.first_sent) >= REPORT_VIOLATION_AFTER);
         let detail = format!("the final safety check blocked the call to {action}: {violations}");
-        let wait = Decision::Wait(waiting(&self.state, reason::LAST_LOOK_OBJECTS, detail, vec![], true));
+        let wait = Decision::Wait(waiting_for(&self.state, Code::LAST_LOOK_OBJECTS, detail, vec![], true));
         if lasts { self.with_delay_records(wait, inputs, now) } else { wait }
     }
 }

@@ -3,13 +3,12 @@
 use std::time::Duration;
 
 use super::Deciding;
-use crate::aggregate::codes::REPLICA_FAILED;
 use crate::aggregate::{Decision, GateName, Operation, ReplicaLeftOut};
 use crate::domain::catch_up::level;
 use crate::domain::ec2::attributed;
 use crate::domain::ids::NodeName;
 use crate::domain::instance::InstanceState;
-use crate::domain::reason;
+use crate::domain::reason::Code;
 use crate::domain::time::lasting;
 use crate::update::event::{NodeResult, PlannedMember, Role};
 use crate::update::plan::MEMBER_DOWN;
@@ -63,7 +62,7 @@ impl Deciding<'_> {
              {end} {id}`"
         );
         let found = failed.iter().map(describe).collect::<Vec<_>>().join("; ");
-        Some(self.park(Some(GateName::ReplicaFailed), REPLICA_FAILED, found, remedy))
+        Some(self.park(Some(GateName::ReplicaFailed), Code::REPLICA_FAILED, found, remedy))
     }
 
     /// Whether an unresponsive replica is in a worse state than the plan showed, and no operator has accepted that.
@@ -102,7 +101,7 @@ impl Deciding<'_> {
             None => self.since_start_of(member)?,
         };
         let detail = format!("{node} was just started; waiting up to {} for it to catch up", lasting(STARTS_WITHIN));
-        (waited < STARTS_WITHIN).then(|| self.delay(Some(node), reason::VOTER_STARTING, detail))
+        (waited < STARTS_WITHIN).then(|| self.delay(Some(node), Code::VOTER_STARTING, detail))
     }
 
     /// How long the member's instance has been pending or running, if it is known to have been stopped before.

@@ -5,16 +5,16 @@ use std::time::Duration;
 
 use self::Gated::{Baseline, Continuation, Election, Selection, Stop};
 use super::{Deciding, parked_at};
-use crate::aggregate::codes::STORE_AWAY;
 use crate::aggregate::fold::advances_the_node;
 use crate::aggregate::{Decision, DelayedFields, Extension, GateName, NewEntry, Query};
 use crate::domain::catch_up::{NotCaughtUp, level};
 use crate::domain::ids::NodeName;
+use crate::domain::reason::Code;
 use crate::domain::time::Moment;
 use crate::update::event::{Event, StepDelayed};
 use crate::update::observed::Observed;
 use crate::update::react::{disrupts_a_node, held_by_checks_for};
-use crate::update::state::{FROZEN, Step};
+use crate::update::state::Step;
 
 /// A step that gates can block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -157,11 +157,15 @@ impl Deciding<'_> {
         let freeze = match &self.signals.freeze {
             None => return Some(Decision::Observe(Query::Freeze)),
             Some(Err(error)) => {
-                return Some(self.wait(None, STORE_AWAY, format!("cannot read the cluster's change freeze: {error}")));
+                return Some(self.wait(
+                    None,
+                    Code::STORE_AWAY,
+                    format!("cannot read the cluster's change freeze: {error}"),
+                ));
             }
             Some(Ok(freeze)) => freeze.as_ref()?,
         };
-        let waiting = self.waiting(None, FROZEN, freeze.description.clone(), false);
+        let waiting = self.waiting(None, Code::FROZEN, freeze.description.clone(), false);
         if self.update.delays.freeze == Some(freeze.revision) {
             return Some(Decision::Wait(waiting));
         }

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use super::Deciding;
 use super::gates::Gates;
-use crate::aggregate::codes::{HOOK_FAILED, HOOK_RUNS};
 use crate::aggregate::signals::HEALTH_FAILURES_MAX;
 use crate::aggregate::{CommandJob, Decision, GateName, HealthChanged, Hook, NewEntry};
 use crate::domain::ids::NodeName;
+use crate::domain::reason::Code;
 
 /// A failing check parks the update only after this long, because a monitoring alarm can take minutes to clear.
 const PARKS_AFTER: Duration = Duration::from_secs(5 * 60);
@@ -39,19 +39,19 @@ impl Deciding<'_> {
         let Some(answer) = self.signals.health.fresh(self.now) else {
             return Some(self.wait(
                 Some(node),
-                HOOK_RUNS,
+                Code::HOOK_RUNS,
                 format!("while_out `{name}` is polled before {node} is selected"),
             ));
         };
         let reason = answer.reason.as_ref().filter(|_| answer.failures >= HEALTH_FAILURES_MAX)?;
         let found = format!("while_out `{name}` is failing and blocks {node} ({reason})");
-        if !self.delayed_for(HOOK_FAILED, PARKS_AFTER) {
-            return Some(self.delay(Some(node), HOOK_FAILED, found));
+        if !self.delayed_for(Code::HOOK_FAILED, PARKS_AFTER) {
+            return Some(self.delay(Some(node), Code::HOOK_FAILED, found));
         }
         let remedy = format!(
             "fix the cause, and the update continues automatically; to select {node} anyway: `esdb-rollout retry {}`",
             self.observed.update
         );
-        Some(self.park(Some(GateName::WhileOut), HOOK_FAILED, found, remedy))
+        Some(self.park(Some(GateName::WhileOut), Code::HOOK_FAILED, found, remedy))
     }
 }

@@ -8,7 +8,6 @@ use uuid::Uuid;
 use super::Deciding;
 use super::gates::{Gates, PREPARED_FOR};
 use super::intent::EffectStatus;
-use crate::aggregate::codes::{HOOK_FAILED, HOOK_RUNS, HOOKS_MISSING};
 use crate::aggregate::fold::{HookAttempts, HookCycle, duration};
 use crate::aggregate::signals::with_last_line;
 use crate::aggregate::{
@@ -16,6 +15,7 @@ use crate::aggregate::{
     NewEntry, Outcome, SideEffect,
 };
 use crate::domain::ids::NodeName;
+use crate::domain::reason::Code;
 use crate::domain::time::Moment;
 use crate::update::event::Event;
 use crate::update::limits::PERSON_AFTER;
@@ -130,9 +130,9 @@ impl Deciding<'_> {
             let detail = format!(
                 "a previous worker may have started {key} `{command}` for {node}, and it may run until {until} UTC"
             );
-            return Some(self.delay(Some(node), HOOK_RUNS, detail));
+            return Some(self.delay(Some(node), Code::HOOK_RUNS, detail));
         }
-        Some(self.wait(Some(node), HOOK_RUNS, format!("{key} `{command}` is running for {node}")))
+        Some(self.wait(Some(node), Code::HOOK_RUNS, format!("{key} `{command}` is running for {node}")))
     }
 
     fn start_hook(&self, hook: Hook, node: &NodeName, cycle: u32, attempts: u32) -> Option<Decision> {
@@ -157,14 +157,14 @@ impl Deciding<'_> {
     fn hooks_are_missing(&self, node: &NodeName, keys: &str) -> Decision {
         let found = format!("the update was planned with hooks that this worker's configuration lacks: {keys}");
         let gate = Some(GateName::HooksMissing);
-        if !self.delayed_for(HOOKS_MISSING, PERSON_AFTER) || self.is_parked(gate, HOOKS_MISSING) {
-            return self.offer(node, HOOKS_MISSING, found);
+        if !self.delayed_for(Code::HOOKS_MISSING, PERSON_AFTER) || self.is_parked(gate, Code::HOOKS_MISSING) {
+            return self.offer(node, Code::HOOKS_MISSING, found);
         }
         let remedy = format!(
             "add them to the cluster's [hooks] and restart the worker, or start a worker that has them; to skip them for {node}: `esdb-rollout retry {}`",
             self.observed.update
         );
-        self.park(gate, HOOKS_MISSING, found, remedy)
+        self.park(gate, Code::HOOKS_MISSING, found, remedy)
     }
 
     /// Whether the retry of a hook that failed `at` that moment must wait. A new lease holder retries at once, because a
@@ -214,7 +214,7 @@ impl Deciding<'_> {
                 "fix the cause, and the update continues automatically; to select {node} without before_node: `esdb-rollout retry {}`",
                 self.observed.update
             );
-            return Some(self.park(gate, HOOK_FAILED, found, remedy));
+            return Some(self.park(gate, Code::HOOK_FAILED, found, remedy));
         }
         self.start_hook(Hook::BeforeNode, node, *number, before.started)
     }
@@ -278,7 +278,9 @@ impl Deciding<'_> {
         let completes = self.proposed().iter().any(|event| matches!(event, Event::UpdateCompleted(_)));
         let gives_up = self.ends_the_update() && !completes;
         if !self.signals.setup.hooks.contains_key(&Hook::AfterNode) {
-            if self.is_overridden(GateName::HooksMissing) || gives_up && self.delayed_for(HOOKS_MISSING, PERSON_AFTER) {
+            if self.is_overridden(GateName::HooksMissing)
+                || gives_up && self.delayed_for(Code::HOOKS_MISSING, PERSON_AFTER)
+            {
                 return skip(NOT_CONFIGURED.into());
             }
             return self.needs_cleanups(gates).then(|| self.hooks_are_missing(node, Hook::AfterNode.key()));
@@ -293,19 +295,19 @@ impl Deciding<'_> {
             // If the node lifecycle has its own reason to park, that takes precedence.
             let may_park = self.state.parked.is_none() || self.proposal.waiting().is_none();
             let backs_off = self.backs_off(Hook::AfterNode, at, after);
-            if backs_off && is_exhausted && may_park && !self.is_parked(gate, HOOK_FAILED) {
+            if backs_off && is_exhausted && may_park && !self.is_parked(gate, Code::HOOK_FAILED) {
                 let remedy = format!(
                     "{node} may still be drained; fix the cause, and the update continues automatically; to continue without after_node: `esdb-rollout retry {}`",
                     self.observed.update
                 );
-                return Some(self.park(gate, HOOK_FAILED, found, remedy));
+                return Some(self.park(gate, Code::HOOK_FAILED, found, remedy));
             }
             if backs_off {
-                return Some(self.wait(Some(node), HOOK_FAILED, found));
+                return Some(self.wait(Some(node), Code::HOOK_FAILED, found));
             }
         }
         if self.took_over_recently() {
-            return Some(self.wait(Some(node), HOOK_RUNS, format!("after_node is about to run for {node}")));
+            return Some(self.wait(Some(node), Code::HOOK_RUNS, format!("after_node is about to run for {node}")));
         }
         self.start_hook(Hook::AfterNode, node, *number, after.started)
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use super::Deciding;
 use crate::aggregate::{CheckedLicense, Decision, Extension, LicenseStatus, NewEntry, Query};
 use crate::domain::ids::NodeName;
-use crate::domain::reason;
+use crate::domain::reason::{self, Code};
 use crate::update::event::{CaughtUp, Event, ForeignChangeSeen, UpdatePlanned};
 
 /// How long a node may take to report a valid license. A starting server reports none until the vendor's license
@@ -46,7 +46,7 @@ impl Deciding<'_> {
             _ if poll.at.since(poll.first_at) < VALIDATION_TIMEOUT => {
                 let detail =
                     format!("{node} has caught up; waiting up to two minutes for it to report a valid license");
-                return Err(Box::new(self.delay(Some(node), reason::LICENSE_AWAITED, detail)));
+                return Err(Box::new(self.delay(Some(node), Code::LICENSE_AWAITED, detail)));
             }
             Ok(false) => LicenseStatus::Invalid,
             Err(_) => LicenseStatus::Unknown,

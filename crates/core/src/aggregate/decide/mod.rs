@@ -37,11 +37,12 @@ use super::fold::{advances_the_node, ends_a_node_update};
 use super::{Decision, Directive, Extension, GateName, Inputs, NewEntry, ParkedFields, Polls, Signals, Update};
 use crate::domain::cluster::{MemberEntry, NodeState};
 use crate::domain::ids::NodeName;
+use crate::domain::reason::Code;
 use crate::domain::time::Moment;
 use crate::update::event::{Event, PlannedMember, Role, UpdateParked};
 use crate::update::limits::TAKE_OVER_QUIET;
 use crate::update::observed::Observed;
-use crate::update::react::{AddedFacts, Halt, Proposal, UpdateContext, Waiting, propose, waiting};
+use crate::update::react::{AddedFacts, Halt, Proposal, UpdateContext, Waiting, propose, waiting_for};
 use crate::update::state::{State, Step};
 
 impl Update {
@@ -207,38 +208,39 @@ impl Deciding<'_> {
         self.observed.took_over_at.is_some_and(|at| self.now.since(at) < TAKE_OVER_QUIET)
     }
 
-    fn waiting(&self, node: Option<&NodeName>, code: &'static str, detail: String, delay: bool) -> Waiting {
-        let waiting = waiting(self.state, code, detail, vec![], delay);
+    fn waiting(&self, node: Option<&NodeName>, code: Code, detail: String, delay: bool) -> Waiting {
+        let waiting = waiting_for(self.state, code, detail, vec![], delay);
         Waiting { node: node.cloned().or(waiting.node), ..waiting }
     }
 
     /// A wait that is not recorded in the stream.
-    fn wait(&self, node: Option<&NodeName>, code: &'static str, detail: String) -> Decision {
+    fn wait(&self, node: Option<&NodeName>, code: Code, detail: String) -> Decision {
         Decision::Wait(self.waiting(node, code, detail, false))
     }
 
     /// A wait that is recorded as `StepDelayed`.
-    fn delay(&self, node: Option<&NodeName>, code: &'static str, detail: String) -> Decision {
+    fn delay(&self, node: Option<&NodeName>, code: Code, detail: String) -> Decision {
         Decision::Wait(self.waiting(node, code, detail, true))
     }
 
     /// A wait for a command or hook that this worker's configuration lacks. The update is offered to other workers.
-    fn offer(&self, node: &NodeName, code: &'static str, detail: String) -> Decision {
+    fn offer(&self, node: &NodeName, code: Code, detail: String) -> Decision {
         Decision::Wait(Waiting { for_another: true, ..self.waiting(Some(node), code, detail, true) })
     }
 
     /// Whether the recorded delay has this code and has lasted longer than `duration`.
-    fn delayed_for(&self, code: &str, duration: Duration) -> bool {
-        let is_recorded = self.state.delayed.as_ref().is_some_and(|delayed| delayed.reason == code);
+    fn delayed_for(&self, code: Code, duration: Duration) -> bool {
+        let is_recorded = self.state.delayed.as_ref().is_some_and(|delayed| delayed.reason == code.as_str());
         is_recorded && self.state.delayed_seen.is_some_and(|at| self.now.since(at) > duration)
     }
 
-    fn is_parked(&self, gate: Option<GateName>, code: &str) -> bool {
-        self.state.parked.as_ref().is_some_and(|parked| parked.code == code) && self.update.parked_gate() == gate
+    fn is_parked(&self, gate: Option<GateName>, code: Code) -> bool {
+        self.state.parked.as_ref().is_some_and(|parked| parked.code == code.as_str())
+            && self.update.parked_gate() == gate
     }
 
     /// Parks the update, which sends an alert. Waits instead if it is already parked with this gate and code.
-    fn park(&self, gate: Option<GateName>, code: &'static str, found: String, remedy: String) -> Decision {
+    fn park(&self, gate: Option<GateName>, code: Code, found: String, remedy: String) -> Decision {
         if self.is_parked(gate, code) {
             return self.wait(None, code, found);
         }

@@ -8,7 +8,7 @@ use crate::aggregate::{Decision, GateName, Query};
 use crate::domain::environment::{CredentialsState, Environment, SET_THE_CLOCK};
 use crate::domain::ids::NodeName;
 use crate::domain::instance::InstanceState;
-use crate::domain::reason;
+use crate::domain::reason::{self, Code};
 use crate::domain::time::lasting;
 use crate::update::event::Role;
 use crate::update::plan::{expected_node_seconds, is_scheduled};
@@ -30,7 +30,7 @@ impl Deciding<'_> {
     }
 
     /// Records a delay, and parks if it lasts.
-    pub(super) fn unmet(&self, gate: Option<GateName>, code: &'static str, found: String, remedy: String) -> Decision {
+    pub(super) fn unmet(&self, gate: Option<GateName>, code: Code, found: String, remedy: String) -> Decision {
         let is_new_holder = self.state.holder.as_ref().is_some_and(|holder| self.now.since(holder.seen) <= PARKS_AFTER);
         if self.is_parked(gate, code) || self.delayed_for(code, PARKS_AFTER) && !is_new_holder {
             return self.park(gate, code, found, remedy);
@@ -58,7 +58,7 @@ impl Deciding<'_> {
             self.observed.update,
             reason::CLOCK_DIFFERS
         );
-        Some(self.unmet(Some(GateName::Clock), reason::CLOCK_DIFFERS, found, remedy))
+        Some(self.unmet(Some(GateName::Clock), Code::CLOCK_DIFFERS, found, remedy))
     }
 
     /// The wall clock, corrected by its offset if that is known.
@@ -90,7 +90,7 @@ impl Deciding<'_> {
             "{remedy}; the update then continues automatically; to update {node} anyway: `esdb-rollout retry {}`",
             self.observed.update
         );
-        Some(self.unmet(Some(GateName::Credentials), reason::CREDENTIALS_EXPIRING, found, remedy))
+        Some(self.unmet(Some(GateName::Credentials), Code::CREDENTIALS_EXPIRING, found, remedy))
     }
 
     fn expected_time(&self, node: &NodeName) -> Duration {
@@ -117,7 +117,7 @@ impl Deciding<'_> {
         }
         if differing.is_empty() {
             let detail = format!("reading the ClusterSize of {}", unread.join(", "));
-            return (!unread.is_empty()).then(|| self.wait(Some(node), reason::SURVEYING, detail));
+            return (!unread.is_empty()).then(|| self.wait(Some(node), Code::SURVEYING, detail));
         }
         let (voters, sizes): (Vec<_>, Vec<_>) =
             differing.iter().map(|(voter, size)| (*voter, format!("{voter} runs with ClusterSize {size}"))).unzip();
@@ -128,6 +128,6 @@ impl Deciding<'_> {
             voters.join(", then "),
             self.observed.update
         );
-        Some(self.unmet(Some(GateName::ClusterSize), reason::CLUSTER_SIZE_DIFFERS, found, remedy))
+        Some(self.unmet(Some(GateName::ClusterSize), Code::CLUSTER_SIZE_DIFFERS, found, remedy))
     }
 }

@@ -7,11 +7,10 @@ use super::gates::Gates;
 use crate::aggregate::codes::CANARY;
 use crate::aggregate::fold::duration;
 use crate::aggregate::{Decision, Extension, GateName, NewEntry, ProbeRate, ProbeStatus};
-use crate::domain::reason;
+use crate::domain::reason::Code;
 use crate::domain::time::lasting;
 use crate::update::event::WritesProbed;
 use crate::update::limits::PERSON_AFTER;
-use crate::update::state::WRITE_GAP;
 
 /// The probe counts as failing if its first write is not acknowledged within this time.
 const FIRST_WRITE_WITHIN: Duration = Duration::from_secs(30);
@@ -92,7 +91,7 @@ impl Deciding<'_> {
              `esdb-rollout cancel {}`",
             self.observed.update
         );
-        self.park(None, reason::CANARY_NOT_MEASURED, found, remedy)
+        self.park(None, Code::CANARY_NOT_MEASURED, found, remedy)
     }
 
     /// No node is resized for a canary that could not be measured. Once it is selected, its own measurements wait.
@@ -104,7 +103,7 @@ impl Deciding<'_> {
                 Some(self.park_unmeasured_canary())
             }
             ProbeStatus::Starting { .. } | ProbeStatus::Off => {
-                Some(self.wait(None, CANARY, "the canary needs a first write of the probe".into()))
+                Some(self.wait(None, Code::CANARY, "the canary needs a first write of the probe".into()))
             }
         }
     }
@@ -123,12 +122,12 @@ impl Deciding<'_> {
         let found = match (self.update.probe.violation.clone().or(unrecorded), &self.signals.probe.status) {
             (Some(violation), _) => violation,
             (None, ProbeStatus::Writing) => return None,
-            (None, ProbeStatus::Off) => return Some(self.wait(None, WRITE_GAP, "the probe is starting".into())),
+            (None, ProbeStatus::Off) => return Some(self.wait(None, Code::WRITE_GAP, "the probe is starting".into())),
             (None, ProbeStatus::Starting { name, since, error }) => {
                 let error = error.as_ref().map(|error| format!(": {error}")).unwrap_or_default();
                 let found = format!("no write of probe {name} was acknowledged yet{error}");
                 if self.now.since(*since) < FIRST_WRITE_WITHIN {
-                    return Some(self.wait(None, WRITE_GAP, found));
+                    return Some(self.wait(None, Code::WRITE_GAP, found));
                 }
                 found
             }
@@ -140,6 +139,6 @@ impl Deciding<'_> {
         let remedy = format!(
             "find out why, then continue with the next node: `esdb-rollout retry {id}`; or end the update: `esdb-rollout cancel {id}`"
         );
-        Some(self.park(Some(GateName::WriteGap), WRITE_GAP, found, remedy))
+        Some(self.park(Some(GateName::WriteGap), Code::WRITE_GAP, found, remedy))
     }
 }

@@ -5,7 +5,6 @@
 //! the next voter at that point, both nodes could be down at the same time.
 
 use super::Deciding;
-use crate::aggregate::codes::{RESTART_AWAITED, RESTART_NOT_SEEN};
 use crate::aggregate::fold::{PendingRestart, duration, ends_a_node_update};
 use crate::aggregate::{
     Decision, DeclaredRestart, GateName, OnRestartTimeout, Operation, Outcome, RestartAwaited, RestartKind,
@@ -13,6 +12,7 @@ use crate::aggregate::{
 };
 use crate::domain::cluster::NodeState;
 use crate::domain::ids::NodeName;
+use crate::domain::reason::Code;
 use crate::domain::time::{Moment, lasting};
 use crate::update::event::{Event, TagRequested};
 use crate::update::state::{INSTANCE_TERMINATED, InHand, Step, round_ms};
@@ -74,7 +74,7 @@ impl Deciding<'_> {
         {
             return delay;
         }
-        self.delay(None, RESTART_AWAITED, detail)
+        self.delay(None, Code::RESTART_AWAITED, detail)
     }
 
     /// Whether a restart counts only if it begins after the command has ended. This applies to a machine restart. It
@@ -130,6 +130,6 @@ impl Deciding<'_> {
             "the update continues automatically once it restarts; if no restart is scheduled on it, continue without one: `esdb-rollout retry {}`",
             self.observed.update
         );
-        self.park(Some(GateName::Restart), RESTART_NOT_SEEN, found, remedy)
+        self.park(Some(GateName::Restart), Code::RESTART_NOT_SEEN, found, remedy)
     }
 }

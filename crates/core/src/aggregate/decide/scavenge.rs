@@ -11,20 +11,19 @@ use std::time::Duration;
 
 use super::Deciding;
 use super::task::{OpenTask, RunEnd, instance_was_stopped};
-use crate::aggregate::codes::{SCAVENGE_RUNNING, SCAVENGE_UNVERIFIED};
+use crate::aggregate::codes::SCAVENGE_UNVERIFIED;
 use crate::aggregate::fold::duration;
 use crate::aggregate::{Decision, Operation, Outcome, Query, ScavengePoll, ScavengeRequested, ScavengeStep};
 use crate::domain::catch_up::Behind;
 use crate::domain::cluster::{MemberEntry, NodeState};
 use crate::domain::ids::NodeName;
-use crate::domain::reason;
+use crate::domain::reason::{self, Code};
 use crate::domain::scavenge::reclaimed;
 use crate::domain::time::{Moment, lasting};
 use crate::update::event::{Event, NodeResult, UpdateCompleted, UpdateFailed};
 use crate::update::limits::{DELAY_CALLS_AFTER, LASTING, SILENT_FOR};
 use crate::update::react::is_put_off;
 use crate::update::spec::SCAVENGE_TIMEOUT;
-use crate::update::state::TASK_RUNS;
 
 const POLL_EVERY: Duration = Duration::from_secs(5);
 
@@ -72,7 +71,7 @@ impl Deciding<'_> {
         if let (_, Some(other)) = polled? {
             let detail =
                 format!("waiting for scavenge {other} on {node}, which this update is not known to have started");
-            return Ok(self.delay(None, SCAVENGE_RUNNING, detail));
+            return Ok(self.delay(None, Code::SCAVENGE_RUNNING, detail));
         }
         let repeats = scavenge.progress.last.is_some_and(|(_, outcome)| outcome != Outcome::Succeeded);
         if repeats && self.now.since(idle_since) < REPEAT_BACKOFF {
@@ -83,9 +82,14 @@ impl Deciding<'_> {
             let detail = format!("waiting for {node} to catch up, so that it knows the latest scavenge point");
             if self.now.since(idle_since) > DELAY_CALLS_AFTER {
                 let remedy = "check the node's log, its disk and its connection to the leader; the update then continues automatically";
-                return Ok(self.park(None, reason::CATCH_UP_STALLED, detail, remedy.into()));
+                return Ok(self.park(None, Code::CATCH_UP_STALLED, detail, remedy.into()));
             }
-            return Ok(Decision::Wait(self.waiting(None, TASK_RUNS, detail, self.now.since(idle_since) > LASTING)));
+            return Ok(Decision::Wait(self.waiting(
+                None,
+                Code::TASK_RUNS,
+                detail,
+                self.now.since(idle_since) > LASTING,
+            )));
         };
         // A new process starts the sequence again, because the node may have lost its scavenge state with its data.
         let succeeded = scavenge.progress.succeeded.filter(|(_, process)| *process == own.process);
@@ -135,9 +139,9 @@ impl Deciding<'_> {
         if silent > DELAY_CALLS_AFTER {
             let remedy =
                 "check the node's log, and start its process if it has ended; the update continues automatically";
-            return self.park(None, reason::NODE_SILENT, format!("{found}, for {}", lasting(silent)), remedy.into());
+            return self.park(None, Code::NODE_SILENT, format!("{found}, for {}", lasting(silent)), remedy.into());
         }
-        Decision::Wait(self.waiting(None, reason::NODE_SILENT, found, silent > SILENT_FOR))
+        Decision::Wait(self.waiting(None, Code::NODE_SILENT, found, silent > SILENT_FOR))
     }
 
     fn time_limit(&self) -> Duration {

@@ -11,13 +11,13 @@ use crate::aggregate::{
     CommandJob, Decision, Execution, Extension, NewEntry, Operation, Outcome, SideEffect, TaskResult,
 };
 use crate::domain::instance::InstanceState;
-use crate::domain::reason;
+use crate::domain::reason::{self, Code};
 use crate::domain::time::Moment;
 use crate::update::event::{Evidence, TaskEnded};
 use crate::update::observed::InstanceSeen;
 use crate::update::react::{Proposal, is_put_off};
 use crate::update::safety::stop_blockers;
-use crate::update::state::{InHand, NOT_BEGUN, OUTCOME_UNKNOWN, PUT_OFF, TASK_RUNS};
+use crate::update::state::{InHand, NOT_BEGUN, OUTCOME_UNKNOWN, PUT_OFF};
 
 /// Backoff before a task is retried after a transient refusal.
 const REFUSAL_BACKOFF: Duration = Duration::from_secs(10);
@@ -139,7 +139,7 @@ impl Deciding<'_> {
     pub(super) fn task_waits(&self, task: OpenTask<'_>, how: &str) -> Decision {
         let detail = format!("{} {how} on {}", task.name, task.current.node);
         let replaces = self.state.delayed.as_ref().is_some_and(|delayed| delayed.reason != STORE_AWAY);
-        self.during_task(self.waiting(None, TASK_RUNS, detail, replaces))
+        self.during_task(self.waiting(None, Code::TASK_RUNS, detail, replaces))
     }
 
     /// Handles a transient refusal: after a backoff the task is started again, with all checks.

@@ -3,7 +3,7 @@
 use super::Deciding;
 use crate::aggregate::{Decision, DelayedFields, Extension, NewEntry, Operation, UnresponsiveNodes, Update};
 use crate::domain::ids::NodeName;
-use crate::domain::reason;
+use crate::domain::reason::Code;
 use crate::domain::watch::ClusterWatch;
 use crate::update::event::Event;
 use crate::update::limits::SILENT_FOR;
@@ -21,7 +21,7 @@ impl Deciding<'_> {
             return None;
         }
         let when = if current.has_a_task() { "during" } else { "after" };
-        Some(self.delay(None, reason::NODE_SILENT, format!("{} does not respond {when} {}", current.node, run.command)))
+        Some(self.delay(None, Code::NODE_SILENT, format!("{} does not respond {when} {}", current.node, run.command)))
     }
 
     /// The wait for a running task, or that delay.

@@ -7,6 +7,7 @@ use super::{Folded, advances_the_node, ends_a_node_update};
 use crate::aggregate::Extension;
 use crate::aggregate::codes::STORE_AWAY;
 use crate::domain::ids::{NodeName, Revision};
+use crate::domain::reason::Code;
 use crate::domain::time::Moment;
 use crate::update::event::Event;
 use crate::update::react::Waiting;
@@ -25,7 +26,7 @@ pub(in crate::aggregate) struct RecordedDelays {
     /// The change freeze that the current delay reports, by its revision in the freeze stream.
     pub freeze: Option<Revision>,
     /// The last delay since a node's last step, and when it was seen.
-    pub last: Option<(String, Moment)>,
+    last: Option<(String, Moment)>,
     /// The delay that the closing of the window has interrupted since that step, and when it was first seen.
     pub interrupted: Option<(String, Moment)>,
 }
@@ -57,6 +58,12 @@ impl RecordedDelays {
         if delay.reason == STORE_AWAY {
             self.outage_seen = Some(seen);
         }
+    }
+
+    /// When this wait was recorded, if it is the last delay and no work is in progress during it.
+    pub fn blocked_since(&self, waiting: &Waiting) -> Option<Moment> {
+        let (stored, since) = self.last.as_ref()?;
+        (stored == waiting.code && !Code::parse(stored).is_some_and(Code::is_work_in_progress)).then_some(*since)
     }
 
     /// Whether this wait was recorded so recently that it must not be recorded again yet.

@@ -4,11 +4,11 @@
 use super::super::event::*;
 use super::super::measurement::Measurement;
 use super::super::state::{
-    DATA_LOST, DWELLING, INSTANCE_NOT_THE_NODES, INSTANCE_TERMINATED, OTHER_OFF, OTHER_TERMINATED, round_ms,
+    DATA_LOST, INSTANCE_NOT_THE_NODES, INSTANCE_TERMINATED, OTHER_OFF, OTHER_TERMINATED, round_ms,
 };
 use super::end::{end, not_running};
 use super::{Halt, Proposal, UpdateContext, record};
-use crate::domain::reason;
+use crate::domain::reason::{self, Code};
 
 impl UpdateContext<'_> {
     pub(super) fn between_nodes(&self) -> Proposal {
@@ -20,17 +20,17 @@ impl UpdateContext<'_> {
             && state.held()
         {
             let found = format!("{}; the update is on hold, and {}", failure.code, self.describe_down_nodes());
-            return self.parked(reason::HELD_AFTER_FAILURE, found, &self.hold_remedy(&failure.code));
+            return self.parked(Code::HELD_AFTER_FAILURE, found, &self.hold_remedy(&failure.code));
         }
         if let Some(paused) = &state.paused {
             let by = paused.by.as_ref().map(|b| format!(" by {b}")).unwrap_or_default();
             let detail = format!("paused{by}; to continue: `esdb-rollout resume {}`", observed.update);
             // Even while paused, record that a node was stopped externally, and that it is running again.
             if let Some((member, found)) = self.externally_stopped_voter(None) {
-                return self.delayed_by_node(&member.node, OTHER_OFF, found, vec![]);
+                return self.delayed_by_node(&member.node, Code::OTHER_INSTANCE_OFF, found, vec![]);
             }
             let was_stopped = state.delayed.as_ref().is_some_and(|delay| delay.reason == OTHER_OFF);
-            return Proposal::Halted(Halt::Resume, self.waiting(reason::PAUSED, detail, vec![], was_stopped));
+            return Proposal::Halted(Halt::Resume, self.waiting(Code::PAUSED, detail, vec![], was_stopped));
         }
         if let Some(changed) = self.changed_between_nodes() {
             return record(changed);
@@ -52,7 +52,7 @@ impl UpdateContext<'_> {
         // Measured on the monotonic clock, because the wall clock can be set back by hours.
         let waited = self.now.since(self.state.turn_ended?).as_secs_f64();
         let left = vec![Measurement::SecondsLeft.of(round_ms(dwell - waited))];
-        (waited < dwell).then(|| self.delayed(DWELLING, "waiting for the requested delay between nodes", left))
+        (waited < dwell).then(|| self.delayed(Code::DWELLING, "waiting for the requested delay between nodes", left))
     }
 
     /// Lists the nodes that are down, or reports that every node is running.

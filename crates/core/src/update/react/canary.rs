@@ -4,22 +4,22 @@ use super::super::event::Event;
 use super::super::safety;
 use super::super::state::State;
 use super::parking::park_if_delayed_too_long;
-use super::{Halt, Proposal, UpdateContext, wait, waiting};
+use super::{Halt, Proposal, UpdateContext, wait, waiting_for};
 use crate::domain::ids::NodeName;
-use crate::domain::reason;
+use crate::domain::reason::Code;
 
 /// Replaces `next` with a wait, unless it may happen before the canary `node` has passed.
 pub(super) fn wait_for_canary(next: Proposal, state: &State, node: &NodeName) -> Proposal {
     let is_paused = state.paused.is_some();
     if is_paused && matches!(next.events(), [Event::UpdateCompleted(_), ..]) {
         let detail = format!("paused before the canary {node} has passed");
-        return wait(state, reason::PAUSED, detail, vec![]).halted_for(Halt::Resume);
+        return wait(state, Code::PAUSED, detail, vec![]).halted_for(Halt::Resume);
     }
     let is_over = matches!(next, Proposal::Done(_)) || matches!(next.events(), [Event::UpdateFailed(_), ..]);
     if is_paused || is_over || next.only_reports() {
         return next;
     }
-    Proposal::CanaryDue(waiting(state, reason::CANARY, format!("{node} is tried as the leader"), vec![], false))
+    Proposal::CanaryDue(waiting_for(state, Code::CANARY, format!("{node} is tried as the leader"), vec![], false))
 }
 
 impl UpdateContext<'_> {

@@ -7,7 +7,7 @@ use super::super::limits::{CATCH_UP_STALL, LASTING, SUPERVISED_STARTS};
 use super::super::measurement::Measurement;
 use super::super::observed::InstanceSeen;
 use super::super::safety;
-use super::super::state::{DATA_LOST, FOREIGN_STOP, round_ms};
+use super::super::state::{FOREIGN_STOP, round_ms};
 use super::unresponsive::BOOTING;
 use super::{NodeContext, Proposal, record};
 use crate::domain::agreement::{in_words, majority_epoch};
@@ -15,7 +15,7 @@ use crate::domain::catch_up::{DataJudgement, DataKept, Delay, NotCaughtUp, doubt
 use crate::domain::cluster::NodeState;
 use crate::domain::ec2::attributed;
 use crate::domain::instance::InstanceState;
-use crate::domain::reason;
+use crate::domain::reason::Code;
 use crate::domain::time::lasting;
 use crate::domain::watch::{FirstSeen, NodeTrack, Refresh};
 
@@ -81,7 +81,7 @@ impl NodeContext<'_> {
             return next;
         }
         let Some(track) = self.observed.watch.node(&self.current.node) else {
-            return self.wait(reason::NODE_SILENT, "the node has not been polled yet", vec![]);
+            return self.wait(Code::NODE_SILENT, "the node has not been polled yet", vec![]);
         };
         let since = self.now.since(self.current.step_seen);
         if let Err(why) = level(track, self.observed.watch.samples(), self.cluster.max_delay, self.now) {
@@ -90,7 +90,7 @@ impl NodeContext<'_> {
                 Some(_) if self.needs_rollback_restart(seen) => self.stop_for_rollback(seen),
                 Some((code, found, remedy)) => {
                     let or_back = self.rollback_hint(seen).map(|back| format!("; or {back}")).unwrap_or_default();
-                    let displaced = self.unplanned_voter_remedy().filter(|_| code != DATA_LOST);
+                    let displaced = if code == Code::DATA_LOST { None } else { self.unplanned_voter_remedy() };
                     self.parked(code, found, &displaced.unwrap_or_else(|| format!("{remedy}{or_back}")))
                 }
             };
@@ -101,21 +101,21 @@ impl NodeContext<'_> {
         let numbers = vec![Measurement::Seconds.of(since.as_secs_f64())];
         if track.live.map(|(_, live)| live) != Some(true) {
             let detail = "the node has caught up, but does not report ready yet (/health/live)";
-            return self.wait_then_record(reason::HEALTH_AWAITED, detail.to_owned(), since);
+            return self.wait_then_record(Code::HEALTH_AWAITED, detail.to_owned(), since);
         }
         let Some(own) = self.own_entry() else {
-            return self.wait(reason::NODE_SILENT, "the node is not responding", vec![]);
+            return self.wait(Code::NODE_SILENT, "the node is not responding", vec![]);
         };
         if track.disk_before().is_some() && track.disk().is_none() && since < REPORT_TIMEOUT {
             return self.wait(
-                reason::DISK_AWAITED,
+                Code::DISK_AWAITED,
                 "waiting for the node to report which disk holds its database",
                 numbers,
             );
         }
         if track.sent.is_none() && own.state != NodeState::Leader && since < REPORT_TIMEOUT {
             return self.wait(
-                reason::CATCHING_UP,
+                Code::CATCHING_UP,
                 "waiting for the leader to report how much it sent to the node",
                 numbers,
             );
@@ -137,7 +137,7 @@ impl NodeContext<'_> {
     }
 
     /// Waits, and records a delay after [`LASTING`]. Gossip normally settles within seconds of a change.
-    fn wait_then_record(&self, code: &'static str, detail: String, since: Duration) -> Proposal {
+    fn wait_then_record(&self, code: Code, detail: String, since: Duration) -> Proposal {
         Proposal::Wait(self.waiting(code, detail, vec![Measurement::Seconds.of(since.as_secs_f64())], since > LASTING))
     }
 
@@ -147,7 +147,7 @@ impl NodeContext<'_> {
         if let Some((member, found)) = off.filter(|_| since > LASTING) {
             return self.park_until_started(member, found);
         }
-        self.wait_then_record(reason::AGREEMENT_AWAITED, in_words(self.cluster.agreement(None).doubts()), since)
+        self.wait_then_record(Code::AGREEMENT_AWAITED, in_words(self.cluster.agreement(None).doubts()), since)
     }
 
     /// The code, finding and remedy if the node appears unable to catch up.
@@ -156,29 +156,29 @@ impl NodeContext<'_> {
         track: &NodeTrack,
         why: &NotCaughtUp,
         since: Duration,
-    ) -> Option<(&'static str, String, &'static str)> {
+    ) -> Option<(Code, String, &'static str)> {
         let (node, starts) = (&self.current.node, track.starts_after(self.current.step_seen));
         if let Some(found) = self.volume_missing().filter(|_| since > LASTING) {
             // The node is replicating the whole database, onto a disk that may be too small.
             let remedy = "mount it (findmnt, /etc/fstab) and restart the node's process; the update continues once the \
                  node has caught up";
-            return Some((DATA_LOST, found, remedy));
+            return Some((Code::DATA_LOST, found, remedy));
         }
         if starts > SUPERVISED_STARTS {
             let found = format!("{node} rejoined, but its process has restarted {starts} times since");
             let remedy = "check the node's log for the cause; the update continues once the node has caught up";
-            return Some((reason::NODE_KEEPS_ENDING, found, remedy));
+            return Some((Code::NODE_KEEPS_ENDING, found, remedy));
         }
         let remedy = "check the node's log, its disk and its connection to the leader; the node is left running";
         if *why == NotCaughtUp::Silent {
             None
         } else if self.stalled(why) {
             let found = format!("{node} {why}, and has made no progress for {}", lasting(CATCH_UP_STALL));
-            Some((reason::CATCH_UP_STALLED, found, remedy))
+            Some((Code::CATCH_UP_STALLED, found, remedy))
         } else if self.is_timed_out() && since > CATCH_UP_STALL {
             // The node is making progress, but may never catch up if it replicates no faster than clients write.
             let found = format!("{node} {why}, and has exceeded the node timeout; it rejoined {} ago", lasting(since));
-            Some((reason::CATCH_UP_TAKES_LONG, found, remedy))
+            Some((Code::CATCH_UP_TAKES_LONG, found, remedy))
         } else {
             None
         }
@@ -191,7 +191,7 @@ impl NodeContext<'_> {
             let is_long = silent > self.observed.policy.first_answer_timeout;
             return self.unreachable().or_else(|| self.tls_failed(seen)).unwrap_or_else(|| match is_long {
                 true => self.handle_unresponsive(seen, silent),
-                false => self.wait(reason::NODE_SILENT, BOOTING, vec![Measurement::Seconds.of(silent.as_secs_f64())]),
+                false => self.wait(Code::NODE_SILENT, BOOTING, vec![Measurement::Seconds.of(silent.as_secs_f64())]),
             });
         }
         let behind = if let NotCaughtUp::Behind(d) = why { d.replication.duration() } else { Duration::ZERO };
@@ -202,7 +202,7 @@ impl NodeContext<'_> {
             Measurement::SecondsBehind.of(behind.as_secs_f64()),
             Measurement::BytesBehind.of(bytes as f64),
         ];
-        self.wait(reason::CATCHING_UP, format!("{} {why}", self.current.node), numbers)
+        self.wait(Code::CATCHING_UP, format!("{} {why}", self.current.node), numbers)
     }
 
     /// The latest lag measurements, as evidence that the node has caught up.

@@ -5,7 +5,7 @@ use std::fmt::Display;
 use super::super::event::*;
 use super::super::plan::answer_waiver;
 use super::super::state::{State, UnansweredCommand};
-use crate::domain::reason;
+use crate::domain::reason::Code;
 
 /// Returns the event that acknowledges or refuses the oldest pending command, if one is due now.
 pub fn answer_command(state: &State) -> Option<Event> {
@@ -21,40 +21,40 @@ pub(crate) fn answer(state: &State, id: &dyn Display) -> Option<Event> {
 #[expect(clippy::wildcard_enum_match_arm, reason = "only commands are pending")]
 fn acknowledge(unanswered: &UnansweredCommand, state: &State, id: &dyn Display) -> Option<Event> {
     let command = || CommandRef { type_name: unanswered.type_name.clone(), revision: unanswered.revision };
-    let refuse = |code: &str, found: &str, wanted: &str, remedy: &str| -> Option<Event> {
-        let reasons = vec![Reason::new(code, found, wanted, remedy)];
+    let refuse = |code: Code, found: &str, wanted: &str, remedy: &str| -> Option<Event> {
+        let reasons = vec![Reason::new(code.as_str(), found, wanted, remedy)];
         Some(CommandRefused { command: command(), reasons }.into())
     };
     let requested = match &unanswered.command {
         Err(problem) => {
-            return refuse(reason::UNREADABLE, problem, "a documented command, as JSON", "append a corrected command");
+            return refuse(Code::UNREADABLE, problem, "a documented command, as JSON", "append a corrected command");
         }
         Ok(event) => event,
     };
     if state.end.is_some() {
         let remedy =
             format!("to repeat the update: `esdb-rollout retry {id}`; to undo it: `esdb-rollout rollback {id}`");
-        return refuse(reason::ENDED, "the update has ended", "", &remedy);
+        return refuse(Code::ENDED, "the update has ended", "", &remedy);
     }
     let see = format!("check the update's status: `esdb-rollout status {id}`");
     let is_granted = state.granting.first() == Some(&unanswered.revision);
     match &**requested {
         Event::UpdateRequested(_) => refuse(
-            reason::SECOND_REQUEST,
+            Code::SECOND_REQUEST,
             "this stream already has a request",
             "",
             "append the new request to a new stream, named clusterUpdate- followed by a new UUID",
         ),
         Event::PauseRequested(_) if Some(unanswered.revision) < state.rollback_at => {
             let remedy = format!("to pause the rollback: `esdb-rollout pause {id}`");
-            refuse(reason::ROLLING_BACK, "a rollback was requested after this pause", "", &remedy)
+            refuse(Code::ROLLING_BACK, "a rollback was requested after this pause", "", &remedy)
         }
         Event::PauseRequested(_) if state.paused.is_some() => {
-            refuse(reason::ALREADY_PAUSED, "the update is already paused", "", "no action is needed")
+            refuse(Code::ALREADY_PAUSED, "the update is already paused", "", "no action is needed")
         }
         Event::PauseRequested(c) => Some(UpdatePaused { by: c.by.clone(), why: c.why.clone() }.into()),
         Event::ResumeRequested(_) if state.paused.is_none() => {
-            refuse(reason::NOT_PAUSED, "the update is not paused", "", &see)
+            refuse(Code::NOT_PAUSED, "the update is not paused", "", &see)
         }
         Event::ResumeRequested(ResumeRequested { by, why }) => resumed(by, why),
         Event::RetryRequested(RetryRequested { by, why, .. })
@@ -78,10 +78,10 @@ fn acknowledge(unanswered: &UnansweredCommand, state: &State, id: &dyn Display) 
                     ("the update has not changed anything yet", format!("to cancel it: `esdb-rollout cancel {id}`"))
                 }
             };
-            refuse(reason::NOTHING_TO_ROLL_BACK, found, "", &remedy)
+            refuse(Code::NOTHING_TO_ROLL_BACK, found, "", &remedy)
         }
         Event::RetryRequested(_) if state.cancelled.is_some() => refuse(
-            reason::NOTHING_TO_RETRY,
+            Code::NOTHING_TO_RETRY,
             "the update is being cancelled",
             "",
             "no action is needed: the update ends automatically once its current node is back in service",
@@ -89,12 +89,12 @@ fn acknowledge(unanswered: &UnansweredCommand, state: &State, id: &dyn Display) 
         Event::RetryRequested(c) => {
             let found = format!("the update is not waiting for a retry of revision {}", c.answers);
             let wanted = "the revision of the UpdateParked event or failure that blocks the update";
-            refuse(reason::NOTHING_TO_RETRY, &found, wanted, &see)
+            refuse(Code::NOTHING_TO_RETRY, &found, wanted, &see)
         }
         Event::ApprovalGranted(c) => {
             let found = format!("the update is not waiting for approval of revision {}", c.answers);
             refuse(
-                reason::NOTHING_TO_APPROVE,
+                Code::NOTHING_TO_APPROVE,
                 &found,
                 "the revision of the latest ApprovalAwaited event, if it is not approved yet",
                 &see,

@@ -9,6 +9,7 @@ use crate::domain::ids::{InstanceType, NodeName};
 use crate::domain::reason;
 use crate::domain::time::Moment;
 use crate::update::action::Action;
+use crate::update::event::Number;
 use crate::update::event::{CancelRequested, Event, Reason};
 use crate::update::observed::Observed;
 use crate::update::old_streams::refusal_by_text;
@@ -92,4 +93,10 @@ pub fn not_wanted(cancel: &CancelRequested) -> Reason {
             "nothing needs to be done",
         ),
     }
+}
+
+/// Builds a [`Waiting`] for the current node and step.
+pub fn waiting(state: &State, code: &'static str, detail: String, numbers: Vec<Number>, delay: bool) -> Waiting {
+    let (node, step) = super::node_and_step(state);
+    Waiting { code, detail, numbers, node, step, delay, for_another: false }
 }

@@ -13,12 +13,12 @@ use super::super::safety::Scene;
 use super::super::spec::{Operation, Spec};
 use super::super::state::{InHand, State, Step, round_ms};
 use super::parking::parked;
-use super::{Proposal, Waiting, waiting};
+use super::{Proposal, Waiting, waiting_for};
 use crate::domain::cluster::MemberEntry;
 use crate::domain::ec2::{in_its_words, readable_message};
 use crate::domain::ids::{InstanceId, NodeName};
 use crate::domain::instance::InstanceState;
-use crate::domain::reason;
+use crate::domain::reason::Code;
 use crate::domain::time::{Moment, lasting};
 
 /// The inputs to a decision about an update that has a plan.
@@ -57,15 +57,15 @@ impl<'a> UpdateContext<'a> {
         })
     }
 
-    pub(super) fn waiting(&self, code: &'static str, detail: String, numbers: Vec<Number>, delay: bool) -> Waiting {
-        waiting(self.state, code, detail, numbers, delay)
+    pub(super) fn waiting(&self, code: Code, detail: String, numbers: Vec<Number>, delay: bool) -> Waiting {
+        waiting_for(self.state, code, detail, numbers, delay)
     }
 
-    pub(super) fn wait(&self, code: &'static str, detail: impl Into<String>, numbers: Vec<Number>) -> Proposal {
+    pub(super) fn wait(&self, code: Code, detail: impl Into<String>, numbers: Vec<Number>) -> Proposal {
         Proposal::Wait(self.waiting(code, detail.into(), numbers, false))
     }
 
-    pub(super) fn delayed(&self, code: &'static str, detail: impl Into<String>, numbers: Vec<Number>) -> Proposal {
+    pub(super) fn delayed(&self, code: Code, detail: impl Into<String>, numbers: Vec<Number>) -> Proposal {
         Proposal::Wait(self.waiting(code, detail.into(), numbers, true))
     }
 
@@ -73,7 +73,7 @@ impl<'a> UpdateContext<'a> {
     pub(super) fn delayed_by_node(
         &self,
         node: &NodeName,
-        code: &'static str,
+        code: Code,
         detail: String,
         numbers: Vec<Number>,
     ) -> Proposal {
@@ -81,7 +81,7 @@ impl<'a> UpdateContext<'a> {
     }
 
     /// Parks the update, which sends one alert, and waits for an operator.
-    pub(super) fn parked(&self, code: &'static str, found: String, remedy: &str) -> Proposal {
+    pub(super) fn parked(&self, code: Code, found: String, remedy: &str) -> Proposal {
         parked(self.state, code, found, remedy)
     }
 
@@ -151,10 +151,10 @@ impl NodeContext<'_> {
                 "check the worker's credentials and its connection to EC2; the update continues automatically once \
                  this command works on the worker's machine: `aws ec2 describe-instances --instance-ids {id}`"
             );
-            return self.parked(reason::INSTANCE_UNSEEN, found, &remedy);
+            return self.parked(Code::INSTANCE_UNSEEN, found, &remedy);
         }
         let numbers = vec![Measurement::Seconds.of(age.as_secs_f64())];
-        let mut next = if is_parked { original } else { self.delayed(reason::DESCRIBING_INSTANCES, why, numbers) };
+        let mut next = if is_parked { original } else { self.delayed(Code::DESCRIBING_INSTANCES, why, numbers) };
         if let Some(waiting) = next.waiting_mut() {
             waiting.for_another = trouble.is_some();
         }
@@ -233,8 +233,8 @@ impl NodeContext<'_> {
 
     pub(super) fn no_description(&self) -> Proposal {
         match self.observed.fleet_trouble {
-            Some(trouble) => self.delayed(reason::DESCRIBING_INSTANCES, &trouble.why, vec![]),
-            None => self.wait(reason::DESCRIBING_INSTANCES, "EC2 has not described the instance yet", vec![]),
+            Some(trouble) => self.delayed(Code::DESCRIBING_INSTANCES, &trouble.why, vec![]),
+            None => self.wait(Code::DESCRIBING_INSTANCES, "EC2 has not described the instance yet", vec![]),
         }
     }
 }

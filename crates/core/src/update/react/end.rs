@@ -11,7 +11,7 @@ use super::{Proposal, UpdateContext, record};
 use crate::domain::availability::peers_report_alive;
 use crate::domain::ids::NodeName;
 use crate::domain::instance::InstanceState;
-use crate::domain::reason;
+use crate::domain::reason::{self, Code};
 use crate::domain::time::Moment;
 
 /// How long a peer may list a dead member as alive. After that, only this worker is assumed to be cut off from it.
@@ -82,7 +82,7 @@ pub(crate) fn unwanted_end(state: &State, observed: &Observed<'_>, now: Moment) 
 pub(super) fn broken(state: &State, observed: &Observed<'_>, why: &str, now: Moment) -> Proposal {
     match &state.cancelled {
         Some(cancel) => record(cancelled(state, observed, cancel, now)),
-        None => parked(state, reason::HISTORY_ILLEGAL, why.to_owned(), HISTORY_ILLEGAL_REMEDY),
+        None => parked(state, Code::HISTORY_ILLEGAL, why.to_owned(), HISTORY_ILLEGAL_REMEDY),
     }
 }
 
@@ -118,7 +118,7 @@ pub(super) fn await_descriptions_before_end(next: Proposal, at: &UpdateContext<'
     let described = known.all(|m| at.observed.instances.contains_key(&m.instance));
     let trouble = at.observed.fleet_trouble.map(|trouble| &*trouble.why);
     match trouble.or((!described).then_some("EC2 has not described every instance yet")) {
-        Some(why) => at.wait(reason::DESCRIBING_INSTANCES, why, vec![]),
+        Some(why) => at.wait(Code::DESCRIBING_INSTANCES, why, vec![]),
         None if next.events().iter().any(Event::ends_the_update) => await_members(at).unwrap_or(next),
         None => next,
     }
@@ -133,7 +133,7 @@ fn await_members(at: &UpdateContext<'_>) -> Option<Proposal> {
             && at.observed.watch.polls_failed_for(&m.node, at.now) < limit
     };
     let node = &at.cluster.plan.members.iter().find(is_in_doubt)?.node;
-    Some(at.wait(reason::ANSWER_AWAITED, format!("waiting for {node} to respond before the update ends"), vec![]))
+    Some(at.wait(Code::ANSWER_AWAITED, format!("waiting for {node} to respond before the update ends"), vec![]))
 }
 
 pub(super) fn failure_end(state: &State, observed: &Observed<'_>, code: &str, remedy: &str, now: Moment) -> Event {

@@ -4,12 +4,12 @@
 use super::super::event::*;
 use super::super::limits::SETTLE_AFTER;
 use super::super::observed::InstanceSeen;
-use super::super::state::{FOREIGN_START, FOREIGN_STOP, FOREIGN_TYPE, ForeignChange, OTHER_OFF, SERVER_VERSION, State};
+use super::super::state::{FOREIGN_START, FOREIGN_STOP, FOREIGN_TYPE, ForeignChange, SERVER_VERSION, State};
 use super::{Proposal, UpdateContext};
 use crate::domain::ec2::attributed;
 use crate::domain::ids::NodeName;
 use crate::domain::instance::InstanceState;
-use crate::domain::reason;
+use crate::domain::reason::{self, Code};
 use crate::update::event::Role;
 
 /// Describes the external change that has this `what` and `found`.
@@ -121,6 +121,6 @@ impl<'a> UpdateContext<'a> {
     /// Parks the update until an operator starts an instance that was stopped externally. The update never starts it.
     pub(super) fn park_until_started(&self, member: &PlannedMember, found: String) -> Proposal {
         let start = format!("start it: `aws ec2 start-instances --instance-ids {}`", member.instance);
-        self.parked(OTHER_OFF, found, &format!("{start}; the update then continues automatically"))
+        self.parked(Code::OTHER_INSTANCE_OFF, found, &format!("{start}; the update then continues automatically"))
     }
 }

@@ -18,7 +18,7 @@ use super::{NodeContext, Proposal, record, record_all};
 use crate::domain::ec2::{CallClass, classify};
 use crate::domain::ids::{InstanceType, Revision};
 use crate::domain::instance::{FENCE_TAG, InstanceState, is_fence_of};
-use crate::domain::reason;
+use crate::domain::reason::{self, Code};
 use crate::domain::words::without_code;
 
 /// The owner of the fencing tag on an instance.
@@ -114,7 +114,7 @@ impl NodeContext<'_> {
             let tagged_instance = Some(seen.instance.id.clone());
             return Some(self.not_tagged(Refusal { tagged_instance, ..Refusal::new(FENCED_BY_ANOTHER, &found) }));
         }
-        Some(self.delayed(FENCED_BY_ANOTHER, found, vec![Measurement::Seconds.of(since.as_secs_f64())]))
+        Some(self.delayed(Code::FENCED_BY_ANOTHER, found, vec![Measurement::Seconds.of(since.as_secs_f64())]))
     }
 
     /// Tags the instance before the stop. Returns `None` once the tag is confirmed.
@@ -143,18 +143,16 @@ impl NodeContext<'_> {
 
     pub(super) fn await_tag_confirmation(&self) -> Proposal {
         match self.observed.fleet_trouble {
-            Some(trouble) => self.delayed(reason::DESCRIBING_INSTANCES, &trouble.why, vec![]),
-            None => self.wait(
-                reason::FENCE_UNSEEN,
-                "waiting for a second EC2 response to confirm the instance's tag",
-                vec![],
-            ),
+            Some(trouble) => self.delayed(Code::DESCRIBING_INSTANCES, &trouble.why, vec![]),
+            None => {
+                self.wait(Code::FENCE_UNSEEN, "waiting for a second EC2 response to confirm the instance's tag", vec![])
+            }
         }
     }
 
     fn request_tag(&self, seen: &InstanceSeen) -> Proposal {
         if let TagOwner::OtherUpdate(value) = self.current_tag_owner(seen) {
-            return self.wait(FENCED_BY_ANOTHER, value, vec![]);
+            return self.wait(Code::FENCED_BY_ANOTHER, value, vec![]);
         }
         let attempt = self.current.tags + 1;
         if attempt > CALL_TRIES_MAX {
@@ -180,9 +178,9 @@ impl NodeContext<'_> {
         if gone_twice {
             let detail =
                 format!("something removes the tag {FENCE_TAG} from {} after every write", self.current.instance);
-            return self.delayed(reason::TAG_REMOVED, detail, vec![Measurement::Attempt.of(f64::from(tries))]);
+            return self.delayed(Code::TAG_REMOVED, detail, vec![Measurement::Attempt.of(f64::from(tries))]);
         }
-        self.wait(reason::TAG_AWAITED, "EC2 does not show the instance's new tag yet", vec![])
+        self.wait(Code::TAG_AWAITED, "EC2 does not show the instance's new tag yet", vec![])
     }
 
     pub(super) fn tag_refused(&self, code: &str, message: &str) -> Proposal {
@@ -263,11 +261,7 @@ impl NodeContext<'_> {
         let shown = self.description().and_then(|seen| seen.instance.fence());
         let has_arrived = self.current.tags == 1 && shown == Some(&fence.value);
         if !has_arrived && self.tag_is_recent() {
-            return Some(self.wait(
-                reason::TAG_UNRESOLVED,
-                "a call to tag the instance may still be in flight",
-                vec![],
-            ));
+            return Some(self.wait(Code::TAG_UNRESOLVED, "a call to tag the instance may still be in flight", vec![]));
         }
         Some(self.request_untag(before))
     }

@@ -14,7 +14,7 @@ use super::stop::REPLACE_NODE;
 use super::{Halt, NodeContext, Proposal, record};
 use crate::domain::catch_up::Baseline;
 use crate::domain::instance::InstanceState;
-use crate::domain::reason;
+use crate::domain::reason::{self, Code};
 
 impl NodeContext<'_> {
     /// Decides the next step for a node in service. Until the stop, the node can be abandoned without downtime.
@@ -39,7 +39,7 @@ impl NodeContext<'_> {
         if let Some(paused) = &self.state.paused {
             let who = paused.by.as_deref().unwrap_or("an operator");
             let detail = format!("paused by {who}; to continue: `esdb-rollout resume {}`", self.observed.update);
-            return self.wait(reason::PAUSED, detail, vec![]).halted_for(Halt::Resume);
+            return self.wait(Code::PAUSED, detail, vec![]).halted_for(Halt::Resume);
         }
         if let Some((code, remedy)) = self.abandon_reason() {
             return self.fail_in_service(code, &remedy);
@@ -82,7 +82,7 @@ impl NodeContext<'_> {
 
     pub(super) fn request_stop(&self, seen: &InstanceSeen) -> Proposal {
         let Some(request) = &self.state.request else {
-            return self.wait(reason::NO_REQUEST, "there is no request", vec![]);
+            return self.wait(Code::NO_REQUEST, "there is no request", vec![]);
         };
         let (has, rolling_back) = (&self.current.old_type, self.current.rolling_back);
         let change = change(self.state, self.operation, request, &self.current.node, seen, has, rolling_back);

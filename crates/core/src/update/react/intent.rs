@@ -14,7 +14,7 @@ use super::steps::CallStep;
 use super::{NodeContext, Proposal};
 use crate::domain::ec2::{CallClass, classify};
 use crate::domain::ids::Revision;
-use crate::domain::reason;
+use crate::domain::reason::{self, Code};
 use crate::domain::time::Moment;
 
 /// The status of the open intent.
@@ -40,7 +40,7 @@ impl NodeContext<'_> {
             IntentStatus::Called if self.intent_age() < step.visible_within => (step.awaited)(self),
             IntentStatus::Refused { code, message, again, at } => self.after_refusal(step, code, message, again, at),
             IntentStatus::Unresolved { settled: false } if !self.may_have_called() => {
-                self.wait(reason::STORE_AWAITED, "waiting for the event store to acknowledge the next step", vec![])
+                self.wait(Code::STORE_AWAITED, "waiting for the event store to acknowledge the next step", vec![])
             }
             IntentStatus::Called | IntentStatus::Unresolved { .. } => self.after_unknown_outcome(step),
         }
@@ -61,7 +61,7 @@ impl NodeContext<'_> {
             return waits;
         }
         if self.now.since(at) < self.backoff(tries) {
-            let reason = if self.is_node_call() { reason::NODE_REFUSED } else { reason::EC2_REFUSED };
+            let reason = if self.is_node_call() { Code::NODE_REFUSED } else { Code::EC2_REFUSED };
             return self.delayed(reason, format!("{code}: {message}"), vec![Measurement::Attempt.of(f64::from(tries))]);
         }
         (step.retry)(self)
@@ -115,15 +115,15 @@ impl NodeContext<'_> {
                 "the event store took more than {seconds} s to acknowledge the next step, so the step did not run; \
                  retrying"
             );
-            return self.delayed(reason::STORE_SLOW, detail, vec![]);
+            return self.delayed(Code::STORE_SLOW, detail, vec![]);
         }
         if self.never_called() {
-            return self.wait(reason::CALLED_OFF, "the call was not made in time; retrying", numbers);
+            return self.wait(Code::CALLED_OFF, "the call was not made in time; retrying", numbers);
         }
         let (code, detail) = if self.is_node_call() {
-            (reason::NODE_UNANSWERED, "the node has not confirmed the request")
+            (Code::NODE_UNANSWERED, "the node has not confirmed the request")
         } else {
-            (reason::EC2_UNANSWERED, "EC2 has not confirmed the request")
+            (Code::EC2_UNANSWERED, "EC2 has not confirmed the request")
         };
         Proposal::Wait(self.waiting(code, detail.to_owned(), numbers, tries > 1))
     }
@@ -169,9 +169,9 @@ impl NodeContext<'_> {
             let remedy = "renew the credentials in the worker's profile or role, and the update continues \
                 automatically; if they are set in the worker's environment, change them there, stop the worker with \
                 two SIGTERM signals (one is not enough while a node is down), and start it again";
-            return Some(self.parked(reason::CREDENTIALS_REFUSED, found, remedy));
+            return Some(self.parked(Code::CREDENTIALS_REFUSED, found, remedy));
         }
-        Some(self.delayed(reason::CREDENTIALS_REFUSED, found, vec![Measurement::Attempt.of(f64::from(tries))]))
+        Some(self.delayed(Code::CREDENTIALS_REFUSED, found, vec![Measurement::Attempt.of(f64::from(tries))]))
     }
 
     fn act(&self, call: Call) -> Proposal {

@@ -14,7 +14,7 @@ use crate::domain::agreement::{Agreement, in_words};
 use crate::domain::cluster::NodeState;
 use crate::domain::ids::NodeName;
 use crate::domain::instance::InstanceState;
-use crate::domain::reason;
+use crate::domain::reason::{self, Code};
 
 impl UpdateContext<'_> {
     /// Whether a node has been unresponsive for too long to wait for the restoration of its priority. Its process has
@@ -34,7 +34,7 @@ impl NodeContext<'_> {
             return self.fail_in_service(code, &remedy);
         }
         let Some(own) = self.own_entry() else {
-            return self.wait(reason::NODE_SILENT, "the leader is not responding", vec![]);
+            return self.wait(Code::NODE_SILENT, "the leader is not responding", vec![]);
         };
         // The node may have been elected after it was selected as a follower.
         if let Some(gate) = self.leader_approval() {
@@ -121,13 +121,13 @@ impl NodeContext<'_> {
     fn set_priority(&self, priority: Option<i32>) -> Result<Call, Proposal> {
         match self.own_entry().zip(priority) {
             Some((own, priority)) => Ok(Call::SetPriority { address: own.address.clone(), priority }),
-            None => Err(self.wait(reason::NODE_SILENT, "the node is not responding", vec![])),
+            None => Err(self.wait(Code::NODE_SILENT, "the node is not responding", vec![])),
         }
     }
 
     pub(super) fn priority_awaited(&self) -> Proposal {
         let found = self.own_entry().map(|own| format!("the node's priority is still {}", own.priority));
-        self.wait(reason::PRIORITY_AWAITED, found.unwrap_or_else(|| "the node is not responding".into()), vec![])
+        self.wait(Code::PRIORITY_AWAITED, found.unwrap_or_else(|| "the node is not responding".into()), vec![])
     }
 
     /// Waits for a node with a long gossip interval to refresh its entry, which cannot show a new priority before that.
@@ -148,7 +148,7 @@ impl NodeContext<'_> {
     pub(super) fn resignation_call(&self) -> Result<Call, Proposal> {
         match self.own_entry() {
             Some(own) => Ok(Call::Resign { address: own.address.clone() }),
-            None => Err(self.wait(reason::NODE_SILENT, "the leader is not responding", vec![])),
+            None => Err(self.wait(Code::NODE_SILENT, "the leader is not responding", vec![])),
         }
     }
 
@@ -157,7 +157,7 @@ impl NodeContext<'_> {
         let is_still_leader = agreement.leader_node() == Some(&self.current.node);
         let detail =
             if is_still_leader { "the node is still the leader".to_owned() } else { in_words(agreement.doubts()) };
-        self.wait(reason::ELECTION_AWAITED, detail, vec![Measurement::Seconds.of(self.intent_age().as_secs_f64())])
+        self.wait(Code::ELECTION_AWAITED, detail, vec![Measurement::Seconds.of(self.intent_age().as_secs_f64())])
     }
 
     /// The priority to restore: the original one, or the current one if an operator or a restart has changed it.
@@ -197,7 +197,7 @@ impl NodeContext<'_> {
             let since = self.now.since(self.current.step_seen);
             if since <= PERSON_AFTER {
                 let numbers = vec![Measurement::Seconds.of(since.as_secs_f64())];
-                return Some(self.delayed(reason::NODE_SILENT, "the node is not responding", numbers));
+                return Some(self.delayed(Code::NODE_SILENT, "the node is not responding", numbers));
             }
             let found = format!(
                 "{} is not responding, so its priority cannot be restored to {}",
@@ -205,7 +205,7 @@ impl NodeContext<'_> {
             );
             let remedy = "check the node's log and start its process, which resets it to its configured priority; the \
                  update then continues automatically";
-            return Some(self.parked(reason::PRIORITY_NOT_RESTORED, found, remedy));
+            return Some(self.parked(Code::PRIORITY_NOT_RESTORED, found, remedy));
         };
         // Make the call before trusting the gossip entry: the call that lowered the priority may still be in flight,
         // and the entry may be older than both calls.
@@ -229,7 +229,7 @@ impl NodeContext<'_> {
                  the worker keeps retrying",
                 lowered.original, own.address
             );
-            self.parked(reason::PRIORITY_NOT_RESTORED, found, &remedy)
+            self.parked(Code::PRIORITY_NOT_RESTORED, found, &remedy)
         })
     }
 }

@@ -38,7 +38,7 @@ use super::observed::Observed;
 use super::plan::ResolvedSpec;
 use super::state::{End, State, UNANSWERED_MAX};
 use crate::domain::ids::NodeName;
-use crate::domain::reason;
+use crate::domain::reason::Code;
 use crate::domain::time::Moment;
 use context::NodeContext;
 use end::{await_descriptions_before_end, broken};
@@ -48,7 +48,7 @@ use request::before_plan;
 pub use backoff::next_start_after;
 pub(crate) use commands::answer;
 pub use commands::answer_command;
-pub use compat::{Next, change_in_words, held_by_checks, not_wanted, react, touches_a_node, types_to_start};
+pub use compat::{Next, change_in_words, held_by_checks, not_wanted, react, touches_a_node, types_to_start, waiting};
 pub(crate) use context::{UpdateContext, ec2_message};
 pub(crate) use end::unwanted_end;
 pub(crate) use external_changes::describe_change;
@@ -118,7 +118,7 @@ fn next_step(
 ) -> Proposal {
     let AddedFacts { refusal, no_failover, .. } = added;
     let Some(holder) = &state.holder else {
-        return wait(state, reason::NOT_ASSIGNED, "no worker is assigned to the update", vec![]);
+        return wait(state, Code::NOT_ASSIGNED, "no worker is assigned to the update", vec![]);
     };
     if holder.incarnation != observed.me {
         return Proposal::Done(Verdict::HeldByAnother);
@@ -162,18 +162,22 @@ fn next_step(
 }
 
 /// Builds a [`Waiting`] for the current node and step.
-pub fn waiting(state: &State, code: &'static str, detail: String, numbers: Vec<Number>, delay: bool) -> Waiting {
-    let node = state.in_hand.as_ref().map(|h| h.node.clone());
-    let step = state.in_hand.as_ref().map_or("between nodes", |h| h.step.name()).to_owned();
-    Waiting { code, detail, numbers, node, step, delay, for_another: false }
+pub(crate) fn waiting_for(state: &State, code: Code, detail: String, numbers: Vec<Number>, delay: bool) -> Waiting {
+    let (node, step) = node_and_step(state);
+    Waiting { code: code.as_str(), detail, numbers, node, step, delay, for_another: false }
 }
 
-fn wait(state: &State, code: &'static str, detail: impl Into<String>, numbers: Vec<Number>) -> Proposal {
-    Proposal::Wait(waiting(state, code, detail.into(), numbers, false))
+fn node_and_step(state: &State) -> (Option<NodeName>, String) {
+    let current = state.in_hand.as_ref();
+    (current.map(|h| h.node.clone()), current.map_or("between nodes", |h| h.step.name()).to_owned())
 }
 
-fn delayed(state: &State, code: &'static str, detail: impl Into<String>, numbers: Vec<Number>) -> Proposal {
-    Proposal::Wait(waiting(state, code, detail.into(), numbers, true))
+fn wait(state: &State, code: Code, detail: impl Into<String>, numbers: Vec<Number>) -> Proposal {
+    Proposal::Wait(waiting_for(state, code, detail.into(), numbers, false))
+}
+
+fn delayed(state: &State, code: Code, detail: impl Into<String>, numbers: Vec<Number>) -> Proposal {
+    Proposal::Wait(waiting_for(state, code, detail.into(), numbers, true))
 }
 
 /// Records a single event.

@@ -13,7 +13,7 @@ use crate::domain::catch_up::{DataJudgement, DataKept};
 use crate::domain::cluster::MemberEntry;
 use crate::domain::ids::InstanceType;
 use crate::domain::instance::InstanceState;
-use crate::domain::reason;
+use crate::domain::reason::{self, Code};
 
 /// The major, minor and patch numbers of a version. The rest identifies the build, in varying formats.
 fn release(version: &str) -> Vec<u32> {
@@ -36,7 +36,7 @@ impl NodeContext<'_> {
             return self.restore(lowered, 1);
         }
         if self.current.lowered.is_some() && !restarted {
-            return self.wait(reason::PRIORITY_AWAITED, "the node's process has not been restarted yet", vec![]);
+            return self.wait(Code::PRIORITY_AWAITED, "the node's process has not been restarted yet", vec![]);
         }
         let mut facts: Vec<Event> =
             self.current.lowered.iter().map(|lowered| self.restored_by_restart(lowered)).collect();

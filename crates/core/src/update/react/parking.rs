@@ -6,17 +6,18 @@ use super::super::event::*;
 use super::super::limits::{DELAY_CALLS_AFTER, HOLD_CALLS_AFTER};
 use super::super::state::{DWELLING, State, WINDOW_CLOSED};
 use super::{Proposal, record, wait};
+use crate::domain::reason::Code;
 use crate::domain::time::{Moment, lasting};
 
-pub(super) fn park(code: &str, found: String, remedy: &str) -> Proposal {
+pub(super) fn park(code: Code, found: String, remedy: &str) -> Proposal {
     record(UpdateParked { code: code.into(), found, remedy: remedy.into() })
 }
 
 /// Parks the update, or waits for an operator if it is already parked with this code. A rollback request makes the
 /// recorded remedy obsolete, so the update is parked again after such a request.
-pub(super) fn parked(state: &State, code: &'static str, found: String, remedy: &str) -> Proposal {
+pub(super) fn parked(state: &State, code: Code, found: String, remedy: &str) -> Proposal {
     match &state.parked {
-        Some(p) if p.code == code && state.parked_at.is_none_or(|at| state.rollback_at < Some(at)) => {
+        Some(p) if p.code == code.as_str() && state.parked_at.is_none_or(|at| state.rollback_at < Some(at)) => {
             wait(state, code, found, vec![])
         }
         Some(_) | None => park(code, found, remedy),
@@ -36,5 +37,6 @@ pub(super) fn park_if_delayed_too_long(next: Proposal, state: &State, now: Momen
     }
     let out = out.map(|current| format!("{} is out of service: ", current.node)).unwrap_or_default();
     let found = format!("the update has been waiting for {}: {}", lasting(held), waiting.detail);
-    park(waiting.code, found, &format!("{out}fix the cause, and the update continues automatically"))
+    let remedy = format!("{out}fix the cause, and the update continues automatically");
+    record(UpdateParked { code: waiting.code.into(), found, remedy })
 }

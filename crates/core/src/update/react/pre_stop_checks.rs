@@ -9,13 +9,13 @@ use super::super::limits::{LASTING, PERSON_AFTER, RESIGNATION_TIMEOUT, RESTART_R
 use super::super::measurement::Measurement;
 use super::super::observed::{InstanceSeen, Observed};
 use super::super::safety::{self, Blocker, Restarted};
-use super::super::state::{AwaitedApproval, OTHER_OFF, OTHER_TERMINATED, State, VOTER_RESTARTED, WINDOW_CLOSED};
+use super::super::state::{AwaitedApproval, OTHER_OFF, OTHER_TERMINATED, State, VOTER_RESTARTED};
 use super::super::window;
 use super::parking::park;
 use super::{Halt, Proposal, UpdateContext, Waiting};
 use crate::domain::catch_up::NotCaughtUp;
 use crate::domain::ids::NodeName;
-use crate::domain::reason;
+use crate::domain::reason::{self, Code};
 
 /// A reason, other than being the leader, why a node cannot be taken out of service now.
 pub(super) enum Obstacle {
@@ -59,7 +59,7 @@ impl<'a> UpdateContext<'a> {
         self.state.foreign_nodes.contains(&member.node).then(|| {
             match self.state.delayed.as_ref().is_some_and(is_recorded) {
                 true => self.park_until_started(member, found),
-                false => self.delayed_by_node(&member.node, OTHER_OFF, found, vec![]),
+                false => self.delayed_by_node(&member.node, Code::OTHER_INSTANCE_OFF, found, vec![]),
             }
         })
     }
@@ -68,13 +68,13 @@ impl<'a> UpdateContext<'a> {
     pub(crate) fn takeover_quiet_period(&self) -> Option<Proposal> {
         let left = TAKE_OVER_QUIET.checked_sub(self.now.since(self.observed.took_over_at?)).filter(|l| !l.is_zero())?;
         let detail = "waiting for any call by the previous worker to take effect";
-        Some(self.wait(reason::TOOK_OVER, detail, vec![Measurement::SecondsLeft.of(left.as_secs_f64())]))
+        Some(self.wait(Code::TOOK_OVER, detail, vec![Measurement::SecondsLeft.of(left.as_secs_f64())]))
     }
 
     pub(super) fn approval_awaited(&self) -> Option<Proposal> {
         let AwaitedApproval { gate, revision, .. } = self.state.awaited.as_ref()?;
         let detail = format!("waiting at gate {gate} for approval of revision {revision}");
-        Some(self.wait(reason::APPROVAL_AWAITED, detail, vec![]).halted_for(Halt::Approval))
+        Some(self.wait(Code::APPROVAL_AWAITED, detail, vec![]).halted_for(Halt::Approval))
     }
 
     pub(super) fn window_closed(&self) -> Option<Proposal> {
@@ -82,14 +82,14 @@ impl<'a> UpdateContext<'a> {
         let next = match window::next_opening(window, self.observed.wall) {
             Some(at) => {
                 let opens = window::date(&at, self.observed.wall);
-                self.delayed(WINDOW_CLOSED, format!("the maintenance window is closed; it opens {opens}"), vec![])
+                self.delayed(Code::WINDOW_CLOSED, format!("the maintenance window is closed; it opens {opens}"), vec![])
             }
             None => {
                 let found =
                     format!("the maintenance window `{}` ({}) never opens again", window.cron, window.time_zone);
                 let id = self.observed.update;
                 self.parked(
-                    WINDOW_CLOSED,
+                    Code::WINDOW_CLOSED,
                     found,
                     &format!("cancel the update, and start a new one with another window: `esdb-rollout cancel {id}`"),
                 )
@@ -105,12 +105,7 @@ impl<'a> UpdateContext<'a> {
         // while it omits another one from every response.
         let age = self.now.since(seen.at.min(trouble.since));
         let numbers = vec![Measurement::Seconds.of(age.as_secs_f64())];
-        Some(Proposal::Wait(self.waiting(
-            reason::DESCRIBING_INSTANCES,
-            trouble.why.clone(),
-            numbers,
-            age > UNSEEN_AFTER,
-        )))
+        Some(Proposal::Wait(self.waiting(Code::DESCRIBING_INSTANCES, trouble.why.clone(), numbers, age > UNSEEN_AFTER)))
     }
 
     /// Blocks if this worker runs on the instance of `node`, because stopping it would kill the worker. The update is
@@ -124,12 +119,12 @@ impl<'a> UpdateContext<'a> {
         let overdue = recorded && state.last_seen.is_some_and(|at| self.now.since(at) > PERSON_AFTER);
         if overdue && state.parked.as_ref().is_none_or(|p| p.code != reason::OWN_MACHINE) {
             return Some(park(
-                reason::OWN_MACHINE,
+                Code::OWN_MACHINE,
                 found,
                 "start a worker on another machine; it takes over the update automatically",
             ));
         }
-        let waiting = self.waiting(reason::OWN_MACHINE, found, vec![], true);
+        let waiting = self.waiting(Code::OWN_MACHINE, found, vec![], true);
         Some(Proposal::Wait(Waiting { node: Some(node.clone()), for_another: true, ..waiting }))
     }
 
@@ -179,7 +174,7 @@ impl<'a> UpdateContext<'a> {
         }
         let left = RESTART_REST.saturating_sub(found.runs_for);
         let left = vec![Measurement::SecondsLeft.of(left.as_secs_f64())];
-        Some(self.delayed_by_node(&found.node, VOTER_RESTARTED, detail, left))
+        Some(self.delayed_by_node(&found.node, Code::VOTER_RESTARTED, detail, left))
     }
 
     /// Whether a waiver covers this restart. A waiver covers only restarts that happened before planning, because those
@@ -224,6 +219,6 @@ impl<'a> UpdateContext<'a> {
         let since = current.map(|h| h.step_seen).or(self.state.last_seen);
         let lasting = since.is_some_and(|at| self.now.since(at) > LASTING);
         let is_delay = !settling && (lasting || !is_ordinary);
-        Proposal::Wait(self.waiting(blocker.code(), format!("{what}: {blocker}"), numbers, is_delay))
+        Proposal::Wait(self.waiting(blocker.reason(), format!("{what}: {blocker}"), numbers, is_delay))
     }
 }

@@ -10,7 +10,7 @@ use super::super::plan::{self, ResolvedSpec};
 use super::super::state::{State, Step};
 use super::parking::parked;
 use super::{Proposal, delayed, wait};
-use crate::domain::reason;
+use crate::domain::reason::{self, Code};
 use crate::domain::time::Moment;
 
 /// Whether `facts` select, tag, demote or stop a node that is in service.
@@ -53,7 +53,7 @@ pub(crate) fn held_by_checks_for(
     let Some(survey) = observed.survey else {
         return Some(wait(
             state,
-            reason::SURVEYING,
+            Code::SURVEYING,
             "repeating the preflight checks before the next change to a node",
             vec![],
         ));
@@ -67,7 +67,7 @@ pub(crate) fn held_by_checks_for(
         let found = format!("a preflight check now fails: {}; expected {}{others}", first.found, first.wanted);
         // Wait before parking, because some failures clear quickly: expired credentials are renewed, for example.
         if !is_recorded(check.code) || state.delayed_seen.is_none_or(|at| now.since(at) <= LASTING) {
-            return Some(delayed(state, check.code, found, vec![]));
+            return Some(delayed(state, Code::of_check(check.code), found, vec![]));
         }
         let or_waive = if check.waivable {
             format!(", and start a new update for the remaining nodes with --waive {}", check.code)
@@ -78,11 +78,11 @@ pub(crate) fn held_by_checks_for(
             "{}; the update then continues automatically; or cancel it: `esdb-rollout cancel {}`{or_waive}",
             first.remedy, observed.update
         );
-        return Some(parked(state, check.code, found, &remedy));
+        return Some(parked(state, Code::of_check(check.code), found, &remedy));
     }
     // As in a plan, a check that gets no response counts as unknown. The delay is recorded first, so that the history
     // shows which checks were unknown when the node was selected.
     let timed_out = unanswered_for > SURVEY_TIMEOUT && (state.in_hand.is_some() || is_recorded(reason::SURVEYING));
     let detail = || format!("waiting up to a minute for EC2, then continuing without: {}", unanswered.join(", "));
-    (!unanswered.is_empty() && !timed_out).then(|| delayed(state, reason::SURVEYING, detail(), vec![]))
+    (!unanswered.is_empty() && !timed_out).then(|| delayed(state, Code::SURVEYING, detail(), vec![]))
 }

@@ -6,7 +6,7 @@ use super::super::observed::Observed;
 use super::super::plan::{self, Planning, ResolvedSpec};
 use super::super::state::State;
 use super::{Proposal, record, record_all, wait};
-use crate::domain::reason;
+use crate::domain::reason::Code;
 use crate::domain::time::Moment;
 
 /// The final event of an update that was cancelled before it had a plan. It lists no nodes.
@@ -32,11 +32,11 @@ pub(super) fn before_plan(state: &State, spec: &ResolvedSpec, observed: &Observe
         return reject(reasons);
     }
     if let Some(at) = request.not_before.filter(|at| *at > observed.wall) {
-        return wait(state, reason::NOT_BEFORE, format!("not before {at}"), vec![]);
+        return wait(state, Code::NOT_BEFORE, format!("not before {at}"), vec![]);
     }
     let taken = state.holder.as_ref().map_or(now, |h| h.seen);
     let Some(survey) = observed.survey else {
-        return wait(state, reason::SURVEYING, "inspecting the cluster and its instances", vec![]);
+        return wait(state, Code::SURVEYING, "inspecting the cluster and its instances", vec![]);
     };
     // For a scheduled update, the timeout of the inspection counts from `notBefore`.
     let since = request.not_before.map_or(taken, |at| {
@@ -54,6 +54,6 @@ pub(super) fn before_plan(state: &State, spec: &ResolvedSpec, observed: &Observe
         Planning::Incomplete(missing) if now.since(since) > SURVEY_TIMEOUT => {
             reject(vec![plan::reason("clusterNotObservable", missing.join(", "))])
         }
-        Planning::Incomplete(missing) => wait(state, reason::SURVEYING, missing.join(", "), vec![]),
+        Planning::Incomplete(missing) => wait(state, Code::SURVEYING, missing.join(", "), vec![]),
     }
 }

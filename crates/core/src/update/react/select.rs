@@ -22,7 +22,7 @@ use crate::domain::agreement::{Agreement, in_words};
 use crate::domain::cluster::NodeState;
 use crate::domain::ids::{InstanceType, NodeName};
 use crate::domain::instance::InstanceState;
-use crate::domain::reason;
+use crate::domain::reason::{self, Code};
 use crate::domain::time::Moment;
 
 /// A node that remains to be updated, with its current status.
@@ -79,17 +79,17 @@ impl UpdateContext<'_> {
             members.iter().filter_map(|m| Candidate::of(m, observed, cluster)).collect();
         if candidates.len() < members.len() {
             let why = observed.fleet_trouble.map_or("not described yet", |trouble| &trouble.why);
-            return self.delayed(reason::DESCRIBING_INSTANCES, why, vec![]);
+            return self.delayed(Code::DESCRIBING_INSTANCES, why, vec![]);
         }
         // A rollback restores the voters before it tries to restart a dead replica.
         let is_last = |c: &Candidate<'_>| self.is_rollback && cluster.is_unresponsive_replica(c.member);
         let first = candidates.iter().min_by_key(|c| (is_last(c), c.standing.sort_key(), &c.member.node));
         let (Some(next), Some(request)) = (first, &state.request) else {
-            return self.wait(reason::NOTHING_LEFT, "no node is left", vec![]);
+            return self.wait(Code::NOTHING_LEFT, "no node is left", vec![]);
         };
         let (node, is) = (&next.member.node, next.seen.instance.state);
         if is_unrecorded_external_stop(state, next.member, next.seen) {
-            return self.wait(reason::FOREIGN_STOP_SETTLING, format!("EC2 reports that {node} is {is}"), vec![]);
+            return self.wait(Code::FOREIGN_STOP_SETTLING, format!("EC2 reports that {node} is {is}"), vec![]);
         }
         let has = state.types.get(node).unwrap_or(&next.member.old_type);
         let change = change(state, self.operation, request, node, next.seen, has, rolling_back);
@@ -114,10 +114,10 @@ impl UpdateContext<'_> {
         let (node, agreement) = (next.member.node.clone(), self.cluster.agreement(None));
         let is_dead_replica = self.cluster.is_unresponsive_replica(next.member);
         if let (Err(why), false) = (&next.standing.level, is_dead_replica) {
-            return self.delayed(reason::NODE_NOT_READY, format!("{node} {why}"), vec![]);
+            return self.delayed(Code::NODE_NOT_READY, format!("{node} {why}"), vec![]);
         }
         if !matches!(agreement, Agreement::Yes { .. }) {
-            return self.wait(reason::AGREEMENT_AWAITED, in_words(agreement.doubts()), vec![]);
+            return self.wait(Code::AGREEMENT_AWAITED, in_words(agreement.doubts()), vec![]);
         }
         let because = format!(
             "{already}, {}",
@@ -135,8 +135,7 @@ impl UpdateContext<'_> {
         let left = CAPACITY_COOLS.checked_sub(ago).filter(|left| !left.is_zero())?;
         let detail = format!("EC2 recently had no capacity for {t} in the zone of the next node, {node}");
         let left = vec![Measurement::SecondsLeft.of(left.as_secs_f64())];
-        (next.seen.instance.state == InstanceState::Running)
-            .then(|| self.delayed(reason::CAPACITY_AWAITED, detail, left))
+        (next.seen.instance.state == InstanceState::Running).then(|| self.delayed(Code::CAPACITY_AWAITED, detail, left))
     }
 
     /// Requests an approval before the next node, if the request has a gate there or a node may have lost its data.

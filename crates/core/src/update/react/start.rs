@@ -20,7 +20,7 @@ use super::{NodeContext, Proposal, record, record_all};
 use crate::domain::ec2::{CallClass, classify, lacks_capacity, may_pass, repair_of_start, stopped_by, why_no_start};
 use crate::domain::ids::InstanceType;
 use crate::domain::instance::{HOLD_TAG, InstanceState};
-use crate::domain::reason;
+use crate::domain::reason::{self, Code};
 use crate::domain::time::{Moment, lasting};
 
 impl NodeContext<'_> {
@@ -148,7 +148,7 @@ impl NodeContext<'_> {
             "the instance has the tag {HOLD_TAG}, and stays stopped until you remove it, for at most {} min",
             HELD_MAX.as_secs() / 60
         );
-        Some(self.delayed(reason::HELD_STOPPED, detail, vec![Measurement::SecondsLeft.of(left.as_secs_f64())]))
+        Some(self.delayed(Code::HELD_STOPPED, detail, vec![Measurement::SecondsLeft.of(left.as_secs_f64())]))
     }
 
     pub(super) fn starts_so_far(&self) -> u32 {
@@ -193,17 +193,17 @@ impl NodeContext<'_> {
                 .as_ref()
                 .is_some_and(|p| p.code == reason::INSTANCE_WILL_NOT_START && p.remedy == remedy && is_current)
             {
-                return Some(park(reason::INSTANCE_WILL_NOT_START, found, &remedy));
+                return Some(park(Code::INSTANCE_WILL_NOT_START, found, &remedy));
             }
         }
         if self.now.since(last.seen) >= next_start_after(self.current)? {
             return None;
         }
         Some(if should_park {
-            self.wait(reason::INSTANCE_WILL_NOT_START, found, numbers)
+            self.wait(Code::INSTANCE_WILL_NOT_START, found, numbers)
         } else {
             let detail = format!("{id} failed to start as {wanted}: {}", why_no_start(&last.code));
-            self.delayed(reason::START_FAILED, detail, numbers)
+            self.delayed(Code::START_FAILED, detail, numbers)
         })
     }
 
@@ -214,7 +214,7 @@ impl NodeContext<'_> {
         if seen.instance.state == InstanceState::Pending || seen.times < 2 {
             let detail = format!("EC2 reports the instance as {}", seen.instance.state);
             let lasts = self.now.since(self.current.step_seen) > START_TIMEOUT;
-            return Proposal::Wait(self.waiting(reason::INSTANCE_STARTING, detail, vec![], lasts));
+            return Proposal::Wait(self.waiting(Code::INSTANCE_STARTING, detail, vec![], lasts));
         }
         self.runs(seen, true)
     }
@@ -260,11 +260,11 @@ impl NodeContext<'_> {
         if seen.times < 2 || self.now.since(seen.at) > FENCE_FRESH {
             let detail = "the event store is not accepting writes; the instance will be started once EC2 has \
                 confirmed twice that it is stopped";
-            return Some(self.wait(reason::STORE_AWAY, detail, vec![]));
+            return Some(self.wait(Code::STORE_AWAY, detail, vec![]));
         }
         if self.observed.ticket_called.is_some_and(|at| self.now.since(at) < EC2_CALL_TIMEOUT) {
             let detail = "the event store is not accepting writes; starting the node again";
-            return Some(self.delayed(reason::STORE_AWAY, detail, vec![]));
+            return Some(self.delayed(Code::STORE_AWAY, detail, vec![]));
         }
         let call = Call::StartInstance { instance: self.current.instance.clone() };
         Some(Proposal::Act(Action { node: self.node(), call, warrant: Warrant::ReturnTicket(ticket) }))
@@ -321,14 +321,14 @@ impl NodeContext<'_> {
         match seen.instance.state {
             // This is most likely a stale description from before the stop.
             InstanceState::Running if !expected && seen.at.since(seen.state_since) < SETTLE_AFTER => Some(self.wait(
-                reason::INSTANCE_STARTING,
+                Code::INSTANCE_STARTING,
                 format!("EC2 reports the instance as running with type {has}"),
                 vec![],
             )),
             InstanceState::Running => Some(self.runs(seen, false)),
             InstanceState::Pending if self.intent_age() > START_TIMEOUT => {
                 let found = format!("{} has been pending for {}", seen.instance.id, lasting(self.intent_age()));
-                Some(self.parked(reason::INSTANCE_STARTS_NOT, found, STUCK_HOST))
+                Some(self.parked(Code::INSTANCE_STARTS_NOT, found, STUCK_HOST))
             }
             InstanceState::Pending => Some(self.start_awaited()),
             InstanceState::Terminated | InstanceState::ShuttingDown => Some(self.terminated(seen)),
@@ -353,7 +353,7 @@ impl NodeContext<'_> {
     pub(super) fn start_awaited(&self) -> Proposal {
         let state = self.description().map_or("unknown".to_owned(), |seen| seen.instance.state.to_string());
         let numbers = vec![Measurement::Seconds.of(self.intent_age().as_secs_f64())];
-        self.wait(reason::INSTANCE_STARTING, format!("EC2 reports the instance as {state}"), numbers)
+        self.wait(Code::INSTANCE_STARTING, format!("EC2 reports the instance as {state}"), numbers)
     }
 
     /// Waits for a start with an unknown outcome. The start counts as lost once EC2 has reported `stopped` for long
@@ -371,7 +371,7 @@ impl NodeContext<'_> {
         }
         let (id, state) = (&seen.instance.id, seen.instance.state);
         let found = format!("{id} is {state}, although its start was requested {} ago", lasting(age));
-        Some(self.parked(reason::INSTANCE_STOPS_NOT, found, STUCK_HOST))
+        Some(self.parked(Code::INSTANCE_STOPS_NOT, found, STUCK_HOST))
     }
 
     /// Records a failed start. EC2's error code determines whether the same type is retried.

@@ -23,7 +23,7 @@ use super::super::limits::{
 };
 use super::super::state::Step;
 use super::{NodeContext, Proposal};
-use crate::domain::reason;
+use crate::domain::reason::Code;
 
 /// A step that makes a call, with the handlers for each stage of that call.
 pub(super) struct CallStep {
@@ -89,7 +89,7 @@ pub(super) const CALL_STEPS: [CallStep; 9] = [
         visible_within: ACT_WINDOW.saturating_add(EC2_CALL_TIMEOUT).saturating_add(SETTLE_AFTER),
         awaited: |node| {
             node.wait(
-                reason::INSTANCE_STOPPING,
+                Code::INSTANCE_STOPPING,
                 "EC2 accepted the stop request, but still reports the instance as running",
                 vec![],
             )
@@ -104,7 +104,7 @@ pub(super) const CALL_STEPS: [CallStep; 9] = [
         effect: |node| node.type_seen(),
         call: |node| Ok(node.modify_call()),
         visible_within: SETTLE_AFTER,
-        awaited: |node| node.wait(reason::TYPE_AWAITED, "EC2 does not show the instance's new type yet", vec![]),
+        awaited: |node| node.wait(Code::TYPE_AWAITED, "EC2 does not show the instance's new type yet", vec![]),
         outcome_unknown: |node| node.await_description_after_call(),
         max_attempts: CALL_TRIES_MAX,
         retry: |node| node.stopped(),
@@ -153,7 +153,7 @@ pub(super) const CALL_STEPS: [CallStep; 9] = [
             Ok(Call::Untag { instance: node.current.instance.clone(), value })
         },
         visible_within: SETTLE_AFTER,
-        awaited: |node| node.wait(reason::TAG_AWAITED, "EC2 still shows the tag that was removed", vec![]),
+        awaited: |node| node.wait(Code::TAG_AWAITED, "EC2 still shows the tag that was removed", vec![]),
         outcome_unknown: |node| node.await_description_after_call(),
         max_attempts: UNTAG_TRIES_MAX,
         retry: |node| node.request_untag(vec![]),

@@ -12,7 +12,7 @@ use super::intent::IntentStatus;
 use super::pre_stop_checks::{Obstacle, closed_window};
 use super::{NodeContext, Proposal, record, record_all};
 use crate::domain::instance::InstanceState;
-use crate::domain::reason;
+use crate::domain::reason::{self, Code};
 use crate::domain::time::lasting;
 use crate::domain::words::without_code;
 
@@ -70,7 +70,7 @@ impl NodeContext<'_> {
                 // The description may be stale, because a node on a stopped instance cannot respond. If EC2 keeps
                 // reporting `stopped`, the instance did stop, and the responses come from another machine.
                 let detail = "EC2 reports the instance as stopped, but the node is still responding";
-                return Some(self.wait(reason::INSTANCE_STOPPING, detail, vec![]));
+                return Some(self.wait(Code::INSTANCE_STOPPING, detail, vec![]));
             }
             InstanceState::Stopped => {
                 return Some(record(self.was_stopped(seen, self.ec2_evidence(seen))));
@@ -94,7 +94,7 @@ impl NodeContext<'_> {
     pub(super) fn stop_call(&self) -> Result<Call, Proposal> {
         if self.state.broken.is_some() || self.must_not_stop() && !self.has_run() {
             let detail = "the stop was aborted, because the update must not continue now";
-            return Err(self.wait(reason::STOP_CALLED_OFF, detail, vec![]));
+            return Err(self.wait(Code::STOP_CALLED_OFF, detail, vec![]));
         }
         // A check has failed since the intent was recorded. The intent expires, and the step starts over.
         if let Some(first) = safety::stop_blockers(&self.cluster, &self.current.node).first() {
@@ -102,11 +102,9 @@ impl NodeContext<'_> {
         }
         match self.description().map(|seen| self.is_tag_in_place(seen)) {
             Some(Some(true)) => Ok(Call::StopInstance { instance: self.current.instance.clone() }),
-            Some(Some(false) | None) | None => Err(self.wait(
-                reason::FENCE_UNSEEN,
-                "waiting for EC2 to show this update's tag on the instance",
-                vec![],
-            )),
+            Some(Some(false) | None) | None => {
+                Err(self.wait(Code::FENCE_UNSEEN, "waiting for EC2 to show this update's tag on the instance", vec![]))
+            }
         }
     }
 
@@ -129,7 +127,7 @@ impl NodeContext<'_> {
             // The instance may have been stopped and started again, in which case this update must recover the node.
             let (node, id) = (&self.current.node, &seen.instance.id);
             return Some(self.parked(
-                reason::STOP_UNRESOLVED,
+                Code::STOP_UNRESOLVED,
                 format!("{node} is not responding, although {id} is running; it is not known whether EC2 restarted it"),
                 &format!(
                     "check the node's log and start its process; or stop the instance, and the update starts it again: \
@@ -138,7 +136,7 @@ impl NodeContext<'_> {
             ));
         }
         let numbers = vec![Measurement::Seconds.of(self.intent_age().as_secs_f64())];
-        Some(self.wait(reason::STOP_UNRESOLVED, "it is not known yet whether EC2 received the stop request", numbers))
+        Some(self.wait(Code::STOP_UNRESOLVED, "it is not known yet whether EC2 received the stop request", numbers))
     }
 
     /// Waits for an instance that is stopping, even if the stop is external. A stop takes a minute or two, and the
@@ -147,20 +145,20 @@ impl NodeContext<'_> {
         let since = self.now.since(self.current.step_seen);
         if since > STOP_TIMEOUT {
             return self.parked(
-                reason::INSTANCE_STOPS_NOT,
+                Code::INSTANCE_STOPS_NOT,
                 format!("{} has been {} for {}", seen.instance.id, seen.instance.state, lasting(since)),
                 STUCK_HOST,
             );
         }
         let numbers = vec![Measurement::Seconds.of(since.as_secs_f64())];
-        self.wait(reason::INSTANCE_STOPPING, format!("EC2 reports the instance as {}", seen.instance.state), numbers)
+        self.wait(Code::INSTANCE_STOPPING, format!("EC2 reports the instance as {}", seen.instance.state), numbers)
     }
 
     pub(super) fn stopped_and_started(&self, seen: &InstanceSeen) -> Proposal {
         let stopped = self.was_stopped(seen, safety::evidence(&self.cluster));
         let Proposal::Record(started, _) = self.started_without_intent(seen) else {
             return self.wait(
-                reason::INSTANCE_STARTING,
+                Code::INSTANCE_STARTING,
                 format!("EC2 reports the instance as {}", seen.instance.state),
                 vec![],
             );
@@ -185,7 +183,7 @@ impl NodeContext<'_> {
     pub(super) fn terminated(&self, seen: &InstanceSeen) -> Proposal {
         let found = format!("{} is {}", seen.instance.id, seen.instance.state);
         if seen.times < 2 {
-            return self.wait(INSTANCE_TERMINATED, found, vec![]);
+            return self.wait(Code::INSTANCE_TERMINATED, found, vec![]);
         }
         let (node, code, remedy) = (self.node(), INSTANCE_TERMINATED.into(), REPLACE_NODE.into());
         let observed = self.ec2_evidence(seen);
@@ -216,9 +214,8 @@ impl NodeContext<'_> {
     pub(super) fn await_first_poll(&self, seen: &InstanceSeen) -> Option<Proposal> {
         let track = self.observed.took_over_at.and(self.observed.watch.node(&self.current.node))?;
         let is_known = track.silent_since.is_some() || track.view_requested_at > Some(seen.state_since);
-        (!is_known && self.now.since(seen.state_since) < NODE_CALL_TIMEOUT).then(|| {
-            self.wait(reason::INSTANCE_STOPPING, "checking that the node has stopped with its instance", vec![])
-        })
+        (!is_known && self.now.since(seen.state_since) < NODE_CALL_TIMEOUT)
+            .then(|| self.wait(Code::INSTANCE_STOPPING, "checking that the node has stopped with its instance", vec![]))
     }
 
     /// Whether the node has refreshed its own gossip entry since the intent was recorded. In a single-node cluster any

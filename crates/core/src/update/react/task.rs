@@ -2,10 +2,11 @@
 
 use super::super::measurement::Measurement;
 use super::super::observed::Observed;
-use super::super::state::{State, TASK_RUNS};
+use super::super::state::State;
 use super::pre_stop_checks::closed_window;
 use super::{NodeContext, Proposal};
 use crate::domain::instance::InstanceState;
+use crate::domain::reason::Code;
 
 /// Whether a resumable task must be suspended now: the update is paused, cancelled or rolling back, or its maintenance
 /// window has closed.
@@ -22,6 +23,6 @@ impl NodeContext<'_> {
         }
         let seconds = Measurement::Seconds.of(self.now.since(self.current.step_seen).as_secs_f64());
         let detail = "the requested operation is running on the node".into();
-        Proposal::TaskRuns(self.waiting(TASK_RUNS, detail, vec![seconds], false))
+        Proposal::TaskRuns(self.waiting(Code::TASK_RUNS, detail, vec![seconds], false))
     }
 }

@@ -3,9 +3,9 @@
 
 use super::super::limits::PERSON_AFTER;
 use super::super::observed::InstanceSeen;
-use super::super::state::TLS_FAILED;
 use super::{NodeContext, Proposal, UpdateContext};
 use crate::domain::ids::NodeName;
+use crate::domain::reason::Code;
 
 const REMEDY: &str = "add the CA that signed the node's certificate to the cluster's ca_file, or give the node a \
     certificate from a CA in that file that covers its address or the cluster's cluster_dns";
@@ -18,7 +18,7 @@ impl UpdateContext<'_> {
     /// Waits for a node that blocks the next step only because of a TLS error. `blocked` names the step.
     pub(super) fn blocked_by_tls(&self, node: &NodeName, blocked: &str) -> Option<Proposal> {
         let error = self.tls_error(node)?;
-        Some(self.delayed_by_node(node, TLS_FAILED, format!("{blocked}: {node}: {error}; {REMEDY}"), vec![]))
+        Some(self.delayed_by_node(node, Code::TLS_FAILED, format!("{blocked}: {node}: {error}; {REMEDY}"), vec![]))
     }
 }
 
@@ -31,9 +31,9 @@ impl NodeContext<'_> {
         let found = format!("{node} is running, but this worker cannot connect: {error}");
         let since = self.state.delayed_since();
         Some(if since.is_some_and(|since| self.now.since(since) > PERSON_AFTER) {
-            self.parked(TLS_FAILED, found, &format!("{REMEDY}; the update then continues automatically"))
+            self.parked(Code::TLS_FAILED, found, &format!("{REMEDY}; the update then continues automatically"))
         } else {
-            self.delayed(TLS_FAILED, format!("{found}; {REMEDY}"), vec![])
+            self.delayed(Code::TLS_FAILED, format!("{found}; {REMEDY}"), vec![])
         })
     }
 }

@@ -22,7 +22,7 @@ use crate::domain::catch_up::level;
 use crate::domain::cluster::NodeState;
 use crate::domain::ids::NodeName;
 use crate::domain::instance::InstanceState;
-use crate::domain::reason;
+use crate::domain::reason::Code;
 use crate::domain::time::{Moment, lasting};
 use crate::domain::watch::{ClusterWatch, FirstSeen};
 
@@ -93,7 +93,7 @@ impl NodeContext<'_> {
         if since > self.observed.policy.first_answer_timeout || refused {
             return self.handle_unresponsive(seen, since);
         }
-        self.wait(reason::NODE_BOOTING, BOOTING, vec![Measurement::Seconds.of(since.as_secs_f64())])
+        self.wait(Code::NODE_BOOTING, BOOTING, vec![Measurement::Seconds.of(since.as_secs_f64())])
     }
 
     /// Handles a node that has been unresponsive for too long: reboots it once if the request allows that, restores its
@@ -119,7 +119,7 @@ impl NodeContext<'_> {
         };
         let (node, silence, why) = (&self.current.node, lasting(since), self.last_poll_error());
         let found = format!("{node} did not respond within {silence}, although its instance is running{tried}{why}");
-        self.parked(reason::NODE_SILENT, found, &self.unresponsive_remedy(seen))
+        self.parked(Code::NODE_SILENT, found, &self.unresponsive_remedy(seen))
     }
 
     /// Blocks the restart of an unresponsive node if it may only be unreachable from this worker, or if another voter
@@ -128,7 +128,7 @@ impl NodeContext<'_> {
         let (node, silence) = (&self.current.node, lasting(since));
         if !self.reaches_others() {
             let detail = "this worker cannot reach any other node either, so the node is not restarted";
-            return Some(self.delayed(reason::NODE_SILENT, detail, vec![]));
+            return Some(self.delayed(Code::NODE_SILENT, detail, vec![]));
         }
         if !self.other_voters_respond() {
             let found = format!(
@@ -137,7 +137,7 @@ impl NodeContext<'_> {
             );
             let remedy = "check the logs of both nodes, and do not stop any other node; the update continues once \
                 all other voters respond";
-            return Some(self.parked(reason::NODE_SILENT, found, remedy));
+            return Some(self.parked(Code::NODE_SILENT, found, remedy));
         }
         // The node is in service, and the quorum may depend on it. Only this worker's connection to it is broken.
         if let Some(who) = self.cluster.seen_alive_by(node) {
@@ -147,13 +147,12 @@ impl NodeContext<'_> {
             );
             let remedy = "check the node's log, and do not restart it yet: it may be unreachable only from the worker \
                  (certificate, address, security group)";
-            return Some(self.parked(reason::NODE_SILENT, found, remedy));
+            return Some(self.parked(Code::NODE_SILENT, found, remedy));
         }
         // This worker must itself have observed the node as unresponsive for the whole timeout.
         let watched = self.observed.watch.silent_for(node, self.now);
         let numbers = || vec![Measurement::Seconds.of(watched.as_secs_f64())];
-        (watched < self.observed.policy.first_answer_timeout)
-            .then(|| self.wait(reason::NODE_BOOTING, BOOTING, numbers()))
+        (watched < self.observed.policy.first_answer_timeout).then(|| self.wait(Code::NODE_BOOTING, BOOTING, numbers()))
     }
 
     fn request_reboot(&self, seen: &InstanceSeen) -> Proposal {
@@ -184,7 +183,7 @@ impl NodeContext<'_> {
     }
 
     pub(super) fn reboot_unknown(&self) -> Proposal {
-        self.wait(reason::REBOOT_UNRESOLVED, "it is not known yet whether EC2 received the reboot request", vec![])
+        self.wait(Code::REBOOT_UNRESOLVED, "it is not known yet whether EC2 received the reboot request", vec![])
     }
 
     /// Retries the reboot, after repeating the checks that preceded the first attempt.
@@ -217,7 +216,7 @@ impl NodeContext<'_> {
         );
         let remedy = "do not restart the node: correct the cluster's ca_file, or whatever else prevents the worker \
             from connecting; the update then continues automatically";
-        Some(self.parked(NODE_NOT_REACHED, found, remedy))
+        Some(self.parked(Code::NODE_NOT_REACHED, found, remedy))
     }
 
     /// The error of the last poll in parentheses, to append to a message. Empty if there is none.
@@ -263,7 +262,7 @@ impl NodeContext<'_> {
         match self.is_tag_in_place(seen) {
             Some(true) => self.request_stop(seen),
             Some(false) => self.parked(
-                reason::FENCE_MISSING,
+                Code::FENCE_MISSING,
                 format!("{id} no longer has this update's tag, and cannot be stopped without it"),
                 &format!(
                     "find out who removed the tag, then stop the instance, and the update starts it with its original \

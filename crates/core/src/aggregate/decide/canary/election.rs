@@ -6,14 +6,13 @@ use std::time::Duration;
 use super::super::Deciding;
 use super::super::intent::EffectStatus;
 use super::Next;
-use crate::aggregate::codes::CANARY;
 use crate::aggregate::fold::Election;
 use crate::aggregate::{
     Canary, Decision, EffectReport, ElectionEnded, ElectionPurpose, ElectionRequested, Execution, GateName, Outcome,
     SideEffect,
 };
 use crate::domain::ids::NodeName;
-use crate::domain::reason;
+use crate::domain::reason::Code;
 use crate::update::action::CallOutcome;
 use crate::update::limits::{CANARY_RESIGNATIONS_MAX, LASTING, RESIGNATION_TIMEOUT};
 use crate::update::state::round_ms;
@@ -60,7 +59,7 @@ impl Deciding<'_> {
         let id = self.observed.update;
         let remedy =
             format!("{check}; to try again: `esdb-rollout retry {id}`; to end the update: `esdb-rollout cancel {id}`");
-        self.park(Some(GateName::Canary), reason::CANARY_NOT_ELECTED, found, remedy)
+        self.park(Some(GateName::Canary), Code::CANARY_NOT_ELECTED, found, remedy)
     }
 
     /// The priority change or resignation whose intent was just recorded.
@@ -115,7 +114,7 @@ impl Deciding<'_> {
             _ if age > LASTING => not_held(Outcome::Unknown, "no voter has stayed the leader"),
             _ => self.wait(
                 Some(&requested.node),
-                CANARY,
+                Code::CANARY,
                 format!("{} resigns; waiting for the election", requested.node),
             ),
         })

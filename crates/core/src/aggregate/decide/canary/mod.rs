@@ -11,7 +11,7 @@ use super::Deciding;
 use super::gates::Gated;
 use crate::aggregate::{Canary, CanaryReplaced, CanarySelected, Decision, ElectionPurpose, resign_by_hand};
 use crate::domain::ids::NodeName;
-use crate::domain::reason;
+use crate::domain::reason::Code;
 use crate::update::event::{ApprovalAwaited, Gate};
 use crate::update::limits::PERSON_AFTER;
 use crate::update::react::Proposal;
@@ -169,7 +169,7 @@ impl Deciding<'_> {
                 let found = format!("the canary {node} has failed, and no other voter leads: {}", waiting.detail);
                 let (by_hand, _) = resign_by_hand(&canary.selected.resign_url);
                 let remedy = format!("fix the cause, and the update continues automatically; {by_hand}");
-                Next::Other(self.park(None, reason::CANARY_STILL_LEADS, found, remedy))
+                Next::Other(self.park(None, Code::CANARY_STILL_LEADS, found, remedy))
             }
             blocked => Next::blocked(blocked),
         })

@@ -4,12 +4,11 @@ use std::time::Duration;
 
 use super::super::Deciding;
 use super::super::intent::EffectStatus;
-use crate::aggregate::codes::CANARY;
 use crate::aggregate::fold::PriorityChange;
 use crate::aggregate::{Decision, ElectionPriorityRequested, ElectionPriorityRestored, Execution, SideEffect};
 use crate::domain::ids::NodeName;
 use crate::domain::instance::InstanceState;
-use crate::domain::reason;
+use crate::domain::reason::Code;
 use crate::domain::time::Moment;
 use crate::update::limits::{PERSON_AFTER, PRIORITY_TIMEOUT, PRIORITY_TRIES_MAX};
 
@@ -56,7 +55,7 @@ impl Deciding<'_> {
         if self.priority_call_ended(change).is_none() {
             return Some(self.wait(
                 Some(node),
-                CANARY,
+                Code::CANARY,
                 format!("setting the priority of {node} to {}", change.priority),
             ));
         }
@@ -72,7 +71,7 @@ impl Deciding<'_> {
         let restored = || Some(Decision::record(ElectionPriorityRestored { node: node.clone(), priority: *original }));
         let detail = || format!("restoring the priority of {node} to {original}");
         let Some(ended) = self.priority_call_ended(change).filter(|_| !self.took_over_recently()) else {
-            return Some(self.wait(Some(node), CANARY, detail()));
+            return Some(self.wait(Some(node), Code::CANARY, detail()));
         };
         // A priority is held in memory, so it ends with the process.
         let described = self.observed.instances.get(&self.state.member(node)?.instance).filter(|seen| seen.at > ended);
@@ -91,7 +90,7 @@ impl Deciding<'_> {
         if change.restorations > 0 && confirmed.is_some_and(|own| own.priority == *original) {
             return restored();
         }
-        let is_parked = self.is_parked(None, reason::PRIORITY_NOT_RESTORED);
+        let is_parked = self.is_parked(None, Code::PRIORITY_NOT_RESTORED);
         let backoff = if is_parked { PARKED_BACKOFF } else { PRIORITY_TIMEOUT };
         let is_due = change.restorations == 0 || confirmed.is_some() && self.now.since(ended) >= backoff;
         if let Some(own) = own
@@ -108,7 +107,7 @@ impl Deciding<'_> {
         }
         let is_overdue = is_due && own.is_some() || self.now.since(ended) > PERSON_AFTER;
         if !is_overdue || is_unwanted && self.lifecycle()?.cluster.is_down(node) {
-            return Some(self.wait(Some(node), CANARY, detail()));
+            return Some(self.wait(Some(node), Code::CANARY, detail()));
         }
         let remedy = format!(
             "check that {node} responds, and that the worker's user is in $ops; or set it as an admin: POST \
@@ -116,7 +115,7 @@ impl Deciding<'_> {
         );
         Some(self.park(
             None,
-            reason::PRIORITY_NOT_RESTORED,
+            Code::PRIORITY_NOT_RESTORED,
             format!("the priority of {node} could not be restored to {original}"),
             remedy,
         ))

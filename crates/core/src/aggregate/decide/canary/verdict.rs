@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use super::super::Deciding;
 use super::election::SETTLES_WITHIN;
-use crate::aggregate::codes::{CANARY, HOOK_RUNS};
 use crate::aggregate::fold::duration;
 use crate::aggregate::signals::HEALTH_FAILURES_MAX;
 use crate::aggregate::{
@@ -13,6 +12,7 @@ use crate::aggregate::{
     LeaderMeasured, NewEntry, Query,
 };
 use crate::domain::cluster::NodeState;
+use crate::domain::reason::Code;
 use crate::domain::time::{Moment, lasting};
 use crate::domain::writes::milliseconds;
 use crate::update::event::WritesProbed;
@@ -51,7 +51,7 @@ impl Deciding<'_> {
     pub(super) fn measuring(&self, canary: &Canary) -> Decision {
         self.probe_failure().unwrap_or_else(|| {
             let whose = if canary.started.is_some() { "the canary" } else { "the leader" };
-            self.wait(Some(&canary.selected.node), CANARY, format!("measuring the writes of {whose}"))
+            self.wait(Some(&canary.selected.node), Code::CANARY, format!("measuring the writes of {whose}"))
         })
     }
 
@@ -184,7 +184,7 @@ impl Deciding<'_> {
         let is_healthy = self.signals.health.fresh(self.now).is_some_and(|answer| answer.reason.is_none());
         match self.hook_name(Hook::WhileOut).filter(|_| !is_healthy && !self.is_overridden(GateName::WhileOut)) {
             Some(name) => {
-                self.wait(Some(node), HOOK_RUNS, format!("while_out `{name}` is polled before the canary passes"))
+                self.wait(Some(node), Code::HOOK_RUNS, format!("while_out `{name}` is polled before the canary passes"))
             }
             None => {
                 let passed = CanaryPassed { node: node.clone() };

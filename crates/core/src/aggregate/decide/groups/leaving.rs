@@ -4,13 +4,13 @@
 use std::time::Duration;
 
 use super::super::Deciding;
-use crate::aggregate::codes::GROUP_NOT_SUSPENDED;
 use crate::aggregate::{Decision, GateName};
 use crate::domain::auto_scaling::Group;
 use crate::domain::ids::NodeName;
+use crate::domain::reason::Code;
 use crate::update::event::PlannedMember;
 use crate::update::limits::PERSON_AFTER;
-use crate::update::plan::{LEAVING_CHECK, LEAVING_REMEDY};
+use crate::update::plan::LEAVING_REMEDY;
 
 /// The polling interval for a group that the worker cannot read and needs no permission for.
 const OPTIONAL_POLL_EVERY: Duration = Duration::from_secs(60);
@@ -62,7 +62,7 @@ impl Deciding<'_> {
                 (Some(group), _) => self.await_voter(node, voter, group),
                 (None, Some(error)) => Some(self.unreadable(node, name, error)),
                 (None, None) => {
-                    Some(self.wait(Some(node), GROUP_NOT_SUSPENDED, format!("reading Auto Scaling group {name}")))
+                    Some(self.wait(Some(node), Code::GROUP_NOT_SUSPENDED, format!("reading Auto Scaling group {name}")))
                 }
             }
         })
@@ -73,13 +73,18 @@ impl Deciding<'_> {
         let departure = group.departure(&voter.instance)?;
         let found = format!("{node} is not taken down, because {} of {} {departure}", voter.instance, voter.node);
         let gate = Some(GateName::GroupSuspension);
-        Some(match self.is_parked(gate, LEAVING_CHECK) || self.delayed_for(LEAVING_CHECK, PERSON_AFTER) {
-            true => {
-                let cancel = format!("esdb-rollout cancel {}", self.observed.update);
-                let remedy = format!("{LEAVING_REMEDY}; this update cannot continue with a replacement: `{cancel}`");
-                self.park(gate, LEAVING_CHECK, found, remedy)
-            }
-            false => self.delay(Some(node), LEAVING_CHECK, found),
-        })
+        Some(
+            match self.is_parked(gate, Code::AUTO_SCALING_LEAVING)
+                || self.delayed_for(Code::AUTO_SCALING_LEAVING, PERSON_AFTER)
+            {
+                true => {
+                    let cancel = format!("esdb-rollout cancel {}", self.observed.update);
+                    let remedy =
+                        format!("{LEAVING_REMEDY}; this update cannot continue with a replacement: `{cancel}`");
+                    self.park(gate, Code::AUTO_SCALING_LEAVING, found, remedy)
+                }
+                false => self.delay(Some(node), Code::AUTO_SCALING_LEAVING, found),
+            },
+        )
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::super::{Deciding, parked_at};
-use crate::aggregate::codes::{GROUP_NOT_SUSPENDED, GROUP_SUSPENSION_LIFTED};
+use crate::aggregate::codes::GROUP_SUSPENSION_LIFTED;
 use crate::aggregate::fold::GroupState;
 use crate::aggregate::{
     Decision, Disruption, Extension, GateName, GroupObserved, GroupSuspendRequested, GroupSuspensionLifted,
@@ -15,10 +15,10 @@ use crate::domain::auto_scaling::{
 };
 use crate::domain::ids::{InstanceId, NodeName};
 use crate::domain::instance::HOLD_TAG;
+use crate::domain::reason::Code;
 use crate::update::event::{Event, ForeignChangeSeen, UpdateParked};
 use crate::update::limits::PERSON_AFTER;
 use crate::update::observed::{InstanceSeen, Observed};
-use crate::update::plan::LEAVING_CHECK;
 use crate::update::react::answer;
 use crate::update::state::{InHand, STOP_NOT_DONE, Step, TURNED_BACK};
 
@@ -124,13 +124,13 @@ impl Deciding<'_> {
         let is_allowed = self.update.groups.lifted.is_none() || current.started_type.is_some();
         let is_protected = |group: &Group| is_allowed && protects_members(&group.suspended);
         let unprotected = self.group_of(&current.node).and_then(|name| {
-            self.group_step().or_else(|| confirm(name, &is_protected, GROUP_NOT_SUSPENDED, "the suspension of"))
+            self.group_step().or_else(|| confirm(name, &is_protected, Code::GROUP_NOT_SUSPENDED, "the suspension of"))
         });
         let voters = self.voters_to_confirm(&current.node);
         unprotected.or_else(|| {
             voters.iter().filter(|_| self.may_be_voting(current)).find_map(|(voter, name)| {
                 let stays = |group: &Group| group.departure(&voter.instance).is_none();
-                confirm(name, &stays, LEAVING_CHECK, &format!("the state of {} in", voter.node))
+                confirm(name, &stays, Code::AUTO_SCALING_LEAVING, &format!("the state of {} in", voter.node))
             })
         })
     }
@@ -139,7 +139,7 @@ impl Deciding<'_> {
     fn protect(&self, node: &NodeName) -> Option<Decision> {
         let name = self.group_of(node)?;
         let state = self.update.groups.by_name.get(name);
-        let waits = |detail| Some(self.wait(Some(node), GROUP_NOT_SUSPENDED, detail));
+        let waits = |detail| Some(self.wait(Some(node), Code::GROUP_NOT_SUSPENDED, detail));
         let Some(group) = self.current_description(name) else {
             return match self.signals.groups.error(name) {
                 Some(error) => Some(self.unreadable(node, name, error)),
@@ -162,12 +162,12 @@ impl Deciding<'_> {
 
     pub(super) fn unreadable(&self, node: &NodeName, name: &str, error: &str) -> Decision {
         let found = format!("{node} is not taken down, because Auto Scaling group {name} cannot be read: {error}");
-        if !self.delayed_for(GROUP_NOT_SUSPENDED, PERSON_AFTER) {
-            return self.delay(Some(node), GROUP_NOT_SUSPENDED, found);
+        if !self.delayed_for(Code::GROUP_NOT_SUSPENDED, PERSON_AFTER) {
+            return self.delay(Some(node), Code::GROUP_NOT_SUSPENDED, found);
         }
         let remedy = "check that the worker can reach Auto Scaling and has autoscaling:DescribeAutoScalingGroups; the \
                       update then continues automatically";
-        self.park(Some(GateName::GroupSuspension), GROUP_NOT_SUSPENDED, found, remedy.into())
+        self.park(Some(GateName::GroupSuspension), Code::GROUP_NOT_SUSPENDED, found, remedy.into())
     }
 
     /// Suspends a group that is not protected. Parks the update if this worker is not allowed to suspend the group, or
@@ -182,7 +182,7 @@ impl Deciding<'_> {
             Some((failures, reason)) => {
                 let found = format!("{found}; it could not be suspended: {reason}");
                 if *failures < ATTEMPTS_BEFORE_PARKING {
-                    return self.delay(Some(node), GROUP_NOT_SUSPENDED, found);
+                    return self.delay(Some(node), Code::GROUP_NOT_SUSPENDED, found);
                 }
                 (found, "allow the worker's role autoscaling:SuspendProcesses and autoscaling:ResumeProcesses")
             }
@@ -190,7 +190,7 @@ impl Deciding<'_> {
         let command = processes_command("suspend", &group.name, REQUIRED_PROCESSES);
         let remedy =
             format!("the update continues automatically once the group is suspended; {fix}, or run: `{command}`");
-        self.park(Some(GateName::GroupSuspension), GROUP_NOT_SUSPENDED, found, remedy)
+        self.park(Some(GateName::GroupSuspension), Code::GROUP_NOT_SUSPENDED, found, remedy)
     }
 
     /// The intent to suspend the processes that are still active, if this worker may suspend them.
@@ -250,7 +250,7 @@ impl Deciding<'_> {
     pub(in crate::aggregate::decide) fn lift_blocks(&self) -> Option<Decision> {
         let (name, processes) = self.update.groups.lifted.as_ref()?;
         let UpdateParked { found, remedy, .. } = self.lift_alert(name, processes);
-        Some(self.park(Some(GateName::GroupLifted), GROUP_SUSPENSION_LIFTED, found, remedy))
+        Some(self.park(Some(GateName::GroupLifted), Code::GROUP_SUSPENSION_LIFTED, found, remedy))
     }
 
     /// Parks the update again instead of waiting, if a lifted suspension is still unacknowledged after the current node

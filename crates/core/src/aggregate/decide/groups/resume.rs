@@ -6,10 +6,10 @@
 use std::time::Duration;
 
 use super::super::Deciding;
-use crate::aggregate::codes::{GROUP_NOT_RESUMED, STORE_AWAY};
 use crate::aggregate::fold::GroupState;
 use crate::aggregate::{AdoptedGroup, Decision, GateName, GroupLeftSuspended, GroupResumeRequested};
 use crate::domain::auto_scaling::processes_command;
+use crate::domain::reason::Code;
 use crate::update::event::Event;
 use crate::update::limits::{PERSON_AFTER, TAKE_OVER_QUIET};
 
@@ -36,7 +36,7 @@ impl Deciding<'_> {
     pub(in crate::aggregate::decide) fn groups_to_adopt(&self) -> Result<Vec<AdoptedGroup>, Box<Decision>> {
         let groups = self.signals.groups_to_adopt.clone().unwrap_or(Ok(Vec::new()));
         groups.map_err(|error| {
-            Box::new(self.wait(None, STORE_AWAY, format!("cannot read the superseded update: {error}")))
+            Box::new(self.wait(None, Code::STORE_AWAY, format!("cannot read the superseded update: {error}")))
         })
     }
 
@@ -97,7 +97,7 @@ impl Deciding<'_> {
     }
 
     fn await_resume(&self, name: &str) -> Decision {
-        self.wait(None, GROUP_NOT_RESUMED, format!("resuming Auto Scaling group {name}"))
+        self.wait(None, Code::GROUP_NOT_RESUMED, format!("resuming Auto Scaling group {name}"))
     }
 
     /// Waits for a group that cannot be resumed, then sends an alert, and finally leaves the group suspended. A superseded
@@ -106,7 +106,7 @@ impl Deciding<'_> {
         let found = format!("Auto Scaling group {name} is still suspended; last recorded cause: {reason}");
         let waited = self.update.groups.resume_delayed_at.map_or(Duration::ZERO, |since| self.now.since(since));
         let gate = Some(GateName::GroupResume);
-        let is_parked = self.is_parked(gate, GROUP_NOT_RESUMED);
+        let is_parked = self.is_parked(gate, Code::GROUP_NOT_RESUMED);
         // A cancelled or failed update must free its cluster, so it ends once the alert has had time to be sent.
         let gives_up = !completes && is_parked && waited > PARKS_AFTER + PERSON_AFTER;
         let processes = state.to_resume().into_iter().cloned().collect();
@@ -122,7 +122,7 @@ impl Deciding<'_> {
         if waited < PARKS_AFTER && !is_parked {
             let minutes = PARKS_AFTER.as_secs() / 60;
             let detail = format!("{found}; the worker alerts after waiting for {minutes} minutes");
-            return self.delay(None, GROUP_NOT_RESUMED, detail);
+            return self.delay(None, Code::GROUP_NOT_RESUMED, detail);
         }
         let resume = processes_command("resume", name, &processes);
         let remedy = match completes {
@@ -135,6 +135,6 @@ impl Deciding<'_> {
                 format!("the update ends without resuming the group; once every member is healthy, run: `{resume}`")
             }
         };
-        self.park(gate, GROUP_NOT_RESUMED, found, remedy)
+        self.park(gate, Code::GROUP_NOT_RESUMED, found, remedy)
     }
 }
