@@ -536,7 +536,7 @@ mod tests {
         }
     }
 
-    #[tokio::test(start_paused = true)]
+    #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
     async fn rollback_during_a_command_reports_a_cancellation() {
         let rig = Rig::new(quick_world(406));
         let data = json!({ "cluster": "prod", "strategy": "Command", "run": { "command": "upgrade" } });

@@ -118,7 +118,7 @@ mod tests {
 
     use super::*;
 
-    #[tokio::test(start_paused = true)]
+    #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
     async fn an_idle_connection_outlives_the_timeout_of_a_load_balancer() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();

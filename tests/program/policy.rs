@@ -120,7 +120,7 @@ async fn update_without(denied: BTreeSet<String>, strategy: &str) -> Option<Vec<
 
 /// Each operation runs as usual with only its policy, and does not when one more action is denied. An action that
 /// several policies share is denied only for the first.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn each_policy_is_sufficient_and_each_of_its_actions_is_needed() {
     let (all, mut tested) = (actions(&with_every_feature(), "ec2"), BTreeSet::new());
     for (options, strategy, expected) in [

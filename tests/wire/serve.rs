@@ -203,7 +203,7 @@ impl Document {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_api_conforms_to_its_openapi_document() {
     let (first, second, mut served) = two_updates().await;
     served.until("/api/updates", |found| found["complete"] == true).await;
@@ -261,7 +261,7 @@ async fn the_api_conforms_to_its_openapi_document() {
     assert!(errors.is_empty(), "{}", errors.join("\n"));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_api_shows_a_stopped_node_and_accepts_commands() {
     let (first, second, served) = two_updates().await;
     let found = served.until("/api/updates", |found| found["complete"] == true).await;
@@ -338,7 +338,7 @@ async fn the_api_shows_a_stopped_node_and_accepts_commands() {
     assert_eq!(none.status(), 204);
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_report_is_a_download_in_the_requested_time_zone() {
     let (first, _second, served) = two_updates().await;
     let report = format!("/api/updates/{}/report", first.update);
@@ -361,7 +361,7 @@ async fn the_report_is_a_download_in_the_requested_time_zone() {
     assert_eq!((rows(&drawn), rows(&html)), (4, 4));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_api_plans_updates_and_freezes_clusters() {
     let rig = Rig::new(quick_world(79));
     let (_worker, mut served) = Served::start(rig.worker(0), Some(TOKENS));
@@ -461,7 +461,7 @@ async fn tokens_and_host_names_control_access() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_repeated_request_starts_one_update() {
     let rig = Rig::new(quick_world(74));
     assert!(rig.history().await.is_empty(), "the event store is available");
@@ -566,7 +566,7 @@ async fn a_repeated_request_starts_one_update() {
     assert_eq!(nothing["remedy"], "the web page is at /rollout/, and /rollout/api/openapi.json lists the API's paths");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_request_for_a_busy_cluster_is_rejected() {
     let rig = Rig::new(quick_world(77));
     let later = "2040-01-01T00:00:00Z".parse().ok();
@@ -596,7 +596,7 @@ async fn a_request_for_a_busy_cluster_is_rejected() {
     served.until("/api/updates", |found| found["updates"][0]["update"] == json!(another)).await;
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_list_labels_a_rolled_back_update() {
     let rig = Rig::new(quick_world(78));
     rig.append(request("m6i.xlarge").into(), 1).await;
@@ -614,7 +614,7 @@ async fn the_list_labels_a_rolled_back_update() {
     assert_eq!([&first["verdict"], &first["standing"]], ["cancelled", "rolled back"], "{found}");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_requester_cannot_approve_with_approve_others() {
     let rig = Rig::new(quick_world(75));
     let gates = Some(vec![Gate::AfterFirst]);
@@ -642,7 +642,7 @@ async fn a_requester_cannot_approve_with_approve_others() {
 }
 
 /// The example of `docs/api.md`, with an event as CloudWatch sends it to a function.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_alarm_that_is_delivered_twice_starts_one_update() {
     let python = std::env::var("ESDB_ROLLOUT_PYTHON").unwrap_or_else(|_| "python3".into());
     if Command::new(&python).arg("--version").output().is_err() {
@@ -726,7 +726,7 @@ async fn ended(rig: &Rig, count: u128) {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn ended_updates_are_read_once_and_only_on_demand() {
     const MANY: usize = 300;
     let rig = Rig::new(quick_world(73));
@@ -769,7 +769,7 @@ impl Tap for SlowReads {
 }
 
 /// Read one at a time, 31 updates at 100 ms each would take twice as long as the response waits.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_first_list_is_complete_or_reports_that_it_is_loading() {
     let rig = Rig::new(quick_world(80));
     ended(&rig, 32).await;
@@ -783,7 +783,7 @@ async fn the_first_list_is_complete_or_reports_that_it_is_loading() {
 }
 
 /// An alert rule uses the last read time to detect an unreadable event store.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_failed_read_does_not_advance_the_last_read_time() {
     let away = Arc::new(Away::default());
     let (_worker, served) = Served::start(tapped(&Rig::new(quick_world(79)), away.clone()).worker(0), None);
@@ -826,7 +826,7 @@ fn promtool(line: &[&str], input: &str) {
     assert!(output.status.success() && printed[1].is_empty(), "{line:?}\n{}", printed.join("\n"));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn alerts_and_dashboard_use_only_exported_metrics() {
     let (_first, _second, served) = two_updates().await;
     served.until("/api/updates", |found| found["complete"] == true).await;

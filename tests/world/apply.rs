@@ -191,7 +191,7 @@ impl Fixture {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_signal_brings_the_node_back_and_pauses_and_the_same_command_continues() {
     let mut fixture = Fixture::new(vec![]).await;
     let process = fixture.apply(RESIZE);
@@ -207,7 +207,7 @@ async fn a_signal_brings_the_node_back_and_pauses_and_the_same_command_continues
     fixture.assert_completed().await;
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_timeout_waits_for_the_node_and_an_operators_pause_is_not_lifted() {
     let mut fixture = Fixture::new(vec![]).await;
     let process = fixture.apply(&format!("{RESIZE} --timeout 30"));
@@ -223,7 +223,7 @@ async fn a_timeout_waits_for_the_node_and_an_operators_pause_is_not_lifted() {
     assert_eq!(fixture.truth.check().iter().sum::<u32>(), 1);
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn after_a_kill_the_same_command_finishes_the_update_even_if_it_is_interrupted_before_the_takeover() {
     let mut fixture = Fixture::new(vec![]).await;
     let killed = fixture.apply(RESIZE);
@@ -243,7 +243,7 @@ async fn after_a_kill_the_same_command_finishes_the_update_even_if_it_is_interru
     fixture.assert_completed().await;
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn recover_brings_the_node_back_and_touches_no_other() {
     let mut fixture = Fixture::new(vec![]).await;
     assert_eq!(fixture.apply("--recover").result().await, Ok(Exit::Completed));
@@ -261,7 +261,7 @@ async fn recover_brings_the_node_back_and_touches_no_other() {
     assert_eq!((fixture.not_running(), fixture.truth.check().iter().sum::<u32>()), (vec![], 4));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_park_ends_the_command_only_when_no_node_is_down() {
     let silent = Some(Duration::from_secs(1500));
     let mut fixture = Fixture::new((0..3).map(|node| Fault::StaysSilent { node, for_: silent }).collect()).await;
@@ -275,7 +275,7 @@ async fn a_park_ends_the_command_only_when_no_node_is_down() {
     assert_eq!((fixture.not_running(), fixture.truth.check().iter().sum::<u32>()), (vec![], 1));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_cancelled_update_is_ended_although_its_group_cannot_be_resumed() {
     let mut fixture = Fixture::new(vec![]).await;
     fixture.rig.world.with(|w| {
@@ -300,7 +300,7 @@ fn an_existing_update_takes_no_option_of_a_new_request() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_lost_store_does_not_end_the_command_before_its_node_runs() {
     for is_killed in [false, true] {
         let mut fixture = Fixture::new(vec![]).await;
@@ -324,7 +324,7 @@ async fn a_lost_store_does_not_end_the_command_before_its_node_runs() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn two_commands_at_once_run_one_update() {
     let mut fixture = Fixture::new(vec![]).await;
     let (first, second) = (fixture.apply(RESIZE), fixture.apply(RESIZE));
@@ -339,7 +339,7 @@ async fn two_commands_at_once_run_one_update() {
     fixture.assert_completed().await;
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn recover_pauses_an_update_that_a_standing_worker_runs() {
     let mut fixture = Fixture::new(vec![]).await;
     let (_worker, _stop) = fixture.standing_worker();
@@ -355,7 +355,7 @@ async fn recover_pauses_an_update_that_a_standing_worker_runs() {
     fixture.assert_completed().await;
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_following_command_takes_over_from_a_dead_standing_worker() {
     for is_interrupted in [false, true] {
         let mut fixture = Fixture::new(vec![]).await;
@@ -376,7 +376,7 @@ async fn the_following_command_takes_over_from_a_dead_standing_worker() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn supersede_brings_the_node_back_even_if_its_own_request_is_refused() {
     let mut fixture = Fixture::new(vec![]).await;
     let killed = fixture.apply(RESIZE);
@@ -394,7 +394,7 @@ async fn supersede_brings_the_node_back_even_if_its_own_request_is_refused() {
     assert_eq!((fixture.not_running(), fixture.truth.check().iter().sum::<u32>()), (vec![], 5));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_retry_that_waits_for_a_worker_is_run_instead_of_a_second_update() {
     let fixture = Fixture::new(vec![]).await;
     let done = serde_json::json!([{ "node": "esdb-1", "done": true }]);
@@ -406,7 +406,7 @@ async fn a_retry_that_waits_for_a_worker_is_run_instead_of_a_second_update() {
     assert_eq!((fixture.updates().await, fixture.truth.check()), (vec![fixture.rig.update], vec![0, 1, 1]));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn other_requests_are_left_to_a_standing_worker() {
     let mut fixture = Fixture::new(vec![]).await;
     let process = fixture.apply(RESIZE);
@@ -432,7 +432,7 @@ async fn other_requests_are_left_to_a_standing_worker() {
 }
 
 #[cfg(feature = "esdb")]
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn after_a_kill_with_a_node_down_the_one_next_command_is_recover() {
     let mut fixture = Fixture::new(vec![]).await;
     let process = fixture.apply(RESIZE);

@@ -521,6 +521,17 @@ fn orphaned_test_files(workspace: &Path) -> Vec<PathBuf> {
     all
 }
 
+#[test]
+fn tests_in_virtual_time_seed_their_runtime() {
+    let mut found = Vec::new();
+    for directory in ["src", "tests", "crates/worker"] {
+        files(&Path::new(env!("CARGO_MANIFEST_DIR")).join(directory), &mut found);
+    }
+    let is_unseeded = |file| code_only(&fs::read_to_string(file).unwrap()).contains("test(start_paused = true)");
+    let unseeded = Vec::from_iter(found.iter().filter(|file| !file.ends_with("released.rs") && is_unseeded(*file)));
+    assert!(unseeded.is_empty(), "add `crate = \"esdb_rollout_rig::seeded\"` to the tests of {unseeded:#?}");
+}
+
 /// Cargo silently ignores a file in a test binary's directory that no `mod` declares.
 #[test]
 fn every_test_file_belongs_to_a_test_binary() {

@@ -37,7 +37,7 @@ async fn plan(options: &[&str], spec: Spec) -> String {
         .text(false)
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn one_line_of_the_plan_has_the_schedule_and_a_past_start_warns() {
     let all = ["--not-before=2026-01-05T02:00:00Z", "--window=0 2 * * SAT/3/UTC", "--gates=afterFirst,beforeLeader"];
     for (options, verdict, line) in [
@@ -68,7 +68,7 @@ async fn one_line_of_the_plan_has_the_schedule_and_a_past_start_warns() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_plan_of_a_canary_does_not_promise_one_election() {
     let text = plan(&[], Spec::take(&mut json!({ "canary": { "seconds": 60 } })).unwrap()).await;
     assert!(!text.contains("One leader election") && text.contains("up to 6 leader elections"), "{text}");
@@ -118,7 +118,7 @@ impl Tap for Distant {
     async fn after(&self, _: usize) {}
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn list_reads_many_clusters_concurrently() {
     capture_output();
     let rig = tapped(&Rig::new(quick_world(762)), Arc::new(Distant));

@@ -101,7 +101,7 @@ async fn resize(rig: &Rig, request: UpdateRequested, command: Option<Event>) -> 
     types
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_fallback_is_reported_with_the_type_that_started() {
     let code = "InsufficientInstanceCapacity".into();
     let rig = launched_by_terraform(vec![Fault::StartFails { instance_type: TARGET.into(), code, times: u32::MAX }]);
@@ -109,14 +109,14 @@ async fn a_fallback_is_reported_with_the_type_that_started() {
     assert_eq!(resize(&rig, request, None).await, [FALLBACK; 4]);
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_cancelled_update_reports_mixed_types() {
     let cancel = CancelRequested::default().into();
     let types = resize(&launched_by_terraform(vec![]), request(TARGET), Some(cancel)).await;
     assert_eq!([&types[0], &types[3]], [OLD, TARGET]);
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_rollback_reports_the_restored_types() {
     let rollback = RollbackRequested::default().into();
     assert_eq!(resize(&launched_by_terraform(vec![]), request(TARGET), Some(rollback)).await, [OLD; 4]);
@@ -134,7 +134,7 @@ async fn resize_suspended_group(rig: &Rig, nodes: Option<Vec<NodeName>>) -> impl
     rig.spawn(0)
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_launch_template_is_given_one_type() {
     for (nodes, expected) in [
         (
@@ -152,7 +152,7 @@ async fn a_launch_template_is_given_one_type() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_rollback_asks_for_no_new_type_in_the_launch_template() {
     let rig = launched_by_terraform(vec![]);
     let _worker = resize_suspended_group(&rig, None).await;
@@ -167,7 +167,7 @@ async fn a_rollback_asks_for_no_new_type_in_the_launch_template() {
     );
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_restart_causes_no_drift() {
     let rig = launched_by_terraform(vec![]);
     let restart = serde_json::from_value(json!({ "cluster": "prod", "strategy": "Ec2InstanceRestart" })).unwrap();
@@ -176,7 +176,7 @@ async fn a_restart_causes_no_drift() {
     assert_eq!(status(&rig).await.0.progress.drift, None);
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_plan_warns_of_a_client_token_without_changing_its_digest() {
     for is_tagged in [false, true] {
         let rig = Rig::new(quick_world(62));

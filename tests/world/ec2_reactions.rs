@@ -273,22 +273,22 @@ fn every_named_fault_has_a_row_with_its_listed_outcome() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn named_start_faults() {
     check_rows(named().into_iter().take(8)).await;
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn named_api_stop_and_process_faults() {
     check_rows(named().into_iter().skip(8).take(7)).await;
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn named_leader_store_and_external_faults() {
     check_rows(named().into_iter().skip(15)).await;
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn request_options_change_the_outcome() {
     let (n, c) = (Row::named, Row::calls);
     check_rows([
@@ -317,7 +317,7 @@ async fn request_options_change_the_outcome() {
     .await;
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn transient_errors_only_delay_the_update() {
     let c = Row::calls;
     check_rows([
@@ -345,7 +345,7 @@ async fn transient_errors_only_delay_the_update() {
 }
 
 /// A call fails ten times. What then happens to the node depends on which call it is.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_call_is_attempted_at_most_ten_times() {
     let silent = |code: &'static str, times, verdict, exit, expected| {
@@ -375,7 +375,7 @@ async fn a_call_is_attempted_at_most_ten_times() {
 
 const MARKETPLACE: &str = "waiting: instanceWillNotStart: i-0000000000000000d cannot start as m6i.large: the account must accept the terms of the image's product (OptInRequired); EC2 error: \"In order to use this AWS Marketplace";
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn permanent_errors_roll_back_or_alert() {
     let c = Row::calls;
     let falls = |reason: &'static str, times, verdict, exit, expected| Row {
@@ -416,7 +416,7 @@ async fn permanent_errors_roll_back_or_alert() {
 }
 
 /// After a zone runs out of a type, its next node skips that type. If a retry succeeds, all nodes get the target type.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_type_that_a_zone_lacks_is_not_tried_first_by_the_next_node_there() {
     // There are three zones, and the first has two nodes.
     for (times, failed, spare) in [(u32::MAX, 3 * 3, 4), (2, 2, 0)] {
@@ -432,7 +432,7 @@ async fn a_type_that_a_zone_lacks_is_not_tried_first_by_the_next_node_there() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_slow_start_alerts_and_then_continues() {
     let rig = Rig::new(WorldConfig { ec2_start: Duration::from_secs(11 * 60), ..config() });
     let spec = json!({ "cluster": "prod", "targetInstanceType": TARGET, "nodes": ["esdb-4"] });
@@ -442,7 +442,7 @@ async fn a_slow_start_alerts_and_then_continues() {
     assert!(shown.contains("instanceStartsNot"), "{shown}");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_terminated_instance_is_named_and_nothing_else_is_touched() {
     let rig = Rig::new(config());
     let truth = rig.watch_truth();
@@ -470,7 +470,7 @@ async fn a_terminated_instance_is_named_and_nothing_else_is_touched() {
 }
 
 /// A voter in another region does not block an update of the other nodes.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_member_unknown_to_ec2_can_be_excluded_but_counts_for_the_quorum() {
     let others = json!({ "nodes": ["esdb-1", "esdb-2", "esdb-4"] });
     let rows = [
@@ -508,7 +508,7 @@ async fn a_member_unknown_to_ec2_can_be_excluded_but_counts_for_the_quorum() {
 }
 
 /// While a zone is impaired, EC2 cannot describe all instances in one call. No further node may be stopped.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_stopped_node_is_restarted_while_another_zone_is_impaired() {
     let zone = "eu-west-1b";
     for step in [InstanceState::Stopping, InstanceState::Stopped] {
@@ -537,7 +537,7 @@ async fn a_stopped_node_is_restarted_while_another_zone_is_impaired() {
 }
 
 /// Other automation starts the stopped instance before its type is changed. The update pauses until it is resumed.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_external_start_is_reported_as_an_external_change() {
     for (fields, then) in [(json!({}), "completed"), (json!({ "nodes": ["esdb-4"] }), "completed")] {
         let rig = Rig::new(config());

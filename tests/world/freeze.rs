@@ -45,7 +45,7 @@ fn freeze_delays(history: &[Recorded]) -> (usize, Vec<String>) {
 }
 
 /// The times in this test assume that the simulated clock starts at midnight on 1 January 2026.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn an_update_waits_for_the_freeze_to_end_and_continues_automatically() {
     let rig = Rig::new(quick_world(51));
@@ -69,7 +69,7 @@ async fn an_update_waits_for_the_freeze_to_end_and_continues_automatically() {
     worker.await.unwrap().unwrap();
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_freeze_lets_the_current_node_finish_and_does_not_block_a_rollback() {
     let rig = Rig::new(quick_world(52));
     rig.append(request(TARGET).into(), 1).await;
@@ -92,7 +92,7 @@ async fn a_freeze_lets_the_current_node_finish_and_does_not_block_a_rollback() {
     worker.await.unwrap().unwrap();
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_unreadable_freeze_lasts_until_it_is_thawed() {
     capture_output();
     let rig = Rig::new(quick_world(53));

@@ -7,7 +7,7 @@ use esdb_rollout::update::event::Event;
 use esdb_rollout::update::state::{DATA_LOST, End};
 use esdb_rollout_rig::{Rig, lines, quick_world, request};
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn no_node_is_stopped_without_a_waiver_and_only_one_voter_with_it() {
     for is_waived in [false, true] {
         let rig = Rig::new(WorldConfig { replicas: 0, ..quick_world(63) });

@@ -257,7 +257,7 @@ fn healthy(rig: &Rig, name: &str, number: u128, mailbox: &Mailbox) -> Process {
     with_crash_point(rig, name, number, mailbox, &CrashPoint::new(None))
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_alert_names_the_node_the_time_the_cause_and_the_remedy() {
     let (code, for_) = ("InsufficientInstanceCapacity".to_owned(), Duration::from_secs(600));
     let rig = with(31, Fault::EveryStartFails { code, for_ });
@@ -316,7 +316,7 @@ impl Commands for UndrainFails {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_failing_after_node_hook_sends_an_alert_that_names_the_operation_and_suggests_retry() {
     let rig = Rig::new(quick_world(45));
     let run = json!({ "command": "upgrade", "arguments": { "version": "24.10.14" } });
@@ -341,7 +341,7 @@ async fn a_failing_after_node_hook_sends_an_alert_that_names_the_operation_and_s
     assert_eq!(mailbox.moments(), ["started", "needsPerson"], "{}", mailbox.shown());
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn data_loss_is_sent_to_a_channel_that_only_gets_alerts() {
     let rig = with(43, Fault::ComesBackEmpty { node: 0 });
     let mailbox = Mailbox::default();
@@ -357,7 +357,7 @@ async fn data_loss_is_sent_to_a_channel_that_only_gets_alerts() {
     assert_eq!(mailbox.open_incidents(), last.opens.into_iter().collect::<Vec<_>>(), "the incident stays open");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_node_that_goes_down_after_its_update_is_not_dated_by_its_planned_stop() {
     let (rig, mailbox) = (Rig::new(quick_world(43)), Mailbox::default());
     let _worker = healthy(&rig, "w1", 0, &mailbox);
@@ -371,7 +371,7 @@ async fn a_node_that_goes_down_after_its_update_is_not_dated_by_its_planned_stop
     assert!(down.len() == 1 && down[0].node.as_str() == "esdb-4" && down[0].since >= Some(stopped), "{down:?}");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_cancelled_update_leaves_an_incident_open_for_a_group_problem() {
     type Change = fn(&mut World);
     let rows: [(Change, &[&str]); 3] = [
@@ -405,7 +405,7 @@ async fn a_cancelled_update_leaves_an_incident_open_for_a_group_problem() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_aws_scheduled_event_is_sent_once_and_opens_no_incident() {
     let rig = Rig::new(quick_world(44));
     let mailbox = Mailbox::default();
@@ -441,7 +441,7 @@ async fn an_aws_scheduled_event_is_sent_once_and_opens_no_incident() {
 }
 
 /// `not_before` is the earliest start, so the event is most urgent once that time has passed.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_due_reboot_event_stays_visible_until_the_advised_reboot_clears_it() {
     let rig = Rig::new(quick_world(39));
     let (cluster, worker) = ("prod".into(), rig.worker(0));
@@ -505,7 +505,7 @@ async fn crash_at_each_point(next: &str, is_there: bool) -> (usize, usize) {
     (at, repeated)
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_crash_during_delivery_loses_nothing_and_causes_at_most_one_duplicate() {
     let (points, repeats) = crash_at_each_point("w1", false).await;
@@ -514,7 +514,7 @@ async fn a_crash_during_delivery_loses_nothing_and_causes_at_most_one_duplicate(
     assert_eq!((points, repeats), (13, 4));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn another_worker_continues_after_a_crash_during_delivery() {
     // The lease moves to the second worker while EC2 rejects all calls, so the first does not send every message.
     let (points, repeats) = crash_at_each_point("w2", true).await;
@@ -522,7 +522,7 @@ async fn another_worker_continues_after_a_crash_during_delivery() {
 }
 
 /// A planned update can wait days for its maintenance window.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn started_is_sent_when_the_first_node_is_selected() {
     let rig = Rig::new(quick_world(42));
     let mailbox = Mailbox::default();
@@ -541,7 +541,7 @@ async fn started_is_sent_when_the_first_node_is_selected() {
     assert_eq!(mailbox.moments(), ["started"]);
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn only_the_lease_holder_sends() {
     let rig = expired_credentials(33);
     let mailbox = Mailbox::default();
@@ -557,7 +557,7 @@ async fn only_the_lease_holder_sends() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_failing_channel_blocks_neither_other_channels_nor_the_update() {
     let (quick, slow) = (expired_credentials(34), expired_credentials(34));
     let undisturbed = quick.run(request("m6i.xlarge"), LIMIT).await.0;
@@ -583,7 +583,7 @@ async fn a_failing_channel_blocks_neither_other_channels_nor_the_update() {
     assert!((last(&history) - last(&undisturbed)).abs() < 30.0, "{} s, {} s", last(&history), last(&undisturbed));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn an_undelivered_alert_is_retried_every_five_minutes() {
     let rig = with(41, Fault::CredentialsExpire { for_: Duration::from_secs(4 * 3600) });
@@ -598,7 +598,7 @@ async fn an_undelivered_alert_is_retried_every_five_minutes() {
 }
 
 /// The worst case: the event store runs on the cluster that is being updated.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_alert_is_sent_from_memory_while_the_store_is_unavailable() {
     let world = Rig::new(quick_world(35));
     let away = Arc::new(Away::default());
@@ -633,7 +633,7 @@ async fn an_alert_is_sent_from_memory_while_the_store_is_unavailable() {
 }
 
 /// An operator who has acknowledged the first incident is still alerted for the second.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_second_problem_opens_its_own_incident() {
     let world = expired_credentials(39);
     let away = Arc::new(Away::default());
@@ -653,7 +653,7 @@ async fn a_second_problem_opens_its_own_incident() {
     assert!(mailbox.open_incidents().is_empty(), "{}", mailbox.shown());
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn every_running_worker_sends_a_test_message() {
     let rig = Rig::new(quick_world(41));
     let ask = async |number: u128| {
@@ -682,7 +682,7 @@ async fn every_running_worker_sends_a_test_message() {
     );
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_unresponsive_lease_holder_is_reported_by_another_worker() {
     let rig = Rig::new(quick_world(36));
     let mailbox = Mailbox::default();
@@ -713,7 +713,7 @@ async fn an_unresponsive_lease_holder_is_reported_by_another_worker() {
     assert_eq!(mailbox.messages().iter().filter(took_over).count(), 1, "{}", mailbox.shown());
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_new_channel_is_not_notified_of_past_updates() {
     let rig = Rig::new(quick_world(37));
     rig.run(request("m6i.xlarge"), LIMIT).await;
@@ -723,7 +723,7 @@ async fn a_new_channel_is_not_notified_of_past_updates() {
     assert_eq!(mailbox.moments(), [""; 0]);
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_channel_that_has_missed_many_updates_hears_of_the_last_five() {
     let (rig, mailbox) = (Rig::new(quick_world(37)), Mailbox::default());
     let worker = healthy(&rig, "w1", 0, &mailbox);
@@ -768,7 +768,7 @@ impl Tap for Counted {
     async fn after(&self, _number: usize) {}
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_idle_notifier_reads_once_a_minute() {
     let rig = Rig::new(quick_world(38));
     rig.run(request("m6i.xlarge"), LIMIT).await;

@@ -189,7 +189,7 @@ fn as_fixture(name: &str, mut generated: Vec<Record>) -> Vec<Record> {
     generated
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_projection_handles_every_added_event_type() {
     let (mut types, mut phases, mut warnings) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
     for name in operations::OPERATIONS {
@@ -219,7 +219,7 @@ async fn the_projection_handles_every_added_event_type() {
     assert_eq!(warnings, expected);
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn generated_histories_agree_with_the_fold_throughout() {
     for name in HISTORIES {

@@ -41,7 +41,7 @@ async fn start(rig: &Rig, line: &[&str]) -> Result<Exit, Failure> {
     start::run(args, &config(), &*rig.log, &*rig.clock).await
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_request_for_a_busy_cluster_is_rejected_and_can_be_found_later() {
     let rig = Rig::new(quick_world(81));
     run_init(&rig).await;
@@ -78,7 +78,7 @@ async fn a_request_for_a_busy_cluster_is_rejected_and_can_be_found_later() {
     assert!(find(ShortId::Begins("none".to_owned())).await.unwrap_err().contains("starts with none"));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_missing_worker_is_reported_with_its_cause() {
     let rig = Rig::new(quick_world(82));
     let prod = ClusterName::from("prod");
@@ -106,7 +106,7 @@ async fn a_missing_worker_is_reported_with_its_cause() {
 }
 
 /// Any client can append a request, so the worker tolerates loose formatting.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_request_from_another_client_is_normalized() {
     let rig = Rig::new(quick_world(83));
     let append = async |n: u128, data: serde_json::Value| {

@@ -110,7 +110,7 @@ async fn article(rig: &Rig) -> Value {
     json!(status_document(&history, rig.clock.wall()))
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn options_replace_only_the_fields_of_a_document_that_they_name() {
     let (rig, _stop) = world(401).await;
     let gap = |seconds: f64| json!({ "maxWriteGapSeconds": seconds });
@@ -183,7 +183,7 @@ async fn options_replace_only_the_fields_of_a_document_that_they_name() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn replicas_together_is_refused_and_never_offered() {
     let (rig, _stop) = world(405).await;
     let with = |field: &str| json!({ "targetInstanceType": "m6i.xlarge", field: true });
@@ -195,7 +195,7 @@ async fn replicas_together_is_refused_and_never_offered() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_status_document_continues_the_same_operation() {
     let probe = json!({ "maxWriteGapSeconds": 30.0 });
     for (spec, hours) in [
@@ -219,7 +219,7 @@ async fn a_status_document_continues_the_same_operation() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_rollback_of_an_ended_update_and_its_retry_keep_the_options_and_pass_a_freeze() {
     capture_output();
     let (rig, _stop) = world(403).await;
@@ -251,7 +251,7 @@ async fn a_rollback_of_an_ended_update_and_its_retry_keep_the_options_and_pass_a
     assert!(rig.world.with(|w| (0..w.node_count()).all(|node| w.instance_type(node) == "m6i.large")));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_retry_and_a_status_document_keep_the_canary_and_a_rollback_drops_it() {
     capture_output();
     let (rig, _stop) = world(406).await;
@@ -272,7 +272,7 @@ async fn a_retry_and_a_status_document_keep_the_canary_and_a_rollback_drops_it()
     assert_eq!(spec_of(&newest(&rig).await.1), back);
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_rollback_of_a_command_says_that_nothing_is_undone_and_which_nodes_stay_changed() {
     capture_output();
     let (rig, _stop) = world(404).await;
@@ -293,7 +293,7 @@ async fn a_rollback_of_a_command_says_that_nothing_is_undone_and_which_nodes_sta
     assert_eq!(newest(&rig).await.0.update, rig.update, "no other update was requested");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_field_that_would_be_dropped_rejects_an_appended_request_and_its_retry() {
     capture_output();
     let (active, _stop) = world(763).await;
@@ -322,7 +322,7 @@ async fn a_field_that_would_be_dropped_rejects_an_appended_request_and_its_retry
     assert!(!outline(&active.history().await).contains("CancelRequested"));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn other_fields_are_only_mentioned_and_an_accepted_update_continues() {
     // The facts of an older worker, which has died: its assignment, and then its acceptance.
     for (field, facts, completes) in [("notes", 1, true), ("not_before", 1, false), ("not_before", 2, true)] {

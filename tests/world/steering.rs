@@ -51,7 +51,7 @@ fn last<T>(history: &[Recorded], find: impl Fn(&Event) -> Option<T>) -> (Revisio
     found.unwrap_or_else(|| panic!("no matching event\n{}", lines(history)))
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_rollback_reverts_updated_nodes_and_ends_as_cancelled() {
     let rig = Rig::new(quick_world(11));
     let truth = rig.watch_truth();
@@ -78,7 +78,7 @@ async fn a_rollback_reverts_updated_nodes_and_ends_as_cancelled() {
     assert!(matches!(stops, 5 | 6), "{shown}");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn rollback_reports_whether_it_was_accepted() {
     capture_output();
     for cancelled in [false, true] {
@@ -107,7 +107,7 @@ async fn rollback_reports_whether_it_was_accepted() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn roll_back_all_reverts_every_node_after_a_failure() {
     let mut config = quick_world(12);
     // The first two nodes start with the new type, and the third fails to.
@@ -125,7 +125,7 @@ async fn roll_back_all_reverts_every_node_after_a_failure() {
 }
 
 /// After one voter has lost its data, no other voter may be stopped until an operator has investigated.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn data_loss_prevents_an_automatic_rollback() {
     let mut config = quick_world(19);
     config.faults.push(Fault::ComesBackEmpty { node: 1 });
@@ -142,7 +142,7 @@ async fn data_loss_prevents_an_automatic_rollback() {
 }
 
 /// The operator who requested the rollback did not know about the data loss.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn data_loss_aborts_a_rollback_requested_earlier() {
     let mut config = quick_world(24);
     config.faults.push(Fault::ComesBackEmpty { node: 1 });
@@ -162,7 +162,7 @@ async fn data_loss_aborts_a_rollback_requested_earlier() {
     worker.await.unwrap().unwrap();
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn cancelling_an_automatic_rollback_leaves_updated_nodes_updated() {
     capture_output();
     let mut config = quick_world(12);
@@ -185,7 +185,7 @@ async fn cancelling_an_automatic_rollback_leaves_updated_nodes_updated() {
     worker.await.unwrap().unwrap();
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn on_failure_hold_waits_for_a_retry() {
     let mut config = quick_world(13);
     config.faults.push(Fault::FallsBackToStopped { node: Some(1), reason: "Client.InternalError".into(), times: 1 });
@@ -212,7 +212,7 @@ async fn on_failure_hold_waits_for_a_retry() {
     truth.check();
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_unresponsive_node_is_rebooted_once_if_allowed_and_otherwise_alerts() {
     for (policy, reboots) in [("hold", 0), ("reboot", 1)] {
         let mut config = quick_world(14);
@@ -254,7 +254,7 @@ async fn change_type_externally(rig: &Rig) -> usize {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_external_type_change_pauses_the_update() {
     let mut config = quick_world(15);
     config.offered_types.push(("r6i.large".into(), "x86_64".into()));
@@ -281,7 +281,7 @@ async fn an_external_type_change_pauses_the_update() {
     truth.check();
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_restart_keeps_an_accepted_external_type_change() {
     let mut config = quick_world(20);
     config.offered_types.push(("r6i.large".into(), "x86_64".into()));
@@ -303,7 +303,7 @@ async fn a_restart_keeps_an_accepted_external_type_change() {
 }
 
 /// The first resume only lifts the operator's own pause, because the external change has not been reported yet.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_resume_does_not_accept_an_unreported_external_change() {
     let mut config = quick_world(17);
     config.offered_types.push(("r6i.large".into(), "x86_64".into()));
@@ -330,7 +330,7 @@ async fn a_resume_does_not_accept_an_unreported_external_change() {
     worker.await.unwrap().unwrap();
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn cancelling_a_rollback_is_not_a_failure() {
     let rig = Rig::new(quick_world(18));
     let truth = rig.watch_truth();
@@ -349,7 +349,7 @@ async fn cancelling_a_rollback_is_not_a_failure() {
     truth.check();
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn no_node_is_selected_outside_the_window() {
     let rig = Rig::new(quick_world(16));
     // The simulation starts at midnight.
@@ -369,7 +369,7 @@ async fn no_node_is_selected_outside_the_window() {
     worker.await.unwrap().unwrap();
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_update_starts_at_not_before() {
     let rig = Rig::new(quick_world(17));
     let (history, state) = rig.run(request_with(json!({ "notBefore": "2026-01-01T01:00:00Z" })), LIMIT).await;
@@ -380,7 +380,7 @@ async fn an_update_starts_at_not_before() {
     assert!((0..60).contains(&late.as_secs()), "{shown}");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn retry_and_rollback_of_an_ended_update_request_a_new_one() {
     capture_output();
     let mut config = quick_world(17);
@@ -417,7 +417,7 @@ async fn retry_and_rollback_of_an_ended_update_request_a_new_one() {
 }
 
 /// A node's state does not show whether it was restarted, so the retry must use the history.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn retrying_a_restart_restarts_only_the_remaining_nodes() {
     capture_output();
     let rig = Rig::new(quick_world(21));
@@ -439,7 +439,7 @@ async fn retrying_a_restart_restarts_only_the_remaining_nodes() {
 }
 
 /// The node already has its original type, so the rollback has nothing to do for it.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_rollback_skips_a_manually_reverted_node_once() {
     let mut config = quick_world(23);
     config.faults.push(Fault::FallsBackToStopped { node: Some(1), reason: "Client.InternalError".into(), times: 1 });
@@ -467,7 +467,7 @@ async fn a_rollback_skips_a_manually_reverted_node_once() {
 }
 
 /// The original type has no capacity during the first rollback, but does during the second.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_second_rollback_reverts_nodes_that_the_first_could_not() {
     capture_output();
     let mut config = quick_world(22);
@@ -505,7 +505,7 @@ async fn admitted(rig: &Rig, n: usize) -> UpdateId {
     panic!("no update is admitted");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_pause_suspends_resignation_requests_and_the_node_timeout() {
     let mut config = quick_world(17);
     config.faults.push(Fault::ResignationsIgnored { times: u32::MAX });
@@ -528,7 +528,7 @@ async fn a_pause_suspends_resignation_requests_and_the_node_timeout() {
     truth.check();
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_data_unknown_approval_does_not_cover_later_nodes() {
     let rig = Rig::new(quick_world(19));
     let (history, _) = rig.run(request_with(json!({})), LIMIT).await;
@@ -564,7 +564,7 @@ async fn a_data_unknown_approval_does_not_cover_later_nodes() {
     assert_eq!(doubts, [1, 1, 2, 3], "later nodes are not covered");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_rollback_ignores_the_requests_approval_gates() {
     let rig = Rig::new(quick_world(18));
     let truth = rig.watch_truth();
@@ -581,7 +581,7 @@ async fn a_rollback_ignores_the_requests_approval_gates() {
     truth.check();
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_dwell_time_also_applies_before_a_retry() {
     let mut config = quick_world(20);
     // Node 3 is the read-only replica, which is updated first.
@@ -612,7 +612,7 @@ fn stops(history: &[Recorded]) -> Vec<i64> {
     history.iter().filter(is_stop).map(|r| r.at.as_second() % 3600).collect()
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_rollback_starts_immediately_or_in_the_window_as_requested() {
     capture_output();
     for in_window in [false, true] {
@@ -647,7 +647,7 @@ async fn a_rollback_starts_immediately_or_in_the_window_as_requested() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_automatic_rollback_respects_the_window() {
     let mut config = quick_world(12);
     config.faults.push(Fault::FallsBackToStopped { node: Some(1), reason: "Client.InternalError".into(), times: 1 });
@@ -663,7 +663,7 @@ async fn an_automatic_rollback_respects_the_window() {
     assert!(stops(&history).iter().all(|at| *at <= 61), "{shown}");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_closed_window_suspends_the_current_node_and_its_timeout() {
     let mut config = quick_world(22);
     config.faults.push(Fault::ResignationsIgnored { times: 2 });
@@ -693,7 +693,7 @@ async fn a_closed_window_suspends_the_current_node_and_its_timeout() {
     truth.check();
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_current_node_that_becomes_leader_waits_at_the_leader_gate() {
     let rig = Rig::new(quick_world(23));
     let truth = rig.watch_truth();
@@ -743,7 +743,7 @@ async fn a_current_node_that_becomes_leader_waits_at_the_leader_gate() {
     truth.check();
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_rollback_restores_per_node_instance_types() {
     capture_output();
     let rig = Rig::new(quick_world(27));

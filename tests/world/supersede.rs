@@ -122,7 +122,7 @@ async fn assert_handover(rig: &Rig, next: &Rig) {
     assert_eq!(found, [('+', a), ('-', a), ('+', b), ('-', b)], "{shown}");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_running_update_finishes_its_current_node_before_the_new_one_starts() {
     for (seed, at) in [(21, "InstanceStopped"), (22, "InstanceStarted"), (23, "NodeUpdated"), (24, "TagRequested")] {
         let rig = Rig::new(quick_world(seed));
@@ -170,7 +170,7 @@ struct Waiting {
     end: &'static str,
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_waiting_update_ends_immediately() {
     let fails = Fault::FallsBackToStopped { node: Some(1), reason: "Client.InternalError".into(), times: 1 };
     let table = [
@@ -238,7 +238,7 @@ async fn a_waiting_update_ends_immediately() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn cancelling_a_waiting_superseding_request_leaves_the_old_update_cancelled() {
     let mut config = quick_world(26);
     for instance_type in [TARGET, OLD, OTHER] {
@@ -288,7 +288,7 @@ async fn cancelling_a_waiting_superseding_request_leaves_the_old_update_cancelle
     assert!(all_run(&rig));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_node_without_capacity_starts_with_the_superseding_updates_type() {
     for has_capacity in [true, false] {
         let mut config = quick_world(29);
@@ -318,7 +318,7 @@ async fn a_node_without_capacity_starts_with_the_superseding_updates_type() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_handover_survives_event_store_outages() {
     let cluster = Rig::new(quick_world(27));
     let store = Rig::new(quick_world(28));
@@ -389,7 +389,7 @@ async fn crashes_at(at: usize, when: When) -> bool {
     died
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_crash_at_any_append_of_the_handover_loses_and_duplicates_nothing() {
     for when in [When::Before, When::After] {
         // Covers the takeover of the old update up to the plan of the new one. The rest is an ordinary update.
@@ -399,7 +399,7 @@ async fn a_crash_at_any_append_of_the_handover_loses_and_duplicates_nothing() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_first_superseding_request_in_the_log_wins() {
     for seed in 30..36 {
         let rig = Rig::new(quick_world(seed));
@@ -428,7 +428,7 @@ async fn the_first_superseding_request_in_the_log_wins() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_waiting_request_survives_its_workers_and_cannot_be_superseded() {
     let rig = Rig::new(quick_world(37));
     rig.append(request(TARGET).into(), 1).await;
@@ -451,7 +451,7 @@ async fn a_waiting_request_survives_its_workers_and_cannot_be_superseded() {
     assert_eq!(types(&rig), [OTHER; 4]);
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_invalid_superseding_request_is_rejected_and_cancels_nothing() {
     let rig = Rig::new(quick_world(38));
     rig.append(request_with(json!({ "gates": ["afterFirst"] })).into(), 1).await;
@@ -504,7 +504,7 @@ async fn previewed(rig: &Rig, request: &UpdateRequested) -> (Vec<String>, Vec<Ch
     (found.refused.into_iter().map(|r| r.code).collect(), fences.collect())
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn plan_predicts_admission_while_another_update_is_active() {
     let rig = Rig::new(quick_world(49));
     let nothing: &[&str] = &[];
@@ -535,7 +535,7 @@ async fn plan_predicts_admission_while_another_update_is_active() {
     assert_eq!(superseded_by(&next.history().await), []);
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_new_requests_conditions_do_not_delay_the_end_of_the_old_update() {
     let rig = Rig::new(quick_world(39));
     let truth = rig.watch_truth();
@@ -560,7 +560,7 @@ async fn the_new_requests_conditions_do_not_delay_the_end_of_the_old_update() {
     assert_eq!(truth.check().iter().sum::<u32>(), 1, "only the first update's current node was stopped");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_checkpoint_does_not_pass_a_request_that_waits() {
     let mut config = quick_world(40);
     // Keep the log growing.
@@ -605,7 +605,7 @@ async fn the_checkpoint_does_not_pass_a_request_that_waits() {
     assert!(Position::from(serde_json::from_value::<CheckpointMoved>(moved.data).unwrap()) > request_position);
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_update_that_waits_for_a_slot_can_be_superseded() {
     let rig = Rig::new(quick_world(41));
     // An update of another cluster takes the only worker slot.
@@ -632,7 +632,7 @@ async fn an_update_that_waits_for_a_slot_can_be_superseded() {
     assert_handover(&rig, &next).await;
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_waiting_request_describes_the_operation_of_its_predecessor() {
     let old = Rig::new(quick_world(77));
     let (id, data) = (Uuid::from_u128(1), json!({ "cluster": "prod", "strategy": "Ec2InstanceReboot" }));

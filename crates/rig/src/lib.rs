@@ -4,6 +4,7 @@
 
 pub mod access;
 pub mod bomb;
+pub mod seeded;
 pub mod tap;
 
 use std::collections::BTreeMap;

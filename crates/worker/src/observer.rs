@@ -423,7 +423,7 @@ mod tests {
         }
     }
 
-    #[tokio::test(start_paused = true)]
+    #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
     async fn gossip_view_keeps_its_response_time_when_later_calls_are_slow() {
         let clock: Arc<dyn Clock> = Arc::new(SystemClock::start_at(jiff::Timestamp::UNIX_EPOCH));
         let node = NodeName::from("a");

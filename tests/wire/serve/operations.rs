@@ -204,7 +204,7 @@ fn command(name: &str) -> Value {
     json!({ "strategy": "Command", "run": { "command": name, "arguments": { "version": "24.10" } } })
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_command_that_fails_with_its_node_down_is_named_and_its_failure_comes_first() {
     let mut running = Running::start(Rig::new(quick_world(501)), command("crash"), None).await;
     let during = running.status_at("nodeSilent").await;
@@ -232,7 +232,7 @@ async fn a_command_that_fails_with_its_node_down_is_named_and_its_failure_comes_
 }
 
 /// The worker stops before it can record the failure, so the page and the metrics must detect it by polling the nodes.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_node_that_dies_during_its_scavenge_is_out_of_service() {
     for dies in [false, true] {
         let scavenge = json!({ "strategy": "Scavenge", "scavenge": { "throttlePercent": 1 } });
@@ -258,7 +258,7 @@ async fn a_node_that_dies_during_its_scavenge_is_out_of_service() {
 }
 
 /// `EsdbRolloutNodeDownTooLong` depends on these metrics.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_voter_that_is_down_during_a_command_is_out_of_service() {
     let mut request = command("crash");
     request["nodes"] = json!(["esdb-2"]);
@@ -277,7 +277,7 @@ async fn a_voter_that_is_down_during_a_command_is_out_of_service() {
 }
 
 /// If such a node counted as out of service, `EsdbRolloutNodeDownTooLong` would fire at the end of every long task.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_node_that_has_served_throughout_its_command_is_never_out_of_service() {
     let mut running = Running::start(Rig::new(quick_world(509)), command("tune"), None).await;
     running.rig.until("NodeRejoined", 1).await;
@@ -285,7 +285,7 @@ async fn a_node_that_has_served_throughout_its_command_is_never_out_of_service()
     assert_eq!((&cluster["outOfService"], &cluster["update"]["notRunning"]), (&json!([]), &json!([])), "{cluster}");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_node_is_down_while_it_reboots() {
     let mut running =
         Running::start(Rig::new(quick_world(503)), json!({ "strategy": "Ec2InstanceReboot" }), None).await;
@@ -296,7 +296,7 @@ async fn a_node_is_down_while_it_reboots() {
     assert_contains(&running.events().await, &["UpdateRequested - reboot of prod", "UpdateAccepted - reboot, "]);
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_report_shows_a_canarys_election_and_verdict() {
     let request = json!({ "targetInstanceType": "m6i.xlarge", "canary": { "seconds": 10 } });
     let running = Running::start(Rig::new(quick_world(510)), request, None).await;
@@ -310,7 +310,7 @@ async fn the_report_shows_a_canarys_election_and_verdict() {
     assert!(report.matches("<rect class=\"leads\"").count() > 1, "{report}");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_missing_restart_is_awaited_and_then_reported_as_a_warning() {
     let mut request = command("patch");
     request["nodes"] = json!([FIRST.0]);
@@ -349,7 +349,7 @@ async fn a_missing_restart_is_awaited_and_then_reported_as_a_warning() {
     assert_lacks(&events, &["newer", "Ec2InstanceRestart"]);
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_retry_button_names_the_hook_that_it_skips_and_a_drained_node_counts_as_touched() {
     for cancels in [false, true] {
         let resize = json!({ "targetInstanceType": "m6i.xlarge" });
@@ -371,7 +371,7 @@ async fn the_retry_button_names_the_hook_that_it_skips_and_a_drained_node_counts
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_rollback_of_a_command_says_that_nothing_was_undone() {
     let mut running = Running::start(Rig::new(quick_world(506)), command("tune"), None).await;
     running.rig.until("NodeUpdated", 1).await;
@@ -386,7 +386,7 @@ async fn a_rollback_of_a_command_says_that_nothing_was_undone() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_cancelled_scavenge_offers_a_retry_of_every_node() {
     let scavenge = json!({ "strategy": "Scavenge", "scavenge": { "throttlePercent": 5 } });
     let mut running = Running::start(Rig::new(quick_world(506)), scavenge, None).await;
@@ -398,7 +398,7 @@ async fn a_cancelled_scavenge_offers_a_retry_of_every_node() {
     assert_contains(&running.text("/api/updates/ID/report").await, &["Not every node was finished"]);
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_report_of_a_probed_update_has_only_the_result_of_the_probe() {
     let faults = vec![Fault::OthersVolumesHang { for_: Duration::from_secs(20) }];
     let rig = Rig::new(WorldConfig { faults, ..quick_world(402) });
@@ -440,7 +440,7 @@ impl AdminWrapper for Distrusting {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_certificate_of_an_unknown_ca_is_a_tls_error_and_not_a_node_that_is_down() {
     let mut rig = Rig::new(quick_world(507));
     let admin = Arc::new(Distrusting { nodes: rig.admin.clone(), distrusted: Mutex::default() });
@@ -466,7 +466,7 @@ async fn a_certificate_of_an_unknown_ca_is_a_tls_error_and_not_a_node_that_is_do
     assert_lacks(&update.to_string(), &["DOWN", "booting"]);
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn unresponsive_nodes_are_recorded_and_drawn_on_the_timeline() {
     let resize = json!({ "targetInstanceType": "m6i.xlarge", "nodes": [FIRST.0, "esdb-2"], "gates": ["afterFirst"] });
     let mut running = Running::start(Rig::new(quick_world(508)), resize, None).await;

@@ -18,7 +18,7 @@ impl Fixture {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_recorded_delay_counts_down() {
     let mut fixture = Fixture::new(vec![]).await;
     let _process = fixture.apply(&format!("{RESIZE} --dwell 300"));
@@ -28,7 +28,7 @@ async fn a_recorded_delay_counts_down() {
     fixture.assert_counts_down("dwelling").await;
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_canarys_baseline_counts_down_after_a_takeover() {
     let mut fixture = Fixture::new(vec![]).await;
     let process = fixture.apply(&format!("{RESIZE} --canary 120 --gates beforeLeader"));

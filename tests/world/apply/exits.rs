@@ -50,7 +50,7 @@ impl Fixture {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_following_command_starts_the_node_when_the_worker_and_the_store_are_lost() {
     let mut fixture = Fixture::new(vec![]).await;
     let (worker, _stop) = fixture.standing_worker();
@@ -65,7 +65,7 @@ async fn a_following_command_starts_the_node_when_the_worker_and_the_store_are_l
     assert!(following.result().await.is_ok() && fixture.state().await.end.is_some(), "it has taken over");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn recover_does_not_succeed_beside_a_terminated_voter() {
     let fixture = Fixture::killed_in_a_group(vec![]).await;
     fixture.rig.world.with(|w| w.group_mut("db").unwrap().suspended.clear());
@@ -75,7 +75,7 @@ async fn recover_does_not_succeed_beside_a_terminated_voter() {
     assert_eq!(fixture.apply("--recover").result().await, Ok(Exit::NodeNotRunning), "with nothing to recover");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn no_command_succeeds_while_a_member_is_down_that_the_update_did_not_stop() {
     let mut fixture = Fixture::new(vec![]).await;
     let process = fixture.apply(RESIZE);
@@ -91,7 +91,7 @@ async fn no_command_succeeds_while_a_member_is_down_that_the_update_did_not_stop
     assert_eq!(fixture.apply_by_id().result().await, Ok(Exit::NodeNotRunning));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn recover_finishes_an_update_that_is_ending() {
     for is_cancelled in [false, true] {
         let faults = (0..3).filter(|_| !is_cancelled).map(|node| Fault::ComesBackEmpty { node }).collect();
@@ -106,7 +106,7 @@ async fn recover_finishes_an_update_that_is_ending() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn recover_ends_a_paused_scavenge_that_was_cancelled_since() {
     let mut fixture = Fixture::new(vec![]).await;
     let process = fixture.scavenges().await;
@@ -118,7 +118,7 @@ async fn recover_ends_a_paused_scavenge_that_was_cancelled_since() {
     assert_eq!(Exit::of(&fixture.state().await), Some(Exit::Cancelled));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_pause_from_elsewhere_ends_the_command_once_its_node_is_back() {
     // The second is the pause of another `apply --recover`.
     for by in ["ann", "apply"] {
@@ -131,7 +131,7 @@ async fn a_pause_from_elsewhere_ends_the_command_once_its_node_is_back() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_repeated_scavenge_erases_what_was_deleted_since_the_first() {
     let mut fixture = Fixture::new(vec![]).await;
     let process = fixture.scavenges().await;
@@ -152,7 +152,7 @@ async fn a_repeated_scavenge_erases_what_was_deleted_since_the_first() {
     assert_eq!(fixture.state().await.request.unwrap().why.as_deref(), Some("erasure"));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn watch_waits_for_the_cancellation_of_a_parked_update() {
     capture_output();
     let mut fixture = Fixture::new(vec![]).await;
@@ -176,7 +176,7 @@ async fn watch_waits_for_the_cancellation_of_a_parked_update() {
     assert_eq!(tokio::join!(watch(), later), (Exit::NodeNotRunning, Ok(Exit::NodeNotRunning)));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn recover_succeeds_only_once_a_failing_cleanup_has_run() {
     let mut fixture = Fixture::new(vec![]).await;
     fixture.drain.1.store(true, Ordering::SeqCst);
@@ -191,7 +191,7 @@ async fn recover_succeeds_only_once_a_failing_cleanup_has_run() {
 }
 
 #[cfg(feature = "esdb")]
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn status_names_what_parks_a_rollback_after_its_apply_has_exited() {
     use esdb_rollout::update::event::RollbackRequested;
 

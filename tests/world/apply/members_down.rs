@@ -18,7 +18,7 @@ impl Fixture {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn supersede_tries_its_type_on_a_node_that_cannot_start() {
     for (is_cancelled, killed_after) in [(false, None), (true, None), (false, Some(5)), (false, Some(25))] {
         let (fixture, _) = Fixture::without_capacity().await;
@@ -35,7 +35,7 @@ async fn supersede_tries_its_type_on_a_node_that_cannot_start() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_supersede_that_is_refused_or_withdrawn_keeps_starting_the_node() {
     for (target, exit) in [("m6i.nonesuch", Exit::Refused), ("m6i.2xlarge", Exit::Cancelled)] {
         let (fixture, down) = Fixture::without_capacity().await;
@@ -56,7 +56,7 @@ async fn a_supersede_that_is_refused_or_withdrawn_keeps_starting_the_node() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_update_that_waits_for_an_operator_exits_with_5_if_a_voter_is_down() {
     for (node, exit) in [(0, Exit::NodeNotRunning), (3, Exit::Waiting)] {
         let mut fixture = Fixture::of(quick_world(49)).await;
@@ -70,7 +70,7 @@ async fn an_update_that_waits_for_an_operator_exits_with_5_if_a_voter_is_down() 
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_parked_update_can_be_cancelled_although_a_stopped_member_keeps_its_group_suspended() {
     for node in [0, 3] {
         let fixture = Fixture::of(quick_world(49)).await;
@@ -87,7 +87,7 @@ async fn a_parked_update_can_be_cancelled_although_a_stopped_member_keeps_its_gr
 }
 
 #[cfg(feature = "esdb")]
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_advice_continues_a_rollback_that_a_stopped_voter_has_paused() {
     use esdb_rollout::update::event::{ResumeRequested, RollbackRequested};
     let mut fixture = Fixture::new(vec![]).await;
@@ -120,7 +120,7 @@ async fn the_advice_continues_a_rollback_that_a_stopped_voter_has_paused() {
 }
 
 #[cfg(feature = "esdb")]
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_parked_cancellation_whose_apply_was_forced_to_exit_asks_to_recover_its_node() {
     let (fixture, _) = Fixture::without_capacity().await;
     fixture.rig.append(CancelRequested::default().into(), 1).await;
@@ -133,7 +133,7 @@ async fn a_parked_cancellation_whose_apply_was_forced_to_exit_asks_to_recover_it
 }
 
 #[cfg(feature = "esdb")]
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_approval_or_pause_is_not_given_as_the_cause_of_an_outage() {
     let fixture = Fixture::new(vec![]).await;
     let (_worker, rig) = (fixture.standing_worker(), &fixture.rig);

@@ -23,7 +23,7 @@ fn codes(mailbox: &Mailbox) -> Vec<String> {
     mailbox.messages().into_iter().filter_map(|message| message.code).collect()
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_voter_that_goes_down_during_a_pause_is_alerted_once_and_resolves_itself() {
     for is_stopped in [true, false] {
         let (rig, mailbox, _worker, [follower, _]) = paused(60).await;
@@ -57,7 +57,7 @@ async fn a_voter_that_goes_down_during_a_pause_is_alerted_once_and_resolves_itse
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_lost_quorum_is_alerted_without_the_event_store() {
     let (rig, mailbox, _worker, followers) = paused(61).await;
     rig.world.with(|w| followers.map(|n| w.shutdown(n)));
@@ -72,7 +72,7 @@ async fn a_lost_quorum_is_alerted_without_the_event_store() {
     assert!(mailbox.open_incidents().is_empty() && resolved.text.contains("had no quorum for 2m"), "{resolved:?}");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_blip_an_election_and_a_replica_page_nobody() {
     let (rig, mailbox, _worker, [follower, _]) = paused(62).await;
     rig.world.with(|w| w.freeze(follower));
@@ -86,7 +86,7 @@ async fn a_blip_an_election_and_a_replica_page_nobody() {
     assert_eq!(mailbox.moments(), ["started"], "{}", mailbox.shown());
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_store_outage_during_a_scavenge_does_not_report_its_node_as_out_of_service() {
     let (world, away, mailbox) = (Rig::new(quick_world(63)), Arc::new(Away::default()), Mailbox::default());
     let _worker = healthy(&tapped(&world, away.clone()), "w1", 0, &mailbox);
@@ -101,7 +101,7 @@ async fn a_store_outage_during_a_scavenge_does_not_report_its_node_as_out_of_ser
     assert!(!alert.text.contains("out of service") && !alert.text.contains("start-instances"), "{}", alert.text);
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_alert_about_the_quorum_starts_every_stopped_voter() {
     let (rig, mailbox, _worker, followers) = paused(64).await;
     let instances = followers.map(|n| rig.world.with(|w| w.instance_of(n).clone()));

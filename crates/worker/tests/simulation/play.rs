@@ -11,6 +11,7 @@ use esdb_rollout_core::domain::instance::{FENCE_TAG, InstanceState};
 use esdb_rollout_core::domain::quorum::Voters;
 use esdb_rollout_core::ports::{Expected, NewEvent, SystemClock};
 use esdb_rollout_core::update::observed::Policy;
+use esdb_rollout_rig::seeded::runtime::Builder;
 use esdb_rollout_sim::model::{Fault, Reachability, WorldConfig};
 use esdb_rollout_sim::ports::SimPorts;
 use esdb_rollout_sim::world::{Random, SimWorld, World};
@@ -75,11 +76,7 @@ impl Played {
 
 /// Runs a scenario on its own runtime.
 pub fn play(scenario: &Scenario, bug: Option<Bug>) -> Played {
-    let mut builder = tokio::runtime::Builder::new_current_thread();
-    builder.enable_time().start_paused(true);
-    #[cfg(tokio_unstable)]
-    builder.rng_seed(tokio::runtime::RngSeed::from_bytes(&scenario.seed.to_le_bytes()));
-    let runtime = builder.build().expect("a runtime");
+    let runtime = Builder::with_seed(scenario.seed).enable_time().start_paused(true).build().expect("a runtime");
     // Create the worlds inside the runtime, because they use its clock.
     runtime.block_on(async { Play::new(scenario.clone(), bug).run().await })
 }

@@ -116,7 +116,7 @@ impl Resize {
 
 const OURS: [&str; 5] = ["AZRebalance", "HealthCheck", "InstanceRefresh", "ReplaceUnhealthy", "Terminate"];
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn only_the_processes_that_the_update_suspended_are_resumed() {
     let by_owner = ["HealthCheck", "ScheduledActions"];
     let resize = Resize::start(GroupAccess::Suspend, |w| suspend(w, &by_owner)).await;
@@ -126,13 +126,13 @@ async fn only_the_processes_that_the_update_suspended_are_resumed() {
     assert!(position("GroupObserved") < position("NodeSelected"));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_target_group_that_no_load_balancer_uses_does_not_prevent_the_resume() {
     let resize = Resize::start(GroupAccess::Suspend, |w| group(w).target_group_is_unused = true).await;
     resize.expect(20 * MINUTE, "completed", 4, &[]).await;
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_group_that_its_owner_suspended_needs_only_read_permissions() {
     for access in [GroupAccess::ReadOnly, GroupAccess::Suspend] {
         let resize = Resize::start(access, |w| {
@@ -143,7 +143,7 @@ async fn a_group_that_its_owner_suspended_needs_only_read_permissions() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn without_the_permission_to_suspend_no_node_is_stopped_until_the_owner_suspends() {
     let resize = Resize::start(GroupAccess::Suspend, |w| deny(w, "SuspendProcesses")).await;
     resize.expect(3 * MINUTE, "groupNotSuspended", 0, &[]).await;
@@ -153,7 +153,7 @@ async fn without_the_permission_to_suspend_no_node_is_stopped_until_the_owner_su
     resize.expect(5 * MINUTE, "completed", 4, &BY_OWNER).await;
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_lift_while_a_node_is_stopped_is_undone_and_stops_the_update() {
     let hold = |w: &mut World| _ = w.facts_mut().instances[3].details.tags.insert(HOLD_TAG.into(), "1".into());
     let resize = Resize::start(GroupAccess::Suspend, hold).await;
@@ -171,7 +171,7 @@ async fn a_lift_while_a_node_is_stopped_is_undone_and_stops_the_update() {
     resize.expect(MINUTE, "completed", 4, &[]).await;
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_alert_of_a_lift_stays_open_until_it_is_acknowledged() {
     let mut request = request();
     request["dwellSeconds"] = json!(600);
@@ -183,7 +183,7 @@ async fn the_alert_of_a_lift_stays_open_until_it_is_acknowledged() {
     resize.expect(MINUTE, "running", 1, &OURS).await;
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_lift_stops_a_canarys_elections_and_parks_with_the_priority_restored() {
     for (event, count) in [("InstanceStopped", 2), ("ElectionPriorityRequested", 1)] {
         let mut request = request();
@@ -204,7 +204,7 @@ async fn a_lift_stops_a_canarys_elections_and_parks_with_the_priority_restored()
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_second_lift_before_the_new_suspension_is_confirmed_is_undone_too() {
     for event in ["InstanceStopped", "NodeUpdated"] {
         let mut request = request();
@@ -217,7 +217,7 @@ async fn a_second_lift_before_the_new_suspension_is_confirmed_is_undone_too() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_lift_that_the_worker_may_not_undo_alerts_and_stops_no_further_node() {
     let resize = Resize::start(GroupAccess::ReadOnly, |w| suspend(w, &BY_OWNER)).await;
     resize.rig.until("InstanceStopped", 1).await;
@@ -233,7 +233,7 @@ async fn a_lift_that_the_worker_may_not_undo_alerts_and_stops_no_further_node() 
     assert!(!story.contains("GroupSuspendRequested"), "{story}");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_lift_is_undone_while_the_update_waits_for_an_unhealthy_member() {
     let resize = Resize::start(GroupAccess::Suspend, |_| {}).await;
     resize.rig.until("CaughtUp", 4).await;
@@ -243,7 +243,7 @@ async fn a_lift_is_undone_while_the_update_waits_for_an_unhealthy_member() {
     resize.expect(MINUTE, "groupSuspensionLifted", 4, &OURS).await;
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_group_can_be_resumed_manually_after_the_alert_that_it_is_still_suspended() {
     let resize = Resize::start(GroupAccess::Suspend, |w| deny(w, "DescribeTargetHealth")).await;
     resize.expect(15 * MINUTE, "groupNotResumed", 4, &OURS).await;
@@ -253,7 +253,7 @@ async fn a_group_can_be_resumed_manually_after_the_alert_that_it_is_still_suspen
     resize.expect(MINUTE, "completed", 4, &[]).await;
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_lift_just_before_the_stop_prevents_it() {
     let resize = Resize::start(GroupAccess::ReadOnly, |w| suspend(w, &BY_OWNER)).await;
     // The stop intent is committed, but its acknowledgement has not reached the worker yet.
@@ -267,7 +267,7 @@ async fn a_lift_just_before_the_stop_prevents_it() {
     resize.expect(5 * MINUTE, "completed", 4, &BY_OWNER).await;
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_group_with_an_unhealthy_member_is_left_suspended_with_an_alert() {
     type Fault = fn(&mut World);
     let faults: [(Fault, &str, &str); 4] = [
@@ -297,7 +297,7 @@ async fn a_group_with_an_unhealthy_member_is_left_suspended_with_an_alert() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn no_voter_is_stopped_once_another_is_leaving_its_group() {
     for access in [GroupAccess::ReadOnly, GroupAccess::Refuse] {
         let resize = Resize::start(access, |w| suspend(w, &BY_OWNER)).await;
@@ -315,7 +315,7 @@ async fn no_voter_is_stopped_once_another_is_leaving_its_group() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_leaving_voter_blocks_the_stops_of_a_rollback_but_not_a_start() {
     let resize = Resize::start(GroupAccess::ReadOnly, |w| suspend(w, &BY_OWNER)).await;
     resize.rig.until("InstanceStopped", 2).await;
@@ -329,7 +329,7 @@ async fn a_leaving_voter_blocks_the_stops_of_a_rollback_but_not_a_start() {
     assert_eq!((parked, has_new_type), (Some("autoScalingLeaving"), true), "{}", lines(history.recorded()));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_waived_group_need_not_be_readable() {
     let resize = Resize::start(GroupAccess::Refuse, |w| {
         suspend(w, &BY_OWNER);
@@ -338,7 +338,7 @@ async fn a_waived_group_need_not_be_readable() {
     resize.await.expect(5 * MINUTE, "completed", 4, &BY_OWNER).await;
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_instance_refresh_blocks_the_next_node() {
     let resize = Resize::start(GroupAccess::Suspend, |_| {}).await;
     resize.rig.until("InstanceStopped", 1).await;
@@ -346,7 +346,7 @@ async fn an_instance_refresh_blocks_the_next_node() {
     resize.expect(3 * MINUTE, "autoScalingRefresh", 1, &OURS).await;
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_plan_reports_each_problem_of_a_group() {
     use GroupAccess::{ReadOnly, Refuse, Suspend};
     type Change = fn(&mut World);

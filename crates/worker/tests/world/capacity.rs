@@ -43,7 +43,7 @@ fn take_freed_capacity(rig: &Rig) -> tokio::task::JoinHandle<()> {
     })
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_node_starts_despite_a_capacity_shortage_and_no_reservation_is_left() {
     let rig = Rig::new(quick_world(401));
     let (truth, others) = (rig.watch_truth(), take_freed_capacity(&rig));
@@ -63,7 +63,7 @@ async fn a_node_starts_despite_a_capacity_shortage_and_no_reservation_is_left() 
 }
 
 /// The control for the test above: without reservations, nodes start late or with their old type.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn without_a_reservation_the_same_shortage_keeps_a_node_down() {
     let rig = Rig::new(quick_world(401));
     let others = take_freed_capacity(&rig);
@@ -75,7 +75,7 @@ async fn without_a_reservation_the_same_shortage_keeps_a_node_down() {
     others.abort();
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_node_without_reserved_capacity_is_not_stopped_and_the_update_parks() {
     for sold_out in [OLD, NEW] {
         let rig = Rig::new(quick_world(402));
@@ -96,7 +96,7 @@ async fn a_node_without_reserved_capacity_is_not_stopped_and_the_update_parks() 
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_fallback_type_is_reserved_if_the_target_type_has_no_capacity() {
     let rig = Rig::new(quick_world(403));
     rig.world.with(|w| w.sell_out(NEW, true));
@@ -110,7 +110,7 @@ async fn a_fallback_type_is_reserved_if_the_target_type_has_no_capacity() {
 }
 
 /// Only an active reservation provides capacity, and a pending one must not be mistaken for an occupied one.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_pending_reservation_is_awaited_and_a_failed_one_leads_to_the_fallback_type() {
     const FALLBACK: &str = "m6i.2xlarge";
     let rig = Rig::new(quick_world(405));
@@ -135,7 +135,7 @@ async fn a_pending_reservation_is_awaited_and_a_failed_one_leads_to_the_fallback
     worker.abort();
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn reservations_that_fail_or_stay_pending_send_an_alert_and_none_is_left_after_a_cancel() {
     for (pending_for, reason) in [(20, "it failed for lack of capacity"), (1000, "still pending after 10 min")] {
         let rig = Rig::new(quick_world(406));
@@ -157,7 +157,7 @@ async fn reservations_that_fail_or_stay_pending_send_an_alert_and_none_is_left_a
 }
 
 /// The leader has to resign first, which leaves time between its selection and its stop.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_reservation_that_is_lost_after_the_selection_delays_the_stop() {
     let rig = Rig::new(quick_world(407));
     let truth = rig.watch_truth();
@@ -179,7 +179,7 @@ async fn a_reservation_that_is_lost_after_the_selection_delays_the_stop() {
 }
 
 /// An operator stops an instance to resize it. The update pauses for that stop before the type has changed.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_manually_resized_node_falls_back_to_its_current_type() {
     const MANUAL_TYPE: &str = "m6i.2xlarge";
     for fallback_types in [None, Some(vec![MANUAL_TYPE.into()])] {

@@ -107,7 +107,7 @@ fn winner(what: &str, stream: &StreamName, outcomes: &[Result<Appended, AppendEr
     winner
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn exactly_one_of_two_workers_appends_each_kind_of_fact() {
     let store = Store::new(1);
     let mut wins = [0, 0];
@@ -136,7 +136,7 @@ async fn exactly_one_of_two_workers_appends_each_kind_of_fact() {
     assert!(wins.iter().all(|n| *n > 0), "each side must win some races: {wins:?}");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_retried_append_returns_the_same_result_even_after_later_appends() {
     let store = Store::new(2);
     let (mine, others) = (writer("w1", 1), writer("w2", 2));
@@ -158,7 +158,7 @@ async fn a_retried_append_returns_the_same_result_even_after_later_appends() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn without_the_incarnation_in_the_id_both_appends_would_appear_to_succeed() {
     let store = Store::new(3);
     for (number, fact) in facts().iter().enumerate() {
@@ -177,7 +177,7 @@ async fn without_the_incarnation_in_the_id_both_appends_would_appear_to_succeed(
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn exactly_one_of_two_workers_admits_and_releases_an_update() {
     let store = Store::new(4);
     store.requested(update(0)).await;

@@ -61,13 +61,13 @@ async fn crashes_at_each(when: When) {
     assert!(at > 60, "an update has more than 60 appends and calls, this one had {at}");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_crash_before_any_append_or_call_loses_nothing_and_stops_no_node_twice() {
     crashes_at_each(When::Before).await;
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_crash_after_any_append_or_call_loses_nothing_and_stops_no_node_twice() {
     crashes_at_each(When::After).await;
 }
@@ -129,7 +129,7 @@ async fn crashed_before_a_start(seed: u64) -> Rig {
 }
 
 /// A crash loop under a supervisor: no worker runs for as long as a lease lasts.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn workers_that_crash_every_few_seconds_bring_a_node_back() {
     let names: [&dyn Fn(u128) -> String; 2] = [&|_| "w1".into(), &|number| format!("w1-{number}")];
     for (seed, seconds) in [(71, 7), (72, 9), (73, 11)] {
@@ -146,7 +146,7 @@ async fn workers_that_crash_every_few_seconds_bring_a_node_back() {
 }
 
 /// The leader's count reveals this only if the node was stopped for longer than it has run since.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_node_that_refills_and_restarts_during_a_takeover_is_not_reported_as_intact() {
     let emptied = vec![Fault::ComesBackEmpty { node: 0 }, Fault::ExitsOnceAfterRejoining { node: 0 }];
     for (faults, expected) in [(emptied, DataKept::Unknown), (vec![], DataKept::Yes)] {

@@ -28,7 +28,7 @@ impl FleetWrapper for Answers {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_error_is_quoted_and_only_a_denial_or_the_free_plan_refuses() {
     for (code, verdict, advice) in [
         ("UnauthorizedOperation", "refused", "IAM"),

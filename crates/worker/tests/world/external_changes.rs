@@ -71,7 +71,7 @@ fn at(history: &[Recorded], fact: &str) -> jiff::Timestamp {
     history.iter().find(is).unwrap_or_else(|| panic!("no {fact}\n{}", lines(history))).at
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn no_voter_is_stopped_while_another_one_keeps_restarting() {
     let rig = Rig::new(quick_world(90));
     let truth = rig.watch_truth();
@@ -112,7 +112,7 @@ impl Tap for Hidden {
 }
 
 /// The new worker did not observe the restart. It learns of it from the node.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_worker_that_takes_over_waits_for_a_voter_that_restarted_as_well() {
     let rig = Rig::new(quick_world(91));
     let (_, [to_do, restarts]) = voters(&rig);
@@ -133,7 +133,7 @@ async fn a_worker_that_takes_over_waits_for_a_voter_that_restarted_as_well() {
 }
 
 /// No worker observed the restart, but nodes report the start time of their process.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_restart_before_the_update_causes_a_wait_for_a_voter_but_not_for_a_replica() {
     for (seed, hidden, of_a_voter, wanted) in
         [(94, false, true, 300..310), (95, false, false, 60..80), (96, true, true, 60..80)]
@@ -160,7 +160,7 @@ async fn a_restart_before_the_update_causes_a_wait_for_a_voter_but_not_for_a_rep
 
 /// An operator who updates nodes one at a time, or rolls back a finished update, does not wait because of the previous
 /// update's restarts.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_voter_that_an_earlier_update_restarted_causes_no_wait() {
     let rig = Rig::new(quick_world(97));
     let (_, [first, second]) = voters(&rig);
@@ -173,7 +173,7 @@ async fn a_voter_that_an_earlier_update_restarted_causes_no_wait() {
 }
 
 /// The restarts were caused by the rollback, so they do not change the order.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn after_a_rollback_nodes_are_updated_in_the_planned_order() {
     let rig = Rig::new(quick_world(98));
     let (leader, [_, second]) = voters(&rig);
@@ -194,7 +194,7 @@ async fn after_a_rollback_nodes_are_updated_in_the_planned_order() {
 }
 
 /// The voter may need the requested change, such as more memory.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_pending_voter_that_restarted_is_updated_first() {
     let rig = Rig::new(quick_world(92));
     let truth = rig.watch_truth();
@@ -223,7 +223,7 @@ fn external_changes(history: &[Recorded]) -> Vec<String> {
     changes.collect()
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_unexpected_server_version_pauses_the_update_before_the_next_node() {
     let (restart, newer, older) = (json!({ "strategy": "Ec2InstanceRestart" }), "26.1.0", "26.0.1");
     let all: &[usize] = &[0, 1, 2, 3];
@@ -262,7 +262,7 @@ async fn an_unexpected_server_version_pauses_the_update_before_the_next_node() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn runtime_settings_that_a_restart_lost_are_reported() {
     let rig = Rig::new(quick_world(94));
     let (leader, [follower, _]) = voters(&rig);
@@ -299,7 +299,7 @@ impl Clock for AdjustableClock {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_resume_after_weeks_repeats_the_preflight_checks() {
     const HOUR: u64 = 3600;
     /// Injects the fault (`true`) or removes it (`false`).
@@ -350,7 +350,7 @@ async fn a_resume_after_weeks_repeats_the_preflight_checks() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_updated_node_that_an_operator_stops_is_reported_until_it_runs_again() {
     // The operator starts the instance either before or after resuming.
     for starts_it_first in [true, false] {

@@ -197,7 +197,7 @@ fn verdict(state: &State) -> String {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_current_node_is_tagged_with_the_revision_of_its_intent() {
     let rig = Rig::new(quick_world(21));
     let truth = rig.watch_truth();
@@ -219,7 +219,7 @@ async fn the_current_node_is_tagged_with_the_revision_of_its_intent() {
     assert_eq!(of_facts, asked, "{shown}");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_cluster_with_fencing_disabled_ignores_tags() {
     let rig = Rig::new(quick_world(22));
     set_tag(&rig.world, 2, Some(OTHER_TAG));
@@ -252,7 +252,7 @@ const ROWS: &[Row] = &[
     (&[], &[CallOutcome::Refused("UnauthorizedOperation"); 4], "completed", 1, 4),
 ];
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn failed_tag_calls_never_keep_a_node_down_or_an_update_from_ending() {
     for (tag, untag, wanted, stops, left) in ROWS {
         let rig = Rig::new(quick_world(23));
@@ -272,7 +272,7 @@ async fn failed_tag_calls_never_keep_a_node_down_or_an_update_from_ending() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn another_updates_tag_blocks_the_update_until_a_timeout_and_is_never_modified() {
     for (removed, wanted) in [(true, "completed"), (false, "failed fencedByAnother")] {
         let rig = Rig::new(quick_world(24));
@@ -311,7 +311,7 @@ async fn another_updates_tag_blocks_the_update_until_a_timeout_and_is_never_modi
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_overwritten_tag_prevents_the_stop_and_a_removed_tag_is_rewritten() {
     for (by, wanted) in [(Some(OTHER_TAG), "failed fencedByAnother"), (None, "completed")] {
         let rig = Rig::new(quick_world(25));
@@ -337,7 +337,7 @@ async fn an_overwritten_tag_prevents_the_stop_and_a_removed_tag_is_rewritten() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_repeatedly_removed_tag_is_reported_after_the_second_attempt() {
     let rig = Rig::new(quick_world(31));
     let world = rig.world.clone();
@@ -362,7 +362,7 @@ async fn a_repeatedly_removed_tag_is_reported_after_the_second_attempt() {
     assert!(end.remedy.contains("something removes the tag") && !end.remedy.contains("CreateTags"), "{}", end.remedy);
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_cancellation_after_tagging_leaves_no_tag() {
     for (outcomes, after) in [(&[][..], 0), (&[], 1), (&[CallOutcome::ResponseLost], 1), (&[CallOutcome::DoneLate], 1)]
     {
@@ -381,7 +381,7 @@ async fn a_cancellation_after_tagging_leaves_no_tag() {
 }
 
 /// A node update can take only a few seconds, for example with a short command.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_tag_is_removed_immediately_unless_it_was_requested_twice() {
     for (outcomes, waits) in [(&[][..], false), (&[CallOutcome::RequestLost], true)] {
         let rig = with_faults(&Rig::new(quick_world(26)), outcomes, &[]);
@@ -407,7 +407,7 @@ async fn enable_fencing_after(fact: &str, times: usize) -> (Rig, Vec<Recorded>, 
     (rig, history, state)
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_update_that_started_without_fencing_continues_with_it() {
     let facts = ["InstanceStopRequested", "InstanceStopped", "InstanceStartRequested", "CaughtUp", "NodeUpdated"];
     for fact in facts {
@@ -430,7 +430,7 @@ async fn waived(rig: &Rig, request: UpdateRequested, node: &str) {
     rig.append(Event::CheckWaived(serde_json::from_value(waiver).unwrap()), 2).await;
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn another_updates_tag_fails_preflight_unless_an_operator_waives_it() {
     let rig = Rig::new(quick_world(28));
     set_tag(&rig.world, 1, Some(OTHER_TAG));
@@ -466,7 +466,7 @@ async fn another_updates_tag_fails_preflight_unless_an_operator_waives_it() {
     assert_eq!(tag_of(&rig.world, 1), Some(newer));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn without_permission_to_tag_an_update_is_rejected_before_any_change() {
     for action in ["CreateTags", "DeleteTags"] {
         let rig = Rig::new(quick_world(30));
@@ -480,7 +480,7 @@ async fn without_permission_to_tag_an_update_is_rejected_before_any_change() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_voter_that_crashes_while_its_tag_is_removed_delays_the_next_stop() {
     let rig = with_faults(&Rig::new(quick_world(31)), &[], &[CallOutcome::RequestLost]);
     let leader = rig.world.with(|w| w.leader()).unwrap();

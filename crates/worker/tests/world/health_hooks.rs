@@ -44,7 +44,7 @@ impl Commands for Alarm {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn three_failed_health_checks_block_the_next_node_until_a_success_or_a_retry() {
     for operator_retries in [false, true] {
         let rig = Rig::new(world(411));

@@ -128,7 +128,11 @@ proptest! {
 fn real_history() -> &'static [StoredEvent] {
     static HISTORY: OnceLock<Vec<StoredEvent>> = OnceLock::new();
     HISTORY.get_or_init(|| {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
+        let runtime = esdb_rollout_rig::seeded::runtime::Builder::new_current_thread()
+            .enable_time()
+            .start_paused(true)
+            .build()
+            .unwrap();
         runtime.block_on(async {
             let rig = Rig::new(quick_world(21));
             let (history, state) = rig.run(request("m6i.xlarge"), Duration::from_secs(3600)).await;
@@ -318,7 +322,7 @@ async fn write(rig: &Rig, stream: &str, id: u128, event: (&str, Vec<u8>, Vec<u8>
     panic!("{event_type} could not be written to {stream}");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn malformed_events_are_refused_and_all_updates_continue() {
     let (one, other, worker) = two_clusters(31);
     let truth = one.watch_truth();
@@ -357,7 +361,7 @@ async fn malformed_events_are_refused_and_all_updates_continue() {
     working.await.unwrap().unwrap();
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn forged_facts_park_their_update_with_all_nodes_running_and_other_updates_continue() {
     let forgeries: [(&str, &str, &[&str]); 3] = [
         ("UpdatePlanned", "UpdateCompleted", &["selected"]),
@@ -421,7 +425,7 @@ async fn forged_facts_park_their_update_with_all_nodes_running_and_other_updates
 }
 
 /// The response repeats `by` and `why` and adds metadata, but must still fit the event store's size limit.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_command_of_the_maximum_event_size_gets_a_response() {
     let (one, _, worker) = two_clusters(61);
     let truth = one.watch_truth();
@@ -513,7 +517,7 @@ fn the_state_kept_for_forged_facts_is_bounded() {
 }
 
 /// A request starts nothing if it is too large to be repeated in its response.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_request_that_is_too_large_is_rejected() {
     let (one, _, worker) = two_clusters(62);
     let nodes: Vec<String> = (0..20_000).map(|n| format!("esdb-{n}")).collect();
@@ -528,7 +532,7 @@ async fn a_request_that_is_too_large_is_rejected() {
     working.abort();
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_flood_of_commands_does_not_keep_a_node_from_coming_back() {
     let (one, other, worker) = two_clusters(51);
@@ -602,7 +606,7 @@ impl Tap for Withheld {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_unreadable_stream_does_not_block_other_updates() {
     let (one, other, worker) = two_clusters(63);
     let withheld = Withheld::new(one.update.stream().as_str());
@@ -622,7 +626,7 @@ async fn an_unreadable_stream_does_not_block_other_updates() {
 }
 
 /// The worker waits because a starting node denies reads until it can look up permissions.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_worker_without_permission_to_read_all_fails_after_a_minute() {
     let rig = Rig::new(quick_world(64));
     let withheld = Withheld::new("$all");

@@ -122,7 +122,7 @@ fn assert_baseline_load(found: &PerMinute, clusters: f64) {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_idle_worker_only_sends_heartbeats_and_polls_every_five_seconds() {
     let rig = Rig::new(quick_world(51));
     let (counted, _stop) = watched(&rig, 1, Limits::default());
@@ -140,7 +140,7 @@ fn checkpoints(rig: &Rig) -> Vec<u64> {
     records.map(|r| serde_json::from_slice::<CheckpointMoved>(&r.data).unwrap().commit).collect()
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_checkpoint_advances_rarely_for_unrelated_events_and_never_for_heartbeats() {
     let mut config = quick_world(54);
     config.load_bytes_per_second = 4_000_000;
@@ -160,7 +160,7 @@ async fn the_checkpoint_advances_rarely_for_unrelated_events_and_never_for_heart
     assert_eq!(checkpoints(&rig), [0; 0]);
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_queued_update_costs_one_read_per_minute() {
     let rig = Rig::new(quick_world(52));
     submit(&rig, MANY).await;
@@ -177,7 +177,7 @@ async fn a_queued_update_costs_one_read_per_minute() {
     assert!(found.of(Kind::Read, UPDATE_PREFIX) <= MANY as f64 * 1.1, "{found:?}");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_scheduled_update_costs_one_read_per_minute_and_no_node_or_ec2_calls() {
     let rig = Rig::new(quick_world(53));
     submit(&rig, MANY).await;
@@ -192,7 +192,7 @@ async fn a_scheduled_update_costs_one_read_per_minute_and_no_node_or_ec2_calls()
 
 /// Another worker takes the lease and never sends a heartbeat. Until the lease expires, only the holder polls the
 /// cluster.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_update_leased_by_another_worker_is_polled_each_second_without_node_or_ec2_calls() {
     let rig = Rig::new(quick_world(54));
     rig.append(esdb_rollout_rig::request("m6i.xlarge").into(), 1).await;

@@ -7,7 +7,7 @@ use esdb_rollout_core::update::react::verdict_word;
 use esdb_rollout_rig::{Rig, outline, quick_world, request};
 use tokio::time::sleep;
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_priority_that_an_operator_sets_after_the_lowering_is_kept() {
     for (set, expected) in [(None, 0), (Some(2), 2), (Some(-5), -5)] {
         let rig = Rig::new(quick_world(541));

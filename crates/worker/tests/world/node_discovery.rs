@@ -109,7 +109,7 @@ fn no_response(_: Vec<Instance>) -> Result<Vec<Instance>, FleetError> {
 
 type Found = fn(Vec<Instance>) -> Result<Vec<Instance>, FleetError>;
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_update_is_rejected_unless_each_node_has_exactly_one_suitable_instance() {
     let table: [(Found, &str); 8] = [
         (a_duplicate, "severalInstances"),
@@ -133,7 +133,7 @@ async fn an_update_is_rejected_unless_each_node_has_exactly_one_suitable_instanc
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_instance_is_identified_by_any_private_address_or_else_by_name() {
     fn by_secondary(mut found: Vec<Instance>) -> Result<Vec<Instance>, FleetError> {
         found.iter_mut().for_each(elsewhere);
@@ -162,7 +162,7 @@ async fn an_instance_is_identified_by_any_private_address_or_else_by_name() {
 }
 
 /// The pre-stop checks cover only the cluster being updated, so a stop could cost the other cluster its quorum.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_update_is_rejected_if_another_cluster_shares_its_instances() {
     let machine = |ip: &str, port: u16| Address::new(ip, port);
     // Only another port on a member's address counts as shared. Another machine, or the member itself, does not.
@@ -193,7 +193,7 @@ async fn an_update_is_rejected_if_another_cluster_shares_its_instances() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_name_tag_names_a_node_only_if_it_is_unique() {
     fn all_alike(mut found: Vec<Instance>) -> Result<Vec<Instance>, FleetError> {
         found.iter_mut().for_each(|i| i.name_tag = Some("prod-eventstore".into()));
@@ -234,7 +234,7 @@ fn mapping(h: &ClusterHandle, n: usize, of: usize) -> NodeMapping {
     NodeMapping { instance, address: Some(h.seeds[n].clone()), address_translated: false }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_inconsistent_configuration_rejects_the_update() {
     let one_for_two = |h: &mut ClusterHandle| {
         h.nodes = [("a".into(), mapping(h, 0, 0)), ("b".into(), mapping(h, 1, 0))].into();
@@ -270,7 +270,7 @@ async fn an_inconsistent_configuration_rejects_the_update() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_configured_instance_is_trusted_unless_an_address_contradicts_it() {
     // Each row gives the nodes' network, whether addresses are translated, and the findings for two swapped instances.
     let table: [(&str, bool, &[&str]); 3] = [
@@ -296,7 +296,7 @@ async fn a_configured_instance_is_trusted_unless_an_address_contradicts_it() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn finding_no_instances_at_all_is_one_error_that_names_the_region() {
     let rig = Rig::new(quick_world(37));
     let mut handle = rig.worker(0).clusters.values().next().unwrap().clone();
@@ -310,7 +310,7 @@ async fn finding_no_instances_at_all_is_one_error_that_names_the_region() {
     assert!(reason.remedy.contains("aws.region"), "{reason:?}");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn member_names_that_do_not_resolve_are_reported_as_such() {
     let addresses = (1..=4).map(|n| Address::new(format!("es{n}.example.test"), 2113)).collect();
     let rig = Rig::new(WorldConfig { addresses, ..quick_world(38) });

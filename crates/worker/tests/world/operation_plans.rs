@@ -123,7 +123,7 @@ fn break_instance(w: &mut World) {
     (replica.shutdown_behavior, replica.auto_scaling_group) = ("terminate".into(), Some("asg".into()));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn each_operation_is_rejected_only_by_the_checks_that_apply_to_it() {
     let rig = Rig::new(quick_world(461));
     rig.world.with(break_instance);
@@ -156,7 +156,7 @@ async fn each_operation_is_rejected_only_by_the_checks_that_apply_to_it() {
     assert_eq!(codes(unchecked), "autoScalingGroup terminateOnShutdown");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_stopped_node_is_not_planned_as_skipped_although_it_has_the_target_type() {
     let rig = Rig::new(quick_world(463));
     rig.world.with(|w| w.stop_instances(&[w.instance_of(3).clone()]).unwrap());
@@ -167,7 +167,7 @@ async fn a_stopped_node_is_not_planned_as_skipped_although_it_has_the_target_typ
     assert_eq!(updated, ["esdb-4"], "{found:?}");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_scavenge_needs_disk_space_and_the_admin_endpoint_and_reports_auto_scavenge() {
     const GB: u64 = 1 << 30;
     let mut threaded = Scavenge::default();
@@ -204,7 +204,7 @@ async fn a_scavenge_needs_disk_space_and_the_admin_endpoint_and_reports_auto_sca
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_worker_runs_and_repeats_only_the_checks_of_the_operation() {
     let rig = Rig::new(quick_world(462));
     rig.world.with(break_instance);
@@ -228,7 +228,7 @@ async fn the_worker_runs_and_repeats_only_the_checks_of_the_operation() {
     assert_eq!((state.parked.unwrap().code.as_str(), state.order.len()), ("rebootDenied", 1));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_cancelled_task_stops_an_unresponsive_node_only_if_that_is_safe() {
     for (is_spot, stops) in [(false, 1), (true, 0)] {
         let rig = Rig::new(quick_world(463));
@@ -252,7 +252,7 @@ async fn a_cancelled_task_stops_an_unresponsive_node_only_if_that_is_safe() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_estimate_comes_from_the_same_operation() {
     let rig = Rig::new(quick_world(464));
     let _stop = worker(&rig);
@@ -271,7 +271,7 @@ async fn an_estimate_comes_from_the_same_operation() {
     assert_eq!((estimate(command("machine")).await, estimate(Operation::Restart).await), (None, restart));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_digest_starts_only_its_own_operation_with_its_own_arguments() {
     let rig = Rig::new(quick_world(465));
     let (mut throttled, mut with_argument, mut with_version) =
@@ -308,7 +308,7 @@ async fn a_digest_starts_only_its_own_operation_with_its_own_arguments() {
     assert_eq!(verdict(&run(&rig, 4, &scavenge(), of_scavenge).await), "completed");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_digest_of_a_task_covers_the_nodes_that_it_skips() {
     let rig = Rig::new(quick_world(465));
     let resumes = json!({ "resumes": [{ "node": "esdb-2", "done": true }] });
@@ -316,7 +316,7 @@ async fn the_digest_of_a_task_covers_the_nodes_that_it_skips() {
     assert_ne!(skipping, digest(&rig, &Operation::Reboot).await);
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_stored_task_with_the_digest_of_an_earlier_release_runs_unless_the_cluster_has_changed() {
     let rig = Rig::new(quick_world(466));
     // The digest includes findings that apply only to a restart.
@@ -329,7 +329,7 @@ async fn a_stored_task_with_the_digest_of_an_earlier_release_runs_unless_the_clu
     assert_eq!(verdict(&run(&rig, 2, &scavenge(), fields(json!(old))).await), "planDigestDiffers");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_worker_rejects_a_reservation_that_ec2_does_not_support() {
     type Fault = fn(&mut World);
     let faults: [(Fault, &str); 7] = [
@@ -370,7 +370,7 @@ fn an_instances_platform_maps_to_the_platform_of_its_reservations() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_plan_with_reserved_capacity_warns_of_the_quota_and_of_a_denied_cancellation() {
     let rig = Rig::new(quick_world(469));
     rig.world.with(|w| set_reservation_settings(w, "Ubuntu Pro Linux", "open"));
@@ -398,7 +398,7 @@ async fn a_plan_with_reserved_capacity_warns_of_the_quota_and_of_a_denied_cancel
     assert!(warnings(Operation::Restart, json!({})).await[0].starts_with("cancelReservationDenied"));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_unknown_command_is_rejected_immediately_and_supersedes_nothing() {
     let rig = Rig::new(quick_world(468));
     let _stop = worker(&rig);

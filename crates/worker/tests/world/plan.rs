@@ -653,7 +653,7 @@ fn own_address() -> Address {
     Address::new(out.map_or_else(|_| "127.0.0.1".to_owned(), |a| a.ip().to_string()), 2113)
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_healthy_cluster_passes_and_each_check_reports_only_its_own_fault() {
     let found = Scenario::healthy().assess().await;
     assert_eq!(findings(&found), Vec::<&PlannedCheck>::new());
@@ -725,7 +725,7 @@ async fn a_healthy_cluster_passes_and_each_check_reports_only_its_own_fault() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn harmless_variants_pass_every_check() {
     let table: &[Mutation] = &[
         // A seed is an alias of a member, and does not respond under that name.
@@ -852,7 +852,7 @@ async fn harmless_variants_pass_every_check() {
 }
 
 /// The digest includes lasting findings, but not transient ones that will be gone when the plan runs.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn only_lasting_findings_change_the_digest() {
     let digest = |mutate: Mutation| async move {
         let mut scenario = Scenario::healthy();
@@ -866,7 +866,7 @@ async fn only_lasting_findings_change_the_digest() {
     assert_eq!(BTreeSet::from([healthy, one, other]).len(), 3, "the digest includes the finding's text");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn member_checks_are_omitted_if_no_node_responds() {
     let mut scenario = Scenario::healthy();
     scenario.world = |w| (0..4).for_each(|n| w.freeze(n));
@@ -880,7 +880,7 @@ async fn member_checks_are_omitted_if_no_node_responds() {
 }
 
 /// A discovery failure is reported once.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn other_checks_still_run_after_a_discovery_failure() {
     let mut scenario = Scenario::healthy();
     scenario.handle = |h| {
@@ -903,7 +903,7 @@ async fn other_checks_still_run_after_a_discovery_failure() {
 }
 
 /// If the only voter is down, no node can report the leader. If any other node is down, the rest can.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn leader_agreement_is_checked_whenever_a_node_can_report_the_leader() {
     let assess = |voters: usize, down: usize| async move {
         let mut scenario = Scenario::healthy();
@@ -926,7 +926,7 @@ async fn leader_agreement_is_checked_whenever_a_node_can_report_the_leader() {
 }
 
 /// All nodes report a leader that is not a known member. Waiting cannot resolve that, so the check fails.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_unknown_leader_fails_the_leader_agreement_check() {
     let mut scenario = Scenario::healthy();
     scenario.view = |view| {
@@ -944,7 +944,7 @@ async fn an_unknown_leader_fails_the_leader_agreement_check() {
 }
 
 /// The only voter is stopped while it is the leader.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_single_voter_cluster_needs_no_election() {
     let mut scenario = Scenario::healthy();
     (scenario.config.voters, scenario.config.replicas, scenario.request.accept_downtime) = (1, 3, Some(true));
@@ -953,7 +953,7 @@ async fn a_single_voter_cluster_needs_no_election() {
 }
 
 /// An operator waives another update's tag on one of two tagged instances.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_tag_is_stale_only_on_the_node_for_which_it_is_waived() {
     let mut scenario = Scenario::healthy();
     scenario.world = |w| {
@@ -969,7 +969,7 @@ async fn a_tag_is_stale_only_on_the_node_for_which_it_is_waived() {
     assert_eq!(left, [("esdb-1", None), ("esdb-2", None), ("esdb-3", None), ("esdb-4", Some("another@7"))]);
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn every_kms_key_of_a_nodes_volumes_is_listed() {
     let mut scenario = Scenario::healthy();
     scenario.world = |w| {
@@ -990,7 +990,7 @@ async fn every_kms_key_of_a_nodes_volumes_is_listed() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_unhealthy_voter_fails_the_quorum_check_only_if_the_request_excludes_it() {
     let mutate = |nodes: Option<Vec<&str>>| {
         let mut scenario = Scenario::healthy();
@@ -1010,7 +1010,7 @@ async fn an_unhealthy_voter_fails_the_quorum_check_only_if_the_request_excludes_
 }
 
 /// Most voters are down, and the target type is the fix. There is no quorum left to protect.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn without_a_quorum_the_remedy_lists_the_manual_commands() {
     for (down, by_hand) in [(1..3, true), (1..2, false)] {
         let mut scenario = Scenario::healthy();
@@ -1036,7 +1036,7 @@ async fn without_a_quorum_the_remedy_lists_the_manual_commands() {
 
 /// An unexpected voter may not belong to the cluster. The remedy must not lead an operator to accept it, or to restart
 /// a node, before it is identified.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_extra_voter_is_reported_and_not_accepted() {
     let mut scenario = Scenario::healthy();
     (scenario.config.voters, scenario.config.replicas) = (4, 0);
@@ -1050,7 +1050,7 @@ async fn an_extra_voter_is_reported_and_not_accepted() {
     );
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn replicas_that_hang_block_no_plan() {
     let assess = |nodes: &'static [&'static str], replicas: usize| async move {
         let mut scenario = Scenario::healthy();
@@ -1122,7 +1122,7 @@ fn error(call: &str, code: &str) -> Unanswered {
     failed(call, code).into()
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_throttled_inspection_is_retried_then_unknown_and_a_denied_one_rejects() {
     fn throttled(i: &mut Inspection) {
         let error = |call: &str| error(call, "RequestLimitExceeded");
@@ -1196,7 +1196,7 @@ fn waiver(check: &str, node: Option<&str>, until: Option<&str>) -> Waiver {
     Waiver { revision: Revision(1), check: check.into(), node: node.map(Into::into), until, by, why }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_waiver_applies_only_to_its_check_and_node_until_it_expires() {
     let table = [
         (waiver("stopProtection", None, None), true),
@@ -1250,7 +1250,7 @@ fn refusals(history: &[Recorded]) -> Vec<(u64, String)> {
     history.iter().filter_map(refused).collect()
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_worker_applies_valid_waivers_before_planning_and_refuses_the_others() {
     let rig = Rig::new(healthy());
     rig.world.with(|w| instance(w).events = vec![event("2026-01-01T20:00:00Z", "")]);
@@ -1291,7 +1291,7 @@ async fn a_worker_applies_valid_waivers_before_planning_and_refuses_the_others()
     assert_eq!(end.reasons[0].code, "scheduledEvent", "no waiver outlives its update");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn different_requests_have_different_digests() {
     let requests = [
         serde_json::json!({ "cluster": "prod", "targetInstanceType": "m6i.xlarge" }),
@@ -1307,7 +1307,7 @@ async fn different_requests_have_different_digests() {
     assert_eq!(digests.len(), requests.len());
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn estimates_use_past_updates_and_the_digest_is_stable_until_the_cluster_changes() {
     let rig = Rig::new(healthy());
     let handle = rig.worker(1).clusters.values().next().unwrap().clone();
@@ -1350,7 +1350,7 @@ async fn estimates_use_past_updates_and_the_digest_is_stable_until_the_cluster_c
 
 /// A fault that appears during the first node update is found while that node catches up. The node is finished, and the
 /// next one waits until the fault is fixed.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_check_that_fails_between_nodes_blocks_the_next_node() {
     /// Injects the fault (`true`) or removes it (`false`).
     type Change = fn(&mut World, bool);
@@ -1386,7 +1386,7 @@ async fn a_check_that_fails_between_nodes_blocks_the_next_node() {
 
 /// The checks run while the previous node catches up, so the next node is selected immediately even if EC2 takes
 /// seconds to respond.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_healthy_update_does_not_wait_for_the_checks_before_each_node() {
     for config in [world(8), quick_world(8)] {
         let rig = Rig::new(config);
@@ -1418,7 +1418,7 @@ fn order_of(found: &Assessment) -> Vec<NodeName> {
     found.steps.iter().map(|step| step.node.clone()).collect()
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_voter_that_is_down_is_first_in_the_plan_and_in_the_update() {
     let rig = Rig::new(healthy());
     let handle = rig.worker(1).clusters.values().next().unwrap().clone();
@@ -1438,7 +1438,7 @@ async fn a_voter_that_is_down_is_first_in_the_plan_and_in_the_update() {
     assert_eq!(state.plan.unwrap().order, order_of(&found));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn only_a_restart_that_no_update_caused_moves_a_voter_forward() {
     let rig = Rig::new(healthy());
     let handle = rig.worker(1).clusters.values().next().unwrap().clone();
@@ -1471,7 +1471,7 @@ async fn only_a_restart_that_no_update_caused_moves_a_voter_forward() {
     assert_eq!(run(8, restart()).await, order);
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_worker_that_takes_over_knows_which_restarts_earlier_updates_caused() {
     let rig = Rig::new(healthy());
     let handle = rig.worker(1).clusters.values().next().unwrap().clone();
@@ -1487,7 +1487,7 @@ async fn a_worker_that_takes_over_knows_which_restarts_earlier_updates_caused() 
     assert_eq!(state.order, by_role, "{}", lines(&history));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_scheduled_update_that_is_cancelled_ends_as_cancelled_and_frees_the_cluster() {
     let rig = Rig::new(healthy());
     rig.append(with(restart(), serde_json::json!({ "notBefore": "2026-02-01T00:00:00Z" })).into(), 1).await;

@@ -19,18 +19,18 @@ use tokio::sync::watch;
 use esdb_rollout_rig::tap::{Kind, Tap, tapped};
 use esdb_rollout_rig::{Rig, lines, outline, quick_world, request};
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_node_is_brought_back_when_another_voter_is_lost() {
     another_voter_is_lost(Recoverer::Holder, Loss::Frozen, Duration::from_secs(60)).await;
 }
 
 /// The voter's connections stay open, so the event store keeps a leader that serves reads but cannot commit.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_node_is_brought_back_when_another_voters_volume_hangs() {
     another_voter_is_lost(Recoverer::Holder, Loss::VolumeHangs { stable_leader: true }, Duration::from_secs(120)).await;
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_node_is_brought_back_when_another_voters_volume_hangs_and_the_worker_crashes() {
     another_voter_is_lost(
         Recoverer::Successor { clusters: 1 },
@@ -42,13 +42,13 @@ async fn the_node_is_brought_back_when_another_voters_volume_hangs_and_the_worke
 
 /// The event store commits each append, but too late for the call that should follow. The client has timed out by then,
 /// and retries.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_node_is_brought_back_when_another_voters_volume_is_slow() {
     another_voter_is_lost(Recoverer::Holder, Loss::VolumeIsSlow { stable_leader: true }, Duration::from_secs(150))
         .await;
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_node_is_brought_back_when_another_voters_volume_is_slow_and_the_worker_crashes() {
     another_voter_is_lost(
         Recoverer::Successor { clusters: 1 },
@@ -59,32 +59,32 @@ async fn the_node_is_brought_back_when_another_voters_volume_is_slow_and_the_wor
 }
 
 /// The event store also loses its leader repeatedly, but each time too briefly to count as leaderless.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_node_is_brought_back_when_another_voters_volume_is_slow_and_leadership_flaps() {
     another_voter_is_lost(Recoverer::Holder, Loss::VolumeIsSlow { stable_leader: false }, Duration::from_secs(150))
         .await;
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_node_is_brought_back_when_a_volume_hangs_leadership_flaps_and_the_worker_crashes() {
     let loss = Loss::VolumeHangs { stable_leader: false };
     another_voter_is_lost(Recoverer::Successor { clusters: 1 }, loss, Duration::from_secs(180)).await;
 }
 
 /// The worker stopped the node itself, so the longer delay for another worker's stop does not apply.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_node_is_brought_back_equally_fast_after_an_earlier_takeover() {
     another_voter_is_lost(Recoverer::TookOver, Loss::Frozen, Duration::from_secs(60)).await;
 }
 
 /// The worst case: the worker is killed too, and the next worker finds the event store unavailable.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_node_is_brought_back_when_the_worker_crashes_too() {
     another_voter_is_lost(Recoverer::Successor { clusters: 1 }, Loss::Frozen, Duration::from_secs(180)).await;
 }
 
 /// The stopped node belongs to the last of a hundred clusters.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_node_is_brought_back_in_time_by_a_worker_with_many_clusters() {
     another_voter_is_lost(Recoverer::Successor { clusters: 100 }, Loss::Frozen, Duration::from_secs(180)).await;
 }
@@ -255,7 +255,7 @@ impl Tap for LeaderUnreachable {
 }
 
 /// The event store is healthy, but no other worker is left to start the node.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_node_is_brought_back_by_a_successor_that_reaches_all_but_the_leader() {
     for begins_late in [true, false] {
         let rig = slow_to_stop(21);
@@ -284,7 +284,7 @@ async fn the_node_is_brought_back_by_a_successor_that_reaches_all_but_the_leader
 }
 
 /// The guard needs no history. It identifies the instance's cluster by the fencing tag.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_guard_starts_only_instances_that_an_update_of_its_cluster_left_stopped() {
     const TAG: &str = "11111111-2222-4333-8444-555555555555@8";
     type Changed = fn(&mut ClusterHandle, &mut BTreeMap<String, String>, InstanceId);
@@ -340,7 +340,7 @@ async fn the_guard_starts_only_instances_that_an_update_of_its_cluster_left_stop
 }
 
 /// EC2 refuses to remove the tags, and an operator later stops a node.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_guard_ignores_a_tag_that_its_update_tried_to_remove() {
     for is_tagged_again in [false, true] {
         let rig = Rig::new(quick_world(28));
@@ -387,7 +387,7 @@ async fn until_state(rig: &Rig, n: usize, state: InstanceState) {
 }
 
 /// The isolated worker assumes that it holds the lease for as long as it runs.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_isolated_worker_starts_its_node_once_and_does_not_undo_later_stops() {
     let (rig, _faults, _stop_of_the_cut_off) = isolated_at_first_stop().await;
     until_state(&rig, 3, InstanceState::Stopped).await;
@@ -413,7 +413,7 @@ type FaultFlag = fn(&StoreFaults) -> &AtomicBool;
 const SLOW: [FaultFlag; 2] = [|faults| &faults.acknowledges_late, |faults| &faults.acknowledges_nothing];
 
 /// This happens, for example, when a volume has used up its burst credits.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn after_a_minute_of_late_acknowledgements_the_node_is_started_unchanged() {
     for slow in SLOW {
         let (rig, faults, _stop) = isolated_at_first_stop().await;
@@ -433,7 +433,7 @@ async fn after_a_minute_of_late_acknowledgements_the_node_is_started_unchanged()
 }
 
 /// A start that was never attempted has not failed. The worker keeps the type, and waits only for `ACT_WINDOW`.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_start_whose_intent_is_acknowledged_too_late_is_requested_again() {
     for slow in SLOW {
         let (rig, faults, _stop) = isolated_at_first_stop().await;
@@ -453,7 +453,7 @@ async fn a_start_whose_intent_is_acknowledged_too_late_is_requested_again() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn denied_access_to_the_event_store_does_not_trigger_a_recovery_start() {
     let (rig, faults, _stop) = isolated_at_first_stop().await;
     tokio::time::sleep(Duration::from_secs(5)).await;
@@ -470,7 +470,7 @@ async fn denied_access_to_the_event_store_does_not_trigger_a_recovery_start() {
 }
 
 /// The first worker read only new events, but the next worker has to read the whole stream.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_oversized_stream_does_not_keep_the_next_worker_from_starting_the_node() {
     let rig = slow_to_stop(21);
     rig.append(request("m6i.xlarge").into(), 1).await;

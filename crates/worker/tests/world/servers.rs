@@ -66,7 +66,7 @@ async fn recorded_licenses(rig: &Rig) -> Vec<LicenseStatus> {
     history.recorded().iter().filter_map(|recorded| license(history.extension(recorded.revision)?)).collect()
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn plan_warns_only_if_a_licensed_machine_changes_its_vcpus_or_memory() {
     let change = |to: &str| format!("the license counts a change from 2 vCPUs and 8 GB to {to} as a new machine");
     for (license, target, fallback, expected) in [
@@ -88,7 +88,7 @@ async fn plan_warns_only_if_a_licensed_machine_changes_its_vcpus_or_memory() {
     assert_eq!(digest(Some(64)).await, digest(None).await);
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn plan_reports_rebuilt_secondary_indexes_and_the_kontrol_plane() {
     for (version, argument, expected_version, rebuilds) in [
         ("24.10.14", Some("26.0.3"), None, true),
@@ -108,7 +108,7 @@ async fn plan_reports_rebuilt_secondary_indexes_and_the_kontrol_plane() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn plan_warns_if_the_version_to_install_is_not_the_expected_one() {
     for (argument, expected, differs) in [
         ("24.10.14", "24.10.13", true),
@@ -126,7 +126,7 @@ async fn plan_warns_if_the_version_to_install_is_not_the_expected_one() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn plan_names_what_a_scavenge_cannot_clean() {
     for (version, has_archiver, indexed) in [("24.10.14", false, 0), ("25.0.1", true, 0), ("26.0.3", false, 4)] {
         let rig = cluster(version, None);
@@ -140,7 +140,7 @@ async fn plan_names_what_a_scavenge_cannot_clean() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn plan_and_status_show_the_server_versions_during_an_upgrade() {
     let rig = cluster("24.10.14", None);
     let (request, spec) = (restart(), Spec::new(Operation::Restart).into());
@@ -163,7 +163,7 @@ async fn plan_and_status_show_the_server_versions_during_an_upgrade() {
 }
 
 /// The simulated nodes catch up before they have validated their license.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_resize_records_each_valid_license_in_released_event_types() {
     for (license, expected) in [(Some(4), vec![LicenseStatus::Valid; 4]), (None, vec![])] {
         let rig = cluster("26.0.3", license);
@@ -175,7 +175,7 @@ async fn a_resize_records_each_valid_license_in_released_event_types() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_lost_license_pauses_the_update_after_a_takeover_and_a_rollback_restores_it() {
     let rig = cluster("26.0.3", Some(2));
     rig.append(request("m6i.xlarge").into(), 1).await;
@@ -232,7 +232,7 @@ impl Commands for Inspect {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_briefly_unreadable_license_is_awaited_although_the_node_did_not_restart() {
     let mut rig = cluster("26.0.3", Some(4));
     let denies = Arc::new(AtomicBool::new(false));
@@ -251,7 +251,7 @@ async fn a_briefly_unreadable_license_is_awaited_although_the_node_did_not_resta
     assert_eq!(recorded_licenses(&rig).await, [LicenseStatus::Valid]);
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_unreadable_license_is_unknown_and_pauses_the_update_until_it_is_resumed() {
     let mut rig = cluster("26.0.3", Some(4));
     let denies = Arc::new(AtomicBool::new(true));

@@ -144,7 +144,7 @@ fn a_restart_makes_placeholders_managers_and_an_election_makes_them_unknown() {
     assert_eq!(states_after(&mut w, |w| w.resign(w.leader().unwrap())), [NodeState::Unknown; 12]);
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_healthy_cluster_of_any_shape_is_resized() {
     let table = [
         (addressed(Private, Name, None), ""),
@@ -174,7 +174,7 @@ async fn a_healthy_cluster_of_any_shape_is_resized() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_instance_is_matched_by_its_name_in_any_spelling() {
     for peers in [UpperCaseName, AbsoluteName] {
         // On loopback, the name is trusted although EC2 knows another address.
@@ -187,7 +187,7 @@ async fn an_instance_is_matched_by_its_name_in_any_spelling() {
 }
 
 /// An earlier `setup` wrote every entry of the gossip as a seed.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn placeholders_among_the_configured_seeds_do_no_harm() {
     for shape in [addressed(Private, Name, None), addressed(Name, Private, None)] {
         let rig = Rig::shaped(quick_world(61), shape);
@@ -198,7 +198,7 @@ async fn placeholders_among_the_configured_seeds_do_no_harm() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_dead_voter_is_a_member_while_another_voter_is_down() {
     let rig = Rig::shaped(quick_world(62), plain(|s| s.replaced_voter = true));
     let follower = rig.world.with(|w| (w.leader().unwrap() + 1) % 3);
@@ -213,7 +213,7 @@ async fn a_dead_voter_is_a_member_while_another_voter_is_down() {
     assert!(notes_of_ready(&plan(&rig, &cluster).await).contains("dead voter at 10.0.1.98:2113"));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_dead_replica_is_a_member_if_it_is_configured_or_has_an_instance() {
     let rig = Rig::shaped(quick_world(63), plain(|s| s.removed_replica = true));
     let mut cluster = handle(&rig);
@@ -230,7 +230,7 @@ async fn a_dead_replica_is_a_member_if_it_is_configured_or_has_an_instance() {
 }
 
 /// Three of five voters look like a complete cluster of three. Stopping one would lose the quorum.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn five_voters_with_two_down_are_never_taken_for_three() {
     let down: [fn(&mut World, usize); 2] = [World::never_joined, World::shutdown];
     for (down, seeds) in down.into_iter().flat_map(|down| [(down, Private), (down, Name)]) {
@@ -259,7 +259,7 @@ async fn five_voters_with_two_down_are_never_taken_for_three() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_address_that_peers_use_explains_a_refusal_and_matches_nothing() {
     let rig = Rig::shaped(quick_world(65), addressed(Private, Private, Some(Translated)));
     let mut cluster = handle(&rig);
@@ -273,7 +273,7 @@ async fn the_address_that_peers_use_explains_a_refusal_and_matches_nothing() {
     assert_eq!((cluster.nodes.len(), notes_of_ready(&plan(&rig, &cluster).await).as_str()), (4, ""));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_address_for_clients_that_cannot_be_reached_is_refused_at_once_with_its_option() {
     let rig = Rig::shaped(quick_world(66), addressed(Private, Private, Some(Unreachable)));
     let cluster = ClusterHandle { seeds: quick_world(66).addresses, ..handle(&rig) };
@@ -283,7 +283,7 @@ async fn an_address_for_clients_that_cannot_be_reached_is_refused_at_once_with_i
     assert!(rig.clock.now().since(started) < Duration::from_secs(20));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_public_address_that_a_stop_releases_is_still_refused() {
     let rig = Rig::shaped(quick_world(67), addressed(Private, Private, Some(Public)));
     let elastic = |is: bool| rig.world.with(|w| w.facts_mut().instances[1].details.elastic_ip = is);
@@ -293,7 +293,7 @@ async fn a_public_address_that_a_stop_releases_is_still_refused() {
     assert_eq!(notes_of_ready(&plan(&rig, &handle(&rig)).await), "");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_long_gossip_interval_delays_an_update_by_a_few_intervals_for_each_node() {
     for (seconds, seed) in [10, 30].into_iter().flat_map(|seconds| (0..5).map(move |seed| (seconds, seed))) {
         let interval = Duration::from_secs(seconds);
@@ -308,7 +308,7 @@ async fn a_long_gossip_interval_delays_an_update_by_a_few_intervals_for_each_nod
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_index_rebuild_is_progress() {
     let rig = Rig::new(quick_world(68));
     sleep(Duration::from_secs(60)).await;
@@ -318,7 +318,7 @@ async fn an_index_rebuild_is_progress() {
     assert!(verdict_word(&state) == "completed" && !outline(&history).contains("Parked"), "{}", lines(&history));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_result_names_a_new_leader_of_low_priority_and_how_to_make_it_resign() {
     let mut warned = BTreeSet::new();
     for seed in 0..8 {

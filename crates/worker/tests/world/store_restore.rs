@@ -82,7 +82,7 @@ async fn ends(worker: JoinHandle<Result<(), WorkerError>>, within: u64) -> Strin
 
 /// The worker must exit. Otherwise it would miss requests made before the new log reached the old log's length, and
 /// move the checkpoint past them. An update that was waiting in the old event store would also keep its cluster locked.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_worker_exits_within_a_minute_of_a_restore_and_the_next_worker_sees_new_requests() {
     for (n, length, waits) in [(0, 1_000_000, false), (1, 1_000_000, true), (2, 300_000_000, true)] {
         let rig = Rig::new(quick_world(61 + 2 * n));
@@ -122,7 +122,7 @@ async fn back_up(from: &Rig, to: &Rig, stream: &StreamName, events: usize) {
 }
 
 /// Only this worker knows that the node is down, because the event store is empty or its backup predates the stop.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn after_a_restore_the_worker_starts_its_stopped_node_before_it_exits() {
     for (n, is_backup) in [(0, false), (1, true)] {
         let rig = Rig::new(WorldConfig { ec2_stop: Duration::from_secs(30), ..quick_world(71 + 2 * n) });
@@ -157,7 +157,7 @@ async fn after_a_restore_the_worker_starts_its_stopped_node_before_it_exits() {
 }
 
 /// The event store is intact, but the stream of an active update is deleted.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_paused_update_whose_stream_was_deleted_is_dropped_once_an_operator_releases_the_cluster() {
     let rig = Rig::new(quick_world(81));
     rig.append(request("m6i.xlarge").into(), 1).await;

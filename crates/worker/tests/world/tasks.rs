@@ -84,7 +84,7 @@ fn spawn_with(rig: &Rig, number: u128, around: [Option<&'static str>; 2]) -> Run
     RunningWorker { jobs, worker: tokio::spawn(worker), stop }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn each_instance_is_rebooted_and_none_is_stopped() {
     let rig = Rig::new(quick_world(301));
     let truth = rig.watch_truth();
@@ -105,7 +105,7 @@ async fn each_instance_is_rebooted_and_none_is_stopped() {
     running.worker.abort();
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_command_is_run_once_for_each_node_whether_it_restarts_it_or_not() {
     for (n, command) in [(0, "upgrade"), (1, "patch")] {
         let rig = Rig::new(quick_world(302 + n));
@@ -122,7 +122,7 @@ async fn a_command_is_run_once_for_each_node_whether_it_restarts_it_or_not() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_command_that_fails_ends_the_update_with_its_node_serving() {
     let rig = Rig::new(quick_world(304));
     submit(&rig, &Task::Command(Run::of("fails"))).await;
@@ -140,7 +140,7 @@ async fn a_command_that_fails_ends_the_update_with_its_node_serving() {
     running.worker.abort();
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_interrupted_command_is_rerun_with_the_same_id_after_its_timeout() {
     let rig = Rig::new(quick_world(305));
     let truth = rig.watch_truth();
@@ -167,7 +167,7 @@ async fn an_interrupted_command_is_rerun_with_the_same_id_after_its_timeout() {
     second.worker.abort();
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_unknown_command_is_rejected() {
     let rig = Rig::new(quick_world(306));
     submit(&rig, &Task::Command(Run::of("erase"))).await;
@@ -179,7 +179,7 @@ async fn an_unknown_command_is_rejected() {
     running.worker.abort();
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn hooks_run_around_each_node_and_a_failing_before_node_hook_blocks_it() {
     let rig = Rig::new(quick_world(307));
     let truth = rig.watch_truth();
@@ -218,7 +218,7 @@ fn runs(rig: &Rig) -> Vec<(usize, String)> {
     rig.world.with(|w| w.facts().scavenges.clone()).into_iter().collect()
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn each_node_scavenges_the_leader_last_and_none_is_restarted() {
     let rig = Rig::new(quick_world(309));
     let truth = rig.watch_truth();
@@ -239,7 +239,7 @@ async fn each_node_scavenges_the_leader_last_and_none_is_restarted() {
     running.worker.abort();
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_scavenge_stops_during_a_pause_and_continues_after_the_resume() {
     let rig = Rig::new(quick_world(310));
     submit(&rig, &scavenges(1)).await;
@@ -259,7 +259,7 @@ async fn a_scavenge_stops_during_a_pause_and_continues_after_the_resume() {
     running.worker.abort();
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_scavenge_outlives_its_worker_and_the_next_worker_waits_for_it() {
     for is_graceful in [false, true] {
         let rig = Rig::new(quick_world(311));

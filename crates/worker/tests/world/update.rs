@@ -20,7 +20,7 @@ use esdb_rollout_rig::{Rig, lines, outline, quick_world, request, world};
 
 const LIMIT: Duration = Duration::from_secs(3600);
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_complete_update_matches_the_golden_history() {
     let rig = Rig::new(world(1));
     let truth = rig.watch_truth();
@@ -32,7 +32,7 @@ async fn a_complete_update_matches_the_golden_history() {
     golden("update-3-voters-1-replica.txt", &outline(&history));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_leader_that_is_reelected_after_resigning_costs_two_elections() {
     let mut config = quick_world(7);
     config.faults.extend(Fault::by_name("leader-reelected", &config, "m6i.xlarge"));
@@ -44,7 +44,7 @@ async fn a_leader_that_is_reelected_after_resigning_costs_two_elections() {
     assert_eq!((u64::from(state.elections), rig.world.with(|w| w.elections())), (2, 2), "{}", lines(&history));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn pause_takes_effect_before_the_next_stop_and_cancel_ends_with_every_node_running() {
     let rig = Rig::new(quick_world(3));
     let truth = rig.watch_truth();
@@ -89,7 +89,7 @@ async fn pause_takes_effect_before_the_next_stop_and_cancel_ends_with_every_node
     assert_eq!(truth.check().iter().sum::<u32>(), 2, "{shown}");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn nodes_with_the_target_type_are_skipped_and_a_restart_stops_each_node_once() {
     let rig = Rig::new(quick_world(4));
     let truth = rig.watch_truth();
@@ -129,7 +129,7 @@ impl Write for Log {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_request_in_a_stream_without_a_lowercase_uuid_is_logged_once() {
     let (log, rig) = (Log::default(), Rig::new(quick_world(9)));
     let writer = log.clone();
@@ -150,7 +150,7 @@ async fn a_request_in_a_stream_without_a_lowercase_uuid_is_logged_once() {
     assert!(errors[0].contains("lowercase, hyphenated UUID"), "{errors:?}");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_update_continues_from_a_status_document_and_verifies_its_claims() {
     let rig = Rig::new(quick_world(8));
     let truth = rig.watch_truth();
@@ -201,7 +201,7 @@ async fn an_update_continues_from_a_status_document_and_verifies_its_claims() {
     assert!(!outline(&history).contains("InstanceStopRequested"), "{}", lines(&history));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn bad_requests_are_rejected_with_a_code_and_a_remedy_and_nothing_is_stopped() {
     let table = [
         (serde_json::json!({ "cluster": "prod", "targetInstanceType": "x9.huge" }), "unknownInstanceType"),
@@ -245,7 +245,7 @@ async fn bad_requests_are_rejected_with_a_code_and_a_remedy_and_nothing_is_stopp
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_second_update_of_a_busy_cluster_is_rejected() {
     let rig = Rig::new(quick_world(8));
     rig.append(request("m6i.xlarge").into(), 1).await;
@@ -261,7 +261,7 @@ async fn a_second_update_of_a_busy_cluster_is_rejected() {
     worker.await.unwrap().unwrap();
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_request_for_an_unknown_cluster_is_left_to_a_worker_that_knows_it() {
     let rig = Rig::new(quick_world(9));
     let truth = rig.watch_truth();
@@ -294,7 +294,7 @@ async fn a_request_for_an_unknown_cluster_is_left_to_a_worker_that_knows_it() {
     other_worker.await.unwrap().unwrap();
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_deleted_stream_does_not_block_other_updates() {
     let rig = Rig::new(quick_world(10));
     let gone = Rig { update: UpdateId(uuid::Uuid::from_u128(78)), ..rig.share() };
@@ -304,7 +304,7 @@ async fn a_deleted_stream_does_not_block_other_updates() {
     assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_scheduled_update_is_planned_from_the_state_at_its_start_time() {
     let rig = Rig::new(quick_world(12));
     let truth = rig.watch_truth();
@@ -350,7 +350,7 @@ impl esdb_rollout_rig::tap::Tap for Behind {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_request_that_a_lagging_read_misses_is_not_skipped() {
     let rig = Rig::new(quick_world(13));
     let behind = esdb_rollout_rig::tap::tapped(&rig, std::sync::Arc::new(Behind(20.into())));
@@ -382,7 +382,7 @@ impl esdb_rollout_rig::tap::Tap for Denies {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_briefly_denied_request_is_retried_and_a_permanently_denied_one_is_rejected_if_possible() {
     use esdb_rollout_rig::tap::Kind::{Append, Read};
     let denied: [&[(esdb_rollout_rig::tap::Kind, &str)]; 4] = [
@@ -417,7 +417,7 @@ async fn a_briefly_denied_request_is_retried_and_a_permanently_denied_one_is_rej
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_worker_that_waits_for_the_event_store_exits_when_asked_to_stop() {
     let rig = Rig::new(quick_world(15));
     rig.world.with(|w| (0..4).for_each(|n| w.freeze(n)));

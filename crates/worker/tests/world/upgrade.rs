@@ -126,7 +126,7 @@ fn every_prefix_of_a_canary_folds_as_it_did_in_its_release() {
     assert!(update.canary().is_some_and(|canary| canary.baseline.is_some()) && update.due_canary().is_none());
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_canary_is_finished_from_each_of_its_stages() {
     let name = "87b04854/resize-with-canary";
     let (events, _) = recorded(name);
@@ -237,20 +237,20 @@ fn scavenged(world: &World, n: usize) -> bool {
     ends.any(|end| end["result"] == "Success" && end["nodeEndpoint"] == world.address(n).to_string())
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_resize_and_a_restart_in_progress_are_finished() {
     is_finished_from_anywhere("resize", RESIZE).await;
     is_finished_from_anywhere("restart", RESTART).await;
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_reboot_in_progress_is_finished() {
     is_finished_from_anywhere("reboot", REBOOT).await;
     is_finished_from_anywhere("reboot-with-probe", REBOOT).await;
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_command_in_progress_is_finished() {
     is_finished_from_anywhere("command", Effect { commands: 3, ..REBOOT }).await;
@@ -258,25 +258,25 @@ async fn a_command_in_progress_is_finished() {
     is_finished_from_anywhere("command-failed", Effect { commands: 1, ..NOTHING }).await;
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_scavenge_in_progress_is_finished() {
     is_finished_from_anywhere("scavenge-paused", Effect { scavenges: true, ..NOTHING }).await;
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn an_update_with_reserved_capacity_is_finished_and_leaves_no_reservation() {
     is_finished_from_anywhere("resize-with-capacity-and-probe", RESIZE).await;
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn an_update_with_hooks_is_finished_and_leaves_no_node_drained() {
     is_finished_from_anywhere("restart-with-hooks", RESTART).await;
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_update_in_an_auto_scaling_group_is_finished_and_resumes_the_group() {
     for name in IN_GROUP {
         is_finished_from_each_append(name, RESIZE).await;
@@ -316,7 +316,7 @@ fn assert_readable(now: &Value, then: &Value, path: &str) {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_plain_resize_writes_only_what_earlier_releases_read() {
     for release in RELEASES {
         assert_written_as(&recorded(&format!("{release}/resize")).0).await;

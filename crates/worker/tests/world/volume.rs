@@ -43,7 +43,7 @@ fn assert_data_lost(history: &[Recorded], state: &State) {
 
 /// Includes a log so small that it replicates instantly, and a takeover from the worker that saw the disk before the
 /// stop.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_unmounted_volume_fails_the_update_at_any_log_size() {
     for log in [100_000, 5_000_000, 1_000_000_000] {
         let (history, state) = unmounted(31, log).run(request("m6i.xlarge"), LIMIT).await;
@@ -64,7 +64,7 @@ async fn an_unmounted_volume_fails_the_update_at_any_log_size() {
 }
 
 /// A large database does not fit on the root disk, so the update parks while the node is still replicating.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_update_continues_if_an_operator_mounts_the_volume_in_time() {
     let rig = unmounted(33, 20_000_000_000);
     rig.append(request("m6i.xlarge").into(), 1).await;
@@ -85,7 +85,7 @@ async fn the_update_continues_if_an_operator_mounts_the_volume_in_time() {
 }
 
 /// An operator uses the stop to enlarge the volume. Nodes that do not report their disks get the usual data check.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn neither_a_larger_volume_nor_an_unreported_disk_counts_as_data_loss() {
     for reports_disk in [true, false] {
         let rig = Rig::new(quick_world(34));
@@ -104,7 +104,7 @@ async fn neither_a_larger_volume_nor_an_unreported_disk_counts_as_data_loss() {
 }
 
 /// The hold tag lets an operator change attributes that EC2 allows to change only on a stopped instance.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_hold_tag_keeps_an_instance_stopped_only_while_that_is_safe() {
     let restart: UpdateRequested = serde_json::from_value(serde_json::json!({
         "cluster": "prod", "strategy": "Ec2InstanceRestart", "nodes": ["esdb-1"]

@@ -36,13 +36,13 @@ async fn resize_new_cluster(waive: bool, restart_after_plan: bool) -> (usize, bo
     (noted, lines(&history).lines().any(|line| line.contains("StepDelayed") && line.contains("voterRestarted")))
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_plan_reports_the_wait_on_a_new_cluster_and_a_waiver_skips_it() {
     assert_eq!(resize_new_cluster(false, false).await, (3, true));
     assert_eq!(resize_new_cluster(true, false).await, (3, false));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_waiver_does_not_cover_a_restart_after_the_plan() {
     assert_eq!(resize_new_cluster(true, true).await, (3, true));
 }

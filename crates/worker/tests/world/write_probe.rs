@@ -36,7 +36,7 @@ pub async fn retry(rig: &Rig, id: u128) {
     rig.append(retry.into(), id).await;
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_healthy_cluster_passes_and_each_node_update_records_its_writes() {
     let rig = Rig::new(quick_world(401));
     let truth = rig.watch_truth();
@@ -57,7 +57,7 @@ async fn a_healthy_cluster_passes_and_each_node_update_records_its_writes() {
     worker.abort();
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_write_gap_on_a_healthy_cluster_blocks_the_next_node_until_a_retry() {
     let faults = vec![Fault::OthersVolumesHang { for_: Duration::from_secs(20) }];
     let rig = Rig::new(WorldConfig { faults, ..quick_world(402) });
@@ -97,7 +97,7 @@ pub async fn report(rig: &Rig, revision: u64, gap: f64, ends: bool) {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_external_probe_parks_the_update_if_it_reports_a_gap_or_stops_reporting() {
     let rig = Rig::new(quick_world(403));
     submit(&rig, &allowing(5)).await;

@@ -76,7 +76,10 @@ fn every_output_reports_a_stopped_voter_in_every_operation_and_phase() {
         for request in requests {
             scope.spawn(move || {
                 for phase in [Phase::Working, Phase::Paused, Phase::AtAGate, Phase::Parked] {
-                    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build();
+                    let runtime = esdb_rollout_rig::seeded::runtime::Builder::new_current_thread()
+                        .enable_all()
+                        .start_paused(true)
+                        .build();
                     runtime.unwrap().block_on(check(request.clone(), phase));
                 }
             });
@@ -84,13 +87,13 @@ fn every_output_reports_a_stopped_voter_in_every_operation_and_phase() {
     });
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_command_that_is_named_like_a_phase_is_shown_as_running() {
     let running = Running::start(Rig::new(quick_world(521)), command("pending"), None).await;
     assert_eq!(json!(running.status_at("taskRuns").await)["nodes"][0]["phase"], "running pending");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_reclaimed_space_is_served_and_notified() {
     let request = json!({ "strategy": "Scavenge", "nodes": [FIRST.0] });
     let mut running = Running::start(Rig::new(quick_world(522)), request, None).await;
@@ -99,7 +102,7 @@ async fn the_reclaimed_space_is_served_and_notified() {
     assert!(update["reclaimedBytes"].is_i64() && update["endedAt"].is_string(), "{update}");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_suspended_group_is_in_every_output() {
     let rig = Rig::new(quick_world(523));
     rig.world.with(|w| _ = w.add_to_group("esdb", 0..4));
@@ -114,7 +117,7 @@ async fn a_suspended_group_is_in_every_output() {
     assert_contains(&running.text("/api/updates/ID/report").await, &[notice]);
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_page_recommends_no_resume_and_draws_the_outage_while_a_voter_is_down() {
     let mut running =
         Running::start(Rig::new(quick_world(524)), json!({ "targetInstanceType": "m6i.xlarge" }), None).await;

@@ -29,7 +29,7 @@ impl Resize {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_superseded_update_ends_at_once_and_its_successor_resumes_the_group() {
     for is_cancelled_first in [false, true] {
         let old = Resize::with_a_dead_follower().await;
@@ -47,14 +47,14 @@ async fn a_superseded_update_ends_at_once_and_its_successor_resumes_the_group() 
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn no_update_but_the_successor_resumes_a_group_that_was_left_suspended() {
     let old = Resize::with_a_dead_follower().await;
     old.then(7, "m6i.nonesuch", Some(old.rig.update)).await.expect(2 * MINUTE, "rejected", 1, &OURS).await;
     old.then(8, "m6i.xlarge", Some(old.rig.update)).await.expect(5 * MINUTE, "completed", 2, &OURS).await;
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_lift_is_undone_without_a_quorum_and_recorded_afterwards() {
     for (access, lifted_after) in
         [0, 1, 3, 6].map(|s| (GroupAccess::Suspend, s)).into_iter().chain([(GroupAccess::ReadOnly, 3)])

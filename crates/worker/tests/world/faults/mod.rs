@@ -253,7 +253,7 @@ fn cancel() -> Event {
     CancelRequested { superseded_by: None, by: Some("ann".into()), why: None }.into()
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_stop_that_returns_a_server_error_may_have_taken_effect() {
     for code in ["ServiceUnavailable", "InternalError", "Unreadable", "NoCode"] {
         let mut rig = Rig::new(quick_world(41));
@@ -273,7 +273,7 @@ async fn a_stop_that_returns_a_server_error_may_have_taken_effect() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_unresolved_stop_of_an_unresponsive_node_parks_the_update() {
     let mut rig = Rig::new(quick_world(42));
     FaultyEc2::put(&mut rig, &[("ServiceUnavailable", false)]);
@@ -292,7 +292,7 @@ async fn an_unresolved_stop_of_an_unresponsive_node_parks_the_update() {
     assert_eq!(ended_as(&found), "cancelled, 0 down", "{}", lines(&found.0));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_node_in_a_crash_loop_parks_the_update() {
     let rig = Rig::new(quick_world(44));
     let flaps = async {
@@ -317,7 +317,7 @@ async fn a_node_in_a_crash_loop_parks_the_update() {
     assert_eq!(ended_as(&found), "completed", "{}", lines(&found.0));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_instance_that_is_terminated_after_its_start_ends_the_update() {
     for fact in ["InstanceStarted", "NodeRejoined"] {
         let rig = Rig::new(quick_world(45));
@@ -333,7 +333,7 @@ async fn an_instance_that_is_terminated_after_its_start_ends_the_update() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_leader_that_is_terminated_during_the_leadership_transfer_ends_the_update() {
     for fact in ["PriorityLoweringRequested", "PriorityLowered", "ResignationRequested"] {
         let mut config = quick_world(46);
@@ -351,7 +351,7 @@ async fn a_leader_that_is_terminated_during_the_leadership_transfer_ends_the_upd
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_cancellation_finishes_even_if_the_nodes_never_agree_on_a_leader() {
     let mut config = quick_world(47);
     config.faults.push(Fault::ResignationsIgnored { times: u32::MAX });
@@ -369,7 +369,7 @@ async fn a_cancellation_finishes_even_if_the_nodes_never_agree_on_a_leader() {
     assert!(outline(&found.0).contains("PriorityRestored"), "{shown}");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_unresponsive_leader_with_a_lowered_priority_parks_the_update() {
     let mut config = quick_world(48);
     config.faults.push(Fault::ResignationsIgnored { times: u32::MAX });
@@ -387,7 +387,7 @@ async fn an_unresponsive_leader_with_a_lowered_priority_parks_the_update() {
     assert_eq!(ended_as(&found), "cancelled, 0 down", "{}", lines(&found.0));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_update_can_end_after_ec2_stops_listing_an_instance() {
     let mut rig = Rig::new(quick_world(49));
     let faulty = FaultyEc2::put(&mut rig, &[]);
@@ -412,7 +412,7 @@ async fn an_update_can_end_after_ec2_stops_listing_an_instance() {
 }
 
 /// The instance is gone. The update stops no more nodes, and does not wait for EC2 to list it again.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_voter_that_ec2_no_longer_lists_fails_the_update_instead_of_blocking_it() {
     // The member is either already updated or still pending.
     for is_done in [true, false] {
@@ -442,7 +442,7 @@ async fn a_voter_that_ec2_no_longer_lists_fails_the_update_instead_of_blocking_i
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn no_node_is_stopped_once_the_history_is_illegal() {
     let mut rig = Rig::new(quick_world(50));
     FaultyEc2::put(&mut rig, &[("ServiceUnavailable", false)]);
@@ -468,7 +468,7 @@ async fn no_node_is_stopped_once_the_history_is_illegal() {
     worker.await.unwrap().unwrap();
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_dwell_time_starts_when_the_previous_node_is_approved() {
     let rig = Rig::new(quick_world(51));
     let asked = request_with(json!({ "gates": ["afterFirst"], "dwellSeconds": 60, "nodes": ["esdb-4", "esdb-1"] }));
@@ -492,7 +492,7 @@ async fn the_dwell_time_starts_when_the_previous_node_is_approved() {
     assert_eq!(history.iter().filter(dwells).count(), 1, "the delay is recorded for `status`\n{shown}");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn there_is_no_dwell_time_after_a_skipped_node() {
     let rig = Rig::new(quick_world(52));
     let request = json!({ "cluster": "prod", "strategy": "Ec2InstanceRestart", "dwellSeconds": 600, "nodes": ["esdb-4", "esdb-2"],
@@ -504,7 +504,7 @@ async fn there_is_no_dwell_time_after_a_skipped_node() {
 }
 
 /// Two instances are swapped in the worker's configuration.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_wrongly_mapped_instance_is_started_unchanged_and_the_update_fails() {
     let mut rig = Rig::new(quick_world(53));
     // Host names do not resolve on the worker's machine, so the preflight checks cannot detect the swap.
@@ -544,7 +544,7 @@ async fn a_wrongly_mapped_instance_is_started_unchanged_and_the_update_fails() {
     working.await.unwrap().unwrap();
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_process_restart_during_a_throttled_stop_does_not_count_as_the_stop() {
     for strategy in ["Ec2InstanceTypeUpdate", "Ec2InstanceRestart"] {
         let mut rig = Rig::new(quick_world(54));
@@ -568,7 +568,7 @@ async fn a_process_restart_during_a_throttled_stop_does_not_count_as_the_stop() 
 
 /// The next worker first observes the old process after the stop intent. The log is larger than the tolerance for
 /// missing data.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_takeover_before_the_stop_does_not_report_data_loss() {
     for seed in 55..60 {
         let mut config = quick_world(seed);
@@ -587,7 +587,7 @@ async fn a_takeover_before_the_stop_does_not_report_data_loss() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_node_that_makes_progress_but_never_catches_up_parks_the_update() {
     let mut config = quick_world(60);
     (config.load_bytes_per_second, config.catch_up_bytes_per_second) = (50_000, 20_000);
@@ -602,7 +602,7 @@ async fn a_node_that_makes_progress_but_never_catches_up_parks_the_update() {
     worker.abort();
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_instance_that_is_stuck_in_stopping_before_its_start_parks_the_update() {
     let mut rig = Rig::new(quick_world(61));
     let faulty = FaultyEc2::put(&mut rig, &[]);
@@ -631,7 +631,7 @@ impl Tap for Ec2Outage {
     async fn after(&self, _: usize) {}
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_worker_that_cannot_reach_ec2_hands_a_stopped_node_over_to_one_that_can() {
     for another in [true, false] {
         let rig = Rig::new(quick_world(62));
@@ -673,7 +673,7 @@ fn leader(rig: &Rig) -> usize {
     rig.world.with(|w| w.leader().unwrap())
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_priority_that_is_lowered_late_is_still_restored() {
     let mut rig = Rig::new(quick_world(62));
     let faulty_nodes = nodes(&mut rig, PriorityBehavior::AppliesFirstLate);
@@ -690,7 +690,7 @@ async fn a_priority_that_is_lowered_late_is_still_restored() {
     assert_eq!(rig.world.with(|w| w.priority(n)), 0, "{shown}");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_leader_that_denies_the_priority_change_fails_the_update() {
     let mut rig = Rig::new(quick_world(63));
     nodes(&mut rig, PriorityBehavior::Denies);
@@ -699,7 +699,7 @@ async fn a_leader_that_denies_the_priority_change_fails_the_update() {
     assert_eq!(ended_as(&found), "failed priorityNotLowered", "{}", lines(&found.0));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_priority_that_cannot_be_restored_parks_the_update_until_it_can() {
     let mut rig = Rig::new(quick_world(64));
     let faulty_nodes = nodes(&mut rig, PriorityBehavior::AppliesOnce);
@@ -717,7 +717,7 @@ async fn a_priority_that_cannot_be_restored_parks_the_update_until_it_can() {
 
 /// The node is in a crash loop, so the cancellation tries to roll it back. EC2 rejects that stop, and the node
 /// recovers.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_cancellation_waits_for_catch_up_if_the_rollback_stop_is_rejected() {
     let mut rig = Rig::new(quick_world(71));
     let ec2 = FaultyEc2::put(&mut rig, &[]);
@@ -740,7 +740,7 @@ async fn a_cancellation_waits_for_catch_up_if_the_rollback_stop_is_rejected() {
 }
 
 /// The node is in service, so a reboot could take down a second of the three voters.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_node_that_only_this_worker_cannot_reach_is_not_rebooted() {
     let mut rig = Rig::new(quick_world(66));
     let faulty_nodes = nodes(&mut rig, PriorityBehavior::Applies);
@@ -758,7 +758,7 @@ async fn a_node_that_only_this_worker_cannot_reach_is_not_rebooted() {
 }
 
 /// The quorum has no margin left, so the worker uses the type that is known to start.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_current_node_is_rolled_back_if_another_voter_becomes_unresponsive() {
     let mut config = quick_world(67);
     (config.voters, config.replicas, config.ec2_stop) = (5, 0, seconds(15));
@@ -778,7 +778,7 @@ async fn the_current_node_is_rolled_back_if_another_voter_becomes_unresponsive()
 }
 
 /// The update stops no more nodes, and does not wait for the terminated member.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_termination_of_another_voter_ends_the_update() {
     // Before the current node's stop, after its start, and between two nodes.
     for (fact, times) in [("TagRequested", 5), ("InstanceStarted", 3), ("NodeUpdated", 2)] {
@@ -802,7 +802,7 @@ async fn the_termination_of_another_voter_ends_the_update() {
 
 /// The node's certificate was renewed, but the worker's CA file was not. The node is in service and needs no action, so
 /// the worker may exit.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_node_that_only_this_worker_cannot_reach_is_not_down_and_does_not_delay_sigterm() {
     let mut rig = Rig::new(quick_world(64));
     let faulty = nodes(&mut rig, PriorityBehavior::Applies);

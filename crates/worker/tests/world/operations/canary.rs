@@ -51,7 +51,7 @@ fn canary(stream: &Stream) -> NodeName {
     stream.0.update().canary().unwrap().selected.node.clone()
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_status_shows_the_time_left_and_then_both_leaders() {
     let rig = cluster(630, 2.0);
     request(&rig, request_data(300)).await;
@@ -70,7 +70,7 @@ async fn the_status_shows_the_time_left_and_then_both_leaders() {
     assert_eq!(rig.world.with(|w| w.config().names[w.leader().unwrap()].clone()), canary(&stream).as_str());
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_canary_that_fails_while_out_is_rolled_back_and_the_result_has_the_recovery_time() {
     let rig = cluster(631, 2.0);
     let (truth, shell) = (rig.watch_truth(), Shell::new(&rig));
@@ -85,7 +85,7 @@ async fn a_canary_that_fails_while_out_is_rolled_back_and_the_result_has_the_rec
     assert!(rig.world.with(|w| (0..3).all(|n| w.instance_type(n) == "m6i.2xlarge")), "{stream}");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_unproven_leader_that_the_worker_cannot_or_may_not_replace_comes_with_the_command_to_resign() {
     let rig = cluster(632, 8.0);
     request(&rig, request_data(600)).await;
@@ -105,7 +105,7 @@ async fn an_unproven_leader_that_the_worker_cannot_or_may_not_replace_comes_with
     assert!(notice(&stream.status(&rig), "canaryUndecided").contains(&command));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_canary_that_wins_its_election_after_a_pause_is_reported_as_an_unproven_leader() {
     let rig = cluster(635, 8.0);
     request(&rig, request_data(600)).await;
@@ -120,7 +120,7 @@ async fn a_canary_that_wins_its_election_after_a_pause_is_reported_as_an_unprove
     assert!(stream.count("CanaryStarted") == 0 && warning.contains("/admin/node/resign"), "{warning}\n{stream}");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_canary_is_elected_when_the_window_opens_again() {
     // The window closes while the first node stops.
     let (rig, mut data) =
@@ -135,7 +135,7 @@ async fn a_canary_is_elected_when_the_window_opens_again() {
     assert_eq!((stream.verdict(), stream.count("CanaryPassed")), ("completed", 1), "{stream}");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_retry_of_a_canary_needs_a_new_approval() {
     let (rig, mut data) = (cluster(636, 8.0), request_data(10));
     (data["onFailure"], data["gates"]) = (json!("hold"), json!(["beforeLeader"]));
@@ -150,7 +150,7 @@ async fn the_retry_of_a_canary_needs_a_new_approval() {
     assert_eq!((stream.count("ApprovalAwaited"), stream.count("ElectionRequested")), (2, elections), "{stream}");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_remote_probes_late_report_of_the_election_does_not_fail_the_canary() {
     let rig = cluster(633, 2.0);
     let mut data = request_data(10);
@@ -174,7 +174,7 @@ async fn a_remote_probes_late_report_of_the_election_does_not_fail_the_canary() 
     assert_eq!((stream.verdict(), stream.count("UpdateParked")), ("completed", 0), "{stream}");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_canary_without_a_resized_voter_is_refused() {
     let rig = Rig::new(quick_world(634));
     let handle = rig.worker(1).clusters.values().next().unwrap().clone();
@@ -202,7 +202,7 @@ async fn a_canary_without_a_resized_voter_is_refused() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_canary_that_resigns_during_a_pause_is_elected_again_but_one_that_crashes_has_failed() {
     for (crashes, verdict) in [(false, "completed"), (true, "failed")] {
         let rig = cluster(638, 2.0);
@@ -237,7 +237,7 @@ impl Tap for ProbeConnects {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn no_node_is_selected_for_a_canary_before_the_probe_has_written() {
     for (is_repaired, verdict) in [(true, "completed"), (false, "cancelled")] {
         let (rig, connects) = (cluster(639, 2.0), Arc::new(ProbeConnects::default()));
@@ -259,7 +259,7 @@ async fn no_node_is_selected_for_a_canary_before_the_probe_has_written() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_probe_that_cannot_connect_reports_its_error_instead_of_a_write_gap() {
     let rig = cluster(640, 2.0);
     request(&rig, json!({ "cluster": "prod", "targetInstanceType": "m6i.large", "probe": {} })).await;
@@ -286,7 +286,7 @@ impl Tap for SlowFor {
     async fn after(&self, _: usize) {}
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_canary_fails_if_it_is_slow_most_of_the_time_although_most_writes_are_fast() {
     for (slow_for, verdict) in [(52, "failed"), (20, "completed")] {
         let rig = cluster(641, 2.0);
@@ -296,7 +296,7 @@ async fn a_canary_fails_if_it_is_slow_most_of_the_time_although_most_writes_are_
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn both_leaders_are_shown_before_the_verdict_and_the_replicas_rollback_after_it() {
     let rig = Rig::new(WorldConfig { instance_type: "m6i.2xlarge".into(), ..quick_world(642) });
     rig.world.with(|w| w.set_leader_load(8.0));

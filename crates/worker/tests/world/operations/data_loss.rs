@@ -80,7 +80,7 @@ async fn retry(rig: &Rig, state: &State) {
     append(rig, rig.update.stream().as_str(), Expected::after(state.last_revision()), "RetryRequested", data).await;
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_waiting_request_stops_no_other_voter_until_it_is_retried() {
     let (first, _worker) = resize(json!({})).await;
     first.until("InstanceStarted", 2).await;
@@ -98,7 +98,7 @@ async fn a_waiting_request_stops_no_other_voter_until_it_is_retried() {
     assert_eq!(result(&restart(&first, 3, json!({ "nodes": ["esdb-3"] })).await).await, "completed");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_loss_outlasts_updates_that_no_operator_has_retried() {
     let (rig, _worker) = resize(json!({})).await;
     assert_eq!(result(&rig).await, "dataLost");
@@ -117,7 +117,7 @@ async fn the_loss_outlasts_updates_that_no_operator_has_retried() {
     parked(&request(&rig, 6, &Spec::new(Operation::Reboot), json!({})).await, "earlierDataLoss").await;
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_retry_of_the_update_on_hold_counts_as_the_review() {
     let (rig, _worker) = resize(json!({ "onFailure": "hold" })).await;
     let state = parked(&rig, "heldAfterFailure").await;
@@ -127,7 +127,7 @@ async fn a_retry_of_the_update_on_hold_counts_as_the_review() {
     assert_eq!(result(&restart(&rig, 2, json!({ "nodes": ["esdb-3"] })).await).await, "completed");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn only_a_rollback_that_was_requested_after_the_loss_passes() {
     for is_after in [true, false] {
         let (rig, _worker) = resize(json!({})).await;
@@ -170,7 +170,7 @@ async fn cancel(rig: &Rig) {
     assert_eq!(result(rig).await, "cancelled");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_doubt_binds_later_updates_unless_it_was_approved_before_the_end() {
     for is_in_time in [false, true] {
         let (first, _worker) = resize_in_doubt(json!({})).await;
@@ -190,7 +190,7 @@ async fn a_doubt_binds_later_updates_unless_it_was_approved_before_the_end() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_doubt_about_the_last_node_is_in_the_result() {
     let (rig, _worker, _) = after_finding(false).await;
     let stream = Stream::read(&rig).await;
@@ -198,7 +198,7 @@ async fn a_doubt_about_the_last_node_is_in_the_result() {
     assert!(stream.verdict() == "completed" && warning.contains("esdb-1") && warning.contains("warning"), "{warning}");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_canary_is_not_elected_before_its_own_loss_or_doubt_is_reviewed() {
     for is_certain in [true, false] {
         let (first, _worker, code) = after_finding(is_certain).await;
@@ -215,7 +215,7 @@ fn waiving(check: &str, node: Option<&str>) -> Value {
     json!({ "nodes": ["esdb-3"], "waive": { "answers": 0, "check": check, "node": node, "why": "it is mounted" } })
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_waiver_acknowledges_only_the_finding_that_it_names() {
     for (is_certain, other, node) in [(true, "earlierDataUnknown", None), (false, "earlierDataLoss", Some("esdb-1"))] {
         let (rig, _worker, code) = after_finding(is_certain).await;
@@ -229,7 +229,7 @@ async fn a_waiver_acknowledges_only_the_finding_that_it_names() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_waiver_does_not_cover_a_loss_that_was_found_after_its_request() {
     let (first, _worker) = resize(json!({})).await;
     first.until("InstanceStarted", 2).await;

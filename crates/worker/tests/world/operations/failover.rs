@@ -28,7 +28,7 @@ fn assert_names_a_followers_port(rig: &Rig, text: &str) {
     assert!(rig.world.with(|w| (0..3).all(|n| w.priority(n) == 0)));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_handover_that_restarts_a_voter_ends_after_the_second_attempt_except_in_a_rollback() {
     for is_rollback in [false, true] {
         let mut data = resize();
@@ -45,7 +45,7 @@ async fn a_handover_that_restarts_a_voter_ends_after_the_second_attempt_except_i
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_canarys_election_that_restarts_a_voter_parks_after_the_second_attempt() {
     let (rig, _worker) = start(request_data(5), 2.0).await;
     rig.world.with(|w| w.close_followers_replication_ports());
@@ -57,7 +57,7 @@ async fn a_canarys_election_that_restarts_a_voter_parks_after_the_second_attempt
     assert_eq!(Stream::ended(&rig).await.verdict(), "completed");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_failed_canary_keeps_all_its_resignations() {
     let (rig, _worker) = start(request_data(5), 8.0).await;
     let before = Stream::until(&rig, "CanaryStarted").await.count("ElectionRequested");
@@ -80,7 +80,7 @@ async fn shut_down_at_priority(rig: &Rig, priority: i32, is_itself: bool) {
     panic!("no voter gets priority {priority}");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_voter_that_dies_in_a_canarys_election_causes_an_alert_and_does_not_block_a_cancellation() {
     for (priority, is_canary, minutes) in [(1, true, 5), (1, false, 65), (-1, false, 5)] {
         let (rig, _worker) = start(request_data(5), 8.0).await;
@@ -95,7 +95,7 @@ async fn a_voter_that_dies_in_a_canarys_election_causes_an_alert_and_does_not_bl
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_canary_that_dies_with_a_changed_priority_is_rolled_back() {
     for has_failed in [true, false] {
         let (rig, _worker) = start(request_data(5), 8.0).await;
@@ -109,7 +109,7 @@ async fn a_canary_that_dies_with_a_changed_priority_is_rolled_back() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_leader_that_dies_with_a_lowered_priority_does_not_block_a_cancellation() {
     let (rig, _worker) = start(resize(), 2.0).await;
     shut_down_at_priority(&rig, -1, true).await;

@@ -15,7 +15,7 @@ use crate::write_probe::retry;
 
 const PROXY: &[&str] = &["drain", "refill"];
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn retry_overrides_a_failing_hook_for_one_node_and_resume_does_not() {
     let rig = Rig::new(quick_world(511));
     let (truth, shell) = (rig.watch_truth(), Shell::new(&rig));
@@ -35,7 +35,7 @@ async fn retry_overrides_a_failing_hook_for_one_node_and_resume_does_not() {
     assert_eq!(stream.warnings(), ["hookSkipped"], "{stream}");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_task_that_runs_after_a_park_needs_no_attention() {
     let rig = Rig::new(quick_world(511));
     let shell = Shell::new(&rig);
@@ -49,7 +49,7 @@ async fn a_task_that_runs_after_a_park_needs_no_attention() {
     assert_eq!((&status["verdict"], status.get("trouble")), (&json!("running"), None), "{status}");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_retry_of_the_health_check_does_not_skip_the_drain() {
     let rig = Rig::new(quick_world(512));
     let shell = Shell::new(&rig);
@@ -64,7 +64,7 @@ async fn a_retry_of_the_health_check_does_not_skip_the_drain() {
     assert_eq!(shell.drained(), ["esdb-4"], "{}", Stream::read(&rig).await);
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_drain_is_undone_when_its_node_is_not_selected_after_all() {
     for (how, crashes) in ["cancel", "pause", "freeze"].into_iter().flat_map(|how| [(how, false), (how, true)]) {
         let rig = Rig::new(quick_world(513));
@@ -92,7 +92,7 @@ async fn a_drain_is_undone_when_its_node_is_not_selected_after_all() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn no_second_node_is_drained_while_the_hook_after_the_first_fails() {
     for then in ["fix", "retry", "cancel"] {
         let rig = Rig::new(quick_world(514));
@@ -123,7 +123,7 @@ async fn no_second_node_is_drained_while_the_hook_after_the_first_fails() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_failing_after_node_hook_is_a_warning_if_there_is_no_before_node_hook() {
     let rig = Rig::new(quick_world(515));
     let shell = Shell::new(&rig);
@@ -134,7 +134,7 @@ async fn a_failing_after_node_hook_is_a_warning_if_there_is_no_before_node_hook(
     assert_eq!((stream.verdict(), stream.warnings()), ("completed", vec!["hookSkipped"; 4]), "{stream}");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_worker_without_the_hooks_only_brings_the_current_node_back() {
     let rig = Rig::new(quick_world(516));
     let (truth, shell) = (rig.watch_truth(), Shell::new(&rig));
@@ -153,7 +153,7 @@ async fn a_worker_without_the_hooks_only_brings_the_current_node_back() {
     assert_eq!((stream.verdict(), shell.drained(), shell.runs("drain").len()), ("completed", vec![], 4), "{stream}");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_paused_update_alerts_if_no_worker_can_undo_the_drain() {
     let rig = Rig::new(quick_world(516));
     let shell = Shell::new(&rig);
@@ -175,7 +175,7 @@ async fn a_paused_update_alerts_if_no_worker_can_undo_the_drain() {
     assert_eq!(Stream::ended(&rig).await.verdict(), "completed");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_hooks_of_a_rollback_have_ids_of_their_own() {
     let rig = Rig::new(quick_world(517));
     let shell = Shell::new(&rig);
@@ -192,7 +192,7 @@ async fn the_hooks_of_a_rollback_have_ids_of_their_own() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_worker_that_is_terminated_records_the_outcome_of_its_hook_first() {
     let rig = Rig::new(quick_world(518));
     let shell = Shell::new(&rig);
@@ -203,7 +203,7 @@ async fn a_worker_that_is_terminated_records_the_outcome_of_its_hook_first() {
     assert_eq!(Stream::read(&rig).await.count("HookEnded"), 1);
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn capacity_is_released_while_the_hook_before_a_node_fails() {
     let rig = Rig::new(quick_world(519));
     let shell = Shell::new(&rig);
@@ -225,7 +225,7 @@ async fn capacity_is_released_while_the_hook_before_a_node_fails() {
     assert_eq!(stream.count("CapacityReserved"), stream.count("CapacityRequested"), "{stream}");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_health_check_is_polled_during_every_task() {
     let mut throttled = Scavenge::default();
     throttled.throttle_percent = Some(5);

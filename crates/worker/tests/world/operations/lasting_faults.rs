@@ -83,7 +83,7 @@ async fn retry_without_the_replica(rig: &Rig) -> Stream {
     stream
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_voter_is_finished_beside_a_dead_replica_and_retry_continues_without_it() {
     for damage in [kill, stop, terminate] {
         let rig = Rig::new(quick_world(750));
@@ -101,7 +101,7 @@ async fn a_voter_is_finished_beside_a_dead_replica_and_retry_continues_without_i
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_node_returns_with_a_majority_but_the_next_one_needs_every_voter() {
     let rig = sized(5, 0, quick_world(751));
     let (shell, _worker) = start(&rig, json!({ "nodes": ["esdb-2", "esdb-3"] })).await;
@@ -119,7 +119,7 @@ async fn a_node_returns_with_a_majority_but_the_next_one_needs_every_voter() {
     assert_eq!(ended_within(&rig, 1).await.verdict(), "cancelled");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_failed_canary_resigns_beside_a_dead_replica() {
     let rig = Rig::new(WorldConfig { instance_type: "m6i.2xlarge".into(), ..quick_world(752) });
     rig.world.with(|w| w.set_leader_load(8.0));
@@ -146,7 +146,7 @@ impl FleetWrapper for ForgetsTerminated {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_rollback_restores_every_voter_and_names_a_replica_that_it_cannot_start() {
     let cases = [(kill as fn(&mut World, usize), true), (stop, true), (terminate, false), (break_volume, false)];
     for (damage, is_repaired) in cases {
@@ -168,7 +168,7 @@ async fn a_rollback_restores_every_voter_and_names_a_replica_that_it_cannot_star
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_scavenge_that_leaves_a_replica_out_does_not_complete() {
     let rig = sized(3, 2, quick_world(754));
     let _running = start(&rig, json!({ "strategy": "Scavenge" })).await;
@@ -185,7 +185,7 @@ async fn a_scavenge_that_leaves_a_replica_out_does_not_complete() {
     );
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn cancel_gives_up_only_a_replica_that_was_down_before_its_stop() {
     for was_down in [true, false] {
         let rig = Rig::new(quick_world(755));
@@ -209,7 +209,7 @@ async fn cancel_gives_up_only_a_replica_that_was_down_before_its_stop() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_voter_that_an_operator_has_started_gets_five_minutes() {
     for boots in [true, false] {
         let rig = Rig::new(WorldConfig { boot: seconds(60), ..world(756) });
@@ -236,7 +236,7 @@ async fn a_voter_that_an_operator_has_started_gets_five_minutes() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_wait_for_two_crashing_voters_says_why_nothing_overrides_it() {
     let rig = Rig::new(quick_world(757));
     let _running = start(&rig, json!({})).await;
@@ -269,7 +269,7 @@ impl AdminWrapper for FourthVoter {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_remedy_names_a_voter_that_has_taken_the_place_of_the_current_node() {
     let rig = sized(3, 0, quick_world(758));
     let admin = Arc::new(FourthVoter(rig.admin.clone(), AtomicBool::new(false)));
@@ -286,7 +286,7 @@ async fn the_remedy_names_a_voter_that_has_taken_the_place_of_the_current_node()
     assert!(remedy.contains("10.0.1.9:2113") && !remedy.contains("esdb-rollout rollback"), "{remedy}");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_result_names_a_voter_whose_server_is_dead() {
     for (is_cancelled, is_taken_over) in [(false, false), (true, false), (true, true)] {
         let rig = sized(5, 0, quick_world(751));
@@ -308,7 +308,7 @@ async fn the_result_names_a_voter_whose_server_is_dead() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_rollback_of_a_finished_update_plans_and_takes_a_dead_replica_last() {
     let rig = Rig::new(quick_world(759));
     rig.world.with(|w| kill(w, REPLICA));
@@ -325,7 +325,7 @@ async fn assert_parks_within(rig: &Rig, minutes: u64, code: &str) {
     assert_eq!(stream.0.state().parked.as_ref().map(|parked| &*parked.code), Some(code), "{stream}");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_command_that_no_worker_has_any_more_raises_an_alert() {
     let rig = sized(3, 0, quick_world(760));
     super::start(&rig, &super::patch()).await;
@@ -340,7 +340,7 @@ async fn a_command_that_no_worker_has_any_more_raises_an_alert() {
     assert_eq!(ended_within(&rig, 10).await.verdict(), "completed");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_short_window_does_not_hide_a_lasting_delay() {
     let rig = sized(5, 0, quick_world(751));
     let window = json!({ "cron": "*/15 * * * *", "minutes": 8, "timeZone": "UTC" });

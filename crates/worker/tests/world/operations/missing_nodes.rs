@@ -112,7 +112,7 @@ fn warnings(found: &Assessment) -> String {
     found.warnings().map(|c| format!("{}: {}; {:?}\n", c.code, c.found, c.remedy)).collect()
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_dead_replica_is_only_a_warning_also_beside_a_dead_voter() {
     for failure in [World::shutdown, stop, terminate] {
         let (rig, mut handle) = cluster();
@@ -128,7 +128,7 @@ async fn a_dead_replica_is_only_a_warning_also_beside_a_dead_voter() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_selected_dead_replica_goes_first_or_the_refusal_says_how_to_leave_it_out() {
     let advice = "`--nodes esdb-1,esdb-2,esdb-3`";
     for (failure, is_gone) in [(World::shutdown as Failure, false), (stop, false), (terminate, true)] {
@@ -149,7 +149,7 @@ async fn a_selected_dead_replica_goes_first_or_the_refusal_says_how_to_leave_it_
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_rollback_of_a_finished_update_names_a_replica_that_it_cannot_restore() {
     let protect: Failure = |w, n| {
         w.shutdown(n);
@@ -179,7 +179,7 @@ async fn the_rollback_of_a_finished_update_names_a_replica_that_it_cannot_restor
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_dropped_voter_is_named_and_is_repaired_once_it_is_configured() {
     let (rig, mut handle) = cluster();
     let listed = || rig.world.with(|w| [0, 2, 3].map(|n| w.view(n).members.len()));
@@ -210,7 +210,7 @@ async fn a_dropped_voter_is_named_and_is_repaired_once_it_is_configured() {
     truth.check();
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn only_the_unfinished_update_that_is_superseded_identifies_a_dropped_voter() {
     let (rig, handle) = cluster();
     let _worker = spawn(&rig, &handle);
@@ -226,7 +226,7 @@ async fn only_the_unfinished_update_that_is_superseded_identifies_a_dropped_vote
     assert_contains(&refusals(&plan(&rig, &handle, resize(), supersede).await), &["votersDiffer"]);
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_wrong_guess_at_the_dropped_voter_stops_no_voter() {
     let (rig, mut handle) = cluster();
     fail(&rig, World::shutdown, &[1, REPLICA], DROPPED).await;
@@ -245,7 +245,7 @@ async fn a_wrong_guess_at_the_dropped_voter_stops_no_voter() {
     assert_eq!(truth.check(), [0, 0, 0, 1]);
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_scavenge_claims_no_erasure_on_a_seed_that_gossip_has_dropped() {
     let (rig, handle) = cluster();
     fail(&rig, World::shutdown, &[REPLICA], DROPPED).await;
@@ -257,7 +257,7 @@ async fn a_scavenge_claims_no_erasure_on_a_seed_that_gossip_has_dropped() {
     assert_contains(&warnings(&plan(&rig, &handle, scavenge(), json!({})).await), &["deleted data stays"]);
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_plan_names_a_stopped_or_terminated_voter_at_once() {
     let table: [(Failure, Spec, bool, &[&str]); 4] = [
         (stop, resize(), false, &["memberDown: esdb-2 is down: its instance i-0000000000000000b is stopped"]),

@@ -29,7 +29,7 @@ fn notices(stream: &Stream, rig: &Rig, code: &str) -> Vec<Value> {
     stream.status(rig)["notices"].as_array().unwrap().iter().filter(|notice| notice["code"] == code).cloned().collect()
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_blip_and_an_election_are_not_recorded() {
     let (rig, _worker, follower) = at_a_gate(630).await;
     hang(&rig, follower, 7).await;
@@ -40,7 +40,7 @@ async fn a_blip_and_an_election_are_not_recorded() {
     assert_eq!((stream.count("MemberDown"), stream.count("QuorumLost")), (0, 0), "{stream}");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_flapping_voter_adds_a_few_events_and_stays_reported_until_it_is_stable() {
     let (rig, _worker, follower) = at_a_gate(631).await;
     for _ in 0..30 {
@@ -55,7 +55,7 @@ async fn a_flapping_voter_adds_a_few_events_and_stays_reported_until_it_is_stabl
     assert_eq!((notices(&stream, &rig, "voterDown").len(), notices(&stream, &rig, "outage").len()), (0, 3), "{stream}");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn another_worker_records_the_end_of_an_outage() {
     let (rig, worker, follower) = at_a_gate(632).await;
     rig.world.with(|w| w.freeze(follower));
@@ -67,7 +67,7 @@ async fn another_worker_records_the_end_of_an_outage() {
     assert_eq!((stream.count("MemberDown"), notices(&stream, &rig, "voterDown").len()), (1, 0), "{stream}");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_terminated_voter_is_to_be_replaced_and_is_not_listed_as_drift() {
     let (rig, _worker, _) = at_a_gate(633).await;
     rig.world.with(|w| {
@@ -85,7 +85,7 @@ async fn a_terminated_voter_is_to_be_replaced_and_is_not_listed_as_drift() {
     assert!(drift.contains("esdb-4") && !drift.contains("esdb-1"), "{status}");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_lost_quorum_is_recorded_afterwards_with_its_length() {
     let rig = Rig::new(world(634));
     let leader = rig.world.with(|w| w.leader()).unwrap();

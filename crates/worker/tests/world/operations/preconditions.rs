@@ -162,7 +162,7 @@ async fn ends_as(rig: &Rig, verdict: &str) -> Stream {
     stream
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_request_in_the_wrong_account_is_offered_before_it_is_rejected() {
     for (has_another, verdict) in [(true, "completed"), (false, "rejected")] {
         let (wrong, machine) = Machine::new(760);
@@ -175,7 +175,7 @@ async fn a_request_in_the_wrong_account_is_offered_before_it_is_rejected() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn workers_in_the_wrong_account_run_no_hook_and_leave_the_update_to_another() {
     let (wrong, machine) = Machine::new(761);
     machine.set(|f| f.is_in_wrong_account = true);
@@ -189,7 +189,7 @@ async fn workers_in_the_wrong_account_run_no_hook_and_leave_the_update_to_anothe
     ends_as(&wrong, "completed").await;
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_instance_whose_node_still_responds_keeps_its_type() {
     for crashes in [false, true] {
         // Another account has instances with the same addresses, and the configuration names no account.
@@ -207,7 +207,7 @@ async fn an_instance_whose_node_still_responds_keeps_its_type() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_wrong_clock_refuses_only_a_scheduled_update() {
     let past = json!("2025-01-01T00:00:00Z");
     for (not_before, is_waived, has_no_date, verdict) in [
@@ -229,7 +229,7 @@ async fn a_wrong_clock_refuses_only_a_scheduled_update() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_clock_that_jumps_between_two_nodes_blocks_the_next_but_no_rollback() {
     for rolls_back in [false, true] {
         let (rig, machine) = Machine::new(765);
@@ -249,7 +249,7 @@ async fn a_clock_that_jumps_between_two_nodes_blocks_the_next_but_no_rollback() 
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_failing_renewal_lets_the_stopped_node_start_and_a_retry_covers_one_node() {
     let (rig, machine) = Machine::new(766);
     let _running = start(&rig, json!({})).await;
@@ -265,7 +265,7 @@ async fn a_failing_renewal_lets_the_stopped_node_start_and_a_retry_covers_one_no
     assert_eq!(ends_as(&rig, "completed").await.count("UpdateParked"), 2);
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_renewal_that_fails_after_the_selection_leaves_the_node_serving_and_undrained() {
     let (rig, machine) = Machine::new(767);
     let (shell, _worker) = start(&rig, json!({ "strategy": "Ec2InstanceRestartWithCapacity" })).await;
@@ -279,7 +279,7 @@ async fn a_renewal_that_fails_after_the_selection_leaves_the_node_serving_and_un
     ends_as(&rig, "completed").await;
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_fixed_expiry_is_compared_with_the_time_that_the_node_took_before() {
     let (rig, machine) = Machine::new(768);
     let expires_in = |time| {
@@ -299,7 +299,7 @@ async fn a_fixed_expiry_is_compared_with_the_time_that_the_node_took_before() {
     assert_eq!(ends_as(&next, "completed").await.count("UpdateParked"), 0);
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_scavenge_and_the_resignation_of_a_failed_canary_are_exempt() {
     let (rig, machine) = Machine::new(769);
     machine.set(renewal_fails);
@@ -317,7 +317,7 @@ async fn a_scavenge_and_the_resignation_of_a_failed_canary_are_exempt() {
     assert_eq!(parked(&rig, "credentialsExpiring", 2).await.count("CanaryReplaced"), 1);
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_pending_edit_of_cluster_size_blocks_the_second_voter_until_the_first_is_restarted() {
     let (rig, machine) = Machine::new(770);
     machine.set(|f| f.unedited = Some(rig.world.with(|w| (0..4).map(|n| w.process_id(n)).collect())));
@@ -334,7 +334,7 @@ async fn a_pending_edit_of_cluster_size_blocks_the_second_voter_until_the_first_
     ends_as(&rig, "completed").await;
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn these_parks_also_block_a_rollback_but_never_a_cancellation() {
     let faults = [
         (renewal_fails as fn(&mut Faults), "credentialsExpiring", 2),

@@ -25,7 +25,7 @@ fn outcome(stream: &Stream) -> Option<Outcome> {
     stream.0.update().last_run(&"esdb-4".into()).map(|run| run.outcome)
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_next_worker_stops_the_scavenge_of_a_cancelled_update() {
     let rig = Rig::new(quick_world(531));
     let shell = Shell::new(&rig);
@@ -42,7 +42,7 @@ async fn the_next_worker_stops_the_scavenge_of_a_cancelled_update() {
     assert_eq!((stream.count("TaskStopRequested"), &*stream.phase(&rig)), (1, "stopped early"), "{stream}");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_command_of_a_killed_worker_has_an_unknown_outcome() {
     let rig = Rig::new(quick_world(532));
     let shell = Shell::new(&rig);
@@ -60,7 +60,7 @@ async fn the_command_of_a_killed_worker_has_an_unknown_outcome() {
     assert_eq!((stream.count("NodeUpdated"), stream.warnings()), (0, vec!["outcomeUnknown"]), "{stream}");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_instance_that_is_stopped_during_a_task_is_started_and_the_update_pauses() {
     for (spec, crashes) in [(patch(), true), (patch(), false), (slow_scavenge(), false)] {
         let rig = Rig::new(quick_world(533));
@@ -93,7 +93,7 @@ async fn an_instance_that_is_stopped_during_a_task_is_started_and_the_update_pau
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_instance_that_is_stopped_during_a_command_is_started_after_a_crash_and_a_cancel() {
     let rig = Rig::new(quick_world(533));
     let shell = Shell::with(&rig, Terms::new(seconds(900), false), |_, _| RunResult::default());
@@ -112,12 +112,12 @@ async fn an_instance_that_is_stopped_during_a_command_is_started_after_a_crash_a
     assert_eq!(stream.count("ForeignChangeSeen"), 1, "{stream}");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn resume_does_not_override_a_write_gap() {
     resume_after_a_write_gap(false).await;
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_write_gap_survives_a_crash_and_a_resume_and_unmeasured_time_is_reported() {
     let stream = resume_after_a_write_gap(true).await;
     let result = stream.0.update().probe_result().unwrap();
@@ -155,7 +155,7 @@ async fn resume_after_a_write_gap(crashes: bool) -> Stream {
     stream
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_illegal_event_during_a_task_does_not_keep_the_task_from_ending() {
     let rig = Rig::new(quick_world(535));
     let shell = Shell::new(&rig);
@@ -171,7 +171,7 @@ async fn an_illegal_event_during_a_task_does_not_keep_the_task_from_ending() {
     assert_eq!((stream.verdict(), outcome(&stream)), ("cancelled", Some(Outcome::Succeeded)), "{stream}");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_scavenge_that_is_longer_than_its_window_finishes_over_several_windows() {
     let rig = Rig::new(quick_world(536));
     let shell = Shell::new(&rig);
@@ -184,7 +184,7 @@ async fn a_scavenge_that_is_longer_than_its_window_finishes_over_several_windows
     assert_eq!((stream.verdict(), stream.count("TaskStarted")), ("completed", 2), "{stream}");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_acceptance_whose_plan_was_lost_is_planned_and_not_accepted_again() {
     let rig = Rig::new(quick_world(537));
     let shell = Shell::new(&rig);
@@ -203,7 +203,7 @@ async fn an_acceptance_whose_plan_was_lost_is_planned_and_not_accepted_again() {
     assert_eq!(stream.0.update().hooks().after_node.as_deref(), Some("refill"));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn ec2s_message_for_a_failed_start_is_a_field_of_the_event() {
     let fault = Fault::CallFails { action: "StartInstances".into(), code: "VcpuLimitExceeded".into(), times: 1 };
     let rig = Rig::new(WorldConfig { faults: vec![fault], ..quick_world(7) });
@@ -221,7 +221,7 @@ async fn ec2s_message_for_a_failed_start_is_a_field_of_the_event() {
 }
 
 /// A node either starts without its volume, or its command moves the database to the root disk with all its data.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_volume_that_is_missing_after_a_reboot_or_a_command_stops_the_update() {
     let reboot = Spec::new(Operation::Reboot);
     for (spec, moves, crashes) in

@@ -34,7 +34,7 @@ fn schedule_reboot(world: &SimWorld, n: usize, pending: &Arc<AtomicUsize>) {
     });
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn no_other_node_is_touched_until_a_scheduled_reboot_has_happened() {
     for (restarts_the_service, crashes) in [(false, false), (true, false), (true, true)] {
         let rig = Rig::new(quick_world(501));
@@ -62,7 +62,7 @@ async fn no_other_node_is_touched_until_a_scheduled_reboot_has_happened() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn neither_a_failure_nor_a_cancel_ends_the_update_before_the_reboot() {
     for fails in [true, false] {
         let rig = Rig::new(quick_world(502));
@@ -84,7 +84,7 @@ async fn neither_a_failure_nor_a_cancel_ends_the_update_before_the_reboot() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_missing_restart_is_a_warning_unless_the_command_reports_none_pending() {
     for (signals, warnings, took) in [(false, 4, 480..780), (true, 0, 0..300)] {
         let rig = Rig::new(quick_world(503));
@@ -98,7 +98,7 @@ async fn a_missing_restart_is_a_warning_unless_the_command_reports_none_pending(
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_update_that_parks_for_a_restart_continues_after_a_retry_or_the_restart() {
     let rig = Rig::new(quick_world(504));
     let terms = machine().with_restart_wait(seconds(30)).parking_on_restart_timeout();
@@ -125,7 +125,7 @@ async fn an_update_that_parks_for_a_restart_continues_after_a_retry_or_the_resta
     );
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_park_for_an_earlier_node_does_not_count_when_the_current_node_is_stopped_again() {
     let rig = Rig::new(quick_world(504));
     let terms = machine().with_restart_wait(seconds(60)).parking_on_restart_timeout();
@@ -140,7 +140,7 @@ async fn a_park_for_an_earlier_node_does_not_count_when_the_current_node_is_stop
     assert!(!stream.0.state().needs_a_person(), "{stream}");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_node_that_is_unresponsive_as_its_command_ends_has_not_restarted() {
     let rig = Rig::new(quick_world(505));
     let shell = Shell::with(&rig, Terms::new(TIMEOUT, false), |_, _| RunResult::default());
@@ -156,7 +156,7 @@ async fn a_node_that_is_unresponsive_as_its_command_ends_has_not_restarted() {
     assert_eq!(stream.0.update().last_run(&"esdb-4".into()).unwrap().outcome, Outcome::Succeeded);
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_node_that_stays_down_after_its_command_is_not_reported_as_restarted() {
     let rig = Rig::new(quick_world(506));
     let shell = Shell::with(&rig, Terms::new(TIMEOUT, true), |world, n| {
@@ -171,7 +171,7 @@ async fn a_node_that_stays_down_after_its_command_is_not_reported_as_restarted()
     assert!(parked.code == "nodeSilent" && !parked.found.contains("another restart"), "{stream}");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_node_that_was_down_before_its_command_has_not_restarted_by_coming_back() {
     let rig = Rig::new(quick_world(507));
     let pending = Arc::new(AtomicUsize::new(0));
@@ -189,7 +189,7 @@ async fn a_node_that_was_down_before_its_command_has_not_restarted_by_coming_bac
     assert_eq!((pending.load(Ordering::SeqCst), stream.count("RestartSeen")), (0, 1), "{stream}");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_reboot_that_an_interrupted_command_scheduled_is_shown_during_a_pause() {
     let rig = Rig::new(quick_world(508));
     let shell = Shell::with(&rig, machine(), |world, n| {
@@ -229,7 +229,7 @@ async fn a_reboot_that_an_interrupted_command_scheduled_is_shown_during_a_pause(
     assert!(status.contains("cancelled after") && !status.contains(", paused"), "{status}");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_failure_without_effect_skips_the_wait_only_in_the_first_attempt() {
     for attempts in [1, 2] {
         let rig = Rig::new(quick_world(509));

@@ -63,7 +63,7 @@ async fn until_point_is_created(rig: &Rig) {
     sleep(seconds(2)).await;
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn every_node_erases_the_secret_whatever_was_scavenged_before() {
     // Each history lists earlier scavenges: the node, and whether the scavenge was stopped.
     let histories: [&[(usize, bool)]; 5] =
@@ -92,7 +92,7 @@ async fn every_node_erases_the_secret_whatever_was_scavenged_before() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_result_names_the_archiver_and_the_secondary_indexes_that_keep_the_secret() {
     let rig = cluster("26.0.3");
     rig.world.with(|w| w.make_archiver(REPLICA));
@@ -109,7 +109,7 @@ async fn the_result_names_the_archiver_and_the_secondary_indexes_that_keep_the_s
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_node_that_an_earlier_update_finished_is_scavenged_again() {
     let rig = cluster("26.0.3");
     write_and_delete_secret(&rig).await;
@@ -121,7 +121,7 @@ async fn a_node_that_an_earlier_update_finished_is_scavenged_again() {
     assert_eq!((stream.verdict(), nodes_with_secret(&rig)), ("completed", vec![]), "{stream}");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn another_partys_scavenge_is_waited_for_and_does_not_count() {
     let rig = cluster("24.10.14.0");
     let other = other_starts(&rig, REPLICA, 5);
@@ -134,7 +134,7 @@ async fn another_partys_scavenge_is_waited_for_and_does_not_count() {
     assert!(stream.to_string().contains("scavengeRunning"), "{stream}");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_cancel_leaves_another_partys_scavenge_running_and_warns() {
     let rig = cluster("24.10.14.0");
     let other = other_starts(&rig, REPLICA, 1);
@@ -147,7 +147,7 @@ async fn a_cancel_leaves_another_partys_scavenge_running_and_warns() {
     assert_eq!(rig.world.with(|w| w.facts().scavenges.get(&REPLICA).cloned()), Some(other));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_run_that_a_restart_interrupts_is_run_again() {
     for version in ["23.10.5.0", "24.10.14.0"] {
         let rig = cluster(version);
@@ -163,7 +163,7 @@ async fn a_run_that_a_restart_interrupts_is_run_again() {
 }
 
 /// Unlike a replica, a voter writes a result for the interrupted run after its restart.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_run_that_a_voter_reports_as_interrupted_does_not_count() {
     let rig = cluster("26.0.3");
     let _worker = erase_secret(&rig, Scavenge::default()).await;
@@ -177,7 +177,7 @@ async fn a_run_that_a_voter_reports_as_interrupted_does_not_count() {
     assert_eq!((run.outcome, run.reason.as_deref()), (Outcome::Failed, Some("The node was restarted.")), "{stream}");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_run_that_an_operator_stops_fails_the_update() {
     // Without the stream, the result comes from `/admin/scavenge/last`.
     for is_stream_denied in [false, true] {
@@ -193,7 +193,7 @@ async fn a_run_that_an_operator_stops_fails_the_update() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn without_access_to_the_result_stream_only_a_server_with_the_last_endpoint_completes() {
     for (version, verdict, remaining) in [("24.10.14.0", "completed", 0), ("23.10.5.0", "failed", 4)] {
         let rig = cluster(version);
@@ -207,7 +207,7 @@ async fn without_access_to_the_result_stream_only_a_server_with_the_last_endpoin
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn no_run_starts_on_a_node_that_may_lack_the_latest_point() {
     let rig = cluster("24.10.14.0");
     let _worker = erase_secret(&rig, Scavenge::default()).await;
@@ -221,7 +221,7 @@ async fn no_run_starts_on_a_node_that_may_lack_the_latest_point() {
     assert_eq!((stream.verdict(), nodes_with_secret(&rig)), ("completed", vec![]), "{stream}");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_requested_threshold_applies_on_every_node_despite_an_older_point() {
     let rig = cluster("24.10.14.0");
     other_starts(&rig, 0, 100);
@@ -237,7 +237,7 @@ async fn the_requested_threshold_applies_on_every_node_despite_an_older_point() 
     assert_eq!(newest.unwrap().data, br#"{"threshold":1000}"#);
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_threads_and_a_threshold_of_minus_one_reach_the_server() {
     let rig = cluster("26.0.3");
     let mut options = Scavenge::default();
@@ -252,7 +252,7 @@ async fn the_threads_and_a_threshold_of_minus_one_reach_the_server() {
     assert!(status.contains("threads 8, of which the server uses 4"), "{status}");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_node_that_is_upgraded_during_its_scavenge_pauses_the_update() {
     let rig = cluster("24.10.13.0");
     let mut options = Scavenge::default();
@@ -268,7 +268,7 @@ async fn a_node_that_is_upgraded_during_its_scavenge_pauses_the_update() {
     assert_eq!(stream.count("NodeSelected"), 1, "{stream}");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_crash_during_a_scavenge_is_an_external_restart_for_this_update_and_the_next() {
     for is_next in [false, true] {
         let rig = cluster("26.0.3");

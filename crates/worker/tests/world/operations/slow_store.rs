@@ -36,7 +36,7 @@ fn followers(rig: &Rig) -> [usize; 2] {
     [1, 2].map(|next| (rig.world.with(|w| w.leader()).unwrap() + next) % 3)
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_replicas_task_does_not_start_if_a_voter_has_failed_since_its_intent() {
     let rig = Rig::new(quick_world(640));
     let shell = Shell::new(&rig);
@@ -51,7 +51,7 @@ async fn a_replicas_task_does_not_start_if_a_voter_has_failed_since_its_intent()
     assert_eq!(Stream::ended(&rig).await.verdict(), "completed");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_quorum_that_is_lost_before_the_plan_is_acknowledged_is_recorded() {
     let (rig, store) = (Rig::new(quick_world(641)), Arc::new(SlowStore::default()));
     rig.append(request("m6i.xlarge").into(), 1).await;

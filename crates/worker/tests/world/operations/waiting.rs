@@ -32,7 +32,7 @@ fn codes(status: &Value) -> Vec<&str> {
     status["notices"].as_array().unwrap().iter().map(|notice| notice["code"].as_str().unwrap()).collect()
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_pause_before_the_stop_undoes_the_drain_and_the_reservation_until_the_resume() {
     let rig = Rig::new(quick_world(620));
     let (truth, shell) = (rig.watch_truth(), Shell::new(&rig));
@@ -56,7 +56,7 @@ async fn a_pause_before_the_stop_undoes_the_drain_and_the_reservation_until_the_
     assert_ne!(drains[0].id, drains[1].id, "a receiver may ignore a repeated id");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_scavenge_that_waits_leaves_its_node_undrained_and_tagged() {
     for has_window in [false, true] {
         let (rig, mut data) = (Rig::new(quick_world(621)), slow_scavenge());
@@ -83,7 +83,7 @@ async fn a_scavenge_that_waits_leaves_its_node_undrained_and_tagged() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_node_that_is_stopped_during_its_paused_scavenge_is_reported() {
     let rig = Rig::new(quick_world(622));
     request(&rig, json!({ "strategy": "Scavenge", "scavenge": { "throttlePercent": 5 }, "nodes": ["esdb-1"] })).await;

@@ -123,7 +123,7 @@ const RELEASED: &[(Mutation, &str)] = &[
     ),
 ];
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn reworded_findings_keep_their_released_digest() {
     let mut different = Vec::new();
     for (mutate, findings) in RELEASED {

@@ -60,7 +60,7 @@ fn without_fields(data: &mut Value) {
     data.as_object_mut().unwrap().retain(|name, _| !["code", "message", "taggedInstance", "disk"].contains(&&**name));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_refusal_needs_either_its_fields_or_its_text() {
     fn tag_the_leader(w: &mut World) {
         let instance = w.instance_of(w.leader().unwrap()).clone();
@@ -88,7 +88,7 @@ async fn a_refusal_needs_either_its_fields_or_its_text() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_disk_before_a_stop_needs_either_its_field_or_its_text() {
     let (events, _) = record("InstanceStopped", |w| w.unmount(0), "InstanceStopRequested").await;
     let mount = |events: &[StoredEvent]| history(events).update().disk_before().map(|(_, disk)| disk.mount.clone());
@@ -98,7 +98,7 @@ async fn the_disk_before_a_stop_needs_either_its_field_or_its_text() {
     assert_eq!(mount(&edited(&edited(&events, without_text), without_fields)), None);
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_freeze_is_recognised_by_its_revision_and_not_by_its_text() {
     async fn frozen_world() -> Rig {
         let rig = recorded_world();

@@ -9,7 +9,7 @@ use esdb_rollout_worker::session::Heartbeats;
 use tokio::time::sleep;
 use uuid::Uuid;
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_heartbeat_that_arrives_long_after_the_previous_one_does_not_show_a_live_worker() {
     let rig = Rig::new(quick_world(77));
     let heartbeats = Heartbeats::new(Some(ClusterName::from("prod")), rig.clock.now());
@@ -36,7 +36,7 @@ async fn a_heartbeat_that_arrives_long_after_the_previous_one_does_not_show_a_li
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_worker_is_awaited_only_if_it_is_expected_or_has_sent_a_heartbeat() {
     for (is_expected, has_run) in [(false, false), (false, true), (true, false)] {
         let rig = Rig::new(quick_world(78));

@@ -9,7 +9,7 @@ use crate::update::Denies;
 
 /// The holder's heartbeats are hidden for longer than the lease lasts. Then reads fail, so it is unknown whether they
 /// have resumed.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn no_takeover_relies_on_an_observation_from_before_a_failed_read() {
     let fleet = Fleet::new(13, 1, vec![]);
     let rig = &fleet.rigs[0];
@@ -29,7 +29,7 @@ async fn no_takeover_relies_on_an_observation_from_before_a_failed_read() {
     assert!(matches!(end, End::Completed(_)) && assigned(&history).len() == 1, "{}", lines(&history));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_stopping_worker_hands_over_without_waiting_for_lease_expiry() {
     for (step, fact) in ["NodeSelected", "InstanceStopRequested", "NodeUpdated"].into_iter().enumerate() {
         for same_name in [false, true] {
@@ -90,7 +90,7 @@ fn parked(history: &[Recorded]) -> Vec<String> {
 }
 
 /// Preflight checks only the instance of the worker that plans. A worker that takes over may run on a cluster member.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_worker_never_stops_its_own_instance_and_another_worker_continues() {
     use AssignedBecause::{Admitted, HandedOver};
     // Each row gives the number of workers on the next node's instance, and the event after which the first worker
@@ -138,7 +138,7 @@ async fn a_worker_never_stops_its_own_instance_and_another_worker_continues() {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_second_worker_with_the_same_name_exits_and_takes_nothing_over() {
     let rig = Rig::new(quick_world(9));
     rig.append(request("m6i.xlarge").into(), 1).await;
@@ -153,7 +153,7 @@ async fn a_second_worker_with_the_same_name_exits_and_takes_nothing_over() {
     first.await.unwrap().unwrap();
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_worker_that_cannot_send_heartbeats_brings_its_node_back_before_it_exits() {
     for (nodes, deleted) in [(1, true), (2, true), (2, false), (4, false)] {
         let rig = Rig::new(WorldConfig { ec2_stop: Duration::from_secs(90), ..quick_world(16) });

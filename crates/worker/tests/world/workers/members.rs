@@ -16,7 +16,7 @@ use esdb_rollout_worker::ClusterPoller;
 use esdb_rollout_worker::session::MemberCheck;
 use tokio::time::sleep;
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_voter_that_neither_gossip_nor_a_plan_lists_is_down() {
     let rig = Rig::new(quick_world(78));
     let stopped = rig.world.with(|w| w.instance_of(2).clone());
@@ -53,7 +53,7 @@ impl AdminWrapper for Partitioned {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_partitioned_voter_that_responds_first_does_not_hide_the_majority() {
     for has_dropped_its_peers in [false, true] {
         let rig = Rig::new(quick_world(79));
@@ -83,7 +83,7 @@ impl AdminWrapper for WithoutOptions {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_number_of_voters_comes_from_any_node_or_else_from_the_configuration() {
     for (failing, voters, expected) in [
         (1, None, Ending::Completed),

@@ -114,7 +114,7 @@ fn span(history: &[Recorded]) -> (jiff::Timestamp, jiff::Timestamp) {
 
 const MANY: Limits = Limits { own: 10, fleet: 10, failures: None };
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn updates_run_one_at_a_time_across_clusters_and_workers_oldest_first() {
     for seed in 1..=6 {
         let fleet = Fleet::new(seed, 4, vec![]);
@@ -156,7 +156,7 @@ fn refused(state: &State) -> &str {
     }
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_unwritable_admission_stream_blocks_only_its_own_cluster() {
     let fleet = Fleet::new(10, 3, vec![]);
     // The streams of all clusters are stored in the first cluster.
@@ -178,7 +178,7 @@ async fn an_unwritable_admission_stream_blocks_only_its_own_cluster() {
 }
 
 /// The cluster stays blocked because the update may have left a node out of service, and no history says which.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn an_update_whose_stream_was_deleted_blocks_only_its_own_cluster() {
     let fleet = Fleet::new(11, 2, vec![]);
     let deleted = &fleet.rigs[0];
@@ -197,7 +197,7 @@ async fn an_update_whose_stream_was_deleted_blocks_only_its_own_cluster() {
 }
 
 /// An operator unlocks a cluster by deleting its admission stream.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_deleted_admission_stream_is_read_again() {
     let fleet = Fleet::new(12, 2, vec![]);
     let _workers = [0, 1].map(|w| fleet.spawn(&format!("w{w}"), w, Limits::default()));
@@ -252,7 +252,7 @@ impl Fleet {
 }
 
 /// Another worker's event is not committed yet: reads do not return it, but appends conflict with it.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn conflicts_with_an_uncommitted_event_do_not_cause_a_busy_loop() {
     let fleet = Fleet::new(14, 1, vec![]);
     let first = fleet.spawn("w0", 0, MANY);
@@ -273,7 +273,7 @@ async fn conflicts_with_an_uncommitted_event_do_not_cause_a_busy_loop() {
 }
 
 /// A client requests the next update as soon as it sees the previous one end.
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_request_waits_for_the_release_of_an_update_that_has_ended() {
     let fleet = Fleet::new(15, 1, vec![]);
     let (store_faults, _worker) = fleet.spawn_with_faults("w0", 0);
@@ -289,7 +289,7 @@ async fn a_request_waits_for_the_release_of_an_update_that_has_ended() {
     assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_worker_at_its_limit_starts_no_update_but_still_takes_one_over() {
     let fleet = Fleet::new(7, 2, vec![]);
     let one_slot = Limits { own: 1, ..MANY };
@@ -309,7 +309,7 @@ async fn a_worker_at_its_limit_starts_no_update_but_still_takes_one_over() {
     drop(other);
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn after_consecutive_failures_no_update_starts_until_an_operator_reviews_them() {
     let fails = Fault::StartFails { instance_type: "m6i.xlarge".into(), code: "Unsupported".into(), times: u32::MAX };
     let fleet = Fleet::new(8, 3, vec![fails]);
