@@ -76,6 +76,11 @@ impl Tracked {
         self.account(&heard.clone().with_poll(self.state(), poll), clock)
     }
 
+    /// Like [`Self::account_with`], for an update that need not be the latest.
+    pub fn account_checked_by(&self, heard: &Heard, poll: Option<&ClusterPoll>, clock: &dyn Clock) -> Account {
+        self.account(&heard.clone().with_later_poll(self.state(), poll), clock)
+    }
+
     /// The planned members.
     pub fn members(&self) -> &[PlannedMember] {
         self.state().plan.as_ref().map_or(&[], |plan| &plan.members)

@@ -198,7 +198,10 @@ async fn note_next_step(tracked: &Tracked, log: &dyn EventLog, clock: &dyn Clock
     }
     match progress.silence() {
         Some(_) if heard.has_exited() => note(&format!("Its `apply` has exited. {}", without_a_worker(update))),
-        Some(silence) => note(&format!("{silence}\n{}", without_a_worker(update))),
+        Some(silence) => {
+            let account = tracked.account(&heard, clock);
+            note(&account.own_problem().map_or(silence, |problem| problem.advice(clock.wall())));
+        }
         None if state.end.is_none() && heard.is_foreground() => {
             note(&format!(
                 "If the `apply` that runs the update has been killed, run: esdb-rollout apply --update {update}"

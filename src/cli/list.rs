@@ -1,11 +1,14 @@
 //! `list`: prints the updates of the configured clusters, newest first.
 
+use std::collections::BTreeMap;
+
 use clap::Args;
 use futures::StreamExt;
 
 use crate::app::admissions::supersede_wait;
-use crate::app::tracked::{Tracked, read_many, skip_unreadable};
+use crate::app::tracked::{Tracked, concurrently, read_many, skip_unreadable};
 use crate::app::waiting_requests::{rejected_requests, unassigned_requests};
+use crate::cli::cluster_polls::{ClusterClients, ClusterPolls};
 pub use crate::cli::compat::entry_points::{UpdateStates, run_list as run};
 use crate::cli::failure::{Failure, ignore_broken_pipe};
 use crate::cli::freeze::ActiveFreezes;
@@ -61,6 +64,7 @@ pub struct ListArgs {
 pub(super) async fn execute(
     args: ListArgs,
     config: &Config,
+    clients: Option<&dyn ClusterClients>,
     log: &dyn EventLog,
     clock: &dyn Clock,
 ) -> Result<Exit, Failure> {
@@ -90,7 +94,7 @@ pub(super) async fn execute(
         listed.updates.extend(part.updates);
         listed.is_incomplete |= part.is_incomplete;
     }
-    let mut accounts = listed.accounts(log, clock).await?;
+    let mut accounts = listed.accounts(&ClusterPolls { config, clients, clock }, log).await?;
     for tracked in rejected {
         if accounts.iter().all(|known| known.progress.update != tracked.update) {
             insert(tracked.account(&Heard::default(), clock), &mut accounts);
@@ -115,7 +119,11 @@ pub(super) async fn execute(
                 let Some(problem) = account.problem() else { continue };
                 let Account { progress, status, .. } = account;
                 let failure = progress.task_failure.as_ref().map(|failure| failure.message.clone());
-                let others = status.alerts().filter(|alert| alert.title != problem.title);
+                let advice = problem.advice(clock.wall());
+                let others = status.alerts().filter(|alert| {
+                    let adds_a_command = alert.command.as_ref().is_some_and(|command| !advice.contains(command));
+                    alert.key != problem.key && (alert.title != problem.title || adds_a_command)
+                });
                 let notices = others.chain([problem]).chain(status.unwatched());
                 for line in failure.into_iter().chain(notices.map(|notice| notice.advice(clock.wall()))) {
                     text.push_str(&format!("{}: {}\n", progress.update, plain(&line)));
@@ -181,14 +189,32 @@ impl UpdateList {
         skip_unreadable(error, what, note)
     }
 
-    /// Returns the status of each update, including the health of its lease holder.
-    async fn accounts(&self, log: &dyn EventLog, clock: &dyn Clock) -> Result<Vec<Account>, Failure> {
+    /// Returns the status of each update, including the health of its lease holder. A cluster is polled only if one of
+    /// its updates needs that.
+    async fn accounts(&self, polls: &ClusterPolls<'_>, log: &dyn EventLog) -> Result<Vec<Account>, Failure> {
+        let clock = polls.clock;
         let states: Vec<&State> = self.updates.iter().map(|tracked| tracked.state()).collect();
-        let liveness = of_workers(log, clock, &states).await;
-        let mut accounts = Vec::new();
-        for (tracked, mut observed) in self.updates.iter().zip(liveness) {
-            observed.held_back = supersede_wait(log, clock, tracked.update, tracked.state()).await?;
-            accounts.push(tracked.account(&observed, clock));
+        let mut liveness = of_workers(log, clock, &states).await;
+        let (mut accounts, mut to_poll) = (Vec::new(), BTreeMap::new());
+        for (tracked, heard) in self.updates.iter().zip(&mut liveness) {
+            heard.held_back = supersede_wait(log, clock, tracked.update, tracked.state()).await?;
+            let account = tracked.account(heard, clock);
+            if account.needs_a_poll()
+                && let Some(cluster) = &account.progress.cluster
+            {
+                to_poll.entry(cluster.clone()).or_insert(tracked.members());
+            }
+            accounts.push(account);
+        }
+        let polled =
+            concurrently(to_poll.iter().map(|(cluster, planned)| polls.poll(cluster, planned)).collect()).await;
+        let polled = BTreeMap::from_iter(to_poll.keys().zip(polled));
+        for ((account, tracked), heard) in accounts.iter_mut().zip(&self.updates).zip(&liveness) {
+            if account.needs_a_poll()
+                && let Some(poll) = account.progress.cluster.as_ref().and_then(|name| polled.get(name))
+            {
+                *account = tracked.account_checked_by(heard, poll.as_ref(), clock);
+            }
         }
         Ok(accounts)
     }

@@ -9,6 +9,7 @@ mod advice;
 pub mod apply;
 #[cfg(all(feature = "esdb", feature = "ec2"))]
 mod certificate;
+mod cluster_polls;
 pub mod command;
 mod command_line;
 mod compat;

@@ -1,18 +1,15 @@
 //! `status`: prints the state of a cluster as it is now, and then the status of an update.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use clap::{Args, ValueEnum};
-use tokio::time::timeout;
 
 use crate::aggregate::History;
 use crate::app::admissions::{admissions_without_leader, recent_admissions};
-use crate::app::poll::poller;
 use crate::app::tracked::Tracked;
 use crate::app::unfinished::latest_planned_update;
 use crate::app::waiting_requests::{queued_notices, unassigned_requests};
+use crate::cli::cluster_polls::{ClusterClients, ClusterPolls};
 use crate::cli::failure::{Failure, ignore_broken_pipe};
 use crate::cli::follow::show_account;
 use crate::cli::freeze::ActiveFreezes;
@@ -20,21 +17,15 @@ use crate::cli::heard::{ObservedUpdate, observe, of_worker, scheduled_events};
 use crate::cli::named::default_update;
 use crate::cli::watch::JSON_HELP;
 use crate::cli::{Output, cluster_or_only, note, print, update_id};
-use crate::config::{Cluster, Config};
-use crate::domain::availability::ClusterPoll;
+use crate::config::Config;
 use crate::domain::ids::{ClusterName, UpdateId};
 use crate::exit::{self, Exit};
-use crate::ports::{Clock, ClusterAdmin, EventLog, Fleet};
-use crate::update::event::PlannedMember;
+use crate::ports::{Clock, EventLog};
 use crate::update::state::FROZEN;
 use crate::views::article::status_document;
 use crate::views::notice::Notice;
 use crate::views::status::Status;
 use crate::views::trouble::Account;
-use crate::worker::ClusterPoller;
-
-/// The time limit for asking EC2.
-const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// If the event store has not responded by then, the cluster's state is shown in advance.
 const SLOW_STORE: Duration = Duration::from_secs(1);
@@ -86,15 +77,6 @@ pub struct StatusArgs {
     pub exit_code: bool,
 }
 
-/// Creates the clients with which a configured cluster is polled.
-#[async_trait]
-pub(super) trait ClusterClients: Sync {
-    fn admin(&self, name: &ClusterName, cluster: &Cluster) -> Result<Arc<dyn ClusterAdmin>, Failure>;
-
-    /// `None` if EC2 cannot be asked without a prompt.
-    async fn fleet(&self, cluster: &Cluster) -> Option<Box<dyn Fleet>>;
-}
-
 /// Prints the status of an update, from the event store alone.
 pub async fn run(args: StatusArgs, config: &Config, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
     execute(args, config, None, log, clock).await
@@ -107,7 +89,8 @@ pub(super) async fn execute(
     log: &dyn EventLog,
     clock: &dyn Clock,
 ) -> Result<Exit, Failure> {
-    let sources = Sources { config, clients: clients.filter(|_| args.output != StatusOutput::Article), log, clock };
+    let clients = if args.output == StatusOutput::Article { None } else { clients };
+    let sources = Sources { config, polls: ClusterPolls { config, clients, clock }, log, clock };
     let named = cluster_or_only(args.cluster.as_deref(), config);
     let (named, selection) = match args.id {
         Some(id) => (named.ok(), Selection::Id(id)),
@@ -175,7 +158,7 @@ enum Found<'a> {
 
 struct Sources<'a> {
     config: &'a Config,
-    clients: Option<&'a dyn ClusterClients>,
+    polls: ClusterPolls<'a>,
     log: &'a dyn EventLog,
     clock: &'a dyn Clock,
 }
@@ -241,7 +224,7 @@ impl Sources<'_> {
     /// Prints the cluster's headline if it has no leader, because the event store may then take long to respond.
     async fn show_in_advance(&self, cluster: Option<&ClusterName>) -> std::convert::Infallible {
         tokio::time::sleep(SLOW_STORE).await;
-        if let Some((name, Ok(mut poller))) = cluster.and_then(|name| Some((name, self.poller(name)?))) {
+        if let Some((name, Ok(mut poller))) = cluster.and_then(|name| Some((name, self.polls.poller(name)?))) {
             let status =
                 Status::of(name, Some(poller.poll(&[], self.clock).await), &History::default(), self.clock.wall());
             if let Some(headline) = status.headline.filter(|_| status.leader.is_none()) {
@@ -254,7 +237,7 @@ impl Sources<'_> {
     /// The state of a cluster for which no update can be shown.
     async fn cluster_text(&self, name: Option<&ClusterName>, output: StatusOutput) -> Result<Option<String>, Failure> {
         let Some(name) = name else { return Ok(None) };
-        let Some(poll) = self.poll(name, &[]).await else { return Ok(None) };
+        let Some(poll) = self.polls.poll(name, &[]).await else { return Ok(None) };
         let mut status = Status::of(name, Some(&poll), &History::default(), self.clock.wall());
         // The seeds alone do not show who the members are.
         status.members.retain(|_| poll.has_a_response());
@@ -270,14 +253,14 @@ impl Sources<'_> {
     /// The update's status, after the state of its cluster. Only the cluster's latest plan explains that state.
     async fn account(&self, observed: &ObservedUpdate) -> Account {
         let (ObservedUpdate { tracked, heard, .. }, clock) = (observed, self.clock);
-        let request = tracked.state().request.as_ref().filter(|_| self.clients.is_some());
+        let request = tracked.state().request.as_ref().filter(|_| self.polls.clients.is_some());
         let Some(cluster) = request.map(|request| &request.cluster) else { return observed.account(clock) };
         let Some(latest) = self.other_latest_plan(cluster, observed).await else {
-            return tracked.account_with(heard, self.poll(cluster, tracked.members()).await.as_ref(), clock);
+            return tracked.account_with(heard, self.polls.poll(cluster, tracked.members()).await.as_ref(), clock);
         };
         let (poll, heard) =
-            tokio::join!(self.poll(cluster, latest.members()), of_worker(self.log, clock, latest.state()));
-        let mut account = observed.account(clock);
+            tokio::join!(self.polls.poll(cluster, latest.members()), of_worker(self.log, clock, latest.state()));
+        let mut account = tracked.account_checked_by(&observed.heard, poll.as_ref(), clock);
         account.set_cluster(latest.account_with(&heard, poll.as_ref(), clock).status);
         account
     }
@@ -291,33 +274,6 @@ impl Sources<'_> {
         let latest = latest_planned_update(self.log, self.clock, cluster, Some(&shown.tracked)).await;
         let latest = latest.inspect_err(|error| tracing::debug!(%error, "cannot read the cluster's latest update"));
         latest.ok()?.filter(|latest| latest.update != shown.tracked.update)
-    }
-
-    /// `None` if the cluster is not configured on this machine.
-    fn poller(&self, name: &ClusterName) -> Option<Result<ClusterPoller, Failure>> {
-        let cluster = self.config.clusters.get(name)?;
-        Some(self.clients?.admin(name, cluster).map(|admin| poller(cluster, admin)))
-    }
-
-    /// Asks the nodes, and EC2 about those that are silent or that neither a plan nor the configuration names.
-    async fn poll(&self, name: &ClusterName, planned: &[PlannedMember]) -> Option<ClusterPoll> {
-        let mut poller =
-            self.poller(name)?.inspect_err(|error| note(&format!("cannot ask the nodes of {name}: {error}"))).ok()?;
-        let poll = poller.poll(planned, self.clock).await;
-        let lacks_names = planned.is_empty() && poll.nodes.iter().any(|node| node.name.is_none());
-        if lacks_names || poll.unresponsive().next().is_some() {
-            let describe = async {
-                let fleet = self.clients?.fleet(self.config.clusters.get(name)?).await?;
-                match poller.describe_silent(planned, &*fleet).await {
-                    Ok(()) if lacks_names => poller.name_nodes(&*fleet).await.err(),
-                    described => described.err(),
-                }
-            };
-            if let result @ (Err(_) | Ok(Some(_))) = timeout(DESCRIBE_TIMEOUT, describe).await {
-                tracing::debug!(?result, "cannot describe the instances of the nodes");
-            }
-        }
-        Some(poller.latest().clone())
     }
 }
 

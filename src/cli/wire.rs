@@ -91,7 +91,7 @@ pub(super) async fn execute(CommandLine { global, mut command, short_id }: Comma
         CliCommand::Status(args) => status::execute(args, config, Some(&settings), log().await?, &clock).await,
         CliCommand::Watch(args) => watch::run(args, log().await?, &clock).await,
         CliCommand::History(args) => history::run(args, log().await?, &clock).await,
-        CliCommand::List(args) => list::execute(args, config, log().await?, &clock).await,
+        CliCommand::List(args) => list::execute(args, config, Some(&settings), log().await?, &clock).await,
         CliCommand::Projections(args) => projections::run(&args, &store_projections(config)?).await,
         CliCommand::Pause(args) => command::pause(args, log().await?, &clock).await,
         CliCommand::Resume(args) => command::resume(args, log().await?, &clock).await,
@@ -469,7 +469,7 @@ fn admin(cluster: &Cluster, cluster_dns: Option<&str>) -> Result<HttpAdmin, Fail
 }
 
 #[async_trait::async_trait]
-impl status::ClusterClients for Settings {
+impl super::cluster_polls::ClusterClients for Settings {
     fn admin(&self, name: &ClusterName, cluster: &Cluster) -> Result<Arc<dyn ClusterAdmin>, Failure> {
         Ok(Arc::new(admin(cluster, self.cluster_dns(name))?))
     }

@@ -59,6 +59,13 @@ impl<T> OnDemand<T> {
         self.get_when(max_wait, |_| true).await
     }
 
+    /// Like [`Self::get`], but returns no snapshot that was already too old when it was asked for.
+    pub async fn get_fresh(&self, max_wait: Duration) -> Option<Arc<T>> {
+        let now = self.clock.now();
+        let snapshot = self.get(max_wait).await?;
+        (now.since(snapshot.started) < self.max_age).then_some(snapshot.seen)
+    }
+
     /// Like [`Self::get`], but also waits for a snapshot that satisfies `is_ready`.
     pub async fn get_when(&self, max_wait: Duration, is_ready: impl Fn(&T) -> bool) -> Option<Snapshot<T>> {
         let mut last = self.last.clone();

@@ -216,7 +216,15 @@ async fn update(
     path: Id,
 ) -> Result<Json<UpdateView>, ApiProblem> {
     let loaded = server.update(id(path)?).await?;
-    Ok(Json(UpdateView::of(&loaded, None, &caller, &*server.clock)))
+    let mut account = loaded.account(&*server.clock);
+    if account.needs_a_poll()
+        && let Some(cluster) = account.progress.cluster.as_ref().and_then(|name| server.clusters.get(name))
+    {
+        // An old poll could show the node before it went down.
+        let poll = cluster.get_fresh(nodes::MAX_WAIT).await;
+        account = loaded.tracked.account_checked_by(&loaded.heard, poll.as_deref(), &*server.clock);
+    }
+    Ok(Json(UpdateView::of(&loaded, account, &caller)))
 }
 
 async fn history(State(server): State<Arc<ServerState>>, path: Id) -> Result<Json<Vec<EventView>>, ApiProblem> {

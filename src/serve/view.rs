@@ -61,8 +61,7 @@ pub(super) struct UpdateView {
 }
 
 impl UpdateView {
-    /// `nodes` is the latest poll of the update's cluster.
-    pub fn of(loaded: &LoadedUpdate, nodes: Option<&ClusterPoll>, caller: &Caller, clock: &dyn Clock) -> Self {
+    pub fn of(loaded: &LoadedUpdate, account: Account, caller: &Caller) -> Self {
         let state = loaded.tracked.state();
         let update = loaded.tracked.history.update();
         let operation = &update.spec().operation;
@@ -70,7 +69,6 @@ impl UpdateView {
         let continues = state.end.is_none() && state.cancelled.is_none() && state.rollback.is_none();
         let commands: Vec<SteeringCommand> =
             offered.filter(|command| caller.authorize(*command, state).is_ok()).collect();
-        let account = account(loaded, nodes, clock);
         let leader = account.status.leader.clone();
         let current = state.in_hand.as_ref().map(|current| &current.node);
         let gate = update.parked_gate().filter(|_| state.end.is_none());
@@ -228,7 +226,7 @@ impl ClusterView {
         clock: &dyn Clock,
     ) -> Self {
         let loaded = updates.active_or_latest();
-        let update = loaded.map(|loaded| UpdateView::of(loaded, nodes, caller, clock));
+        let update = loaded.map(|loaded| UpdateView::of(loaded, account(loaded, nodes, clock), caller));
         let account = update.as_ref().map(|update| &update.account);
         let status = match account {
             Some(account) => account.status.clone(),

@@ -268,7 +268,10 @@ fn a_failing_hook_is_alerted_before_the_exit_and_the_advice_fits_an_update_witho
     let [parked, parked_list, cancel, status, list] =
         ["status", "list", "cancel", "status", "list"].map(|command| fixture.outcome(&[command]).1);
     let counts = [
-        (&output, "Next: fix the cause, or skip before_node: esdb-rollout retry"),
+        (&output, "Next: fix the cause"),
+        (&output, "apply --update"),
+        (&parked, "esdb-rollout retry"),
+        (&parked, "without before_node"),
         (&output, "nothing watches"),
         (&parked, "Then: esdb-rollout apply --update"),
         (&parked_list, "only the next `apply`"),
@@ -277,7 +280,7 @@ fn a_failing_hook_is_alerted_before_the_exit_and_the_advice_fits_an_update_witho
         (&list, "parked, cancelling"),
     ]
     .map(|(text, part)| text.matches(part).count());
-    assert_eq!(counts, [1; 7], "{output}{parked}{parked_list}{cancel}{status}{list}");
+    assert_eq!(counts, [1; 10], "{output}{parked}{parked_list}{cancel}{status}{list}");
 }
 
 #[test]

@@ -46,6 +46,66 @@ fn status_starts_with_the_cluster_as_it_is_now() {
     assert!(["NO QUORUM", &instance, &second].iter().all(|part| output.contains(part)), "{output}");
 }
 
+/// Leaves an update at an approval gate, with a follower that was stopped from outside. Returns the update, that
+/// follower's index and the output of the last `apply`, without its events.
+fn beside_a_stopped_voter(fixture: &Fixture) -> (String, usize, String) {
+    assert_outcome(fixture.outcome(&["apply", "--strategy", "restart", "--gates", "eachNode", "--yes"]), 7, &[]);
+    let status: Value = serde_json::from_str(&fixture.run_ok(&["status", "--output", "json"])).unwrap();
+    let update = status["update"].as_str().unwrap().to_owned();
+    let follower = (fixture.world().with(|w| w.leader()).unwrap() + 1) % 3;
+    stop(fixture, follower);
+    let approve = status["notices"][0]["command"].as_str().unwrap();
+    fixture.run_ok(&Vec::from_iter(approve.split(' ').skip(1)));
+    let (_, output) = fixture.outcome(&["apply", "--update", &update, "--yes"]);
+    let is_event = |line: &str| line.split(' ').next().is_some_and(|time| time.ends_with('Z'));
+    (update, follower, Vec::from_iter(output.lines().filter(|line| !is_event(line))).join("\n"))
+}
+
+fn start(fixture: &Fixture, n: usize) {
+    fixture.world().with(|w| w.start_instances(&[w.instance_of(n).clone()])).unwrap();
+    wait_until("the node's return", 60, || fixture.outcome(&["status"]).1.contains("4 of 4 nodes in service"));
+}
+
+#[test]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
+fn each_step_is_given_once_and_only_while_it_is_needed() {
+    let fixture = configured();
+    let (_, follower, output) = beside_a_stopped_voter(&fixture);
+    let (_, exit) = output.rsplit_once("nodes in service").unwrap();
+    let steps = ["start-instances", "esdb-rollout resume", "apply --update"];
+    let counts = |text: &str| steps.map(|step| text.matches(step).count());
+    assert!(counts(exit) == [1, 1, 1] && steps.map(|step| exit.find(step)).is_sorted(), "{output}");
+
+    start(&fixture, follower);
+    let [status, list] = ["status", "list"].map(|command| fixture.run_ok(&[command]));
+    assert_eq!(counts(&status), [0, 1, 1], "{status}");
+    assert!(!list.contains("DOWN") && !list.contains("start-instances"), "{list}");
+}
+
+#[test]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
+fn a_node_that_an_update_left_down_raises_an_alert_only_until_it_serves() {
+    let fixture = configured();
+    let (update, follower, _) = beside_a_stopped_voter(&fixture);
+    fixture.run_ok(&["cancel", &update]);
+    let address = fixture.node(9);
+    let _worker = fixture.command(&["worker", "--listen", &address]).spawn("worker");
+    wait_until("the end", 90, || fixture.outcome(&["status"]).1.contains("ended: "));
+    let alerts = || {
+        let api = fixture.send(fixture.http.get(format!("http://{address}/api/updates/{update}"))).unwrap();
+        assert!(api.contains("notRunning"), "{api}");
+        [api, fixture.run_ok(&["list"]), fixture.run_ok(&["status", &update])].map(|text| text.contains("DOWN"))
+    };
+    assert_eq!(alerts(), [true; 3]);
+
+    start(&fixture, follower);
+    wait_until("the end of every alert", 20, || alerts() == [false; 3]);
+    let later = ["start", "--strategy", "restart", "--nodes", "node-4", "--gates", "eachNode"];
+    fixture.run_ok(&later);
+    wait_until("a later plan", 90, || fixture.outcome(&["history"]).1.contains("UpdatePlanned"));
+    assert_eq!(alerts(), [false; 3]);
+}
+
 #[test]
 fn doctor_names_a_stopped_instance_instead_of_the_network() {
     let fixture = configured();

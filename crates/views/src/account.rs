@@ -99,7 +99,10 @@ impl Account {
         let (first, last) = if is_stalled { (own, None) } else { (None, own) };
         let of_cluster = std::mem::take(&mut status.notices);
         status.add(first.into_iter().chain(of_cluster).chain(last));
-        status.add(update_notices::of(&progress, state, history));
+        let is_the_problem = |notice: &Notice| {
+            notice.severity == Severity::Info && problem.as_ref().is_some_and(|problem| problem.code == notice.code)
+        };
+        status.add(update_notices::of(&progress, state, history).into_iter().filter(|notice| !is_the_problem(notice)));
         status.add(is_unwatched.then(|| update_notices::unwatched(progress.update)));
         let trouble = problem.as_ref().map(|problem| Trouble::of(problem, now));
         Self { progress, trouble, status, absences, problem }
@@ -123,6 +126,12 @@ impl Account {
         self.problem().is_some_and(|problem| problem.code == reason::APPROVAL_AWAITED)
             && self.progress.state() == UpdateState::Waiting
             && !self.status.is_impaired()
+    }
+
+    /// Whether the problem may be about a node that has returned since the last event.
+    #[doc(hidden)]
+    pub fn needs_a_poll(&self) -> bool {
+        self.problem.is_some() && (!self.absences.is_empty() || self.progress.state() == UpdateState::Paused)
     }
 
     /// Shows the cluster as `latest` does, which is the status of another update.
@@ -182,12 +191,14 @@ fn report_unresponsive(progress: &mut Progress, state: &State, history: &History
 impl fmt::Display for Account {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (mut progress, status) = (self.progress.clone(), &self.status);
-        write!(f, "{status}{}", if status.headline.is_some() { "\n" } else { "" })?;
+        // With a poll, the reason for a wait that needs an operator precedes the steps to take.
+        let leads = status.headline.is_some() && progress.waiting.is_some() && self.own_problem().is_some();
+        status.write_with(f, if leads { self.own_problem() } else { None })?;
+        if status.headline.is_some() {
+            writeln!(f)?;
+        }
         progress.task_failure.iter().try_for_each(|failure| write!(f, "{failure}"))?;
-        if let Some(problem) = self.own_problem()
-            && !problem::is_covered(problem, status)
-            && !status.alerts().any(|alert| is_of_the_cluster(&alert.code) && alert.title == problem.title)
-        {
+        if let Some(problem) = self.own_problem().filter(|problem| !leads && !status.has_title_of(problem)) {
             writeln!(f, "{}", problem.headline(status.at))?;
         }
         for left in self.absences.iter().filter(|left| !left.serves && status.outage_of(&left.node).is_none()) {
@@ -198,14 +209,10 @@ impl fmt::Display for Account {
         if self.problem.is_some() || status.headline.is_some() {
             progress.not_running.clear();
         }
-        // The notices about the cluster and the next command are printed above.
-        progress.waiting.take_if(|why| status.headline.is_some() && is_of_the_cluster(&why.code));
-        let next = status.next_command().filter(|_| status.headline.is_some()).map(|command| format!("`{command}`"));
+        // The notices about the cluster and the steps are printed above.
+        progress.waiting.take_if(|why| leads || status.headline.is_some() && is_of_the_cluster(&why.code));
         if let Some(waiting) = &mut progress.waiting {
-            waiting.remedy.take_if(|remedy| {
-                let instruction = remedy.strip_prefix("to ").and_then(|remedy| remedy.split_once(": "));
-                instruction.is_some_and(|(_, command)| next.as_deref() == Some(command))
-            });
+            waiting.remedy.take_if(|remedy| status.is_a_step(remedy));
         }
         let waiting = self.progress.waiting.as_ref().map(|why| why.code.as_str());
         let is_shown = |notice: &&Notice| {

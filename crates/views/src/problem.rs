@@ -21,8 +21,8 @@ use crate::domain::ids::NodeName;
 use crate::domain::reason::{self, Code};
 use crate::update::event::{Event, UpdateParked};
 use crate::update::plan::LEAVING_CHECK;
-use crate::update::react::next_start_after;
-use crate::update::state::{OTHER_OFF, Recorded, State, Step, TLS_FAILED};
+use crate::update::react::{describe_change, next_start_after};
+use crate::update::state::{FOREIGN_STOP, OTHER_OFF, Recorded, State, Step, TLS_FAILED};
 
 /// Diagnoses an update. Returns `None` if it needs no attention.
 pub(crate) fn of(
@@ -51,6 +51,11 @@ pub(crate) fn of(
         && let Some(node) = history.update().hook_node()
     {
         why.detail += &format!("; {node} may still be drained, because its hook has failed");
+    }
+    if why.code == reason::PAUSED
+        && let Some(cause) = external_stop(state, status)
+    {
+        why.detail = cause;
     }
     let unresponsive = heard.mute.first().filter(|_| why.code == STORE_AWAY).cloned();
     let hooked = history.update().hook_node().filter(|_| why.code == HOOK_FAILED).cloned();
@@ -93,6 +98,19 @@ pub(crate) fn of(
     let Why { code, detail: message, numbers, remedy } = why;
     let skips = skipped_by_retry(state, history, &code);
     Some(Notice { severity: Severity::Alert, code, message, numbers, remedy, command, skips, key, delay, ..subject })
+}
+
+/// The cause of a pause for an instance that was stopped from outside. It replaces the stored message, which says how
+/// to start the instance, if the node is back or its own alert says that.
+fn external_stop(state: &State, status: &Status) -> Option<String> {
+    let change = state.foreign.as_ref().filter(|change| change.what == FOREIGN_STOP)?;
+    state.paused.as_ref().filter(|paused| paused.by.is_none())?;
+    let cause = format!("{}: {}", change.node, describe_change(&change.what, &change.found));
+    if status.members.iter().find(|member| member.name == change.node)?.serves {
+        return Some(format!("{cause}; it is back in service"));
+    }
+    let outage = status.outage_of(&change.node)?;
+    (outage.severity == Severity::Alert && outage.command.is_some()).then_some(cause)
 }
 
 /// Whether a notice about the cluster reports the same problem.
@@ -339,8 +357,20 @@ mod tests {
     use crate::account::Account;
     use crate::domain::availability::{ClusterPoll, PolledNode};
     use crate::domain::cluster::NodeState;
+    use crate::domain::ids::Revision;
     use crate::test_history::{HistoryBuilder, UPDATE};
-    use crate::update::event::Role;
+    use crate::update::event::{Gate, PauseRequested, Role, UpdatePaused};
+    use crate::update::state::{AwaitedApproval, fold};
+
+    #[test]
+    fn a_pause_at_a_gate_is_one_notice() {
+        let mut builder = HistoryBuilder::planned();
+        builder.push(PauseRequested::default()).push(UpdatePaused { by: None, why: None });
+        let mut state = fold(&builder.history);
+        state.awaited = Some(AwaitedApproval { gate: Gate::EachNode, node: None, revision: Revision(4) });
+        let notices = Account::of(UPDATE, &state, &builder.history, &Heard::default(), builder.now()).status.notices;
+        assert_eq!(Vec::from_iter(notices.iter().map(|notice| &notice.code)), ["paused"]);
+    }
 
     #[test]
     fn a_stalled_update_reports_its_node_as_down_only_while_it_does_not_serve() {

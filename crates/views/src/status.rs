@@ -1,7 +1,8 @@
 //! The status of a cluster: a headline, the members, and the notices. The terminal, the API, the page, the report,
 //! alerts and metrics all render this value.
 
-use std::fmt;
+mod text;
+
 use std::time::Duration;
 
 use jiff::Timestamp;
@@ -123,26 +124,6 @@ impl Status {
             rows.iter_mut().for_each(|row| drop(row.remove(1)));
         }
         columns(&rows)
-    }
-}
-
-/// The headline, the notices about the cluster and its queued requests, and the next command.
-impl fmt::Display for Status {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.headline.iter().try_for_each(|headline| writeln!(f, "{headline}"))?;
-        let next = self.next_command().filter(|_| self.headline.is_some());
-        for notice in self.notices.iter().filter(|n| is_of_the_cluster(&n.code) || n.code == REQUEST_QUEUED) {
-            let is_next = next.is_some() && notice.command.as_deref() == next;
-            writeln!(f, "{}", if is_next { notice.line(self.at) } else { notice.advice(self.at) })?;
-        }
-        let Some(next) = next else { return Ok(()) };
-
-        let Some(skips) = self.next_notice().and_then(|notice| notice.skips) else {
-            return writeln!(f, "Next: {}", plain(next));
-        };
-        writeln!(f, "Next: fix the cause, or skip {skips}: {}", plain(next))?;
-        let apply = self.unwatched().and_then(|notice| notice.command.as_ref());
-        apply.iter().try_for_each(|apply| writeln!(f, "Then: {apply}"))
     }
 }
 

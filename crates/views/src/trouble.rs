@@ -48,6 +48,8 @@ pub struct Heard {
     /// Whether the caller has just polled the current node and got no response.
     pub current_node_unresponsive: bool,
     pub(crate) poll: Option<ClusterPoll>,
+    /// The nodes that a poll found in service.
+    pub(crate) serving: Vec<Address>,
     pub(crate) is_foreground: bool,
     pub(crate) has_exited: bool,
     /// Whether the lease holder has missed a heartbeat, so that it may be dead.
@@ -77,7 +79,19 @@ impl Heard {
     pub fn with_poll(mut self, state: &State, poll: Option<&ClusterPoll>) -> Self {
         let current = state.in_hand.as_ref().and_then(|current| poll?.node(&state.member(&current.node)?.address));
         self.current_node_unresponsive |= current.is_some_and(|node| node.availability() == Availability::Down);
-        Self { poll: poll.cloned(), ..self }
+        Self { poll: poll.cloned(), ..self.with_serving(poll) }
+    }
+
+    /// Adds a poll for any update. An ended one takes from it only which nodes serve, because a later update may have
+    /// stopped others.
+    #[doc(hidden)]
+    pub fn with_later_poll(self, state: &State, poll: Option<&ClusterPoll>) -> Self {
+        if state.plan.is_some() && state.end.is_none() { self.with_poll(state, poll) } else { self.with_serving(poll) }
+    }
+
+    fn with_serving(self, poll: Option<&ClusterPoll>) -> Self {
+        let serving = poll.iter().flat_map(|poll| &poll.nodes).filter(|node| node.serves());
+        Self { serving: serving.map(|node| node.address.clone()).collect(), ..self }
     }
 
     /// Records which nodes of the event store respond. If none of them is a member of the updated cluster, the store

@@ -150,10 +150,11 @@ impl<'a> Attendance<'a> {
         let is_forced = *foreground.interrupts.borrow() == Interrupt::Exit;
         let poll = self.session.poll().filter(|_| ending != Ending::Completed);
         let is_shown = failure.is_none() && !is_forced;
-        let mut is_called_unwatched = false;
+        let mut shown = None;
         if is_shown {
             match self.follower.finish(poll, log, clock).await {
-                Ok(shown) => is_called_unwatched = shown.status.unwatched().is_some(),
+                Ok(account) if self.apply.args.start.output == Output::Table => shown = Some(account),
+                Ok(_) => {}
                 // The terminal may be gone, which must not hide the update's exit code.
                 Err(error) => note(&format!("cannot print the final status: {error}")),
             }
@@ -171,19 +172,21 @@ impl<'a> Attendance<'a> {
                 "WARNING: {known} when the update was last read. Unless a worker is running, run: {command}"
             )));
         }
-        let has_status = is_shown && self.apply.args.start.output == Output::Table;
-        let state = self.tracked().state();
+        let (update, state, has_status) = (self.tracked().update, self.tracked().state(), shown.is_some());
+        let is_called_unwatched = shown.as_ref().is_some_and(|shown| shown.status.unwatched().is_some());
+        let status = shown.map(|shown| shown.to_string()).unwrap_or_default();
         let is_halted = state.needs_a_person() || is_paused_by_an_operator(state);
         let is_paused_here = !is_halted && state.paused.is_some() && state.end.is_none() && !self.apply.args.recover;
-        let advise = |step| note(&if has_status && is_called_unwatched { step } else { with_watcher(step, &view) });
+        let advise = |step| note(&if is_called_unwatched { step } else { with_watcher(step, &view) });
         match ending {
             Ending::NodeNotRunning if self.tracked().state().end.is_none() => {
-                advise(member_down(self.tracked().update, state));
+                advise(member_down(update, state, &status));
             }
-            // The status has the commands.
+            Ending::NeedsOperator if is_halted && status.contains(&apply_command(update)) => {
+                advise("Follow the steps above. For the last one, you can also repeat this command.".into());
+            }
             Ending::NeedsOperator if has_status && is_halted => {
-                let then = afterwards(self.tracked().update, &view);
-                advise(format!("First follow the advice above. {then}"));
+                advise(format!("First follow the advice above. {}", afterwards(update, &view)));
             }
             Ending::Interrupted | Ending::TimedOut if has_status && is_paused_here => {
                 advise("Repeating this command also continues the update.".into());
@@ -231,14 +234,20 @@ fn afterwards(update: UpdateId, view: &View) -> String {
 }
 
 /// The next step while a member is down, which is more urgent than whatever the update waits for.
-fn member_down(update: UpdateId, state: &State) -> String {
-    let must_resume = is_paused_by_an_operator(state);
-    let resume = if must_resume { format!(" run `esdb-rollout resume {update}`,") } else { String::new() };
+/// It omits the commands that the printed `status` has.
+fn member_down(update: UpdateId, state: &State, status: &str) -> String {
+    let resume = is_paused_by_an_operator(state).then(|| format!("esdb-rollout resume {update}"));
+    let steps = resume.into_iter().chain([apply_command(update)]).filter(|command| !status.contains(command));
+    let steps: String = steps.map(|command| format!("\nThen: {command}")).collect();
     format!(
-        "a member is down, and the update has not ended. Follow the remedy above,{resume} and then run: esdb-rollout \
-         apply --update {update}\nIf the member needs another instance type, request that with: --supersede {update}\n\
+        "a member is down, and the update has not ended. Follow the advice above.{steps}\n\
+         If the member needs another instance type, request that with: --supersede {update}\n\
          If it cannot be repaired, first run: esdb-rollout cancel {update}"
     )
+}
+
+fn apply_command(update: UpdateId) -> String {
+    format!("esdb-rollout apply --update {update}")
 }
 
 fn with_watcher(step: String, view: &View) -> String {

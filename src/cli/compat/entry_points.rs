@@ -230,5 +230,5 @@ pub async fn run_list(
     _states: Option<&dyn UpdateStates>,
     clock: &dyn Clock,
 ) -> Result<Exit, Failure> {
-    list::execute(args, config, log, clock).await
+    list::execute(args, config, None, log, clock).await
 }

@@ -13,7 +13,7 @@ use crate::domain::reason::{self, Code};
 use crate::update::event::Role;
 
 /// Describes the external change that has this `what` and `found`.
-pub(crate) fn describe_change(what: &str, found: &str) -> String {
+pub fn describe_change(what: &str, found: &str) -> String {
     match what {
         // `found` includes who stopped the instance, if EC2 reports that.
         FOREIGN_STOP => format!("the instance was found {found}"),

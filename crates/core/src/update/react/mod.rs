@@ -51,7 +51,8 @@ pub use commands::answer_command;
 pub use compat::{Next, change_in_words, held_by_checks, not_wanted, react, touches_a_node, types_to_start, waiting};
 pub(crate) use context::{UpdateContext, ec2_message};
 pub(crate) use end::unwanted_end;
-pub(crate) use external_changes::describe_change;
+#[doc(hidden)]
+pub use external_changes::describe_change;
 pub use preflight::left_to_do;
 pub(crate) use preflight::{disrupts_a_node, held_by_checks_for};
 pub(crate) use proposal::{AddedFacts, Halt, Proposal};

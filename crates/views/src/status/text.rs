@@ -1,0 +1,88 @@
+//! The first lines of a status in a terminal: the cluster, what is wrong, and each step to take, once.
+
+use std::fmt;
+
+use super::{Status, is_of_the_cluster};
+use crate::domain::reason;
+use crate::notice::Notice;
+use crate::plain;
+use crate::problem::is_covered;
+
+impl fmt::Display for Status {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.write_with(f, None)
+    }
+}
+
+impl Status {
+    /// Writes the headline, the notices about the cluster and its queued requests, the update's problem, and the steps.
+    pub(crate) fn write_with(&self, f: &mut fmt::Formatter<'_>, problem: Option<&Notice>) -> fmt::Result {
+        self.headline.iter().try_for_each(|headline| writeln!(f, "{headline}"))?;
+        let steps = self.steps();
+        let is_given = |command: &str| {
+            steps.iter().any(|step| step.command == command) || problem.is_some_and(|p| quotes(&p.message, command))
+        };
+        for notice in self.notices.iter().filter(|n| is_of_the_cluster(&n.code) || n.code == reason::REQUEST_QUEUED) {
+            let is_given = notice.command.as_deref().is_some_and(is_given);
+            writeln!(f, "{}", if is_given { notice.line(self.at) } else { notice.advice(self.at) })?;
+        }
+        let mut remedy = problem.and_then(|problem| problem.remedy.as_deref());
+        let mut lines = Vec::new();
+        for Step { command, skips } in steps {
+            let label = if self.next_command() == Some(command) { "Next" } else { "Then" };
+            // A remedy says when its command is the right one, so it takes that command's place.
+            lines.push(match (remedy.take_if(|remedy| quotes(remedy, command)), skips) {
+                (Some(remedy), _) if !only_gives(remedy, command) => format!("{label}: {remedy}"),
+                (_, Some(skips)) => format!("{label}: fix the cause, or skip {skips}: {command}"),
+                (_, None) => format!("{label}: {command}"),
+            });
+        }
+        if let Some(problem) = problem {
+            let cause = if self.has_title_of(problem) { plain(&problem.why().what()) } else { problem.line(self.at) };
+            writeln!(f, "{cause}{}", remedy.map(|remedy| format!("; {}", plain(remedy))).unwrap_or_default())?;
+        }
+        lines.iter().try_for_each(|line| writeln!(f, "{}", plain(line)))
+    }
+
+    /// Whether a notice about the cluster says what the title of the update's problem says.
+    pub(crate) fn has_title_of(&self, problem: &Notice) -> bool {
+        is_covered(problem, self)
+            || self.alerts().any(|alert| is_of_the_cluster(&alert.code) && alert.title == problem.title)
+    }
+
+    /// Whether `remedy` says no more than one of the steps does.
+    pub(crate) fn is_a_step(&self, remedy: &str) -> bool {
+        self.steps().iter().any(|step| only_gives(remedy, step.command))
+    }
+
+    /// The next command, and those without which the update would still wait. There are none without a poll.
+    fn steps(&self) -> Vec<Step<'_>> {
+        if self.headline.is_none() {
+            return Vec::new();
+        }
+        let later = [reason::PAUSED, reason::APPROVAL_AWAITED, reason::NOT_WATCHED];
+        let later = self.notices.iter().filter(|notice| later.contains(&notice.code.as_str()));
+        let mut steps: Vec<Step<'_>> = Vec::new();
+        for Notice { command, skips, .. } in self.next_notice().into_iter().chain(later) {
+            let new = command.as_deref().filter(|command| steps.iter().all(|step| step.command != *command));
+            steps.extend(new.map(|command| Step { command, skips: *skips }));
+        }
+        steps
+    }
+}
+
+struct Step<'a> {
+    command: &'a str,
+    /// The safeguard that the command skips, if any.
+    skips: Option<&'static str>,
+}
+
+fn quotes(text: &str, command: &str) -> bool {
+    text.contains(&format!("`{command}`"))
+}
+
+/// Whether `remedy` has the form "to continue: `command`".
+fn only_gives(remedy: &str, command: &str) -> bool {
+    let instruction = remedy.strip_prefix("to ").and_then(|remedy| remedy.split_once(": "));
+    instruction.is_some_and(|(_, rest)| rest == format!("`{command}`"))
+}
