@@ -21,6 +21,7 @@ use crate::cli::start::{report_response, without_a_worker};
 use crate::cli::{note, print, update_id};
 use crate::config::Config;
 use crate::domain::ids::{NodeName, Revision, UpdateId};
+use crate::domain::reason;
 use crate::exit::Exit;
 use crate::ports::{Clock, EventLog};
 use crate::update::event::*;
@@ -28,6 +29,7 @@ use crate::update::state::{Body, State, Step};
 use crate::update::window::closed;
 use crate::views::plain;
 use crate::views::plan::not_yet;
+use crate::views::trouble::Heard;
 use crate::views::update_state::UpdateState;
 use crate::views::why::held_by_a_person;
 use crate::worker::FailuresReviewed;
@@ -173,7 +175,10 @@ async fn send_cancel(update: UpdateId, command: Event, log: &dyn EventLog, clock
         note("cancellation requested; no worker had picked up the request, so it will never run");
         return Ok(Exit::Completed);
     }
-    note("cancellation requested; the update ends once its current node is back");
+    note(match &tracked {
+        Ok(tracked) if tracked.state().in_hand.is_none() => "cancellation requested; no further node is updated",
+        _ => "cancellation requested; the update ends once its current node is back",
+    });
     match tracked {
         Ok(tracked) => {
             if let Some(warning) = unfinished_rollback(update, tracked.state()) {
@@ -198,10 +203,7 @@ async fn note_next_step(tracked: &Tracked, log: &dyn EventLog, clock: &dyn Clock
     }
     match progress.silence() {
         Some(_) if heard.has_exited() => note(&format!("Its `apply` has exited. {}", without_a_worker(update))),
-        Some(silence) => {
-            let account = tracked.account(&heard, clock);
-            note(&account.own_problem().map_or(silence, |problem| problem.advice(clock.wall())));
-        }
+        Some(silence) => note(&dead_worker(tracked, &heard, clock).unwrap_or(silence)),
         None if state.end.is_none() && heard.is_foreground() => {
             note(&format!(
                 "If the `apply` that runs the update has been killed, run: esdb-rollout apply --update {update}"
@@ -212,6 +214,14 @@ async fn note_next_step(tracked: &Tracked, log: &dyn EventLog, clock: &dyn Clock
         }
         None => {}
     }
+}
+
+/// What to do if the lease holder is dead. The nodes are not polled, so a stopped one may have returned.
+fn dead_worker(tracked: &Tracked, heard: &Heard, clock: &dyn Clock) -> Option<String> {
+    let account = tracked.account(heard, clock);
+    let problem = account.problem().filter(|problem| problem.code == reason::NO_WORKER)?;
+    let down = account.progress.not_running.iter().map(|node| format!("{node} was NOT RUNNING as last recorded"));
+    Some(plain(&Vec::from_iter(down.chain([problem.message.clone()]).chain(problem.remedy.clone())).join("; ")))
 }
 
 /// The text after the options in the help of `retry`.
@@ -411,6 +421,10 @@ async fn send(update: UpdateId, command: Event, log: &dyn EventLog, clock: &dyn 
                 note(&text);
             }
             note(&match has_exited {
+                true if matches!(command, Event::PauseRequested(_)) => format!(
+                    "the pause is stored, so `apply` does not continue the update until you run: \
+                     esdb-rollout resume {update}"
+                ),
                 true => format!(
                     "the command is stored, and takes effect when you run: esdb-rollout apply --update {update}"
                 ),
@@ -418,7 +432,8 @@ async fn send(update: UpdateId, command: Event, log: &dyn EventLog, clock: &dyn 
                     "no worker responded within {} s. The command is stored and takes effect when a worker reads it; \
                      check that a worker is running.\n{}",
                     RESPONSE_TIMEOUT.as_secs(),
-                    without_a_worker(update)
+                    dead_worker(&tracked, &of_worker(log, clock, tracked.state()).await, clock)
+                        .unwrap_or_else(|| without_a_worker(update))
                 ),
             });
             return Ok(Exit::Completed);

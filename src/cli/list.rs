@@ -119,13 +119,7 @@ pub(super) async fn execute(
                 let Some(problem) = account.problem() else { continue };
                 let Account { progress, status, .. } = account;
                 let failure = progress.task_failure.as_ref().map(|failure| failure.message.clone());
-                let advice = problem.advice(clock.wall());
-                let others = status.alerts().filter(|alert| {
-                    let adds_a_command = alert.command.as_ref().is_some_and(|command| !advice.contains(command));
-                    alert.key != problem.key && (alert.title != problem.title || adds_a_command)
-                });
-                let notices = others.chain([problem]).chain(status.unwatched());
-                for line in failure.into_iter().chain(notices.map(|notice| notice.advice(clock.wall()))) {
+                for line in failure.into_iter().chain(status.alert_lines(problem)) {
                     text.push_str(&format!("{}: {}\n", progress.update, plain(&line)));
                 }
             }
@@ -190,7 +184,7 @@ impl UpdateList {
     }
 
     /// Returns the status of each update, including the health of its lease holder. A cluster is polled only if one of
-    /// its updates needs that.
+    /// its updates has a problem.
     async fn accounts(&self, polls: &ClusterPolls<'_>, log: &dyn EventLog) -> Result<Vec<Account>, Failure> {
         let clock = polls.clock;
         let states: Vec<&State> = self.updates.iter().map(|tracked| tracked.state()).collect();
@@ -199,7 +193,7 @@ impl UpdateList {
         for (tracked, heard) in self.updates.iter().zip(&mut liveness) {
             heard.held_back = supersede_wait(log, clock, tracked.update, tracked.state()).await?;
             let account = tracked.account(heard, clock);
-            if account.needs_a_poll()
+            if account.problem().is_some()
                 && let Some(cluster) = &account.progress.cluster
             {
                 to_poll.entry(cluster.clone()).or_insert(tracked.members());
@@ -210,7 +204,7 @@ impl UpdateList {
             concurrently(to_poll.iter().map(|(cluster, planned)| polls.poll(cluster, planned)).collect()).await;
         let polled = BTreeMap::from_iter(to_poll.keys().zip(polled));
         for ((account, tracked), heard) in accounts.iter_mut().zip(&self.updates).zip(&liveness) {
-            if account.needs_a_poll()
+            if account.problem().is_some()
                 && let Some(poll) = account.progress.cluster.as_ref().and_then(|name| polled.get(name))
             {
                 *account = tracked.account_checked_by(heard, poll.as_ref(), clock);

@@ -26,7 +26,7 @@ use crate::views::overview::Overview;
 use crate::views::progress::NodeProgress;
 use crate::views::short_seconds;
 use crate::views::unfinished::Unfinished;
-use crate::views::update_notices::began_unwatched;
+use crate::views::update_notices::{began_unwatched, ended_unwatched};
 
 /// The minimum width of a bar, in percent, so that short periods stay visible.
 const MIN_BAR_WIDTH: f64 = 0.35;
@@ -120,10 +120,14 @@ fn row(index: usize, node: &NodeProgress, context: &ChartContext<'_>) -> Markup 
     let out = covered_seconds(planned.chain(outage_spans(context.history, Some(&node.name), context.to)));
     let outages =
         || context.history.update().outages().iter().filter(|outage| outage.node.as_ref() == Some(&node.name));
-    let bound = match outages().any(|outage| outage.is_flapping) {
-        true => "up to ",
-        false if outages().any(|outage| began_unwatched(outage, context.history)) => "at least ",
-        false => "",
+    let may_be_more = outages().any(|outage| began_unwatched(outage, context.history));
+    let may_be_less = outages().any(|outage| ended_unwatched(outage, context.history));
+    let bound = match (may_be_more, may_be_less) {
+        _ if outages().any(|outage| outage.is_flapping) => "up to ",
+        (true, true) => "possibly ",
+        (true, false) => "at least ",
+        (false, true) => "up to ",
+        (false, false) => "",
     };
     let is_pending = node.result == NodeResult::Pending
         && Unfinished::of(context.history.update(), &node.name, node.result).is_none()

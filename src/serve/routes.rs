@@ -217,7 +217,7 @@ async fn update(
 ) -> Result<Json<UpdateView>, ApiProblem> {
     let loaded = server.update(id(path)?).await?;
     let mut account = loaded.account(&*server.clock);
-    if account.needs_a_poll()
+    if account.problem().is_some()
         && let Some(cluster) = account.progress.cluster.as_ref().and_then(|name| server.clusters.get(name))
     {
         // An old poll could show the node before it went down.

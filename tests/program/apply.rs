@@ -308,6 +308,19 @@ fn closed_output_does_not_disturb_the_update() {
 }
 
 #[test]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
+fn after_a_kill_each_command_gives_the_one_that_recovers_the_node() {
+    let fixture = configured("");
+    drop(stops_a_voter(&fixture, false));
+    wait_until("a dead worker", TIMEOUT_SECONDS, || fixture.outcome(&["status"]).1.contains("noWorker"));
+    for command in ["pause", "cancel"] {
+        let (_, output) = fixture.outcome(&[command]);
+        let counts = ["esdb-rollout ", "apply --recover", "is DOWN"].map(|part| output.matches(part).count());
+        assert_eq!(counts, [1, 1, 0], "{output}");
+    }
+}
+
+#[test]
 fn after_a_kill_the_node_is_brought_back_before_the_question() {
     let fixture = configured("");
     drop(stops_a_voter(&fixture, false));

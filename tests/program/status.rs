@@ -56,6 +56,11 @@ fn beside_a_stopped_voter(fixture: &Fixture) -> (String, usize, String) {
     stop(fixture, follower);
     let approve = status["notices"][0]["command"].as_str().unwrap();
     fixture.run_ok(&Vec::from_iter(approve.split(' ').skip(1)));
+    let [status, list] = ["status", "list"].map(|command| fixture.run_ok(&[command]));
+    for text in [status, list] {
+        let steps = ["start-instances", "apply --update"].map(|step| text.find(step));
+        assert!(steps[0].is_some() && steps.is_sorted(), "{text}");
+    }
     let (_, output) = fixture.outcome(&["apply", "--update", &update, "--yes"]);
     let is_event = |line: &str| line.split(' ').next().is_some_and(|time| time.ends_with('Z'));
     (update, follower, Vec::from_iter(output.lines().filter(|line| !is_event(line))).join("\n"))
@@ -79,7 +84,7 @@ fn each_step_is_given_once_and_only_while_it_is_needed() {
     start(&fixture, follower);
     let [status, list] = ["status", "list"].map(|command| fixture.run_ok(&[command]));
     assert_eq!(counts(&status), [0, 1, 1], "{status}");
-    assert!(!list.contains("DOWN") && !list.contains("start-instances"), "{list}");
+    assert!(!list.contains("DOWN") && counts(&list) == [0, 1, 1], "{list}");
 }
 
 #[test]
@@ -97,6 +102,11 @@ fn a_node_that_an_update_left_down_raises_an_alert_only_until_it_serves() {
         [api, fixture.run_ok(&["list"]), fixture.run_ok(&["status", &update])].map(|text| text.contains("DOWN"))
     };
     assert_eq!(alerts(), [true; 3]);
+    wait_until("the start command on the page", 20, || {
+        let clusters = fixture.send(fixture.http.get(format!("http://{address}/api/clusters"))).unwrap();
+        let alert = &serde_json::from_str::<Value>(&clusters).unwrap()["clusters"][0]["notices"][0];
+        alert["code"] == "voterDown" && alert["remedy"].to_string().contains("start-instances")
+    });
 
     start(&fixture, follower);
     wait_until("the end of every alert", 20, || alerts() == [false; 3]);

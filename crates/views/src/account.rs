@@ -74,6 +74,11 @@ impl Account {
         progress.waiting = heard.held_back.clone().or(progress.waiting);
         let cluster = progress.cluster.clone().unwrap_or_else(|| ClusterName::from("an unknown cluster"));
         let mut status = Status::of(&cluster, heard.poll.as_ref(), history, now);
+        // A poll that did not ask EC2 knows less about a node that was left down than the stream does.
+        for outage in status.notices.iter_mut().filter(|n| n.code == reason::VOTER_DOWN && n.command.is_none()) {
+            let left = absences.iter().find(|absence| outage.node.as_ref() == Some(&absence.node));
+            outage.remedy = left.and_then(|left| left.remedy.clone()).or(outage.remedy.take());
+        }
         let mut problem = problem::of(&progress, state, history, heard, (&status, &absences), now);
         let own = problem.clone().filter(|problem| !problem::is_covered(problem, &status));
         if state.end.is_none() {
@@ -126,12 +131,6 @@ impl Account {
         self.problem().is_some_and(|problem| problem.code == reason::APPROVAL_AWAITED)
             && self.progress.state() == UpdateState::Waiting
             && !self.status.is_impaired()
-    }
-
-    /// Whether the problem may be about a node that has returned since the last event.
-    #[doc(hidden)]
-    pub fn needs_a_poll(&self) -> bool {
-        self.problem.is_some() && (!self.absences.is_empty() || self.progress.state() == UpdateState::Paused)
     }
 
     /// Shows the cluster as `latest` does, which is the status of another update.

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use esdb_rollout_core::foreground::is_paused_by_an_operator;
 use jiff::Timestamp;
 
 use super::absence::Absence;
@@ -18,6 +19,7 @@ use crate::aggregate::codes::{GROUP_NOT_RESUMED, GROUP_NOT_SUSPENDED, GROUP_SUSP
 use crate::aggregate::codes::{HOOK_FAILED, HOOKS_MISSING, REPLICA_FAILED, RESTART_NOT_SEEN};
 use crate::aggregate::{Activity, CanarySelected, CurrentNode, GateName, History, Service, resign_by_hand};
 use crate::domain::ids::NodeName;
+use crate::domain::instance::InstanceState;
 use crate::domain::reason::{self, Code};
 use crate::update::event::{Event, UpdateParked};
 use crate::update::plan::LEAVING_CHECK;
@@ -101,13 +103,15 @@ pub(crate) fn of(
 }
 
 /// The cause of a pause for an instance that was stopped from outside. It replaces the stored message, which says how
-/// to start the instance, if the node is back or its own alert says that.
+/// to start the instance, if that has been done or the node's own alert says it.
 fn external_stop(state: &State, status: &Status) -> Option<String> {
     let change = state.foreign.as_ref().filter(|change| change.what == FOREIGN_STOP)?;
     state.paused.as_ref().filter(|paused| paused.by.is_none())?;
     let cause = format!("{}: {}", change.node, describe_change(&change.what, &change.found));
-    if status.members.iter().find(|member| member.name == change.node)?.serves {
-        return Some(format!("{cause}; it is back in service"));
+    let member = status.members.iter().find(|member| member.name == change.node)?;
+    if member.state.is_some() || matches!(member.instance_state, Some(InstanceState::Pending | InstanceState::Running))
+    {
+        return Some(format!("{cause}; it has been started since"));
     }
     let outage = status.outage_of(&change.node)?;
     (outage.severity == Severity::Alert && outage.command.is_some()).then_some(cause)
@@ -128,6 +132,7 @@ fn next_command(progress: &Progress, state: &State, history: &History, heard: &H
     let current = CurrentNode::of(state, history.update());
     match (code, &state.awaited) {
         _ if state.end.is_some() => None,
+        (NO_WORKER, _) if resumes_first(state, current, heard) => Some(format!("esdb-rollout resume {update}")),
         (NO_WORKER, _) => Some(restart_command(progress, current, heard)),
         (STORE_AWAY, _) if current.is_none() && heard.mute.is_empty() => {
             unproven_leader(history.update()).map(|canary| resign_by_hand(&canary.selected.resign_url).1)
@@ -147,6 +152,11 @@ fn skipped_by_retry(state: &State, history: &History, code: &str) -> Option<&'st
     // A retry could leave a node down without credentials, whereas a login continues the update by itself.
     let gate = history.update().parked_gate().filter(|gate| *gate != GateName::Credentials)?;
     Some(Override::of(gate, None)?.skips)
+}
+
+/// Whether another `apply` would exit at once, because of an operator's pause. That pause may still be pending.
+fn resumes_first(state: &State, current: Option<CurrentNode<'_>>, heard: &Heard) -> bool {
+    heard.is_foreground && is_paused_by_an_operator(state) && current.is_none_or(|current| !current.is_restart_expected)
 }
 
 /// The command that replaces a dead lease holder.
@@ -189,11 +199,16 @@ fn worker_problem(
         true => format!("no process has run the update for {}", short_seconds(silent)),
         false => format!("worker {worker} holds the lease but has sent no heartbeat for {}", short_seconds(silent)),
     };
+    let resume = format!("end the pause with `esdb-rollout resume {}`, then continue the update", progress.update);
+    let serves =
+        current.and_then(|current| state.member(current.node)).is_some_and(|m| heard.serving.contains(&m.address));
     let remedy = match heard.is_foreground {
         false => "restart it, or start another worker that is configured for this cluster",
-        true if current.is_some_and(|current| current.is_restart_expected) => {
-            "its `apply` has ended; bring the node back"
-        }
+        true if resumes_first(state, current, heard) => &resume,
+        true if current.is_some_and(|current| current.is_restart_expected) => match serves {
+            true => "its `apply` has ended; finish the node's update",
+            false => "its `apply` has ended; bring the node back",
+        },
         true if heard.has_exited => "to continue the update",
         true => "its `apply` has ended; continue the update",
     };

@@ -71,7 +71,17 @@ pub fn began_unwatched(outage: &Outage, history: &History) -> bool {
     })
 }
 
-/// States an outage with its start and, unless it still lasts, its length.
+/// Whether a later worker found the outage over with its first poll, so that it may have ended earlier than recorded.
+#[doc(hidden)]
+pub fn ended_unwatched(outage: &Outage, history: &History) -> bool {
+    let mut takeovers = events(history.recorded())
+        .filter(|(recorded, event)| matches!(event, Event::WorkerAssigned(_)) && recorded.at > outage.since);
+    outage.until.is_some_and(|until| {
+        takeovers.any(|(recorded, _)| until.duration_since(recorded.at).as_secs_f64().abs() <= FIRST_POLL_SECONDS)
+    })
+}
+
+/// States an outage with its start and, if that is known, its length.
 pub fn outage_in_words(outage: &Outage, history: &History) -> String {
     let (state, or_earlier) = (history.state(), began_unwatched(outage, history));
     let what = match (&outage.node, outage.is_flapping) {
@@ -83,6 +93,9 @@ pub fn outage_in_words(outage: &Outage, history: &History) -> String {
     let length = |until| length(outage.since, or_earlier, until);
     let from = format!("{}{}", outage.since.strftime("%F %T UTC"), if or_earlier { " or earlier" } else { "" });
     match (outage.until, state.end.as_ref().and(state.last_at)) {
+        (Some(until), _) if ended_unwatched(outage, history) => {
+            format!("{what} from {from}, until {} at the latest", until.strftime("%F %T UTC"))
+        }
         (Some(until), _) => format!("{what} for {} from {from}", length(until)),
         (None, Some(end)) => format!("{what} from {from}, and still {} later when the update ended", length(end)),
         (None, None) => format!("{what} from {from}, with no recorded end"),
@@ -98,7 +111,12 @@ fn paused(id: UpdateId, state: &State) -> Option<Notice> {
 pub(crate) fn unwatched(id: UpdateId) -> Notice {
     let message =
         "its `apply` has exited, so nothing watches the cluster, and only the next `apply` continues the update";
-    Notice { command: Some(format!("esdb-rollout apply --update {id}")), ..info(Code::NOT_WATCHED, message.to_owned()) }
+    let command = format!("esdb-rollout apply --update {id}");
+    Notice {
+        remedy: Some(format!("run it last: `{command}`")),
+        command: Some(command),
+        ..info(Code::NOT_WATCHED, message.to_owned())
+    }
 }
 
 fn scheduled(overview: &Overview) -> Option<Notice> {

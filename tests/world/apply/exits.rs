@@ -213,3 +213,21 @@ async fn status_names_what_parks_a_rollback_after_its_apply_has_exited() {
     assert_eq!(fixture.apply_by_id().result().await, Ok(Exit::Cancelled));
     assert_eq!((*fixture.drain.0.lock().unwrap(), fixture.not_running()), (0, vec![]));
 }
+
+#[cfg(feature = "esdb")]
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn the_advice_ends_a_pause_that_no_process_has_read() {
+    use esdb_rollout::update::event::{PauseRequested, ResumeRequested};
+
+    let mut fixture = Fixture::new(vec![]).await;
+    assert_eq!(fixture.apply(&format!("{RESIZE} --gates eachNode")).result().await, Ok(Exit::Waiting));
+    fixture.rig.update = fixture.updates().await[0];
+    let next =
+        async || fixture.later_status().await.status.next_command().unwrap().split(' ').nth(1).unwrap().to_owned();
+    fixture.rig.append(PauseRequested::default().into(), 1).await;
+    assert_eq!(next().await, "resume");
+    fixture.rig.append(ResumeRequested { by: None, why: None }.into(), 2).await;
+    assert_eq!(next().await, "apply");
+    assert_eq!(fixture.apply_by_id().result().await, Ok(Exit::Waiting));
+    assert_eq!(next().await, "approve");
+}

@@ -117,6 +117,9 @@ async fn the_advice_continues_a_rollback_that_a_stopped_voter_has_paused() {
     sleep(Duration::from_secs(400)).await;
     assert_eq!(fixture.apply_by_id().result().await, Ok(Exit::Cancelled));
     assert!(world.with(|w| (0..3).all(|n| w.live(n) && w.instance_type(n) == "m6i.large")));
+    // Nothing watched the voter return, so the length of its outage is unknown.
+    let shown = fixture.status().await.to_string();
+    assert!(shown.contains("was down from") && !shown.contains("was down for"), "{shown}");
 }
 
 #[cfg(feature = "esdb")]

@@ -38,10 +38,26 @@ impl Status {
             });
         }
         if let Some(problem) = problem {
-            let cause = if self.has_title_of(problem) { plain(&problem.why().what()) } else { problem.line(self.at) };
-            writeln!(f, "{cause}{}", remedy.map(|remedy| format!("; {}", plain(remedy))).unwrap_or_default())?;
+            writeln!(f, "{}", self.problem_line(problem, remedy))?;
         }
         lines.iter().try_for_each(|line| writeln!(f, "{}", plain(line)))
+    }
+
+    /// One line for each alert, with the update's problem last, and then what continues an update that nothing watches.
+    #[doc(hidden)]
+    pub fn alert_lines(&self, problem: &Notice) -> Vec<String> {
+        let own = (!is_of_the_cluster(&problem.code)).then_some(problem);
+        let own = own.map(|own| self.problem_line(own, own.remedy.as_deref()));
+        let is_given = |command: &String| own.as_ref().is_some_and(|own| quotes(own, command));
+        let line =
+            |n: &Notice| if n.command.as_ref().is_some_and(is_given) { n.line(self.at) } else { n.advice(self.at) };
+        let of_cluster = self.alerts().filter(|alert| is_of_the_cluster(&alert.code)).map(line);
+        of_cluster.chain(own.clone()).chain(self.unwatched().map(line)).collect()
+    }
+
+    fn problem_line(&self, problem: &Notice, remedy: Option<&str>) -> String {
+        let cause = if self.has_title_of(problem) { plain(&problem.why().what()) } else { problem.line(self.at) };
+        cause + &remedy.map(|remedy| format!("; {}", plain(remedy))).unwrap_or_default()
     }
 
     /// Whether a notice about the cluster says what the title of the update's problem says.
@@ -60,7 +76,7 @@ impl Status {
         if self.headline.is_none() {
             return Vec::new();
         }
-        let later = [reason::PAUSED, reason::APPROVAL_AWAITED, reason::NOT_WATCHED];
+        let later = [reason::PAUSED, reason::APPROVAL_AWAITED, reason::NO_WORKER, reason::NOT_WATCHED];
         let later = self.notices.iter().filter(|notice| later.contains(&notice.code.as_str()));
         let mut steps: Vec<Step<'_>> = Vec::new();
         for Notice { command, skips, .. } in self.next_notice().into_iter().chain(later) {
