@@ -23,6 +23,7 @@ use crate::config::Config;
 use crate::domain::ids::{NodeName, Revision, UpdateId};
 use crate::domain::reason;
 use crate::exit::Exit;
+use crate::foreground::is_paused_by_an_operator;
 use crate::ports::{Clock, EventLog};
 use crate::update::event::*;
 use crate::update::state::{Body, State, Step};
@@ -202,7 +203,7 @@ async fn note_next_step(tracked: &Tracked, log: &dyn EventLog, clock: &dyn Clock
         note(&format!("Follow it with: esdb-rollout watch {update}"));
     }
     match progress.silence() {
-        Some(_) if heard.has_exited() => note(&format!("Its `apply` has exited. {}", without_a_worker(update))),
+        Some(_) if heard.has_exited() => note(&format!("Its `apply` has exited. {}", after_an_exit(update, state))),
         Some(silence) => note(&dead_worker(tracked, &heard, clock).unwrap_or(silence)),
         None if state.end.is_none() && heard.is_foreground() => {
             note(&format!(
@@ -214,6 +215,13 @@ async fn note_next_step(tracked: &Tracked, log: &dyn EventLog, clock: &dyn Clock
         }
         None => {}
     }
+}
+
+/// How to continue an update whose `apply` has exited. Another `apply` does nothing during an operator's pause.
+fn after_an_exit(update: UpdateId, state: &State) -> String {
+    let resume =
+        is_paused_by_an_operator(state).then(|| format!("end the pause with `esdb-rollout resume {update}`, and "));
+    format!("To continue, {}run: esdb-rollout apply --update {update}", resume.unwrap_or_default())
 }
 
 /// What to do if the lease holder is dead. The nodes are not polled, so a stopped one may have returned.
@@ -421,19 +429,12 @@ async fn send(update: UpdateId, command: Event, log: &dyn EventLog, clock: &dyn 
                 note(&text);
             }
             note(&match has_exited {
-                true if matches!(command, Event::PauseRequested(_)) => format!(
-                    "the pause is stored, so `apply` does not continue the update until you run: \
-                     esdb-rollout resume {update}"
-                ),
-                true => format!(
-                    "the command is stored, and takes effect when you run: esdb-rollout apply --update {update}"
-                ),
+                true => format!("the command is stored. {}", after_an_exit(update, tracked.state())),
                 false => format!(
-                    "no worker responded within {} s. The command is stored and takes effect when a worker reads it; \
-                     check that a worker is running.\n{}",
+                    "no worker responded within {} s. The command is stored and takes effect when a worker reads it.\n{}",
                     RESPONSE_TIMEOUT.as_secs(),
                     dead_worker(&tracked, &of_worker(log, clock, tracked.state()).await, clock)
-                        .unwrap_or_else(|| without_a_worker(update))
+                        .unwrap_or_else(|| format!("Check that a worker is running. {}", without_a_worker(update)))
                 ),
             });
             return Ok(Exit::Completed);

@@ -309,15 +309,20 @@ fn closed_output_does_not_disturb_the_update() {
 
 #[test]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
-fn after_a_kill_each_command_gives_the_one_that_recovers_the_node() {
+fn after_a_kill_each_command_gives_the_remaining_steps_once() {
     let fixture = configured("");
     drop(stops_a_voter(&fixture, false));
     wait_until("a dead worker", TIMEOUT_SECONDS, || fixture.outcome(&["status"]).1.contains("noWorker"));
-    for command in ["pause", "cancel"] {
-        let (_, output) = fixture.outcome(&[command]);
-        let counts = ["esdb-rollout ", "apply --recover", "is DOWN"].map(|part| output.matches(part).count());
-        assert_eq!(counts, [1, 1, 0], "{output}");
-    }
+    let steps = |line: &[&str], expected| {
+        let (_, output) = fixture.outcome(line);
+        let parts = ["apply --recover", "esdb-rollout resume", "apply --update", "repeat this"];
+        assert_eq!(parts.map(|part| output.matches(part).count()), expected, "{output}");
+    };
+    steps(&["pause"], [1, 0, 0, 0]);
+    steps(&["apply", "--recover"], [0, 1, 1, 0]);
+    steps(&["resume"], [0, 0, 1, 0]);
+    steps(&["pause"], [0, 1, 1, 0]);
+    steps(&["rollback"], [0, 1, 1, 0]);
 }
 
 #[test]

@@ -325,6 +325,9 @@ pub(crate) fn repair(
     }
     let remedy = match with([InstanceState::Terminated, InstanceState::ShuttingDown]) {
         Some((gone, ..)) => format!("a terminated instance cannot be started, so replace {gone}"),
+        None if !down.is_empty() && down.iter().all(|(.., found)| *found == Some(InstanceState::Pending)) => {
+            "wait for EC2 to finish the start".to_owned()
+        }
         None => "check that the instance and the server's service are running, and read the node's log".to_owned(),
     };
     (remedy, None)

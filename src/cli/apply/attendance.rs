@@ -182,6 +182,13 @@ impl<'a> Attendance<'a> {
             Ending::NodeNotRunning if self.tracked().state().end.is_none() => {
                 advise(member_down(update, state, &status));
             }
+            // Repeating `--recover` would only pause the update again.
+            _ if has_status && self.apply.args.recover && state.end.is_none() && !view.is_watched_by_another => {
+                advise(format!(
+                    "the update has not ended. Follow any advice above.{}",
+                    missing_steps(update, state, &status)
+                ));
+            }
             Ending::NeedsOperator if is_halted && status.contains(&apply_command(update)) => {
                 advise("Follow the steps above. For the last one, you can also repeat this command.".into());
             }
@@ -229,21 +236,25 @@ fn next_step(update: UpdateId, state: &State, view: &View) -> String {
 fn afterwards(update: UpdateId, view: &View) -> String {
     match view.has_standing_worker {
         true => format!("The standing worker then continues; to watch it: esdb-rollout watch {update}"),
-        false => format!("Then repeat this command, or run: esdb-rollout apply --update {update}"),
+        false => format!("Then run: esdb-rollout apply --update {update}"),
     }
 }
 
 /// The next step while a member is down, which is more urgent than whatever the update waits for.
-/// It omits the commands that the printed `status` has.
 fn member_down(update: UpdateId, state: &State, status: &str) -> String {
-    let resume = is_paused_by_an_operator(state).then(|| format!("esdb-rollout resume {update}"));
-    let steps = resume.into_iter().chain([apply_command(update)]).filter(|command| !status.contains(command));
-    let steps: String = steps.map(|command| format!("\nThen: {command}")).collect();
+    let steps = missing_steps(update, state, status);
     format!(
         "a member is down, and the update has not ended. Follow the advice above.{steps}\n\
          If the member needs another instance type, request that with: --supersede {update}\n\
          If it cannot be repaired, first run: esdb-rollout cancel {update}"
     )
+}
+
+/// A line for each command that continues the update, unless the printed `status` has it.
+fn missing_steps(update: UpdateId, state: &State, status: &str) -> String {
+    let resume = is_paused_by_an_operator(state).then(|| format!("esdb-rollout resume {update}"));
+    let steps = resume.into_iter().chain([apply_command(update)]).filter(|command| !status.contains(command));
+    steps.map(|command| format!("\nThen: {command}")).collect()
 }
 
 fn apply_command(update: UpdateId) -> String {
