@@ -58,15 +58,15 @@ fn live_text(account: &Account, now: jiff::Timestamp) -> String {
     let (Account { progress, status, .. }, problem) = (account, account.problem());
     let failure = progress.task_failure.iter().map(|failure| failure.message.clone());
     let step = match (problem, &progress.waiting) {
-        (Some(problem), _) => Some(problem.advice(now)),
-        (None, Some(why)) if progress.stuck || why.remedy.is_some() => Some(why.progress()),
-        (None, why) => why.as_ref().map(|why| why.sentence()),
+        (Some(problem), _) => status.alert_lines(problem),
+        (None, Some(why)) if progress.stuck || why.remedy.is_some() => vec![why.progress()],
+        (None, why) => why.iter().map(|why| why.sentence()).collect(),
     };
     // The other informational notices can wait for the final status.
     let is_news = |notice: &&Notice| {
         notice.severity != Severity::Info || notice.code == OUTAGE || notice.code.starts_with("canary")
     };
-    let is_repeated = |notice: &&Notice| problem.is_some_and(|problem| problem.key == notice.key);
+    let is_repeated = |notice: &&Notice| problem.is_some() && notice.severity == Severity::Alert;
     let notices = status.notices.iter().filter(is_news).filter(|n| !is_repeated(n)).map(|notice| notice.advice(now));
     let width = progress.nodes.iter().map(|node| node.name.as_str().chars().count()).max().unwrap_or_default();
     // The recorded roles are outdated after an election.
@@ -81,7 +81,8 @@ fn live_text(account: &Account, now: jiff::Timestamp) -> String {
         };
         let line = node.line();
         let line = line.split_once("  ").filter(|_| has_new_roles).map_or(&*line, |(_role, rest)| rest.trim_start());
-        format!("{mark} {:<width$}  {line}", node.name.as_str())
+        let is_down = account.absences.iter().any(|of| of.node == node.name && of.is_down && !of.is_out_of_service);
+        format!("{mark} {:<width$}  {line}{}", node.name.as_str(), if is_down { "  DOWN" } else { "" })
     });
     let writes = progress.writes_warning.iter().map(|warning| format!("WARNING: {warning}"));
     let lines = [progress.headline()].into_iter().chain(failure).chain(step).chain(notices).chain(writes).chain(nodes);

@@ -119,7 +119,12 @@ pub(super) async fn execute(
                 let Some(problem) = account.problem() else { continue };
                 let Account { progress, status, .. } = account;
                 let failure = progress.task_failure.as_ref().map(|failure| failure.message.clone());
-                for line in failure.into_iter().chain(status.alert_lines(problem)) {
+                let alerts = status.alert_lines(problem);
+                let unwatched = status.unwatched().map(|notice| match notice.command == problem.command {
+                    true => notice.line(clock.wall()),
+                    false => notice.advice(clock.wall()),
+                });
+                for line in failure.into_iter().chain(alerts).chain(unwatched) {
                     text.push_str(&format!("{}: {}\n", progress.update, plain(&line)));
                 }
             }

@@ -43,7 +43,7 @@ impl Status {
         lines.iter().try_for_each(|line| writeln!(f, "{}", plain(line)))
     }
 
-    /// One line for each alert, with the update's problem last, and then what continues an update that nothing watches.
+    /// One line for each alert, with the update's problem last. No title or command is repeated.
     #[doc(hidden)]
     pub fn alert_lines(&self, problem: &Notice) -> Vec<String> {
         let own = (!is_of_the_cluster(&problem.code)).then_some(problem);
@@ -52,7 +52,7 @@ impl Status {
         let line =
             |n: &Notice| if n.command.as_ref().is_some_and(is_given) { n.line(self.at) } else { n.advice(self.at) };
         let of_cluster = self.alerts().filter(|alert| is_of_the_cluster(&alert.code)).map(line);
-        of_cluster.chain(own.clone()).chain(self.unwatched().map(line)).collect()
+        of_cluster.chain(own.clone()).collect()
     }
 
     fn problem_line(&self, problem: &Notice, remedy: Option<&str>) -> String {
