@@ -37,7 +37,7 @@ pub(crate) fn of_update(state: &State, history: &History, heard: &Heard, now: Ti
         let is_updated = !is_current && state.results.get(node).is_some_and(|of| of.result == NodeResult::Updated);
         let outage = history.update().open_outage(Some(node)).map(|outage| outage.since);
         let since = outage.or_else(|| down_since(history, node).filter(|_| !is_updated));
-        let serves = state.member(node).is_some_and(|member| heard.serving.contains(&member.address));
+        let serves = heard.serves(state, node);
         Absence { node: node.clone(), is_down: true, serves, is_out_of_service: false, since, remedy: None }
     };
     if let Some(end) = &state.end {

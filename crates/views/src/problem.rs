@@ -200,8 +200,7 @@ fn worker_problem(
         false => format!("worker {worker} holds the lease but has sent no heartbeat for {}", short_seconds(silent)),
     };
     let resume = format!("end the pause with `esdb-rollout resume {}`, then continue the update", progress.update);
-    let serves =
-        current.and_then(|current| state.member(current.node)).is_some_and(|m| heard.serving.contains(&m.address));
+    let serves = current.is_some_and(|current| heard.serves(state, current.node));
     let remedy = match heard.is_foreground {
         false => "restart it, or start another worker that is configured for this cluster",
         true if resumes_first(state, current, heard) => &resume,

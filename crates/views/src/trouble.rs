@@ -89,6 +89,11 @@ impl Heard {
         if state.plan.is_some() && state.end.is_none() { self.with_poll(state, poll) } else { self.with_serving(poll) }
     }
 
+    /// Whether a poll found this planned member in service.
+    pub(crate) fn serves(&self, state: &State, node: &NodeName) -> bool {
+        state.member(node).is_some_and(|member| self.serving.contains(&member.address))
+    }
+
     fn with_serving(self, poll: Option<&ClusterPoll>) -> Self {
         let serving = poll.iter().flat_map(|poll| &poll.nodes).filter(|node| node.serves());
         Self { serving: serving.map(|node| node.address.clone()).collect(), ..self }

@@ -17,9 +17,6 @@ use crate::update::state::{End, State};
 /// The code of a request that no worker has picked up.
 pub const REQUEST_QUEUED: &str = reason::REQUEST_QUEUED;
 
-/// The code of an update that the concurrency limit delays.
-pub const WAITS_FOR_ROOM: &str = reason::WAITS_FOR_ROOM;
-
 /// The code of an outage that is over.
 pub const OUTAGE: &str = reason::OUTAGE;
 
@@ -62,11 +59,15 @@ fn past_outage(outage: &Outage, history: &History) -> Option<Notice> {
     (outage.until.is_some() || history.state().end.is_some()).then_some(notice)
 }
 
+fn is_first_poll(at: Timestamp, assigned_at: Timestamp) -> bool {
+    at.duration_since(assigned_at).as_secs_f64().abs() <= FIRST_POLL_SECONDS
+}
+
 /// Whether a worker found the outage with its first poll, so that it may have begun earlier than recorded.
 pub fn began_unwatched(outage: &Outage, history: &History) -> bool {
     events(history.recorded()).any(|(recorded, event)| match event {
         Event::UpdatePlanned(_) => outage.since <= recorded.at,
-        Event::WorkerAssigned(_) => outage.since.duration_since(recorded.at).as_secs_f64().abs() <= FIRST_POLL_SECONDS,
+        Event::WorkerAssigned(_) => is_first_poll(outage.since, recorded.at),
         _ => false,
     })
 }
@@ -76,9 +77,7 @@ pub fn began_unwatched(outage: &Outage, history: &History) -> bool {
 pub fn ended_unwatched(outage: &Outage, history: &History) -> bool {
     let mut takeovers = events(history.recorded())
         .filter(|(recorded, event)| matches!(event, Event::WorkerAssigned(_)) && recorded.at > outage.since);
-    outage.until.is_some_and(|until| {
-        takeovers.any(|(recorded, _)| until.duration_since(recorded.at).as_secs_f64().abs() <= FIRST_POLL_SECONDS)
-    })
+    outage.until.is_some_and(|until| takeovers.any(|(recorded, _)| is_first_poll(until, recorded.at)))
 }
 
 /// States an outage with its start and, if that is known, its length.
