@@ -19,6 +19,7 @@ use crate::config::commands::{ConfiguredCommand, Hooks, RestartPolicy};
 use crate::domain::auto_scaling::GroupAccess;
 use crate::domain::capacity::RESERVED_PLACES;
 use crate::domain::ids::ClusterName;
+use crate::domain::reason::Code;
 use crate::ports::EventLog;
 use crate::update::event::Reason;
 use crate::update::task::Run;
@@ -43,7 +44,7 @@ pub struct Configured {
 }
 
 fn refused(found: String, wanted: String, remedy: &str) -> Reason {
-    Reason { code: "commandRefused".into(), found, wanted, remedy: remedy.into() }
+    Reason::of(Code::COMMAND_REFUSED, found, wanted, remedy)
 }
 
 impl Configured {

@@ -7,14 +7,12 @@ use crate::app::request::Submission;
 use crate::app::sizes;
 use crate::app::unfinished::{is_same_request, unfinished_update};
 use crate::app::validation::KnownCommands;
+use crate::domain::reason::{self, Code};
 use crate::ports::{Clock, EventLog};
 use crate::update::event::Reason;
 use crate::update::plan::{Waiver, waiver_refusal};
 use crate::views::plan::{OperationPlan, PlannedFreeze};
 use crate::worker::{ClusterHandle, Neighbours, frozen, preview_for};
-
-/// The refusal code for a plan that could not read the event store.
-const STORE_NOT_READ: &str = "storeNotRead";
 
 /// Builds the plan that `plan` and the API show.
 ///
@@ -36,7 +34,7 @@ pub(crate) async fn make_plan(
         extra_check
     );
     let (mut refused, now) = (preview.refused, clock.wall());
-    if let Some(busy) = refused.iter_mut().find(|reason| reason.code == "clusterBusy") {
+    if let Some(busy) = refused.iter_mut().find(|reason| reason.code == reason::CLUSTER_BUSY) {
         match unfinished_update(log, &**clock, name).await {
             Ok(Some(same)) if is_same_request(&same, request, spec.spec()) => {
                 let (update, is_scavenge) = (same.update, matches!(spec.operation(), Operation::Scavenge(_)));
@@ -53,15 +51,10 @@ pub(crate) async fn make_plan(
     }
     refused.extend(waivers.iter().filter_map(waiver_refusal).chain(other));
     let freeze = freeze.unwrap_or_else(|error| {
-        if refused.iter().all(|reason| reason.code != STORE_NOT_READ) {
+        if refused.iter().all(|reason| reason.code != reason::STORE_NOT_READ) {
             let remedy = "check the connection to the event store and the user's permissions, then run `plan` again";
             let wanted = format!("a readable change freeze status for {name}");
-            refused.push(Reason {
-                code: STORE_NOT_READ.into(),
-                found: error.to_string(),
-                wanted,
-                remedy: remedy.into(),
-            });
+            refused.push(Reason::of(Code::STORE_NOT_READ, error.to_string(), wanted, remedy));
         }
         None
     });

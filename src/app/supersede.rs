@@ -6,6 +6,7 @@ use std::time::Duration;
 use crate::aggregate::Spec;
 use crate::app::request::Submission;
 use crate::app::validation::KnownCommands;
+use crate::domain::reason;
 use crate::ports::{Clock, EventLog};
 use crate::update::event::Reason;
 use crate::update::plan::{GROUP_CHECK, Theme, Waiver, find};
@@ -44,8 +45,12 @@ pub(crate) async fn lasting_refusals(
 /// Whether a refusal depends neither on the old update's progress, nor on the permissions and policy of this process.
 fn is_lasting(reason: &Reason) -> bool {
     match reason.code.as_str() {
-        "unknownNode" | "unknownInstanceType" | "noInstance" | "tooFewVoters" | "capacityNotHeld" => true,
-        "fence" | GROUP_CHECK => false,
+        reason::UNKNOWN_NODE
+        | reason::UNKNOWN_INSTANCE_TYPE
+        | reason::NO_INSTANCE
+        | reason::TOO_FEW_VOTERS
+        | reason::CAPACITY_NOT_HELD => true,
+        reason::FENCE | GROUP_CHECK => false,
         code => find(code).is_some_and(|check| check.digested && check.theme != Theme::Cluster),
     }
 }

@@ -14,7 +14,7 @@ use crate::app::failure::Failure;
 use crate::app::tracked::{Tracked, read_many, skip_unreadable};
 use crate::codec::WorkerHeartbeat;
 use crate::domain::ids::{ClusterName, Revision, UPDATE_PREFIX, UpdateId, WORKER_PREFIX, WorkerName};
-use crate::domain::reason::{self, Code};
+use crate::domain::reason::Code;
 use crate::foreground::LISTEN_FOR;
 use crate::ports::{Clock, EventLog, Feed, ReadError, StartFrom};
 use crate::update::event::Reason;
@@ -173,21 +173,21 @@ pub(crate) async fn missing_worker(
             return None;
         }
     };
-    let reason = |code: &str, found: String, remedy: String| {
+    let reason = |code: Code, found: String, remedy: String| {
         let wanted = format!("a running worker that has {cluster} in its configuration");
-        Some(Reason { code: code.into(), found, wanted, remedy })
+        Some(Reason::of(code, found, wanted, remedy))
     };
     if let Ok((_, None)) = checkpoint(log).await {
         let remedy = format!("run `esdb-rollout init`, then start a worker: `esdb-rollout worker`; {OR_APPLY}");
-        return reason(reason::STORE_NOT_INITIALISED, "the event store is not initialized".into(), remedy);
+        return reason(Code::STORE_NOT_INITIALISED, "the event store is not initialized".into(), remedy);
     }
     if others.is_empty() {
         let found = format!("no worker heartbeat in {} s", LISTEN_FOR.as_secs());
-        return reason(reason::NO_WORKER, found, format!("start a worker: `esdb-rollout worker`; {OR_APPLY}"));
+        return reason(Code::NO_WORKER, found, format!("start a worker: `esdb-rollout worker`; {OR_APPLY}"));
     }
     let others: Vec<&str> = others.iter().map(WorkerName::as_str).collect();
     let found = format!("no running worker has {cluster} in its configuration (running: {})", others.join(", "));
-    reason(reason::NO_WORKER, found, format!("add [clusters.{cluster}] to the worker's configuration, and restart it"))
+    reason(Code::NO_WORKER, found, format!("add [clusters.{cluster}] to the worker's configuration, and restart it"))
 }
 
 /// Returns the requests after the checkpoint that are still waiting for a worker, oldest first.

@@ -8,6 +8,7 @@ use crate::cli::failure::Failure;
 use crate::cli::note;
 use crate::cli::wire::credentials;
 use crate::config::{Config, Settings};
+use crate::domain::reason::Code;
 use crate::esdb::{ConnectionString, EventStoreLog};
 use crate::update::event::Reason;
 
@@ -60,7 +61,7 @@ pub(super) async fn check_for_plan(settings: &Settings, log: &EventStoreLog) -> 
     let problem = problem(&settings.config, log, |need| !settings.standing_worker || need.is_used_by_plan()).await?;
     if problem.blocks_updates && !settings.standing_worker {
         let wanted = "an event store user that may run updates".to_owned();
-        return Some(Reason { code: "storeUserDenied".into(), found: problem.found, wanted, remedy: problem.remedy });
+        return Some(Reason::of(Code::STORE_USER_DENIED, problem.found, wanted, problem.remedy));
     }
     note(&format!("warning: {}", problem.text()));
     None

@@ -240,7 +240,7 @@ impl Message {
         let content = Wording {
             subject: format!("{cluster}: {found}"),
             lines: vec![format!("What to do: {remedy}.")],
-            code: Some("scheduledEvent".to_owned()),
+            code: Some(reason::SCHEDULED_EVENT.to_owned()),
             found: Some(found),
             remedy: Some(remedy.to_owned()),
             command: event.command(cluster),

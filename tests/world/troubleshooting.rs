@@ -30,7 +30,7 @@ fn entries(page: &str) -> BTreeMap<&str, usize> {
 
 #[test]
 fn each_code_has_one_entry_and_each_entry_a_code() {
-    let mut needed: BTreeSet<String> = reason::ALL.iter().map(|code| (*code).to_owned()).collect();
+    let mut needed: BTreeSet<String> = reason::OF_UPDATES.iter().map(|code| (*code).to_owned()).collect();
     needed.extend(CODES.iter().map(|(code, _)| (*code).to_owned()));
     needed.extend(STOPPED_BY.iter().map(|(code, _)| (*code).to_owned()));
 
@@ -41,6 +41,13 @@ fn each_code_has_one_entry_and_each_entry_a_code() {
     assert!(stale.is_empty(), "docs/troubleshooting.md has entries for unused codes: {stale:?}");
     let twice: Vec<_> = entries.iter().filter(|(_, count)| **count > 1).collect();
     assert!(twice.is_empty(), "docs/troubleshooting.md has more than one entry for {twice:?}");
+}
+
+#[test]
+fn each_code_of_a_check_or_rejection_is_in_the_manual() {
+    let page = include_str!("../../docs/checks.md");
+    let missing = Vec::from_iter(reason::OF_REQUESTS.iter().filter(|code| !page.contains(&format!("`{code}`"))));
+    assert!(missing.is_empty(), "docs/checks.md lacks {missing:?}");
 }
 
 /// The heading under which the page lists an error class.

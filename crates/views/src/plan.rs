@@ -12,7 +12,7 @@ use super::operation::{preposition, with_arguments};
 use super::{columns, plain, short_seconds};
 use crate::aggregate::Operation;
 use crate::domain::ids::{Address, ClusterName, InstanceId, InstanceType, NodeName};
-use crate::domain::reason;
+use crate::domain::reason::{self, Code};
 use crate::update::event::{CheckOutcome, PlannedCheck, Reason, Role, Severity, UpdateRequested};
 use crate::update::plan::{Assessment, Check, NO_HISTORY, find as catalogued};
 use crate::update::state::{ACCOUNT_DIFFERS, FROZEN};
@@ -96,12 +96,12 @@ impl PlanView {
         let mut reasons = refused;
         reasons.extend(found.reasons.iter().cloned());
         if found.reasons.is_empty() && !found.missing.is_empty() {
-            reasons.push(Reason {
-                code: "clusterNotObservable".into(),
-                found: found.missing.join(", "),
-                wanted: "a response from every expected member, and its instance's state from EC2".into(),
-                remedy: "repair the cluster or the network connection to it, and try again".into(),
-            });
+            reasons.push(Reason::of(
+                Code::CLUSTER_NOT_OBSERVABLE,
+                found.missing.join(", "),
+                "a response from every expected member, and its instance's state from EC2",
+                "repair the cluster or the network connection to it, and try again",
+            ));
         }
         let verdict = match (reasons.is_empty(), found.warnings().next().is_none()) {
             (false, _) => "refused",
@@ -196,13 +196,8 @@ impl CheckStatus {
     }
 }
 
-/// The code of the check that estimates the time out of service. Its result is shown below the steps.
-const EXPOSURE: &str = "exposure";
-
-const MEMBER_DOWN: &str = "memberDown";
-
 /// The checks whose subject no API reports, so that they are unknown even on a healthy cluster.
-const NEVER_EVALUATED: [&str; 2] = ["restartPolicy", "vcpuQuota"];
+const NEVER_EVALUATED: [&str; 2] = [reason::RESTART_POLICY, reason::VCPU_QUOTA];
 
 /// Whether two results are the same problem on different nodes, and are therefore shown together.
 fn are_alike(a: &&PlannedCheck, b: &&PlannedCheck) -> bool {
@@ -336,11 +331,12 @@ impl PlanView {
                 && c.waived_by.is_none()
         };
         // The checks that need a member that is down are listed under its warning.
-        let is_down =
-            |node: &NodeName| self.checks.iter().any(|c| c.code == MEMBER_DOWN && c.node.as_ref() == Some(node));
+        let is_down = |node: &NodeName| {
+            self.checks.iter().any(|c| c.code == reason::MEMBER_DOWN && c.node.as_ref() == Some(node))
+        };
         let needs_a_down_member = |c: &PlannedCheck| {
             !verbose
-                && c.code != MEMBER_DOWN
+                && c.code != reason::MEMBER_DOWN
                 && c.outcome == Some(CheckOutcome::Unknown)
                 && CheckStatus::of(c) == CheckStatus::Warning
                 && c.node.as_ref().is_some_and(is_down)
@@ -350,7 +346,7 @@ impl PlanView {
                 CheckStatus::Note => NEVER_EVALUATED.contains(&c.code.as_str()),
                 status => status == CheckStatus::Passed,
             };
-            verbose || !(is_routine || c.code == EXPOSURE || is_moot(c) || needs_a_down_member(c))
+            verbose || !(is_routine || c.code == reason::EXPOSURE || is_moot(c) || needs_a_down_member(c))
         };
         let mut checks: Vec<&PlannedCheck> = self.checks.iter().filter(is_shown).collect();
         checks.sort_by_key(|c| CheckStatus::of(c));
@@ -369,7 +365,7 @@ impl PlanView {
             let is_unchecked = |c: &&PlannedCheck| {
                 needs_a_down_member(c)
                     && !is_moot(c)
-                    && alike.iter().any(|down| down.code == MEMBER_DOWN && down.node == c.node)
+                    && alike.iter().any(|down| down.code == reason::MEMBER_DOWN && down.node == c.node)
             };
             let mut unchecked: Vec<&str> = self.checks.iter().filter(is_unchecked).map(|c| c.code.as_str()).collect();
             unchecked.dedup();
@@ -435,7 +431,8 @@ impl PlanView {
             1 => Some("One leader election pauses writes for a second or two.".into()),
             n => Some(format!("{n} leader elections pause writes for a second or two each.")),
         };
-        let unknown = self.checks.iter().find(|c| c.code == EXPOSURE && c.outcome == Some(CheckOutcome::Unknown));
+        let unknown =
+            self.checks.iter().find(|c| c.code == reason::EXPOSURE && c.outcome == Some(CheckOutcome::Unknown));
         let out_of_service = match self.exposure_seconds {
             _ if wording.keeps_serving => Some("Every node stays in service.".into()),
             Some(seconds) => {
@@ -498,7 +495,7 @@ mod tests {
             ..check(code, outcome, Severity::Warn)
         };
         let checks = vec![
-            of("a", MEMBER_DOWN, CheckOutcome::Failed),
+            of("a", reason::MEMBER_DOWN, CheckOutcome::Failed),
             of("a", "scavengeRunning", CheckOutcome::Unknown),
             of("a", "inMemoryDatabase", CheckOutcome::Unknown),
             of("b", "inMemoryDatabase", CheckOutcome::Unknown),
@@ -579,8 +576,10 @@ note     diskUnknown: unknown: x
     #[test]
     fn a_missing_estimate_is_mentioned_only_if_the_history_could_not_be_read() {
         for (reason, is_shown) in [(format!("{NO_HISTORY} update"), false), ("access denied".into(), true)] {
-            let exposure =
-                PlannedCheck { found: reason.clone(), ..check(EXPOSURE, CheckOutcome::Unknown, Severity::Info) };
+            let exposure = PlannedCheck {
+                found: reason.clone(),
+                ..check(reason::EXPOSURE, CheckOutcome::Unknown, Severity::Info)
+            };
             let view = PlanView::of(&request(), &found(vec![exposure]), vec![]);
             let has_reason = |verbose| {
                 view.impact(&Wording::new(&view, &Operation::Resize), verbose).any(|line| line.contains(&reason))

@@ -10,7 +10,7 @@ use crate::aggregate::{CommandTerms, DeclaredRestart, OnRestartTimeout, RestartK
 use crate::domain::auto_scaling::GroupAccess;
 use crate::domain::capacity::RESERVED_PLACES;
 use crate::domain::ids::{Address, ClusterName, InstanceId, NodeName, UpdateId};
-use crate::domain::reason;
+use crate::domain::reason::Code;
 use crate::ports::EventLog;
 use crate::update::event::{Reason, Role};
 use crate::update::task::Run;
@@ -216,13 +216,13 @@ impl Commands for NoCommands {
 
 /// The rejection reason for a command that is not among the `known` configured ones.
 pub fn unknown(run: &Run, known: &[&str]) -> Reason {
-    Reason {
-        code: reason::COMMAND_UNKNOWN.into(),
-        found: format!("command `{}`", run.command),
-        wanted: match known {
+    Reason::of(
+        Code::COMMAND_UNKNOWN,
+        format!("command `{}`", run.command),
+        match known {
             [] => "a command defined in the worker's configuration (none is defined)".into(),
             known => format!("a command defined in the worker's configuration: {}", known.join(", ")),
         },
-        remedy: format!("correct the name, or add [commands.{}] to the configuration of every worker", run.command),
-    }
+        format!("correct the name, or add [commands.{}] to the configuration of every worker", run.command),
+    )
 }

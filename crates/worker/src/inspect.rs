@@ -10,12 +10,13 @@ use crate::aggregate::{Entry, Operation, Spec};
 use crate::domain::ids::{Address, ClusterName, InstanceId, InstanceType, NodeName, Revision};
 use crate::domain::inspection::{Asked, Unanswered};
 use crate::domain::instance::Instance;
+use crate::domain::reason::Code;
 use crate::domain::time::Moment;
 use crate::ports::{ClusterAdmin, EventLog, NodeError};
 use crate::update::event::{NodeResult, UpdateRequested};
 use crate::update::limits::NODE_CALL_TIMEOUT;
 use crate::update::observed::{PastChange, Survey, SurveyedMember};
-use crate::update::plan::reason;
+use crate::update::plan::failed_check;
 use crate::update::state::fold;
 
 /// The number of past updates used to estimate durations. It is small because machines and load change, and because
@@ -66,7 +67,7 @@ pub(super) async fn query_scavenges_and_history(
         if let (Operation::Scavenge(_), Err(error @ NodeError::Status { status: 404, .. })) = (operation, &response)
             && operation.updates(request, name, &member.instance)
         {
-            survey.reasons.push(reason("scavengeApiDisabled", format!("{name}: {error}")));
+            survey.reasons.push(failed_check(Code::SCAVENGE_API_DISABLED, format!("{name}: {error}")));
         }
         survey.scavenges.insert(name.clone(), response.map_err(|error| error.to_string()));
     }

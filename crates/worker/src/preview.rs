@@ -9,6 +9,7 @@ use super::{ClusterHandle, Neighbours};
 use crate::aggregate::{ResolvedSpec, Update};
 use crate::data_losses::load_data_losses;
 use crate::domain::ids::{Incarnation, UpdateId};
+use crate::domain::reason::{self, Code};
 use crate::ports::{Clock, EventLog, ReadError};
 use crate::survey::environment;
 use crate::update::event::{Reason, UpdateRequested};
@@ -18,8 +19,6 @@ use crate::update::plan::{Assessment, Waiver};
 
 /// The interval at which the observations are evaluated.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-
-const STORE_NOT_READ: &str = "storeNotRead";
 
 /// A placeholder id for the previewed update, which does not exist.
 const PLACEHOLDER_ID: UpdateId = UpdateId(uuid::Uuid::nil());
@@ -67,7 +66,7 @@ pub async fn preview_within(
         observations.load_known_restarts(&request.cluster, log),
         load_data_losses(&mut spec, &request.cluster, log)
     );
-    if refused.iter().any(|reason| reason.code == STORE_NOT_READ) {
+    if refused.iter().any(|reason| reason.code == reason::STORE_NOT_READ) {
         // One finding is enough for an event store that cannot be read.
         spec = requested.clone();
     }
@@ -130,7 +129,7 @@ async fn check_admission(
     let ahead = match found.await {
         Ok((AdmissionDecision::Admit | AdmissionDecision::AfterRelease(_), _)) => None,
         Ok((AdmissionDecision::Reject(reasons), active)) => {
-            let is_busy = reasons.iter().any(|reason| reason.code == "clusterBusy");
+            let is_busy = reasons.iter().any(|reason| reason.code == reason::CLUSTER_BUSY);
             refused.extend(reasons.into_iter().filter(|r| !refused.contains(r)).collect::<Vec<_>>());
             active.filter(|_| is_busy)
         }
@@ -153,10 +152,10 @@ fn not_read(error: &ReadError) -> Reason {
             "check the connection string, the network and that the event store has a leader, then try again"
         }
     };
-    Reason {
-        code: STORE_NOT_READ.into(),
-        found: error.to_string(),
-        wanted: "access to the cluster's updates: a worker admits no request until it can read them".into(),
-        remedy: remedy.into(),
-    }
+    Reason::of(
+        Code::STORE_NOT_READ,
+        error.to_string(),
+        "access to the cluster's updates: a worker admits no request until it can read them",
+        remedy,
+    )
 }

@@ -7,9 +7,10 @@ use tokio::task::JoinSet;
 use super::ClusterHandle;
 use super::perform::query_node;
 use crate::domain::ids::{Address, ClusterName};
+use crate::domain::reason::Code;
 use crate::update::event::Reason;
 use crate::update::observed::Survey;
-use crate::update::plan::reason;
+use crate::update::plan::failed_check;
 
 /// The configured node addresses of each of the other clusters.
 pub type Neighbours = BTreeMap<ClusterName, BTreeSet<Address>>;
@@ -46,5 +47,5 @@ pub(super) async fn shared_instances(cluster: &ClusterHandle, neighbours: &Neigh
             }
         }
     }
-    found.into_iter().map(|found| reason("sharedMachine", found)).collect()
+    found.into_iter().map(|found| failed_check(Code::SHARED_MACHINE, found)).collect()
 }

@@ -7,6 +7,7 @@ use super::store::read_update;
 use crate::aggregate::Activity;
 use crate::codec::Admissions;
 use crate::domain::ids::{ClusterName, NodeName, Revision, UpdateId};
+use crate::domain::reason::Code;
 use crate::ports::{Clock, EventLog, ReadError};
 use crate::update::event::{CancelRequested, Event, Reason, UpdateRequested};
 use crate::update::state::{Body, Recorded, State, fold};
@@ -149,21 +150,19 @@ fn invalid_target(
     of: Option<&UpdateRequested>,
 ) -> Option<Reason> {
     let (code, found) = match of {
-        _ if old == update => ("supersedesItself", "the update is set to supersede itself".to_owned()),
-        None => ("supersedesUnknown", format!("there is no update {old} in this event store")),
+        _ if old == update => (Code::SUPERSEDES_ITSELF, "the update is set to supersede itself".to_owned()),
+        None => (Code::SUPERSEDES_UNKNOWN, format!("there is no update {old} in this event store")),
         Some(of) if of.cluster != *cluster => {
-            ("supersedesOtherCluster", format!("update {old} belongs to cluster {}", of.cluster))
+            (Code::SUPERSEDES_OTHER_CLUSTER, format!("update {old} belongs to cluster {}", of.cluster))
         }
         Some(_) => return None,
     };
-    Some(Reason {
-        code: code.into(),
+    Some(Reason::of(
+        code,
         found,
-        wanted: format!("the active update of cluster {cluster}"),
-        remedy:
-            "find the active update's id with `list` and resubmit with it (`supersedes`, `start --supersede ID`), or omit it if no update is active"
-                .into(),
-    })
+        format!("the active update of cluster {cluster}"),
+        "find the active update's id with `list` and resubmit with it (`supersedes`, `start --supersede ID`), or omit it if no update is active",
+    ))
 }
 
 /// Returns a rejection reason if `request` would interrupt the rollback of update `old` and leave out a node that the
@@ -179,14 +178,9 @@ pub fn rollback_dropped(old: UpdateId, previous: &State, request: &UpdateRequest
         .map(|current| &current.node);
     let named = |node: &NodeName| request.nodes.as_ref().is_none_or(|nodes| nodes.contains(node));
     let left: Vec<&str> = previous.to_roll_back().chain(current).filter(|n| !named(n)).map(NodeName::as_str).collect();
-    (!left.is_empty()).then(|| Reason {
-        code: "supersedesRollback".into(),
-        found: format!("update {old} is being rolled back, and has not yet restored {}", left.join(", ")),
-        wanted: "a request that includes these nodes".into(),
-        remedy: format!(
+    (!left.is_empty()).then(|| Reason::of(Code::SUPERSEDES_ROLLBACK, format!("update {old} is being rolled back, and has not yet restored {}", left.join(", ")), "a request that includes these nodes", format!(
             "resubmit after the rollback finishes: `esdb-rollout watch {old}`; or cancel the rollback first: `esdb-rollout cancel {old}`"
-        ),
-    })
+        )))
 }
 
 fn busy(cluster: &ClusterName, active: UpdateId, superseding: Option<UpdateId>) -> Reason {
@@ -203,5 +197,5 @@ fn busy(cluster: &ClusterName, active: UpdateId, superseding: Option<UpdateId>) 
             ),
         ),
     };
-    Reason { code: "clusterBusy".into(), found, wanted: "one update per cluster at a time".into(), remedy }
+    Reason::of(Code::CLUSTER_BUSY, found, "one update per cluster at a time", remedy)
 }

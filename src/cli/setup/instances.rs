@@ -10,6 +10,7 @@ use crate::config::{Aws, Cluster, DEFAULT_MAX_REPLICATION_DELAY, Settings};
 use crate::domain::environment::UNTRUSTED_CERTIFICATE;
 use crate::domain::ids::{Address, NodeName};
 use crate::domain::membership::StaleEntry;
+use crate::domain::reason;
 use crate::ports::{CallClass, Fleet, FleetError};
 use crate::update::event::Reason;
 use crate::update::observed::{Survey, SurveyedMember};
@@ -65,9 +66,9 @@ pub(super) async fn discover(args: &SetupArgs, nodes: &Nodes) -> Result<Instance
                 let (survey, stale) = survey_with_stale_entries(&handle, &Neighbours::new()).await;
                 let account = handle.fleet.account().found;
                 // A wrong region gives one reason in all. If EC2 knows the peers' addresses, each node has its own.
-                let unmatched = survey.reasons.iter().filter(|reason| reason.code == "noInstance").count();
+                let unmatched = survey.reasons.iter().filter(|reason| reason.code == reason::NO_INSTANCE).count();
                 // The remedy for that is in the configuration, which must therefore be written.
-                let is_ambiguous = survey.reasons.iter().any(|reason| reason.code == "severalInstances");
+                let is_ambiguous = survey.reasons.iter().any(|reason| reason.code == reason::SEVERAL_INSTANCES);
                 if !survey.members.is_empty() || unmatched > 1 || is_ambiguous {
                     return Ok(Instances::of(survey, stale, region, account, cluster.aws));
                 }
@@ -137,7 +138,7 @@ fn check_only_instances_are_missing(survey: &Survey) -> Result<(), Failure> {
     if !survey.missing.is_empty() {
         return Err(Failure::unreachable(plain(&survey.missing.join("; "))));
     }
-    match survey.reasons.iter().find(|reason| reason.code != "noInstance") {
+    match survey.reasons.iter().find(|reason| reason.code != reason::NO_INSTANCE) {
         Some(reason) => Err(Failure::usage(plain(&reason.to_string()))),
         None => Ok(()),
     }

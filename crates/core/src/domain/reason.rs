@@ -1,21 +1,15 @@
-//! The reason codes: why an update waits, parks or fails, why a command is refused, and what a notice is about.
+//! The reason codes: why a request or command is refused, why an update waits, parks or fails, and what a notice is about.
 //!
-//! Streams store them and scripts match on them, so a code's text never changes. Each has an entry in
-//! `docs/troubleshooting.md`. The codes of the preflight checks are in their catalogue, and EC2's are in [`super::ec2`].
+//! Streams store them and scripts match on them, so a code's text never changes. EC2's codes are in [`super::ec2`].
 //!
-//! Each row gives two constants. `Code::NAME` creates a wait, park, warning or notice. `reason::NAME` is its text, for
-//! comparison with stored events and released types.
+//! Each row gives two constants. `Code::NAME` creates a check, rejection, wait, park, failure, warning or notice.
+//! `reason::NAME` is its text, for comparison with stored events and released types.
 
 /// A code from the table. The field is private, so a code that the table lacks does not compile.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Code(&'static str);
 
 impl Code {
-    /// The code of a row in the catalogue of checks, for a check that fails during an update.
-    pub(crate) const fn of_check(code: &'static str) -> Self {
-        Self(code)
-    }
-
     pub const fn as_str(self) -> &'static str {
         self.0
     }
@@ -33,10 +27,19 @@ impl From<Code> for String {
 }
 
 macro_rules! reasons {
+    (
+        [updates] $($(#[$doc:meta])* $name:ident = $text:literal,)*
+        [requests] $($request:ident = $request_text:literal,)*
+    ) => {
+        /// The codes that `docs/troubleshooting.md` explains.
+        pub const OF_UPDATES: &[&str] = &[$($name),*];
+        /// The other codes of checks, rejections and refused waivers, which `docs/checks.md` explains.
+        pub const OF_REQUESTS: &[&str] = &[$($request),*];
+
+        reasons! { $($(#[$doc])* $name = $text,)* $($request = $request_text,)* }
+    };
     ($($(#[$doc:meta])* $name:ident = $text:literal,)*) => {
         $($(#[$doc])* pub const $name: &str = $text;)*
-
-        pub const ALL: &[&str] = &[$($name),*];
 
         impl Code {
             $($(#[$doc])* pub const $name: Self = Self($name);)*
@@ -54,6 +57,7 @@ macro_rules! reasons {
 }
 
 reasons! {
+    [updates]
     ADMISSION_REFUSED = "admissionRefused",
     AGREEMENT_AWAITED = "agreementAwaited",
     ALREADY_PAUSED = "alreadyPaused",
@@ -276,4 +280,122 @@ reasons! {
     WORKER_KEEPS_ENDING = "workerKeepsEnding",
     WRITES_NOT_MEASURED = "writesNotMeasured",
     WRITE_GAP = "writeGap",
+
+    [requests]
+    ARCHITECTURE_DIFFERS = "architectureDiffers",
+    AUTO_SCALING_GROUP = "autoScalingGroup",
+    AUTO_SCALING_HEALTH = "autoScalingHealth",
+    AUTO_SCALING_LAUNCH_TYPE = "autoScalingLaunchType",
+    AUTO_SCALING_LIFETIME = "autoScalingLifetime",
+    AUTO_SCALING_NOT_SUSPENDED = "autoScalingNotSuspended",
+    AUTO_SCALING_REFRESH = "autoScalingRefresh",
+    AUTO_SCALING_SCHEDULE = "autoScalingSchedule",
+    AUTO_SCALING_SUSPENSION = "autoScalingSuspension",
+    AUTO_SCALING_UNREADABLE = "autoScalingUnreadable",
+    AUTO_SCALING_VOLUME = "autoScalingVolume",
+    AUTO_SCAVENGE = "autoScavenge",
+    BAD_NUMBER = "badNumber",
+    BAD_WINDOW = "badWindow",
+    BOOT_MODE_DIFFERS = "bootModeDiffers",
+    BURSTABLE_TYPE = "burstableType",
+    CANARY_IMPOSSIBLE = "canaryImpossible",
+    CANCEL_RESERVATION_DENIED = "cancelReservationDenied",
+    CAPACITY_RESERVATION = "capacityReservation",
+    CLUSTER_BUSY = "clusterBusy",
+    CLUSTER_MANAGER = "clusterManager",
+    CLUSTER_NOT_OBSERVABLE = "clusterNotObservable",
+    COMMAND_NOT_CHECKED = "commandNotChecked",
+    COMMAND_REFUSED = "commandRefused",
+    CPU_OPTIONS = "cpuOptions",
+    CREDITS_LOST = "creditsLost",
+    DEDICATED_HOST = "dedicatedHost",
+    DISK_NAMES_MAY_SWAP = "diskNamesMaySwap",
+    DISK_NEARLY_FULL = "diskNearlyFull",
+    DISK_UNKNOWN = "diskUnknown",
+    DROPPED_VOTER = "droppedVoter",
+    EBS_IOPS_SHRINK = "ebsIopsShrink",
+    EBS_OPTIMIZED_UNSUPPORTED = "ebsOptimizedUnsupported",
+    EC2_DENIED = "ec2Denied",
+    ENA_MISSING = "enaMissing",
+    ENCRYPTED_VOLUMES = "encryptedVolumes",
+    EVEN_VOTERS = "evenVoters",
+    EXPECTED_VERSION_DIFFERS = "expectedVersionDiffers",
+    EXPOSURE = "exposure",
+    FENCE = "fence",
+    GOSSIP_OFF = "gossipOff",
+    HIBERNATION = "hibernation",
+    HOLD_TAG = "holdTag",
+    HYPERVISOR_CHANGES = "hypervisorChanges",
+    INFRASTRUCTURE_AS_CODE = "infrastructureAsCode",
+    INSTANCE_ADDRESS_DIFFERS = "instanceAddressDiffers",
+    INSTANCE_SCHEDULER = "instanceScheduler",
+    INSTANCE_STATE = "instanceState",
+    INSTANCE_STORE_DATA = "instanceStoreData",
+    INSTANCE_STORE_ROOT = "instanceStoreRoot",
+    IN_MEMORY_DATABASE = "inMemoryDatabase",
+    KONTROL_PLANE = "kontrolPlane",
+    LEADER_NOT_AGREED = "leaderNotAgreed",
+    LICENSED_MACHINE_CHANGES = "licensedMachineChanges",
+    MEMBER_DOWN = "memberDown",
+    MEMORY_SHRINKS = "memoryShrinks",
+    MIXED_VERSIONS = "mixedVersions",
+    MODIFY_DENIED = "modifyDenied",
+    NODE_NOT_TRUSTED = "nodeNotTrusted",
+    NODE_USER_DENIED = "nodeUserDenied",
+    NOT_BEFORE_PASSED = "notBeforePassed",
+    NOT_CAUGHT_UP = "notCaughtUp",
+    NOT_SUPPORTED = "notSupported",
+    NOT_WAIVABLE = "notWaivable",
+    NO_INSTANCE = "noInstance",
+    ONE_INSTANCE_TWO_NODES = "oneInstanceTwoNodes",
+    PLACEMENT_GROUP = "placementGroup",
+    PLANNED = "planned",
+    PLAN_DIGEST_DIFFERS = "planDigestDiffers",
+    PRESENT_TYPE_NOT_OFFERED = "presentTypeNotOffered",
+    PRIORITY_LEFT_LOWERED = "priorityLeftLowered",
+    PUBLIC_ADDRESS = "publicAddress",
+    QUORUM_MARGIN = "quorumMargin",
+    REBOOT_DENIED = "rebootDenied",
+    RECOVERY_STOP_UNSAFE = "recoveryStopUnsafe",
+    RESERVE_DENIED = "reserveDenied",
+    RESTART_POLICY = "restartPolicy",
+    SCAVENGE_API_DISABLED = "scavengeApiDisabled",
+    SCAVENGE_DISK_SPACE = "scavengeDiskSpace",
+    SCAVENGE_INDEXES = "scavengeIndexes",
+    SCAVENGE_REPLICA_DOWN = "scavengeReplicaDown",
+    SCHEDULED_EVENT = "scheduledEvent",
+    SECONDARY_INDEXES = "secondaryIndexes",
+    SEVERAL_INSTANCES = "severalInstances",
+    SHARED_MACHINE = "sharedMachine",
+    SPOT_INSTANCE = "spotInstance",
+    STALE_GOSSIP_ENTRY = "staleGossipEntry",
+    START_DENIED = "startDenied",
+    STOP_DENIED = "stopDenied",
+    STOP_PROTECTION = "stopProtection",
+    STORE_NOT_READ = "storeNotRead",
+    STORE_USER_DENIED = "storeUserDenied",
+    SUPERSEDED = "superseded",
+    SUPERSEDES_ITSELF = "supersedesItself",
+    SUPERSEDES_OTHER_CLUSTER = "supersedesOtherCluster",
+    SUPERSEDES_ROLLBACK = "supersedesRollback",
+    SUPERSEDES_UNKNOWN = "supersedesUnknown",
+    TAG_DENIED = "tagDenied",
+    TARGET_TYPE_MISSING = "targetTypeMissing",
+    TARGET_TYPE_NOT_WANTED = "targetTypeNotWanted",
+    TERMINATE_ON_SHUTDOWN = "terminateOnShutdown",
+    TOO_MANY_INTERFACES = "tooManyInterfaces",
+    TOO_MANY_VOLUMES = "tooManyVolumes",
+    TYPE_NOT_ALLOWED = "typeNotAllowed",
+    TYPE_NOT_OFFERED = "typeNotOffered",
+    TYPE_TOO_SMALL = "typeTooSmall",
+    UNKNOWN_CHECK = "unknownCheck",
+    UNKNOWN_INSTANCE_TYPE = "unknownInstanceType",
+    UNKNOWN_MEMBER = "unknownMember",
+    UNKNOWN_NODE = "unknownNode",
+    UNSUPPORTED_FIELD = "unsupportedField",
+    VCPU_QUOTA = "vcpuQuota",
+    VIRTUALIZATION_DIFFERS = "virtualizationDiffers",
+    VOTERS_DIFFER = "votersDiffer",
+    VOTERS_UNKNOWN = "votersUnknown",
+    WHY_MISSING = "whyMissing",
 }

@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use super::event::Reason;
 use super::task::Task;
-use crate::domain::reason;
+use crate::domain::reason::{self, Code};
 
 /// The fields of a request that users may set.
 pub const FIELDS: &[&str] = &[
@@ -18,7 +18,7 @@ pub const FIELDS: &[&str] = &[
     "nodeTimeoutSeconds",
     "planDigest",
     "gates",
-    "notBefore",
+    reason::NOT_BEFORE,
     "window",
     "dwellSeconds",
     "acceptDowntime",
@@ -110,7 +110,7 @@ impl UnusedField {
 }
 
 fn mistake(found: String, remedy: String) -> Reason {
-    Reason::new(reason::BAD_REQUEST, found, "a request in which every known field takes effect", remedy)
+    Reason::of(Code::BAD_REQUEST, found, "a request in which every known field takes effect", remedy)
 }
 
 fn from_the_article(name: &str) -> Option<Reason> {

@@ -6,6 +6,7 @@ use jiff::tz::{TimeZone, TimeZoneDatabase};
 use jiff::{SignedDuration, Timestamp, Zoned};
 
 use super::event::{Reason, Window};
+use crate::domain::reason::Code;
 use crate::domain::words::count;
 
 /// The maximum duration of a window in minutes: one week.
@@ -16,7 +17,7 @@ pub fn check(window: &Window) -> Vec<Reason> {
     let mut reasons = Vec::new();
     let mut bad = |found: String, wanted: &str| {
         let again = "repeat the request with a valid window (`start --window CRON/MINUTES/ZONE`)";
-        reasons.push(Reason::new("badWindow", found, wanted, again));
+        reasons.push(Reason::of(Code::BAD_WINDOW, found, wanted, again));
     };
     match openings(window) {
         Err(error) => bad(

@@ -6,12 +6,12 @@ use serde_json::json;
 
 use super::{PlanView, Wording, node_label, schedule};
 use crate::aggregate::{Disruption, Hook, HookNames, Operation, ResolvedSpec};
+use crate::domain::reason::Code;
 use crate::operation::{planned_erasure, with_arguments};
 use crate::plain;
 use crate::server_versions::ServerVersions;
 use crate::update::event::{Reason, UpdateRequested};
 use crate::update::plan::Assessment;
-use crate::update::state::FROZEN;
 use crate::update::window;
 
 /// The explanation of `--hold-capacity`, shown below a plan.
@@ -42,13 +42,14 @@ impl PlannedFreeze {
         let closed = request.window.as_ref().filter(|window| !window::is_open(window, earliest));
         let due =
             closed.and_then(|window| window::next_opening(window, earliest)).map_or(earliest, |at| at.timestamp());
-        (due < self.until).then(|| Reason {
-            code: FROZEN.into(),
-            found: self.message.clone(),
-            wanted: "no change freeze when the update is due to start".into(),
-            remedy: "lift the freeze with `esdb-rollout thaw`, or schedule the update with --not-before; `start` also \
-                 accepts the request as it is, and the update then waits"
-                .into(),
+        (due < self.until).then(|| {
+            Reason::of(
+                Code::FROZEN,
+                self.message.clone(),
+                "no change freeze when the update is due to start",
+                "lift the freeze with `esdb-rollout thaw`, or schedule the update with --not-before; `start` also \
+                 accepts the request as it is, and the update then waits",
+            )
         })
     }
 }

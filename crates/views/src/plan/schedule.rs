@@ -3,6 +3,7 @@
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
 
+use crate::domain::reason;
 use crate::update::event::{CheckOutcome, PlannedCheck, UpdateRequested};
 use crate::update::plan::find;
 use crate::update::window::{date, in_words, is_open, next_opening};
@@ -34,7 +35,7 @@ fn exactly(seconds: f64) -> String {
 
 /// The warning for a start time in the past. A worker cannot make this check, because it plans only after that time.
 pub fn past_start(request: &UpdateRequested, now: Timestamp) -> Option<PlannedCheck> {
-    let (at, check) = (request.not_before.filter(|at| *at <= now)?, find("notBeforePassed")?);
+    let (at, check) = (request.not_before.filter(|at| *at <= now)?, find(reason::NOT_BEFORE_PASSED)?);
     Some(PlannedCheck {
         code: check.code.into(),
         found: format!("the start time {at} is in the past, so it delays nothing"),

@@ -11,7 +11,7 @@ use crate::aggregate::ResolvedSpec;
 use crate::backoff::STORE_RETRY_DELAY;
 use crate::codec::{encode_admission, encode_facts, encode_supersession};
 use crate::domain::ids::{ClusterName, Revision, UpdateId};
-use crate::domain::reason;
+use crate::domain::reason::Code;
 use crate::ports::Expected;
 use crate::store::{fold_aggregate, recent_admissions};
 use crate::supersede::{AdmissionDecision, decide_admission};
@@ -146,15 +146,15 @@ impl PendingCommand {
 /// The rejection reason when the event store refuses the reads or writes that admission needs.
 fn not_admissible(cluster: &ClusterName, found: String) -> Reason {
     let stream = cluster.admission_stream();
-    Reason {
-        code: reason::ADMISSION_REFUSED.into(),
+    Reason::of(
+        Code::ADMISSION_REFUSED,
         found,
-        wanted: format!("read and write access to the worker and cluster streams, in particular {stream}"),
-        remedy: format!(
+        format!("read and write access to the worker and cluster streams, in particular {stream}"),
+        format!(
             "grant the worker's user read and write permission, then submit the request in a new stream; if {stream} \
              was hard-deleted or exceeds the read limit, rename the cluster in the configuration of every worker"
         ),
-    }
+    )
 }
 
 /// Takes the next step towards admitting or rejecting a request for a configured cluster.

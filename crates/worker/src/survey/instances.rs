@@ -10,11 +10,12 @@ use crate::domain::cluster::MemberEntry;
 use crate::domain::ids::{Address, InstanceId, NodeName};
 use crate::domain::instance::Instance;
 use crate::domain::membership::Membership;
+use crate::domain::reason::Code;
 use crate::own_instance::is_own_instance;
 use crate::ports::{FleetError, Wanted};
 use crate::update::event::Reason;
 use crate::update::observed::{Survey, SurveyedMember};
-use crate::update::plan::{or_leave_out, reason};
+use crate::update::plan::{failed_check, or_leave_out};
 
 const RETIRE_REPLICA: &str = "replace the replica, or remove it from the worker's configuration";
 
@@ -87,7 +88,7 @@ pub(super) async fn match_instances(
                 let found = format!("{} for {address}", list(several.iter().map(|i| &i.id)));
                 let ids = several.iter().map(|i| i.id.as_str()).collect::<Vec<_>>().join(" ");
                 let region = cluster.fleet.region().map(|region| format!(" --region {region}")).unwrap_or_default();
-                let mut reason = reason("severalInstances", found);
+                let mut reason = failed_check(Code::SEVERAL_INSTANCES, found);
                 reason.remedy += &format!(
                     "; several VPCs may have this address: `aws ec2 describe-instances{region} --instance-ids {ids} \
                      --query 'Reservations[].Instances[].[InstanceId,VpcId]'`"
@@ -100,7 +101,7 @@ pub(super) async fn match_instances(
             let found = format!("{} for both {other} and {address}", instance.id);
             let remedy = "map each node explicitly: [clusters.<name>.nodes.<node>] with instance_id and address in \
                           the worker's configuration";
-            survey.reasons.push(Reason { remedy: remedy.into(), ..reason("oneInstanceTwoNodes", found) });
+            survey.reasons.push(Reason { remedy: remedy.into(), ..failed_check(Code::ONE_INSTANCE_TWO_NODES, found) });
             continue;
         }
         if by_config.is_some_and(|node| !node.address_translated)
@@ -147,7 +148,7 @@ pub(super) async fn match_instances(
 /// The rejection reason for a node that is down and has no instance. EC2 reports no address of a terminated one.
 fn gone(address: &Address, remedy: String) -> Reason {
     let found = format!("no instance for {address}: the node is down, and its instance appears to be terminated");
-    Reason { remedy, ..reason("noInstance", found) }
+    Reason { remedy, ..failed_check(Code::NO_INSTANCE, found) }
 }
 
 /// The instances that have an address: as a private address, or else as a public one, or else as their name.
@@ -208,7 +209,7 @@ fn address_mismatch(instance: &Instance, address: &Address, resolved: &[IpAddr])
     }
     let found =
         format!("{address} resolves to {}, but {} has {}", list(routable.iter()), instance.id, list(own.iter()));
-    Some(reason("instanceAddressDiffers", found))
+    Some(failed_check(Code::INSTANCE_ADDRESS_DIFFERS, found))
 }
 
 fn wrong_region_or_account(cluster: &ClusterHandle, nodes: usize) -> Reason {
@@ -219,7 +220,7 @@ fn wrong_region_or_account(cluster: &ClusterHandle, nodes: usize) -> Reason {
                  the wrong region or account; if the nodes' addresses differ from their instances' (NAT), map each \
                  node: [clusters.<name>.nodes.<node>] with instance_id and address"
                 .into(),
-        ..reason("noInstance", format!("EC2{region} has none of the {nodes} nodes"))
+        ..failed_check(Code::NO_INSTANCE, format!("EC2{region} has none of the {nodes} nodes"))
     }
 }
 
@@ -253,7 +254,7 @@ fn without_instance(membership: &Membership, member: &MemberEntry, of_peers: Opt
          --nodes`)"
             .into()
     };
-    Reason { remedy, ..reason("noInstance", format!("no instance for {address}")) }
+    Reason { remedy, ..failed_check(Code::NO_INSTANCE, format!("no instance for {address}")) }
 }
 
 /// The name of a member for which only the address is known.

@@ -21,12 +21,12 @@ use crate::domain::environment::WRONG_ACCOUNT;
 use crate::domain::ids::{Address, NodeName};
 use crate::domain::inspection::Inspection;
 use crate::domain::membership::{Absences, Membership, StaleEntry};
+use crate::domain::reason::Code;
 use crate::ports::{CallClass, EventLog, FleetError};
 use crate::update::event::UpdateRequested;
 use crate::update::limits::SURVEY_TIMEOUT;
 use crate::update::observed::{Survey, SurveyedMember};
-use crate::update::plan::reason;
-use crate::update::state::ACCOUNT_DIFFERS;
+use crate::update::plan::failed_check;
 
 pub(crate) use self::environment::environment;
 pub use self::missing::instance_at;
@@ -194,9 +194,9 @@ async fn query_ec2(cluster: &ClusterHandle, request: &UpdateRequested, operation
 /// Classifies an EC2 error. Permission and credential errors are permanent; any other may clear on a retry.
 pub(super) fn fleet_failed(error: FleetError, survey: &mut Survey) {
     if error.code == WRONG_ACCOUNT {
-        survey.reasons.push(reason(ACCOUNT_DIFFERS, error.message));
+        survey.reasons.push(failed_check(Code::AWS_ACCOUNT_DIFFERS, error.message));
     } else if matches!(error.class, CallClass::Denied | CallClass::Unauthenticated) {
-        survey.reasons.push(reason("ec2Denied", error.to_string()));
+        survey.reasons.push(failed_check(Code::EC2_DENIED, error.to_string()));
     } else {
         survey.missing.push(error.to_string());
     }

@@ -7,10 +7,11 @@ use crate::ClusterHandle;
 use crate::domain::ids::Address;
 use crate::domain::membership::{Membership, StaleEntry, WithoutDeadVoters, unreachable_clients_address};
 use crate::domain::quorum::Voters;
+use crate::domain::reason::Code;
 use crate::ports::{ClusterAdmin, NodeError};
 use crate::update::event::Reason;
 use crate::update::observed::Survey;
-use crate::update::plan::reason;
+use crate::update::plan::failed_check;
 
 /// The error of each seed and member whose gossip could not be read.
 pub(super) type Unresponsive = BTreeMap<Address, NodeError>;
@@ -50,7 +51,7 @@ pub(super) async fn discover(
             (Some(reason), _) => survey.reasons.push(reason),
             (None, Some((found, remedy))) => {
                 let found = format!("{found}: {}", list(unresponsive.values()));
-                survey.reasons.push(Reason { remedy, ..reason("clusterNotObservable", found) });
+                survey.reasons.push(Reason { remedy, ..failed_check(Code::CLUSTER_NOT_OBSERVABLE, found) });
             }
             (None, None) => survey.missing.push(format!("no seed responded: {}", list(unresponsive.values()))),
         }
@@ -98,7 +99,7 @@ async fn misconfigured(
         return Some(not_trusted(cluster, &untrusted).await);
     }
     (!off.is_empty())
-        .then(|| reason("gossipOff", format!("gossip over HTTP is disabled (404) at {}", list(off.iter()))))
+        .then(|| failed_check(Code::GOSSIP_OFF, format!("gossip over HTTP is disabled (404) at {}", list(off.iter()))))
 }
 
 /// Sets the number of voters from the nodes' `sizes`, or checks the `configured` number against them. A cluster with
@@ -108,23 +109,25 @@ fn set_voters(configured: Option<Voters>, sizes: &BTreeSet<u32>, survey: &mut Su
         (None, [size]) => survey.voters = Some(Voters(**size)),
         (Some(voters), [size]) if voters.0 != **size => survey.reasons.push(Reason {
             remedy: format!("set `voters = {size}` for the cluster in the worker's configuration"),
-            ..reason("votersDiffer", format!("`voters` is {}, but the nodes' ClusterSize is {size}", voters.0))
+            ..failed_check(
+                Code::VOTERS_DIFFER,
+                format!("`voters` is {}, but the nodes' ClusterSize is {size}", voters.0),
+            )
         }),
         (Some(_), [] | [_]) => {}
         // The user was denied access, and `survey.reasons` already reports that.
         (None, []) if !survey.reasons.is_empty() => {}
         (None, []) => {
             let found = "no node reported its ClusterSize (this requires an admin or ops user)";
-            survey.reasons.push(reason("votersUnknown", found.into()));
+            survey.reasons.push(failed_check(Code::VOTERS_UNKNOWN, found.into()));
         }
-        (_, [_, _, ..]) => survey.reasons.push(Reason {
-            code: "votersDiffer".into(),
-            found: format!("nodes report different ClusterSize values: {sizes:?}"),
-            wanted: "the same on every node".into(),
-            remedy: "correct ClusterSize in the configuration file of every node, and restart the nodes that run with \
-                     another value by hand, one at a time"
-                .into(),
-        }),
+        (_, [_, _, ..]) => survey.reasons.push(Reason::of(
+            Code::VOTERS_DIFFER,
+            format!("nodes report different ClusterSize values: {sizes:?}"),
+            "the same on every node",
+            "correct ClusterSize in the configuration file of every node, and restart the nodes that run with \
+                     another value by hand, one at a time",
+        )),
     }
 }
 
@@ -135,13 +138,13 @@ async fn not_trusted(cluster: &ClusterHandle, untrusted: &BTreeMap<&Address, &No
         wanted.insert(cluster.admin.tls_mismatch(node).await);
     }
     let (1, Some(Some(tls))) = (wanted.len(), wanted.first()) else {
-        return reason("nodeNotTrusted", list(untrusted.values()));
+        return failed_check(Code::NODE_NOT_TRUSTED, list(untrusted.values()));
     };
     let found =
         if *tls { "require TLS, but were called without it" } else { "do not use TLS, but were called with it" };
     Reason {
         remedy: format!("set `tls = {tls}` for the cluster in the worker's configuration, then try again"),
-        ..reason("nodeNotTrusted", format!("the nodes {found}: {}", list(untrusted.keys())))
+        ..failed_check(Code::NODE_NOT_TRUSTED, format!("the nodes {found}: {}", list(untrusted.keys())))
     }
 }
 
@@ -165,7 +168,7 @@ async fn check_operator_access(cluster: &ClusterHandle, members: &[&Address], su
                 sizes.extend(size);
             }
             Err(error @ NodeError::Status { status: 401 | 403, .. }) => {
-                survey.reasons.push(reason("nodeUserDenied", error.to_string()));
+                survey.reasons.push(failed_check(Code::NODE_USER_DENIED, error.to_string()));
                 return sizes;
             }
             Err(NodeError::Status { status: 404, .. }) => answered = true,

@@ -9,9 +9,9 @@ use crate::domain::ec2::attributed;
 use crate::domain::ids::NodeName;
 use crate::domain::instance::InstanceState;
 use crate::domain::reason::Code;
+use crate::domain::reason::MEMBER_DOWN;
 use crate::domain::time::lasting;
 use crate::update::event::{NodeResult, PlannedMember, Role};
-use crate::update::plan::MEMBER_DOWN;
 
 /// How long a voter that was started from outside may take to catch up, before it counts as down and goes first.
 const STARTS_WITHIN: Duration = Duration::from_secs(5 * 60);

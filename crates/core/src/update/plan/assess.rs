@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::catalogue::{self, CATALOGUE, reason};
+use super::catalogue::{self, CATALOGUE, failed_check};
 use super::check::{Check, CheckInput, Evaluation, NodeInput};
 use super::cluster::is_off;
 use super::digest::{DigestTexts, digest};
@@ -14,7 +14,7 @@ use super::{order, remedy, replicas};
 use crate::domain::cluster::NodeState;
 use crate::domain::ids::{InstanceType, NodeName};
 use crate::domain::instance::InstanceState;
-use crate::domain::reason;
+use crate::domain::reason::{self, Code};
 use crate::domain::time::Moment;
 use crate::update::event::*;
 use crate::update::limits::SILENT_FOR;
@@ -131,8 +131,9 @@ impl ResolvedSpec {
             missing.push("the number of voters".into());
         }
         for member in &mut input.members {
-            let is_waived_fence =
-                |c: &&PlannedCheck| c.code == "fence" && c.node.as_ref() == Some(&member.node) && c.waived_by.is_some();
+            let is_waived_fence = |c: &&PlannedCheck| {
+                c.code == reason::FENCE && c.node.as_ref() == Some(&member.node) && c.waived_by.is_some()
+            };
             let left_behind = checks.iter().find(is_waived_fence).and_then(|_| survey.members.get(&member.node));
             member.stale_fence = left_behind.and_then(|m| m.instance.fence()).map(str::to_owned);
         }
@@ -141,7 +142,7 @@ impl ResolvedSpec {
         let digest = digest(self.operation(), request, &input.members, &healthy_order, &checks, &digest_texts);
         if let Some(wanted) = request.plan_digest.as_ref().filter(|wanted| **wanted != digest && missing.is_empty()) {
             let found = format!("the plan's digest is {digest}, but the request has {wanted}");
-            checks.push(refused(&reason("planDigestDiffers", found)));
+            checks.push(refused(&failed_check(Code::PLAN_DIGEST_DIFFERS, found)));
         }
         let reasons = checks.iter().filter_map(as_reason).collect();
         let mut cluster: Vec<String> = input.members.iter().map(|m| m.address.to_string()).collect();
@@ -167,7 +168,7 @@ fn narrow_rollback(input: &CheckInput<'_>, waivers: &[Waiver]) -> (UpdateRequest
     nodes.retain(|node| {
         let refusal = checks.iter().filter(|check| check.node.as_ref() == Some(node)).find_map(as_reason);
         let Some(found) = replicas::why_left_out(input, node, refusal.as_ref().map(|r| &*r.found)) else { return true };
-        let check = refused(&reason(reason::REPLICA_LEFT_OUT, found));
+        let check = refused(&failed_check(Code::REPLICA_LEFT_OUT, found));
         warnings.push(PlannedCheck { severity: Some(Severity::Warn), node: Some(node.clone()), ..check });
         false
     });
@@ -298,7 +299,7 @@ fn request_checks(input: &CheckInput<'_>) -> Vec<PlannedCheck> {
         let (now, was) = (input.planned(&r.node)?.priority, r.original_priority?);
         let found = format!("{} is marked as done, but has priority {now} instead of its original {was}", r.node);
         let remedy = format!("set it to {was} (POST /admin/node/priority/{was}), or mark the node as not done");
-        (now != was).then(|| Reason::new("priorityLeftLowered", found, "the node's original priority", remedy))
+        (now != was).then(|| Reason::of(Code::PRIORITY_LEFT_LOWERED, found, "the node's original priority", remedy))
     });
     let known = &input.survey.members;
     let wanted = input.request.wanted_types();
@@ -310,7 +311,7 @@ fn request_checks(input: &CheckInput<'_>) -> Vec<PlannedCheck> {
     let unknown: BTreeSet<&NodeName> = named.filter(|node| !known.is_empty() && !known.contains_key(*node)).collect();
     let missing = &input.observed.watch.survey_details().absences.missing;
     let unknown = unknown.into_iter().take(UNKNOWN_NODES_MAX).map(|node| {
-        let mut reason = reason("unknownNode", node.to_string());
+        let mut reason = failed_check(Code::UNKNOWN_NODE, node.to_string());
         reason.wanted = format!("one of {}", known.keys().map(NodeName::as_str).collect::<Vec<_>>().join(", "));
         if former.contains(node) || missing.iter().any(|missing| missing.name == *node) {
             reason.remedy = format!("{node} is no longer a member; restore it{}", replicas::or_leave_them_out(input));
@@ -339,7 +340,7 @@ fn as_reason(check: &PlannedCheck) -> Option<Reason> {
         && check.severity == Some(Severity::Refuse)
         && check.waived_by.is_none();
     let (wanted, remedy) = (check.wanted.clone().unwrap_or_default(), check.remedy.clone().unwrap_or_default());
-    refuses.then(|| Reason::new(&check.code, &check.found, wanted, remedy))
+    refuses.then(|| Reason { code: check.code.clone(), found: check.found.clone(), wanted, remedy })
 }
 
 fn waive(check: &mut PlannedCheck, waivers: &[Waiver], wall: jiff::Timestamp) {

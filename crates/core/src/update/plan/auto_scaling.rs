@@ -15,10 +15,10 @@ use crate::domain::time::lasting;
 use crate::update::event::PlannedMember;
 
 /// The check that refuses members of a group, unless the cluster's configuration allows them.
-pub const GROUP_CHECK: &str = "autoScalingGroup";
+pub const GROUP_CHECK: &str = reason::AUTO_SCALING_GROUP;
 
 /// The check that the database survives a termination. A waiver of [`GROUP_CHECK`] covers it too.
-pub const VOLUME_CHECK: &str = "autoScalingVolume";
+pub const VOLUME_CHECK: &str = reason::AUTO_SCALING_VOLUME;
 
 /// The check that no voter is leaving its group. An update that waits for such a voter has the same code.
 #[doc(hidden)]

@@ -10,6 +10,7 @@ use crate::domain::ids::{InstanceType, NodeName};
 use crate::domain::inspection::{Ec2Answer, Unanswered, Volume};
 use crate::domain::instance::{Instance, TypeInfo};
 use crate::domain::quorum::Voters;
+use crate::domain::reason::Code;
 use crate::domain::time::Moment;
 use crate::update::event::{PlannedMember, Role, Severity, UpdateRequested};
 use crate::update::limits::SURVEY_TIMEOUT;
@@ -132,6 +133,7 @@ pub struct Check {
     /// The requirement.
     pub wanted: &'static str,
     pub remedy: &'static str,
+    pub(crate) id: Code,
     pub(super) find: Evaluation,
     pub(super) applies: Applies,
     pub(super) grouped: bool,

@@ -5,9 +5,8 @@ use super::finding::Finding;
 use super::replicas::data_stays;
 use crate::domain::ids::NodeName;
 use crate::domain::membership::MissingNode;
+use crate::domain::reason;
 use crate::update::event::UpdatePlanned;
-
-pub(super) const DROPPED_VOTER: &str = "droppedVoter";
 
 pub(super) fn missing_members<'a>(input: &'a CheckInput<'_>) -> NodeFindings<'a> {
     let named = &input.observed.watch.survey_details().absences.missing;
@@ -34,7 +33,7 @@ pub(super) fn dropped_voter(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Fin
 
 /// Whether a member was planned without a gossip entry, so that its priority and version were unknown.
 pub(crate) fn was_dropped(plan: &UpdatePlanned, node: &NodeName) -> bool {
-    plan.checks.iter().any(|check| check.code == DROPPED_VOTER && check.node.as_ref() == Some(node))
+    plan.checks.iter().any(|check| check.code == reason::DROPPED_VOTER && check.node.as_ref() == Some(node))
 }
 
 /// The remedy if gossip lacks exactly one voter, which an update can repair once the configuration identifies it.

@@ -37,6 +37,8 @@ pub(crate) use assess::{check_again_for, plan_for};
 pub(crate) use auto_scaling::LEAVING_REMEDY;
 pub use auto_scaling::{GROUP_CHECK, LEAVING_CHECK, VOLUME_CHECK};
 pub(crate) use automation::managed_nodes;
+#[doc(hidden)]
+pub use catalogue::failed_check;
 pub use catalogue::{CATALOGUE, find, reason};
 pub use check::{Check, Theme};
 pub use compat::{assess, check_again, check_request, plan, to_be_done};
@@ -61,6 +63,3 @@ pub use waiver::{Waiver, answer as answer_waiver, refusal as waiver_refusal};
 pub use self::ForetoldStep as Step;
 #[doc(hidden)]
 pub use scaling_down::may_scale_down;
-
-/// The check that names each member that is down at planning time.
-pub(crate) const MEMBER_DOWN: &str = "memberDown";

@@ -7,9 +7,8 @@ use super::check::{CheckInput, Evaluation, NodeInput};
 use super::finding::{CheckVerdict, Finding};
 use super::resolved::Disruption;
 use crate::domain::ids::NodeName;
+use crate::domain::reason;
 use crate::update::event::{Severity, UpdatePlanned};
-
-pub(super) const STOP_UNSAFE: &str = "recoveryStopUnsafe";
 
 /// Runs the checks that would refuse a restart but do not apply to this operation. Waivers are ignored, and an unknown
 /// result counts as unsafe.
@@ -44,5 +43,5 @@ fn naming(node: &NodeName, finding: Finding) -> Finding {
 /// Whether the plan allows the node's instance to be stopped.
 pub(crate) fn allows_a_stop(plan: &UpdatePlanned, node: &NodeName) -> bool {
     // Only a check that has not passed names a node.
-    !plan.checks.iter().any(|check| check.code == STOP_UNSAFE && check.node.as_ref() == Some(node))
+    !plan.checks.iter().any(|check| check.code == reason::RECOVERY_STOP_UNSAFE && check.node.as_ref() == Some(node))
 }

@@ -8,6 +8,7 @@ use super::missing::{missing_member_remedy, one_voter_missing};
 use super::replicas;
 use crate::domain::ids::{InstanceId, NodeName};
 use crate::domain::instance::{FENCE_TAG, HOLD_TAG, InstanceState};
+use crate::domain::reason;
 use crate::domain::words::{comma_list, shell_word};
 use crate::update::event::PlannedMember;
 use crate::update::region::{region_of, with_region};
@@ -19,21 +20,21 @@ pub(super) fn of(check: &Check, input: &CheckInput<'_>, node: Option<&NodeName>)
     let instance = node.and_then(|node| input.survey.members.get(node)).map(|member| &member.instance.id);
     let state = node.and_then(|node| input.survey.members.get(node)).map(|member| member.instance.state);
     let found = match check.code {
-        "quorumMargin" => without_quorum(input),
-        "leaderNotAgreed" => without_quorum(input)
+        reason::QUORUM_MARGIN => without_quorum(input),
+        reason::LEADER_NOT_AGREED => without_quorum(input)
             .map(|_| "no leader can be elected while a majority of voters is down; restore them first".into()),
-        "infrastructureAsCode" => types_to_set(input),
-        "autoScalingNotSuspended" => Some(format!("{}: `{}`", check.remedy, suspend_commands(input))),
-        "votersDiffer" => too_many_voters(input).or_else(|| one_voter_missing(input)),
+        reason::INFRASTRUCTURE_AS_CODE => types_to_set(input),
+        reason::AUTO_SCALING_NOT_SUSPENDED => Some(format!("{}: `{}`", check.remedy, suspend_commands(input))),
+        reason::VOTERS_DIFFER => too_many_voters(input).or_else(|| one_voter_missing(input)),
         MISSING_MEMBER => Some(missing_member_remedy(input, check.remedy)),
-        "memberDown" | "instanceState" if state.is_some_and(InstanceState::is_gone) => {
+        reason::MEMBER_DOWN | reason::INSTANCE_STATE if state.is_some_and(InstanceState::is_gone) => {
             Some("a terminated instance cannot be started, so replace the node".into())
         }
-        "memberDown" => node.filter(|node| replicas::is_down(input, node)).map(|node| replica_down(input, node)),
-        "instanceState" => instance
+        reason::MEMBER_DOWN => node.filter(|node| replicas::is_down(input, node)).map(|node| replica_down(input, node)),
+        reason::INSTANCE_STATE => instance
             .filter(|_| state == Some(InstanceState::Stopped))
             .map(|id| format!("start the instance: `aws ec2 start-instances --instance-ids {id}`")),
-        "scavengeRunning" => node.and_then(|node| scavenge_unknown(input, node)),
+        reason::SCAVENGE_RUNNING => node.and_then(|node| scavenge_unknown(input, node)),
         _ => node
             .zip(instance)
             .and_then(|(node, id)| Some(format!("{}: `{}`", check.remedy, command(check.code, input, node, id)?))),
@@ -62,12 +63,12 @@ fn command(code: &str, input: &CheckInput<'_>, node: &NodeName, id: &InstanceId)
         )
     };
     Some(match code {
-        "stopProtection" => format!("{modify} --no-disable-api-stop"),
-        "terminateOnShutdown" => format!("{modify} --instance-initiated-shutdown-behavior Value=stop"),
-        "fence" => untag(FENCE_TAG),
-        "holdTag" => untag(HOLD_TAG),
-        "enaMissing" => while_stopped("--ena-support"),
-        "ebsOptimizedUnsupported" => while_stopped("--no-ebs-optimized"),
+        reason::STOP_PROTECTION => format!("{modify} --no-disable-api-stop"),
+        reason::TERMINATE_ON_SHUTDOWN => format!("{modify} --instance-initiated-shutdown-behavior Value=stop"),
+        reason::FENCE => untag(FENCE_TAG),
+        reason::HOLD_TAG => untag(HOLD_TAG),
+        reason::ENA_MISSING => while_stopped("--ena-support"),
+        reason::EBS_OPTIMIZED_UNSUPPORTED => while_stopped("--no-ebs-optimized"),
         _ => return None,
     })
 }

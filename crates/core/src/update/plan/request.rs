@@ -1,8 +1,9 @@
 //! Validation of a request, independent of the cluster's state.
 
-use super::catalogue::reason;
+use super::catalogue::failed_check;
 use super::check::CheckInput;
 use super::finding::Finding;
+use crate::domain::reason::Code;
 use crate::update::event::*;
 use crate::update::spec::Operation;
 use crate::update::window;
@@ -18,14 +19,14 @@ pub(crate) fn check_request_for(
         if !allowed_types.is_empty() && !allowed_types.iter().any(|pattern| matches_pattern(pattern, t.as_str())) {
             reasons.push(Reason {
                 wanted: format!("a type matching one of {}", allowed_types.join(", ")),
-                ..reason("typeNotAllowed", t.to_string())
+                ..failed_check(Code::TYPE_NOT_ALLOWED, t.to_string())
             });
         }
     }
     if request.replicas_together == Some(true) {
         let wanted = "only fields that this worker supports";
-        reasons.push(Reason::new(
-            "unsupportedField",
+        reasons.push(Reason::of(
+            Code::UNSUPPORTED_FIELD,
             "replicasTogether",
             wanted,
             "remove the field; replicas are updated one at a time",
@@ -37,7 +38,7 @@ pub(crate) fn check_request_for(
     let numbers = given.into_iter().chain(spent).filter_map(|(name, value)| Some((name, value?)));
     for (name, value) in numbers.filter(|(_, value)| !(0.0..=1e7).contains(value)) {
         let remedy = "try again with a number in that range (`start --node-timeout`, `--dwell`)";
-        reasons.push(Reason::new("badNumber", format!("{name} {value}"), "seconds, from 0 to 10000000", remedy));
+        reasons.push(Reason::of(Code::BAD_NUMBER, format!("{name} {value}"), "seconds, from 0 to 10000000", remedy));
     }
     reasons
 }

@@ -1,12 +1,13 @@
 //! A spec combined with the configuration of its command. Validation, checks and the digest all use this type.
 
-use super::catalogue::reason;
+use super::catalogue::failed_check;
 use super::digest;
 use super::request::check_request_for;
 use crate::domain::auto_scaling::{GroupAccess, GroupSurvey};
 use crate::domain::data_loss::Unreviewed;
 use crate::domain::environment::Environment;
 use crate::domain::inspection::Asked;
+use crate::domain::reason::Code;
 use crate::update::event::{Reason, UpdateRequested};
 use crate::update::spec::{Operation, Spec};
 
@@ -129,8 +130,8 @@ impl ResolvedSpec {
     /// earlier releases stored the digest of a restart in requests for a reboot, command or scavenge.
     pub fn check_digest(&self, request: &UpdateRequested) -> Option<Reason> {
         let foreign = request.plan_digest.as_ref().filter(|digest| !digest::may_be_of(digest, self.operation()))?;
-        Some(reason(
-            "planDigestDiffers",
+        Some(failed_check(
+            Code::PLAN_DIGEST_DIFFERS,
             format!("digest {foreign} belongs to a different operation or different arguments"),
         ))
     }

@@ -3,6 +3,7 @@
 use super::auto_scaling::{GROUP_CHECK, VOLUME_CHECK};
 use super::catalogue;
 use crate::domain::ids::{NodeName, Revision};
+use crate::domain::reason::Code;
 use crate::update::event::{CheckWaived, CommandRef, CommandRefused, Event, Reason};
 
 /// A waiver recorded in the update's stream.
@@ -41,22 +42,22 @@ impl Waiver {
 
 /// Returns why a waiver is invalid regardless of the cluster's state.
 pub fn refusal(command: &CheckWaived) -> Option<Reason> {
-    let reason = |code: &str, found: String, remedy: &str| Some(Reason::new(code, found, "", remedy));
+    let reason = |code: Code, found: String, remedy: &str| Some(Reason::of(code, found, "", remedy));
     let code = command.check.as_deref().unwrap_or_default();
     if command.answers != Revision(0) {
         let found =
             format!("only preflight checks can be waived, but this waiver refers to revision {}", command.answers);
-        return reason("notSupported", found, "start a new update with the waiver");
+        return reason(Code::NOT_SUPPORTED, found, "start a new update with the waiver");
     }
     match catalogue::find(code) {
         None => reason(
-            "unknownCheck",
+            Code::UNKNOWN_CHECK,
             format!("there is no check `{code}`"),
             "use a code from `esdb-rollout plan --verbose`",
         ),
-        Some(check) if !check.waivable => reason("notWaivable", format!("{code} cannot be waived"), check.remedy),
+        Some(check) if !check.waivable => reason(Code::NOT_WAIVABLE, format!("{code} cannot be waived"), check.remedy),
         Some(_) if command.why.as_deref().is_none_or(|why| why.trim().is_empty()) => reason(
-            "whyMissing",
+            Code::WHY_MISSING,
             format!("no reason was given for waiving {code}"),
             "add --why with the reason, which is recorded in the history",
         ),
@@ -69,7 +70,7 @@ pub fn refusal(command: &CheckWaived) -> Option<Reason> {
 pub fn answer(command: &CheckWaived, of: CommandRef, planned: bool) -> Option<Event> {
     let late = || {
         let found = "the update is already planned, and checks can only be waived before planning";
-        Reason::new("planned", found, "", "cancel the update, and start a new one with the waiver")
+        Reason::of(Code::PLANNED, found, "", "cancel the update, and start a new one with the waiver")
     };
     let reason = if planned { Some(late()) } else { refusal(command) };
     reason.map(|reason| CommandRefused { command: of, reasons: vec![reason] }.into())

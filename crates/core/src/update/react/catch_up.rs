@@ -7,7 +7,7 @@ use super::super::limits::{CATCH_UP_STALL, LASTING, SUPERVISED_STARTS};
 use super::super::measurement::Measurement;
 use super::super::observed::InstanceSeen;
 use super::super::safety;
-use super::super::state::{FOREIGN_STOP, round_ms};
+use super::super::state::round_ms;
 use super::unresponsive::BOOTING;
 use super::{NodeContext, Proposal, record};
 use crate::domain::agreement::{in_words, majority_epoch};
@@ -32,7 +32,7 @@ impl NodeContext<'_> {
         match seen.instance.state {
             InstanceState::Stopped | InstanceState::Stopping if seen.times >= 2 => {
                 let (found, observed) = (attributed(&seen.instance), self.ec2_evidence(seen));
-                Some(record(self.unexpected_state(FOREIGN_STOP, found, "running, as started", observed)))
+                Some(record(self.unexpected_state(Code::INSTANCE_STOPPED, found, "running, as started", observed)))
             }
             InstanceState::Terminated | InstanceState::ShuttingDown => Some(self.terminated(seen)),
             InstanceState::Stopped

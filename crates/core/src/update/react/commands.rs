@@ -22,7 +22,7 @@ pub(crate) fn answer(state: &State, id: &dyn Display) -> Option<Event> {
 fn acknowledge(unanswered: &UnansweredCommand, state: &State, id: &dyn Display) -> Option<Event> {
     let command = || CommandRef { type_name: unanswered.type_name.clone(), revision: unanswered.revision };
     let refuse = |code: Code, found: &str, wanted: &str, remedy: &str| -> Option<Event> {
-        let reasons = vec![Reason::new(code.as_str(), found, wanted, remedy)];
+        let reasons = vec![Reason::of(code, found, wanted, remedy)];
         Some(CommandRefused { command: command(), reasons }.into())
     };
     let requested = match &unanswered.command {

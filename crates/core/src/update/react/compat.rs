@@ -6,7 +6,7 @@ use super::{
     AddedFacts, Proposal, Verdict, Waiting, describe_change, disrupts_a_node, held_by_checks_for, propose, start_types,
 };
 use crate::domain::ids::{InstanceType, NodeName};
-use crate::domain::reason;
+use crate::domain::reason::Code;
 use crate::domain::time::Moment;
 use crate::update::action::Action;
 use crate::update::event::Number;
@@ -84,10 +84,10 @@ pub fn not_wanted(cancel: &CancelRequested) -> Reason {
     match cancel.superseded_by {
         Some(new) => {
             let follow = format!("follow that one: `esdb-rollout watch {new}`");
-            Reason::new("superseded", format!("{who} asked for {new} in its place"), wanted, follow)
+            Reason::of(Code::SUPERSEDED, format!("{who} asked for {new} in its place"), wanted, follow)
         }
-        None => Reason::new(
-            reason::CANCELLED,
+        None => Reason::of(
+            Code::CANCELLED,
             format!("{who} cancelled it before it began"),
             wanted,
             "nothing needs to be done",

@@ -168,15 +168,15 @@ impl NodeContext<'_> {
     }
 
     /// Builds a `ForeignChangeSeen` event: the node is not in the state that this update set or requested.
-    pub(super) fn unexpected_state(&self, what: &str, found: String, expected: &str, observed: Vec<Evidence>) -> Event {
+    pub(super) fn unexpected_state(&self, what: Code, found: String, expected: &str, observed: Vec<Evidence>) -> Event {
         let (node, attempt, expected) = (self.node(), self.current.attempt, expected.to_owned());
-        ForeignChangeSeen { node, attempt, what: what.to_owned(), found, expected, observed }.into()
+        ForeignChangeSeen { node, attempt, what: what.into(), found, expected, observed }.into()
     }
 
     /// Records that the instance was not stopped or not tagged.
     pub(super) fn record_refusal(
         &self,
-        what: &str,
+        what: Code,
         refusal: Refusal,
         expected: &str,
         observed: Vec<Evidence>,

@@ -13,7 +13,7 @@ use super::super::limits::{ACT_WINDOW, CALL_TRIES_MAX, EC2_CALL_TIMEOUT, FENCE_A
 use super::super::measurement::Measurement;
 use super::super::observed::InstanceSeen;
 use super::super::refusal::Refusal;
-use super::super::state::{FENCE_NOT_WRITTEN, FENCED_BY_ANOTHER, Step, round_ms};
+use super::super::state::{FENCED_BY_ANOTHER, Step, round_ms};
 use super::{NodeContext, Proposal, record, record_all};
 use crate::domain::ec2::{CallClass, classify};
 use crate::domain::ids::{InstanceType, Revision};
@@ -37,7 +37,7 @@ const SHOWN_WITHIN: Duration = Duration::from_secs(10);
 
 impl NodeContext<'_> {
     /// The failure code and remedy for a node whose instance could not be tagged.
-    pub(super) fn why_not_tagged(&self, refusal: &Refusal) -> (&'static str, String) {
+    pub(super) fn why_not_tagged(&self, refusal: &Refusal) -> (Code, String) {
         let again = self.try_again();
         if let Some(instance) = &refusal.tagged_instance {
             let tagged = without_code(refusal.message.as_deref().unwrap_or_default());
@@ -46,7 +46,7 @@ impl NodeContext<'_> {
                  update is no longer running, remove the tag: `aws ec2 delete-tags --resources {instance} --tags \
                  Key={FENCE_TAG}`; then {again}"
             );
-            return (FENCED_BY_ANOTHER, remedy);
+            return (Code::FENCED_BY_ANOTHER, remedy);
         }
         let code = refusal.code.as_str();
         let repair = match (code, classify(code)) {
@@ -66,7 +66,7 @@ impl NodeContext<'_> {
         };
         let unfenced = "or disable tagging (fence = false for the cluster in the worker's configuration)";
         let found = without_code(&format!("the instance could not be tagged {FENCE_TAG} ({refusal})"));
-        (FENCE_NOT_WRITTEN, format!("{found}; {repair}, {unfenced}, then {again}"))
+        (Code::FENCE_NOT_WRITTEN, format!("{found}; {repair}, {unfenced}, then {again}"))
     }
 
     /// Whether fencing is enabled and the instance has another update's tag.
@@ -215,7 +215,7 @@ impl NodeContext<'_> {
     fn not_tagged(&self, refusal: Refusal) -> Proposal {
         let (_, observed) = self.tag_evidence();
         let expected = "an instance that carries this update's tag";
-        self.record_refusal(FENCE_NOT_WRITTEN, refusal, expected, observed)
+        self.record_refusal(Code::FENCE_NOT_WRITTEN, refusal, expected, observed)
     }
 
     /// Records `Tagged` once EC2 confirms the tag. If something blocks or aborts the step, returns to the in-service

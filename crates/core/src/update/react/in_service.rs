@@ -6,7 +6,7 @@ use super::super::event::*;
 use super::super::limits::NODE_TIMEOUT;
 use super::super::observed::InstanceSeen;
 use super::super::safety::{self, Blocker};
-use super::super::state::{CANCELLED, INSTANCE_TERMINATED, ROLLED_BACK, Step};
+use super::super::state::{ROLLED_BACK, Step};
 use super::end::{cancelled, failure_end};
 use super::pre_stop_checks::Obstacle;
 use super::select::{change, with_scarce_types_last};
@@ -14,7 +14,7 @@ use super::stop::REPLACE_NODE;
 use super::{Halt, NodeContext, Proposal, record};
 use crate::domain::catch_up::Baseline;
 use crate::domain::instance::InstanceState;
-use crate::domain::reason::{self, Code};
+use crate::domain::reason::Code;
 
 impl NodeContext<'_> {
     /// Decides the next step for a node in service. Until the stop, the node can be abandoned without downtime.
@@ -30,7 +30,7 @@ impl NodeContext<'_> {
 
     fn take_out_of_service(&self) -> Proposal {
         if self.is_abandoned() {
-            return self.fail_in_service(CANCELLED, &self.unchanged_remedy());
+            return self.fail_in_service(Code::CANCELLED, &self.unchanged_remedy());
         }
         if let Some(next) = self.approval_awaited() {
             return next;
@@ -46,7 +46,7 @@ impl NodeContext<'_> {
         }
         let Some(seen) = self.description() else { return self.no_description() };
         if matches!(seen.instance.state, InstanceState::Terminated | InstanceState::ShuttingDown) {
-            return self.fail_in_service(INSTANCE_TERMINATED, REPLACE_NODE);
+            return self.fail_in_service(Code::INSTANCE_TERMINATED, REPLACE_NODE);
         }
         let waits = self.window_closed().or_else(|| self.not_described(seen));
         if let Some(next) =
@@ -70,14 +70,14 @@ impl NodeContext<'_> {
     }
 
     /// The failure code and remedy if the node must be abandoned while it is in service.
-    fn abandon_reason(&self) -> Option<(&'static str, String)> {
+    fn abandon_reason(&self) -> Option<(Code, String)> {
         if let Some(found) = &self.current.stop_refused {
             return Some(self.why_not_stopped(&self.recorded_refusal(found)));
         }
         if let Some(found) = &self.current.fence_refused {
             return Some(self.why_not_tagged(&self.recorded_refusal(found)));
         }
-        self.failover_failure().or_else(|| self.is_timed_out().then(|| (reason::NODE_TIMED_OUT, self.timeout_remedy())))
+        self.failover_failure().or_else(|| self.is_timed_out().then(|| (Code::NODE_TIMED_OUT, self.timeout_remedy())))
     }
 
     pub(super) fn request_stop(&self, seen: &InstanceSeen) -> Proposal {
@@ -108,7 +108,7 @@ impl NodeContext<'_> {
 
     /// Ends the node update while the node is in service. An open intent is left to expire, because its call cannot
     /// stop a node.
-    pub(super) fn fail_in_service(&self, code: &str, remedy: &str) -> Proposal {
+    pub(super) fn fail_in_service(&self, code: Code, remedy: &str) -> Proposal {
         if let Some(next) = self.remove_tag(vec![]) {
             return next;
         }
@@ -125,7 +125,7 @@ impl NodeContext<'_> {
     }
 
     /// The final event for a node that stays in service: the end of a cancelled update, or the node's outcome.
-    pub(super) fn abandon_event(&self, code: &str, remedy: &str) -> Event {
+    pub(super) fn abandon_event(&self, code: Code, remedy: &str) -> Event {
         match (&self.state.cancelled, &self.state.failure) {
             (Some(cancel), None) => return cancelled(self.state, self.observed, cancel, self.now),
             // The rollback was cancelled, so the update ends with its original failure.
@@ -157,7 +157,7 @@ impl NodeContext<'_> {
         let (code, remedy) = why.unwrap_or_else(|| {
             let id = self.observed.update;
             let found = "the node was left unchanged; the preceding events give the reason";
-            (reason::NODE_LET_GO, format!("{found}: `esdb-rollout history {id}`"))
+            (Code::NODE_LET_GO, format!("{found}: `esdb-rollout history {id}`"))
         });
         self.abandon_event(code, &remedy)
     }

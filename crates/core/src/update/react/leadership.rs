@@ -7,7 +7,7 @@ use super::super::limits::{LASTING, PERSON_AFTER, PRIORITY_TRIES_MAX, RESIGNATIO
 use super::super::measurement::Measurement;
 use super::super::observed::InstanceSeen;
 use super::super::safety;
-use super::super::state::{CANCELLED, Lowered, Step};
+use super::super::state::{Lowered, Step};
 use super::intent::IntentStatus;
 use super::{NodeContext, Proposal, UpdateContext, record, record_all};
 use crate::domain::agreement::{Agreement, in_words};
@@ -78,27 +78,27 @@ impl NodeContext<'_> {
     }
 
     /// The failure code and remedy once all attempts to lower the leader's priority, or to make it resign, have failed.
-    pub(super) fn transfer_failure(&self) -> Option<(&'static str, String)> {
+    pub(super) fn transfer_failure(&self) -> Option<(Code, String)> {
         let again = self.try_again();
         if self.current.lowerings >= PRIORITY_TRIES_MAX && !self.current.marks.contains_key(&Step::PriorityLowered) {
             let remedy = format!(
                 "the leader's priority could not be lowered; add the worker's user to $ops, check that the node serves \
                  /admin, then {again}"
             );
-            return Some((reason::PRIORITY_NOT_LOWERED, remedy));
+            return Some((Code::PRIORITY_NOT_LOWERED, remedy));
         }
         (self.current.resignations >= RESIGNATIONS_MAX).then(|| {
             let remedy = format!(
                 "the node is still the leader after {RESIGNATIONS_MAX} resignations; check its log and that all voters \
                  can reach each other, then {again}"
             );
-            (reason::LEADER_DOES_NOT_RESIGN, remedy)
+            (Code::LEADER_DOES_NOT_RESIGN, remedy)
         })
     }
 
     /// The failure code and remedy if the cluster cannot fail over. They do not wait for the voter that has restarted.
-    pub(super) fn failover_failure(&self) -> Option<(&'static str, String)> {
-        Some((reason::LEADER_DOES_NOT_RESIGN, format!("{}, then {}", self.no_failover?, self.try_again())))
+    pub(super) fn failover_failure(&self) -> Option<(Code, String)> {
+        Some((Code::LEADER_DOES_NOT_RESIGN, format!("{}, then {}", self.no_failover?, self.try_again())))
     }
 
     pub(super) fn priority_lowered(&self) -> Option<Proposal> {
@@ -191,7 +191,7 @@ impl NodeContext<'_> {
         }
         let Some(own) = self.own_entry() else {
             if self.state.cancelled.is_some() && self.is_priority_unrestorable(&self.current.node) {
-                let end = || record(self.abandon_event(CANCELLED, &self.unchanged_remedy()));
+                let end = || record(self.abandon_event(Code::CANCELLED, &self.unchanged_remedy()));
                 return Some(self.remove_tag(vec![]).unwrap_or_else(end));
             }
             let since = self.now.since(self.current.step_seen);

@@ -4,8 +4,7 @@ use super::super::event::*;
 use super::super::plan::was_dropped;
 use super::super::safety;
 use super::super::state::{
-    CANCELLED, DATA_LOST, FOREIGN_CHANGE, FOREIGN_TYPE, FailedStart, Lowered, PRIORITY_LOST, PROJECTIONS_STOPPED,
-    ROLLED_BACK, SERVER_UPGRADED, SERVER_VERSION, Step,
+    CANCELLED, DATA_LOST, FOREIGN_CHANGE, FOREIGN_TYPE, FailedStart, Lowered, ROLLED_BACK, Step,
 };
 use super::external_changes::describe_change;
 use super::{NodeContext, Proposal, record_all};
@@ -196,7 +195,7 @@ impl NodeContext<'_> {
         let expected = "running, as before the leader change";
         let found = stopped.join(", ");
         (leadership_transferred && !stopped.is_empty())
-            .then(|| self.unexpected_state(PROJECTIONS_STOPPED, found, expected, safety::evidence(&self.cluster)))
+            .then(|| self.unexpected_state(Code::PROJECTIONS_STOPPED, found, expected, safety::evidence(&self.cluster)))
     }
 
     /// Reports a server version that differs from the plan. The change is expected in three cases: the node is being
@@ -213,7 +212,7 @@ impl NodeContext<'_> {
         let newer = is.map(release) > was.map(release);
         let expected = rolled_out || self.current.rolling_back || self.operation.may_upgrade_the_server() && newer;
         let in_words = |version: Option<&str>| version.unwrap_or("older than 23.10").to_owned();
-        let what = if expected { SERVER_UPGRADED } else { SERVER_VERSION };
+        let what = if expected { Code::SERVER_UPGRADED } else { Code::SERVER_VERSION };
         Some(self.unexpected_state(what, in_words(is), &in_words(was), safety::evidence(&self.cluster)))
     }
 
@@ -226,7 +225,7 @@ impl NodeContext<'_> {
         let was = track.and_then(|track| track.priority_when_taken()).unwrap_or(planned.priority);
         (own.priority != was && !own.is_read_only_replica).then(|| {
             let evidence = safety::evidence(&self.cluster);
-            self.unexpected_state(PRIORITY_LOST, own.priority.to_string(), &was.to_string(), evidence)
+            self.unexpected_state(Code::PRIORITY_LOST, own.priority.to_string(), &was.to_string(), evidence)
         })
     }
 }

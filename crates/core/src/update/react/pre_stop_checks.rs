@@ -9,7 +9,7 @@ use super::super::limits::{LASTING, PERSON_AFTER, RESIGNATION_TIMEOUT, RESTART_R
 use super::super::measurement::Measurement;
 use super::super::observed::{InstanceSeen, Observed};
 use super::super::safety::{self, Blocker, Restarted};
-use super::super::state::{AwaitedApproval, OTHER_OFF, OTHER_TERMINATED, State, VOTER_RESTARTED};
+use super::super::state::{AwaitedApproval, OTHER_OFF, State, VOTER_RESTARTED};
 use super::super::window;
 use super::parking::park;
 use super::{Halt, Proposal, UpdateContext, Waiting};
@@ -22,7 +22,7 @@ pub(super) enum Obstacle {
     /// The problem clears by itself or an operator fixes it. The value is the step to take in the meantime.
     Transient(Proposal),
     /// Waiting does not help. The node fails with this code and remedy.
-    Permanent(&'static str, String),
+    Permanent(Code, String),
 }
 
 /// The request's maintenance window, if it is closed. A rollback that an operator requests ignores the window; an
@@ -39,13 +39,13 @@ impl<'a> UpdateContext<'a> {
     /// The first obstacle to stopping `node`, given the `blockers` that [`safety`] found.
     pub(super) fn obstacle(&self, node: &NodeName, blockers: &[Blocker]) -> Option<Obstacle> {
         if blockers.iter().any(|b| matches!(b, Blocker::UnexpectedMember(_))) {
-            return Some(Obstacle::Permanent(reason::UNEXPECTED_MEMBER, self.membership_change_remedy()));
+            return Some(Obstacle::Permanent(Code::UNEXPECTED_MEMBER, self.membership_change_remedy()));
         }
         let Some(first) = blockers.iter().find(|b| !matches!(b, Blocker::Leads | Blocker::CalledLeader)) else {
             return self.restarted_beside(node, "stopping").map(Obstacle::Transient);
         };
         if let Some(remedy) = self.termination_remedy() {
-            return Some(Obstacle::Permanent(OTHER_TERMINATED, remedy));
+            return Some(Obstacle::Permanent(Code::OTHER_INSTANCE_TERMINATED, remedy));
         }
         let waits = self.blocked_by_external_stop(node);
         Some(Obstacle::Transient(waits.unwrap_or_else(|| self.blocked(first, &format!("waiting to stop {node}")))))

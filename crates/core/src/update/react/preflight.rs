@@ -67,7 +67,7 @@ pub(crate) fn held_by_checks_for(
         let found = format!("a preflight check now fails: {}; expected {}{others}", first.found, first.wanted);
         // Wait before parking, because some failures clear quickly: expired credentials are renewed, for example.
         if !is_recorded(check.code) || state.delayed_seen.is_none_or(|at| now.since(at) <= LASTING) {
-            return Some(delayed(state, Code::of_check(check.code), found, vec![]));
+            return Some(delayed(state, check.id, found, vec![]));
         }
         let or_waive = if check.waivable {
             format!(", and start a new update for the remaining nodes with --waive {}", check.code)
@@ -78,7 +78,7 @@ pub(crate) fn held_by_checks_for(
             "{}; the update then continues automatically; or cancel it: `esdb-rollout cancel {}`{or_waive}",
             first.remedy, observed.update
         );
-        return Some(parked(state, Code::of_check(check.code), found, &remedy));
+        return Some(parked(state, check.id, found, &remedy));
     }
     // As in a plan, a check that gets no response counts as unknown. The delay is recorded first, so that the history
     // shows which checks were unknown when the node was selected.

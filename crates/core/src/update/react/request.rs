@@ -52,7 +52,7 @@ pub(super) fn before_plan(state: &State, spec: &ResolvedSpec, observed: &Observe
         }
         Planning::Refused(reasons) => reject(reasons),
         Planning::Incomplete(missing) if now.since(since) > SURVEY_TIMEOUT => {
-            reject(vec![plan::reason("clusterNotObservable", missing.join(", "))])
+            reject(vec![plan::failed_check(Code::CLUSTER_NOT_OBSERVABLE, missing.join(", "))])
         }
         Planning::Incomplete(missing) => wait(state, Code::SURVEYING, missing.join(", "), vec![]),
     }

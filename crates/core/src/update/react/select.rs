@@ -22,7 +22,7 @@ use crate::domain::agreement::{Agreement, in_words};
 use crate::domain::cluster::NodeState;
 use crate::domain::ids::{InstanceType, NodeName};
 use crate::domain::instance::InstanceState;
-use crate::domain::reason::{self, Code};
+use crate::domain::reason::Code;
 use crate::domain::time::Moment;
 
 /// A node that remains to be updated, with its current status.
@@ -173,9 +173,9 @@ impl UpdateContext<'_> {
             Obstacle::Transient(next) => next,
             Obstacle::Permanent(code, remedy) => {
                 // During a rollback after a failure, the update ends with that original failure.
-                let failure = self.state.failure.as_ref().filter(|_| code != reason::UNEXPECTED_MEMBER);
+                let failure = self.state.failure.as_ref().filter(|_| code != Code::UNEXPECTED_MEMBER);
                 let failure = failure.map(|f| (f.code.as_str(), f.remedy.as_str()));
-                let (code, remedy) = failure.unwrap_or((code, &remedy));
+                let (code, remedy) = failure.unwrap_or((code.as_str(), &remedy));
                 record(failure_end(self.state, self.observed, code, remedy, self.now))
             }
         })

@@ -10,7 +10,7 @@ use super::super::limits::{
 };
 use super::super::measurement::Measurement;
 use super::super::observed::InstanceSeen;
-use super::super::state::{FOREIGN_START, FOREIGN_TYPE, FailedStart, Step};
+use super::super::state::{FailedStart, Step};
 use super::backoff::next_start_after;
 use super::external_changes::cloudtrail_hint;
 use super::intent::IntentStatus;
@@ -79,7 +79,7 @@ impl NodeContext<'_> {
         // The type last recorded may already be the external one, so compare with the intended type.
         let expected = current.intended_type.as_ref().unwrap_or(&current.old_type);
         (!ours).then(|| {
-            self.unexpected_state(FOREIGN_TYPE, found.to_string(), expected.as_str(), self.type_evidence(seen))
+            self.unexpected_state(Code::INSTANCE_TYPE, found.to_string(), expected.as_str(), self.type_evidence(seen))
         })
     }
 
@@ -239,7 +239,12 @@ impl NodeContext<'_> {
         (!was_requested && !by_ticket && self.current.return_types.first() != Some(has)).then(|| {
             let unnamed = cloudtrail_hint("started the instance: look for StartInstances");
             let observed = self.ec2_evidence(seen).into_iter().chain([unnamed]).collect();
-            self.unexpected_state(FOREIGN_START, format!("running as {has}"), "stopped, pending its change", observed)
+            self.unexpected_state(
+                Code::INSTANCE_STARTED,
+                format!("running as {has}"),
+                "stopped, pending its change",
+                observed,
+            )
         })
     }
 

@@ -7,7 +7,7 @@ use super::super::measurement::Measurement;
 use super::super::observed::InstanceSeen;
 use super::super::refusal::Refusal;
 use super::super::safety::{self, Blocker};
-use super::super::state::{INSTANCE_NOT_THE_NODES, INSTANCE_TERMINATED, STOP_NOT_DONE, TURNED_BACK};
+use super::super::state::{INSTANCE_NOT_THE_NODES, INSTANCE_TERMINATED, TURNED_BACK};
 use super::intent::IntentStatus;
 use super::pre_stop_checks::{Obstacle, closed_window};
 use super::{NodeContext, Proposal, record, record_all};
@@ -26,7 +26,7 @@ pub(super) const STUCK_HOST: &str =
 
 impl NodeContext<'_> {
     /// The failure code and remedy for a node that was not stopped.
-    pub(super) fn why_not_stopped(&self, refusal: &Refusal) -> (&'static str, String) {
+    pub(super) fn why_not_stopped(&self, refusal: &Refusal) -> (Code, String) {
         let again = self.try_again();
         if refusal.code == INSTANCE_NOT_THE_NODES {
             let (instance, node) = (&self.current.instance, &self.current.node);
@@ -34,7 +34,7 @@ impl NodeContext<'_> {
                 "{instance} was stopped and started again, but {node} does not run on it; check that its workload has \
                  recovered, correct the instance_id and address of {node} in the worker's configuration, then {again}"
             );
-            return (INSTANCE_NOT_THE_NODES, remedy);
+            return (Code::INSTANCE_NOT_THE_NODES, remedy);
         }
         let why = match refusal.code.as_str() {
             reason::STORE_SLOW => {
@@ -52,10 +52,10 @@ impl NodeContext<'_> {
             _ => {
                 let found = without_code(&refusal.to_string());
                 let remedy = format!("EC2 refused to stop the instance ({found}); fix the cause, then {again}");
-                return (reason::STOP_REFUSED, remedy);
+                return (Code::STOP_REFUSED, remedy);
             }
         };
-        (reason::STOP_REFUSED, format!("{why}; then {again}"))
+        (Code::STOP_REFUSED, format!("{why}; then {again}"))
     }
 
     /// Evaluates EC2's description after the stop was requested. Returns `None` if the instance is running as before.
@@ -264,6 +264,6 @@ impl NodeContext<'_> {
     /// Records that the stop did not happen and will not. The instance keeps running.
     pub(super) fn not_stopped(&self, code: &str, message: &str) -> Proposal {
         let observed = self.description().map(|s| self.ec2_evidence(s)).unwrap_or_default();
-        self.record_refusal(STOP_NOT_DONE, Refusal::new(code, message), "a stopping instance", observed)
+        self.record_refusal(Code::STOP_NOT_DONE, Refusal::new(code, message), "a stopping instance", observed)
     }
 }

@@ -4,7 +4,7 @@ use super::super::event::*;
 use super::facts::is_intentional;
 use super::{ADDED_TYPES, Body, End, Recorded, State, node_of};
 use crate::domain::ids::Revision;
-use crate::domain::reason;
+use crate::domain::reason::{self, Code};
 use crate::domain::time::Moment;
 
 impl State {
@@ -78,7 +78,7 @@ impl State {
         let bad = |found: String| {
             let wanted = "a valid UpdateRequested as the first event of the stream";
             let remedy = "append a corrected UpdateRequested to a new clusterUpdate-{uuid} stream";
-            Reason::new(reason::BAD_REQUEST, found, wanted, remedy)
+            Reason::of(Code::BAD_REQUEST, found, wanted, remedy)
         };
         match body {
             Body::Event(event) => {

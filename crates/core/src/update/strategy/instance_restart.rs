@@ -7,6 +7,7 @@
 
 use super::NodeChange;
 use crate::domain::ids::{InstanceType, NodeName};
+use crate::domain::reason::Code;
 use crate::update::event::{Reason, UpdateRequested};
 
 pub(super) fn check(request: &UpdateRequested) -> Vec<Reason> {
@@ -19,7 +20,7 @@ pub(super) fn check(request: &UpdateRequested) -> Vec<Reason> {
     let reason = |(field, found): (&str, String)| {
         let remedy = format!("omit {field}, or request a resize (Ec2InstanceTypeUpdate)");
         let wanted = "no instance type, because only a resize changes it";
-        Reason::new("targetTypeNotWanted", format!("{field} {found}"), wanted, remedy)
+        Reason::of(Code::TARGET_TYPE_NOT_WANTED, format!("{field} {found}"), wanted, remedy)
     };
     target.into_iter().chain(fallbacks).map(reason).collect()
 }

@@ -9,6 +9,7 @@
 use super::NodeChange;
 use crate::domain::ids::{InstanceType, NodeName};
 use crate::domain::instance::Instance;
+use crate::domain::reason::Code;
 use crate::update::event::{Reason, UpdateRequested};
 
 pub(super) fn check(request: &UpdateRequested) -> Vec<Reason> {
@@ -24,7 +25,7 @@ pub(super) fn check(request: &UpdateRequested) -> Vec<Reason> {
     let wanted = "one instance type for all nodes, such as m6i.large, or `m6i.large,NODE=TYPE` to give one node a \
          different type";
     let remedy = "add --target-type TYPE, or `targetInstanceType` in a request document";
-    vec![Reason::new("targetTypeMissing", found, wanted, remedy)]
+    vec![Reason::of(Code::TARGET_TYPE_MISSING, found, wanted, remedy)]
 }
 
 pub(super) fn change(

@@ -8,6 +8,7 @@ use std::fmt;
 
 use super::commands::{Gate, UpdateRequested};
 use crate::domain::ids::{Incarnation, NodeName, Revision, WorkerName};
+use crate::domain::reason::Code;
 use crate::domain::stored::stored;
 use crate::domain::writes::{ProbedWrites, at_most};
 
@@ -146,6 +147,12 @@ with_requester! {
 }
 
 impl Reason {
+    /// Like [`Self::new`], with a code from the table.
+    #[doc(hidden)]
+    pub fn of(code: Code, found: impl Into<String>, wanted: impl Into<String>, remedy: impl Into<String>) -> Self {
+        Self { code: code.into(), found: found.into(), wanted: wanted.into(), remedy: remedy.into() }
+    }
+
     /// Creates a reason from a stable code, the actual and expected state, and the remedy.
     pub fn new(code: &str, found: impl Into<String>, wanted: impl Into<String>, remedy: impl Into<String>) -> Self {
         Self { code: code.to_owned(), found: found.into(), wanted: wanted.into(), remedy: remedy.into() }
