@@ -138,6 +138,9 @@ async function assertCopyableCommands(/** @type {Page} */ page) {
     });
     await page.locator('#remedy', { hasText: remedy.slice(1, 6) }).waitFor();
     assert.deepEqual(await page.locator('#remedy .command code').allTextContents(), commands);
+    const text = await page.locator('#remedy').innerText();
+    assert.equal(text.split(loop).length - 1, commands.length, text);
+    assert.ok(text.includes('esdb-rollout cancel 1'), text);
     await page.unrouteAll({ behavior: 'wait' });
   }
 }

@@ -149,9 +149,9 @@ function copyable(command) {
 function remedy(text) {
   const parts = splitCode(sentence(text));
   const at = parts.findIndex((part, index) => index % 2 === 1 && part.includes(' '));
-  const isLast = at === parts.length - 2 && parts.at(-1) === '.';
-  const shown = isLast ? parts.slice(0, at) : parts;
-  return [el('p', {}, withCode(shown)), ...at > 0 ? [copyable(parts[at])] : []];
+  if (at < 0) return [el('p', {}, withCode(parts))];
+  const rest = [capitalize(parts[at + 1].replace(/^[\s.,;]+/, '')), ...parts.slice(at + 2)];
+  return [el('p', {}, withCode(parts.slice(0, at))), copyable(parts[at]), ...rest.some(Boolean) ? [el('p', {}, withCode(rest))] : []];
 }
 
 const ended = ['completed', 'failed', 'cancelled', 'rejected'];
