@@ -23,16 +23,16 @@ use crate::config::Config;
 use crate::domain::ids::{NodeName, Revision, UpdateId};
 use crate::domain::reason;
 use crate::exit::Exit;
-use crate::foreground::is_paused_by_an_operator;
+
 use crate::ports::{Clock, EventLog};
 use crate::update::event::*;
 use crate::update::state::{Body, State, Step};
 use crate::update::window::closed;
-use crate::views::plain;
 use crate::views::plan::not_yet;
 use crate::views::trouble::Heard;
 use crate::views::update_state::UpdateState;
 use crate::views::why::held_by_a_person;
+use crate::views::{plain, unattended};
 use crate::worker::FailuresReviewed;
 
 // The released name of this type.
@@ -203,8 +203,7 @@ async fn note_next_step(tracked: &Tracked, log: &dyn EventLog, clock: &dyn Clock
         note(&format!("Follow it with: esdb-rollout watch {update}"));
     }
     match progress.silence() {
-        Some(_) if heard.has_exited() => note(&format!("Its `apply` has exited. {}", after_an_exit(update, state))),
-        Some(silence) => note(&dead_worker(tracked, &heard, clock).unwrap_or(silence)),
+        Some(silence) => note(&without_its_worker(tracked, &heard, clock).unwrap_or(silence)),
         None if state.end.is_none() && heard.is_foreground() => {
             note(&format!(
                 "If the `apply` that runs the update has been killed, run: esdb-rollout apply --update {update}"
@@ -217,19 +216,20 @@ async fn note_next_step(tracked: &Tracked, log: &dyn EventLog, clock: &dyn Clock
     }
 }
 
-/// How to continue an update whose `apply` has exited. Another `apply` does nothing during an operator's pause.
-fn after_an_exit(update: UpdateId, state: &State) -> String {
-    let resume =
-        is_paused_by_an_operator(state).then(|| format!("end the pause with `esdb-rollout resume {update}`, and "));
-    format!("To continue, {}run: esdb-rollout apply --update {update}", resume.unwrap_or_default())
-}
-
-/// What to do if the lease holder is dead. The nodes are not polled, so a stopped one may have returned.
-fn dead_worker(tracked: &Tracked, heard: &Heard, clock: &dyn Clock) -> Option<String> {
+/// What to do if the lease holder is dead or has exited. The nodes are not polled, so a stopped one may have returned.
+fn without_its_worker(tracked: &Tracked, heard: &Heard, clock: &dyn Clock) -> Option<String> {
     let account = tracked.account(heard, clock);
-    let problem = account.problem().filter(|problem| problem.code == reason::NO_WORKER)?;
-    let down = account.progress.not_running.iter().map(|node| format!("{node} was NOT RUNNING as last recorded"));
-    Some(plain(&Vec::from_iter(down.chain([problem.message.clone()]).chain(problem.remedy.clone())).join("; ")))
+    let is_node_out = account.absences.iter().any(|absence| absence.is_out_of_service);
+    let advice = if heard.has_exited() && !is_node_out {
+        let steps = unattended::steps(tracked.update, tracked.state()).join("\nThen: ");
+        format!("Its `apply` has exited.\nNext: {steps}")
+    } else {
+        let problem = account.problem().filter(|problem| problem.code == reason::NO_WORKER)?;
+        plain(&format!("{}; {}", problem.message, problem.remedy.as_deref()?))
+    };
+    let down =
+        |node| format!("{node} was NOT RUNNING as last recorded; to check: esdb-rollout status {}", tracked.update);
+    Some(account.progress.not_running.iter().map(|node| plain(&down(node)) + "\n").chain([advice]).collect())
 }
 
 /// The text after the options in the help of `retry`.
@@ -429,14 +429,14 @@ async fn send(update: UpdateId, command: Event, log: &dyn EventLog, clock: &dyn 
                 note(&text);
             }
             note(&match has_exited {
-                true => format!("the command is stored. {}", after_an_exit(update, tracked.state())),
+                true => "the command is stored.".to_owned(),
                 false => format!(
-                    "no worker responded within {} s. The command is stored and takes effect when a worker reads it.\n{}",
-                    RESPONSE_TIMEOUT.as_secs(),
-                    dead_worker(&tracked, &of_worker(log, clock, tracked.state()).await, clock)
-                        .unwrap_or_else(|| format!("Check that a worker is running. {}", without_a_worker(update)))
+                    "no worker responded within {} s. The command is stored and takes effect when a worker reads it.",
+                    RESPONSE_TIMEOUT.as_secs()
                 ),
             });
+            let advice = without_its_worker(&tracked, &of_worker(log, clock, tracked.state()).await, clock);
+            note(&advice.unwrap_or_else(|| format!("Check that a worker is running. {}", without_a_worker(update))));
             return Ok(Exit::Completed);
         }
         tokio::time::sleep(POLL_INTERVAL).await;

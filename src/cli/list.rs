@@ -116,15 +116,10 @@ pub(super) async fn execute(
         Output::Table => {
             let mut text = columns(&rows(&accounts));
             for account in &accounts {
-                let Some(problem) = account.problem() else { continue };
+                let problem = account.problem();
                 let Account { progress, status, .. } = account;
                 let failure = progress.task_failure.as_ref().map(|failure| failure.message.clone());
-                let alerts = status.alert_lines(problem);
-                let unwatched = status.unwatched().map(|notice| match notice.command == problem.command {
-                    true => notice.line(clock.wall()),
-                    false => notice.advice(clock.wall()),
-                });
-                for line in failure.into_iter().chain(alerts).chain(unwatched) {
+                for line in problem.and(failure).into_iter().chain(status.attention_lines(problem)) {
                     text.push_str(&format!("{}: {}\n", progress.update, plain(&line)));
                 }
             }

@@ -47,8 +47,8 @@ pub(super) fn offered(update: UpdateId, folded: &Update) -> Vec<SteeringCommand>
         }
         SteeringCommand::Approve => is_active && state.awaited.is_some(),
         SteeringCommand::Retry => is_active && retryable_revision(state).is_some(),
-        SteeringCommand::Resume => is_active && state.paused.is_some(),
-        SteeringCommand::Pause => is_active && state.paused.is_none() && state.plan.is_some(),
+        SteeringCommand::Resume => is_active && state.expected_pause().is_some(),
+        SteeringCommand::Pause => is_active && state.expected_pause().is_none() && state.plan.is_some(),
         SteeringCommand::Rollback if !folded.spec().operation.is_reversible() => false,
         SteeringCommand::Rollback => {
             is_active && state.rollback.is_none() && (state.in_hand.is_some() || state.to_roll_back().next().is_some())

@@ -317,12 +317,16 @@ fn after_a_kill_each_command_gives_the_remaining_steps_once() {
         let (_, output) = fixture.outcome(line);
         let parts = ["apply --recover", "esdb-rollout resume", "apply --update", "repeat this"];
         assert_eq!(parts.map(|part| output.matches(part).count()), expected, "{output}");
+        output
     };
     steps(&["pause"], [1, 0, 0, 0]);
-    steps(&["apply", "--recover"], [0, 1, 1, 0]);
+    let output = steps(&["apply", "--recover"], [0, 1, 1, 0]);
+    assert!(output.contains("holds the lease") && !output.contains("to pause it"), "{output}");
+    steps(&["list"], [0, 1, 1, 0]);
     steps(&["resume"], [0, 0, 1, 0]);
     steps(&["pause"], [0, 1, 1, 0]);
-    steps(&["rollback"], [0, 1, 1, 0]);
+    steps(&["list"], [0, 1, 1, 0]);
+    steps(&["rollback"], [0, 0, 1, 0]);
 }
 
 #[test]

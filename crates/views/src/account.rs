@@ -12,6 +12,7 @@ use super::overview::Overview;
 use super::progress::Progress;
 use super::status::{Status, is_of_the_cluster};
 use super::trouble::{Heard, Trouble};
+use super::unattended::{waits_for_an_operator, with_pending_pauses};
 use super::update_notices::{self, REQUEST_QUEUED};
 use super::update_state::UpdateState;
 use super::why::Why;
@@ -21,7 +22,7 @@ use crate::domain::ids::{ClusterName, UpdateId};
 use crate::domain::reason::{self, Code};
 use crate::update::event::Event;
 use crate::update::measurement::Measurement;
-use crate::update::state::{State, UnansweredCommand};
+use crate::update::state::State;
 
 /// The full status of an update: its progress and its problem, if any.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -63,8 +64,16 @@ impl Account {
         heard: &Heard,
         now: Timestamp,
     ) -> Self {
+        // Without a worker, a pause or resumption may stay unread for days. `paused` remains what was recorded.
+        let expected = heard.silent.filter(|_| state.end.is_none()).and_then(|_| with_pending_pauses(state));
+        if let Some(expected) = &expected {
+            progress =
+                Progress { paused: progress.paused, ..Progress::in_history(progress.update, expected, history, now) };
+        }
+        let state = expected.as_ref().unwrap_or(state);
         // An `apply` exits by design while its update waits for an operator.
-        let is_unwatched = heard.has_exited && state.end.is_none() && waits_for_an_operator(state);
+        let is_node_out = CurrentNode::of(state, history.update()).is_some_and(|current| current.is_restart_expected);
+        let is_unwatched = heard.has_exited && !is_node_out && state.end.is_none() && waits_for_an_operator(state);
         let heard = &Heard { silent: heard.silent.filter(|_| !is_unwatched), ..heard.clone() };
         let mut absences = absence::of_update(state, history, heard, now);
         progress.not_running = absence::not_running(&absences);
@@ -140,22 +149,6 @@ impl Account {
         latest.add(std::mem::take(&mut self.status.notices).into_iter().filter(|own| !is_of_the_cluster(&own.code)));
         self.status = latest;
     }
-}
-
-/// Whether the update is paused or needs attention, and no pending command could change that.
-fn waits_for_an_operator(state: &State) -> bool {
-    let read_up_to = state.parked_at.max(state.holder.as_ref().map(|holder| holder.revision));
-    // A rollback and a cancellation stay pending until the update ends.
-    let is_blocked = |pending: &UnansweredCommand| {
-        let was_read = Some(pending.revision) < read_up_to;
-        match pending.command.as_deref() {
-            // It has already cleared the pauses and approvals that it overrides.
-            Ok(Event::RollbackRequested(_)) => was_read || state.paused.is_some() || state.awaited.is_some(),
-            Ok(Event::CancelRequested(_)) => was_read && state.parked.is_some(),
-            Ok(_) | Err(_) => false,
-        }
-    };
-    (state.paused.is_some() || state.needs_a_person()) && state.unanswered.iter().all(is_blocked)
 }
 
 /// Updates the time left of a delay, which the stream records only once.

@@ -40,6 +40,8 @@ pub mod task_failure;
 mod test_history;
 pub mod timeline;
 pub mod trouble;
+#[doc(hidden)]
+pub mod unattended;
 pub mod unfinished;
 #[doc(hidden)]
 pub mod update_notices;

@@ -143,7 +143,11 @@ const MIN_REMAINING_SHARE: f64 = 0.1;
 /// Estimates the time left, unless the update is blocked. The time per node is the average of the finished nodes. Until
 /// a node has finished, the plan's `estimate` is used instead.
 fn seconds_left(progress: &Progress, state: &State, estimate: Option<f64>) -> Option<f64> {
-    let is_blocked = progress.paused || progress.cancelling || progress.stuck || state.awaited.is_some();
+    let is_blocked = progress.paused
+        || state.expected_pause().is_some()
+        || progress.cancelling
+        || progress.stuck
+        || state.awaited.is_some();
     let reason = progress.waiting.as_ref().map(|why| why.code.as_str());
     let lacks_a_worker = matches!(reason, Some(NO_WORKER | WORKER_KEEPS_ENDING));
     if progress.verdict != "running" || is_blocked || lacks_a_worker || state.goes_back() {

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use esdb_rollout_core::foreground::is_paused_by_an_operator;
 use jiff::Timestamp;
 
 use super::absence::Absence;
@@ -13,6 +12,7 @@ use super::notice::{ALERT_DELAY, Notice, Severity};
 use super::progress::Progress;
 use super::status::{QUORUM_LOST, Status, VOTER_DOWN};
 use super::trouble::{Heard, Restarts, STORE_AWAY, STORE_AWAY_AFTER, WORKER_KEEPS_ENDING};
+use super::unattended::{self, approve_command};
 use super::why::{NO_WORKER, Why, held_by_a_person, resume_command};
 use super::{events, names, quoted, short_seconds};
 use crate::aggregate::codes::{GROUP_NOT_RESUMED, GROUP_NOT_SUSPENDED, GROUP_SUSPENSION_LIFTED};
@@ -25,6 +25,8 @@ use crate::update::event::{Event, UpdateParked};
 use crate::update::plan::LEAVING_CHECK;
 use crate::update::react::{describe_change, next_start_after};
 use crate::update::state::{FOREIGN_STOP, OTHER_OFF, Recorded, State, Step, TLS_FAILED};
+
+pub(crate) const AWAITS_APPROVAL: &str = "the update is waiting for approval";
 
 /// Diagnoses an update. Returns `None` if it needs no attention.
 pub(crate) fn of(
@@ -132,16 +134,13 @@ fn next_command(progress: &Progress, state: &State, history: &History, heard: &H
     let current = CurrentNode::of(state, history.update());
     match (code, &state.awaited) {
         _ if state.end.is_some() => None,
-        (NO_WORKER, _) if resumes_first(state, current, heard) => Some(format!("esdb-rollout resume {update}")),
-        (NO_WORKER, _) => Some(restart_command(progress, current, heard)),
+        (NO_WORKER, _) => restart_commands(progress, state, current, heard).into_iter().next(),
         (STORE_AWAY, _) if current.is_none() && heard.mute.is_empty() => {
             unproven_leader(history.update()).map(|canary| resign_by_hand(&canary.selected.resign_url).1)
         }
         (STORE_AWAY, _) => current.filter(is_stopped).map(|current| start_command(&current, state, heard)),
         (reason::PAUSED, _) => Some(resume_command(update, state)),
-        (reason::APPROVAL_AWAITED, Some(awaited)) => {
-            Some(format!("esdb-rollout approve {update} --answers {}", awaited.revision))
-        }
+        (reason::APPROVAL_AWAITED, Some(awaited)) => Some(approve_command(update, awaited)),
         _ => skipped_by_retry(state, history, code).map(|_| format!("esdb-rollout retry {update}")),
     }
 }
@@ -154,19 +153,19 @@ fn skipped_by_retry(state: &State, history: &History, code: &str) -> Option<&'st
     Some(Override::of(gate, None)?.skips)
 }
 
-/// Whether another `apply` would exit at once, because of an operator's pause. That pause may still be pending.
-fn resumes_first(state: &State, current: Option<CurrentNode<'_>>, heard: &Heard) -> bool {
-    heard.is_foreground && is_paused_by_an_operator(state) && current.is_none_or(|current| !current.is_restart_expected)
-}
-
-/// The command that replaces a dead lease holder.
-fn restart_command(progress: &Progress, current: Option<CurrentNode<'_>>, heard: &Heard) -> String {
+/// The commands that replace a dead lease holder, in order.
+fn restart_commands(
+    progress: &Progress,
+    state: &State,
+    current: Option<CurrentNode<'_>>,
+    heard: &Heard,
+) -> Vec<String> {
     match &progress.cluster {
-        _ if !heard.is_foreground => "esdb-rollout worker".to_owned(),
+        _ if !heard.is_foreground => vec!["esdb-rollout worker".to_owned()],
         Some(cluster) if current.is_some_and(|current| current.is_restart_expected) => {
-            format!("esdb-rollout apply --recover --cluster {}", quoted(cluster.as_str()))
+            vec![format!("esdb-rollout apply --recover --cluster {}", quoted(cluster.as_str()))]
         }
-        _ => format!("esdb-rollout apply --update {}", progress.update),
+        _ => unattended::steps(progress.update, state),
     }
 }
 
@@ -199,11 +198,10 @@ fn worker_problem(
         true => format!("no process has run the update for {}", short_seconds(silent)),
         false => format!("worker {worker} holds the lease but has sent no heartbeat for {}", short_seconds(silent)),
     };
-    let resume = format!("end the pause with `esdb-rollout resume {}`, then continue the update", progress.update);
     let serves = current.is_some_and(|current| heard.serves(state, current.node));
     let remedy = match heard.is_foreground {
         false => "restart it, or start another worker that is configured for this cluster",
-        true if resumes_first(state, current, heard) => &resume,
+
         true if current.is_some_and(|current| current.is_restart_expected) => match serves {
             true => "its `apply` has ended; finish the node's update",
             false => "its `apply` has ended; bring the node back",
@@ -211,7 +209,7 @@ fn worker_problem(
         true if heard.has_exited => "to continue the update",
         true => "its `apply` has ended; continue the update",
     };
-    let remedy = format!("{remedy}: `{}`", restart_command(progress, current, heard));
+    let remedy = format!("{remedy}: `{}`", restart_commands(progress, state, current, heard).join("`, then `"));
     Some((Why::of(Code::NO_WORKER, found).remedy(remedy), silent))
 }
 
@@ -345,7 +343,7 @@ fn title(
         (STORE_AWAY, false, false) => format!("{}, and {} {is} DOWN", not_responding(unresponsive), names(down)),
         (NO_WORKER, _, true) if heard.has_exited => "the update is waiting for `apply`".to_owned(),
         (NO_WORKER | WORKER_KEEPS_ENDING, _, true) => "the update is stalled: its worker is down".to_owned(),
-        (reason::APPROVAL_AWAITED, _, true) => "the update is waiting for approval".to_owned(),
+        (reason::APPROVAL_AWAITED, _, true) => AWAITS_APPROVAL.to_owned(),
         (RESTART_NOT_SEEN, _, true) => format!("{node} has not restarted"),
         (GROUP_NOT_SUSPENDED, _, true) => "the Auto Scaling group is not suspended".to_owned(),
         (LEAVING_CHECK, _, true) => "a voter is leaving its Auto Scaling group".to_owned(),
@@ -377,13 +375,13 @@ mod tests {
     use crate::update::state::{AwaitedApproval, fold};
 
     #[test]
-    fn a_pause_at_a_gate_is_one_notice() {
+    fn a_pause_at_a_gate_has_one_notice_for_each() {
         let mut builder = HistoryBuilder::planned();
         builder.push(PauseRequested::default()).push(UpdatePaused { by: None, why: None });
         let mut state = fold(&builder.history);
         state.awaited = Some(AwaitedApproval { gate: Gate::EachNode, node: None, revision: Revision(4) });
         let notices = Account::of(UPDATE, &state, &builder.history, &Heard::default(), builder.now()).status.notices;
-        assert_eq!(Vec::from_iter(notices.iter().map(|notice| &notice.code)), ["paused"]);
+        assert_eq!(Vec::from_iter(notices.iter().map(|notice| &notice.code)), ["paused", "approvalAwaited"]);
     }
 
     #[test]

@@ -5,6 +5,8 @@ use jiff::Timestamp;
 use super::notice::{Notice, Severity};
 use super::operation::planned_erasure;
 use super::overview::Overview;
+use super::unattended::{apply_command, routine_approval};
+use super::why::awaited;
 use super::why::resume_command;
 use super::{canary, events, length, names, seconds_between, short_seconds};
 use crate::aggregate::{Activity, History, Outage, Update, Warning};
@@ -28,7 +30,8 @@ const FIRST_POLL_SECONDS: f64 = 5.0;
 pub(crate) fn of(overview: &Overview, state: &State, history: &History) -> Vec<Notice> {
     let update = history.update();
     let outages = update.outages().iter().filter_map(|outage| past_outage(outage, history));
-    let kept = paused(overview.update, state).into_iter().chain(kept_node(state)).chain(reservations(update));
+    let held = paused(overview.update, state).into_iter().chain(approval_after_a_pause(overview.update, state));
+    let kept = held.chain(kept_node(state)).chain(reservations(update));
     outages
         .chain(kept)
         .chain(scheduled(overview))
@@ -106,11 +109,17 @@ fn paused(id: UpdateId, state: &State) -> Option<Notice> {
     Some(Notice { command: Some(resume_command(id, state)), ..info(Code::PAUSED, "the update is paused".to_owned()) })
 }
 
+/// The approval that a paused update also needs.
+fn approval_after_a_pause(id: UpdateId, state: &State) -> Option<Notice> {
+    state.paused.as_ref().filter(|_| state.end.is_none() && state.cancelled.is_none())?;
+    Some(Notice { command: routine_approval(id, state), ..info(Code::APPROVAL_AWAITED, awaited(id, state)?.detail) })
+}
+
 /// The notice for an update that waits for an operator after its `apply` has exited.
 pub(crate) fn unwatched(id: UpdateId) -> Notice {
     let message =
         "its `apply` has exited, so nothing watches the cluster, and only the next `apply` continues the update";
-    let command = format!("esdb-rollout apply --update {id}");
+    let command = apply_command(id);
     Notice {
         remedy: Some(format!("run it last: `{command}`")),
         command: Some(command),

@@ -65,7 +65,7 @@ impl UpdateState {
         let is_working = state.in_hand.as_ref().is_some_and(|current| Activity::of(current).is_under_way());
         let is_delayed = state.delayed.as_ref().is_some_and(|delay| delay.reason == reason);
         match state.awaited.as_ref().filter(|_| is_wanted).map(|awaited| awaited.gate) {
-            _ if state.paused.is_some() && is_wanted => Self::Paused,
+            _ if state.expected_pause().is_some() && is_wanted => Self::Paused,
             Some(Gate::DataUnknown) => Self::Parked,
             Some(_) => Self::Waiting,
             None if reason == reason::NOT_BEFORE || reason == WINDOW_CLOSED && state.order.is_empty() => {

@@ -9,6 +9,7 @@ use super::current_node::down_since;
 use super::old_streams::lacks_added_fields;
 use super::operation::noun;
 use super::problem::ongoing_park;
+use super::unattended::approve_command;
 use super::{names, seconds_between, short_seconds};
 use crate::aggregate::codes::{HOOK_RUNS, NODE_SILENT, RESTART_AWAITED};
 use crate::aggregate::{Activity, CurrentNode, History, Operation, Service};
@@ -435,7 +436,7 @@ pub(crate) fn resume_command(update: UpdateId, state: &State) -> String {
     )
 }
 
-fn awaited(update: UpdateId, state: &State) -> Option<Why> {
+pub(crate) fn awaited(update: UpdateId, state: &State) -> Option<Why> {
     let awaited = state.awaited.as_ref()?;
     // Only a canary is the subject of this gate after its own update.
     let is_canary = |node| awaited.gate == Gate::BeforeLeader && state.results.contains_key(node);
@@ -451,7 +452,7 @@ fn awaited(update: UpdateId, state: &State) -> Option<Why> {
     };
     Some(
         Why::of(Code::APPROVAL_AWAITED, format!("approval required{node} (gate {}){doubt}", awaited.gate))
-            .remedy(format!("{check}to approve: `esdb-rollout approve {update} --answers {}`", awaited.revision)),
+            .remedy(format!("{check}to approve: `{}`", approve_command(update, awaited))),
     )
 }
 

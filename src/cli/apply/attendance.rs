@@ -25,6 +25,7 @@ use crate::foreground::{Ending, Goal, is_paused_by_an_operator};
 use crate::update::state::State;
 use crate::views::current_node::last_known;
 use crate::views::plain;
+use crate::views::unattended::{self, apply_command};
 use crate::worker::advance_checkpoint;
 use crate::worker::session::{Options, Runner, Session, View};
 
@@ -252,13 +253,8 @@ fn member_down(update: UpdateId, state: &State, status: &str) -> String {
 
 /// A line for each command that continues the update, unless the printed `status` has it.
 fn missing_steps(update: UpdateId, state: &State, status: &str) -> String {
-    let resume = is_paused_by_an_operator(state).then(|| format!("esdb-rollout resume {update}"));
-    let steps = resume.into_iter().chain([apply_command(update)]).filter(|command| !status.contains(command));
+    let steps = unattended::steps(update, state).into_iter().filter(|command| !status.contains(command));
     steps.map(|command| format!("\nThen: {command}")).collect()
-}
-
-fn apply_command(update: UpdateId) -> String {
-    format!("esdb-rollout apply --update {update}")
 }
 
 fn with_watcher(step: String, view: &View) -> String {

@@ -47,6 +47,7 @@ use crate::views::plain;
 use crate::views::plan::PlanView;
 use crate::views::status::Status;
 use crate::views::trouble::Heard;
+use crate::views::update_state::UpdateState;
 use crate::worker::session::{Heartbeats, MemberCheck, POLL_INTERVAL};
 use crate::worker::{ClusterHandle, checkpoint, neighbours};
 
@@ -273,13 +274,14 @@ impl Apply<'_> {
     async fn continue_update(&self, tracked: Tracked) -> Result<(Attendance<'_>, Ending), Failure> {
         let (update, state, spec) = (tracked.update, tracked.state(), tracked.history.update().spec().clone());
         let request = state.request.clone().filter(|_| state.end.is_none());
-        if let Some((request, at)) = request.as_ref().zip(state.requested_at) {
+        let is_held = is_paused_by_an_operator(state) && !self.args.start.stay;
+        if let Some((request, at)) = request.as_ref().zip(state.requested_at).filter(|_| !is_held) {
             note(&format!("continuing update {update}: {}", self.headline(&tracked)));
             erasure_cut_off(&spec.operation, request, at).iter().for_each(|what| note(&format!("It erases {what}.")));
         }
         let nodes = state.remaining().count() + usize::from(state.in_hand.is_some());
         let nodes = vec![tracked.history.update().seconds_per_node(); nodes.max(1)];
-        let is_held = is_paused_by_an_operator(state) && !self.args.start.stay;
+
         let mut attendance = Attendance::new(self, tracked);
         let announce = async {
             let Some(request) = &request else { return };
@@ -439,7 +441,12 @@ impl Apply<'_> {
     fn headline(&self, tracked: &Tracked) -> String {
         let mut overview = tracked.account(&Heard::default(), self.foreground.clock()).progress;
         overview.seconds_left = None;
-        plain(&overview.headline())
+        // The stream alone does not show whether a process is running it.
+        plain(&match (overview.state(), &overview.rollback) {
+            (UpdateState::Running, Some(_)) => format!("rollback of the {}", overview.what()),
+            (UpdateState::Running, None) => overview.what(),
+            _ => overview.headline(),
+        })
     }
 
     /// Prints the plan. With `--output json`, stdout is reserved for the final object.

@@ -120,10 +120,13 @@ impl WaitReporter {
             Wait::Heartbeat => "checking that the worker that runs the update is alive".into(),
             Wait::Lease => format!(
                 "worker {} holds the lease. If it is dead, this command waits about {} s for the lease to expire, and \
-                 takes over. If it is alive, it keeps running the update; to pause it: esdb-rollout pause {}",
+                 takes over. If it is alive, it keeps running the update{}",
                 view.history.state().holder.as_ref().map_or("", |holder| holder.worker.as_str()),
                 LEASE.as_secs(),
-                self.update
+                match view.history.state().expected_pause() {
+                    Some(_) => String::new(),
+                    None => format!("; to pause it: esdb-rollout pause {}", self.update),
+                }
             ),
             Wait::Plan => "checking the cluster again, before the plan is recorded".into(),
             Wait::Quiet => {

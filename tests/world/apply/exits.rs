@@ -216,18 +216,44 @@ async fn status_names_what_parks_a_rollback_after_its_apply_has_exited() {
 
 #[cfg(feature = "esdb")]
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
-async fn the_advice_ends_a_pause_that_no_process_has_read() {
-    use esdb_rollout::update::event::{PauseRequested, ResumeRequested};
+async fn the_status_accounts_for_commands_that_no_process_has_read() {
+    use esdb_rollout::update::event::{ApprovalGranted, PauseRequested, ResumeRequested, RollbackRequested};
 
-    let mut fixture = Fixture::new(vec![]).await;
-    assert_eq!(fixture.apply(&format!("{RESIZE} --gates eachNode")).result().await, Ok(Exit::Waiting));
-    fixture.rig.update = fixture.updates().await[0];
-    let next =
-        async || fixture.later_status().await.status.next_command().unwrap().split(' ').nth(1).unwrap().to_owned();
-    fixture.rig.append(PauseRequested::default().into(), 1).await;
-    assert_eq!(next().await, "resume");
-    fixture.rig.append(ResumeRequested { by: None, why: None }.into(), 2).await;
-    assert_eq!(next().await, "apply");
-    assert_eq!(fixture.apply_by_id().result().await, Ok(Exit::Waiting));
-    assert_eq!(next().await, "approve");
+    // The stored commands, the state, the advised commands, and the exit of the next `apply`.
+    let cases = [
+        ("pause", "paused", "resume approve apply", Exit::Completed),
+        ("pause resume", "waiting", "approve apply", Exit::Completed),
+        ("approve pause", "paused", "resume apply", Exit::Completed),
+        ("pause approve resume", "waiting", "apply", Exit::Completed),
+        ("pause rollback", "waiting", "apply", Exit::Cancelled),
+        ("rollback pause", "paused", "resume apply", Exit::Cancelled),
+    ];
+    let mut found = Vec::new();
+    for (stored, _, advised, _) in cases {
+        let mut fixture = Fixture::new(vec![]).await;
+        assert_eq!(fixture.apply(&format!("{RESIZE} --gates afterFirst")).result().await, Ok(Exit::Waiting));
+        fixture.rig.update = fixture.updates().await[0];
+        let answers = fixture.state().await.awaited.unwrap().revision;
+        let send = async |commands: &str, first_id| {
+            for (command, id) in commands.split(' ').filter(|command| *command != "apply").zip(first_id..) {
+                let event = match command {
+                    "pause" => PauseRequested::default().into(),
+                    "resume" => ResumeRequested { by: None, why: None }.into(),
+                    "approve" => {
+                        ApprovalGranted { answers, by: None, why: None, check: None, node: None, until: None }.into()
+                    }
+                    _ => RollbackRequested::default().into(),
+                };
+                fixture.rig.append(event, id).await;
+            }
+        };
+        send(stored, 1).await;
+        let account = fixture.later_status().await;
+        assert!(!account.progress.paused, "the released field says what a worker has recorded");
+        let commands = account.status.notices.iter().filter_map(|notice| notice.command.as_ref()?.split(' ').nth(1));
+        let commands = Vec::from_iter(commands).join(" ");
+        send(advised, 10).await;
+        found.push((stored, account.progress.state().word(), commands, fixture.apply_by_id().result().await.unwrap()));
+    }
+    assert_eq!(found, cases.map(|(stored, state, advised, exit)| (stored, state, advised.to_owned(), exit)));
 }

@@ -12,7 +12,7 @@ pub use members::{MemberChecks, Members};
 pub use signals::{HolderHeartbeat, LISTEN_FOR, OwnWorker, Signals, WorkerFailure};
 
 use crate::domain::ids::NodeName;
-use crate::update::event::Event;
+
 use crate::update::state::{End, State};
 
 /// The `by` of the pauses and resumptions that `apply` requests.
@@ -147,24 +147,14 @@ pub struct Directive {
     pub is_watched_by_another: bool,
 }
 
-/// Who requested the pause, if the update is paused or will be once its pending commands are processed.
-fn pause_requester(state: &State) -> Option<Option<&str>> {
-    let pending = state.unanswered.iter().filter_map(|unanswered| unanswered.command.as_deref().ok());
-    pending.fold(state.paused.as_ref().map(|paused| paused.by.as_deref()), |paused, command| match command {
-        Event::PauseRequested(pause) => paused.or(Some(pause.by.as_deref())),
-        Event::ResumeRequested(_) => None,
-        _ => paused,
-    })
-}
-
 fn is_paused(state: &State) -> bool {
-    pause_requester(state).is_some()
+    state.expected_pause().is_some()
 }
 
 /// Whether `apply` paused the update and may resume it. After an external change it may not, because that would accept
 /// the change on the operator's behalf.
 fn is_paused_by_apply(state: &State) -> bool {
-    pause_requester(state) == Some(Some(BY_APPLY)) && state.foreign.is_none()
+    state.expected_pause().is_some_and(|pause| pause.by.as_deref() == Some(BY_APPLY)) && state.foreign.is_none()
 }
 
 /// Whether the update waits for a `resume` that only an operator may send. A cancelled update ignores its pause.

@@ -4,9 +4,9 @@ use std::fmt;
 
 use super::{Status, is_of_the_cluster};
 use crate::domain::reason;
-use crate::notice::Notice;
+use crate::notice::{Notice, Severity};
 use crate::plain;
-use crate::problem::is_covered;
+use crate::problem::{AWAITS_APPROVAL, is_covered};
 
 impl fmt::Display for Status {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -27,8 +27,11 @@ impl Status {
             writeln!(f, "{}", if is_given { notice.line(self.at) } else { notice.advice(self.at) })?;
         }
         let mut remedy = problem.and_then(|problem| problem.remedy.as_deref());
-        let mut lines = Vec::new();
+        let mut lines: Vec<String> = Vec::new();
         for Step { command, skips } in steps {
+            if lines.iter().any(|line| quotes(line, command)) {
+                continue;
+            }
             let label = if self.next_command() == Some(command) { "Next" } else { "Then" };
             // A remedy says when its command is the right one, so it takes that command's place.
             lines.push(match (remedy.take_if(|remedy| quotes(remedy, command)), skips) {
@@ -55,8 +58,27 @@ impl Status {
         of_cluster.chain(own.clone()).collect()
     }
 
+    /// [`Self::alert_lines`], and a line for each further step that the update needs.
+    #[doc(hidden)]
+    pub fn attention_lines(&self, problem: Option<&Notice>) -> Vec<String> {
+        let mut lines = problem.map(|problem| self.alert_lines(problem)).unwrap_or_default();
+        for notice in self.holds().filter(|notice| notice.severity == Severity::Info) {
+            let Some(command) = &notice.command else { continue };
+            let is_given = lines.iter().any(|line| quotes(line, command));
+            lines.push(if is_given { notice.line(self.at) } else { format!("{}: `{command}`", notice.line(self.at)) });
+        }
+        lines
+    }
+
+    /// The notices without whose commands the update would still wait.
+    fn holds(&self) -> impl Iterator<Item = &Notice> {
+        let codes = [reason::PAUSED, reason::APPROVAL_AWAITED, reason::NO_WORKER, reason::NOT_WATCHED];
+        self.notices.iter().filter(move |notice| codes.contains(&notice.code.as_str()))
+    }
+
     fn problem_line(&self, problem: &Notice, remedy: Option<&str>) -> String {
-        let cause = if self.has_title_of(problem) { plain(&problem.why().what()) } else { problem.line(self.at) };
+        let is_title_implied = problem.title.as_deref() == Some(AWAITS_APPROVAL) || self.has_title_of(problem);
+        let cause = if is_title_implied { plain(&problem.why().what()) } else { problem.line(self.at) };
         cause + &remedy.map(|remedy| format!("; {}", plain(remedy))).unwrap_or_default()
     }
 
@@ -76,10 +98,8 @@ impl Status {
         if self.headline.is_none() {
             return Vec::new();
         }
-        let later = [reason::PAUSED, reason::APPROVAL_AWAITED, reason::NO_WORKER, reason::NOT_WATCHED];
-        let later = self.notices.iter().filter(|notice| later.contains(&notice.code.as_str()));
         let mut steps: Vec<Step<'_>> = Vec::new();
-        for Notice { command, skips, .. } in self.next_notice().into_iter().chain(later) {
+        for Notice { command, skips, .. } in self.next_notice().into_iter().chain(self.holds()) {
             let new = command.as_deref().filter(|command| steps.iter().all(|step| step.command != *command));
             steps.extend(new.map(|command| Step { command, skips: *skips }));
         }

@@ -88,6 +88,18 @@ impl State {
         self.parked.is_some() || awaits_approval || paused || self.was_parked_for_its_node()
     }
 
+    /// The pause that holds once a worker has processed the pending commands. A rollback overrides earlier pauses.
+    #[doc(hidden)]
+    pub fn expected_pause(&self) -> Option<UpdatePaused> {
+        self.unanswered.iter().fold(self.paused.clone(), |paused, pending| match pending.command.as_deref() {
+            Ok(Event::PauseRequested(pause)) if Some(pending.revision) > self.rollback_at => {
+                paused.or_else(|| Some(UpdatePaused { by: pause.by.clone(), why: pause.why.clone() }))
+            }
+            Ok(Event::ResumeRequested(_)) => None,
+            _ => paused,
+        })
+    }
+
     /// Whether the update was parked after the current node was stopped, and that node has not rejoined yet. Retries in
     /// the meantime do not clear this.
     pub fn was_parked_for_its_node(&self) -> bool {

@@ -1,0 +1,56 @@
+//! An unfinished update that no process runs: what its unread commands amount to, and how an operator continues it.
+
+use esdb_rollout_core::foreground::is_paused_by_an_operator;
+
+use crate::domain::ids::UpdateId;
+use crate::update::event::{Event, Gate};
+use crate::update::state::{AwaitedApproval, State, UnansweredCommand};
+
+/// The state once the pending pauses and resumptions are processed, if there are any. The fold applies every other
+/// command as soon as it is stored.
+pub(crate) fn with_pending_pauses(state: &State) -> Option<State> {
+    let resumes = |pending: &UnansweredCommand| matches!(pending.command.as_deref(), Ok(Event::ResumeRequested(_)));
+    let pauses = |pending: &UnansweredCommand| matches!(pending.command.as_deref(), Ok(Event::PauseRequested(_)));
+    state.unanswered.iter().find(|pending| pauses(pending) || resumes(pending))?;
+    let mut expected = State { paused: state.expected_pause(), ..state.clone() };
+    // Ending a pause accepts the external change that caused it.
+    expected.foreign.take_if(|_| state.paused.is_some() && state.unanswered.iter().any(resumes));
+    expected.unanswered.retain(|pending| !pauses(pending) && !resumes(pending));
+    Some(expected)
+}
+
+/// Whether the update is paused or needs attention, and no pending command could change that.
+pub(crate) fn waits_for_an_operator(state: &State) -> bool {
+    let read_up_to = state.parked_at.max(state.holder.as_ref().map(|holder| holder.revision));
+    // A rollback and a cancellation stay pending until the update ends.
+    let is_blocked = |pending: &UnansweredCommand| {
+        let was_read = Some(pending.revision) < read_up_to;
+        match pending.command.as_deref() {
+            // It has already cleared the pauses and approvals that it overrides.
+            Ok(Event::RollbackRequested(_)) => was_read || state.paused.is_some() || state.awaited.is_some(),
+            Ok(Event::CancelRequested(_)) => was_read && state.parked.is_some(),
+            Ok(_) | Err(_) => state.paused.is_some() || state.awaited.is_some(),
+        }
+    };
+    (state.paused.is_some() || state.needs_a_person()) && state.unanswered.iter().all(is_blocked)
+}
+
+/// The commands that continue the update without a standing worker, in order.
+pub fn steps(update: UpdateId, state: &State) -> Vec<String> {
+    let resume = is_paused_by_an_operator(state).then(|| format!("esdb-rollout resume {update}"));
+    resume.into_iter().chain(routine_approval(update, state)).chain([apply_command(update)]).collect()
+}
+
+/// The command for an approval that the request asked for. One of unverified data needs a check first.
+pub(crate) fn routine_approval(update: UpdateId, state: &State) -> Option<String> {
+    let awaited = state.awaited.as_ref().filter(|awaited| awaited.gate != Gate::DataUnknown)?;
+    state.cancelled.is_none().then(|| approve_command(update, awaited))
+}
+
+pub fn apply_command(update: UpdateId) -> String {
+    format!("esdb-rollout apply --update {update}")
+}
+
+pub(crate) fn approve_command(update: UpdateId, awaited: &AwaitedApproval) -> String {
+    format!("esdb-rollout approve {update} --answers {}", awaited.revision)
+}
