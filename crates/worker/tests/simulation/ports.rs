@@ -1178,6 +1178,10 @@ impl wrapper::FleetWrapper for FaultyPorts {
 
     async fn find(&self, w: &Wanted) -> Result<Vec<Instance>, FleetError> {
         let mut answer = self.fleet.find(w).await;
+        // The guard finds stopped nodes with this call, and cannot start one while EC2 refuses its credentials.
+        if answer.as_ref().is_err_and(|error| error.class == CallClass::Unauthenticated) {
+            self.ec2_fails(None);
+        }
         if let Some(message) = Fleet::account(self).mismatch() {
             let (call, code) = ("DescribeInstances".into(), WRONG_ACCOUNT.into());
             answer = Err(FleetError { call, class: classify(WRONG_ACCOUNT), code, message, request_id: None });
