@@ -174,7 +174,14 @@ impl CommandLine {
 
     /// Parses the process's arguments. On `--help` or a usage error, prints the message and exits.
     pub fn read() -> Self {
-        Self::read_with(std::env::args_os(), printed_commands::remember).unwrap_or_else(|error| error.exit())
+        Self::read_with(std::env::args_os(), printed_commands::remember).unwrap_or_else(|error| {
+            // clap wraps its help, but not the reason why a value is invalid.
+            if error.kind() == clap::error::ErrorKind::ValueValidation {
+                super::note(error.to_string().trim_end());
+                std::process::exit(error.exit_code());
+            }
+            error.exit()
+        })
     }
 
     /// Parses a command line that begins with the program's name.

@@ -17,7 +17,7 @@ const COMMAND: Style = AnsiColor::Cyan.on_default();
 /// Text to copy: in backticks, a line of the configuration, or a command at the start or after a colon.
 static VERBATIM: LazyLock<Regex> = LazyLock::new(|| {
     pattern(concat!(
-        r"`([^`]+)`|(^\w+ = .*)|(?:^|: )((?:\w+=\S+ )*(?:\S*esdb-rollout|aws|curl|sudo|export|terraform|openssl|chmod) ",
+        r"`([^`]+)`|(^\w+ = .*)|(?:^|: )((?:\w+=\S+ )*(?:[^\s`]*esdb-rollout|aws|curl|sudo|export|terraform|openssl|chmod) ",
         r#"(?:'[^']*'|"[^"]*"|\\.|[^;.]|\.[^ ])*)"#
     ))
 });

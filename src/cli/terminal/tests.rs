@@ -18,6 +18,12 @@ fn a_command_stays_on_one_line() {
 }
 
 #[test]
+fn a_quoted_command_ends_at_its_backtick() {
+    let (first, second) = (format!("`esdb-rollout resume {ID}`"), format!("`esdb-rollout apply --update {ID}`"));
+    assert_eq!(PLAIN.text(&format!("run: {first}, then {second}")), format!("run: {first}, then\n  {second}"));
+}
+
+#[test]
 fn every_width_keeps_every_word_whole_and_colour_changes_nothing_else() {
     let why = "the 月末 run needs more memory, because esdb-2 was DOWN twice last week";
     let row = format!("{ID}|prod|failed|2026-12-29 10:00:00Z||resize to m6i.xlarge|{why}");
