@@ -27,4 +27,13 @@ impl HolderMonitor {
         }
         hearing.heard(clock.now())
     }
+
+    /// Polls until a holder whose heartbeat is overdue is known to be alive or dead, which takes several seconds.
+    pub async fn settle(&mut self, log: &dyn EventLog, clock: &dyn Clock, state: &State) {
+        self.poll(log, clock, state, Duration::ZERO).await;
+        while self.0.as_ref().is_some_and(|(hearing, _)| hearing.in_doubt(clock.now())) {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            self.poll(log, clock, state, Duration::ZERO).await;
+        }
+    }
 }

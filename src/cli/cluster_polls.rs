@@ -1,4 +1,4 @@
-//! Polls a configured cluster once, for `status` and `list`.
+//! Polls a configured cluster once, for the commands that show an update.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,6 +7,7 @@ use async_trait::async_trait;
 use tokio::time::timeout;
 
 use crate::app::poll::poller;
+use crate::app::tracked::Tracked;
 use crate::cli::failure::Failure;
 use crate::cli::note;
 use crate::config::{Cluster, Config};
@@ -39,6 +40,12 @@ impl ClusterPolls<'_> {
     pub fn poller(&self, name: &ClusterName) -> Option<Result<ClusterPoller, Failure>> {
         let cluster = self.config.clusters.get(name)?;
         Some(self.clients?.admin(name, cluster).map(|admin| poller(cluster, admin)))
+    }
+
+    /// Polls the cluster of an update that is under way. Its stream lacks whatever happened while no process ran it.
+    pub async fn during(&self, tracked: &Tracked) -> Option<ClusterPoll> {
+        let state = Some(tracked.state()).filter(|state| state.plan.is_some() && state.end.is_none())?;
+        self.poll(&state.request.as_ref()?.cluster, tracked.members()).await
     }
 
     /// Asks the nodes, and EC2 about those that are silent or that neither a plan nor the configuration names.

@@ -23,6 +23,7 @@ use crate::config::Config;
 use crate::domain::ids::{NodeName, Revision, UpdateId};
 use crate::domain::reason;
 use crate::exit::Exit;
+use crate::update::react::expected_refusal;
 
 use crate::ports::{Clock, EventLog};
 use crate::update::event::*;
@@ -204,15 +205,24 @@ async fn note_next_step(tracked: &Tracked, log: &dyn EventLog, clock: &dyn Clock
     }
     match progress.silence() {
         Some(silence) => note(&without_its_worker(tracked, &heard, clock).unwrap_or(silence)),
-        None if state.end.is_none() && heard.is_foreground() => {
-            note(&format!(
-                "If the `apply` that runs the update has been killed, run: esdb-rollout apply --update {update}"
-            ));
-        }
+        None if state.end.is_none() && heard.is_foreground() => note(&if_killed(tracked)),
         None if state.end.is_none() && state.holder.is_none() => {
             note(&format!("Nothing happens unless a worker or `apply` is running. {}", without_a_worker(update)));
         }
         None => {}
+    }
+}
+
+fn steps(tracked: &Tracked) -> String {
+    format!("Next: {}", unattended::steps(tracked.update, tracked.state()).join("\nThen: "))
+}
+
+fn if_killed(tracked: &Tracked) -> String {
+    let killed = "If the `apply` that runs the update has been killed";
+    match tracked.history.update().node_is_out_of_service() {
+        // That returns the node to service, also during a pause.
+        true => format!("{killed}, run: {}", unattended::apply_command(tracked.update)),
+        false => format!("{killed}:\n{}", steps(tracked)),
     }
 }
 
@@ -221,8 +231,7 @@ fn without_its_worker(tracked: &Tracked, heard: &Heard, clock: &dyn Clock) -> Op
     let account = tracked.account(heard, clock);
     let is_node_out = account.absences.iter().any(|absence| absence.is_out_of_service);
     let advice = if heard.has_exited() && !is_node_out {
-        let steps = unattended::steps(tracked.update, tracked.state()).join("\nThen: ");
-        format!("Its `apply` has exited.\nNext: {steps}")
+        format!("Its `apply` has exited.\n{}", steps(tracked))
     } else {
         let problem = account.problem().filter(|problem| problem.code == reason::NO_WORKER)?;
         plain(&format!("{}; {}", problem.message, problem.remedy.as_deref()?))
@@ -402,9 +411,7 @@ async fn send(update: UpdateId, command: Event, log: &dyn EventLog, clock: &dyn 
     let has_exited = of_worker(log, clock, tracked.state()).await.has_exited();
     loop {
         if let Some(reasons) = rejection_reasons(&tracked, revision) {
-            let describe = |r: &Reason| format!("{} ({}); {}", r.found, r.code, r.remedy);
-            let reasons: Vec<String> = reasons.iter().map(describe).collect();
-            return Err(Failure::refused(format!("the command was rejected: {}", reasons.join("; "))));
+            return Err(Failure::refused(format!("the command was rejected: {}", describe(&reasons))));
         }
         if has_taken_effect(tracked.state(), revision, &command) {
             let blocked = still_blocked(update, tracked.state(), &command);
@@ -423,21 +430,7 @@ async fn send(update: UpdateId, command: Event, log: &dyn EventLog, clock: &dyn 
             )));
         }
         if has_exited || clock.now().since(started) >= RESPONSE_TIMEOUT {
-            if let (Event::RollbackRequested(_), Some(text)) =
-                (&command, irreversibility_notice(tracked.history.update()))
-            {
-                note(&text);
-            }
-            note(&match has_exited {
-                true => "the command is stored.".to_owned(),
-                false => format!(
-                    "no worker responded within {} s. The command is stored and takes effect when a worker reads it.",
-                    RESPONSE_TIMEOUT.as_secs()
-                ),
-            });
-            let advice = without_its_worker(&tracked, &of_worker(log, clock, tracked.state()).await, clock);
-            note(&advice.unwrap_or_else(|| format!("Check that a worker is running. {}", without_a_worker(update))));
-            return Ok(Exit::Completed);
+            return report_unread(&tracked, (revision, &command), log, clock).await;
         }
         tokio::time::sleep(POLL_INTERVAL).await;
         if let Err(error) = tracked.catch_up(log, clock).await {
@@ -445,6 +438,35 @@ async fn send(update: UpdateId, command: Event, log: &dyn EventLog, clock: &dyn 
             tracing::debug!(%error, "cannot read the response yet");
         }
     }
+}
+
+/// Says what becomes of a command that no worker has read.
+async fn report_unread(
+    tracked: &Tracked,
+    (revision, command): (Revision, &Event),
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+) -> Result<Exit, Failure> {
+    let (update, heard) = (tracked.update, of_worker(log, clock, tracked.state()).await);
+    let advice = without_its_worker(tracked, &heard, clock)
+        .or_else(|| heard.is_foreground().then(|| if_killed(tracked)))
+        .unwrap_or_else(|| format!("Check that a worker is running. {}", without_a_worker(update)));
+    let is_rollback = matches!(command, Event::RollbackRequested(_));
+    irreversibility_notice(tracked.history.update()).iter().filter(|_| is_rollback).for_each(|text| note(text));
+    let outcome = match expected_refusal(tracked.state(), revision, update) {
+        Some(reasons) if is_rollback && tracked.state().cancelled.is_some() => {
+            return Err(Failure::refused(format!("the command will be rejected: {}\n{advice}", describe(&reasons))));
+        }
+        // The update is already in the state that was asked for.
+        Some(reasons) => format!("the command changes nothing: {}", describe(&reasons)),
+        None if heard.has_exited() => "the command is stored.".to_owned(),
+        None => format!(
+            "no worker responded within {} s. The command is stored and takes effect when a worker reads it.",
+            RESPONSE_TIMEOUT.as_secs()
+        ),
+    };
+    note(&format!("{outcome}\n{advice}"));
+    Ok(Exit::Completed)
 }
 
 /// Whether a command has taken effect. A rollback gets its response only when the update ends, so it counts as
@@ -518,6 +540,10 @@ fn unfinished_rollback(update: UpdateId, state: &State) -> Option<String> {
              esdb-rollout rollback {update}"
         )
     })
+}
+
+fn describe(reasons: &[Reason]) -> String {
+    Vec::from_iter(reasons.iter().map(|r| format!("{} ({}); {}", r.found, r.code, r.remedy))).join("; ")
 }
 
 fn rejection_reasons(tracked: &Tracked, revision: Revision) -> Option<Vec<Reason>> {

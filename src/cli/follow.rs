@@ -9,11 +9,13 @@ use tokio::sync::watch;
 use crate::app::admissions::{SupersedeStatus, supersede_status};
 use crate::app::holder_monitor::HolderMonitor;
 use crate::app::tracked::Tracked;
+use crate::cli::cluster_polls::ClusterPolls;
 pub use crate::cli::compat::entry_points::show;
 use crate::cli::display::UpdateDisplay;
 use crate::cli::failure::{Failure, ignore_broken_pipe};
 use crate::cli::start::without_a_worker;
 use crate::cli::{Output, note, print};
+use crate::config::Config;
 use crate::domain::availability::ClusterPoll;
 use crate::domain::ids::{Incarnation, UpdateId};
 use crate::domain::time::Moment;
@@ -49,6 +51,12 @@ pub struct Follow {
 
 /// Follows an update until it ends or needs attention, prints its final status, and returns its exit code.
 pub async fn follow(log: &dyn EventLog, clock: &dyn Clock, how: Follow) -> Result<Exit, Failure> {
+    follow_with(&ClusterPolls { config: &Config::default(), clients: None, clock }, log, how).await
+}
+
+/// Like [`follow`]. The final status of an unfinished update includes a poll of its cluster.
+pub(super) async fn follow_with(polls: &ClusterPolls<'_>, log: &dyn EventLog, how: Follow) -> Result<Exit, Failure> {
+    let clock = polls.clock;
     let mut interrupt = signal(SignalKind::interrupt())
         .map_err(|e| Failure::other(anyhow::Error::new(e).context("cannot listen for signals")))?;
     let tracked = Tracked::read(log, clock, how.update).await?;
@@ -73,11 +81,15 @@ pub async fn follow(log: &dyn EventLog, clock: &dyn Clock, how: Follow) -> Resul
     if ending == Ending::StoreLost {
         return Err(store_lost(&view, clock));
     }
-    follower.finish(None, log, clock).await?;
-    let continues = format!("the update continues; to watch it again: esdb-rollout watch {}", how.update);
+    if ending == Ending::NeedsOperator {
+        follower.monitor.settle(log, clock, follower.tracked.state()).await;
+    }
+    let poll = polls.during(&follower.tracked).await;
+    follower.finish(poll.as_ref(), log, clock).await?;
+    let unfinished = format!("the update has not ended; to watch it again: esdb-rollout watch {}", how.update);
     match ending {
-        Ending::Interrupted => note(&continues),
-        Ending::TimedOut => note(&format!("--timeout expired, and {continues}")),
+        Ending::Interrupted => note(&unfinished),
+        Ending::TimedOut => note(&format!("--timeout expired, and {unfinished}")),
         Ending::Unreadable => note(UNREADABLE),
         _ => {}
     }
@@ -217,7 +229,8 @@ impl Follower {
     }
 
     fn show_status(&mut self, observed: &Heard, clock: &dyn Clock) {
-        let account = self.tracked.account(observed, clock);
+        let mut account = self.tracked.account(observed, clock);
+        account.progress.waiting.take_if(|why| self.is_standby && why.code == NO_WORKER);
         if let Some(message) = self.problems.status_change(&account, self.tracked.state().holder.as_ref(), clock.wall())
         {
             note(&message);

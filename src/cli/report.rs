@@ -5,6 +5,7 @@ use std::io::IsTerminal;
 use clap::Args;
 use jiff::tz::TimeZone;
 
+use crate::cli::cluster_polls::ClusterPolls;
 use crate::cli::failure::{Failure, ignore_broken_pipe};
 use crate::cli::heard::observe;
 use crate::cli::{print, update_id};
@@ -32,13 +33,19 @@ pub struct ReportArgs {
 
 /// Prints the report of an update.
 pub async fn run(args: ReportArgs, config: &Config, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
+    execute(args, &ClusterPolls { config, clients: None, clock }, log).await
+}
+
+pub(super) async fn execute(args: ReportArgs, polls: &ClusterPolls<'_>, log: &dyn EventLog) -> Result<Exit, Failure> {
+    let ClusterPolls { config, clock, .. } = *polls;
     if std::io::stdout().is_terminal() {
         let text = format!("the report is an HTML file; redirect it: esdb-rollout report {} > update.html", args.id);
         return Err(Failure::usage(text));
     }
     let observed = observe(log, clock, config, args.id).await?;
+    let poll = polls.during(&observed.tracked).await;
     ignore_broken_pipe(print(&render(
-        &observed.account(clock),
+        &observed.tracked.account_with(&observed.heard, poll.as_ref(), clock),
         &observed.tracked.history,
         clock.wall(),
         Some(&TimeZone::system()),

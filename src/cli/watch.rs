@@ -4,9 +4,11 @@ use std::time::Duration;
 
 use clap::Args;
 
+use crate::cli::cluster_polls::ClusterPolls;
 use crate::cli::failure::Failure;
-use crate::cli::follow::{Follow, follow};
+use crate::cli::follow::{Follow, follow_with};
 use crate::cli::{Output, duration, update_id};
+use crate::config::Config;
 use crate::domain::ids::UpdateId;
 use crate::exit::{self, Exit};
 use crate::ports::{Clock, EventLog};
@@ -46,14 +48,19 @@ cluster, strategy, operation {name, and its arguments}, targetInstanceType, by, 
 paused, cancelling, inHand (the current node), nodes, elections and notRunning. Where applicable it adds holdCapacity,
 probe, taskFailure {node, message, output}, warnings[] {code, node, message}, notUndone, unmeasuredSeconds,
 drift {message, nodes[] {node, instance, tool, autoScalingGroup, fromType, type}}, serverVersions (by node),
-workerSilentSeconds (the worker is unresponsive, so the update is stalled), waiting {code, detail, numbers, remedy},
+workerSilentSeconds (the worker is unresponsive), waiting {code, detail, numbers, remedy},
 waivers[] {check, node, by, why, until}, code, remedy and reasons. Each entry of nodes has name, roleAtSelection,
 plannedRole, fromType, toType, type, instance, address, phase, result (pending, skipped, updated, rolledBack, failed),
 leftIn and seconds {prepare, stop, modify, start, rejoin, catchUp, total}. state has the word that the text shows:
-queued, scheduled, running, waiting, paused, parked, completed, failed, cancelled, rolled back, superseded or rejected.";
+queued, scheduled, running, waiting, paused, parked, completed, failed, cancelled, rolled back, superseded or rejected.
+It accounts for a pause or resume that no worker has read yet, which the field paused does not.";
 
 /// Follows an update until it ends or needs attention, and returns its exit code.
 pub async fn run(args: WatchArgs, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
+    execute(args, &ClusterPolls { config: &Config::default(), clients: None, clock }, log).await
+}
+
+pub(super) async fn execute(args: WatchArgs, polls: &ClusterPolls<'_>, log: &dyn EventLog) -> Result<Exit, Failure> {
     let WatchArgs { id, timeout, stay, output } = args;
-    follow(log, clock, Follow { update: id, timeout, stay, output, events_are_data: true }).await
+    follow_with(polls, log, Follow { update: id, timeout, stay, output, events_are_data: true }).await
 }

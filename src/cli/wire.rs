@@ -10,6 +10,7 @@ use tokio::sync::OnceCell;
 use crate::app::validation::KnownCommands;
 use crate::cli::apply::notice::Expiry;
 use crate::cli::certificate::PROBE_CANNOT_CONNECT;
+use crate::cli::cluster_polls::ClusterPolls;
 use crate::cli::command_line::{CliCommand, CommandLine};
 pub use crate::cli::compat::entry_points::{assemble, run_cli as run, run_today};
 use crate::cli::failure::Failure;
@@ -71,6 +72,7 @@ pub(super) async fn execute(CommandLine { global, mut command, short_id }: Comma
     if let Some(short_id) = short_id.or_else(|| named::implied(&command, config)) {
         named::resolve(&mut command, short_id.find(config, log().await?, &clock).await?);
     }
+    let polls = ClusterPolls { config, clients: Some(&settings), clock: &clock };
     match command {
         CliCommand::Setup(args) => setup::run(&args, &global).await,
         CliCommand::Doctor(args) => doctor::run(&args, &global, &clock).await,
@@ -89,7 +91,7 @@ pub(super) async fn execute(CommandLine { global, mut command, short_id }: Comma
             exit
         }
         CliCommand::Status(args) => status::execute(args, config, Some(&settings), log().await?, &clock).await,
-        CliCommand::Watch(args) => watch::run(args, log().await?, &clock).await,
+        CliCommand::Watch(args) => watch::execute(args, &polls, log().await?).await,
         CliCommand::History(args) => history::run(args, log().await?, &clock).await,
         CliCommand::List(args) => list::execute(args, config, Some(&settings), log().await?, &clock).await,
         CliCommand::Projections(args) => projections::run(&args, &store_projections(config)?).await,
@@ -107,7 +109,7 @@ pub(super) async fn execute(CommandLine { global, mut command, short_id }: Comma
         CliCommand::Freeze(args) => freeze::clock::freeze_and_compare(args, &settings, log().await?, &clock).await,
         CliCommand::Thaw(args) => freeze::thaw(args, config, log().await?, &clock).await,
         CliCommand::Notify(args) => notify::execute(&args, &settings, &clock).await,
-        CliCommand::Report(args) => report::run(args, config, log().await?, &clock).await,
+        CliCommand::Report(args) => report::execute(args, &polls, log().await?).await,
         CliCommand::Probe(args) => probe_writes(&args, config, clock).await,
     }
 }

@@ -46,7 +46,7 @@ pub fn title(account: &Account, state: &State, at: Timestamp) -> String {
         1 => format!("{} is not running.", list(&down)),
         _ => format!("{} are not running.", list(&down)),
     };
-    if let (None, Some(problem)) = (&state.end, account.problem()) {
+    if let (None, Some(problem)) = (&state.end, account.status.alerts().next().or(account.problem())) {
         return format!("The update of {cluster} needs attention: {}.", problem.headline(at));
     }
     match &state.end {
@@ -130,7 +130,11 @@ fn tagged(history: &[Recorded]) -> Vec<&InstanceId> {
 }
 
 /// The follow-up actions for the operator, most urgent first.
-fn follow_up_actions(Account { progress, absences, .. }: &Account, state: &State, history: &History) -> Vec<Markup> {
+fn follow_up_actions(
+    Account { progress, absences, status, .. }: &Account,
+    state: &State,
+    history: &History,
+) -> Vec<Markup> {
     let update = progress.update;
     let mut actions: Vec<Markup> =
         progress.warnings.iter().map(|warning| html! { strong { "Warning: " } (warning.message) }).collect();
@@ -138,6 +142,11 @@ fn follow_up_actions(Account { progress, absences, .. }: &Account, state: &State
         if let Some(why) = &progress.waiting {
             actions.push(html! { (capitalize(progress.state().word())) ": " (why.detail) @if let Some(what) = &why.remedy { ". " (remedy(what)) } });
         }
+        let advice = progress.waiting.as_ref().and_then(|why| why.remedy.as_deref()).unwrap_or_default();
+        actions.extend(status.further_steps().map(|(step, command)| match advice.contains(command) {
+            true => remedy(&step.message),
+            false => remedy(&format!("{}: `{command}`", step.message)),
+        }));
         return actions;
     };
     for left in absences {
@@ -214,7 +223,7 @@ pub fn summary(
     let actions = follow_up_actions(account, state, history);
     // Warnings, the update's own problem and the reclaimed space have rows of their own.
     let notices = status.notices.iter().filter(|notice| match notice.severity {
-        Severity::Info => notice.code != SPACE_RECLAIMED,
+        Severity::Info => notice.code != SPACE_RECLAIMED && status.further_steps().all(|(step, _)| step != *notice),
         _ => is_of_the_cluster(&notice.code),
     });
     let notices: Vec<&Notice> = notices.collect();

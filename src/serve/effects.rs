@@ -108,7 +108,9 @@ fn rollback_effect(state: &State, context: EffectContext<'_>) -> String {
     let has_window = state.request.as_ref().is_some_and(|request| request.window.is_some());
     let window = if has_window { "The rollback ignores the maintenance window. " } else { "" };
     let end = if has_ended { "This starts a new update." } else { "Then the update ends." };
-    format!("{first}{back}{leader}{window}{end}")
+    let outage =
+        context.outage.map(|outage| format!("The rollback may wait or pause while {outage}. ")).unwrap_or_default();
+    format!("{first}{back}{outage}{leader}{window}{end}")
 }
 
 fn cancel_effect(state: &State, context: EffectContext<'_>) -> String {
@@ -178,7 +180,9 @@ pub(super) fn describe_effect(command: SteeringCommand, state: &State, context: 
         SteeringCommand::Resume => {
             let accepts =
                 state.foreign.as_ref().map(|change| format!("The external change to {} is accepted. ", change.node));
-            format!("{}{}", accepts.unwrap_or_default(), continues(next(state), context))
+            let approval =
+                if state.awaited.is_some() { "The update still needs the approval. After that: " } else { "" };
+            format!("{}{approval}{}", accepts.unwrap_or_default(), continues(next(state), context))
         }
         SteeringCommand::Approve => {
             let awaited = state.awaited.as_ref();
@@ -192,7 +196,11 @@ pub(super) fn describe_effect(command: SteeringCommand, state: &State, context: 
             } else {
                 String::new()
             };
-            format!("{assumption}{}", continues(node, EffectContext { leader, ..context }))
+            let pause =
+                state.expected_pause().map_or("", |_| "The update stays paused until it is resumed. After that: ");
+            let releases_more = gate == Some(Gate::AfterFirst) && state.remaining().any(|other| Some(other) != node);
+            let rest = if releases_more { " The remaining nodes follow, up to any further gate." } else { "" };
+            format!("{assumption}{pause}{}{rest}", continues(node, EffectContext { leader, ..context }))
         }
         SteeringCommand::Retry => {
             context.skipped.map_or_else(|| retry_effect(state, context.operation), |skipped| skipped.effect.clone())

@@ -81,10 +81,15 @@ impl UpdateView {
             SteeringCommand::Retry => skipped.is_none() && account.progress.verdict != "cancelled",
             _ => false,
         };
+        // As in the terminal, a pause ends before its gate is passed.
+        let first = match commands[..] {
+            [SteeringCommand::Approve, SteeringCommand::Resume, ..] => Some(SteeringCommand::Resume),
+            _ => commands.first().copied(),
+        };
         let context = EffectContext { outage, leader: leader.as_ref(), operation, skipped: skipped.as_ref(), canary };
         Self {
             does: commands.iter().map(|command| (*command, describe_effect(*command, state, context))).collect(),
-            recommended: commands.first().copied().filter(is_recommended).filter(|_| !account.status.is_impaired()),
+            recommended: first.filter(is_recommended).filter(|_| !account.status.is_impaired()),
             what: account.progress.what(),
             summary: account.progress.headline(),
             waiting_numbers: account.progress.waiting.as_ref().map(|why| numbers(&why.numbers)).unwrap_or_default(),

@@ -117,6 +117,34 @@ fn a_node_that_an_update_left_down_raises_an_alert_only_until_it_serves() {
 }
 
 #[test]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
+fn every_output_agrees_while_no_process_runs_the_update() {
+    let fixture = configured();
+    assert_outcome(fixture.outcome(&["apply", "--strategy", "restart", "--gates", "eachNode", "--yes"]), 7, &[]);
+    stop(&fixture, (fixture.world().with(|w| w.leader()).unwrap() + 1) % 3);
+    let steps = ["start-instances", "esdb-rollout resume", "esdb-rollout approve", "apply --update"];
+    let cases: [(&[&str], _, &[&str]); 8] = [
+        (&["pause"], 0, &steps[1..]),
+        (&["pause"], 0, &["alreadyPaused"]),
+        (&["status"], 0, &steps),
+        (&["list"], 0, &steps),
+        (&["watch", "--timeout", "20"], 7, &steps),
+        (&["report"], 0, &["is DOWN"]),
+        (&["cancel"], 0, &steps[3..]),
+        (&["rollback"], 3, &["nothingToRollBack"]),
+    ];
+    let mut wrong = String::new();
+    for (line, expected, parts) in cases {
+        let (code, output) = fixture.outcome(line);
+        let places = Vec::from_iter(parts.iter().map(|part| output.rfind(part)));
+        if code != expected || places.contains(&None) || !places.is_sorted() {
+            wrong += &format!("{line:?} exited with {code}: {output:.2000}\n");
+        }
+    }
+    assert!(wrong.is_empty(), "{wrong}");
+}
+
+#[test]
 fn doctor_names_a_stopped_instance_instead_of_the_network() {
     let fixture = configured();
     let instance = stop(&fixture, (fixture.world().with(|w| w.leader()).unwrap() + 1) % 3);
@@ -180,4 +208,23 @@ fn a_plan_names_the_scheduled_update_of_another_cluster_that_it_would_wait_for()
         &["waitsForRoom", id, "2099-01-03"],
     );
     assert_outcome(status.unwrap(), 0, &["Reboot of other: scheduled", "no member is watched"]);
+}
+
+#[test]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
+fn a_pause_after_a_kill_at_a_gate_is_in_all_advice() {
+    let fixture = configured();
+    let apply =
+        fixture.command(&["apply", "--strategy", "restart", "--gates", "eachNode", "--yes", "--stay"]).spawn("apply");
+    wait_until("the gate", 90, || fixture.outcome(&["status"]).1.contains("approvalAwaited"));
+    drop(apply);
+    let steps = ["esdb-rollout resume", "esdb-rollout approve", "apply --update"];
+    let given = |command| {
+        let (_, output) = fixture.outcome(&[command]);
+        steps.iter().take_while(|step| output.contains(**step)).count()
+    };
+    // Until the lease expires, `status` cannot know that another `apply` is needed.
+    let early = [given("pause"), given("status").min(2)];
+    wait_until("a dead worker", 60, || fixture.outcome(&["status"]).1.contains("noWorker"));
+    assert_eq!((early, given("watch")), ([3, 2], 3));
 }

@@ -51,7 +51,7 @@ pub(crate) fn of_update(state: &State, history: &History, heard: &Heard, now: Ti
             let remedy = match found {
                 Some(_) => remedy(found),
                 None => format!(
-                    "if its instance is stopped, {}; otherwise read the node's log, and start its server",
+                    "if its instance is stopped, {}; if the node does not rejoin, read its log, and start its server",
                     remedy(Some(InstanceState::Stopped))
                 ),
             };

@@ -12,9 +12,9 @@ use super::overview::Overview;
 use super::progress::Progress;
 use super::status::{Status, is_of_the_cluster};
 use super::trouble::{Heard, Trouble};
-use super::unattended::{waits_for_an_operator, with_pending_pauses};
+use super::unattended::{routine_approval, waits_for_an_operator, with_pending_pauses};
 use super::update_notices::{self, REQUEST_QUEUED};
-use super::update_state::UpdateState;
+
 use super::why::Why;
 use super::{canary, events, plain, problem, seconds_between, stopped_projections};
 use crate::aggregate::{Activity, CurrentNode, History};
@@ -44,6 +44,9 @@ pub struct Account {
     pub absences: Vec<Absence>,
     #[serde(skip)]
     problem: Option<Notice>,
+    /// Whether it is at a gate that the request asked for, and no external change has paused it.
+    #[serde(skip)]
+    is_at_a_requested_gate: bool,
 }
 
 /// The waits that also last while another voter is down, so that their own reason would blame a healthy node.
@@ -65,7 +68,8 @@ impl Account {
         now: Timestamp,
     ) -> Self {
         // Without a worker, a pause or resumption may stay unread for days. `paused` remains what was recorded.
-        let expected = heard.silent.filter(|_| state.end.is_none()).and_then(|_| with_pending_pauses(state));
+        let lacks_a_worker = state.end.is_none() && (heard.silent.is_some() || heard.is_overdue);
+        let expected = lacks_a_worker.then(|| with_pending_pauses(state)).flatten();
         if let Some(expected) = &expected {
             progress =
                 Progress { paused: progress.paused, ..Progress::in_history(progress.update, expected, history, now) };
@@ -119,7 +123,9 @@ impl Account {
         status.add(update_notices::of(&progress, state, history).into_iter().filter(|notice| !is_the_problem(notice)));
         status.add(is_unwatched.then(|| update_notices::unwatched(progress.update)));
         let trouble = problem.as_ref().map(|problem| Trouble::of(problem, now));
-        Self { progress, trouble, status, absences, problem }
+        let is_at_a_requested_gate = routine_approval(progress.update, state).is_some()
+            && state.paused.as_ref().and(state.foreign.as_ref()).is_none();
+        Self { progress, trouble, status, absences, problem, is_at_a_requested_gate }
     }
 
     /// The update's own problem, or else the most urgent alert about its cluster while it is unfinished.
@@ -137,8 +143,8 @@ impl Account {
     /// Whether the only reason for an operator's attention is an approval that the request asked for.
     #[doc(hidden)]
     pub fn only_awaits_approval(&self) -> bool {
-        self.problem().is_some_and(|problem| problem.code == reason::APPROVAL_AWAITED)
-            && self.progress.state() == UpdateState::Waiting
+        self.problem().is_some_and(|problem| [reason::APPROVAL_AWAITED, reason::PAUSED].contains(&&*problem.code))
+            && self.is_at_a_requested_gate
             && !self.status.is_impaired()
     }
 

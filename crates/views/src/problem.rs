@@ -26,6 +26,8 @@ use crate::update::plan::LEAVING_CHECK;
 use crate::update::react::{describe_change, next_start_after};
 use crate::update::state::{FOREIGN_STOP, OTHER_OFF, Recorded, State, Step, TLS_FAILED};
 
+// These two titles say no more than their codes do.
+pub(crate) const IS_PAUSED: &str = "the update is paused";
 pub(crate) const AWAITS_APPROVAL: &str = "the update is waiting for approval";
 
 /// Diagnoses an update. Returns `None` if it needs no attention.
@@ -196,11 +198,11 @@ fn worker_problem(
     let silent = heard.silent?;
     let found = match heard.has_exited {
         true => format!("no process has run the update for {}", short_seconds(silent)),
-        false => format!("worker {worker} holds the lease but has sent no heartbeat for {}", short_seconds(silent)),
+        false => format!("worker {worker} has sent no heartbeat for {}", short_seconds(silent)),
     };
     let serves = current.is_some_and(|current| heard.serves(state, current.node));
     let remedy = match heard.is_foreground {
-        false => "restart it, or start another worker that is configured for this cluster",
+        false => "restart the worker, or start another that is configured for this cluster",
 
         true if current.is_some_and(|current| current.is_restart_expected) => match serves {
             true => "its `apply` has ended; finish the node's update",
@@ -341,9 +343,10 @@ fn title(
     match (why.code.as_str(), unresponsive.is_empty(), down.is_empty()) {
         (STORE_AWAY, false, true) => not_responding(unresponsive),
         (STORE_AWAY, false, false) => format!("{}, and {} {is} DOWN", not_responding(unresponsive), names(down)),
-        (NO_WORKER, _, true) if heard.has_exited => "the update is waiting for `apply`".to_owned(),
-        (NO_WORKER | WORKER_KEEPS_ENDING, _, true) => "the update is stalled: its worker is down".to_owned(),
+        (NO_WORKER, _, true) if heard.has_exited => "the update is waiting for the next apply".to_owned(),
+        (NO_WORKER | WORKER_KEEPS_ENDING, _, true) => "the update's worker is down".to_owned(),
         (reason::APPROVAL_AWAITED, _, true) => AWAITS_APPROVAL.to_owned(),
+        (reason::PAUSED, _, true) => IS_PAUSED.to_owned(),
         (RESTART_NOT_SEEN, _, true) => format!("{node} has not restarted"),
         (GROUP_NOT_SUSPENDED, _, true) => "the Auto Scaling group is not suspended".to_owned(),
         (LEAVING_CHECK, _, true) => "a voter is leaving its Auto Scaling group".to_owned(),
@@ -398,6 +401,6 @@ mod tests {
             Account::in_history(UPDATE, &history, &heard, builder.now()).trouble.unwrap().headline()
         };
         assert!(headline(None).starts_with("esdb-2 is DOWN ("), "{}", headline(None));
-        assert_eq!(headline(Some(NodeState::Follower)), "the update is stalled: its worker is down");
+        assert_eq!(headline(Some(NodeState::Follower)), "the update's worker is down");
     }
 }

@@ -112,7 +112,12 @@ fn paused(id: UpdateId, state: &State) -> Option<Notice> {
 /// The approval that a paused update also needs.
 fn approval_after_a_pause(id: UpdateId, state: &State) -> Option<Notice> {
     state.paused.as_ref().filter(|_| state.end.is_none() && state.cancelled.is_none())?;
-    Some(Notice { command: routine_approval(id, state), ..info(Code::APPROVAL_AWAITED, awaited(id, state)?.detail) })
+    let why = awaited(id, state)?;
+    Some(Notice {
+        command: routine_approval(id, state),
+        remedy: why.remedy,
+        ..info(Code::APPROVAL_AWAITED, why.detail)
+    })
 }
 
 /// The notice for an update that waits for an operator after its `apply` has exited.

@@ -226,7 +226,8 @@ fn parked(park: &UpdateParked, state: &State, history: &History) -> Why {
 }
 
 fn delayed(state: &State, now: jiff::Timestamp) -> Option<Why> {
-    let delay = state.delayed.as_ref()?;
+    // A rollback ends a pause before any worker records that.
+    let delay = state.delayed.as_ref().filter(|delay| delay.reason != reason::PAUSED || state.paused.is_some())?;
     // A closed window is described from the request, because the time until it opens changes.
     let window = state.request.as_ref().and_then(|r| r.window.as_ref()).filter(|_| delay.reason == WINDOW_CLOSED);
     let closed = window.and_then(|window| window::closed(window, now));
@@ -490,6 +491,22 @@ mod tests {
         assert_eq!(why.code, "noWorker");
         assert_eq!(why.detail, "no worker has picked up the update; requested 12s ago");
         assert!(why.remedy.is_some());
+    }
+
+    #[test]
+    fn a_rollback_ends_the_delay_for_a_pause() {
+        use crate::update::event::{PauseRequested, RollbackRequested, UpdatePaused};
+        let mut builder = HistoryBuilder::planned();
+        builder.push(PauseRequested::default()).push(UpdatePaused { by: None, why: None });
+        builder.push(StepDelayed {
+            node: None,
+            step: "select".into(),
+            reason: "paused".into(),
+            detail: String::new(),
+            numbers: vec![],
+        });
+        builder.push(RollbackRequested::default());
+        assert_eq!(of(&builder).code, "rollingBack");
     }
 
     #[test]

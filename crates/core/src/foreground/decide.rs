@@ -12,10 +12,10 @@ use super::{
 use crate::aggregate::Update;
 use crate::domain::time::Moment;
 use crate::lease::LEASE;
-use crate::update::event::AssignedBecause;
+use crate::update::event::{AssignedBecause, Event};
 use crate::update::limits::{EC2_CALL_TIMEOUT, TAKE_OVER_QUIET, TICKET_AFTER};
 use crate::update::react::answer_command;
-use crate::update::state::State;
+use crate::update::state::{State, UnansweredCommand};
 
 /// How long the event store may be unavailable. It may be the cluster that is being updated, but no election takes this
 /// long.
@@ -195,7 +195,14 @@ impl Deciding<'_> {
         }
         let parked_at = state.parked_at.filter(|_| state.parked.is_some() || state.was_parked_for_its_node());
         let since = parked_at.max(state.awaited.as_ref().map(|awaited| awaited.revision));
-        let has_a_command = state.unanswered.iter().any(|command| Some(command.revision) > since);
+        // `watch` starts no worker to read a pause or its end, and neither passes a gate or ends a park.
+        let is_irrelevant = |pending: &UnansweredCommand| {
+            self.signals.goal == Goal::Watch
+                && since.is_some()
+                && matches!(pending.command.as_deref(), Ok(Event::PauseRequested(_) | Event::ResumeRequested(_)))
+        };
+        let has_a_command =
+            state.unanswered.iter().any(|command| Some(command.revision) > since && !is_irrelevant(command));
         let is_old = parked_at.is_some_and(|at| self.signals.first_revision.is_none_or(|first| at <= first));
         let is_in_doubt = has_a_command || is_old && self.signals.goal != Goal::Watch;
         let has_had_its_chance = self.holder().alive_at >= state.last_seen.map(|last| last.after(PARK_GRACE));

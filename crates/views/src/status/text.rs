@@ -6,7 +6,7 @@ use super::{Status, is_of_the_cluster};
 use crate::domain::reason;
 use crate::notice::{Notice, Severity};
 use crate::plain;
-use crate::problem::{AWAITS_APPROVAL, is_covered};
+use crate::problem::{AWAITS_APPROVAL, IS_PAUSED, is_covered};
 
 impl fmt::Display for Status {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -62,12 +62,18 @@ impl Status {
     #[doc(hidden)]
     pub fn attention_lines(&self, problem: Option<&Notice>) -> Vec<String> {
         let mut lines = problem.map(|problem| self.alert_lines(problem)).unwrap_or_default();
-        for notice in self.holds().filter(|notice| notice.severity == Severity::Info) {
-            let Some(command) = &notice.command else { continue };
+        for (notice, command) in self.further_steps() {
             let is_given = lines.iter().any(|line| quotes(line, command));
             lines.push(if is_given { notice.line(self.at) } else { format!("{}: `{command}`", notice.line(self.at)) });
         }
         lines
+    }
+
+    /// What the update needs besides the remedies of its alerts, each with its command.
+    #[doc(hidden)]
+    pub fn further_steps(&self) -> impl Iterator<Item = (&Notice, &str)> {
+        let routine = self.holds().filter(|notice| notice.severity == Severity::Info);
+        routine.filter_map(|notice| Some((notice, notice.command.as_deref()?)))
     }
 
     /// The notices without whose commands the update would still wait.
@@ -77,7 +83,8 @@ impl Status {
     }
 
     fn problem_line(&self, problem: &Notice, remedy: Option<&str>) -> String {
-        let is_title_implied = problem.title.as_deref() == Some(AWAITS_APPROVAL) || self.has_title_of(problem);
+        let is_title_implied =
+            matches!(problem.title.as_deref(), Some(AWAITS_APPROVAL | IS_PAUSED)) || self.has_title_of(problem);
         let cause = if is_title_implied { plain(&problem.why().what()) } else { problem.line(self.at) };
         cause + &remedy.map(|remedy| format!("; {}", plain(remedy))).unwrap_or_default()
     }

@@ -133,3 +133,17 @@ async fn the_page_recommends_no_resume_and_draws_the_outage_while_a_voter_is_dow
     assert_eq!(json!([cluster["attention"], update["state"], update["recommended"]]), json!(["alert", "paused", null]));
     assert_contains(&running.text("/api/updates/ID/timeline").await, &["<rect class=\"down\"", "m6i.large, 3m2"]);
 }
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn the_page_says_that_a_pause_at_a_gate_needs_both_commands() {
+    let request = json!({ "targetInstanceType": "m6i.xlarge", "gates": ["afterFirst"], "by": "ann" });
+    let mut running = Running::start(Rig::new(quick_world(524)), request, None).await;
+    running.status_at("approvalAwaited").await;
+    running.rig.append(PauseRequested::default().into(), 2).await;
+    running.status_at("paused").await;
+    let cluster = running.open_page().await;
+    let (update, does) = (&cluster["update"], &cluster["update"]["does"]);
+    assert_eq!(json!([cluster["attention"], update["recommended"]]), json!(["approval", "resume"]));
+    assert_contains(does["resume"].as_str().unwrap(), &["still needs the approval"]);
+    assert_contains(does["approve"].as_str().unwrap(), &["stays paused", "remaining nodes"]);
+}

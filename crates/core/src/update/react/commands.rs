@@ -5,6 +5,7 @@ use std::fmt::Display;
 use super::super::event::*;
 use super::super::plan::answer_waiver;
 use super::super::state::{State, UnansweredCommand};
+use crate::domain::ids::{Revision, UpdateId};
 use crate::domain::reason::Code;
 
 /// Returns the event that acknowledges or refuses the oldest pending command, if one is due now.
@@ -15,6 +16,21 @@ pub fn answer_command(state: &State) -> Option<Event> {
 /// Like [`answer_command`], with the update's `id` in the suggested commands.
 pub(crate) fn answer(state: &State, id: &dyn Display) -> Option<Event> {
     state.unanswered.iter().find_map(|command| acknowledge(command, state, id))
+}
+
+/// Why a worker will refuse the pending pause, resumption or rollback at `revision`, unless a later command changes that.
+pub fn expected_refusal(state: &State, revision: Revision, id: UpdateId) -> Option<Vec<Reason>> {
+    let pending = state.unanswered.iter().find(|pending| pending.revision == revision)?;
+    let (Event::PauseRequested(_) | Event::ResumeRequested(_) | Event::RollbackRequested(_)) =
+        pending.command.as_deref().ok()?
+    else {
+        return None;
+    };
+    let mut before = state.clone();
+    before.unanswered.retain(|earlier| earlier.revision < revision);
+    before.paused = before.expected_pause();
+    let Event::CommandRefused(refused) = acknowledge(pending, &before, &id)? else { return None };
+    Some(refused.reasons)
 }
 
 /// Returns `None` if a later event of the update acknowledges the command implicitly.

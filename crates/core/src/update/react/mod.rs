@@ -48,6 +48,8 @@ use request::before_plan;
 pub use backoff::next_start_after;
 pub(crate) use commands::answer;
 pub use commands::answer_command;
+#[doc(hidden)]
+pub use commands::expected_refusal;
 pub use compat::{Next, change_in_words, held_by_checks, not_wanted, react, touches_a_node, types_to_start, waiting};
 pub(crate) use context::{UpdateContext, ec2_message};
 pub(crate) use end::unwanted_end;
