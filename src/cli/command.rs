@@ -23,10 +23,9 @@ use crate::config::Config;
 use crate::domain::ids::{NodeName, Revision, UpdateId};
 use crate::domain::reason;
 use crate::exit::Exit;
-use crate::update::react::expected_refusal;
-
 use crate::ports::{Clock, EventLog};
 use crate::update::event::*;
+use crate::update::react::expected_refusal;
 use crate::update::state::{Body, State, Step};
 use crate::update::window::closed;
 use crate::views::plan::not_yet;

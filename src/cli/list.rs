@@ -1,6 +1,7 @@
 //! `list`: prints the updates of the configured clusters, newest first.
 
 use std::collections::BTreeMap;
+use std::io::IsTerminal;
 
 use clap::Args;
 use futures::StreamExt;
@@ -119,8 +120,14 @@ pub(super) async fn execute(
                 let problem = account.problem();
                 let Account { progress, status, .. } = account;
                 let failure = progress.task_failure.as_ref().map(|failure| failure.message.clone());
-                for line in problem.and(failure).into_iter().chain(status.attention_lines(problem)) {
-                    text.push_str(&format!("{}: {}\n", progress.update, plain(&line)));
+                for (n, line) in problem.and(failure).into_iter().chain(status.attention_lines(problem)).enumerate() {
+                    // A pipe gets the id on every line, for `grep`.
+                    let label = if n > 0 && std::io::stdout().is_terminal() {
+                        " ".to_owned()
+                    } else {
+                        format!("{}:", progress.update)
+                    };
+                    text.push_str(&format!("{label} {}\n", plain(&line)));
                 }
             }
             text.extend(freezes.lines(clock.wall()).map(|line| line + "\n"));

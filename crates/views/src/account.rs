@@ -14,7 +14,6 @@ use super::status::{Status, is_of_the_cluster};
 use super::trouble::{Heard, Trouble};
 use super::unattended::{routine_approval, waits_for_an_operator, with_pending_pauses};
 use super::update_notices::{self, REQUEST_QUEUED};
-
 use super::why::Why;
 use super::{canary, events, plain, problem, seconds_between, stopped_projections};
 use crate::aggregate::{Activity, CurrentNode, History};

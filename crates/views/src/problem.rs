@@ -203,7 +203,6 @@ fn worker_problem(
     let serves = current.is_some_and(|current| heard.serves(state, current.node));
     let remedy = match heard.is_foreground {
         false => "restart the worker, or start another that is configured for this cluster",
-
         true if current.is_some_and(|current| current.is_restart_expected) => match serves {
             true => "its `apply` has ended; finish the node's update",
             false => "its `apply` has ended; bring the node back",
@@ -378,7 +377,7 @@ mod tests {
     use crate::update::state::{AwaitedApproval, fold};
 
     #[test]
-    fn a_pause_at_a_gate_has_one_notice_for_each() {
+    fn a_pause_and_its_gate_have_one_notice_each() {
         let mut builder = HistoryBuilder::planned();
         builder.push(PauseRequested::default()).push(UpdatePaused { by: None, why: None });
         let mut state = fold(&builder.history);

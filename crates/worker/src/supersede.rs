@@ -178,9 +178,13 @@ pub fn rollback_dropped(old: UpdateId, previous: &State, request: &UpdateRequest
         .map(|current| &current.node);
     let named = |node: &NodeName| request.nodes.as_ref().is_none_or(|nodes| nodes.contains(node));
     let left: Vec<&str> = previous.to_roll_back().chain(current).filter(|n| !named(n)).map(NodeName::as_str).collect();
-    (!left.is_empty()).then(|| Reason::of(Code::SUPERSEDES_ROLLBACK, format!("update {old} is being rolled back, and has not yet restored {}", left.join(", ")), "a request that includes these nodes", format!(
-            "resubmit after the rollback finishes: `esdb-rollout watch {old}`; or cancel the rollback first: `esdb-rollout cancel {old}`"
-        )))
+    let found = format!("update {old} is being rolled back, and has not yet restored {}", left.join(", "));
+    let remedy = format!(
+        "resubmit after the rollback finishes: `esdb-rollout watch {old}`; or cancel the rollback first: \
+         `esdb-rollout cancel {old}`"
+    );
+    (!left.is_empty())
+        .then(|| Reason::of(Code::SUPERSEDES_ROLLBACK, found, "a request that includes these nodes", remedy))
 }
 
 fn busy(cluster: &ClusterName, active: UpdateId, superseding: Option<UpdateId>) -> Reason {

@@ -281,7 +281,6 @@ impl Apply<'_> {
         }
         let nodes = state.remaining().count() + usize::from(state.in_hand.is_some());
         let nodes = vec![tracked.history.update().seconds_per_node(); nodes.max(1)];
-
         let mut attendance = Attendance::new(self, tracked);
         let announce = async {
             let Some(request) = &request else { return };

@@ -424,7 +424,7 @@ function showPast(cluster, updates, current) {
     const isDown = update.notRunning.length > 0 && update.verdict !== 'running';
     return el('li', {}, el('a', { href: `#${encodeURIComponent(cluster.name)}/${update.update}`, 'aria-current': update.update === current && 'true' },
       update.requestedAt ? clock(update.requestedAt, true) : el('span'),
-      el('span', { class: isDown && 'alarm' }, isDown ? `${update.state}, left a node down` : update.warnings ? `${update.state}, ${plural(update.warnings.length, 'warning')}` : update.state),
+      el('span', { class: isDown && 'alarm' }, isDown ? `${update.state}, node down${ended.includes(update.verdict) ? ' at its end' : ''}` : update.warnings ? `${update.state}, ${plural(update.warnings.length, 'warning')}` : update.state),
       el('span', { class: 'what' }, renderRequest(update.what), el('span', { class: 'soft' }, [update.by && ` by ${update.by}`, update.why && `: ${update.why}`])),
       el('span', { class: 'took soft' }, took(update.seconds))));
   }));

@@ -12,7 +12,6 @@ pub use members::{MemberChecks, Members};
 pub use signals::{HolderHeartbeat, LISTEN_FOR, OwnWorker, Signals, WorkerFailure};
 
 use crate::domain::ids::NodeName;
-
 use crate::update::state::{End, State};
 
 /// The `by` of the pauses and resumptions that `apply` requests.

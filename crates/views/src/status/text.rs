@@ -85,7 +85,11 @@ impl Status {
     fn problem_line(&self, problem: &Notice, remedy: Option<&str>) -> String {
         let is_title_implied =
             matches!(problem.title.as_deref(), Some(AWAITS_APPROVAL | IS_PAUSED)) || self.has_title_of(problem);
-        let cause = if is_title_implied { plain(&problem.why().what()) } else { problem.line(self.at) };
+        let cause = match is_title_implied {
+            true if problem.message.starts_with(&problem.code) => plain(&problem.message),
+            true => plain(&problem.why().what()),
+            false => problem.line(self.at),
+        };
         cause + &remedy.map(|remedy| format!("; {}", plain(remedy))).unwrap_or_default()
     }
 

@@ -126,7 +126,7 @@ fn set_voters(configured: Option<Voters>, sizes: &BTreeSet<u32>, survey: &mut Su
             format!("nodes report different ClusterSize values: {sizes:?}"),
             "the same on every node",
             "correct ClusterSize in the configuration file of every node, and restart the nodes that run with \
-                     another value by hand, one at a time",
+             another value by hand, one at a time",
         )),
     }
 }
