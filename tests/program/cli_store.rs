@@ -313,7 +313,7 @@ fn an_unresponsive_worker_and_its_stopped_node_are_reported() {
     watch.signal("INT");
     assert_eq!(watch.wait(TIMEOUT_SECONDS), Some(130));
     let stderr = watch.log();
-    assert!(stderr.contains(expected) && stderr.contains("the update continues"), "{stderr}");
+    assert!(stderr.contains(expected) && stderr.contains("the update has not ended"), "{stderr}");
 
     let successor = start_worker(&fixture, "w2");
     let (code, stdout, stderr) = fixture.run(&["watch", &id]);
