@@ -407,7 +407,7 @@ async fn send(update: UpdateId, command: Event, log: &dyn EventLog, clock: &dyn 
     let started = clock.now();
     let mut tracked = Tracked::read(log, clock, update).await?;
     // A standing worker would have taken over from an `apply` that has exited.
-    let has_exited = of_worker(log, clock, tracked.state()).await.has_exited();
+    let heard = of_worker(log, clock, tracked.state()).await;
     loop {
         if let Some(reasons) = rejection_reasons(&tracked, revision) {
             return Err(Failure::refused(format!("the command was rejected: {}", describe(&reasons))));
@@ -428,8 +428,9 @@ async fn send(update: UpdateId, command: Event, log: &dyn EventLog, clock: &dyn 
                  {update}"
             )));
         }
-        if has_exited || clock.now().since(started) >= RESPONSE_TIMEOUT {
-            return report_unread(&tracked, (revision, &command), log, clock).await;
+        if heard.has_exited() || clock.now().since(started) >= RESPONSE_TIMEOUT {
+            let heard = if heard.has_exited() { heard } else { of_worker(log, clock, tracked.state()).await };
+            return report_unread(&tracked, revision, &command, &heard, clock);
         }
         tokio::time::sleep(POLL_INTERVAL).await;
         if let Err(error) = tracked.catch_up(log, clock).await {
@@ -440,14 +441,15 @@ async fn send(update: UpdateId, command: Event, log: &dyn EventLog, clock: &dyn 
 }
 
 /// Says what becomes of a command that no worker has read.
-async fn report_unread(
+fn report_unread(
     tracked: &Tracked,
-    (revision, command): (Revision, &Event),
-    log: &dyn EventLog,
+    revision: Revision,
+    command: &Event,
+    heard: &Heard,
     clock: &dyn Clock,
 ) -> Result<Exit, Failure> {
-    let (update, heard) = (tracked.update, of_worker(log, clock, tracked.state()).await);
-    let advice = without_its_worker(tracked, &heard, clock)
+    let update = tracked.update;
+    let advice = without_its_worker(tracked, heard, clock)
         .or_else(|| heard.is_foreground().then(|| if_killed(tracked)))
         .unwrap_or_else(|| format!("Check that a worker is running. {}", without_a_worker(update)));
     let is_rollback = matches!(command, Event::RollbackRequested(_));
@@ -456,7 +458,7 @@ async fn report_unread(
         Some(reasons) if is_rollback && tracked.state().cancelled.is_some() => {
             return Err(Failure::refused(format!("the command will be rejected: {}\n{advice}", describe(&reasons))));
         }
-        // The update is already in the state that was asked for.
+        // The update is already in the state that was asked for, or has changed nothing that could be rolled back.
         Some(reasons) => format!("the command changes nothing: {}", describe(&reasons)),
         None if heard.has_exited() => "the command is stored.".to_owned(),
         None => format!(

@@ -46,7 +46,7 @@ pub fn title(account: &Account, state: &State, at: Timestamp) -> String {
         1 => format!("{} is not running.", list(&down)),
         _ => format!("{} are not running.", list(&down)),
     };
-    if let (None, Some(problem)) = (&state.end, account.status.alerts().next().or(account.problem())) {
+    if let (None, Some(problem)) = (&state.end, account.status.alerts().next()) {
         return format!("The update of {cluster} needs attention: {}.", problem.headline(at));
     }
     match &state.end {

@@ -346,6 +346,7 @@ impl PlanView {
                 CheckStatus::Note => NEVER_EVALUATED.contains(&c.code.as_str()),
                 status => status == CheckStatus::Passed,
             };
+            // The estimated time out of service is shown below the steps.
             verbose || !(is_routine || c.code == reason::EXPOSURE || is_moot(c) || needs_a_down_member(c))
         };
         let mut checks: Vec<&PlannedCheck> = self.checks.iter().filter(is_shown).collect();

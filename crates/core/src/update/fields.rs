@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use super::event::Reason;
 use super::task::Task;
-use crate::domain::reason::{self, Code};
+use crate::domain::reason::Code;
 
 /// The fields of a request that users may set.
 pub const FIELDS: &[&str] = &[
@@ -18,7 +18,7 @@ pub const FIELDS: &[&str] = &[
     "nodeTimeoutSeconds",
     "planDigest",
     "gates",
-    reason::NOT_BEFORE,
+    "notBefore",
     "window",
     "dwellSeconds",
     "acceptDowntime",
