@@ -18,22 +18,25 @@ use esdb_rollout_core::domain::instance::{FENCE_TAG, InstanceState};
 use esdb_rollout_core::domain::scavenge::Scavenged;
 use esdb_rollout_core::domain::time::Moment;
 use esdb_rollout_core::ports::StoredEvent;
-use esdb_rollout_core::update::event::ResumeRequested;
+use esdb_rollout_core::update::event::{ResumeRequested, RetryRequested};
 use esdb_rollout_core::update::state::{Body, End, Recorded, State, fold};
-use esdb_rollout_rig::lines;
+use esdb_rollout_rig::{Rig, lines};
 use esdb_rollout_sim::world::World;
 use esdb_rollout_worker::{StartPoint, Stop, read_all};
 use serde_json::{Value, json};
 use tokio::sync::watch;
+use tokio::task::JoinHandle;
 
 use replay::{Scripts, recorded_world, replay};
 
 const LIMIT: Duration = Duration::from_secs(3600);
 
-const RELEASES: [&str; 3] = ["725c8da", "bd844a1f", "87b04854"];
+const RELEASES: [&str; 4] = ["725c8da", "bd844a1f", "87b04854", "e44472f4"];
 
 /// The streams of the releases that support Auto Scaling groups.
-const IN_GROUP: [&str; 2] = ["bd844a1f/resize-in-group", "87b04854/resize-in-group"];
+const IN_GROUP: [&str; 3] = ["bd844a1f/resize-in-group", "87b04854/resize-in-group", "e44472f4/resize-in-group"];
+
+const WITH_CANARY: [&str; 2] = ["87b04854/resize-with-canary", "e44472f4/resize-with-canary"];
 
 /// Each stream that every release has, with its spec.
 fn streams() -> [(&'static str, Value); 10] {
@@ -98,7 +101,7 @@ fn summary(state: &State) -> String {
 #[test]
 fn every_prefix_folds_as_it_did_in_its_release() {
     let of = |release| streams().map(|(name, spec)| (format!("{release}/{name}"), spec));
-    let resizes = IN_GROUP.into_iter().chain(["87b04854/resize-with-outage"]);
+    let resizes = IN_GROUP.into_iter().chain(["87b04854/resize-with-outage", "e44472f4/resize-with-outage"]);
     let resizes = resizes.map(|name| (name.to_owned(), json!({ "operation": { "name": "resize" } })));
     for (name, spec) in RELEASES.into_iter().flat_map(of).chain(resizes) {
         let (events, folded) = recorded(&name);
@@ -118,21 +121,24 @@ fn every_prefix_folds_as_it_did_in_its_release() {
 
 #[test]
 fn every_prefix_of_a_canary_folds_as_it_did_in_its_release() {
-    let ((events, folded), mut update) = (recorded("87b04854/resize-with-canary"), Update::default());
-    for (event, then) in events.iter().zip(folded) {
-        update.evolve(&Entry::decode(event, Moment::default()));
-        assert_eq!(summary(update.state()), then, "{}", event.revision);
+    for name in WITH_CANARY {
+        let ((events, folded), mut update) = (recorded(name), Update::default());
+        for (event, then) in events.iter().zip(folded) {
+            update.evolve(&Entry::decode(event, Moment::default()));
+            assert_eq!(summary(update.state()), then, "{}", event.revision);
+        }
+        assert!(update.canary().is_some_and(|canary| canary.baseline.is_some()) && update.due_canary().is_none());
     }
-    assert!(update.canary().is_some_and(|canary| canary.baseline.is_some()) && update.due_canary().is_none());
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_canary_is_finished_from_each_of_its_stages() {
-    let name = "87b04854/resize-with-canary";
-    let (events, _) = recorded(name);
-    let stages = ["UpdatePlanned", "CanarySelected", "LeaderMeasured", "CanaryStarted", "CanaryPassed"];
-    for cut in (1..events.len()).filter(|cut| stages.contains(&events[cut - 1].event_type.as_str())) {
-        is_finished(name, &events, cut, RESIZE).await;
+    for name in WITH_CANARY {
+        let (events, _) = recorded(name);
+        let stages = ["UpdatePlanned", "CanarySelected", "LeaderMeasured", "CanaryStarted", "CanaryPassed"];
+        for cut in (1..events.len()).filter(|cut| stages.contains(&events[cut - 1].event_type.as_str())) {
+            is_finished(name, &events, cut, RESIZE).await;
+        }
     }
 }
 
@@ -186,8 +192,10 @@ async fn is_finished(name: &str, events: &[StoredEvent], cut: usize, effect: Eff
     }
     let (_stop, stopped) = watch::channel(Stop::No);
     let worker = tokio::spawn(rig.worker(9).run_with(scripts.clone(), StartPoint::CheckpointOrBeginning, stopped));
+    let operator = WITH_CANARY.contains(&name).then(|| tokio::spawn(retry_lost_elections(rig.share())));
     let (history, state) = rig.ended(LIMIT).await;
     worker.abort();
+    operator.inspect(JoinHandle::abort);
 
     let shown = format!("{name}, taken over after {cut} events\n{}", lines(&history));
     let kind = |end: Option<End>| end.as_ref().map(discriminant);
@@ -229,6 +237,16 @@ async fn is_finished(name: &str, events: &[StoredEvent], cut: usize, effect: Eff
     let nodes: BTreeSet<_> = runs.iter().map(|(node, _)| node).collect();
     assert_eq!((nodes.len(), runs.len()), (effect.commands, effect.commands), "{runs:?}\n{shown}");
     rig.world.stop();
+}
+
+/// A canary can lose all of its elections by chance, which parks the update.
+async fn retry_lost_elections(rig: Rig) {
+    tokio::time::sleep(Duration::from_secs(200)).await;
+    let state = fold(&rig.history().await);
+    if state.parked.is_some_and(|parked| parked.code == "canaryNotElected") {
+        let retry: RetryRequested = serde_json::from_value(json!({ "answers": state.parked_at })).unwrap();
+        rig.append(retry.into(), 9).await;
+    }
 }
 
 fn scavenged(world: &World, n: usize) -> bool {
