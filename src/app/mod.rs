@@ -8,6 +8,7 @@ pub(crate) mod access;
 pub(crate) mod admissions;
 pub(crate) mod append;
 pub(crate) mod failure;
+pub(crate) mod first_write;
 pub(crate) mod follow_up;
 pub(crate) mod freeze;
 pub(crate) mod holder_monitor;

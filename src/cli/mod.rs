@@ -22,6 +22,8 @@ mod doctor;
 pub mod failure;
 #[cfg(all(feature = "store", not(all(feature = "esdb", feature = "ec2"))))]
 pub mod first_look;
+#[cfg(all(feature = "esdb", feature = "ec2"))]
+mod first_write;
 pub mod follow;
 pub mod freeze;
 mod grant;

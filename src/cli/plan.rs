@@ -57,7 +57,7 @@ its arguments differ, or if members, roles, instance types or check findings hav
 
 --output json prints one object: verdict (ready, readyWithWarnings, refused), cluster, strategy, targetInstanceType,
 digest, voters, spec (operation, holdCapacity, probe, canary), nodeSteps[], hooks (beforeNode, afterNode, whileOut),
-freeze (until, message), serverVersions (by node), erases (the cut-off of a scavenge, as text),
+freeze (until, message), serverVersions (by node), erases (the cut-off of a scavenge, as text), notes[],
 steps[] (node, role, instance, address, zone, fromType, toType, elections, outOfServiceSeconds, already),
 elections, exposureSeconds, reasons[] (code, found, wanted, remedy), checks[] (code, found, outcome: passed,
 failed or unknown, severity: refuse, warn or info, node, message: the finding with its node, wanted, remedy, waivedBy,

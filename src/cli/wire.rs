@@ -16,9 +16,9 @@ pub use crate::cli::compat::entry_points::{assemble, run_cli as run, run_today};
 use crate::cli::failure::Failure;
 use crate::cli::worker::LogFormat;
 use crate::cli::{
-    admin_commands, apply, cluster_or_only, command, completions, console, doctor, freeze, fresh_id, history, list,
-    log_lines, named, note, notify, plan, policy, probe, projections, read_all, rehearse, report, settings, setup, sim,
-    start, status, watch, worker,
+    admin_commands, apply, cluster_or_only, command, completions, console, doctor, first_write, freeze, fresh_id,
+    history, list, log_lines, named, note, notify, plan, policy, probe, projections, read_all, rehearse, report,
+    settings, setup, sim, start, status, watch, worker,
 };
 use crate::codec::Writer;
 use crate::config::notify::Notify;
@@ -71,6 +71,12 @@ pub(super) async fn execute(CommandLine { global, mut command, short_id }: Comma
     let log = || connection.get_or_try_init(|| async { store(config, "esdb-rollout") });
     if let Some(short_id) = short_id.or_else(|| named::implied(&command, config)) {
         named::resolve(&mut command, short_id.find(config, log().await?, &clock).await?);
+    }
+    // A command that needs the event store reports invalid settings itself.
+    if first_write::may_write_first(&command)
+        && let Ok(log) = log().await
+    {
+        first_write::announce(&settings, log).await;
     }
     let polls = ClusterPolls { config, clients: Some(&settings), clock: &clock };
     match command {
@@ -156,7 +162,9 @@ async fn show_plan(
     let name = submission.request.cluster.clone();
     let shown =
         plan::show(&args, context, submission, (&cluster, &neighbours), (log, permission), Arc::new(clock.clone()));
-    tokio::join!(shown, plan::note_ahead(&name, config, log, &clock)).0
+    let exit = tokio::join!(shown, plan::note_ahead(&name, config, log, &clock)).0?;
+    first_write::announce(settings, log).await;
+    Ok(exit)
 }
 
 /// The warning for an update with a write probe, if the probe may be unable to verify the cluster's certificates.

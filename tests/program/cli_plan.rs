@@ -52,7 +52,11 @@ fn a_plan_is_shown_and_changes_nothing() {
     let mut fixture = with_worker();
     let (code, healthy, _) = fixture.run(&["plan", "--target-type", "m6i.2xlarge", "--strict"]);
     let first_words: Vec<&str> = healthy.lines().map(|line| line.split(' ').next().unwrap()).collect();
-    assert_eq!(first_words, ["READY:", "", "AWS", "STEP", "1", "2", "3", "4", "One", "", "To", ""], "{healthy}");
+    assert_eq!(
+        first_words,
+        ["READY:", "", "AWS", "STEP", "1", "2", "3", "4", "One", "Subscribers", "", "To", ""],
+        "{healthy}"
+    );
     assert!(code == 0 && !healthy.contains("unknown"), "{code}: {healthy}");
     let (_, verbose, _) = fixture.run(&["plan", "--target-type", "m6i.2xlarge", "--verbose"]);
     for part in [

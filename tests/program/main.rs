@@ -2,6 +2,7 @@
 //! `ec2` feature.
 
 mod access;
+mod applications;
 mod apply;
 mod aws;
 mod cli_plan;

@@ -198,3 +198,24 @@ async fn the_plan_warns_of_a_client_token_without_changing_its_digest() {
         assert_eq!(before, after);
     }
 }
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn the_owner_of_a_stack_is_never_told_just_to_edit_the_type() {
+    let (stack, terraform) = (("aws:cloudformation:stack-name", "db"), ("ManagedBy", "Terraform"));
+    for (tags, is_in_group) in [(vec![stack], false), (vec![terraform, stack], true), (vec![("IaC", "cdk")], false)] {
+        let (rig, nodes) = (Rig::new(quick_world(61)), Some(vec!["esdb-4".into()]));
+        let tags = tags.iter().map(|(key, value)| (key.to_string(), value.to_string()));
+        rig.world.with(|w| w.facts_mut().instances.iter_mut().for_each(|i| i.details.tags.extend(tags.clone())));
+        let (_, state) = if is_in_group {
+            let _worker = resize_suspended_group(&rig, nodes).await;
+            rig.ended(LIMIT).await
+        } else {
+            rig.run(UpdateRequested { nodes, ..request(TARGET) }, LIMIT).await
+        };
+        let check = state.plan.unwrap().checks.into_iter().find(|check| check.code == "infrastructureAsCode");
+        for advice in [check.unwrap().remedy.unwrap(), status(&rig).await.0.progress.drift.unwrap().message] {
+            assert!(advice.contains("UpdatePolicy") && advice.contains("no change set that replaces"), "{advice}");
+            assert!(!advice.contains("next apply") && !advice.contains("launch template"), "{advice}");
+        }
+    }
+}

@@ -22,6 +22,7 @@ use super::node_reads::NodeReader;
 use super::renewable_client::RenewableClient;
 use super::seeds::Seeds;
 use super::{diagnosis, subscription, users};
+use esdb_rollout_core::domain::cluster::View;
 use esdb_rollout_core::domain::ids::{Revision, StreamName};
 use esdb_rollout_core::ports::{
     AppendError, Appended, ClusterAdmin, EventLog, Expected, Feed, LocalRead, NewEvent, Position, ReadError, StartFrom,
@@ -485,6 +486,14 @@ impl EventLog for EventStoreLog {
     async fn has_user(&self, name: &str) -> Option<bool> {
         let Target { hosts, credentials, .. } = &self.calls.target;
         users::has(self.calls.clients.seeds().nodes(), hosts, credentials.as_ref(), name).await
+    }
+
+    async fn membership(&self) -> Option<View> {
+        let seeds = self.calls.clients.seeds();
+        let members = seeds.members();
+        let views = self.calls.target.hosts.iter().chain(&members).map(|node| seeds.nodes().gossip(node));
+        let first = select_ok(views).await.map(|(view, _)| view);
+        first.inspect_err(|error| tracing::debug!(%error, "cannot read the event store's gossip")).ok()
     }
 
     async fn read_everywhere(&self, stream: &StreamName) -> Vec<LocalRead> {

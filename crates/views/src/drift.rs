@@ -12,6 +12,7 @@ use serde::Serialize;
 use super::plain;
 use crate::aggregate::{ManagedNode, Update};
 use crate::domain::ids::{InstanceId, InstanceType, NodeName};
+use crate::domain::survey_details::STACK_ADVICE;
 use crate::update::state::End;
 
 /// What to change outside esdb-rollout so that it agrees with the instances.
@@ -88,6 +89,9 @@ pub(crate) fn tools<'a>(nodes: impl IntoIterator<Item = &'a ManagedNode>) -> Opt
 
 fn while_running(nodes: &[DriftedNode]) -> Option<String> {
     let tool = tools(nodes.iter().map(|node| &node.managed))?;
+    if nodes.iter().all(|node| node.managed.is_in_a_stack()) {
+        return Some(format!("{tool} manages these instances. Do not update their stack until the update has ended."));
+    }
     Some(format!(
         "{tool} manages these instances. Do not apply it until the update has ended, unless it ignores the update's \
          changes."
@@ -95,7 +99,11 @@ fn while_running(nodes: &[DriftedNode]) -> Option<String> {
 }
 
 fn after_the_end(nodes: &[DriftedNode]) -> String {
-    // An infrastructure-as-code tool never stops the members of an Auto Scaling group. It manages only the group and
+    let (in_stacks, nodes): (Vec<_>, Vec<_>) = nodes.iter().cloned().partition(|node| node.managed.is_in_a_stack());
+    let stacks = tools(in_stacks.iter().map(|node| &node.managed)).map(|tool| {
+        format!("{tool} manages these instances, and gives a replacement the type in its template. But {STACK_ADVICE}.")
+    });
+    // Any other tool never stops the members of an Auto Scaling group. It manages only the group and
     // its launch template.
     let separate = nodes.iter().filter(|node| node.managed.auto_scaling_group.is_none());
     let tool = tools(separate.map(|node| &node.managed)).map(|tool| {
@@ -105,8 +113,8 @@ fn after_the_end(nodes: &[DriftedNode]) -> String {
         )
     });
     let groups: BTreeSet<&str> = nodes.iter().filter_map(|node| node.managed.auto_scaling_group.as_deref()).collect();
-    let templates = groups.into_iter().map(|group| template_advice(group, nodes));
-    Vec::from_iter(tool.into_iter().chain(templates)).join(" ")
+    let templates = groups.into_iter().map(|group| template_advice(group, &nodes));
+    Vec::from_iter(tool.into_iter().chain(templates).chain(stacks)).join(" ")
 }
 
 /// Says which type to set in the launch template of `group`. A template has only one, even if the members differ.

@@ -243,6 +243,8 @@ pub(super) struct Wording {
     has_canary: bool,
     /// Lines below the steps.
     details: Vec<String>,
+    /// The last lines: the effects on applications.
+    notes: Vec<String>,
 }
 
 impl Wording {
@@ -253,7 +255,14 @@ impl Wording {
         let target = target.map(|target| format!(" to {target}")).unwrap_or_default();
         let update =
             format!("{article}{} {} {}{target}", with_arguments(operation), preposition(operation), view.cluster);
-        Self { update, keeps_serving: false, is_strict: false, has_canary: false, details: Vec::new() }
+        Self {
+            update,
+            keeps_serving: false,
+            is_strict: false,
+            has_canary: false,
+            details: Vec::new(),
+            notes: Vec::new(),
+        }
     }
 }
 
@@ -443,7 +452,7 @@ impl PlanView {
                 .filter(|c| verbose || !c.found.starts_with(NO_HISTORY))
                 .map(|c| format!("The time out of service cannot be estimated: {}.", plain(&c.found))),
         };
-        elections.into_iter().chain(out_of_service)
+        elections.into_iter().chain(out_of_service).chain(wording.notes.clone())
     }
 }
 

@@ -7,8 +7,8 @@ use jiff::Timestamp;
 use super::ClusterHandle;
 use super::inspect::started_with;
 use super::perform::query_node;
-use super::survey::fleet_failed;
-use crate::aggregate::{Operation, Spec};
+use super::survey::{SurveyRequest, fleet_failed};
+use crate::aggregate::Operation;
 use crate::domain::capacity::WantedPlace;
 use crate::domain::ids::InstanceId;
 use crate::domain::instance::InstanceState;
@@ -24,7 +24,7 @@ const DRY_RUN_LIFETIME: Duration = Duration::from_secs(3600);
 /// to `survey`, so that the survey is repeated or the request is rejected.
 pub(super) async fn survey_details(
     cluster: &ClusterHandle,
-    (request, spec): (&UpdateRequested, &Spec),
+    (request, spec, log): SurveyRequest<'_>,
     wall: Timestamp,
     survey: &mut Survey,
 ) -> Option<SurveyDetails> {
@@ -58,6 +58,9 @@ pub(super) async fn survey_details(
             let response = cluster.admin.is_in_memory(&member.address).await.map_err(|error| error.to_string());
             details.in_memory.extend(response.transpose().map(|response| (name.clone(), response)));
         }
+    }
+    if *operation == Operation::Resize && survey.voters.is_some_and(|voters| voters.0 < 3) {
+        details.event_store = log.membership().await;
     }
     if may_scale_down(survey) {
         for (name, member) in survey.members.iter().filter(|(_, m)| m.instance.state == InstanceState::Running) {

@@ -18,6 +18,7 @@ use self::attendance::Attendance;
 pub use self::foreground::Foreground;
 pub use self::interrupts::{Interrupt, listen as listen_for_interrupts};
 use crate::aggregate::{Operation, Spec};
+use crate::app::first_write::{Candidate, consequences, untouched_cluster};
 use crate::app::plan::make_plan;
 use crate::app::request::Submission;
 use crate::app::start::submit;
@@ -248,6 +249,11 @@ impl Apply<'_> {
         let is_announced = self.announce((request, spec), nodes.collect(), expiry);
         if checkpoint(log).await?.1.is_none() {
             note("The update is recorded in the event store, which this command will initialise first.");
+            let clusters: Vec<Candidate<'_>> =
+                worker.clusters.iter().map(|(name, handle)| (name, &*handle.seeds, handle.admin.clone())).collect();
+            if let Some(cluster) = untouched_cluster(log, clusters.into_iter()).await {
+                note(&format!("note: {}", consequences(cluster)));
+            }
         }
         self.confirm("Apply this plan?", NOTHING_STARTED).await?;
         // Until it is known who would run the update, an interrupt must leave no request behind.

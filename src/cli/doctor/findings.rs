@@ -13,6 +13,9 @@ use crate::views::columns;
 #[serde(rename_all = "lowercase")]
 pub(super) enum FindingStatus {
     Ok,
+    /// Something to know. Scripts see it as `ok`, because it is no problem.
+    #[serde(rename = "ok")]
+    Note,
     /// Updates can run, but something needs attention or could not be checked.
     Warning,
     Failed,
@@ -48,6 +51,10 @@ impl Findings {
 
     pub fn ok(&mut self, check: &'static str, detail: impl Display) {
         self.push(FindingStatus::Ok, check, detail, None);
+    }
+
+    pub fn note(&mut self, check: &'static str, detail: impl Display) {
+        self.push(FindingStatus::Note, check, detail, None);
     }
 
     pub fn warn(&mut self, check: &'static str, detail: impl Display, fix: impl Display) {
@@ -138,6 +145,7 @@ impl Findings {
         let row = |DoctorFinding { status, subject, check, detail, fix, .. }: &DoctorFinding| {
             let status = match status {
                 FindingStatus::Ok => "ok",
+                FindingStatus::Note => "note",
                 FindingStatus::Warning => "WARNING",
                 FindingStatus::Failed => "FAILED",
             };

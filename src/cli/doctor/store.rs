@@ -5,7 +5,7 @@ use super::findings::Findings;
 use super::machine::{Reported, load_credentials};
 use crate::app::waiting_requests::queued_requests;
 use crate::cli::read_all::{Access, WRONG_CREDENTIALS, access};
-use crate::cli::{note, wire};
+use crate::cli::{first_write, note, wire};
 use crate::config::{Config, Settings};
 use crate::esdb::{ConnectionString, EventStoreLog};
 use crate::ports::{Clock, ReadError};
@@ -42,6 +42,9 @@ async fn run_checks(settings: &Settings, clock: &dyn Clock, findings: &mut Findi
     let log = wire::store(&settings.config, "esdb-rollout doctor").map_err(&mut invalid)?;
     check_store_voters(&wire::store_config(&settings.config, "").map_err(invalid)?, findings).await?;
 
+    if let Some(text) = first_write::text(settings, &log).await {
+        findings.note("first write", text);
+    }
     let position = match checkpoint(&log).await {
         Ok((_, position)) => position,
         Err(ReadError::Denied { .. }) => {

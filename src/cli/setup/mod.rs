@@ -19,7 +19,7 @@ use self::nodes::Nodes;
 use self::store::GivenStore;
 use self::target::GivenCluster;
 use crate::cli::failure::{Failure, ignore_broken_pipe};
-use crate::cli::{Global, note, print, read_all, wire};
+use crate::cli::{Global, first_write, note, print, read_all, wire};
 use crate::config::{DEFAULT_FILE, Overrides, Settings};
 use crate::domain::ids::ClusterName;
 use crate::exit::Exit;
@@ -115,12 +115,7 @@ pub(super) async fn run(args: &SetupArgs, global: &Global) -> Result<Exit, Failu
              `auto_scaling_groups` in the configuration (docs/aws.md)"
         )));
     }
-    // An event store without TLS has no users, and therefore no permissions.
-    if store.tls
-        && let Some(warning) = permission_warning(file).await
-    {
-        note(&warning);
-    }
+    check_store(file, store.tls).await;
     let written: Vec<String> = written.iter().map(|path| path.display().to_string()).collect();
     let option = |path: &PathBuf| format!(" --config {}", quoted(&path.to_string_lossy()));
     let config = global.config.as_ref().map(option).unwrap_or_default();
@@ -132,10 +127,15 @@ pub(super) async fn run(args: &SetupArgs, global: &Global) -> Result<Exit, Failu
     Ok(Exit::Completed)
 }
 
-/// Checks that the user in the written configuration can run updates. Any other problem is left to `doctor`.
-async fn permission_warning(file: PathBuf) -> Option<String> {
-    let config = Settings::load(&Overrides { file: Some(file), ..Overrides::default() }).ok()?.config;
-    read_all::warning(&config, &wire::store(&config, "esdb-rollout setup").ok()?).await
+/// Reports what to settle before the first write, with the written configuration. Any other problem is left to `doctor`.
+async fn check_store(file: PathBuf, has_tls: bool) {
+    let Ok(settings) = Settings::load(&Overrides { file: Some(file), ..Overrides::default() }) else { return };
+    let Ok(log) = wire::store(&settings.config, "esdb-rollout setup") else { return };
+    // An event store without TLS has no users, and therefore no permissions.
+    if has_tls {
+        read_all::warning(&settings.config, &log).await.iter().for_each(|warning| note(warning));
+    }
+    first_write::announce(&settings, &log).await;
 }
 
 /// Derives a name that is the same for everyone who sets up this cluster, because its updates are stored by name.

@@ -79,6 +79,7 @@ export function starter({ ask, post, el, remedy, sentence, took, started }) {
       ...plan.verdict === 'refused' ? [] : [
         el('ol', { class: 'planned' }, plan.steps.map(step)),
         plan.elections > 0 && el('p', {}, `${elections} writes for 1 to 2 seconds.`),
+        ...plan.notes.map(note => el('p', {}, note)),
         plan.opens.length > 0 ? el('p', {}, `Nodes are stopped only during the maintenance window, which opens ${plan.opens.join('; ')}.`) : plan.begins && el('p', {}, sentence(plan.begins)),
         plan.queued && el('p', {}, sentence(plan.queued.message)),
         ...sizes || [],

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::capacity::ReservationInspection;
+use super::cluster::View;
 use super::ids::{InstanceId, NodeName};
 use super::inspection::Asked;
 use super::membership::{Absences, StaleEntry};
@@ -23,6 +24,28 @@ stored! {
         auto_scaling_group?: String,
     }
 }
+
+impl ManagedNode {
+    /// Whether the node belongs to a CloudFormation stack. A stack update compares templates, not instances, so it is
+    /// an edit of the template that interrupts the node.
+    #[doc(hidden)]
+    pub fn is_in_a_stack(&self) -> bool {
+        self.tool.as_deref().is_some_and(uses_stacks)
+    }
+}
+
+pub(crate) const CLOUDFORMATION: &str = "CloudFormation";
+pub(crate) const CDK: &str = "CDK";
+
+pub(crate) fn uses_stacks(tool: &str) -> bool {
+    [CLOUDFORMATION, CDK].contains(&tool)
+}
+
+/// What a stack's owner must know before editing the instance type. Starts in the middle of a sentence.
+#[doc(hidden)]
+pub const STACK_ADVICE: &str = "changing the type in the stack's template can stop all instances at once, and \
+    replaces them if the AMI has changed or their Auto Scaling group has an UpdatePolicy. Execute no change set that \
+    replaces a member: first follow docs/aws.md#cloudformation";
 
 /// Facts about the members that are collected once, before the update is planned.
 #[derive(Clone, Debug, Default)]
@@ -47,4 +70,7 @@ pub struct SurveyDetails {
     pub stale_entries: Vec<StaleEntry>,
     #[doc(hidden)]
     pub absences: Absences,
+    /// The event store's gossip. Queried only for a resize of fewer than three voters.
+    #[doc(hidden)]
+    pub event_store: Option<View>,
 }

@@ -8,6 +8,7 @@ use serde_json::Value;
 use tokio::sync::mpsc;
 use uuid::Uuid;
 
+use crate::domain::cluster::View;
 use crate::domain::ids::{Address, Revision, StreamName};
 
 /// A position in the global log (`$all`).
@@ -187,6 +188,12 @@ pub trait EventLog: Send + Sync {
 
     /// Whether the user exists, or `None` if that is unknown. Only members of `$admins` can find out.
     async fn has_user(&self, _name: &str) -> Option<bool> {
+        None
+    }
+
+    /// The gossip of one of the store's nodes, or `None` if none serves it.
+    #[doc(hidden)]
+    async fn membership(&self) -> Option<View> {
         None
     }
 

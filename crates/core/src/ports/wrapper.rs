@@ -84,7 +84,7 @@ macro_rules! responses {
 
 responses!(
     AppendError => Append, ReadError => Read, NodeError => Node, FleetError => Fleet;
-    Option<bool>, Inspection, StoreProbe, Vec<LocalRead>, mpsc::Receiver<Feed>
+    Option<bool>, Option<View>, Inspection, StoreProbe, Vec<LocalRead>, mpsc::Receiver<Feed>
 );
 
 /// Declares a port's wrapper trait, and implements the port for each wrapper.
@@ -153,6 +153,7 @@ wrapper! {
     async fn let_read_all(user: &str) -> Result<bool, AppendError> = Read("$all");
     async fn has_user(name: &str) -> Option<bool> = Read("");
     async fn read_everywhere(s: &StreamName) -> Vec<LocalRead> = Read(&s.0);
+    async fn membership() -> Option<View> = Read("gossip");
     async fn probe() -> StoreProbe = Read("gossip");
 }
 

@@ -15,7 +15,7 @@ use crate::model::{
     StreamPage, StreamStart, Write, WriteOutcome,
 };
 use crate::world::{AllPage, CompiledFilter, World};
-use esdb_rollout_core::domain::cluster::NodeState;
+use esdb_rollout_core::domain::cluster::{NodeState, View};
 use esdb_rollout_core::domain::ids::{Revision, StreamName};
 use esdb_rollout_core::domain::instance::InstanceState;
 use esdb_rollout_core::domain::membership::Gossip;
@@ -401,6 +401,13 @@ impl EventLog for SimPorts {
             true
         })
         .await
+    }
+
+    async fn membership(&self) -> Option<View> {
+        self.world.with(|w| {
+            let responding = (0..w.node_count()).find(|n| w.reachability(*n) == Reachability::Answers)?;
+            Some(Gossip::from(w.view(responding)).view)
+        })
     }
 
     async fn read_everywhere(&self, stream: &StreamName) -> Vec<LocalRead> {

@@ -22,6 +22,11 @@ capacity is reserved for each node from before its stop until it has caught up:
   - the reservations are open, so any matching launch in the account can still use them before the node starts
 ";
 
+const ALL_SUBSCRIBERS: &str = "Subscribers are disconnected when their node restarts or resigns, and must resubscribe.";
+
+const PERSISTENT_SUBSCRIBERS: &str =
+    "Consumers of persistent subscriptions are disconnected when the leader resigns, and must resubscribe.";
+
 /// A change freeze, as shown in a plan.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct PlannedFreeze {
@@ -110,12 +115,29 @@ impl OperationPlan {
             is_strict: self.is_strict,
             has_canary: self.spec.spec().canary.is_some(),
             details: self.details(verbose),
+            notes: self.notes(),
             ..Wording::new(&self.view, self.spec.operation())
         };
         let capacity = if self.spec.spec().hold_capacity { RESERVED_CAPACITY } else { "" };
         let erases = self.erases.as_ref().filter(|_| self.view.verdict != "refused" || self.view.only_lacks_a_worker());
         let erases = erases.map(|cut_off| format!("\nThe scavenge erases {cut_off}.\n")).unwrap_or_default();
         self.view.render(&wording, verbose) + capacity + &erases
+    }
+
+    /// What the cluster's applications will notice. Neither the verdict nor the digest depends on it.
+    fn notes(&self) -> Vec<String> {
+        let spec = self.spec.spec();
+        let subscribers = match self.spec.disruption() == Disruption::None {
+            true => (self.view.elections > 0).then_some(PERSISTENT_SUBSCRIBERS),
+            false => Some(ALL_SUBSCRIBERS),
+        };
+        let writes = spec.canary.map(|_| "canary").or(spec.probe.map(|_| "probe")).map(|writer| {
+            format!(
+                "The {writer} writes to the cluster, even with a separate event store. Readers of $all receive those \
+                 events (docs/servers.md#what-applications-see)."
+            )
+        });
+        subscribers.map(str::to_owned).into_iter().chain(writes).filter(|_| self.view.has_work()).collect()
     }
 
     /// The lines below the steps. What is off, or the same in most plans, needs `verbose`.
@@ -187,6 +209,7 @@ impl Serialize for OperationPlan {
         json["spec"] = json!(self.spec.spec());
         json["nodeSteps"] = json!(self.node_steps());
         json["serverVersions"] = json!(self.server_versions);
+        json["notes"] = json!(self.notes());
         json["hooks"] = json!(self.hooks);
         json["freeze"] = json!(self.freeze);
         self.erases.iter().for_each(|cut_off| json["erases"] = json!(cut_off));

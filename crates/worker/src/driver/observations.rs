@@ -312,7 +312,9 @@ impl Observations {
         }
         let (mut found, (stale_entries, absences)) = survey_for(handle, neighbours, request).await;
         let details = match request {
-            Some((request, ..)) => survey_details(handle, (request, spec.spec()), clock.wall(), &mut found).await,
+            Some((request, _, log)) => {
+                survey_details(handle, (request, spec.spec(), log), clock.wall(), &mut found).await
+            }
             None => None,
         };
         let nodes: BTreeMap<NodeName, Address> =

@@ -1063,7 +1063,28 @@ async fn replicas_that_hang_block_no_plan() {
     };
     assert_eq!(assess(&["esdb-1", "esdb-4"], 1).await, Vec::<String>::new());
     assert_eq!(assess(&["esdb-1", "esdb-2"], 1).await, Vec::<String>::new());
-    assert_eq!(assess(&["esdb-1", "esdb-3", "esdb-4"], 2).await, Vec::<String>::new());
+    assert_eq!(assess(&["esdb-1", "esdb-3", "esdb-4"], 2).await, ["tooFewVoters"], "two voters are their own store");
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_worker_rejects_only_a_resize_that_would_stop_its_own_store() {
+    for (voters, node, is_restart, is_rejected) in [
+        (1, "esdb-1", false, true),
+        (2, "esdb-2", false, true),
+        (1, "esdb-4", false, false),
+        (1, "esdb-1", true, false),
+    ] {
+        let rig = Rig::new(WorldConfig { voters, replicas: 4 - voters, ..healthy() });
+        let (key, value) =
+            if is_restart { ("strategy", "Ec2InstanceRestart") } else { ("targetInstanceType", "r6i.large") };
+        let request = serde_json::json!({ "cluster": "prod", key: value, "nodes": [node], "acceptDowntime": true });
+        rig.append(Event::UpdateRequested(serde_json::from_value(request).unwrap()), 1).await;
+        let _worker = rig.spawn(0);
+        tokio::time::sleep(Duration::from_secs(300)).await;
+        let history = rig.history().await;
+        let text = lines(&history);
+        assert_eq!((fold(&history).plan.is_none(), text.contains("--store")), (is_rejected, is_rejected), "{text}");
+    }
 }
 
 /// An EC2 whose inspection results are scripted per call.

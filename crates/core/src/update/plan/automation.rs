@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::check::CheckInput;
 use super::finding::Finding;
 use crate::domain::instance::Instance;
-use crate::domain::survey_details::{ManagedNode, SurveyDetails};
+use crate::domain::survey_details::{CDK, CLOUDFORMATION, ManagedNode, STACK_ADVICE, SurveyDetails, uses_stacks};
 use crate::update::event::PlannedMember;
 use crate::update::observed::Survey;
 
@@ -14,17 +14,20 @@ const PROVISIONER_TAGS: [&str; 7] =
     ["managedby", "createdby", "provisioner", "provisionedby", "deployedby", "iac", "tool"];
 
 /// Known infrastructure-as-code tools.
-const PROVISIONERS: [&str; 6] = [TERRAFORM, "OpenTofu", "Pulumi", "CloudFormation", "Crossplane", "CDK"];
+const PROVISIONERS: [&str; 6] = [TERRAFORM, "OpenTofu", "Pulumi", CLOUDFORMATION, "Crossplane", CDK];
 
 const TERRAFORM: &str = "Terraform";
+
+/// The prefix of the tags that AWS puts on a stack's instances, and on the members of its Auto Scaling groups.
+const STACK_TAG_PREFIX: &str = "aws:cloudformation:";
 
 /// The prefix of the `ClientToken` with which Terraform's AWS provider launches an instance. The provider sets no tag.
 const TERRAFORM_TOKEN_PREFIX: &str = "terraform-";
 
 /// The infrastructure-as-code tool that a tag names, if any, spelled as in the plan digest.
 fn provisioner(key: &str, value: &str) -> Option<String> {
-    if key.starts_with("aws:cloudformation:") {
-        return Some("CloudFormation".into());
+    if key.starts_with(STACK_TAG_PREFIX) {
+        return Some(CLOUDFORMATION.into());
     }
     let normalized: String = key.chars().filter(char::is_ascii_alphanumeric).collect::<String>().to_ascii_lowercase();
     let value = value.to_ascii_lowercase();
@@ -37,6 +40,10 @@ fn provisioner(key: &str, value: &str) -> Option<String> {
 
 /// The infrastructure-as-code tool that manages an instance, according to its tags or else its client token.
 fn managing_tool(instance: &Instance, details: &SurveyDetails) -> Option<&'static str> {
+    // Another tool may deploy the stack, but it is the stack that changes the instance.
+    if instance.details.tags.keys().any(|key| key.starts_with(STACK_TAG_PREFIX)) {
+        return Some(CLOUDFORMATION);
+    }
     match instance.details.tags.iter().find_map(|(key, value)| provisioner(key, value)) {
         Some(named) => PROVISIONERS.into_iter().find(|tool| tool.eq_ignore_ascii_case(&named)),
         None => details.client_tokens.get(&instance.id)?.starts_with(TERRAFORM_TOKEN_PREFIX).then_some(TERRAFORM),
@@ -95,6 +102,12 @@ pub(super) fn infrastructure_as_code(input: &CheckInput<'_>) -> Finding {
     Finding::failed(clauses.collect::<Vec<_>>().join("; ")).digested_as(by_tags.unwrap_or_default())
 }
 
+/// The remedy in place of any advice to edit a type, if a member belongs to a CloudFormation stack.
+pub(super) fn stack_advice(input: &CheckInput<'_>) -> Option<String> {
+    let has_a_stack = members_with_a_tool(input).any(|(_, tool)| uses_stacks(tool));
+    has_a_stack.then(|| format!("do not update the stack during the update. Afterwards, {STACK_ADVICE}"))
+}
+
 /// The remedy for `infrastructureAsCode`, with the planned type of each managed node. `None` if none is resized.
 pub(super) fn types_to_set(input: &CheckInput<'_>) -> Option<String> {
     members_with_a_tool(input).find(|(member, _)| is_resized(input, member))?;
@@ -105,17 +118,18 @@ pub(super) fn types_to_set(input: &CheckInput<'_>) -> Option<String> {
     let is_in_group = |member: &PlannedMember| {
         input.survey.members.get(&member.node).is_some_and(|found| found.instance.auto_scaling_group.is_some())
     };
-    let for_instances = members_with_a_tool(input).any(|(member, _)| !is_in_group(member)).then_some(
+    let without_a_stack = || members_with_a_tool(input).filter(|(_, tool)| !uses_stacks(tool));
+    let for_instances = without_a_stack().any(|(member, _)| !is_in_group(member)).then_some(
         "make your infrastructure code ignore the instance type, or set the types in it after the update and before \
          the next apply, which would otherwise stop several nodes at once",
     );
-    let for_groups = members_with_a_tool(input).any(|(member, _)| is_in_group(member)).then_some(
+    let for_groups = without_a_stack().any(|(member, _)| is_in_group(member)).then_some(
         "make your infrastructure code ignore the Auto Scaling group's suspended processes, and set the type in its \
          launch template, or in the overrides of its mixed instances policy, without an instance refresh",
     );
     Some(format!(
         "{}. Planned: {}. The update's result lists the actual types",
-        Vec::from_iter(for_instances.into_iter().chain(for_groups)).join("; "),
+        Vec::from_iter(for_instances.into_iter().chain(for_groups).chain(stack_advice(input).as_deref())).join("; "),
         types.collect::<Vec<_>>().join(", ")
     ))
 }

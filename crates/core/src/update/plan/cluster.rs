@@ -215,6 +215,9 @@ pub(super) fn voters_differ(input: &CheckInput<'_>) -> Finding {
 
 pub(super) fn too_few_voters(input: &CheckInput<'_>) -> Finding {
     let Some(voters) = input.voters else { return Finding::NOT_APPLICABLE };
+    if let Some(refusal) = super::own_store::stops_the_event_store(input, voters) {
+        return refusal;
+    }
     let (finding, suffix): (fn(String) -> Finding, _) = match (voters.0 < 3, input.request.accept_downtime) {
         (false, _) => (Finding::passed, ""),
         (true, Some(true)) => (Finding::warned, "; the downtime is accepted by the request"),

@@ -20,6 +20,7 @@ mod instance_type;
 mod mapping;
 mod missing;
 mod order;
+mod own_store;
 mod recovery;
 mod remedy;
 mod replicas;

@@ -1,7 +1,7 @@
 //! Remedies that depend on the finding, with a command to copy where one exists.
 
 use super::auto_scaling::suspend_commands;
-use super::automation::types_to_set;
+use super::automation::{stack_advice, types_to_set};
 use super::check::{Check, CheckInput};
 use super::cluster::is_down_for_all;
 use super::missing::{missing_member_remedy, one_voter_missing};
@@ -23,7 +23,8 @@ pub(super) fn of(check: &Check, input: &CheckInput<'_>, node: Option<&NodeName>)
         reason::QUORUM_MARGIN => without_quorum(input),
         reason::LEADER_NOT_AGREED => without_quorum(input)
             .map(|_| "no leader can be elected while a majority of voters is down; restore them first".into()),
-        reason::INFRASTRUCTURE_AS_CODE => types_to_set(input),
+        reason::INFRASTRUCTURE_AS_CODE => types_to_set(input).or_else(|| stack_advice(input)),
+        reason::AUTO_SCALING_LAUNCH_TYPE => stack_advice(input),
         reason::AUTO_SCALING_NOT_SUSPENDED => Some(format!("{}: `{}`", check.remedy, suspend_commands(input))),
         reason::VOTERS_DIFFER => too_many_voters(input).or_else(|| one_voter_missing(input)),
         MISSING_MEMBER => Some(missing_member_remedy(input, check.remedy)),

@@ -1,0 +1,77 @@
+//! Detects that the next append would be this program's first event in a cluster that applications read.
+
+use std::sync::Arc;
+
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt, future};
+
+use crate::domain::cluster::{NodeState, View};
+use crate::domain::ids::{ADMISSION_PREFIX, Address, CHECKPOINT_STREAM, ClusterName, StreamName};
+use crate::ports::{ClusterAdmin, EventLog};
+use crate::worker::{REVIEW_STREAM, freeze_stream, probe_stream};
+
+/// The prefixes of all streams that this program and its projections write. The filter in docs/servers.md lists them.
+const STREAM_PREFIXES: [&str; 7] = [
+    "clusterUpdate",
+    ADMISSION_PREFIX,
+    "updateWorker",
+    REVIEW_STREAM,
+    "frozenCluster-",
+    "probeWrites-",
+    "probedCluster-",
+];
+
+/// How many of the latest events are searched for the streams that have no fixed name.
+const LOOK_BACK: usize = 200;
+
+/// A configured cluster, its seeds, and the client for its nodes.
+pub(crate) type Candidate<'a> = (&'a ClusterName, &'a [Address], Arc<dyn ClusterAdmin>);
+
+/// What readers of `$all` will see, and how to avoid it.
+pub(crate) fn consequences(cluster: &ClusterName) -> String {
+    format!(
+        "cluster {cluster} is its own event store, so applications that read $all will receive esdb-rollout's events, \
+         and may fail on their unknown types. That cannot be undone. Before the first write, filter them out, or choose \
+         a separate event store with --store (docs/servers.md#what-applications-see)"
+    )
+}
+
+/// The cluster that is the event store, if none of this program's events is found there. An initialised event store
+/// costs one read, and `clusters` is then not used.
+pub(crate) async fn untouched_cluster<'a>(
+    log: &dyn EventLog,
+    clusters: impl Iterator<Item = Candidate<'a>>,
+) -> Option<&'a ClusterName> {
+    // Without a leader nothing is written, and the read would only delay the command.
+    let has_leader = |view: &View| view.members.iter().any(|m| m.is_alive && m.state == NodeState::Leader);
+    let store = log.membership().map(|view| view.filter(has_leader).ok_or(()));
+    let uninitialised = exists(log, CHECKPOINT_STREAM.into()).map(|exists| if exists { Err(()) } else { Ok(()) });
+    let (store, ()) = future::try_join(store, uninitialised).await.ok()?;
+    let cluster = cluster_of(&store, clusters).await?;
+    let named = [cluster.admission_stream(), freeze_stream(cluster), probe_stream(cluster), REVIEW_STREAM.into()];
+    let named = future::join_all(named.map(|stream| exists(log, stream)));
+    let (named, recent) = future::join(named, log.read_back(&STREAM_PREFIXES, 1, LOOK_BACK)).await;
+    let has_events = named.contains(&true) || recent.is_ok_and(|(events, _)| !events.is_empty());
+    (!has_events).then_some(cluster)
+}
+
+/// An unreadable stream counts as missing, because a user who still needs a grant is about to make the first write.
+async fn exists(log: &dyn EventLog, stream: StreamName) -> bool {
+    log.read_last(&stream).await.is_ok_and(|last| last.is_some())
+}
+
+/// Compares gossip, because the connection string may name the nodes differently than the seeds do.
+async fn cluster_of<'a>(store: &View, clusters: impl Iterator<Item = Candidate<'a>>) -> Option<&'a ClusterName> {
+    let mut answers = FuturesUnordered::new();
+    for (name, seeds, admin) in clusters.filter(|(_, seeds, _)| !seeds.is_empty()) {
+        answers.push(async move {
+            let (view, _) = future::select_ok(seeds.iter().map(|seed| admin.gossip(seed))).await.ok()?;
+            view.shares_a_process_with(store).then_some(name)
+        });
+    }
+    loop {
+        if let Some(name) = answers.next().await? {
+            return Some(name);
+        }
+    }
+}

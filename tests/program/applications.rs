@@ -1,0 +1,127 @@
+//! What a cluster's applications see of this program, and what the user is told before that.
+
+use std::collections::BTreeSet;
+
+use esdb_rollout::esdb::{EventStoreLog, StoreConfig};
+use esdb_rollout::ports::EventLog;
+use esdb_rollout::sim::model::WorldConfig;
+
+use crate::fixture::process::assert_outcome;
+use crate::fixture::{FILE, Fixture, PLAN, wait_for};
+use crate::support::{VERSION, config};
+
+const MANUAL: &str = include_str!("../../docs/servers.md");
+const NOTE: &str = "applications that read $all will receive";
+const RESIZE: [&str; 3] = ["apply", "--target-type", "m6i.xlarge"];
+const CHANNEL: &str = "\n[[notify]]\nname = 'log'\ncommand = ['true']\n";
+
+/// A simulated cluster, and no configuration.
+fn unconfigured(options: &str) -> Fixture {
+    let mut fixture = Fixture::with_sim(&format!("--seed 5 --speed 20 {options}"));
+    fixture.set_aws_env();
+    std::fs::remove_file(fixture.path(FILE)).unwrap();
+    fixture
+}
+
+fn setup(fixture: &Fixture, options: &[&str]) -> (i32, String) {
+    fixture.setup(&[&[&fixture.node(1), "--cluster", "prod"], options].concat())
+}
+
+/// The cluster's streams, except those of the simulator's own load.
+fn streams(fixture: &Fixture) -> BTreeSet<String> {
+    let config = StoreConfig { connection: format!("esdb://{}?tls=false", fixture.node(1)), ..StoreConfig::default() };
+    let log = fixture.runtime.block_on(async { EventStoreLog::new(config).unwrap() });
+    wait_for("the whole log", 120, || {
+        let (events, _) = fixture.runtime.block_on(log.read_back(&[""], 100_000, 100_000)).ok()?;
+        let (load, others): (Vec<_>, Vec<_>) = events.into_iter().partition(|e| e.stream.as_str().starts_with("load-"));
+        load.iter().any(|event| event.revision.0 == 0).then(|| others.into_iter().map(|event| event.stream.0).collect())
+    })
+}
+
+#[test]
+fn a_shared_store_is_announced_and_the_manuals_filter_hides_it() {
+    let fixture = unconfigured("");
+    assert_outcome(setup(&fixture, &[]), 0, &[NOTE, "cannot be undone", "--store"]);
+    assert_outcome(fixture.outcome(&["doctor"]), 0, &[NOTE, "0 warnings"]);
+    let strict = [&PLAN[..], &["--strict"]].concat();
+    let (code, plan, notes) = fixture.run(&strict);
+    assert!(code == 0 && notes.contains(NOTE) && plan.contains("must resubscribe"), "{plan}{notes}");
+    assert!(!plan.contains("writes to the cluster"), "{plan}");
+    assert_outcome(fixture.command(&PLAN).args(&["--canary=1m"]).outcome(), 0, &["The canary writes to the cluster"]);
+    let (_, _, asked) = fixture.command(&RESIZE).input("no\n").run();
+    let above = asked.split_once("Apply this plan?").unwrap().0.trim_end().lines().last().unwrap();
+    assert!(above.contains(NOTE), "{asked}");
+
+    assert_outcome(fixture.outcome(&["freeze", "--until", "1h"]), 0, &[NOTE]);
+    fixture.run_ok(&["thaw"]);
+    assert_eq!(fixture.run(&strict), (0, plan, String::new()), "the same digest, without the note");
+    for (code, output) in [setup(&fixture, &["--config", "second.toml"]), fixture.outcome(&["doctor"])] {
+        assert!(code == 0 && !output.contains(NOTE), "{output}");
+    }
+
+    fixture.extend_config(CHANNEL);
+    let resize = fixture.command(&RESIZE).args(&["--nodes", "esdb-4", "--probe", "--yes"]);
+    assert_outcome(resize.outcome(), 0, &["The probe writes to the cluster"]);
+    fixture.run_retrying(&["probe", "--for", "1"]);
+    fixture.run_ok(&["resume", "--after-failures"]);
+    let Ok(python) = std::env::var("ESDB_ROLLOUT_PYTHON") else {
+        assert!(std::env::var_os("CI").is_none(), "CI needs ESDB_ROLLOUT_PYTHON");
+        return eprintln!("skipped the filter: set ESDB_ROLLOUT_PYTHON to an interpreter with kurrentdbclient");
+    };
+    let categories = |read: &str| {
+        let script = format!(
+            "import kurrentdbclient\nclient = kurrentdbclient.KurrentDBClient('esdb+discover://{}?Tls=false')\n{read}\n\
+             print(*sorted({{event.stream_name.split('-')[0] for event in events}}))\nclient.close()",
+            fixture.node(1)
+        );
+        fixture.program(&python, &["-c", &script]).run_ok()
+    };
+    assert_eq!(
+        categories("events = client.read_all()").trim(),
+        "clusterUpdate frozenCluster load probeWrites probedCluster updateFailures updateWorker updateWorkerCheckpoint \
+         updateWorkerNotified updatedCluster"
+    );
+    let filtered = MANUAL.split_once("```python\n").unwrap().1.split_once("```").unwrap().0;
+    assert_eq!(categories(filtered).trim(), "load");
+}
+
+#[test]
+fn every_command_that_can_write_the_first_event_says_so() {
+    for line in [
+        "init",
+        "start --target-type m6i.xlarge",
+        "resume --after-failures",
+        "probe --for 1",
+        "notify test",
+        "worker --from-beginning",
+    ] {
+        let fixture = Fixture::with_cluster(WorldConfig { load_bytes_per_second: 0, ..config(VERSION) });
+        fixture.extend_config(CHANNEL);
+        let command = fixture.command(&Vec::from_iter(line.split(' '))).spawn("command");
+        command.wait_for_log(NOTE, 30);
+        wait_for(line, 30, || (!fixture.outcome(&["init", "--dry-run"]).1.contains(NOTE)).then_some(()));
+    }
+}
+
+#[test]
+fn a_single_voter_needs_a_separate_store_and_then_gets_no_event() {
+    let (fixture, store) = (unconfigured("--nodes 1 --replicas 0"), unconfigured("--nodes 1 --replicas 0"));
+    let (before, resize) = (streams(&fixture), [&RESIZE[..], &["--accept-downtime", "--yes"]].concat());
+    assert_eq!(setup(&fixture, &[]).0, 0);
+    for line in [&PLAN[..], &resize] {
+        assert_outcome(fixture.outcome(line), 3, &["tooFewVoters", "`--store esdb://"]);
+    }
+
+    std::fs::remove_file(fixture.path(FILE)).unwrap();
+    let set_up = setup(&fixture, &["--store", &format!("esdb://{}?tls=false", store.node(1))]);
+    fixture.extend_config(CHANNEL);
+    let probed = fixture.command(&PLAN).args(&["--accept-downtime", "--probe"]).outcome();
+    assert_outcome(probed, 0, &["The probe writes to the cluster"]);
+    let lines: [&[&str]; 3] = [&["doctor"], &resize, &["freeze", "--until", "1h"]];
+    for (code, output) in lines.map(|line| fixture.outcome(line)).into_iter().chain([set_up]) {
+        assert!(code == 0 && !output.contains(NOTE), "{output}");
+    }
+    assert!(fixture.call_ec2("DescribeInstances").contains("m6i.xlarge"));
+    assert_eq!(streams(&fixture), before);
+    assert!(streams(&store).contains("updatedCluster-prod"));
+}
