@@ -148,7 +148,8 @@ pub async fn pause(args: PauseArgs, log: &dyn EventLog, clock: &dyn Clock) -> Re
 
 /// Resumes a paused update, or allows workers to start new updates after consecutive failures.
 pub async fn resume(args: ResumeArgs, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
-    let Some(id) = args.id else {
+    // An omitted ID is parsed as a placeholder.
+    let Some(id) = args.id.filter(|_| !args.after_failures) else {
         let ByAndWhy { by, why } = args.asked;
         review_failures(log, clock, &FailuresReviewed { by, why }).await?;
         note("workers can start new updates again");
