@@ -73,7 +73,7 @@ def set_up() -> None:
         (BASE / "bin" / name).symlink_to(shutil.which(name, path="/usr/bin:/bin") or sys.exit(f"{name} is missing"))
     for name, versions in {
         "libserver": ["1"],
-        "eventstore-oss": ["23.10.5", "23.10.8"],
+        "eventstore-oss": ["20.10.4", "23.10.5", "23.10.8"],
         "eventstore-commercial": ["23.10.5"],
         "eventstoredb-ee": ["24.10.13", "24.10.14"],
         "kurrentdb": ["26.0.2", "26.0.3"],

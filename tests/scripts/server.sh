@@ -36,7 +36,7 @@ esac
 case $version in
 23.*) options=$(grep -vE '^ |:$' "$config" || true) ;;
 *)
-    options=$(cat "$config")
+    options=$(sed '/^TcpPlugin:/,/^[^ ]/ s/^  */TcpPlugin./' "$config")
     for directory in "$DPKG_ROOT"/etc/*/config "$DPKG_ROOT"/usr/share/*/config; do
         [ ! -d "$directory" ] || options=$("$PYTHON" -IS "${0%/*}/options.py" "${version%%.*}" "$name" "$config")
     done

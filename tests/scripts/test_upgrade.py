@@ -16,18 +16,19 @@ class Upgrade(unittest.TestCase):
         self.assertEqual((result.succeeded, result.signalled), (False, True))
         self.assertEqual((len(node.opened()), node.serving()), (1, node.opened()[0]), "the server keeps running")
 
-    def assert_upgrades(self, node: Node, script: str, package: str, version: str, **env: str) -> None:
+    def assert_upgrades(self, node: Node, script: str, package: str, version: str, **env: str) -> str:
         result = node.run(script, version=version, env=env)
         self.assertTrue(result.succeeded and result.signalled, result.output + node.read("journal"))
         self.assertEqual((node.serving(), node.packages()), (version, [f"{package} {version} hold ok installed"]))
+        return result.last_line
 
     def test_every_supported_upgrade_in_turn(self) -> None:
         node = Node.running(OSS)
         write(node.root / "etc/systemd/system/eventstore.service.d/limits.conf", "[Service]\nLimitNOFILE=500000\n")
-        self.assert_upgrades(node, UPGRADE, "eventstore-oss", "23.10.8")
-        self.assert_upgrades(node, UPGRADE, "eventstoredb-ee", "24.10.13")
+        self.assertNotIn("purge", self.assert_upgrades(node, UPGRADE, "eventstore-oss", "23.10.8"))
+        self.assertIn("never purge eventstore-oss", self.assert_upgrades(node, UPGRADE, "eventstoredb-ee", "24.10.13"))
         self.assert_upgrades(node, UPGRADE, "eventstoredb-ee", "24.10.14")
-        self.assert_upgrades(node, MOVE, "kurrentdb", "26.0.2")
+        self.assertIn("never purge eventstoredb-ee", self.assert_upgrades(node, MOVE, "kurrentdb", "26.0.2"))
         self.assert_upgrades(node, UPGRADE, "kurrentdb", "26.0.3")
         self.assertEqual(node.opened(), ["23.10.5", "23.10.8", "24.10.13", "24.10.14", "26.0.2", "26.0.3"])
         config = node.config("kurrentdb")
@@ -128,6 +129,7 @@ class Upgrade(unittest.TestCase):
             (OSS, UPGRADE, "24.10.14", "TcpReadTimeoutMs: 1\n", "The option TcpReadTimeoutMs is not a known option"),
             (EE, UPGRADE, "24.10.13", "TcpReadTimeoutMs: 1\n", "The option TcpReadTimeoutMs is not a known option"),
             (OSS, MOVE, "26.0.3", "", "upgrade it to 24.10"),
+            ("eventstore-oss_20.10.4", UPGRADE, "24.10.14", "", "needs 21.10 or later"),
             (EE, MOVE, "26.0.3", "ExtIp: 10.0.1.11\n", "The option ExtIp is not a known option"),
             (EE, UPGRADE, "26.0.3", "", "use upgrade-to-kurrentdb.sh"),
             (EE, UPGRADE, "23.10.8", "", "an older server must not open"),
@@ -153,7 +155,7 @@ class Upgrade(unittest.TestCase):
     def test_options_in_the_units_environment_are_validated(self) -> None:
         node = Node.running(OSS)
         drop_in = "etc/systemd/system/{}.service.d/env.conf"
-        options = '[Service]\nEnvironment="NOTE=a b" EVENTSTORE_ENABLE_EXTERNAL_TCP=true\n'
+        options = '[Service]\nEnvironment="NOTE=a b" EVENTSTORE_ENABLE_EXTERNAL_TCP=false\n'
         write(node.root / drop_in.format("eventstore"), options)
         node.call("systemctl", "daemon-reload")
         self.assert_refused(node, node.run(UPGRADE, version="24.10.14"), "EnableExternalTcp is not a known option")
@@ -162,6 +164,20 @@ class Upgrade(unittest.TestCase):
         write(node.root / drop_in.format("kurrentdb"), "[Service]\nEnvironment=KURRENTDB_EXT_IP=10.0.1.11\n")
         self.assertRegex(node.run(MOVE, version="26.0.3").last_line, "was restored. Cause: .*ExtIp is not a known")
         self.assertEqual(node.serving(), "24.10.13")
+
+    def test_tcp_clients_are_not_cut_off(self) -> None:
+        node = Node.running(OSS)
+        drop_in = node.root / "etc/systemd/system/eventstore.service.d/env.conf"
+        # With the second option, the new server would start, and ignore the first.
+        enabled = "EnableExternalTcp: True\nAllowUnknownOptions: true\n"
+        for in_unit, in_file in [("Environment=EVENTSTORE_ENABLE_EXTERNAL_TCP=true\n", ""), ("", enabled)]:
+            write(drop_in, "[Service]\n" + in_unit)
+            node.call("systemctl", "daemon-reload")
+            node.config().write_text(CONFIG + in_file)
+            self.assert_refused(node, node.run(UPGRADE, version="24.10.14"), "cut off every TCP client")
+        self.assert_upgrades(node, UPGRADE, "eventstore-oss", "23.10.8")
+        node.config().write_text(CONFIG + "TcpPlugin:\n  EnableExternalTcp: true\n")
+        self.assert_upgrades(node, UPGRADE, "eventstoredb-ee", "24.10.14")
 
     def test_certificate_needs_both_usages(self) -> None:
         node = Node.running(OSS)

@@ -20,6 +20,8 @@ choose_package() {
     esac
     ! is_older "$version" "${old_version%%-*}" ||
         fail "$old_version is installed, and an older server must not open its database; choose a newer version"
+    ! is_older "$old_version" 21.10 ||
+        fail "$old_version is installed, and a rolling upgrade needs 21.10 or later; first follow the vendor's guide"
     [ "$new_unit" != "$old_unit" ] || return 0
     [ "$migrates" = yes ] || fail "$old_version is installed; use upgrade-to-kurrentdb.sh to upgrade it to $version"
     [[ $old_version == 24.10.* ]] || fail "$old_version is installed; upgrade it to 24.10 with upgrade-server.sh first"
@@ -65,9 +67,20 @@ check_settings_are_kept() {
 # find_setting SETTING: sets `found_value` to what the new server will use, given a unit like the old one.
 find_setting() { find_in "$from_unit" "${1//:/}" || find_in_files "$new_major" "$new_json" "$1"; }
 
+crosses_24_2() { is_older "$old_version" 24.2 && ! is_older "$version" 24.2; }
+
+# From 24.2 on, only a licensed plugin serves TCP clients. The server would merely call the old setting unknown.
+check_tcp_clients() {
+    crosses_24_2 || return 0
+    find_in "$from_unit" EnableExternalTcp || find_in_files "$old_major" "$old_json" EnableExternalTcp
+    [[ -z $found_in || ${found_value,,} == false ]] ||
+        fail "$version would cut off every TCP client, as would removing EnableExternalTcp from $found_in; first move\
+ the clients to gRPC, or add a license key and move that setting into the section TcpPlugin, without a restart"
+}
+
 # From 24.2 on, nodes reject each other's certificates unless they have these usages. --what-if does not check them.
 check_certificate() {
-    is_older "$old_version" 24.2 && ! is_older "$version" 24.2 || return 0
+    crosses_24_2 || return 0
     local insecure relaxed file usages missing=''
     find_setting Insecure
     insecure=$found_value
@@ -173,6 +186,7 @@ prepare() {
     old_json=$(json_settings "$old_major") new_json=$(json_settings "$new_major") from_unit=$(unit_settings)
     check_edited_files
     check_settings_are_kept
+    check_tcp_clients
     check_certificate
     program_link=$(readlink "$root/usr/bin/$program" || true)
     remember program_link
@@ -332,7 +346,7 @@ restore() {
 }
 
 apply() {
-    local status give_up=$(($(date +%s) + dpkg_lock_seconds))
+    local status warning='' give_up=$(($(date +%s) + dpkg_lock_seconds))
     if [ "$(phase)" = prepared ] && [ ! -e "$job/new.deb" ]; then
         require_supervision
         set_phase committed
@@ -359,5 +373,7 @@ apply() {
     unblock "$unit"
     restart_and_check || finish failed "$version is installed, and is not rolled back because it may have opened the\
  database. Fix the node and retry. Cause: $problem"
-    finish succeeded "the node is healthy with $new_package $version"
+    [ "$new_package" = "$old_package" ] ||
+        warning="; never purge $old_package, as apt purge '~c' would: that can delete files that the new server needs"
+    finish succeeded "the node is healthy with $new_package $version$warning"
 }
