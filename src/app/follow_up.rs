@@ -4,8 +4,11 @@ use std::collections::BTreeSet;
 
 use crate::aggregate::{Operation, Spec, Update};
 use crate::app::failure::Failure;
+use crate::app::later_resizes::refuse_overwrite;
 use crate::app::request::Submission;
+use crate::app::tracked::Tracked;
 use crate::domain::ids::{InstanceType, NodeName, UpdateId};
+use crate::ports::{Clock, EventLog};
 use crate::update::event::{NodeOutcome, NodeResult, ResumedNode, UpdateRequested};
 use crate::update::state::End;
 use crate::update::strategy::wanted_text;
@@ -19,8 +22,17 @@ pub(crate) struct FollowUp {
 
 impl FollowUp {
     /// Converts the request to the arguments that start an update. The earlier update's waivers do not carry over.
-    pub fn into_parts(self) -> (Submission, Spec) {
-        (Submission { request: self.request, waivers: Vec::new() }, self.spec)
+    ///
+    /// # Errors
+    /// Refuses to overwrite a resize that came after `earlier`.
+    pub async fn into_parts(
+        self,
+        earlier: &Tracked,
+        log: &dyn EventLog,
+        clock: &dyn Clock,
+    ) -> Result<(Submission, Spec), Failure> {
+        refuse_overwrite(earlier, &self.request, log, clock).await?;
+        Ok((Submission { request: self.request, waivers: Vec::new() }, self.spec))
     }
 }
 

@@ -12,6 +12,7 @@ pub(crate) mod first_write;
 pub(crate) mod follow_up;
 pub(crate) mod freeze;
 pub(crate) mod holder_monitor;
+mod later_resizes;
 pub(crate) mod names;
 pub(crate) mod plan;
 pub(crate) mod poll;

@@ -248,7 +248,7 @@ failed node is updated again. Prints the command's revision to a pipe, and waits
 Exits with code 3 if the worker rejects the command.
 
 If the update has ended, starts a new update with the same request and prints its id. Nodes that are already updated
-are skipped, except in a scavenge.
+are skipped, except in a scavenge. Exits with code 3 if that would overwrite a later resize.
 
 Example:
   esdb-rollout retry ID --why 'quota raised'";
@@ -264,7 +264,8 @@ the update instead ends with every node running, and a new update rolls the node
 update's id is printed.
 
 If the update has ended, starts a new update to the previous types and prints its id. The new update keeps
---hold-capacity and --max-write-gap, and a change freeze does not block it.
+--hold-capacity and --max-write-gap, and a change freeze does not block it. Exits with code 3 if that would overwrite
+a later resize.
 
 A restart, reboot, command or scavenge cannot be undone. For these, `rollback` cancels the update and lists the nodes
 that stay changed. It exits with code 3 if the update has already ended.
@@ -377,7 +378,7 @@ async fn start_follow_up(
     log: &dyn EventLog,
     clock: &dyn Clock,
 ) -> Result<Exit, Failure> {
-    let (submission, spec) = follow_up.into_parts();
+    let (submission, spec) = follow_up.into_parts(earlier, log, clock).await?;
     let (of, request) = (earlier.update, &submission.request);
     let summary = match request.supersedes {
         Some(_) => format!("update {of} ends first, with every node running; the new update then replaces it"),

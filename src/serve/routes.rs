@@ -358,7 +358,7 @@ async fn steer(
         }
         SteeringAction::Start(follow_up) => {
             caller.authorize_operation(&follow_up.spec)?;
-            start::start_follow_up(&server, UpdateId(fresh_id()), follow_up).await
+            start::start_follow_up(&server, UpdateId(fresh_id()), &loaded.tracked, follow_up).await
         }
     }
 }

@@ -23,6 +23,7 @@ use crate::app::follow_up::FollowUp;
 use crate::app::request::{Submission, UniqueFields, finalize, from_document, parse_waiver};
 use crate::app::start::{await_response, encode_request, rejection};
 use crate::app::supersede::lasting_refusals;
+use crate::app::tracked::Tracked;
 use crate::app::validation::validate;
 use crate::config::Config;
 use crate::domain::ids::{ClusterName, Revision, UpdateId};
@@ -132,9 +133,10 @@ pub(super) async fn start(
 pub(super) async fn start_follow_up(
     server: &ServerState,
     update: UpdateId,
+    earlier: &Tracked,
     follow_up: FollowUp,
 ) -> Result<Response, ApiProblem> {
-    let (submission, spec) = follow_up.into_parts();
+    let (submission, spec) = follow_up.into_parts(earlier, &*server.log, &*server.clock).await?;
     append(server, update, encode_request(update, &submission, &spec, &*server.clock)?).await
 }
 

@@ -871,3 +871,17 @@ async fn alerts_and_dashboard_use_only_exported_metrics() {
     std::fs::write(&file, group.to_string()).unwrap();
     promtool(&["check", "rules", file.to_str().unwrap()], "");
 }
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_rollback_that_would_overwrite_a_later_resize_is_a_conflict() {
+    let first = Rig::new(quick_world(71));
+    let later = Rig { update: UpdateId(Uuid::from_u128(2)), ..first.share() };
+    for (rig, target, worker) in [(&first, "m6i.xlarge", 0), (&later, "m6i.2xlarge", 1)] {
+        rig.run_as(worker, UpdateRequested { nodes: Some(vec!["esdb-4".into()]), ..request(target) }, LIMIT).await;
+    }
+    tokio::time::resume();
+    let (_worker, served) = Served::start(later.worker(2), Some(TOKENS));
+    served.get("/api/updates").await;
+    let (status, problem) = served.steer(first.update, "rollback", json!({ "why": "slower" })).await;
+    assert!(status == 409 && problem["remedy"].to_string().contains("--target-type m6i.large"), "{problem}");
+}

@@ -307,6 +307,14 @@ async fn a_field_that_would_be_dropped_rejects_an_appended_request_and_its_retry
         (json!({ "holdCapacity": true }), ["`holdCapacity`", "WithCapacity"]),
         (json!({ "run": { "command": "patch" } }), ["`run`", "Command"]),
         (json!({ "resumes": [{ "node": "esdb-1", "Done": true }] }), ["`resumes.Done`", "`done`"]),
+        (json!({ "node": "esdb-4" }), ["`node`", "`nodes`"]),
+        (json!({ "Gate": "beforeLeader" }), ["`Gate`", "`gates`"]),
+        (json!({ "dwell": 600 }), ["`dwell`", "`dwellSeconds`"]),
+        (json!({ "node-timeout": 0 }), ["`node-timeout`", "`nodeTimeoutSeconds`"]),
+        (json!({ "MAX_WRITE_GAP": 5 }), ["`MAX_WRITE_GAP`", "`maxWriteGapSeconds`"]),
+        (json!({ "start at": "02:00" }), ["`start at`", "`notBefore`"]),
+        (json!({ "maintenanceWindow": {} }), ["`maintenanceWindow`", "`window`"]),
+        (json!({ "dryRun": true }), ["`dryRun`", "plan --from"]),
     ];
     for ((mut data, names), n) in rows.into_iter().zip(1..) {
         let rig = Rig { update: UpdateId(Uuid::from_u128(n)), ..active.share() };
@@ -325,7 +333,9 @@ async fn a_field_that_would_be_dropped_rejects_an_appended_request_and_its_retry
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn other_fields_are_only_mentioned_and_an_accepted_update_continues() {
     // The facts of an older worker, which has died: its assignment, and then its acceptance.
-    for (field, facts, completes) in [("notes", 1, true), ("not_before", 1, false), ("not_before", 2, true)] {
+    for (field, facts, completes) in
+        [("notes", 1, true), ("not_before", 1, false), ("not_before", 2, true), ("gate", 2, true)]
+    {
         let rig = Rig::new(quick_world(764));
         append(&rig, json!({ "targetInstanceType": "m6i.xlarge", "nodes": ["esdb-4"], field: "x" })).await;
         let (older, now, cluster) = (rig.worker(5).writer, rig.clock.wall(), ClusterName::from("prod"));
@@ -341,9 +351,98 @@ async fn other_fields_are_only_mentioned_and_an_accepted_update_continues() {
         rig.log.append(&rig.update.stream(), Expected::after(Some(Revision(0))), events).await.unwrap();
         let _worker = rig.spawn(0);
         let (_, state) = rig.ended(LIMIT).await;
-        let history = read_history(&*rig.log, rig.update, rig.clock.now()).await.unwrap();
-        let status = Account::in_history(rig.update, &history, &Heard::default(), rig.clock.wall()).to_string();
+        let status = status(&rig).await;
         assert_eq!(matches!(state.end, Some(End::Completed(_))), completes, "{status}");
         assert!(status.contains(field), "{status}");
+    }
+}
+
+async fn status(rig: &Rig) -> String {
+    let history = read_history(&*rig.log, rig.update, rig.clock.now()).await.unwrap();
+    Account::in_history(rig.update, &history, &Heard::default(), rig.clock.wall()).to_string()
+}
+
+/// Appends request number `n`, and waits until it has ended and released its cluster.
+async fn run(rig: &Rig, n: u128, data: Value) -> (Rig, End) {
+    let rig = Rig { update: UpdateId(Uuid::from_u128(n)), ..rig.share() };
+    append(&rig, data).await;
+    let end = rig.ended(LIMIT).await.1.end.unwrap();
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    (rig, end)
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn null_means_unset_and_an_empty_limit_is_rejected() {
+    let (rig, _stop) = world(765).await;
+    let unset = json!({
+        "nodes": ["esdb-4"], "strategy": null, "dryRun": false, "node": null, "not_before": null,
+        "resumes": [{ "node": "esdb-4", "done": null }],
+    });
+    let rows = [
+        (json!({ "nodes": [] }), "`nodes` is empty"),
+        (json!({ "nodeTimeoutSeconds": 0 }), "nodeTimeoutSeconds 0"),
+        (unset, "Completed("),
+    ];
+    let mut wrong = Vec::new();
+    for ((mut data, expected), n) in rows.into_iter().zip(1..) {
+        data["targetInstanceType"] = json!("m6i.xlarge");
+        wrong.extend(Some(format!("{:?}", run(&rig, n, data).await.1)).filter(|end| !end.contains(expected)));
+    }
+    assert!(wrong.is_empty(), "{wrong:#?}");
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn status_shows_a_misspelt_command_until_it_is_corrected() {
+    let rig = Rig::new(quick_world(766));
+    append(&rig, json!({ "targetInstanceType": "m6i.xlarge", "gates": ["afterFirst"] })).await;
+    let (id, event_type) = (Uuid::from_u128(2), "cancelRequested".into());
+    let misspelt = NewEvent { id, event_type, data: json!({}), metadata: json!({}) };
+    rig.log.append(&rig.update.stream(), Expected::Exact(Revision(0)), vec![misspelt]).await.unwrap();
+    let unread = status(&rig).await;
+    let _worker = rig.spawn(0);
+    rig.until("ApprovalAwaited", 1).await;
+    for shown in [unread, status(&rig).await] {
+        assert!(shown.contains("cancelRequested") && shown.contains("CancelRequested"), "{shown}");
+    }
+    rig.append(CancelRequested::default().into(), 3).await;
+    assert!(!status(&rig).await.contains("cancelRequested"));
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn an_old_resize_does_not_overwrite_a_later_one() {
+    capture_output();
+    let (rig, _stop) = world(767).await;
+    let (log, clock) = (&*rig.log, &*rig.clock);
+    let resize = |node: &str, to: &str| json!({ "targetInstanceType": to, "nodes": [node] });
+    let mut in_a_window = resize("esdb-4", "m6i.xlarge");
+    in_a_window["window"] = json!({ "cron": "0 * * * *", "minutes": 60, "timeZone": "UTC" });
+    let first = Rig { update: UpdateId(Uuid::from_u128(1)), ..rig.share() };
+    append(&first, in_a_window).await;
+    first.until("WorkerAssigned", 1).await;
+    // The cluster is busy, so this one is never admitted.
+    let (rejected, _) = run(&rig, 2, resize("esdb-4", "m6i.large")).await;
+    first.ended(LIMIT).await;
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    let (later, _) = run(&rig, 3, resize("esdb-4", "m6i.2xlarge")).await;
+    run(&rig, 4, resize("esdb-1", "m6i.2xlarge")).await;
+
+    let mut in_window = RollbackArgs::default();
+    in_window.in_window = true;
+    for refused in [
+        rollback(same_update(&first), log, clock).await.unwrap_err(),
+        rollback_when(same_update(&first), in_window, log, clock).await.unwrap_err(),
+        retry(same_update(&rejected), log, clock).await.unwrap_err(),
+    ] {
+        let (text, cause) = (refused.to_string(), format!("{} left esdb-4 as m6i.2xlarge", later.update));
+        assert!(refused.exit() == Exit::Refused && text.contains(&cause), "{text}");
+        assert!(text.contains("`esdb-rollout apply --cluster prod --target-type m6i.large --nodes esdb-4`"), "{text}");
+    }
+
+    // Resizes can be undone in reverse order, whatever has happened to other nodes. A repetition changes nothing.
+    for (undone, expected) in [(&later, "m6i.xlarge"), (&first, "m6i.large"), (&first, "m6i.large")] {
+        rollback(same_update(undone), log, clock).await.unwrap();
+        newest(&rig).await.0.ended(LIMIT).await;
+        tokio::time::sleep(Duration::from_secs(5)).await;
+        assert_eq!(rig.world.with(|w| w.instance_type(3).to_owned()), expected);
     }
 }

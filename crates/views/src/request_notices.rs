@@ -1,11 +1,36 @@
-//! The notices about parts of a request that had no effect: unknown fields, and a probe that could not write.
+//! The notices about input that had no effect: unknown fields, unreadable commands, and a probe that could not write.
+
+use std::collections::BTreeSet;
 
 use super::notice::{Notice, Severity};
-use crate::aggregate::Update;
+use crate::aggregate::{History, Update};
 use crate::domain::reason::Code;
+use crate::update::fields::intended_command;
+use crate::update::state::Body;
 
-pub(crate) fn of(update: &Update) -> impl Iterator<Item = Notice> {
-    ignored_fields(update).into_iter().chain(unmeasured_writes(update))
+pub(crate) fn of(history: &History) -> impl Iterator<Item = Notice> {
+    let update = history.update();
+    ignored_fields(update).into_iter().chain(unreadable_command(history)).chain(unmeasured_writes(update))
+}
+
+/// The latest unreadable event that no valid one of its intended type has followed.
+fn unreadable_command(history: &History) -> Option<Notice> {
+    let mut later = BTreeSet::new();
+    // An unreadable request has its rejection.
+    for recorded in history.recorded().iter().skip(1).rev() {
+        match &recorded.body {
+            Body::Event(event) => _ = later.insert(event.type_name()),
+            Body::Unreadable { type_name, problem }
+                if intended_command(type_name).is_none_or(|meant| !later.contains(meant)) =>
+            {
+                let message = format!("{type_name:?} at revision {} has no effect: {problem}", recorded.revision);
+                let remedy = history.state().end.is_none().then(|| "append a corrected command".to_owned());
+                return Some(Notice { remedy, ..Notice::new(Severity::Warning, Code::UNREADABLE, None, message) });
+            }
+            Body::Unreadable { .. } | Body::Newer { .. } => {}
+        }
+    }
+    None
 }
 
 fn ignored_fields(update: &Update) -> Option<Notice> {

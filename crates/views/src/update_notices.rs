@@ -38,7 +38,7 @@ pub(crate) fn of(overview: &Overview, state: &State, history: &History) -> Vec<N
         .chain(of_overview(overview))
         .chain(erasure(state, update))
         .chain(canary::notice_with_rollback(overview.update, update))
-        .chain(super::request_notices::of(update))
+        .chain(super::request_notices::of(history))
         .collect()
 }
 

@@ -16,6 +16,7 @@ use crate::domain::ids::{ClusterName, Incarnation, Revision, StreamName, UpdateI
 use crate::domain::time::Moment;
 use crate::ports::{NewEvent, Position, StoredEvent};
 use crate::update::event::{AdmissionEvent, CancelRequested, Event, Kind};
+use crate::update::fields::intended_command;
 use crate::update::spec::Spec;
 use crate::update::state::{Body, Recorded};
 
@@ -289,10 +290,16 @@ fn body(stored: &StoredEvent) -> Body {
     let type_name = shortened(&stored.event_type);
     let unreadable = |problem: String| Body::Unreadable { type_name: type_name.clone(), problem: shortened(&problem) };
     let Some(kind) = Event::kind_of(&stored.event_type) else {
-        return if ours { Body::Newer { type_name } } else { unreadable("unknown event type".into()) };
+        if ours {
+            return Body::Newer { type_name };
+        }
+        let hint = intended_command(&type_name).map(|meant| format!(", which resembles `{meant}`"));
+        return unreadable(format!("unknown event type{}", hint.unwrap_or_default()));
     };
     if !stored.is_json {
-        return unreadable("the data is not JSON, or has too many elements".into());
+        return unreadable(
+            "the content type is not `application/json`, or the data is invalid or has too many elements".into(),
+        );
     }
     let mut data = stored.data.clone();
     if let (Kind::Command, Value::Object(map)) = (kind, &mut data) {

@@ -23,6 +23,7 @@ impl ParsedRequest {
     /// Returns a message that names the invalid field.
     pub fn read(mut data: Value) -> Result<Self, String> {
         data.as_object().map_or(Ok(()), |fields| check_size(fields, REQUEST_MAX))?;
+        remove_nulls(&mut data);
         let spec = Spec::take(&mut data);
         if spec.is_err() {
             // The options of the operation may not have been taken yet, so they are not known to be unused.
@@ -40,4 +41,13 @@ impl ParsedRequest {
             }
         }
     }
+}
+
+/// Many serializers write an unset field as `null`.
+fn remove_nulls(value: &mut Value) {
+    if let Some(fields) = value.as_object_mut() {
+        fields.retain(|_, value| !value.is_null());
+        fields.values_mut().for_each(remove_nulls);
+    }
+    value.as_array_mut().into_iter().flatten().for_each(remove_nulls);
 }

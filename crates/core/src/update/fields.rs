@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::event::Reason;
+use super::event::{Event, Kind, Reason};
 use super::task::Task;
 use crate::domain::reason::Code;
 
@@ -52,6 +52,18 @@ pub const ARTICLE_NAMES: [(&str, &str); 8] = [
     ("Canary", "canary"),
 ];
 
+/// Names that a client may guess for a restriction, each with its remedy. Ignoring one would do more than was asked.
+const GUESSED_RESTRICTIONS: [(&str, &str); 8] = [
+    ("node", "use the list `nodes` instead"),
+    ("gate", "use the list `gates` instead"),
+    ("dwell", "use `dwellSeconds` instead"),
+    ("nodeTimeout", "use `nodeTimeoutSeconds` instead"),
+    ("maxWriteGap", "use `maxWriteGapSeconds` within `probe` instead"),
+    ("startAt", "use `notBefore` instead"),
+    ("maintenanceWindow", "use `window` instead"),
+    ("dryRun", "for a dry run, use `esdb-rollout plan --from FILE` without that field; for a real one, remove it"),
+];
+
 /// A shorter name is one letter away from too many ordinary words, as `nodes` is from `notes`.
 const TYPO_FROM_LETTERS: usize = 6;
 
@@ -73,7 +85,7 @@ impl UnusedField {
     pub(crate) fn all_in(data: &Value) -> Vec<Self> {
         let mut unused = Self::among("", data, &[FIELDS, UNLISTED].concat());
         for field in unused.iter_mut().filter(|field| field.mistake.is_none()) {
-            field.mistake = from_the_article(&field.path);
+            field.mistake = from_the_article(&field.path).or_else(|| guessed_restriction(&field.path, data));
         }
         for (name, strategy) in [("run", Task::COMMAND), ("scavenge", Task::SCAVENGE)] {
             if !data[name].is_null() {
@@ -124,10 +136,25 @@ fn from_the_article(name: &str) -> Option<Reason> {
     Some(mistake(format!("unknown field `{name}`"), remedy))
 }
 
+fn guessed_restriction(name: &str, data: &Value) -> Option<Reason> {
+    let (_, remedy) = GUESSED_RESTRICTIONS.iter().find(|(guessed, _)| letters(name) == letters(guessed))?;
+    (data[name] != false).then(|| mistake(format!("unknown field `{name}`"), (*remedy).into()))
+}
+
+/// The command that an event type names, perhaps with a typo.
+pub fn intended_command(type_name: &str) -> Option<&'static str> {
+    let mut commands = Event::TYPES.iter().copied().filter(|known| Event::kind_of(known) == Some(Kind::Command));
+    commands.find(|command| resembles(type_name, command))
+}
+
+/// A name without case and separators.
+fn letters(name: &str) -> Vec<char> {
+    name.to_lowercase().chars().filter(|c| c.is_alphanumeric()).collect()
+}
+
 /// Whether a name differs from a known one only in case and separators, or by one added, missing, wrong or swapped
 /// letter.
 fn resembles(name: &str, known: &str) -> bool {
-    let letters = |text: &str| Vec::from_iter(text.to_lowercase().chars().filter(|c| c.is_alphanumeric()));
     let (name, known) = (letters(name), letters(known));
     let start = name.iter().zip(&known).take_while(|(a, b)| a == b).count();
     let end = name[start..].iter().rev().zip(known[start..].iter().rev()).take_while(|(a, b)| a == b).count();

@@ -269,7 +269,8 @@ fn unknown_types_are_newer_if_a_worker_wrote_them_and_unreadable_otherwise() {
         match body(type_name, json!({}), other_metadata()) {
             Body::Unreadable { type_name: named, problem } => {
                 assert_eq!(named, type_name);
-                assert_eq!(problem, "unknown event type");
+                let hint = if type_name == "updateRequested" { ", which resembles `UpdateRequested`" } else { "" };
+                assert_eq!(problem, format!("unknown event type{hint}"));
             }
             other @ (Body::Event(_) | Body::Newer { .. }) => panic!("{type_name}: {other:?}"),
         }
@@ -280,7 +281,8 @@ fn unknown_types_are_newer_if_a_worker_wrote_them_and_unreadable_otherwise() {
 fn data_that_is_not_json_is_unreadable() {
     let mut raw = stored("PauseRequested", Value::Null, Value::Null);
     raw.is_json = false;
-    let problem = "the data is not JSON, or has too many elements".to_owned();
+    let problem =
+        "the content type is not `application/json`, or the data is invalid or has too many elements".to_owned();
     assert_eq!(decode(&raw, Moment::default()).body, Body::Unreadable { type_name: "PauseRequested".into(), problem });
 }
 

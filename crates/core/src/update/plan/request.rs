@@ -32,6 +32,14 @@ pub(crate) fn check_request_for(
             "remove the field; replicas are updated one at a time",
         ));
     }
+    if request.nodes.as_ref().is_some_and(Vec::is_empty) {
+        let remedy = "name a node, or remove `nodes` to update every node";
+        reasons.push(Reason::of(Code::BAD_REQUEST, "`nodes` is empty", "at least one node", remedy));
+    }
+    if request.node_timeout_seconds == Some(0.0) {
+        let remedy = "set a longer timeout (`start --node-timeout`), or omit it for the default";
+        reasons.push(Reason::of(Code::BAD_NUMBER, "nodeTimeoutSeconds 0", "more than 0 seconds", remedy));
+    }
     reasons.extend(request.window.iter().flat_map(window::check));
     let given = [("nodeTimeoutSeconds", request.node_timeout_seconds), ("dwellSeconds", request.dwell_seconds)];
     let spent = request.resumes.iter().flatten().map(|r| ("spentSeconds", r.spent_seconds));
