@@ -147,6 +147,11 @@
         for (var key in more) { fields[key] = more[key]; }
         return obj(fields);
     }
+    var interrupted = obj({
+        names: def(function (v) { return texts(v) && Object.keys(v).every(function (key) { return one("awaited", "missing", "stopped")(v[key]); }); }),
+        unverified: opt(str)
+    });
+    var workloads = obj({ workloads: def(obj({ epoch: i32, leader: str, projections: interrupted, subscriptions: interrupted })) });
     var lowPriorityLeader = def(obj({ node: str, priority: i32, preferred: str, preferredPriority: i32, resignUrl: str }));
     function end(more) {
         var fields = {
@@ -306,6 +311,7 @@
         // The reader knows an added type only where a worker wrote it.
         if (has(ADDED, e.eventType) && has(metadata, "incarnation")) { check = ADDED[e.eventType]; }
         if (!check) { odd("an unknown type"); }
+        if (!command) { check = both(check, workloads); }
         if (e.isJson !== true || typeof e.bodyRaw !== "string") { odd("data that is not marked as JSON"); }
         if (FRACTION.test(e.bodyRaw)) { odd("a whole number with a fraction"); }
         var body = parsed(e.bodyRaw, "data");

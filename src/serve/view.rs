@@ -133,7 +133,8 @@ impl EventView {
             (Body::Newer { .. }, added) => added.map(NewEntry::Added),
             (Body::Unreadable { .. }, _) => None,
         };
-        let mut data = stored.and_then(|stored| stored.data().ok());
+        let mut data =
+            stored.and_then(|stored| stored.with_workloads(history.workloads(revision).cloned()).data().ok());
         if let Some(request) = data.as_mut().filter(|_| revision == Revision(0) && history.state().request.is_some()) {
             history.update().spec().put(request);
         }

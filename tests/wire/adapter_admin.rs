@@ -316,3 +316,16 @@ fn missing_ca_file_is_named_in_the_error() {
     let error = HttpAdmin::new(config).unwrap_err();
     assert!(error.to_string().contains("/no/such/ca.pem"), "{error}");
 }
+
+#[tokio::test]
+async fn subscription_groups_are_read_as_recorded_and_only_404_means_none() {
+    let (node, _) = serve(|_| json(include_str!("../fixtures/recorded/subscriptions-26.0.3.json"))).await;
+    let groups = admin().subscription_groups(&node).await.unwrap();
+    assert_eq!((groups["$all::js-all"], groups["js-orders::js-unused"]), (1, 0), "{groups:?}");
+
+    let (node, _) = serve(|_| status(404)).await;
+    assert_eq!(admin().subscription_groups(&node).await, Ok([].into()));
+
+    let (electing, _) = serve(|_| Response::builder().status(503).body(Body::from("[]")).unwrap()).await;
+    assert!(matches!(admin().subscription_groups(&electing).await, Err(NodeError::Status { status: 503, .. })));
+}

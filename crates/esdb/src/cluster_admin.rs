@@ -8,7 +8,7 @@ use reqwest::{Method, StatusCode};
 
 use super::admin::{HttpAdmin, refused_with, unreadable};
 use super::unary::{Empty, SetNodePriorityReq};
-use super::{gossip, projections};
+use super::{gossip, projections, subscription_groups};
 use esdb_rollout_core::domain::cluster::{ReplicaSubscription, ServerVersion, View};
 use esdb_rollout_core::domain::disk::Disk;
 use esdb_rollout_core::domain::ids::Address;
@@ -116,6 +116,10 @@ impl ClusterAdmin for HttpAdmin {
 
     async fn projections(&self, leader: &Address) -> Result<BTreeMap<String, String>, NodeError> {
         projections::statuses(self, leader).await
+    }
+
+    async fn subscription_groups(&self, leader: &Address) -> Result<BTreeMap<String, u32>, NodeError> {
+        subscription_groups::connections(self, leader).await
     }
 
     async fn process_start(&self, node: &Address) -> Result<Option<jiff::Timestamp>, NodeError> {

@@ -28,6 +28,7 @@ mod scavenge;
 mod seeds;
 mod store;
 mod subscription;
+mod subscription_groups;
 mod tls;
 mod transport;
 mod unary;

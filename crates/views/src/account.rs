@@ -15,7 +15,7 @@ use super::trouble::{Heard, Trouble};
 use super::unattended::{routine_approval, waits_for_an_operator, with_pending_pauses};
 use super::update_notices::{self, REQUEST_QUEUED};
 use super::why::Why;
-use super::{canary, events, plain, problem, seconds_between, stopped_projections};
+use super::{canary, events, plain, problem, seconds_between, workloads};
 use crate::aggregate::{Activity, CurrentNode, History};
 use crate::domain::ids::{ClusterName, UpdateId};
 use crate::domain::reason::{self, Code};
@@ -107,7 +107,7 @@ impl Account {
             problem = problem.or(outage.cloned());
         }
         let mut progress = Overview::in_history(progress, state, history);
-        progress.warnings.extend(stopped_projections::warnings(history, heard.poll.as_ref().map(|poll| poll.uses_tls)));
+        progress.warnings.extend(workloads::warnings(history, heard.poll.as_ref().map(|poll| poll.uses_tls)));
         let with_canary = |left: f64| left + canary::seconds_left(history, now).ceil();
         progress.seconds_left = progress.seconds_left.filter(|_| !heard.is_overdue).map(with_canary);
         // A missing worker is the most urgent problem, unless its `apply` has exited and left no node out of service.

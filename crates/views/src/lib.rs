@@ -34,7 +34,6 @@ mod server_versions;
 mod start_error;
 #[doc(hidden)]
 pub mod status;
-mod stopped_projections;
 pub mod task_failure;
 #[cfg(test)]
 mod test_history;
@@ -48,6 +47,7 @@ pub mod update_notices;
 #[doc(hidden)]
 pub mod update_state;
 pub mod why;
+mod workloads;
 
 use std::collections::BTreeMap;
 

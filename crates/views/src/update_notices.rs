@@ -37,6 +37,7 @@ pub(crate) fn of(overview: &Overview, state: &State, history: &History) -> Vec<N
         .chain(scheduled(overview))
         .chain(of_overview(overview))
         .chain(erasure(state, update))
+        .chain(super::workloads::notes(update))
         .chain(canary::notice_with_rollback(overview.update, update))
         .chain(super::request_notices::of(history))
         .collect()

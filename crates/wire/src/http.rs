@@ -40,6 +40,7 @@ pub(super) fn router(node: Node) -> Router {
         .route("/ping", get(ping).fallback(route_get(GET)))
         .route("/stats", get(statistics).fallback(route_get(GET)))
         .route("/stats/replication", get(replication).fallback(route_get("GET, GET, OPTIONS")))
+        .route("/subscriptions", get(subscriptions).fallback(route_get(GET)))
         .route("/users/:login", get(user).fallback(route_get(GET)))
         .route("/admin/node/priority/:priority", post(priority).fallback(route_get(POST)))
         .route("/admin/node/resign", post(resign).fallback(route_get(POST)))
@@ -48,6 +49,21 @@ pub(super) fn router(node: Node) -> Router {
         .fallback(unknown_route)
         .with_state(node)
         .layer(axum::middleware::map_response(server_name))
+}
+
+/// Lists the persistent subscription groups, with only their names and connections.
+async fn subscriptions(State(node): State<Node>) -> Response {
+    let group = |(name, connections): (String, u32)| {
+        let (stream, group) = name.rsplit_once("::").unwrap_or_default();
+        serde_json::json!({ "eventStreamId": stream, "groupName": group, "connectionCount": connections })
+    };
+    match node.world.with(|w| w.subscription_groups()) {
+        Ok(groups) => json(&node.version, GET, None, &Vec::from_iter(groups.into_iter().map(group))),
+        Err(status) => {
+            let status = StatusCode::from_u16(status).unwrap_or(StatusCode::SERVICE_UNAVAILABLE);
+            build_response(&node.version, status, Some(GET), Some(JSON), "[]".to_owned())
+        }
+    }
 }
 
 /// Returns a user's details. Only admins can call this.

@@ -11,9 +11,11 @@ use tokio::time::timeout;
 
 use super::ClusterHandle;
 use super::perform::query_node;
+use crate::aggregate::{WorkloadKind, WorkloadList, WorkloadRead};
 use crate::backoff;
 use crate::domain::cluster::{MemberEntry, NodeState, ReplicaSubscription, View};
 use crate::domain::disk::Disk;
+use crate::domain::excerpt::excerpt;
 use crate::domain::ids::{Address, InstanceId, NodeName, ProcessId};
 use crate::domain::instance::Instance;
 use crate::domain::time::Moment;
@@ -64,6 +66,8 @@ pub(super) enum PollResult {
     Replication(Moment, Vec<ReplicaSubscription>),
     /// The status of the projections, which run only on the leader.
     Projections(ProcessId, BTreeMap<String, String>),
+    /// The leader's active projections or subscription groups.
+    Workloads(WorkloadKind, WorkloadRead<Result<WorkloadList, String>>),
     /// The uptime of a node's process at the given moment.
     Age(NodeName, ProcessId, Moment, Duration),
     /// The disk that holds the database of a node's process.
@@ -75,17 +79,25 @@ impl PollResult {
     pub fn observed_at(&self) -> Option<Moment> {
         match self {
             Self::Node { at, .. } | Self::TlsError(_, at, _) | Self::Instances(at, _) => Some(*at),
-            Self::Replication(..) | Self::Projections(..) | Self::Age(..) | Self::Disk(..) => None,
+            Self::Replication(..) | Self::Projections(..) | Self::Workloads(..) | Self::Age(..) | Self::Disk(..) => {
+                None
+            }
         }
     }
 }
 
-/// The interval for polling the leader's projections. A projection that fails to start after a leader change stays
-/// stopped.
-const PROJECTIONS_INTERVAL: Duration = Duration::from_secs(15);
+/// The intervals for polling the leader's workloads: normally, and around a leader change.
+const WORKLOADS_INTERVAL: Duration = Duration::from_secs(15);
+const FRESH_WORKLOADS_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The leader's process id and address.
-pub(super) type Leader = (ProcessId, Address);
+/// The leader whose workloads are polled. Any change causes a poll at once.
+#[derive(Clone, Debug, PartialEq)]
+struct Leader {
+    process: ProcessId,
+    address: Address,
+    epoch: i32,
+    interval: Duration,
+}
 
 /// The polling tasks of one driver. Dropping the observer stops them.
 pub(super) struct Observer {
@@ -112,7 +124,15 @@ impl Observer {
         let (leader, current_leader) = watch::channel(None);
         let poll_now = Arc::new(Notify::new());
         let mut tasks = JoinSet::new();
-        tasks.spawn(watch_projections(current_leader, handle.admin.clone(), out.clone()));
+        for kind in WorkloadKind::ALL {
+            tasks.spawn(watch_workloads(
+                kind,
+                current_leader.clone(),
+                handle.admin.clone(),
+                clock.clone(),
+                out.clone(),
+            ));
+        }
         for (node, address) in nodes {
             let poller = NodePoller { node, address, admin: handle.admin.clone(), out: out.clone() };
             tasks.spawn(poller.watch(clock.clone(), rx.clone()));
@@ -122,11 +142,11 @@ impl Observer {
         Self { _tasks: tasks, results, cadence, current_instance, leader, poll_now }
     }
 
-    /// Sets the leader whose projections are polled. `None` keeps the previous one.
-    pub fn set_leader(&self, leader: Option<Leader>) {
-        if leader.is_some() {
-            publish(&self.leader, leader);
-        }
+    /// Sets the leader whose workloads are polled, by its own gossip entry.
+    pub fn set_leader(&self, own: &MemberEntry, needs_fresh_workloads: bool) {
+        let interval = if needs_fresh_workloads { FRESH_WORKLOADS_INTERVAL } else { WORKLOADS_INTERVAL };
+        let (process, address, epoch) = (own.process, own.address.clone(), own.epoch);
+        publish(&self.leader, Some(Leader { process, address, epoch, interval }));
     }
 
     /// Sets the polling intervals.
@@ -269,21 +289,39 @@ impl NodePoller {
     }
 }
 
-/// Polls the leader's projections. This is a separate task because the projection subsystem can hang while the leader
-/// responds to everything else.
-async fn watch_projections(
+/// Polls the leader's projections or subscription groups. Each kind has its own task, because its subsystem can hang
+/// while the leader responds to everything else.
+async fn watch_workloads(
+    kind: WorkloadKind,
     mut current_leader: watch::Receiver<Option<Leader>>,
     admin: Arc<dyn ClusterAdmin>,
+    clock: Arc<dyn Clock>,
     out: mpsc::Sender<PollResult>,
 ) {
     loop {
         let leader = current_leader.borrow_and_update().clone();
-        if let Some((process, address)) = leader
-            && let Some(status) = query_node(&address, admin.projections(&address)).await
-        {
-            _ = out.send(PollResult::Projections(process, status)).await;
+        if let Some(Leader { process, address, epoch, .. }) = &leader {
+            let list = async {
+                match kind {
+                    WorkloadKind::Subscriptions => {
+                        admin.subscription_groups(address).await.map(WorkloadList::of_subscriptions)
+                    }
+                    WorkloadKind::Projections => {
+                        let status = admin.projections(address).await?;
+                        let list = WorkloadList::of_projections(&status);
+                        _ = out.send(PollResult::Projections(*process, status)).await;
+                        Ok(list)
+                    }
+                }
+            };
+            let sent = clock.now();
+            let found = match timeout(NODE_CALL_TIMEOUT, list).await {
+                Ok(found) => found.map_err(|error| excerpt(&error.to_string(), &[])),
+                Err(_) => Err(format!("no response from {address} within {} s", NODE_CALL_TIMEOUT.as_secs())),
+            };
+            _ = out.send(PollResult::Workloads(kind, WorkloadRead { sent, epoch: *epoch, found })).await;
         }
-        pause(PROJECTIONS_INTERVAL, &mut current_leader).await;
+        pause(leader.map_or(WORKLOADS_INTERVAL, |leader| leader.interval), &mut current_leader).await;
     }
 }
 

@@ -191,6 +191,9 @@ pub struct Polls {
     pub next_node_is_ready: bool,
     /// Poll Auto Scaling groups.
     pub groups: Option<GroupPoll>,
+    /// Whether to read the leader's projections and subscriptions more often.
+    #[doc(hidden)]
+    pub fresh_workloads: bool,
 }
 
 /// The Auto Scaling groups to poll.

@@ -9,6 +9,7 @@ use super::canary_events::*;
 use super::failover_events::*;
 use super::group_events::*;
 use super::outage_events::*;
+use super::workload_events::Workloads;
 use crate::domain::data_loss::{DataDoubt, DataLoss};
 use crate::domain::disk::Disk;
 use crate::domain::ids::{InstanceType, NodeName, ProcessId, Revision};
@@ -613,9 +614,29 @@ pub enum NewEntry {
     Released(Box<Event>, Option<Extension>),
     /// An event of an added type.
     Added(Extension),
+    /// Either of those, with the field `workloads`.
+    #[doc(hidden)]
+    WithWorkloads(Box<NewEntry>, Workloads),
 }
 
 impl NewEntry {
+    #[doc(hidden)]
+    pub fn with_workloads(self, workloads: Option<Workloads>) -> Self {
+        match workloads {
+            Some(workloads) => Self::WithWorkloads(Box::new(self), workloads),
+            None => self,
+        }
+    }
+
+    #[doc(hidden)]
+    pub fn event_mut(&mut self) -> Option<&mut Event> {
+        match self {
+            Self::Released(event, _) => Some(event),
+            Self::WithWorkloads(entry, _) => entry.event_mut(),
+            Self::Added(_) => None,
+        }
+    }
+
     pub(super) fn extended(event: impl Into<Event>, extension: Extension) -> Self {
         Self::Released(Box::new(event.into()), Some(extension))
     }
@@ -631,6 +652,7 @@ impl NewEntry {
         match self {
             Self::Released(event, _) => event.type_name(),
             Self::Added(extension) => extension.type_name(),
+            Self::WithWorkloads(entry, _) => entry.type_name(),
         }
     }
 
@@ -639,6 +661,7 @@ impl NewEntry {
         match self {
             Self::Released(event, _) => Some(event),
             Self::Added(_) => None,
+            Self::WithWorkloads(entry, _) => entry.event(),
         }
     }
 
@@ -647,6 +670,7 @@ impl NewEntry {
         match self {
             Self::Released(_, extension) => extension.as_ref(),
             Self::Added(extension) => Some(extension),
+            Self::WithWorkloads(entry, _) => entry.extension(),
         }
     }
 }
@@ -669,6 +693,9 @@ pub struct Entry {
     pub spec: Option<Spec>,
     /// The fields of that request that have no effect.
     pub(crate) unused_fields: Vec<crate::update::fields::UnusedField>,
+    /// The field `workloads`.
+    #[doc(hidden)]
+    pub workloads: Option<Workloads>,
 }
 
 impl Extension {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Entry, Extension, Refusal, Update};
+use super::{Entry, Extension, Refusal, Update, Workloads};
 use crate::domain::ids::{NodeName, Revision};
 use crate::update::event::{Event, ForeignChangeSeen};
 use crate::update::old_streams::refusal_by_text;
@@ -16,6 +16,7 @@ pub struct History {
     pub(super) update: Box<Update>,
     recorded: Vec<Recorded>,
     extensions: BTreeMap<Revision, Extension>,
+    workloads: BTreeMap<Revision, Workloads>,
 }
 
 impl History {
@@ -26,6 +27,7 @@ impl History {
         }
         self.update.evolve(&entry);
         self.extensions.extend(entry.extension.map(|extension| (entry.recorded.revision, extension)));
+        self.workloads.extend(entry.workloads.map(|workloads| (entry.recorded.revision, workloads)));
         self.recorded.push(entry.recorded);
     }
 
@@ -51,6 +53,12 @@ impl History {
     /// The extension of the event at this revision.
     pub fn extension(&self, revision: Revision) -> Option<&Extension> {
         self.extensions.get(&revision)
+    }
+
+    /// The field `workloads` of the event at this revision.
+    #[doc(hidden)]
+    pub fn workloads(&self, revision: Revision) -> Option<&Workloads> {
+        self.workloads.get(&revision)
     }
 
     /// Describes each side effect of the node's latest restart, such as a new server version.

@@ -29,6 +29,8 @@ mod queries;
 mod recovery_start;
 mod signals;
 mod unused_fields;
+mod workload_events;
+mod workload_watch;
 
 #[doc(hidden)]
 pub use canary_events::*;
@@ -63,6 +65,10 @@ pub use signals::{
     ActiveFreeze, Attempts, CommandReport, EffectReport, HealthWatch, Inputs, ProbeStatus, ProbeWatch,
     ReservationWatch, ScavengePoll, Signals, WorkerSetup,
 };
+#[doc(hidden)]
+pub use workload_events::*;
+#[doc(hidden)]
+pub use workload_watch::{WorkloadList, WorkloadRead, WorkloadWatch};
 
 use crate::domain::ids::UpdateId;
 #[doc(hidden)]
@@ -96,6 +102,7 @@ pub struct Update {
     silence: fold::RecordedSilence,
     outages: fold::Outages,
     down_members: fold::DownMembers,
+    workloads: fold::RecordedWorkloads,
     /// The latest request to supersede this update. `State` keeps only the first cancellation.
     successor: Option<UpdateId>,
     warnings: Vec<Warning>,
@@ -107,7 +114,7 @@ pub struct Update {
 impl Update {
     /// Folds the next event. A duplicate is ignored.
     pub fn evolve(&mut self, entry: &Entry) {
-        let Entry { recorded, extension, spec, unused_fields } = entry;
+        let Entry { recorded, extension, spec, unused_fields, workloads } = entry;
         if self.state.last_revision().is_some_and(|last| recorded.revision <= last) {
             return;
         }
@@ -134,6 +141,7 @@ impl Update {
         }
         self.delays.evolve(folded, &self.state);
         self.silence.evolve(folded);
+        self.workloads.evolve(folded, workloads.as_ref());
         self.outages.evolve(folded, &self.state);
         if counts {
             if let Some(Extension::Planned(planned)) = extension {

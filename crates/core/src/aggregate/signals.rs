@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::{
     AdoptedGroup, CanaryWatch, ClusterSizes, CommandTerms, GroupWatch, Hook, OutageWatch, ProbeInterval, RecoveryStart,
-    ResolvedSpec, Update,
+    ResolvedSpec, Update, WorkloadWatch,
 };
 use crate::domain::capacity::Reservation;
 use crate::domain::ids::{InstanceType, NodeName, Revision};
@@ -98,6 +98,8 @@ pub struct Signals {
     pub canary: CanaryWatch,
     #[doc(hidden)]
     pub cluster_sizes: ClusterSizes,
+    #[doc(hidden)]
+    pub workloads: WorkloadWatch,
     pub scavenge: Option<ScavengePoll>,
     pub recovery_start: RecoveryStart,
     /// When the next node last passed all gates that precede the capacity gate. If one of those gates blocks the node

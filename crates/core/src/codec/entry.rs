@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::{EncodeError, ParsedRequest, Writer, decode, encode_chain, event_data};
-use crate::aggregate::{Entry, Extension, NewEntry, Spec};
+use crate::aggregate::{Entry, Extension, NewEntry, Spec, WorkloadFields};
 use crate::domain::ids::{Revision, UpdateId};
 use crate::domain::time::Moment;
 use crate::ports::{NewEvent, StoredEvent};
@@ -15,11 +15,12 @@ impl Entry {
     /// cannot be decoded.
     pub fn decode(stored: &StoredEvent, seen: Moment) -> Self {
         let mut recorded = decode(stored, seen);
-        let mut extension = None;
+        let (mut extension, mut workloads) = (None, None);
         if !matches!(recorded.body, Body::Unreadable { .. }) {
-            match Extension::read(&stored.event_type, &stored.data) {
-                Ok(read) => extension = read,
-                Err(_) => recorded.body = Body::Newer { type_name: format!("a variant of {}", stored.event_type) },
+            let StoredEvent { event_type, data, .. } = stored;
+            match (Extension::read(event_type, data), WorkloadFields::read(event_type, data)) {
+                (Ok(added), Ok(listed)) => (extension, workloads) = (added, listed),
+                _ => recorded.body = Body::Newer { type_name: format!("a variant of {}", stored.event_type) },
             }
         }
         let is_request = matches!(&recorded.body, Body::Event(event) if matches!(**event, Event::UpdateRequested(_)));
@@ -27,7 +28,7 @@ impl Entry {
         let parsed = (is_request && stored.revision == Revision(0)).then(|| ParsedRequest::read(stored.data.clone()));
         let (spec, unused_fields) =
             parsed.and_then(Result::ok).map(|read| (Some(read.spec), read.unused)).unwrap_or_default();
-        Self { recorded, extension, spec, unused_fields }
+        Self { recorded, extension, spec, unused_fields, workloads }
     }
 
     /// Creates the entry for a fact that this process has just appended.
@@ -35,8 +36,17 @@ impl Entry {
         let (body, extension) = match fact {
             NewEntry::Released(event, extension) => (Body::Event(event), extension),
             NewEntry::Added(added) => (Body::Newer { type_name: added.type_name().to_owned() }, Some(added)),
+            NewEntry::WithWorkloads(fact, workloads) => {
+                return Self { workloads: Some(workloads), ..Self::appended(*fact, revision, id, at, seen) };
+            }
         };
-        Self { recorded: Recorded { revision, id, at, seen, body }, extension, spec: None, unused_fields: Vec::new() }
+        Self {
+            recorded: Recorded { revision, id, at, seen, body },
+            extension,
+            spec: None,
+            unused_fields: Vec::new(),
+            workloads: None,
+        }
     }
 }
 
@@ -47,8 +57,12 @@ impl NewEntry {
     /// Fails if the entry cannot be serialized as JSON.
     pub fn data(&self) -> Result<Value, EncodeError> {
         let mut data = self.event().map_or_else(|| Ok(Value::Object(Default::default())), event_data)?;
+        let failed = |source| EncodeError { what: self.type_name().to_owned(), source };
+        if let Self::WithWorkloads(_, workloads) = self {
+            data["workloads"] = serde_json::to_value(workloads).map_err(failed)?;
+        }
         let Some(extension) = self.extension() else { return Ok(data) };
-        let added = extension.data().map_err(|source| EncodeError { what: self.type_name().to_owned(), source })?;
+        let added = extension.data().map_err(failed)?;
         if let (Value::Object(data), Value::Object(added)) = (&mut data, added) {
             data.extend(added);
         }

@@ -99,6 +99,7 @@ reasons! {
     /// Park code: a voter runs with another `ClusterSize` than the plan has.
     CLUSTER_SIZE_DIFFERS = "clusterSizeDiffers",
     COMMAND_UNKNOWN = "commandUnknown",
+    CONSUMERS_MISSING = "consumersMissing",
     /// Park code: the worker's AWS credentials may expire before the next node is back.
     CREDENTIALS_EXPIRING = "credentialsExpiring",
     CREDENTIALS_REFUSED = "credentialsRefused",
@@ -209,6 +210,7 @@ reasons! {
     PRIORITY_NOT_LOWERED = "priorityNotLowered",
     /// Park code: the node's original priority cannot be restored.
     PRIORITY_NOT_RESTORED = "priorityNotRestored",
+    PROJECTIONS_MISSING = "projectionsMissing",
     PROJECTIONS_STOPPED = "projectionsStopped",
     PUT_OFF = "putOff",
     QUORUM_LOST = "quorumLost",
@@ -278,6 +280,8 @@ reasons! {
     WAITS_FOR_SUPERSEDED = "waitsForSuperseded",
     WINDOW_CLOSED = "windowClosed",
     WORKER_KEEPS_ENDING = "workerKeepsEnding",
+    WORKLOADS_AWAITED = "workloadsAwaited",
+    WORKLOADS_NOT_VERIFIED = "workloadsNotVerified",
     WRITES_NOT_MEASURED = "writesNotMeasured",
     WRITE_GAP = "writeGap",
 

@@ -275,6 +275,14 @@ struct ProjectionsSeen {
     ran_before: BTreeSet<String>,
 }
 
+pub(crate) fn is_projection_running(status: &str) -> bool {
+    status.starts_with("Running")
+}
+
+pub(crate) fn is_projection_stopped(status: &str) -> bool {
+    ["Stopped", "Aborted", "Faulted"].iter().any(|word| status.starts_with(word))
+}
+
 /// One observer's record of a cluster.
 #[derive(Clone, Debug, Default)]
 pub struct ClusterWatch {
@@ -510,7 +518,7 @@ impl ClusterWatch {
     pub fn absorb_projections(&mut self, leader: ProcessId, status: BTreeMap<String, String>) {
         let known = &mut self.projections;
         if known.by != Some(leader) {
-            let ran = known.status.iter().filter(|(_, status)| status.starts_with("Running"));
+            let ran = known.status.iter().filter(|(_, status)| is_projection_running(status));
             let ran: BTreeSet<String> = ran.map(|(name, _)| name.clone()).collect();
             // A short-lived leader may not have started any projection yet.
             if !ran.is_empty() {
@@ -523,11 +531,9 @@ impl ClusterWatch {
 
     /// The projections that ran on the previous leader and are stopped on the current one.
     pub fn stopped_projections(&self) -> impl Iterator<Item = &str> {
-        let is_stopped =
-            |status: &String| ["Stopped", "Aborted", "Faulted"].iter().any(|word| status.starts_with(word));
         let known = &self.projections;
         let ran = known.status.iter().filter(|(name, _)| known.ran_before.contains(*name));
-        ran.filter(move |(_, status)| is_stopped(status)).map(|(name, _)| name.as_str())
+        ran.filter(|(_, status)| is_projection_stopped(status)).map(|(name, _)| name.as_str())
     }
 
     /// The process that a majority of voters list as the only leader. It must never be stopped, whatever its own entry

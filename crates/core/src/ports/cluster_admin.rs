@@ -110,6 +110,12 @@ pub trait ClusterAdmin: Send + Sync {
     async fn projections(&self, _leader: &Address) -> Result<BTreeMap<String, String>, NodeError> {
         Ok(BTreeMap::new())
     }
+    /// `GET /subscriptions`: the number of connections of each persistent subscription group, by `STREAM::GROUP`. The
+    /// default implementation returns an empty map. Needs credentials on a secure cluster.
+    #[doc(hidden)]
+    async fn subscription_groups(&self, _leader: &Address) -> Result<BTreeMap<String, u32>, NodeError> {
+        Ok(BTreeMap::new())
+    }
     /// The start time of the server process, by the node's clock (`GET /stats`), or `None` if the node does not report
     /// it. The default implementation returns `None`. Needs credentials on a secure cluster.
     async fn process_start(&self, _node: &Address) -> Result<Option<jiff::Timestamp>, NodeError> {

@@ -175,6 +175,7 @@ wrapper! {
     async fn last_scavenge(n: &Address) -> Node<Option<LastScavenge>> = Node(&n.host);
     async fn auto_scavenge(n: &Address) -> Node<Option<AutoScavenge>> = Node(&n.host);
     async fn projections(n: &Address) -> Node<BTreeMap<String, String>> = Node(&n.host);
+    async fn subscription_groups(n: &Address) -> Node<BTreeMap<String, u32>> = Node(&n.host);
     async fn process_start(n: &Address) -> Node<Option<jiff::Timestamp>> = Node(&n.host);
     async fn disk(n: &Address) -> Node<Option<Disk>> = Node(&n.host);
     async fn usage(n: &Address) -> Node<Option<Usage>> = Node(&n.host);

@@ -137,6 +137,13 @@ impl ClusterAdmin for SimPorts {
         self.call_node(leader, "Statistics", |w, n| w.projections(n)).await
     }
 
+    async fn subscription_groups(&self, leader: &Address) -> Result<BTreeMap<String, u32>, NodeError> {
+        if !self.world.with(|w| w.has_subscription_groups()) {
+            return Ok(BTreeMap::new());
+        }
+        self.call_with_status(leader, "GET /subscriptions", |w, _| w.subscription_groups()).await
+    }
+
     async fn process_start(&self, node: &Address) -> Result<Option<jiff::Timestamp>, NodeError> {
         let n = self.index(node, "GET /stats")?;
         // Skip the simulated latency. This call runs concurrently with others, and drawing a random number here would

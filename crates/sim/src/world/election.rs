@@ -309,9 +309,7 @@ impl World {
     pub(super) fn inaugurated(&mut self, n: NodeIx, term: u64) {
         if self.state_in_term(n, term) == Some(NodeState::PreLeader) {
             self.elections += 1;
-            for stopped in std::mem::take(&mut self.projections_stop) {
-                self.projections.insert(stopped, false);
-            }
+            self.interrupt_workloads();
             self.election.elected = None;
             self.enter(n, NodeState::Leader);
             self.gossip_updated(n);

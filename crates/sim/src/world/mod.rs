@@ -29,6 +29,7 @@ mod state;
 pub(crate) mod tests;
 mod types;
 mod usage;
+mod workloads;
 mod write;
 
 use std::cmp::Reverse;
@@ -47,6 +48,8 @@ pub use random::Random;
 pub use shape::{Shape, Spelling};
 pub use state::{Readable, World};
 pub use types::{StateChange, WriteId, WriteStart};
+#[doc(hidden)]
+pub use workloads::Consumer;
 
 use crate::model::{
     AllStart, Direction, NodeIx, NotHandled, Reachability, ReadOutcome, Record, StreamPage, StreamStart, WorldConfig,
@@ -117,8 +120,7 @@ impl World {
             impaired: BTreeSet::new(),
             other_region: BTreeSet::new(),
             leader_load: None,
-            projections: BTreeMap::new(),
-            projections_stop: BTreeSet::new(),
+            workloads: Default::default(),
             fault_started: vec![None; config.faults.len()],
             facts: Facts::new(&config),
             config,
@@ -503,26 +505,6 @@ impl World {
                 total_bytes_sent: c.bytes,
             })
             .collect()
-    }
-
-    /// Lists a continuous projection as running in the statistics. If `stops` is set, it stops at the next election.
-    pub fn run_projection(&mut self, name: &str, stops: bool) {
-        self.projections.insert(name.to_owned(), true);
-        if stops {
-            self.projections_stop.insert(name.to_owned());
-        }
-    }
-
-    /// Whether there are any projections.
-    pub fn runs_projections(&self) -> bool {
-        !self.projections.is_empty()
-    }
-
-    /// Returns the status of each continuous projection. The result is empty unless the node is the leader.
-    pub fn projections(&self, n: NodeIx) -> BTreeMap<String, String> {
-        let leads = self.own_state(n) == NodeState::Leader;
-        let status = |runs: bool| if runs { "Running" } else { "Stopped" }.to_owned();
-        self.projections.iter().filter(|_| leads).map(|(name, runs)| (name.clone(), status(*runs))).collect()
     }
 
     /// Counts the leaders inaugurated so far. Re-election after a resignation counts; a new epoch within a term does

@@ -83,8 +83,5 @@ pub struct World {
     pub(super) impaired: BTreeSet<String>,
     /// Nodes whose instances are in another region.
     pub(super) other_region: BTreeSet<NodeIx>,
-    /// Continuous projections, and whether each runs.
-    pub(super) projections: BTreeMap<String, bool>,
-    /// Projections that stop at the next election.
-    pub(super) projections_stop: BTreeSet<String>,
+    pub(super) workloads: super::workloads::Workloads,
 }

@@ -167,6 +167,9 @@ impl Driver {
     }
 
     fn absorb(&mut self, result: PollResult) {
+        if let PollResult::Workloads(kind, read) = result {
+            return self.signals.workloads.observe(&self.aggregate, kind, read);
+        }
         let at = result.observed_at();
         self.observations.absorb(result, &self.aggregate, &*self.handle.fleet);
         if let Some(at) = at {

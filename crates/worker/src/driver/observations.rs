@@ -10,6 +10,7 @@ use tokio::task::JoinSet;
 use crate::aggregate::{ResolvedSpec, Update};
 use crate::auto_scaling::survey_groups;
 use crate::domain::auto_scaling::{GroupInspection, GroupSurvey};
+use crate::domain::cluster::NodeState;
 use crate::domain::disk::Disk;
 use crate::domain::ids::{Address, InstanceId, NodeName, ProcessId};
 use crate::domain::instance::{Instance, InstanceState};
@@ -115,6 +116,8 @@ impl Observations {
             PollResult::TlsError(node, at, error) => self.watch.absorb_tls_error(&node, at, error),
             PollResult::Replication(at, subscriptions) => self.watch.absorb_replication(at, &subscriptions),
             PollResult::Projections(leader, status) => self.watch.absorb_projections(leader, status),
+            // The driver keeps these in its signals.
+            PollResult::Workloads(..) => {}
             PollResult::Disk(node, process, disk) => self.watch.absorb_disk(&node, process, disk),
             PollResult::Age(node, process, at, ran_for) => {
                 let is_restarted = update.current_node().is_some_and(|c| *c.node == node && c.is_restart_expected);
@@ -205,11 +208,6 @@ impl Observations {
         let state = update.state();
         update.mark_current_node(&mut self.watch);
         let Some(observer) = &self.observer else { return };
-        let leader = self.watch.samples().leader().and_then(|(process, _)| {
-            let own = self.watch.node(self.watch.node_of(process)?)?.last_own()?;
-            Some((process, own.address.clone()))
-        });
-        observer.set_leader(leader);
         // If EC2 cannot describe all instances together, describe the current node's instance alone, but only while
         // that node is out of service. Any other work waits until EC2 describes all instances.
         let under_way = update.current_node().filter(|current| current.activity.is_under_way());
@@ -225,6 +223,15 @@ impl Observations {
             Some(Step::LoweringPriority | Step::Resigning | Step::RestoringPriority) => Cadence::BUSY,
             None | Some(_) => Cadence::TAKING,
         });
+    }
+
+    /// Directs the polls of the workloads at the leader. Without one, they continue at the previous leader.
+    pub fn follow_leader(&self, needs_fresh_workloads: bool) {
+        let own = |(process, _)| self.watch.node(self.watch.node_of(process)?)?.last_own();
+        let leader = self.watch.samples().leader().and_then(own).filter(|own| own.state == NodeState::Leader);
+        if let Some((observer, leader)) = self.observer.as_ref().zip(leader) {
+            observer.set_leader(leader, needs_fresh_workloads);
+        }
     }
 
     /// The latest survey, if one has finished.

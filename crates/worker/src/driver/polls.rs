@@ -97,6 +97,7 @@ impl Driver {
             self.observations.survey_again(outdated, (request, &self.signals.setup.spec), plan, now, &self.handle);
         }
         self.observations.set_cadence(&self.aggregate);
+        self.observations.follow_leader(polls.fresh_workloads);
         if polls.next_node_is_ready {
             self.signals.next_node_ready_at = Some(now);
         }

@@ -18,10 +18,8 @@ impl Driver {
 
     /// Appends events at exactly the folded revision, and folds them once they are acknowledged.
     pub(super) async fn record_entries(&mut self, mut facts: Vec<NewEntry>) -> NextIteration {
-        for fact in &mut facts {
-            if let NewEntry::Released(event, _) = fact {
-                self.aggregate.state().add_region(event);
-            }
+        for event in facts.iter_mut().filter_map(NewEntry::event_mut) {
+            self.aggregate.state().add_region(event);
         }
         let sent = self.now();
         if sent < self.reading.append_from {

@@ -135,6 +135,10 @@ pub enum Bug {
     OverlooksTheExpiry,
     /// Compares `ClusterSize` only when it plans.
     ReadsClusterSizeOnce,
+    /// Takes every listed subscription group to have a consumer.
+    CountsGroupsAsConsumers,
+    /// Sees no consumer return to a new leader.
+    OverlooksResubscriptions,
     /// Ignores a change freeze.
     IgnoresTheFreeze,
     /// Ignores the write gap limit.
@@ -272,6 +276,8 @@ impl Bug {
         (Bug::OverlooksAFailedRenewal, "credentials"),
         (Bug::OverlooksTheExpiry, "credentials"),
         (Bug::ReadsClusterSizeOnce, "size"),
+        (Bug::CountsGroupsAsConsumers, "workloads"),
+        (Bug::OverlooksResubscriptions, "workloads"),
         (Bug::IgnoresTheFreeze, "freeze"),
         (Bug::IgnoresTheWriteGap, "write gap"),
         (Bug::LosesTheScavenge, "cleanup"),
@@ -315,6 +321,9 @@ impl Bug {
                 canary::add(&mut s, 5, canary::LIGHT);
                 canary::block_the_probe(&mut s, Duration::from_secs(60));
                 s
+            }
+            Bug::CountsGroupsAsConsumers | Bug::OverlooksResubscriptions => {
+                Scenario { workloads: Some(crate::workloads::Workloads::LOST), ..Scenario::calm(seed) }
             }
             Bug::OverlooksPriorities => {
                 Scenario { shape: Shape::default().with(|shape| shape.priorities = vec![10]), ..Scenario::calm(seed) }

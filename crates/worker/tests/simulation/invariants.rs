@@ -22,6 +22,7 @@ mod restarts;
 mod runs;
 mod scavenges;
 mod waiting;
+mod workloads;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{Display, Write as _};
@@ -315,6 +316,7 @@ pub struct Checker {
     groups: groups::GroupTruth,
     group_recovery: group_recovery::RecoveryTruth,
     outages: outages::OutageTruth,
+    workloads: workloads::WorkloadTruth,
     liveness: liveness::LivenessTruth,
     /// The types that are sold out until the repair.
     pub sold_out: BTreeSet<&'static str>,
@@ -416,6 +418,7 @@ impl Checker {
             groups: groups::GroupTruth::new(world),
             group_recovery: Default::default(),
             outages: Default::default(),
+            workloads: Default::default(),
             liveness: Default::default(),
             lasting: Vec::new(),
             sold_out: BTreeSet::new(),
@@ -687,6 +690,7 @@ impl Checker {
 
     /// Observes the cluster and the event store, and checks everything that has changed.
     pub fn observe(&mut self, cluster: &World, store: &World) {
+        self.workloads.observe(cluster);
         for reservation in cluster.reservations().into_iter().filter(|r| r.state == ReservationState::Active) {
             self.reserved.insert(reservation.tag);
             if reservation.is_free {
@@ -983,6 +987,7 @@ impl Checker {
         self.check_canary(w, &entry);
         self.check_earlier_losses(update, &entry);
         self.check_license(w, update, &entry);
+        self.check_workloads(update, &entry);
         self.check_drift(w, update, &entry);
         self.check_members(w, &entry);
         self.check_outages(&entry);

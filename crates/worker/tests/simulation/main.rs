@@ -26,6 +26,7 @@ mod search;
 mod shapes;
 mod status;
 mod sweep;
+mod workloads;
 
 /// Small allocations take much of the time, and this allocator makes the search about a seventh faster.
 #[global_allocator]

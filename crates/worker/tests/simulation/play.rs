@@ -136,6 +136,7 @@ impl Play {
             cluster.with(|w| w.install_license(limit));
         }
         scenario.leader_load.into_iter().for_each(|load| cluster.with(|w| w.set_leader_load(load)));
+        scenario.workloads.iter().for_each(|workloads| cluster.with(|w| workloads.create(w)));
         if scenario.launched_by_terraform {
             cluster.with(|w| (0..w.node_count()).for_each(|n| w.set_client_token(n, "terraform-1")));
         }

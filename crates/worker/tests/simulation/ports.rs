@@ -765,6 +765,19 @@ impl FaultyPorts {
         }
         self.deliver(answer).await
     }
+
+    /// Like [`Self::node_request`], but draws no faults in a scenario without workloads, where they have no effect.
+    async fn workload_request<T>(
+        &self,
+        node: &Address,
+        ask: impl Future<Output = Result<T, NodeError>>,
+    ) -> Result<T, NodeError> {
+        if self.shared.cluster.with(|w| w.has_subscription_groups()) {
+            self.node_request(node, ask).await
+        } else {
+            ask.await
+        }
+    }
 }
 
 /// A mutating request to EC2 or to a node.
@@ -986,6 +999,20 @@ impl ClusterAdmin for FaultyPorts {
             Some(bug) => bug.cluster_size(self, n, answer).await,
             None => answer,
         }
+    }
+
+    async fn projections(&self, n: &Address) -> Result<BTreeMap<String, String>, NodeError> {
+        self.workload_request(n, self.admin.projections(n)).await
+    }
+
+    async fn subscription_groups(&self, n: &Address) -> Result<BTreeMap<String, u32>, NodeError> {
+        let mut groups = self.workload_request(n, self.admin.subscription_groups(n)).await?;
+        match self.shared.bug {
+            Some(Bug::CountsGroupsAsConsumers) => groups.values_mut().for_each(|count| *count = 1),
+            Some(Bug::OverlooksResubscriptions) if groups["orders::billing"] == 0 => groups.clear(),
+            _ => {}
+        }
+        Ok(groups)
     }
 
     async fn is_in_memory(&self, n: &Address) -> Result<Option<bool>, NodeError> {

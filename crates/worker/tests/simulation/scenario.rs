@@ -18,6 +18,7 @@ use crate::preconditions::{self, Hazard};
 use crate::rare;
 use crate::scavenges::{self, ScavengeHistory};
 use crate::shapes;
+use crate::workloads::{self, Workloads};
 
 /// A fault of the cluster or of a worker, or an operator's action.
 #[derive(Clone, Debug, PartialEq)]
@@ -316,6 +317,8 @@ pub struct Scenario {
     pub probe_blocked_for: Duration,
     /// Whether the instances have Terraform's client token.
     pub launched_by_terraform: bool,
+    /// The leader's projections and subscription groups.
+    pub workloads: Option<Workloads>,
     /// Whether the nodes' types and results in the status are compared with the world, which no operator changes.
     pub checks_progress: bool,
     /// When a majority of the voters is repaired. Everything else is repaired a minute later.
@@ -394,6 +397,7 @@ impl Scenario {
             leader_load: None,
             probe_blocked_for: Duration::ZERO,
             launched_by_terraform: false,
+            workloads: None,
             checks_progress: false,
             heal_at: Duration::ZERO,
             respawn: Duration::from_secs(30),
@@ -464,6 +468,7 @@ impl Scenario {
         scavenges::draw(&mut s);
         draw_server(&mut s);
         s.launched_by_terraform = Random::named(s.seed, "terraform").percent(50);
+        workloads::draw(&mut s);
         apply::draw(&mut s);
         shapes::draw(&mut s);
         canary::draw(&mut s);

@@ -98,6 +98,8 @@ struct Setup {
     doubted: bool,
     /// Whether the followers' replication ports are closed.
     closed: bool,
+    /// Whether a consumer and the projections do not survive an election.
+    workloads: bool,
     /// Whether the first of two workers may not start instances.
     denied: bool,
     /// Whether the leader hangs for 50 s during the second node's update.
@@ -187,6 +189,7 @@ fn setups() -> Vec<Setup> {
             lost: false,
             doubted: false,
             closed: false,
+            workloads: false,
             denied: false,
             outage: false,
             leaving: false,
@@ -235,6 +238,9 @@ fn setups() -> Vec<Setup> {
     all.extend([None, Some(Canary::Passes)].map(|canary| Setup { closed: true, canary, ..resize }));
     all.push(Setup { hazards: true, hooks: true, ..resize });
     all.extend([RefusedPatch, RefusedRerun].map(|operation| Setup { operation, ..resize }));
+    let workloads = Setup { workloads: true, ..resize };
+    all.push(Setup { group: true, apply: Some(Apply::Repeated), ..workloads });
+    all.extend([Setup { canary: Some(Canary::Passes), ..workloads }, Setup { operation: Scavenge, ..workloads }]);
     all
 }
 
@@ -277,6 +283,7 @@ impl Case {
             lost,
             doubted,
             closed,
+            workloads,
             denied,
             outage,
             leaving,
@@ -296,6 +303,7 @@ impl Case {
             (lost, "+lost"),
             (doubted, "+doubted"),
             (closed, "+closed"),
+            (workloads, "+workloads"),
             (denied, "+denied"),
             (outage, "+outage"),
             (leaving, "+leaving"),
@@ -350,6 +358,7 @@ impl Case {
         self.setup.canary.iter().for_each(|canary| canary.add_to(&mut s));
         self.setup.apply.iter().for_each(|apply| apply.add_to(&mut s));
         s.groups = self.setup.group.then_some(Groups::ONE);
+        s.workloads = self.setup.workloads.then_some(crate::workloads::Workloads::LOST);
         if self.setup.shaped {
             s.shape = shapes::hardest();
         }

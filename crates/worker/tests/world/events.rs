@@ -178,12 +178,13 @@ fn added_types_and_fields_decode_and_encode_back_to_the_byte() {
             revision: Revision(0),
             ..stored(type_of(&file), serde_json::from_str(&text).unwrap(), worker_metadata())
         };
-        let Entry { recorded, extension, spec, .. } = Entry::decode(&event, Moment::default());
+        let Entry { recorded, extension, spec, workloads, .. } = Entry::decode(&event, Moment::default());
         let fact = match recorded.body {
             Body::Event(event) => NewEntry::Released(event, extension),
             Body::Newer { .. } => NewEntry::Added(extension.expect(&file)),
             Body::Unreadable { problem, .. } => panic!("{file}: {problem}"),
         };
+        let fact = fact.with_workloads(workloads);
         let mut data = fact.data().unwrap();
         if let Some(spec) = spec {
             spec.put(&mut data);

@@ -30,6 +30,7 @@ mod stages;
 mod superseding;
 mod task;
 mod unresponsive;
+mod workloads;
 
 use std::time::Duration;
 
@@ -49,18 +50,6 @@ impl Update {
     /// Decides the next step. The result depends only on the stream and on `inputs`, so crash recovery needs no
     /// special code.
     pub fn decide(&self, inputs: &Inputs<'_>, now: Moment) -> Directive {
-        let Directive { decision, polls, needs_another_worker, is_in_wrong_account } = self.next_step(inputs, now);
-        let needs_another_worker = match &decision {
-            Decision::Wait(Waiting { for_another: true, node, .. }) => node.clone(),
-            // The offer stands between the retries too.
-            _ if self.state.is_holder_refused() == Some(true) => self.state.in_hand.as_ref().map(|h| h.node.clone()),
-            _ => needs_another_worker,
-        };
-        let decision = self.with_outage_records(self.with_delay_records(decision, inputs, now), inputs, now);
-        Directive { decision, polls, needs_another_worker, is_in_wrong_account }
-    }
-
-    fn next_step(&self, inputs: &Inputs<'_>, now: Moment) -> Directive {
         let unheld = groups::without_hold_tag(self, &inputs.observed);
         let for_lifecycle =
             Observed { instances: unheld.as_ref().unwrap_or(inputs.observed.instances), ..inputs.observed.clone() };
@@ -71,6 +60,18 @@ impl Update {
         let Inputs { observed, signals, .. } = inputs;
         let deciding =
             Deciding { update: self, state: &self.state, inputs, observed, signals, proposal: &proposal, now };
+        let Directive { decision, polls, needs_another_worker, is_in_wrong_account } = self.next_step(&deciding);
+        let needs_another_worker = match &decision {
+            Decision::Wait(Waiting { for_another: true, node, .. }) => node.clone(),
+            // The offer stands between the retries too.
+            _ if self.state.is_holder_refused() == Some(true) => self.state.in_hand.as_ref().map(|h| h.node.clone()),
+            _ => needs_another_worker,
+        };
+        let decision = self.with_outage_records(self.with_delay_records(decision, inputs, now), inputs, now);
+        Directive { decision: deciding.with_workloads(decision), polls, needs_another_worker, is_in_wrong_account }
+    }
+
+    fn next_step(&self, deciding: &Deciding<'_>) -> Directive {
         let without_polls = |decision, is_in_wrong_account| Directive {
             decision,
             polls: Polls::default(),
@@ -80,7 +81,7 @@ impl Update {
         if let Some(decision) = deciding.in_wrong_account() {
             return without_polls(decision, true);
         }
-        if self.state.plan.is_none() || self.state.end.is_some() || matches!(proposal, Proposal::Done(_)) {
+        if self.state.plan.is_none() || self.state.end.is_some() || matches!(deciding.proposal, Proposal::Done(_)) {
             return without_polls(deciding.accept(), false);
         }
         let gates = deciding.gates();
@@ -90,6 +91,7 @@ impl Update {
             probe: deciding.probe_rate(&gates),
             groups: deciding.group_poll(&gates),
             next_node_is_ready: gates.reached(GateName::Capacity),
+            fresh_workloads: deciding.needs_fresh_workloads(),
         };
         let needs_another_worker = deciding.node_left_drained(&gates).cloned();
         let decision = deciding.with_silence_after_command(deciding.decide(&gates));
@@ -166,6 +168,10 @@ impl Deciding<'_> {
 
     fn ends_the_update(&self) -> bool {
         self.proposed().iter().any(Event::ends_the_update) || self.ends_without_the_task()
+    }
+
+    fn completes(&self) -> bool {
+        self.proposed().iter().any(|event| matches!(event, Event::UpdateCompleted(_)))
     }
 
     /// Whether the update is cancelled or being rolled back.

@@ -9,7 +9,7 @@ use crate::update::react::{Proposal, answer};
 type Stage = fn(&Deciding<'_>, &Gates<'_>) -> Option<Decision>;
 
 /// ARCHITECTURE.md describes the stages under these names.
-const STAGES: [(&str, Stage); 16] = [
+const STAGES: [(&str, Stage); 17] = [
     ("group call", |d, _| d.due_group_call().map(Decision::Execute)),
     ("lifecycle call", |d, _| d.lifecycle_call()),
     ("side effect", |d, _| d.side_effect()),
@@ -27,6 +27,7 @@ const STAGES: [(&str, Stage); 16] = [
     ("gates", |_, gates| gates.blocker().cloned()),
     ("canary selection", |d, _| d.select_canary()),
     ("task", |d, _| d.task_step()),
+    ("workloads", |d, _| d.await_workloads()),
 ];
 
 impl Deciding<'_> {

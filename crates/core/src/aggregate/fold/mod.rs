@@ -17,6 +17,7 @@ mod scavenge;
 mod server;
 mod silence;
 mod task;
+mod workloads;
 
 use std::time::Duration;
 
@@ -39,6 +40,7 @@ pub(super) use scavenge::*;
 pub(super) use server::*;
 pub(super) use silence::*;
 pub(super) use task::*;
+pub(super) use workloads::*;
 
 use super::Extension;
 use crate::domain::ids::Revision;

@@ -35,7 +35,7 @@ fn define<T: JsonSchema>(generator: &mut SchemaGenerator) -> String {
 /// The generator's definitions, including all additions.
 pub(super) fn extended(mut generator: SchemaGenerator) -> Definitions {
     let g = &mut generator;
-    let fields = [
+    let mut fields = vec![
         ("UpdateRequested", define::<RequestFields>(g)),
         ("UpdateAccepted", define::<AcceptedFields>(g)),
         ("UpdatePlanned", define::<PlannedFields>(g)),
@@ -55,6 +55,7 @@ pub(super) fn extended(mut generator: SchemaGenerator) -> Definitions {
         ("UpdateFailed", define::<EndFields>(g)),
         ("UpdateCancelled", define::<EndFields>(g)),
     ];
+    fields.extend(WorkloadFields::EVENTS.map(|event| (event, define::<WorkloadFields>(g))));
     let types = [
         define::<HookStarted>(g),
         define::<HookEnded>(g),

@@ -14,6 +14,7 @@ mod restarts;
 mod scavenges;
 mod slow_store;
 mod waiting;
+mod workloads;
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};

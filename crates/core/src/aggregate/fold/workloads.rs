@@ -1,0 +1,34 @@
+//! The latest record of the leader's workloads, and the time of the last leader change.
+
+use super::Folded;
+use crate::aggregate::{Extension, Update, Workloads};
+use crate::domain::time::Moment;
+use crate::update::event::Event;
+
+#[derive(Clone, Debug, Default)]
+pub(in crate::aggregate) struct RecordedWorkloads {
+    latest: Option<Workloads>,
+    /// When this process saw the last event of the last resignation.
+    pub leader_changed: Moment,
+}
+
+impl RecordedWorkloads {
+    pub fn evolve(&mut self, folded: Folded<'_>, workloads: Option<&Workloads>) {
+        if matches!(folded.event, Some(Event::ResignationRequested(_) | Event::LeadershipTransferred(_)))
+            || matches!(folded.extension, Some(Extension::ElectionRequested(_) | Extension::ElectionEnded(_)))
+        {
+            self.leader_changed = folded.recorded.seen;
+        }
+        if let Some(workloads) = workloads {
+            self.latest = Some(workloads.clone());
+        }
+    }
+}
+
+impl Update {
+    /// The projections and subscription groups that have not continued since this update's leader changes.
+    #[doc(hidden)]
+    pub fn workloads(&self) -> Option<&Workloads> {
+        self.workloads.latest.as_ref()
+    }
+}

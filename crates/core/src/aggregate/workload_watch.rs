@@ -1,0 +1,66 @@
+//! This process's reads of the leader's projections and persistent subscriptions.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{Update, WorkloadKind};
+use crate::domain::time::Moment;
+use crate::domain::watch::{is_projection_running, is_projection_stopped};
+
+/// The workloads of one kind, as a leader lists them.
+#[derive(Clone, Debug, Default)]
+pub struct WorkloadList {
+    /// The projections that run, or the groups that have a consumer.
+    pub(super) active: BTreeSet<String>,
+    pub(super) stopped: BTreeSet<String>,
+}
+
+impl WorkloadList {
+    /// From the server's status of each projection.
+    pub fn of_projections(status: &BTreeMap<String, String>) -> Self {
+        let with = |is: fn(&str) -> bool| status.iter().filter(|(_, s)| is(s)).map(|(name, _)| name.clone()).collect();
+        Self { active: with(is_projection_running), stopped: with(is_projection_stopped) }
+    }
+
+    /// From the number of connections of each group.
+    pub fn of_subscriptions(connections: BTreeMap<String, u32>) -> Self {
+        let active = connections.into_iter().filter(|(_, count)| *count > 0).map(|(name, _)| name).collect();
+        Self { active, stopped: BTreeSet::new() }
+    }
+}
+
+/// The result of a request to the leader.
+#[derive(Clone, Debug)]
+pub struct WorkloadRead<T> {
+    pub sent: Moment,
+    /// The epoch that the leader had reported by then.
+    pub epoch: i32,
+    pub found: T,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct WorkloadReads {
+    /// The last successful read.
+    pub listed: Option<WorkloadRead<WorkloadList>>,
+    /// The error of the last read, if it failed.
+    pub error: Option<String>,
+    /// The last epoch in which each workload of the update's record was active.
+    pub active_in: BTreeMap<String, i32>,
+}
+
+#[derive(Debug, Default)]
+pub struct WorkloadWatch([WorkloadReads; 2]);
+
+impl WorkloadWatch {
+    pub fn observe(&mut self, update: &Update, kind: WorkloadKind, read: WorkloadRead<Result<WorkloadList, String>>) {
+        let (reads, WorkloadRead { sent, epoch, found }) = (&mut self.0[kind as usize], read);
+        reads.error = found.as_ref().err().cloned();
+        let Ok(found) = found else { return };
+        let recorded = update.workloads().into_iter().flat_map(|workloads| workloads.of(kind).names.keys());
+        reads.active_in.extend(recorded.filter(|name| found.active.contains(*name)).map(|name| (name.clone(), epoch)));
+        reads.listed = Some(WorkloadRead { sent, epoch, found });
+    }
+
+    pub(super) fn of(&self, kind: WorkloadKind) -> &WorkloadReads {
+        &self.0[kind as usize]
+    }
+}

@@ -1,0 +1,83 @@
+//! The `workloads` rule: the result names what a resignation interrupted for good, and nothing that continues.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::Duration;
+
+use esdb_rollout_sim::world::World;
+use serde_json::Value;
+use uuid::Uuid;
+
+use super::{Checker, Entry};
+
+/// A worker may act on a list of this age.
+const LISTED_WITHIN: Duration = Duration::from_secs(35);
+
+/// The time that workloads have to return.
+const RETURN_WITHIN: Duration = Duration::from_secs(60);
+
+/// The periods in which each workload was active, by kind and name.
+#[derive(Debug, Default)]
+pub(super) struct WorkloadTruth {
+    active: BTreeMap<(&'static str, String), Vec<Range<Duration>>>,
+    observed_at: Duration,
+}
+
+impl WorkloadTruth {
+    pub fn observe(&mut self, w: &World) {
+        let groups = w.subscription_groups().unwrap_or_default().into_iter().filter(|(_, count)| *count > 0);
+        let projections = w.leader().into_iter().flat_map(|n| w.projections(n)).filter(|(_, is)| is == "Running");
+        let groups = groups.map(|(name, _)| ("subscriptions", name));
+        for workload in groups.chain(projections.map(|(name, _)| ("projections", name))) {
+            let periods = self.active.entry(workload).or_default();
+            match periods.last_mut().filter(|last| last.end == self.observed_at) {
+                Some(last) => last.end = w.now(),
+                None => periods.push(w.now()..w.now()),
+            }
+        }
+        self.observed_at = w.now();
+    }
+}
+
+impl Checker {
+    pub(super) fn check_workloads(&mut self, update: Uuid, entry: &Entry) {
+        let history = &self.histories[&update];
+        let is_resignation = |e: &&Entry| ["ResignationRequested", "ElectionRequested"].contains(&&*e.kind);
+        let resignations: Vec<&Entry> = history.iter().filter(is_resignation).collect();
+        let Some(first) = resignations.first() else { return };
+        let sent = |e: &Entry| self.sent.get(&e.id).map_or(e.at, |(at, _)| *at);
+        let mut records = history.iter().rev().filter_map(|e| e.data.get("workloads"));
+        let (record, previous) = (records.next().unwrap_or(&Value::Null), records.next().unwrap_or(&Value::Null));
+        let is_lost = |record: &Value, kind: &str, name: &str| {
+            matches!(record[kind]["names"][name].as_str(), Some("missing" | "stopped"))
+        };
+        let mut problems = Vec::new();
+        for kind in ["projections", "subscriptions"].into_iter().filter(|_| entry.data.get("workloads").is_some()) {
+            let names = record[kind]["names"].as_object().into_iter().flat_map(|names| names.keys());
+            for name in names.filter(|name| is_lost(record, kind, name) && !is_lost(previous, kind, name)) {
+                let due = sent(first) + RETURN_WITHIN;
+                let covers = |period: &Range<Duration>| period.start < due && period.end >= sent(entry);
+                let periods = self.workloads.active.get(&(kind, name.clone()));
+                if sent(entry) < due || periods.is_none_or(|periods| periods.iter().any(covers)) {
+                    problems.push(format!("{name} is called missing, but was never active, is back or still has time"));
+                }
+            }
+        }
+        let may_skip_the_wait = entry.kind != "UpdateCompleted" || history.iter().any(|e| e.kind == "UpdatePaused");
+        for ((kind, name), periods) in self.workloads.active.iter().filter(|_| entry.is_end()) {
+            let Some(last) = periods.last() else { continue };
+            let interrupted = |e: &&Entry| {
+                (periods.len() == 1 || last.start + LISTED_WITHIN < sent(e))
+                    && (sent(e)..sent(e) + Duration::from_secs(5)).contains(&last.end)
+                    && self.called.contains(&e.id)
+            };
+            let is_reported = is_lost(record, kind, name)
+                || !self.is_undisturbed && record[kind]["unverified"].is_string()
+                || (may_skip_the_wait || !self.is_undisturbed) && record[kind]["names"][name] == "awaited";
+            if last.end + Duration::from_secs(5) < sent(entry) && resignations.iter().any(interrupted) && !is_reported {
+                problems.push(format!("{name} has not returned from a resignation, and the result has {record}"));
+            }
+        }
+        problems.into_iter().for_each(|problem| self.violation("workloads", entry.at, problem));
+    }
+}

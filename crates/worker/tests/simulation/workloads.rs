@@ -1,0 +1,41 @@
+//! Generates the projections and subscription groups of a scenario.
+
+use std::time::Duration;
+
+use esdb_rollout_sim::world::{Consumer, Random, World};
+
+use crate::scenario::Scenario;
+
+#[derive(Clone, Copy, Debug)]
+pub struct Workloads {
+    /// The consumer of one group. Another group's resubscribes, and a third has none.
+    consumer: Consumer,
+    projection_stops: bool,
+    projections_vanish: bool,
+}
+
+impl Workloads {
+    /// A consumer and the projections do not survive an election.
+    pub const LOST: Self =
+        Self { consumer: Consumer::UntilElection, projection_stops: false, projections_vanish: true };
+
+    pub fn create(self, w: &mut World) {
+        w.set_consumer("orders::billing", self.consumer);
+        w.set_consumer("$all::audit", Consumer::Resubscribes(Duration::from_secs(2)));
+        w.set_consumer("orders::unused", Consumer::Absent);
+        w.run_projection("by-day", false);
+        w.run_projection("totals", self.projection_stops);
+        if self.projections_vanish {
+            w.lose_projections_at_next_election();
+        }
+    }
+}
+
+pub fn draw(s: &mut Scenario) {
+    let mut r = Random::named(s.seed, "workloads");
+    if r.percent(20) || std::env::var_os("ESDB_ROLLOUT_WORKLOADS").is_some() {
+        let consumer =
+            if r.percent(50) { Consumer::UntilElection } else { Consumer::Resubscribes(r.millis(0, 90_000)) };
+        s.workloads = Some(Workloads { consumer, projection_stops: r.percent(30), projections_vanish: r.percent(30) });
+    }
+}

@@ -1,0 +1,132 @@
+//! Projections and persistent subscriptions after a leader change.
+
+use esdb_rollout_core::update::event::{CancelRequested, Event, PauseRequested};
+use esdb_rollout_rig::quick_world;
+use esdb_rollout_sim::world::Consumer;
+
+use super::*;
+
+/// A cluster with one group whose consumer resubscribes, one without a consumer, and `orders::billing`.
+fn cluster(billing: Consumer) -> Rig {
+    let rig = Rig::new(quick_world(3));
+    rig.world.with(|w| {
+        w.run_projection("by-day", false);
+        w.set_consumer("$all::audit", Consumer::Resubscribes(seconds(3)));
+        w.set_consumer("orders::unused", Consumer::Absent);
+        w.set_consumer("orders::billing", billing);
+    });
+    rig
+}
+
+async fn resize(rig: &Rig) -> Process {
+    start(rig, &Spec::new(Operation::Resize)).await;
+    Shell::new(rig).worker(rig, 0, &[])
+}
+
+/// The verdict, followed by the notices about workloads without their remedies.
+async fn result(rig: &Rig) -> Vec<String> {
+    let stream = Stream::ended(rig).await;
+    let account = Account::in_history(rig.update, &stream.0, &Heard::default(), rig.clock.wall());
+    let notices = account.status.notices.iter().filter_map(|notice| match notice.code.as_str() {
+        "projectionsStopped" | "projectionsMissing" | "consumersMissing" => {
+            assert!(account.progress.warnings.iter().any(|warning| warning.message == notice.message));
+            Some(format!("{}: {}", notice.code, notice.message.split_once(": ")?.1.split_once(';')?.0))
+        }
+        "workloadsNotVerified" => Some(notice.message.clone()),
+        _ => None,
+    });
+    [stream.verdict().to_owned()].into_iter().chain(notices).collect()
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_completion_waits_only_while_a_consumer_is_missing_and_then_names_its_group() {
+    for (billing, waits, expected) in [
+        (Consumer::Resubscribes(seconds(1)), 0..25, &["completed"][..]),
+        (Consumer::Resubscribes(seconds(45)), 42..50, &["completed"]),
+        (Consumer::UntilElection, 59..65, &["completed", "consumersMissing: orders::billing"]),
+    ] {
+        let rig = cluster(billing);
+        let _worker = resize(&rig).await;
+        rig.until("LeadershipTransferred", 1).await;
+        let changed = rig.clock.now();
+        assert_eq!(result(&rig).await, expected);
+        let waited = rig.clock.now().since(changed).as_secs();
+        assert!(waits.contains(&waited), "{billing:?}: {waited} s");
+    }
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn projections_that_vanish_are_named_by_a_worker_that_never_saw_them() {
+    let rig = cluster(Consumer::Absent);
+    rig.world.with(|w| w.lose_projections_at_next_election());
+    let first = resize(&rig).await;
+    rig.until("LeadershipTransferred", 1).await;
+    drop(first);
+    let _second = Shell::new(&rig).worker(&rig, 1, &[]);
+    assert_eq!(result(&rig).await, ["completed", "projectionsMissing: by-day"]);
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_consumer_that_returned_and_left_is_not_named_after_a_takeover() {
+    let rig = cluster(Consumer::UntilElection);
+    let first = resize(&rig).await;
+    rig.until("NodeUpdated", 4).await;
+    drop(first);
+    rig.world.with(|w| w.set_consumer("$all::audit", Consumer::Absent));
+    let _second = Shell::new(&rig).worker(&rig, 1, &[]);
+    assert_eq!(result(&rig).await, ["completed", "consumersMissing: orders::billing"]);
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn the_leader_changes_of_a_canary_and_of_a_scavenge_are_checked() {
+    for request in [
+        json!({ "cluster": "prod", "targetInstanceType": "m6i.xlarge", "canary": { "seconds": 5 } }),
+        json!({ "cluster": "prod", "strategy": "Scavenge" }),
+    ] {
+        let rig = cluster(Consumer::UntilElection);
+        rig.world.with(|w| w.run_projection("totals", true));
+        append(&rig, rig.update.stream().as_str(), Expected::NoStream, "UpdateRequested", request).await;
+        let _worker = Shell::new(&rig).worker(&rig, 0, &[]);
+        let expected = ["completed", "projectionsStopped: totals", "consumersMissing: orders::billing"];
+        assert_eq!(result(&rig).await, expected);
+    }
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_list_that_cannot_be_read_before_or_after_the_resignation_is_not_verified() {
+    for from in ["UpdateRequested", "ResignationRequested"] {
+        let rig = cluster(Consumer::UntilElection);
+        let _worker = resize(&rig).await;
+        rig.until(from, 1).await;
+        rig.world.with(|w| w.deny_subscription_groups());
+        let [verdict, note] = result(&rig).await.try_into().unwrap();
+        assert_eq!(verdict, "completed");
+        assert!(note.starts_with("subscription groups were not verified") && note.contains("401"), "{note}");
+    }
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_cancellation_and_a_pause_end_the_wait() {
+    let commands: [(Event, _); 2] =
+        [(CancelRequested::default().into(), "cancelled"), (PauseRequested::default().into(), "completed")];
+    for (command, expected) in commands {
+        let rig = cluster(Consumer::UntilElection);
+        let _worker = resize(&rig).await;
+        rig.until("NodeUpdated", 4).await;
+        rig.append(command, 7).await;
+        rig.ended(seconds(3)).await;
+        let [verdict, note] = result(&rig).await.try_into().unwrap();
+        assert_eq!(verdict, expected);
+        assert!(note.contains("not verified") && note.ends_with("check orders::billing"), "{note}");
+    }
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn the_record_and_the_warning_are_bounded() {
+    let rig = cluster(Consumer::Absent);
+    rig.world.with(|w| (0..500).for_each(|n| w.set_consumer(&format!("s::{n:0>500}"), Consumer::UntilElection)));
+    let _worker = resize(&rig).await;
+    let [_, warning, note] = result(&rig).await.try_into().unwrap();
+    assert!(warning.ends_with(" and 170 more"), "{warning}");
+    assert!(note.contains("501 were active, and only 191 were checked"), "{note}");
+}
