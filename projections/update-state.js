@@ -256,7 +256,7 @@
         GroupLeftSuspended: obj({ group: str, node: str, processes: list(str), reason: str, successor: opt(uuid) }),
         GroupSuspensionRestored: obj({ group: str, calledAt: time, outcome: outcome, processes: list(str), reason: opt(str) }),
         MemberDown: obj({ node: str, since: time, instanceState: opt(instanceState), flapping: def(bool) }), MemberUp: obj({ node: str, until: time }),
-        ReplicaLeftOut: obj({ node: str, skipped: bool }),
+        ReplicaLeftOut: obj({ node: str, skipped: bool, cause: opt(one("unreachable", "replaced")) }),
         QuorumLost: obj({ nodes: list(str), since: time, flapping: def(bool) }), QuorumRestored: obj({ until: time }),
         CanarySelected: obj({ node: str, type: str, resignUrl: str }), CanaryStarted: obj({ node: str, process: uuid, epoch: i32 }),
         LeaderMeasured: obj({ node: str, machine: str, seconds: num, medianSeconds: num, load: opt(num), memoryBytes: opt(revision), provisional: def(bool) }),
@@ -390,7 +390,7 @@
             warn(s, "replicaLeftOut", body.node);
             if (body.skipped && isReplica(s, body.node) && !s.inHand && !s.end && mayTake(s, body.node)) {
                 taken(s, { node: body.node, role: "ReadOnlyReplica" });
-                settle(s, body.node, has(s.results, body.node) ? "failed" : "pending", "down, and left out");
+                settle(s, body.node, has(s.results, body.node) ? "failed" : "pending", (body.cause || "down") + ", and left out");
             }
         }
         if (type === "ScavengeRequested" && s.parked && s.parked.code === "catchUpStalled") { s.delayed = s.parked = null; }

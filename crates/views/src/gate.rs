@@ -68,7 +68,7 @@ impl Override {
             ),
             GateName::ReplicaFailed => (
                 "the wait for the replica",
-                "the update continues without the read-only replicas that are down".to_owned(),
+                "the update continues without the read-only replicas that are down or unreachable".to_owned(),
             ),
             GateName::Credentials => (
                 "the check of the AWS credentials",

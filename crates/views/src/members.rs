@@ -11,6 +11,7 @@ use crate::domain::availability::{Availability, ClusterPoll, PolledNode};
 use crate::domain::cluster::NodeState;
 use crate::domain::ids::{Address, InstanceId, NodeName};
 use crate::domain::instance::InstanceState;
+use crate::domain::verdict::MemberVerdict;
 use crate::update::event::{PlannedMember, Role};
 
 /// A member as it is now.
@@ -125,9 +126,9 @@ fn combine(polled: &PolledNode, planned: Option<&PlannedMember>, history: &Histo
     let current = update.current_node().filter(|current| *current.node == name);
     let restart_expected = current.is_some_and(|current| current.is_restart_expected) && recorded.is_none();
     let is_recorded_down = recorded.is_some() || current.is_some_and(|current| current.service == Service::Down);
-    let availability = match polled.availability() {
-        Availability::Unreachable if !has_a_response && is_unfinished && is_recorded_down => Availability::Down,
-        observed => observed,
+    let availability = match polled.verdict() {
+        MemberVerdict::Unknown(_) if !has_a_response && is_unfinished && is_recorded_down => Availability::Down,
+        verdict => verdict.into(),
     };
     let is_down = availability == Availability::Down;
     // A node may have been up since the update ended.

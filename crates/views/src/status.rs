@@ -178,6 +178,12 @@ impl Facts<'_> {
         }
         let (serving, all) =
             (self.members.iter().filter(|m| m.serves).count(), self.members.len() + self.unlisted_voters());
+        // No node has its role during an election, which needs a majority of the voters.
+        let up = || self.members.iter().filter(|member| member.availability == Availability::Up);
+        let voters = || up().filter(|member| member.voter);
+        if leader.is_none() && 2 * voters().count() > self.voters() && voters().any(|voter| !voter.serves) {
+            return format!("{} of {} up, electing a leader", up().count(), count(all, "node"));
+        }
         let leader = leader.map_or_else(|| "NO LEADER".to_owned(), |leader| format!("leader {}", leader.name));
         format!("{serving} of {} in service, {leader}", count(all, "node"))
     }
@@ -272,7 +278,7 @@ impl Facts<'_> {
             Some(state) => format!("its instance is {state}"),
             None => "it does not respond, and its peers report it dead".to_owned(),
         };
-        let by = if self.is_unfinished() { "; this update did not stop it" } else { "" };
+        let by = self.attribution(node);
         let (severity, code) =
             if member.voter { (Severity::Alert, Code::VOTER_DOWN) } else { (Severity::Warning, Code::REPLICA_DOWN) };
         let (remedy, command) = self.repair(&[member]);
@@ -284,6 +290,23 @@ impl Facts<'_> {
             or_earlier: member.or_earlier,
             ..Notice::new(severity, code, Some(node), format!("{cause}{by}")).since(since, self.now)
         })
+    }
+
+    /// Whether the update stopped a node that is down, to follow the cause. The stream may be older than the poll: by a
+    /// moment, in which the current node can be stopped, or by any time if this machine is cut off.
+    fn attribution(&self, node: &NodeName) -> &'static str {
+        let (update, state) = (self.history.update(), self.history.state());
+        let is_about_to_stop = update.current_node().is_some_and(|current| current.node == node)
+            && !state.stands_still()
+            && state.parked.is_none();
+        let may_be_unread = (is_about_to_stop || !self.has_a_response()) && update.open_outage(Some(node)).is_none();
+        if !self.is_unfinished() {
+            ""
+        } else if may_be_unread && !update.spec().operation.leaves_the_node_serving() {
+            "; it is unknown whether this update stopped it"
+        } else {
+            "; this update did not stop it"
+        }
     }
 
     fn unreachable(&self, member: &Member) -> Option<Notice> {

@@ -11,7 +11,7 @@ use super::length;
 use super::notice::{self, Notice};
 use super::why::{NO_WORKER, Why};
 use crate::aggregate::Activity;
-use crate::domain::availability::{Availability, ClusterPoll};
+use crate::domain::availability::ClusterPoll;
 use crate::domain::ids::{Address, NodeName};
 use crate::domain::reason;
 use crate::lease::Elders;
@@ -78,7 +78,7 @@ impl Heard {
     #[doc(hidden)]
     pub fn with_poll(mut self, state: &State, poll: Option<&ClusterPoll>) -> Self {
         let current = state.in_hand.as_ref().and_then(|current| poll?.node(&state.member(&current.node)?.address));
-        self.current_node_unresponsive |= current.is_some_and(|node| node.availability() == Availability::Down);
+        self.current_node_unresponsive |= current.is_some_and(|node| node.verdict().is_down());
         Self { poll: poll.cloned(), ..self.with_serving(poll) }
     }
 

@@ -28,13 +28,24 @@ stored! {
         until: jiff::Timestamp,
     }
 
-    /// The update continues without a read-only replica that is down, after a retry or in a rollback.
+    /// The update continues without a read-only replica, after a retry or in a rollback.
     #[non_exhaustive]
     struct ReplicaLeftOut {
         /// The replica.
         node: NodeName,
         /// Whether its update or rollback was still due, and is now skipped.
         skipped: bool,
+        /// Why it is left out. Absent if it is down.
+        cause?: LeftOutCause,
+    }
+
+    /// Why an update continues without a read-only replica that is running.
+    #[non_exhaustive]
+    enum LeftOutCause {
+        /// Its peers report it alive, but the worker cannot reach it.
+        Unreachable,
+        /// It runs on another instance than the planned one.
+        Replaced,
     }
 
     /// Fewer than a majority of the voters were running. If the cluster is the event store, this is recorded afterwards.
@@ -54,5 +65,13 @@ stored! {
     struct QuorumRestored {
         /// When the outage ended.
         until: jiff::Timestamp,
+    }
+}
+
+impl ReplicaLeftOut {
+    /// The replica's condition, in a word.
+    #[doc(hidden)]
+    pub fn condition(&self) -> String {
+        self.cause.map_or_else(|| "down".to_owned(), |cause| cause.to_string())
     }
 }

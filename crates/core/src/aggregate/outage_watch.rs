@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use super::{Extension, NewEntry, Update};
-use crate::domain::availability::{Availability, peers_report_alive};
 use crate::domain::cluster::NodeState;
 use crate::domain::ids::{Address, InstanceId, NodeName};
 use crate::domain::instance::InstanceState;
 use crate::domain::time::Moment;
+use crate::domain::verdict::MemberVerdict;
 use crate::domain::watch::ClusterWatch;
 use crate::update::event::{Event, Role, UpdatePlanned};
 use crate::update::limits::{NODE_CALL_TIMEOUT, SILENT_FOR};
@@ -84,15 +84,15 @@ fn finding(
     let Some(since) = track.silent_since else {
         return if track.own(now).is_some() { Finding::Running } else { Finding::Unknown };
     };
-    let by_peers = peers_report_alive(address, watch.nodes().filter_map(|(_, peer)| peer.fresh_view(now)));
+    let by_peers = watch.peers_report_alive(address, now);
     let by_peers = by_peers.filter(|is_alive| *is_alive || watch.silent_for(node, now) >= POLLED_AGAIN_WITHIN);
     let instance_state = instance.filter(|seen| seen.at >= since).map(|seen| seen.instance.state);
     let instance_state = instance_state.filter(|state| *state != InstanceState::Unrecognized);
-    match Availability::of_silent(by_peers, instance_state) {
+    match MemberVerdict::of_silent(by_peers, instance_state) {
         // One lost request proves nothing.
         _ if now.since(since) < NODE_CALL_TIMEOUT => Finding::Unknown,
-        Availability::Down => Finding::Down { since, instance_state },
-        _ if by_peers == Some(true) => Finding::ListedAlive,
+        MemberVerdict::Down | MemberVerdict::Gone => Finding::Down { since, instance_state },
+        MemberVerdict::Unreachable => Finding::ListedAlive,
         _ => Finding::Unknown,
     }
 }

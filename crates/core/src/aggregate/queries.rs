@@ -281,7 +281,11 @@ impl Update {
                     (true, _) if self.is_rollback() => "it was not rolled back",
                     (true, _) => "it was not updated",
                 };
-                (Code::REPLICA_LEFT_OUT, &e.node, format!("the replica {} was down, and {consequence}", e.node))
+                (
+                    Code::REPLICA_LEFT_OUT,
+                    &e.node,
+                    format!("the replica {} was {}, and {consequence}", e.node, e.condition()),
+                )
             }
             (Some(Event::NodeFailed(e)), _) if e.code == reason::REPLICA_LEFT_OUT => {
                 (Code::REPLICA_LEFT_OUT, &e.node, e.remedy.clone())

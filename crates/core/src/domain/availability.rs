@@ -1,10 +1,12 @@
-//! Decides whether a member that does not respond is down, or only unreachable from the observer.
+//! One poll of a cluster, and its members' verdicts as the status reports them.
 
 use serde::Serialize;
 
+use super::catch_up::NotCaughtUp;
 use super::cluster::{NodeState, View};
 use super::ids::{Address, InstanceId, NodeName};
 use super::instance::InstanceState;
+use super::verdict::MemberVerdict;
 
 /// Whether a member's process is running.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -22,9 +24,17 @@ pub enum Availability {
 impl Availability {
     /// Classifies a member that does not respond. `by_peers` is the result of [`peers_report_alive`].
     pub fn of_silent(by_peers: Option<bool>, instance: Option<InstanceState>) -> Self {
-        let is_off =
-            instance.is_some_and(|state| ![InstanceState::Running, InstanceState::Unrecognized].contains(&state));
-        if is_off || by_peers == Some(false) { Self::Down } else { Self::Unreachable }
+        MemberVerdict::of_silent(by_peers, instance).into()
+    }
+}
+
+impl From<MemberVerdict> for Availability {
+    fn from(verdict: MemberVerdict) -> Self {
+        match verdict {
+            MemberVerdict::Serving | MemberVerdict::Lagging(_) => Self::Up,
+            MemberVerdict::Down | MemberVerdict::Gone => Self::Down,
+            MemberVerdict::Unreachable | MemberVerdict::Unknown(_) => Self::Unreachable,
+        }
     }
 }
 
@@ -89,17 +99,22 @@ impl PolledNode {
         }
     }
 
-    pub fn availability(&self) -> Availability {
-        if self.state.is_some() {
-            Availability::Up
-        } else {
-            Availability::of_silent(self.by_peers, self.instance_state)
+    /// One poll measures no lag, so a node that has its role counts as serving.
+    pub fn verdict(&self) -> MemberVerdict {
+        match self.state {
+            Some(NodeState::Leader | NodeState::Follower | NodeState::ReadOnlyReplica) => MemberVerdict::Serving,
+            Some(state) => MemberVerdict::Lagging(NotCaughtUp::State(state)),
+            None => MemberVerdict::of_silent(self.by_peers, self.instance_state),
         }
+    }
+
+    pub fn availability(&self) -> Availability {
+        self.verdict().into()
     }
 
     /// Whether the node serves clients.
     pub fn serves(&self) -> bool {
-        matches!(self.state, Some(NodeState::Leader | NodeState::Follower | NodeState::ReadOnlyReplica))
+        self.verdict() == MemberVerdict::Serving
     }
 }
 

@@ -141,6 +141,10 @@ pub(crate) fn unreachable_from_here(member: &MemberEntry) -> String {
     format!("this machine cannot reach {address}, the address that the node gives to clients ({option})")
 }
 
+/// The remedy for such a member.
+pub(crate) const RESTORE_ROUTE: &str =
+    "restore this machine's connection to the node (route, security group or certificate)";
+
 /// The finding and the remedy for a cluster that responds at some address, but at none that it gives to clients.
 /// `None` if no member is known.
 pub fn unreachable_clients_address(membership: &Membership) -> Option<(String, String)> {

@@ -34,6 +34,8 @@ pub(crate) mod stored;
 pub mod survey_details;
 pub mod time;
 pub mod usage;
+#[doc(hidden)]
+pub mod verdict;
 pub mod watch;
 pub mod words;
 pub mod writes;

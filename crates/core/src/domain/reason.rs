@@ -217,7 +217,7 @@ reasons! {
     REBOOT_UNRESOLVED = "rebootUnresolved",
     REPLICA_DOWN = "replicaDown",
     REPLICA_FAILED = "replicaFailed",
-    /// Check, warning and node outcome: the update goes without a read-only replica that is down. This fails only a scavenge.
+    /// Check, warning and node outcome: the update goes without a read-only replica. This fails only a scavenge.
     REPLICA_LEFT_OUT = "replicaLeftOut",
     REQUEST_QUEUED = "requestQueued",
     RESIGNATION_AWAITED = "resignationAwaited",

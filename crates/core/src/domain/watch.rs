@@ -6,7 +6,7 @@
 
 mod compat;
 mod license;
-mod replicas;
+mod verdicts;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -130,6 +130,7 @@ pub struct NodeTrack {
     pub silent_why: Option<String>,
     /// Whether the last poll failed with a TLS error.
     tls_failed: bool,
+    omissions: Option<verdicts::Omissions>,
 }
 
 /// The uptime of a process at a given time, by its node's clock.
@@ -290,6 +291,8 @@ pub struct ClusterWatch {
     samples: LeaderSamples,
     /// The start of the current period in which some node kept responding, and the time of the last response.
     responsive: Option<(Moment, Moment)>,
+    /// Since when a responding node has listed each member as alive.
+    listed_since: BTreeMap<Address, Moment>,
     /// The node that is being updated.
     current_node: Option<NodeName>,
     /// Whether that node's operation leaves it serving, so that its restarts are external too.
@@ -451,6 +454,7 @@ impl ClusterWatch {
                 if let Some(track) = self.nodes.get_mut(name) {
                     track.last_view = Some((at, view));
                 }
+                self.note_listed(name, at);
             }
         }
     }

@@ -5,13 +5,14 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use super::action::CallOutcome;
+use super::limits::SILENT_FOR;
 use crate::domain::ids::{Incarnation, InstanceId, InstanceType, NodeName, Revision, UpdateId};
 use crate::domain::inspection::{Asked, Ec2Answer, Inspection, Unanswered};
 use crate::domain::instance::{Instance, InstanceState, TypeInfo};
 use crate::domain::quorum::Voters;
 use crate::domain::time::Moment;
 use crate::domain::watch::ClusterWatch;
-use crate::update::event::Reason;
+use crate::update::event::{PlannedMember, Reason};
 
 /// EC2's latest description of an instance.
 #[derive(Clone, Debug)]
@@ -186,4 +187,22 @@ pub struct Observed<'a> {
     pub ticket_in_vain: bool,
     /// The wall clock, for `notBefore`, maintenance windows and reported durations.
     pub wall: jiff::Timestamp,
+}
+
+impl Observed<'_> {
+    /// Whether the member's planned instance is terminated, or EC2 no longer knows it.
+    pub(crate) fn is_gone(&self, member: &PlannedMember) -> bool {
+        self.instances.get(&member.instance).is_some_and(InstanceSeen::is_gone)
+            || self.watch.instance_forgotten_since(&member.node).is_some()
+    }
+
+    /// Whether the member has responded since its planned instance is gone, so that it must have another.
+    pub(crate) fn is_replaced(&self, member: &PlannedMember, now: Moment) -> bool {
+        let terminated = self.instances.get(&member.instance).filter(|seen| seen.is_gone());
+        let gone_since =
+            terminated.map(|seen| seen.state_since).or_else(|| self.watch.instance_forgotten_since(&member.node));
+        let track = self.watch.node(&member.node).filter(|track| track.view_requested_at > gone_since);
+        gone_since.is_some()
+            && track.is_some_and(|track| track.silent_since.is_none_or(|at| now.since(at) < SILENT_FOR))
+    }
 }

@@ -45,6 +45,12 @@ pub(crate) fn is_health_hook_by_text(parked: &UpdateParked) -> bool {
     parked.found.contains(" says no, so that ")
 }
 
+/// Whether an older worker planned a node as down, although it was only unreachable.
+pub(crate) fn was_unreachable_by_text(plan: &UpdatePlanned, node: &NodeName) -> bool {
+    let mut of_node = plan.checks.iter().filter(|c| c.code == reason::MEMBER_DOWN && c.node.as_ref() == Some(node));
+    of_node.any(|check| check.found.contains(", although its peers report it as alive: "))
+}
+
 /// Parses the predicted mean seconds out of service per node from a check's text. This is the fallback for plans that
 /// lack `secondsPerNode`.
 pub fn foretold(plan: &UpdatePlanned) -> Option<f64> {

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 pub use self::compat::restarted_beside;
 use super::event::{Evidence, PlannedMember, Role, UpdatePlanned};
-use super::limits::{RESTART_REST, SILENT_FOR};
+use super::limits::RESTART_REST;
 use super::state::State;
 use crate::domain::agreement::{self, Agreement, Doubt};
 use crate::domain::catch_up::{NotCaughtUp, level};
@@ -20,6 +20,7 @@ use crate::domain::ids::{Address, NodeName};
 use crate::domain::quorum::Voters;
 use crate::domain::reason::Code;
 use crate::domain::time::Moment;
+use crate::domain::verdict::{MemberVerdict, Uncertainty};
 use crate::domain::watch::{ClusterWatch, NodeTrack};
 use crate::domain::words::count;
 
@@ -117,15 +118,28 @@ impl PlannedMember {
         let own = watch.node(&self.node).and_then(NodeTrack::last_own);
         own.map_or(self.role != Role::ReadOnlyReplica, |own| !own.is_read_only_replica)
     }
+
+    /// Its verdict, if it is certainly a read-only replica among these `members`, and is down or unreachable.
+    pub(crate) fn as_absent_replica(
+        &self,
+        members: &[Self],
+        voters: Voters,
+        watch: &ClusterWatch,
+        now: Moment,
+    ) -> Option<MemberVerdict> {
+        if self.role != Role::ReadOnlyReplica {
+            return None;
+        }
+        let other_voters = members.iter().filter(|other| other.node != self.node && other.is_voter(watch)).count();
+        watch.absent_replica((&self.node, &self.address), other_voters, voters.0 as usize, now)
+    }
 }
 
 impl UpdatePlanned {
-    /// Whether `member` is down, and certainly a read-only replica.
+    /// Whether `member` is down or unreachable, and certainly a read-only replica.
     #[doc(hidden)]
     pub fn has_unresponsive_replica(&self, member: &PlannedMember, watch: &ClusterWatch, now: Moment) -> bool {
-        let other_voters = self.members.iter().filter(|other| other.node != member.node && other.is_voter(watch));
-        let (node, voters) = ((&member.node, &member.address), self.voters.0 as usize);
-        member.role == Role::ReadOnlyReplica && watch.is_unresponsive_replica(node, other_voters.count(), voters, now)
+        member.as_absent_replica(&self.members, self.voters, watch, now).is_some()
     }
 }
 
@@ -162,12 +176,21 @@ impl<'a> Scene<'a> {
 
     /// Like [`Self::agreement`], but excludes a set of members.
     pub fn agreement_without(&self, excepted: &BTreeSet<NodeName>) -> Agreement {
-        let needed = self.plan.members.iter().filter(|member| !self.is_unresponsive_replica(member));
+        let needed = self.plan.members.iter().filter(|member| self.absent_replica(member).is_none());
         agreement::judge(self.watch, &needed.map(|member| member.node.clone()).collect(), excepted, self.now)
     }
 
-    pub(crate) fn is_unresponsive_replica(&self, member: &PlannedMember) -> bool {
-        self.plan.has_unresponsive_replica(member, self.watch, self.now)
+    /// The verdict on a planned member, from the nodes' responses alone.
+    pub(crate) fn verdict(&self, node: &NodeName) -> MemberVerdict {
+        match self.state.member(node) {
+            Some(member) => self.watch.verdict((node, &member.address), None, self.max_delay, self.now),
+            None => MemberVerdict::Unknown(Uncertainty::TooEarly),
+        }
+    }
+
+    /// The verdict on a read-only replica that is down or unreachable. No other node waits for it.
+    pub(crate) fn absent_replica(&self, member: &PlannedMember) -> Option<MemberVerdict> {
+        member.as_absent_replica(&self.plan.members, self.plan.voters, self.watch, self.now)
     }
 
     /// Whether a node is responding.
@@ -181,9 +204,10 @@ impl<'a> Scene<'a> {
         own.is_some_and(|own| own.state == NodeState::Leader)
     }
 
-    /// Whether a node has been unresponsive for [`SILENT_FOR`]. A single lost response does not count.
-    pub fn is_down(&self, node: &NodeName) -> bool {
-        self.watch.polls_failed_for(node, self.now) >= SILENT_FOR
+    /// Whether a stop of the node takes nothing out of service. A sole voter may have no peer to confirm that.
+    fn is_out_already(&self, node: &NodeName) -> bool {
+        let verdict = self.verdict(node);
+        verdict.is_down() || self.plan.voters.0 == 1 && verdict == MemberVerdict::Unknown(Uncertainty::NoPeer)
     }
 
     /// Another member that reports `node` as alive, whether or not this worker can reach `node`.
@@ -224,13 +248,15 @@ impl<'a> Scene<'a> {
     /// Whether the node is excluded from the agreement on the leader: it is down, is still replicating, or has not
     /// recovered from its stop.
     fn is_excluded_from_agreement(&self, node: &NodeName) -> bool {
-        self.is_down(node) || self.watch.node(node).is_some_and(|t| t.fetches(self.now)) || self.is_recovering(node)
+        self.is_out_already(node)
+            || self.watch.node(node).is_some_and(|t| t.fetches(self.now))
+            || self.is_recovering(node)
     }
 
     /// Whether the node is one of two voters and has not recovered. The cluster then has no leader, so stopping the
     /// node again costs nothing.
     fn is_down_voter_of_two(&self, node: &NodeName) -> bool {
-        self.is_recovering(node) && self.is_down(node) && self.plan.voters.0 == 2
+        self.is_recovering(node) && self.is_out_already(node) && self.plan.voters.0 == 2
     }
 
     /// The unready voters that block a stop of `node`. None block the stop of a read-only replica, which is not part of
@@ -299,6 +325,10 @@ fn has_enough_voters(cluster: &Scene<'_>, node: &NodeName) -> Vec<Blocker> {
 
 /// S2: another node reports that it is the leader, and all others report that they follow it.
 fn another_node_leads(cluster: &Scene<'_>, node: &NodeName) -> Vec<Blocker> {
+    // The agreement omits an unreachable replica, whose return could not be observed.
+    if cluster.verdict(node) == MemberVerdict::Unreachable {
+        return vec![Blocker::NoAgreement(vec![Doubt::Silent(node.clone())])];
+    }
     let is_sole = cluster.plan.voters.0 == 1;
     match cluster.agreement(cluster.is_excluded_from_agreement(node).then_some(node)) {
         Agreement::Yes { node: leader, .. } if &leader == node && !(is_sole && cluster.accepts_downtime()) => {
@@ -309,7 +339,7 @@ fn another_node_leads(cluster: &Scene<'_>, node: &NodeName) -> Vec<Blocker> {
             // If the only voter is down, no agreement is possible.
             let is_leader_impossible = (is_sole || cluster.is_down_voter_of_two(node))
                 && cluster.is_voter(node)
-                && cluster.is_down(node)
+                && cluster.is_out_already(node)
                 && cluster.accepts_downtime();
             if !is_leader_impossible && !explained_by(&cluster.blocking_voters(node), &doubts) {
                 vec![Blocker::NoAgreement(doubts)]
@@ -327,7 +357,7 @@ fn is_not_reported_as_leader(cluster: &Scene<'_>, node: &NodeName) -> Vec<Blocke
     let process = cluster.watch.node(node).and_then(|t| t.last_own()).map(|own| own.process);
     let is_called = process.is_some_and(|process| cluster.watch.called_leader().contains(&process));
     let is_known_to_lead = || another_node_leads(cluster, node).contains(&Blocker::Leads);
-    if is_called && cluster.plan.voters.0 > 1 && !cluster.is_down(node) && !is_known_to_lead() {
+    if is_called && cluster.plan.voters.0 > 1 && !cluster.is_out_already(node) && !is_known_to_lead() {
         vec![Blocker::CalledLeader]
     } else {
         vec![]
@@ -348,7 +378,7 @@ pub(crate) fn recent_external_restart(track: &NodeTrack, now: Moment) -> Option<
 /// S3: finds the voters whose recent restart blocks the stop or resignation of `node`, even if they are up and have
 /// caught up. Finds none if `node` is already down, or if stopping `node` loses the quorum anyway.
 pub(crate) fn restarted_voters(cluster: &Scene<'_>, node: &NodeName) -> impl Iterator<Item = Restarted> {
-    let applies = cluster.plan.voters.0 >= 3 && cluster.is_voter(node) && !cluster.is_down(node);
+    let applies = cluster.plan.voters.0 >= 3 && cluster.is_voter(node) && !cluster.is_out_already(node);
     cluster.other_voters(node).filter(move |_| applies).filter_map(|n| cluster.restarted(n))
 }
 

@@ -9,7 +9,7 @@ use super::types::{Event, Machine, StateChange, instance_id};
 use crate::model::{Ec2Fault, Fault, NodeIx, WorldConfig, fault};
 use esdb_rollout_core::domain::ec2::lacks_capacity;
 use esdb_rollout_core::domain::ids::{InstanceId, InstanceType};
-use esdb_rollout_core::domain::instance::{Instance, InstanceDetails, InstanceState};
+use esdb_rollout_core::domain::instance::{FENCE_TAG, Instance, InstanceDetails, InstanceState};
 
 /// The Availability Zones. Instances are assigned to them round-robin, and each zone offers every type.
 const ZONES: [&str; 3] = ["eu-west-1a", "eu-west-1b", "eu-west-1c"];
@@ -330,6 +330,21 @@ impl World {
             InstanceState::Pending | InstanceState::Stopped | InstanceState::Terminated => self.end_process(n),
         }
         self.touch();
+    }
+
+    /// Terminates a node's instance, and launches another with its address, type and volumes. This world then no longer
+    /// knows the old instance. Returns the description that EC2 would keep giving of it for an hour.
+    #[doc(hidden)]
+    pub fn replace_instance(&mut self, n: NodeIx) -> Instance {
+        let old = Instance { state: InstanceState::Terminated, ..self.described(n) };
+        self.follow_instance(n, &old);
+        self.free_volume(n);
+        let id = InstanceId(format!("i-{:09x}{n:08x}", self.nodes[n].machine.transition));
+        let facts = &mut self.facts.instances[n];
+        facts.details.tags.remove(FENCE_TAG);
+        facts.volumes.iter_mut().for_each(|volume| volume.instance = id.clone());
+        self.follow_instance(n, &Instance { id, state: InstanceState::Running, ..old.clone() });
+        old
     }
 
     pub(super) fn throttle(&mut self) -> Result<(), Ec2Fault> {

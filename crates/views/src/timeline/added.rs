@@ -96,7 +96,7 @@ pub(super) fn essence(extension: &Extension) -> String {
             let how = if e.flapping { "keeps going DOWN" } else { "DOWN" };
             join([format!("WARNING: {how} since {}, not by this update", e.since.strftime("%T")), instance])
         }
-        Extension::ReplicaLeftOut(e) if e.skipped => "it is down, and is skipped".to_owned(),
+        Extension::ReplicaLeftOut(e) if e.skipped => format!("it is {}, and is skipped", e.condition()),
         Extension::ReplicaLeftOut(_) => "it is down, and the update continues without it".to_owned(),
         Extension::MemberUp(e) => format!("up since {}", e.until.strftime("%T")),
         Extension::QuorumLost(e) => {

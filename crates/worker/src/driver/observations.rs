@@ -23,8 +23,8 @@ use crate::ports::{Clock, Fleet};
 use crate::survey::{SurveyRequest, survey_for, survey_planned};
 use crate::survey_details::survey_details;
 use crate::update::action::Call;
-use crate::update::event::{PlannedMember, Role, UpdatePlanned, UpdateRequested};
-use crate::update::limits::{SILENT_FOR, SURVEY_TIMEOUT};
+use crate::update::event::{PlannedMember, UpdatePlanned, UpdateRequested};
+use crate::update::limits::SURVEY_TIMEOUT;
 use crate::update::observed::{FleetTrouble, InstanceSeen, Survey, SurveyedMember};
 use crate::update::state::Step;
 use crate::{ClusterHandle, Neighbours};
@@ -127,11 +127,12 @@ impl Observations {
                 self.watch.absorb_age(&node, process, at, ran_for, is_ours);
             }
             PollResult::Instances(at, Ok(found)) => {
-                // An instance that EC2 omits may still exist, so treat it as unobserved, not as gone.
+                self.note_omissions(at, &found, update);
+                // An instance that EC2 has only begun to omit may still exist, so it counts as unobserved.
                 let needed = state.plan.iter().flat_map(|plan| plan.members.iter().map(move |member| (plan, member)));
                 let needed = needed.filter(|(plan, member)| {
                     update.current_node().is_some_and(|current| *current.node == member.node)
-                        || !plan.has_unresponsive_replica(member, &self.watch, at)
+                        || !plan.has_unresponsive_replica(member, &self.watch, at) && !self.is_forgotten(member)
                 });
                 let planned = needed.map(|(_, member)| &member.instance).filter(|id| id.is_known());
                 // EC2 stops listing a terminated instance within an hour.
@@ -144,6 +145,27 @@ impl Observations {
             }
             PollResult::Instances(at, Err(why)) => self.set_describe_error(at, Some(why)),
         }
+    }
+
+    /// Notes which planned instances a response lacks, and drops the outdated description of one that EC2 has forgotten.
+    fn note_omissions(&mut self, at: Moment, found: &[Instance], update: &Update) {
+        let members = update.state().plan.as_ref().map_or(&[][..], |plan| &plan.members);
+        // A worker in another region finds no instance, and a failed call is repeated for the current node alone.
+        let current = update.current_node().map(|current| current.instance);
+        let is_conclusive = members.len() == 1 || found.iter().any(|instance| Some(&instance.id) != current);
+        for member in members.iter().filter(|member| member.instance.is_known()) {
+            let is_included = found.iter().any(|instance| instance.id == member.instance);
+            if is_included || is_conclusive {
+                self.watch.absorb_description(&member.node, at, is_included);
+            }
+            if self.is_forgotten(member) {
+                self.instances.retain(|id, seen| *id != member.instance || seen.is_gone());
+            }
+        }
+    }
+
+    fn is_forgotten(&self, member: &PlannedMember) -> bool {
+        self.watch.instance_forgotten_since(&member.node).is_some()
     }
 
     fn set_describe_error(&mut self, at: Moment, why: Option<String>) {
@@ -280,10 +302,12 @@ impl Observations {
             return;
         }
         let member = |m: &PlannedMember| {
-            let is_down_replica = m.role == Role::ReadOnlyReplica && self.watch.silent_for(&m.node, now) > SILENT_FOR;
+            let is_absent = plan.has_unresponsive_replica(m, &self.watch, now);
+            let responds = self.watch.node(&m.node).is_some_and(|track| track.own(now).is_some());
             let instance = match self.instances.get(&m.instance) {
                 // EC2 fails the queries about a terminated instance, and stops describing it.
-                seen if is_down_replica && seen.is_none_or(InstanceSeen::is_gone) => Instance::not_of_ec2(),
+                Some(seen) if seen.is_gone() && (is_absent || responds) => Instance::not_of_ec2(),
+                None if self.is_forgotten(m) || is_absent => Instance::not_of_ec2(),
                 Some(seen) => seen.instance.clone(),
                 None if m.instance.is_known() => return None,
                 None => Instance::not_of_ec2(),

@@ -1,34 +1,62 @@
-//! The gates for members that are down: a read-only replica that has failed, and a voter that is starting.
+//! The gates for members that are down: a read-only replica that has failed or is unreachable, and a voter that is starting.
 
 use std::time::Duration;
 
 use super::Deciding;
-use crate::aggregate::{Decision, GateName, Operation, ReplicaLeftOut};
-use crate::domain::catch_up::level;
+use crate::aggregate::{Decision, GateName, LeftOutCause, Operation, ReplicaLeftOut};
 use crate::domain::ec2::attributed;
 use crate::domain::ids::NodeName;
 use crate::domain::instance::InstanceState;
+use crate::domain::membership::RESTORE_ROUTE;
 use crate::domain::reason::Code;
 use crate::domain::reason::MEMBER_DOWN;
 use crate::domain::time::lasting;
-use crate::update::event::{NodeResult, PlannedMember, Role};
+use crate::domain::verdict::MemberVerdict;
+use crate::update::event::{CheckOutcome, NodeResult, PlannedMember, Role};
 
 /// How long a voter that was started from outside may take to catch up, before it counts as down and goes first.
 const STARTS_WITHIN: Duration = Duration::from_secs(5 * 60);
 
 impl Deciding<'_> {
+    /// The gate for the replicas that cannot be updated.
+    pub(super) fn failed_replicas(&self, next: &NodeName) -> Option<Decision> {
+        self.down_replicas(next).or_else(|| self.unreachable_replica(next)).or_else(|| {
+            let replica = self.state.member(next).filter(|member| member.role == Role::ReadOnlyReplica)?;
+            let cause = match self.lifecycle()?.cluster.absent_replica(replica) {
+                Some(MemberVerdict::Unreachable) => LeftOutCause::Unreachable,
+                _ => self.observed.is_replaced(replica, self.now).then_some(LeftOutCause::Replaced)?,
+            };
+            Some(Decision::record(ReplicaLeftOut { node: next.clone(), skipped: true, cause: Some(cause) }))
+        })
+    }
+
+    /// Parks before an unreachable replica is left out, except in a rollback.
+    pub(super) fn unreachable_replica(&self, node: &NodeName) -> Option<Decision> {
+        let replica = self.state.member(node)?;
+        let is_unreachable = self.lifecycle()?.cluster.absent_replica(replica)? == MemberVerdict::Unreachable;
+        (is_unreachable && !self.update.is_rollback() && !self.is_overridden(GateName::ReplicaFailed)).then(|| {
+            let found = self.observed.watch.describe_unreachable((node, &replica.address), self.now);
+            let repair = format!("{RESTORE_ROUTE}, and the update continues automatically");
+            self.park_for_replicas(Code::NODE_NOT_REACHED, found, &repair, true)
+        })
+    }
+
     /// Parks if a selected replica has failed during the update, because the change may be the cause. A rollback does
     /// not park, and skips a replica whose instance is gone.
-    pub(super) fn failed_replicas(&self, next: &NodeName) -> Option<Decision> {
+    fn down_replicas(&self, next: &NodeName) -> Option<Decision> {
         let cluster = self.lifecycle()?.cluster;
         let selected = cluster.plan.members.iter().filter(|member| cluster.plan.order.contains(&member.node));
-        let mut down = selected.filter(|member| cluster.is_unresponsive_replica(member));
+        let mut down =
+            selected.filter(|member| cluster.absent_replica(member).is_some_and(|verdict| verdict.is_down()));
         if self.update.is_rollback() {
             let gone = down.find(|member| member.node == *next && self.has_no_instance(member))?;
-            return Some(Decision::record(ReplicaLeftOut { node: gone.node.clone(), skipped: true }));
+            return Some(Decision::record(ReplicaLeftOut { node: gone.node.clone(), skipped: true, cause: None }));
         }
-        let leave_out =
-            |node: &NodeName| ReplicaLeftOut { node: node.clone(), skipped: !self.state.results.contains_key(node) };
+        let leave_out = |node: &NodeName| ReplicaLeftOut {
+            node: node.clone(),
+            skipped: !self.state.results.contains_key(node),
+            cause: None,
+        };
         let failed: Vec<ReplicaLeftOut> = down.filter(|m| self.has_failed(m)).map(|m| leave_out(&m.node)).collect();
         if failed.is_empty() {
             return None;
@@ -53,21 +81,31 @@ impl Deciding<'_> {
             ),
             Some(_) => "check its log and start its server, and the update continues automatically".to_owned(),
         };
+        let found = failed.iter().map(describe).collect::<Vec<_>>().join("; ");
+        Some(self.park_for_replicas(Code::REPLICA_FAILED, found, &repair, failed.iter().any(|e| e.skipped)))
+    }
+
+    /// `skips` is whether a `retry` would leave a replica without its update.
+    fn park_for_replicas(&self, code: Code, found: String, repair: &str, skips: bool) -> Decision {
         let (id, operation) = (self.observed.update, &self.update.spec.operation);
-        let leaves_data = matches!(operation, Operation::Scavenge(_)) && failed.iter().any(|e| e.skipped);
+        let leaves_data = matches!(operation, Operation::Scavenge(_)) && skips;
         let cost = if leaves_data { ", although deleted data stays there and the scavenge then fails" } else { "" };
         let (verb, end) = if operation.is_reversible() { ("undo", "rollback") } else { ("end", "cancel") };
         let remedy = format!(
             "{repair}; to continue without it{cost}: `esdb-rollout retry {id}`; to {verb} the update: `esdb-rollout \
              {end} {id}`"
         );
-        let found = failed.iter().map(describe).collect::<Vec<_>>().join("; ");
-        Some(self.park(Some(GateName::ReplicaFailed), Code::REPLICA_FAILED, found, remedy))
+        self.park(Some(GateName::ReplicaFailed), code, found, remedy)
     }
 
-    /// Whether an unresponsive replica is in a worse state than the plan showed, and no operator has accepted that.
+    /// Whether a replica that is down is in a worse state than the plan showed, and no operator has accepted that.
     fn has_failed(&self, replica: &PlannedMember) -> bool {
-        let mut checks = self.state.plan.iter().flat_map(|plan| &plan.checks);
+        let mut checks = self
+            .state
+            .plan
+            .iter()
+            .flat_map(|plan| &plan.checks)
+            .filter(|check| check.outcome != Some(CheckOutcome::Unknown));
         let was_down = checks.any(|check| check.code == MEMBER_DOWN && check.node.as_ref() == Some(&replica.node));
         match self.state.results.get(&replica.node) {
             None => !was_down || self.has_no_instance(replica),
@@ -85,11 +123,10 @@ impl Deciding<'_> {
     /// Lets a voter whose instance has just been started catch up, once in an update. Its data could not be verified
     /// if it were stopped now.
     pub(super) fn starting_voter(&self, node: &NodeName) -> Option<Decision> {
-        let (member, watch) = (self.state.member(node)?, self.observed.watch);
+        let member = self.state.member(node)?;
         let is_exempt =
             member.role == Role::ReadOnlyReplica || self.update.is_rollback() || self.state.in_hand.is_some();
-        let max_delay = self.observed.policy.max_replication_delay;
-        if is_exempt || level(watch.node(node)?, watch.samples(), max_delay, self.now).is_ok() {
+        if is_exempt || self.lifecycle()?.cluster.verdict(node) == MemberVerdict::Serving {
             return None;
         }
         let waited = match self.update.down_members.start_awaited.get(node) {

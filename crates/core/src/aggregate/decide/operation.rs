@@ -12,6 +12,7 @@ use crate::aggregate::{
 };
 use crate::domain::disk::Disk;
 use crate::domain::ids::{InstanceId, NodeName};
+use crate::domain::reason::REPLICA_LEFT_OUT;
 use crate::domain::words::without_code;
 use crate::update::event::{
     Event, InstanceStopRequested, NodeFailed, NodeRolledBack, NodeUpdated, TaskStarted, UpdateCancelled,
@@ -104,6 +105,11 @@ impl Deciding<'_> {
         };
         if let Some(blocked) = self.group_blocks(current, event) {
             return Err(Box::new(blocked));
+        }
+        if matches!(event, Event::NodeFailed(failed) if failed.code == REPLICA_LEFT_OUT && self.state.cancelled.is_none())
+            && let Some(parked) = self.unreachable_replica(&current.node)
+        {
+            return Err(Box::new(parked));
         }
         let task = self.update.spec.operation.task_name();
         let end = || self.hides_unfinished_task(event).then(|| unwanted_end(self.state, self.observed, self.now))?;

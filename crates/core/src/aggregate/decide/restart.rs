@@ -30,7 +30,9 @@ impl Deciding<'_> {
     /// The step that replaces the proposal while the node's command may still be running or may still restart it.
     pub(super) fn outstanding_restart(&self) -> Option<Decision> {
         let Operation::Run(command) = &self.update.spec.operation else { return None };
-        if let Some(decision) = self.restart_before_rerun(&command.command) {
+        if let Some(decision) =
+            self.restart_before_rerun(&command.command).or_else(|| self.command_outlives_instance(&command.command))
+        {
             return Some(decision);
         }
         if !self.proposed().iter().any(releases_the_node) {
@@ -46,6 +48,22 @@ impl Deciding<'_> {
         }
         let pending = self.update.task.restart.as_ref()?;
         Some(self.await_restart(&command.command, current, pending, exited.max(pending.since)))
+    }
+
+    /// Holds back the failure of a terminated node until its command has exited. The command runs on the worker's machine,
+    /// where it would overlap with `after_node` or the next update. The park sends the alert meanwhile.
+    fn command_outlives_instance(&self, task: &str) -> Option<Decision> {
+        let [Event::NodeFailed(failed)] = self.proposed() else { return None };
+        let run = self.update.task.run.as_ref().filter(|run| matches!(run.ended, None | Some(Outcome::Unknown)))?;
+        if failed.code != INSTANCE_TERMINATED || self.command_exited(task, &failed.node, run).is_ok() {
+            return None;
+        }
+        let found = format!("the instance of {} was terminated; the update fails once {task} has exited", failed.node);
+        // Two reasons for a park would keep replacing each other.
+        Some(match self.state.parked {
+            Some(_) => self.wait(None, Code::INSTANCE_TERMINATED, found),
+            None => self.park(None, Code::INSTANCE_TERMINATED, found, failed.remedy.clone()),
+        })
     }
 
     /// Tracks the restart that an interrupted command may have scheduled. This applies while the command cannot be run

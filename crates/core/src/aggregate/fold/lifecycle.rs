@@ -22,7 +22,9 @@ pub(in crate::aggregate) fn evolve_lifecycle(state: &mut State, folded: Folded<'
         Some(Extension::ElectionEnded(ended)) if ended.outcome == Outcome::Succeeded => {
             state.elections = state.elections.saturating_add(1);
         }
-        Some(Extension::ReplicaLeftOut(left_out)) if left_out.skipped => state.leave_out(&left_out.node),
+        Some(Extension::ReplicaLeftOut(left_out)) if left_out.skipped => {
+            state.leave_out(&left_out.node, &left_out.condition())
+        }
         _ => {}
     }
     counts

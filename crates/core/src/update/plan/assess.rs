@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::catalogue::{self, CATALOGUE, failed_check};
 use super::check::{Check, CheckInput, Evaluation, NodeInput};
-use super::cluster::is_off;
+use super::cluster::verdict;
 use super::digest::{DigestTexts, digest};
 use super::estimate::exposure;
 use super::finding::{CheckVerdict, Finding};
@@ -16,8 +16,8 @@ use crate::domain::ids::{InstanceType, NodeName};
 use crate::domain::instance::InstanceState;
 use crate::domain::reason::{self, Code};
 use crate::domain::time::Moment;
+use crate::domain::verdict::MemberVerdict;
 use crate::update::event::*;
-use crate::update::limits::SILENT_FOR;
 use crate::update::observed::{Observed, Survey};
 use crate::update::spec::{Operation, Spec};
 
@@ -160,7 +160,7 @@ impl ResolvedSpec {
     }
 }
 
-/// The request of a rollback without the replicas that are down and would refuse it, and a warning for each of them.
+/// The request of a rollback without the replicas that are unreachable, or down and would refuse it, and a warning for each of them.
 fn narrow_rollback(input: &CheckInput<'_>, waivers: &[Waiver]) -> (UpdateRequested, Vec<PlannedCheck>) {
     let (checks, _) = run_checks(Check::is_of_updated_nodes, input, waivers, &mut Vec::new());
     let mut nodes = input.request.nodes.clone().unwrap_or_else(|| input.survey.members.keys().cloned().collect());
@@ -240,13 +240,12 @@ fn members(
     let mut members = Vec::new();
     for (node, m) in &survey.members {
         let own = observed.watch.node(node).and_then(|track| track.own(now));
-        let mut views = observed.watch.nodes().filter_map(|(_, track)| track.fresh_view(now)).peekable();
-        let is_silent = views.peek().is_some() && observed.watch.polls_failed_for(node, now) > SILENT_FOR;
+        let mut views = observed.watch.nodes().filter_map(|(_, track)| track.fresh_view(now));
         let absences = &observed.watch.survey_details().absences;
         let entry = own.or_else(|| views.find_map(|v| v.member(&m.address))).or(absences.unresponsive.get(&m.address));
         // A member that is down is described by its peers, or else it is the voter that they have dropped.
         let is_described = entry.is_some() || absences.dropped_voter.as_ref() == Some(&m.address);
-        if own.is_none() && !(is_described && (is_silent || is_off(survey, observed, node, now))) {
+        if !is_described || matches!(verdict(survey, observed, node, now), MemberVerdict::Unknown(_)) {
             missing.push(format!("{node} has not responded"));
             continue;
         }
@@ -392,7 +391,7 @@ fn run_check(
             CheckVerdict::Failed(text) => (CheckOutcome::Failed, check.severity, text),
         };
         let mut remedy = advice.map_or_else(|| remedy::of(check, input, node), |(_, remedy)| remedy.to_owned());
-        let is_avoidable = check.is_of_updated_nodes() && node.is_some_and(|node| replicas::seems_down(input, node));
+        let is_avoidable = check.is_of_updated_nodes() && node.is_some_and(|node| replicas::seems_absent(input, node));
         if severity == Severity::Refuse && is_avoidable {
             remedy += &replicas::or_leave_them_out(input);
         }

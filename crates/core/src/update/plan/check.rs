@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use super::cluster::is_off;
+use super::cluster::verdict;
 use super::finding::Finding;
 use super::resolved::{Disruption, ResolvedSpec};
 use crate::domain::ids::{InstanceType, NodeName};
@@ -12,6 +12,7 @@ use crate::domain::instance::{Instance, TypeInfo};
 use crate::domain::quorum::Voters;
 use crate::domain::reason::Code;
 use crate::domain::time::Moment;
+use crate::domain::verdict::{MemberVerdict, Uncertainty};
 use crate::update::event::{PlannedMember, Role, Severity, UpdateRequested};
 use crate::update::limits::SURVEY_TIMEOUT;
 use crate::update::observed::{Observed, Survey, SurveyedMember};
@@ -207,12 +208,20 @@ impl CheckInput<'_> {
         self.members.iter().filter(|m| m.role != Role::ReadOnlyReplica)
     }
 
+    pub fn verdict(&self, node: &NodeName) -> MemberVerdict {
+        verdict(self.survey, self.observed, node, self.now)
+    }
+
     /// Whether an unhealthy cluster still has time to recover before checks fail. Stopped instances do not recover.
     pub fn in_grace_period(&self) -> bool {
-        let is_off = |m: &&PlannedMember| is_off(self.survey, self.observed, &m.node, self.now);
+        let is_off = |m: &&PlannedMember| {
+            m.instance_state.is_some_and(|state| state.is_off()) && self.verdict(&m.node).is_down()
+        };
         let off = self.voting().filter(is_off).count();
         let lacks_quorum = self.voters.is_some_and(|v| off > 0 && !v.is_majority((v.0 as usize).saturating_sub(off)));
-        self.now.since(self.since) <= GRACE_PERIOD && !lacks_quorum
+        // It takes longer than the grace period to tell an unreachable member from one that is down.
+        let is_undecided = |node| self.verdict(node) == MemberVerdict::Unknown(Uncertainty::StillListed);
+        (self.now.since(self.since) <= GRACE_PERIOD || self.survey.members.keys().any(is_undecided)) && !lacks_quorum
     }
 
     /// Returns a pending finding during the grace period, and `finding(found)` afterwards.

@@ -7,15 +7,13 @@ use super::check::{CheckInput, NodeInput};
 use super::finding::Finding;
 use super::replicas;
 use crate::domain::agreement::{self, Agreement};
-use crate::domain::availability::peers_report_alive;
-use crate::domain::catch_up::{NotCaughtUp, level};
-use crate::domain::cluster::MemberEntry;
+use crate::domain::catch_up::NotCaughtUp;
 use crate::domain::disk::{Disk, gigabytes};
-use crate::domain::ids::{Address, NodeName};
-use crate::domain::membership::unreachable_from_here;
+use crate::domain::ids::NodeName;
 use crate::domain::time::Moment;
+use crate::domain::verdict::{MemberVerdict, Uncertainty};
 use crate::domain::words::count;
-use crate::update::event::{PlannedMember, Role};
+use crate::update::event::Role;
 use crate::update::limits::{RESTART_REST, SILENT_FOR};
 use crate::update::observed::{Observed, Survey};
 use crate::update::safety::recent_external_restart;
@@ -25,90 +23,58 @@ const DISK_REPORTED_WITHIN: Duration = Duration::from_secs(5);
 
 pub(super) const DISK_NOT_REPORTED: &str = "the server does not report its database disk";
 
-enum Health {
-    Ready,
-    /// The node has not been observed for long enough.
-    Unobserved(String),
-    /// The node responds but has not caught up.
-    Lagging(String),
-    /// The node is unresponsive.
-    Down(String),
+/// The verdict on a surveyed member.
+pub(super) fn verdict(survey: &Survey, observed: &Observed<'_>, node: &NodeName, now: Moment) -> MemberVerdict {
+    let Some(member) = survey.members.get(node) else { return MemberVerdict::Unknown(Uncertainty::TooEarly) };
+    let (instance, max_delay) = (Some(member.instance.state), observed.policy.max_replication_delay);
+    let verdict = observed.watch.verdict((node, &member.address), instance, max_delay, now);
+    // Polling has only just begun, so without EC2's word the peers must have responded for the whole time.
+    if verdict.is_down() && !member.instance.state.is_off() && observed.watch.silent_for(node, now) <= SILENT_FOR {
+        return MemberVerdict::Unknown(Uncertainty::TooEarly);
+    }
+    // One gossip refresh within the lag limit is enough for planning. The pre-stop checks require three.
+    let is_confirmed = matches!(verdict, MemberVerdict::Lagging(NotCaughtUp::Confirming { refreshes: 1.., .. }));
+    if is_confirmed { MemberVerdict::Serving } else { verdict }
 }
 
-fn health(input: &CheckInput<'_>, node: &NodeName) -> Health {
-    let Some(track) = input.observed.watch.node(node) else {
-        return Health::Unobserved(format!("{node} has not been polled"));
-    };
-    if track.own(input.now).is_none() {
-        if let Some(member) = input.survey.members.get(node)
-            && is_off(input.survey, input.observed, node, input.now)
-        {
-            let (id, state) = (&member.instance.id, member.instance.state);
-            return Health::Down(format!("{node} is down: its instance {id} is {state}"));
+/// The verdict on a member, in words.
+pub(super) fn describe(input: &CheckInput<'_>, node: &NodeName) -> String {
+    let watch = input.observed.watch;
+    match (input.verdict(node), input.survey.members.get(node).filter(|_| watch.node(node).is_some())) {
+        (_, None) => format!("{node} has not been polled"),
+        (MemberVerdict::Serving, _) => format!("{node} is in service"),
+        (MemberVerdict::Lagging(why), _) => format!("{node} {why}"),
+        (MemberVerdict::Unreachable, Some(member)) => watch.describe_unreachable((node, &member.address), input.now),
+        (MemberVerdict::Unknown(_), _) => format!("{node} has not responded"),
+        (MemberVerdict::Down | MemberVerdict::Gone, Some(member)) if member.instance.state.is_off() => {
+            format!("{node} is down: its instance {} is {}", member.instance.id, member.instance.state)
         }
-        let silent = input.observed.watch.silent_for(node, input.now);
-        return if silent > SILENT_FOR {
-            Health::Down(format!("{node} has not responded for {} s", silent.as_secs()))
-        } else {
-            Health::Unobserved(format!("{node} has not responded"))
-        };
+        (MemberVerdict::Down | MemberVerdict::Gone, _) => {
+            format!("{node} has not responded for {} s", watch.silent_for(node, input.now).as_secs())
+        }
     }
-    match level(track, input.observed.watch.samples(), input.observed.policy.max_replication_delay, input.now) {
-        // One gossip refresh within the lag limit is enough for planning. The pre-stop checks require three.
-        Ok(()) | Err(NotCaughtUp::Confirming { refreshes: 1.., .. }) => Health::Ready,
-        Err(why @ NotCaughtUp::Confirming { .. }) => Health::Unobserved(format!("{node} {why}")),
-        Err(
-            why @ (NotCaughtUp::Silent
-            | NotCaughtUp::NoLeader
-            | NotCaughtUp::State(_)
-            | NotCaughtUp::Epoch { .. }
-            | NotCaughtUp::Behind(_)),
-        ) => Health::Lagging(format!("{node} {why}")),
-    }
-}
-
-/// Whether the other nodes also report a member as down, which rules out a network problem at the worker.
-pub(super) fn is_down_for_all(input: &CheckInput<'_>, node: &NodeName) -> bool {
-    let is_dead = |member: &PlannedMember| is_dead_for_peers(input.observed, &member.address, input.now);
-    matches!(health(input, node), Health::Down(_)) && input.planned(node).is_some_and(is_dead)
-}
-
-fn is_dead_for_peers(observed: &Observed<'_>, address: &Address, now: Moment) -> bool {
-    peers_report_alive(address, observed.watch.nodes().filter_map(|(_, track)| track.fresh_view(now))) == Some(false)
-}
-
-/// Whether EC2 and the other nodes agree that a member is down, so that there is no need to wait for its response.
-pub(super) fn is_off(survey: &Survey, observed: &Observed<'_>, node: &NodeName, now: Moment) -> bool {
-    let member = survey.members.get(node).filter(|member| member.instance.state.is_off());
-    member.is_some_and(|member| is_dead_for_peers(observed, &member.address, now))
 }
 
 pub(super) fn member_down(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
-    match health(input, node.name) {
-        Health::Ready | Health::Lagging(_) => Finding::passed("responding".into()),
+    let found = describe(input, node.name);
+    match input.verdict(node.name) {
         // No plan can be built until every member has been observed.
-        Health::Unobserved(why) => Finding::pending(why),
-        Health::Down(why) => Finding::failed(match entry_of_a_peer(input, &node.member.address) {
-            Some(entry) => format!("{why}, although its peers report it as alive: {}", unreachable_from_here(entry)),
-            None => why,
-        }),
+        MemberVerdict::Unknown(_) | MemberVerdict::Lagging(NotCaughtUp::Confirming { .. }) => Finding::pending(found),
+        MemberVerdict::Serving | MemberVerdict::Lagging(_) => Finding::passed("responding".into()),
+        MemberVerdict::Unreachable => Finding::unknown(found),
+        MemberVerdict::Down | MemberVerdict::Gone => Finding::failed(found),
     }
 }
 
-/// The entry of a node that reports the member at `address` as alive.
-fn entry_of_a_peer<'a>(input: &CheckInput<'a>, address: &Address) -> Option<&'a MemberEntry> {
-    let views = input.observed.watch.nodes().filter_map(|(_, track)| track.fresh_view(input.now));
-    views.filter_map(|view| view.member(address)).find(|entry| entry.is_alive)
-}
-
 pub(super) fn not_caught_up(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
-    match health(input, node.name) {
-        Health::Ready => Finding::passed("in sync with the leader".into()),
-        Health::Unobserved(why) => {
-            input.after_grace_period(why, |_| Finding::unknown("the replication lag could not be measured".into()))
+    let found = describe(input, node.name);
+    match input.verdict(node.name) {
+        MemberVerdict::Serving => Finding::passed("in sync with the leader".into()),
+        MemberVerdict::Unknown(_) | MemberVerdict::Lagging(NotCaughtUp::Confirming { .. }) => {
+            input.after_grace_period(found, |_| Finding::unknown("the replication lag could not be measured".into()))
         }
-        Health::Lagging(why) => input.after_grace_period(why, Finding::failed),
-        Health::Down(_) => Finding::NOT_APPLICABLE,
+        MemberVerdict::Lagging(_) => input.after_grace_period(found, Finding::failed),
+        MemberVerdict::Unreachable | MemberVerdict::Down | MemberVerdict::Gone => Finding::NOT_APPLICABLE,
     }
 }
 
@@ -131,10 +97,12 @@ pub(super) fn voter_restarted(input: &CheckInput<'_>, node: &NodeInput<'_>) -> F
 
 pub(super) fn leader_not_agreed(input: &CheckInput<'_>) -> Finding {
     let expected: BTreeSet<NodeName> =
-        input.survey.members.keys().filter(|node| !replicas::is_down(input, node)).cloned().collect();
+        input.survey.members.keys().filter(|node| replicas::absent(input, node).is_none()).cloned().collect();
     // A voter that is still catching up is excluded from leader agreement, like one that is down.
     let fetches = |n: &NodeName| input.observed.watch.node(n).is_some_and(|t| t.fetches(input.now));
-    let is_out = |n: &&NodeName| matches!(health(input, n), Health::Down(_)) || fetches(n);
+    let is_out = |n: &&NodeName| {
+        matches!(input.verdict(n), MemberVerdict::Down | MemberVerdict::Gone | MemberVerdict::Unreachable) || fetches(n)
+    };
     let down: BTreeSet<&NodeName> = expected.iter().filter(is_out).collect();
     // No node is stopped while a voter is unresponsive, so a voter that is down normally fails this check. There are two
     // exceptions. If only one node is down and the request selects it, that node is updated first. If the update
@@ -169,12 +137,16 @@ pub(super) fn quorum_margin(input: &CheckInput<'_>) -> Finding {
     }
     let mut not_ready = Vec::new();
     for node in &voting {
-        match health(input, node) {
-            Health::Ready => {}
-            Health::Unobserved(why) | Health::Lagging(why) if input.in_grace_period() => {
-                return Finding::pending(why);
+        match input.verdict(node) {
+            MemberVerdict::Serving => {}
+            MemberVerdict::Unknown(_) | MemberVerdict::Lagging(_) if input.in_grace_period() => {
+                return Finding::pending(describe(input, node));
             }
-            Health::Unobserved(why) | Health::Lagging(why) | Health::Down(why) => not_ready.push((*node, why)),
+            // It counts as missing, and a restart would take a working voter out of service.
+            MemberVerdict::Unreachable => return Finding::failed(describe(input, node)),
+            MemberVerdict::Unknown(_) | MemberVerdict::Lagging(_) | MemberVerdict::Down | MemberVerdict::Gone => {
+                not_ready.push((*node, describe(input, node)));
+            }
         }
     }
     let others = voting.len().saturating_sub(1);

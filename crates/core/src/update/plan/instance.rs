@@ -132,8 +132,8 @@ pub(super) fn scheduled_event(input: &CheckInput<'_>, node: &NodeInput<'_>) -> F
         };
         let found = describe("at an unspecified time", "; this node is not being updated");
         let finding = match (e.not_before, latest_end(input)) {
-            // A replica that is down has no service to lose.
-            _ if replicas::seems_down(input, node.name) => Finding::warned(found),
+            // A replica that is down or unreachable blocks no other node.
+            _ if replicas::seems_absent(input, node.name) => Finding::warned(found),
             (Some(at), Some(until)) if at > until => Finding::warned(found),
             // The update of this single node ends before the event, so the event cannot coincide with another outage.
             (Some(at), Some(_)) if is_alone && at.duration_since(input.observed.wall) > MOVES_WITHIN => {

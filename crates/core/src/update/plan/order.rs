@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use crate::domain::catch_up::{NotCaughtUp, level};
+use crate::domain::catch_up::NotCaughtUp;
 use crate::domain::ids::NodeName;
 use crate::domain::time::Moment;
+use crate::domain::verdict::MemberVerdict;
 use crate::domain::watch::ClusterWatch;
 use crate::update::event::{PlannedMember, Role, UpdateRequested};
-use crate::update::limits::SILENT_FOR;
 use crate::update::observed::Observed;
 use crate::update::safety::recent_external_restart;
 
@@ -24,37 +24,57 @@ pub fn rank(role: Role) -> u8 {
 /// The properties that determine a node's position in the order.
 pub(crate) struct Standing {
     pub role: Role,
-    pub level: Result<(), NotCaughtUp>,
+    pub verdict: MemberVerdict,
     /// Whether the node is a follower that recently restarted outside of any update.
     pub restarted: bool,
-    is_down: bool,
 }
 
 impl Standing {
-    pub fn of(node: &NodeName, role: Role, watch: &ClusterWatch, max_delay: Duration, now: Moment) -> Self {
-        let Some(track) = watch.node(node) else {
-            return Self { role, level: Err(NotCaughtUp::Silent), restarted: false, is_down: false };
-        };
+    pub fn of(member: &PlannedMember, role: Role, watch: &ClusterWatch, max_delay: Duration, now: Moment) -> Self {
+        let restart = watch.node(&member.node).and_then(|track| recent_external_restart(track, now));
         Self {
             role,
-            level: level(track, watch.samples(), max_delay, now),
+            verdict: watch.verdict((&member.node, &member.address), None, max_delay, now),
             // The leader does not move up in the order after a restart, because updating it still costs an election.
-            restarted: role == Role::Follower && recent_external_restart(track, now).is_some(),
-            is_down: watch.polls_failed_for(node, now) >= SILENT_FOR,
+            restarted: role == Role::Follower && restart.is_some(),
         }
+    }
+
+    /// Why the node does not count as caught up, unless it does.
+    pub fn lag(&self) -> Option<&NotCaughtUp> {
+        match &self.verdict {
+            MemberVerdict::Serving => None,
+            MemberVerdict::Lagging(why) => Some(why),
+            MemberVerdict::Unreachable | MemberVerdict::Down | MemberVerdict::Gone | MemberVerdict::Unknown(_) => {
+                Some(&NotCaughtUp::Silent)
+            }
+        }
+    }
+
+    /// Whether the node is a replica that must not delay the others. A rollback restores the voters before it tries to
+    /// restart one that is down.
+    pub fn goes_last(&self, is_rollback: bool) -> bool {
+        self.role == Role::ReadOnlyReplica
+            && (self.verdict == MemberVerdict::Unreachable || is_rollback && self.verdict.is_down())
     }
 
     /// Whether the node is a voter that already does not count towards the quorum. Selecting it costs nothing, whereas
     /// selecting another voter could lose the quorum.
     pub fn is_ill(&self) -> bool {
-        let is_transient = matches!(self.level, Err(NotCaughtUp::Confirming { .. } | NotCaughtUp::NoLeader));
-        self.role != Role::ReadOnlyReplica && self.level.is_err() && !is_transient
+        let is_transient = matches!(self.lag(), Some(NotCaughtUp::Confirming { .. } | NotCaughtUp::NoLeader));
+        self.role != Role::ReadOnlyReplica && self.lag().is_some() && !is_transient
     }
 
     /// Nodes are updated in ascending order of this key, then by name.
-    pub fn sort_key(&self) -> (bool, bool, u8, bool) {
+    pub fn sort_key(&self, is_rollback: bool) -> (bool, bool, bool, u8, bool) {
         // Within a role, nodes that are down come first, because the restart may repair them.
-        (!self.is_ill(), !self.is_ill() && !self.restarted, rank(self.role), !self.is_down)
+        (
+            self.goes_last(is_rollback),
+            !self.is_ill(),
+            !self.is_ill() && !self.restarted,
+            rank(self.role),
+            !self.verdict.is_down(),
+        )
     }
 }
 
@@ -67,10 +87,7 @@ pub(super) fn current(
     now: Moment,
 ) -> Vec<NodeName> {
     let max_delay = observed.policy.max_replication_delay;
-    sorted(request, members, |m| {
-        let standing = Standing::of(&m.node, m.role, observed.watch, max_delay, now);
-        (is_rollback && m.role == Role::ReadOnlyReplica && standing.is_down, standing.sort_key())
-    })
+    sorted(request, members, |m| Standing::of(m, m.role, observed.watch, max_delay, now).sort_key(is_rollback))
 }
 
 /// The order in a healthy cluster. The digest uses it, because lag and recent restarts are transient.

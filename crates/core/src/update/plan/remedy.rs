@@ -3,12 +3,13 @@
 use super::auto_scaling::suspend_commands;
 use super::automation::{stack_advice, types_to_set};
 use super::check::{Check, CheckInput};
-use super::cluster::is_down_for_all;
 use super::missing::{missing_member_remedy, one_voter_missing};
 use super::replicas;
 use crate::domain::ids::{InstanceId, NodeName};
 use crate::domain::instance::{FENCE_TAG, HOLD_TAG, InstanceState};
+use crate::domain::membership::RESTORE_ROUTE;
 use crate::domain::reason;
+use crate::domain::verdict::MemberVerdict;
 use crate::domain::words::{comma_list, shell_word};
 use crate::update::event::PlannedMember;
 use crate::update::region::{region_of, with_region};
@@ -19,7 +20,13 @@ use crate::update::state::MISSING_MEMBER;
 pub(super) fn of(check: &Check, input: &CheckInput<'_>, node: Option<&NodeName>) -> String {
     let instance = node.and_then(|node| input.survey.members.get(node)).map(|member| &member.instance.id);
     let state = node.and_then(|node| input.survey.members.get(node)).map(|member| member.instance.state);
+    let is_unreachable = |node: &NodeName| input.verdict(node) == MemberVerdict::Unreachable;
     let found = match check.code {
+        reason::QUORUM_MARGIN | reason::LEADER_NOT_AGREED if input.voting().any(|m| is_unreachable(&m.node)) => {
+            Some(RESTORE_ROUTE.into())
+        }
+        reason::SCAVENGE_REPLICA_DOWN if node.is_some_and(is_unreachable) => Some(RESTORE_ROUTE.into()),
+        reason::MEMBER_DOWN if node.is_some_and(is_unreachable) => node.map(|node| unreachable(input, node)),
         reason::QUORUM_MARGIN => without_quorum(input),
         reason::LEADER_NOT_AGREED => without_quorum(input)
             .map(|_| "no leader can be elected while a majority of voters is down; restore them first".into()),
@@ -31,7 +38,9 @@ pub(super) fn of(check: &Check, input: &CheckInput<'_>, node: Option<&NodeName>)
         reason::MEMBER_DOWN | reason::INSTANCE_STATE if state.is_some_and(InstanceState::is_gone) => {
             Some("a terminated instance cannot be started, so replace the node".into())
         }
-        reason::MEMBER_DOWN => node.filter(|node| replicas::is_down(input, node)).map(|node| replica_down(input, node)),
+        reason::MEMBER_DOWN => {
+            node.filter(|node| replicas::absent(input, node).is_some()).map(|node| replica_down(input, node))
+        }
         reason::INSTANCE_STATE => instance
             .filter(|_| state == Some(InstanceState::Stopped))
             .map(|id| format!("start the instance: `aws ec2 start-instances --instance-ids {id}`")),
@@ -74,6 +83,15 @@ fn command(code: &str, input: &CheckInput<'_>, node: &NodeName, id: &InstanceId)
     })
 }
 
+fn unreachable(input: &CheckInput<'_>, node: &NodeName) -> String {
+    let is_scavenge = matches!(input.spec.operation(), Operation::Scavenge(_));
+    if is_scavenge || !input.request.selects(node) || replicas::absent(input, node).is_none() {
+        return RESTORE_ROUTE.into();
+    }
+    let or_leave_out = replicas::or_leave_them_out(input);
+    format!("{RESTORE_ROUTE}{or_leave_out}; otherwise the update waits for it after the other nodes")
+}
+
 fn replica_down(input: &CheckInput<'_>, node: &NodeName) -> String {
     let operation = input.spec.operation();
     if !input.request.selects(node) {
@@ -87,7 +105,7 @@ fn replica_down(input: &CheckInput<'_>, node: &NodeName) -> String {
 /// The remedy for a cluster that has lost its quorum. Such a cluster has no availability left to protect, so the
 /// operator updates the failed nodes manually.
 fn without_quorum(input: &CheckInput<'_>) -> Option<String> {
-    let down: Vec<&PlannedMember> = input.voting().filter(|m| is_down_for_all(input, &m.node)).collect();
+    let down: Vec<&PlannedMember> = input.voting().filter(|m| input.verdict(&m.node).is_down()).collect();
     let up = input.voting().count() - down.len();
     if down.is_empty() || input.voters?.is_majority(up) {
         return None;

@@ -1,48 +1,35 @@
-//! Keeps a read-only replica that is down from blocking the update of the other nodes.
+//! Keeps a read-only replica that is down or unreachable from blocking the update of the other nodes.
 
 use std::borrow::Cow;
-use std::collections::BTreeSet;
 
 use super::check::{CheckInput, NodeInput};
+use super::cluster::describe;
 use super::finding::Finding;
 use crate::domain::ids::NodeName;
-use crate::domain::quorum::Voters;
 use crate::domain::time::Moment;
+use crate::domain::verdict::MemberVerdict;
 use crate::domain::watch::ClusterWatch;
 use crate::domain::words::{comma_list, shell_word};
-use crate::update::event::{PlannedMember, Role, UpdatePlanned, UpdateRequested};
+use crate::update::event::{UpdatePlanned, UpdateRequested};
 use crate::update::observed::Survey;
 use crate::update::spec::Operation;
 
-fn unresponsive<'a>(
-    members: &'a [PlannedMember],
-    voters: Voters,
-    watch: &ClusterWatch,
-    now: Moment,
-) -> BTreeSet<&'a NodeName> {
-    let found = members.iter().filter(|m| m.is_voter(watch)).count();
-    let replicas = members.iter().filter(|m| m.role == Role::ReadOnlyReplica);
-    let down = replicas.filter(|m| watch.is_unresponsive_replica((&m.node, &m.address), found, voters.0 as usize, now));
-    down.map(|m| &m.node).collect()
+/// The verdict on a node that is down or unreachable, and is certainly no voter.
+pub(super) fn absent(input: &CheckInput<'_>, node: &NodeName) -> Option<MemberVerdict> {
+    input.planned(node)?.as_absent_replica(&input.members, input.voters?, input.observed.watch, input.now)
 }
 
-/// Whether a node has been unresponsive for some time, and is certainly no voter.
-pub(super) fn is_down(input: &CheckInput<'_>, node: &NodeName) -> bool {
-    let watch = input.observed.watch;
-    input.voters.is_some_and(|voters| unresponsive(&input.members, voters, watch, input.now).contains(node))
-}
-
-/// Like [`is_down`], and also true for a replica that has not responded since the survey. A request is refused without
+/// Like [`absent`], and also true for a replica that has not responded since the survey. A request is refused without
 /// waiting for its nodes, whereas no plan is complete until this is certain.
-pub(super) fn seems_down(input: &CheckInput<'_>, node: &NodeName) -> bool {
+pub(super) fn seems_absent(input: &CheckInput<'_>, node: &NodeName) -> bool {
     let watch = input.observed.watch;
     let member = input.survey.members.get(node);
     let entry = member.and_then(|member| watch.survey_details().absences.unresponsive.get(&member.address));
     let has_responded = watch.node(node).is_some_and(|track| track.last_view.is_some());
-    entry.is_some_and(|entry| entry.is_read_only_replica) && !has_responded || is_down(input, node)
+    entry.is_some_and(|entry| entry.is_read_only_replica) && !has_responded || absent(input, node).is_some()
 }
 
-/// The request and survey for the checks that are repeated during an update, without the replicas that are down.
+/// The request and survey for the checks that are repeated during an update, without the absent replicas.
 pub(crate) fn without_down_replicas<'a>(
     (mut request, survey): (UpdateRequested, &'a Survey),
     plan: &UpdatePlanned,
@@ -50,8 +37,8 @@ pub(crate) fn without_down_replicas<'a>(
     now: Moment,
 ) -> (UpdateRequested, Cow<'a, Survey>) {
     let mut survey = Cow::Borrowed(survey);
-    for node in unresponsive(&plan.members, plan.voters, watch, now) {
-        survey.to_mut().members.remove(node);
+    for replica in plan.members.iter().filter(|member| plan.has_unresponsive_replica(member, watch, now)) {
+        survey.to_mut().members.remove(&replica.node);
     }
     let is_checked = |node: &NodeName| survey.members.get(node).is_some_and(|member| member.instance.id.is_known());
     request.nodes.iter_mut().for_each(|nodes| nodes.retain(is_checked));
@@ -60,19 +47,23 @@ pub(crate) fn without_down_replicas<'a>(
 
 /// Why a rollback leaves out a selected node, if it does. `refusal` is a finding that would refuse the node's update.
 pub(super) fn why_left_out(input: &CheckInput<'_>, node: &NodeName, refusal: Option<&str>) -> Option<String> {
+    if absent(input, node) == Some(MemberVerdict::Unreachable) {
+        return Some(format!("the read-only replica {node} is not rolled back: {}", describe(input, node)));
+    }
     let is_former = input.observed.watch.survey_details().absences.former_replicas.contains(node);
     let why = match input.survey.members.get(node) {
         None => is_former.then_some("it is no longer a member")?,
         Some(member) if !member.instance.id.is_known() => "its instance is gone",
-        Some(_) => refusal.filter(|_| seems_down(input, node))?,
+        Some(_) => refusal.filter(|_| seems_absent(input, node))?,
     };
     Some(format!("the read-only replica {node} is down, and is not rolled back: {why}"))
 }
 
 pub(super) fn needed_by_a_scavenge(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
-    match is_down(input, node.name) {
-        true => Finding::failed(format!("the read-only replica {} is down", node.name)),
-        false => Finding::NOT_APPLICABLE,
+    match absent(input, node.name) {
+        Some(MemberVerdict::Unreachable) => Finding::failed(describe(input, node.name)),
+        Some(_) => Finding::failed(format!("the read-only replica {} is down", node.name)),
+        None => Finding::NOT_APPLICABLE,
     }
 }
 
@@ -90,8 +81,8 @@ pub(crate) fn data_stays(operation: &Operation) -> &'static str {
     if matches!(operation, Operation::Scavenge(_)) { ", so that deleted data stays there" } else { "" }
 }
 
-/// [`or_leave_out`], for all replicas that are down.
+/// [`or_leave_out`], for all absent replicas.
 pub(super) fn or_leave_them_out(input: &CheckInput<'_>) -> String {
-    let others = input.survey.members.keys().filter(|node| input.request.selects(node) && !seems_down(input, node));
+    let others = input.survey.members.keys().filter(|node| input.request.selects(node) && !seems_absent(input, node));
     or_leave_out(input.spec.operation(), others)
 }

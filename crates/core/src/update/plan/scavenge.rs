@@ -1,7 +1,7 @@
 //! The preflight checks that apply only to a scavenge.
 
 use super::check::{CheckInput, NodeInput};
-use super::cluster::{DISK_NOT_REPORTED, disk_not_reported, is_down_for_all};
+use super::cluster::{DISK_NOT_REPORTED, disk_not_reported};
 use super::finding::Finding;
 use super::server::version;
 use crate::domain::disk::gigabytes;
@@ -25,7 +25,7 @@ pub(super) fn disk_space(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Findin
     let needed = (u64::from(options.threads_used()) + SPARE_CHUNKS) * CHUNK_BYTES;
     let track = input.observed.watch.node(node.name);
     match track.and_then(|track| track.disk()) {
-        None if is_down_for_all(input, node.name) => Finding::unknown(DISK_NOT_REPORTED.into()),
+        None if input.verdict(node.name).is_unresponsive() => Finding::unknown(DISK_NOT_REPORTED.into()),
         None if track.is_none_or(|track| track.own(input.now).is_none()) => {
             let pending = format!("{} has not reported its database disk", node.name);
             input.after_grace_period(pending, |_| Finding::unknown(DISK_NOT_REPORTED.into()))

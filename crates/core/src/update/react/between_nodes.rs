@@ -12,6 +12,9 @@ use crate::domain::reason::{self, Code};
 
 impl UpdateContext<'_> {
     pub(super) fn between_nodes(&self) -> Proposal {
+        if let Some(parked) = self.outdated_plan() {
+            return parked;
+        }
         let (state, observed) = (self.state, self.observed);
         if let Some(end) = end(state, observed, self.now) {
             return record(end);
@@ -58,8 +61,13 @@ impl UpdateContext<'_> {
     /// Lists the nodes that are down, or reports that every node is running.
     fn describe_down_nodes(&self) -> String {
         let off = not_running(self.state, self.observed, self.now);
-        let silent =
-            self.cluster.plan.members.iter().map(|m| &m.node).filter(|n| self.cluster.is_down(n) && !off.contains(n));
+        let silent = self
+            .cluster
+            .plan
+            .members
+            .iter()
+            .map(|m| &m.node)
+            .filter(|n| self.cluster.verdict(n).is_unresponsive() && !off.contains(n));
         let off = off.iter().map(|n| format!("{n} is not running"));
         let down: Vec<String> = off.chain(silent.map(|n| format!("{n} is not responding"))).collect();
         if down.is_empty() { "every node is running".to_owned() } else { down.join(", ") }

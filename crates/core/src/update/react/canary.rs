@@ -36,7 +36,8 @@ impl UpdateContext<'_> {
             let mut next = self.blocked(blockers.first()?, "waiting to transfer leadership");
             // The wait for a voter that is down is not one of those that end within seconds.
             if let Proposal::Wait(waiting) = &mut next {
-                waiting.delay |= self.cluster.other_voters(leader).any(|voter| self.cluster.is_down(voter));
+                waiting.delay |=
+                    self.cluster.other_voters(leader).any(|voter| self.cluster.verdict(voter).is_unresponsive());
             }
             Some(next)
         })

@@ -120,7 +120,7 @@ impl NodeContext<'_> {
         {
             return next;
         }
-        let next = self.decide_step();
+        let next = self.replaced().unwrap_or_else(|| self.decide_step());
         if let Some(gives_up) = self.give_up_replica(&next) {
             return gives_up;
         }

@@ -3,19 +3,16 @@
 use std::time::Duration;
 
 use super::super::event::*;
-use super::super::limits::{FENCE_UNSEEN_MAX, SILENT_FOR};
+use super::super::limits::FENCE_UNSEEN_MAX;
 use super::super::observed::Observed;
 use super::super::state::{HISTORY_ILLEGAL_REMEDY, State, round_ms};
 use super::parking::parked;
 use super::{Proposal, UpdateContext, record};
-use crate::domain::availability::peers_report_alive;
 use crate::domain::ids::NodeName;
 use crate::domain::instance::InstanceState;
 use crate::domain::reason::{self, Code};
 use crate::domain::time::Moment;
-
-/// How long a peer may list a dead member as alive. After that, only this worker is assumed to be cut off from it.
-const GOSSIP_LAG_MAX: Duration = Duration::from_secs(30);
+use crate::domain::verdict::{MemberVerdict, Uncertainty};
 
 fn outcomes(state: &State) -> Vec<NodeOutcome> {
     let Some(plan) = &state.plan else { return Vec::new() };
@@ -35,28 +32,22 @@ fn summary(state: &State, observed: &Observed<'_>, now: Moment) -> (f64, Vec<Nod
 }
 
 /// The nodes that are not known to be running: their instance is off, or their server is dead. If EC2's last
-/// description is too old, a node counts as running when it responds.
+/// description is too old, a node counts as running when it responds or its peers report it alive.
 pub(super) fn not_running(state: &State, observed: &Observed<'_>, now: Moment) -> Vec<NodeName> {
     let Some(plan) = &state.plan else { return Vec::new() };
     let runs = |m: &&PlannedMember| {
         let described = observed.instances.get(&m.instance).filter(|s| now.since(s.at) <= FENCE_UNSEEN_MAX);
-        match described {
-            Some(seen) => seen.instance.state == InstanceState::Running && !is_dead(m, observed, now),
-            None => observed.watch.node(&m.node).is_some_and(|t| t.own(now).is_some()),
+        let state = described.filter(|_| !observed.is_replaced(m, now)).map(|seen| seen.instance.state);
+        match observed.watch.verdict((&m.node, &m.address), None, observed.policy.max_replication_delay, now) {
+            // A server still responds while its instance begins to stop.
+            MemberVerdict::Serving | MemberVerdict::Lagging(_) | MemberVerdict::Unreachable => {
+                state.is_none_or(|state| state == InstanceState::Running)
+            }
+            MemberVerdict::Unknown(_) => state == Some(InstanceState::Running),
+            MemberVerdict::Down | MemberVerdict::Gone => false,
         }
     };
     plan.members.iter().filter(|m| !runs(m)).map(|m| m.node.clone()).collect()
-}
-
-/// Whether a member responds neither to this worker nor to its peers.
-fn is_dead(member: &PlannedMember, observed: &Observed<'_>, now: Moment) -> bool {
-    observed.watch.polls_failed_for(&member.node, now) >= SILENT_FOR
-        && is_alive_in_gossip(member, observed, now) == Some(false)
-}
-
-/// `None` if no peer responds.
-fn is_alive_in_gossip(member: &PlannedMember, observed: &Observed<'_>, now: Moment) -> Option<bool> {
-    peers_report_alive(&member.address, observed.watch.nodes().filter_map(|(_, peer)| peer.fresh_view(now)))
 }
 
 /// The final event for a cancellation: `UpdateSuperseded` if another update replaces this one, else `UpdateCancelled`.
@@ -114,8 +105,8 @@ pub(super) fn await_descriptions_before_end(next: Proposal, at: &UpdateContext<'
         return next;
     }
     let mut known =
-        at.cluster.plan.members.iter().filter(|m| m.instance.is_known() && !at.cluster.is_unresponsive_replica(m));
-    let described = known.all(|m| at.observed.instances.contains_key(&m.instance));
+        at.cluster.plan.members.iter().filter(|m| m.instance.is_known() && at.cluster.absent_replica(m).is_none());
+    let described = known.all(|m| at.observed.instances.contains_key(&m.instance) || at.observed.is_gone(m));
     let trouble = at.observed.fleet_trouble.map(|trouble| &*trouble.why);
     match trouble.or((!described).then_some("EC2 has not described every instance yet")) {
         Some(why) => at.wait(Code::DESCRIBING_INSTANCES, why, vec![]),
@@ -124,13 +115,14 @@ pub(super) fn await_descriptions_before_end(next: Proposal, at: &UpdateContext<'
     }
 }
 
-/// Waits until each member on a running instance has responded, or has been silent for long enough to count as down.
+/// Waits until each member on a running instance has responded, or counts as down or unreachable.
 fn await_members(at: &UpdateContext<'_>) -> Option<Proposal> {
     let is_in_doubt = |m: &&PlannedMember| {
-        let limit = if is_alive_in_gossip(m, at.observed, at.now) == Some(true) { GOSSIP_LAG_MAX } else { SILENT_FOR };
         at.observed.instances.get(&m.instance).is_some_and(|seen| seen.instance.state == InstanceState::Running)
-            && !at.cluster.answers(&m.node)
-            && at.observed.watch.polls_failed_for(&m.node, at.now) < limit
+            && matches!(
+                at.cluster.verdict(&m.node),
+                MemberVerdict::Unknown(Uncertainty::TooEarly | Uncertainty::StillListed)
+            )
     };
     let node = &at.cluster.plan.members.iter().find(is_in_doubt)?.node;
     Some(at.wait(Code::ANSWER_AWAITED, format!("waiting for {node} to respond before the update ends"), vec![]))

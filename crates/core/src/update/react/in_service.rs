@@ -44,6 +44,9 @@ impl NodeContext<'_> {
         if let Some((code, remedy)) = self.abandon_reason() {
             return self.fail_in_service(code, &remedy);
         }
+        if let Some(next) = self.outdated_plan().or_else(|| self.leave_out_unreachable_replica()) {
+            return next;
+        }
         let Some(seen) = self.description() else { return self.no_description() };
         if matches!(seen.instance.state, InstanceState::Terminated | InstanceState::ShuttingDown) {
             return self.fail_in_service(Code::INSTANCE_TERMINATED, REPLACE_NODE);

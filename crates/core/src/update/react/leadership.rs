@@ -21,7 +21,8 @@ impl UpdateContext<'_> {
     /// probably ended, and the changed priority with it.
     pub(crate) fn is_priority_unrestorable(&self, node: &NodeName) -> bool {
         let is_parked = self.state.parked.as_ref().is_some_and(|parked| parked.code == reason::PRIORITY_NOT_RESTORED);
-        is_parked && self.cluster.is_down(node) || self.observed.watch.polls_failed_for(node, self.now) > PERSON_AFTER
+        is_parked && self.cluster.verdict(node).is_unresponsive()
+            || self.observed.watch.polls_failed_for(node, self.now) > PERSON_AFTER
     }
 }
 

@@ -21,6 +21,7 @@ mod parking;
 mod pre_stop_checks;
 mod preflight;
 mod proposal;
+mod replaced;
 mod replica;
 mod request;
 mod select;

@@ -15,7 +15,9 @@ use super::parking::park;
 use super::{Halt, Proposal, UpdateContext, Waiting};
 use crate::domain::catch_up::NotCaughtUp;
 use crate::domain::ids::NodeName;
+use crate::domain::membership::RESTORE_ROUTE;
 use crate::domain::reason::{self, Code};
+use crate::domain::verdict::MemberVerdict;
 
 /// A reason, other than being the leader, why a node cannot be taken out of service now.
 pub(super) enum Obstacle {
@@ -195,6 +197,18 @@ impl<'a> UpdateContext<'a> {
     pub(super) fn blocked(&self, blocker: &Blocker, what: &str) -> Proposal {
         if let Some(next) = blocker.unresponsive().find_map(|node| self.blocked_by_tls(node, what)) {
             return next;
+        }
+        let is_unreachable_voter = |m: &&PlannedMember| {
+            m.is_voter(self.observed.watch) && self.cluster.verdict(&m.node) == MemberVerdict::Unreachable
+        };
+        if let Some(PlannedMember { node, address, .. }) = self.cluster.plan.members.iter().find(is_unreachable_voter) {
+            let found = self.observed.watch.describe_unreachable((node, address), self.now);
+            return self.delayed_by_node(
+                node,
+                Code::VOTER_NOT_READY,
+                format!("{what}: {found}; {RESTORE_ROUTE}"),
+                vec![],
+            );
         }
         let why = if let Blocker::VoterNotReady(_, why) = blocker { Some(why) } else { None };
         let numbers = match why {

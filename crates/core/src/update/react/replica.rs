@@ -1,12 +1,15 @@
 //! Gives up a read-only replica that was already down before its stop, and that the restart has not repaired. Such a
-//! replica would otherwise block a cancellation or a rollback indefinitely. No other node is ever given up.
+//! replica would otherwise block a cancellation or a rollback indefinitely. No other node is ever given up
+//! after its stop. An unreachable replica is not stopped, and can be left out.
 
 use super::context::NodeContext;
 use super::{Proposal, record};
 use crate::domain::instance::InstanceState;
-use crate::domain::reason;
+use crate::domain::reason::{self, Code};
+use crate::domain::verdict::MemberVerdict;
 use crate::update::event::{Event, NodeFailed};
 use crate::update::limits::DELAY_CALLS_AFTER;
+use crate::update::old_streams::was_unreachable_by_text;
 use crate::update::safety;
 use crate::update::state::Step;
 
@@ -15,6 +18,12 @@ impl NodeContext<'_> {
     pub(super) fn give_up_replica(&self, next: &Proposal) -> Option<Proposal> {
         let state = self.state;
         if !self.current.may_be_given_up() || !(self.is_rollback || self.is_abandoned()) || state.broken.is_some() {
+            return None;
+        }
+        // Its peers may show that the restart has repaired it, or that an older worker stopped it while it served.
+        let node = &self.current.node;
+        if self.cluster.verdict(node) == MemberVerdict::Unreachable || was_unreachable_by_text(self.cluster.plan, node)
+        {
             return None;
         }
         // A cancellation leaves no instance stopped that was running.
@@ -36,6 +45,18 @@ impl NodeContext<'_> {
     pub(super) fn replica_given_up(&self) -> Option<Proposal> {
         let was_tried = [Step::Started, Step::StartFailed].iter().any(|step| self.current.marks.contains_key(step));
         (self.current.is_replica_that_was_down() && was_tried).then(|| self.replica_not_repaired())
+    }
+
+    /// Ends the node update of a replica that became unreachable before its stop. The gate for failed replicas holds
+    /// back the result until an operator agrees.
+    pub(super) fn leave_out_unreachable_replica(&self) -> Option<Proposal> {
+        let node = &self.current.node;
+        (self.cluster.absent_replica(self.state.member(node)?)? == MemberVerdict::Unreachable).then(|| {
+            self.fail_in_service(
+                Code::REPLICA_LEFT_OUT,
+                &format!("the replica {node} was unreachable, and was left out"),
+            )
+        })
     }
 
     fn replica_not_repaired(&self) -> Proposal {

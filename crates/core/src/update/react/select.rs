@@ -24,6 +24,7 @@ use crate::domain::ids::{InstanceType, NodeName};
 use crate::domain::instance::InstanceState;
 use crate::domain::reason::Code;
 use crate::domain::time::Moment;
+use crate::domain::verdict::MemberVerdict;
 
 /// A node that remains to be updated, with its current status.
 struct Candidate<'a> {
@@ -42,14 +43,14 @@ impl<'a> Candidate<'a> {
             Some(_) => Role::Follower,
             None => member.role,
         };
-        Some(Self { member, seen, standing: Standing::of(node, role, cluster.watch, cluster.max_delay, cluster.now) })
+        Some(Self { member, seen, standing: Standing::of(member, role, cluster.watch, cluster.max_delay, cluster.now) })
     }
 
     fn because(&self, rolling_back: bool, is_last: bool, change: &NodeChange) -> String {
-        match (&self.standing.level, self.standing.role) {
+        match (self.standing.lag(), self.standing.role) {
             _ if rolling_back => format!("rolling back to {}", change.new_type),
             _ if is_last => "it is a replica that does not respond, so it goes last in a rollback".to_owned(),
-            (Err(why), _) if self.standing.is_ill() => format!("it {why}, so it goes first"),
+            (Some(why), _) if self.standing.is_ill() => format!("it {why}, so it goes first"),
             _ if self.standing.restarted => "it restarted recently outside this update, so it goes first".to_owned(),
             (_, Role::ReadOnlyReplica) => "read-only replicas first".to_owned(),
             (_, Role::Follower) => "followers before the leader".to_owned(),
@@ -66,14 +67,14 @@ impl UpdateContext<'_> {
         let left: BTreeSet<&NodeName> =
             if rolling_back { state.to_roll_back().collect() } else { state.remaining().collect() };
         let members: Vec<&PlannedMember> = cluster.plan.members.iter().filter(|m| left.contains(&m.node)).collect();
-        // EC2 may have forgotten the instance of a dead replica. The gate for failed replicas leaves such a one out.
+        // EC2 may have forgotten the instance of a dead replica.
         let has_answered = observed.fleet_trouble.is_none() && !observed.instances.is_empty();
-        let is_forgotten = |m: &&PlannedMember| {
-            has_answered && !observed.instances.contains_key(&m.instance) && cluster.is_unresponsive_replica(m)
+        let has_lost_its_instance = |m: &&PlannedMember| {
+            has_answered && !observed.instances.contains_key(&m.instance) && cluster.absent_replica(m).is_some()
+                || m.role == Role::ReadOnlyReplica && observed.is_replaced(m, self.now)
         };
-        if let Some(forgotten) = members.iter().copied().find(is_forgotten) {
-            let (node, because) = (forgotten.node.clone(), "EC2 no longer describes its instance".to_owned());
-            return record(NodeSelected { node, attempt: 1, role: forgotten.role, because, observed: vec![] });
+        if let Some(replica) = members.iter().copied().find(has_lost_its_instance) {
+            return to_be_left_out(replica, "its instance is gone");
         }
         let candidates: Vec<Candidate<'_>> =
             members.iter().filter_map(|m| Candidate::of(m, observed, cluster)).collect();
@@ -81,9 +82,7 @@ impl UpdateContext<'_> {
             let why = observed.fleet_trouble.map_or("not described yet", |trouble| &trouble.why);
             return self.delayed(Code::DESCRIBING_INSTANCES, why, vec![]);
         }
-        // A rollback restores the voters before it tries to restart a dead replica.
-        let is_last = |c: &Candidate<'_>| self.is_rollback && cluster.is_unresponsive_replica(c.member);
-        let first = candidates.iter().min_by_key(|c| (is_last(c), c.standing.sort_key(), &c.member.node));
+        let first = candidates.iter().min_by_key(|c| (c.standing.sort_key(self.is_rollback), &c.member.node));
         let (Some(next), Some(request)) = (first, &state.request) else {
             return self.wait(Code::NOTHING_LEFT, "no node is left", vec![]);
         };
@@ -97,23 +96,28 @@ impl UpdateContext<'_> {
         if let Some(already) = change.already.as_ref().filter(|_| is == InstanceState::Running) {
             return self.skip(next, already);
         }
+        if cluster.absent_replica(next.member) == Some(MemberVerdict::Unreachable) {
+            return to_be_left_out(next.member, "it is unreachable");
+        }
         self.not_described(next.seen)
             .or_else(|| self.blocked_by_own_instance(node))
             .or_else(|| self.capacity_awaited(next, &change))
             .or_else(|| self.request_approval(next, request))
             .or_else(|| self.run_pre_stop_checks(node))
             .unwrap_or_else(|| {
-                let (because, observed) =
-                    (next.because(rolling_back, is_last(next), &change), safety::evidence(cluster));
+                let (because, observed) = (
+                    next.because(rolling_back, next.standing.goes_last(self.is_rollback), &change),
+                    safety::evidence(cluster),
+                );
                 record(NodeSelected { node: node.clone(), attempt: 1, role: next.standing.role, because, observed })
             })
     }
 
-    /// Skips a node that needs no change, once it is known to be healthy or to be a dead replica.
+    /// Skips a node that needs no change, once it is known to be healthy or to be an absent replica.
     fn skip(&self, next: &Candidate<'_>, already: &str) -> Proposal {
         let (node, agreement) = (next.member.node.clone(), self.cluster.agreement(None));
-        let is_dead_replica = self.cluster.is_unresponsive_replica(next.member);
-        if let (Err(why), false) = (&next.standing.level, is_dead_replica) {
+        let is_absent_replica = self.cluster.absent_replica(next.member).is_some();
+        if let (Some(why), false) = (next.standing.lag(), is_absent_replica) {
             return self.delayed(Code::NODE_NOT_READY, format!("{node} {why}"), vec![]);
         }
         if !matches!(agreement, Agreement::Yes { .. }) {
@@ -121,7 +125,7 @@ impl UpdateContext<'_> {
         }
         let because = format!(
             "{already}, {}",
-            if is_dead_replica { "but it is not responding" } else { "and it is running and has caught up" }
+            if is_absent_replica { "but it is not responding" } else { "and it is running and has caught up" }
         );
         let observed = safety::evidence(&self.cluster);
         record(NodeSkipped { node, attempt: 1, role: next.standing.role, because, observed })
@@ -180,6 +184,17 @@ impl UpdateContext<'_> {
             }
         })
     }
+}
+
+/// Proposes a replica that cannot be updated. The gate for failed replicas blocks it, or leaves it out.
+fn to_be_left_out(replica: &PlannedMember, because: &str) -> Proposal {
+    record(NodeSelected {
+        node: replica.node.clone(),
+        attempt: 1,
+        role: replica.role,
+        because: because.into(),
+        observed: vec![],
+    })
 }
 
 /// How long ago EC2 had no capacity for type `t` in the node's zone, unless a start has succeeded since.

@@ -9,3 +9,10 @@ use crate::domain::ids::NodeName;
 pub fn restarted_beside(cluster: &Scene<'_>, node: &NodeName) -> Option<Restarted> {
     restarted_voters(cluster, node).min_by_key(|found| found.runs_for)
 }
+
+impl Scene<'_> {
+    /// Whether a node has been unresponsive for ten seconds. A single lost response does not count.
+    pub fn is_down(&self, node: &NodeName) -> bool {
+        self.verdict(node).is_unresponsive()
+    }
+}

@@ -84,12 +84,12 @@ impl State {
     }
 
     /// Takes a read-only replica off the nodes that are still to be updated or rolled back.
-    pub(crate) fn leave_out(&mut self, node: &NodeName) {
+    pub(crate) fn leave_out(&mut self, node: &NodeName, condition: &str) {
         let is_replica = self.member(node).is_some_and(|member| member.role == Role::ReadOnlyReplica);
         if is_replica && self.in_hand.is_none() && self.end.is_none() && self.may_select(node) {
             self.note_selection(node, Role::ReadOnlyReplica);
             let result = if self.results.contains_key(node) { NodeResult::Failed } else { NodeResult::Pending };
-            self.settle(node, result, Some("down, and left out".to_owned()));
+            self.settle(node, result, Some(format!("{condition}, and left out")));
         }
     }
 

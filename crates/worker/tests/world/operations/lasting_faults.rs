@@ -17,9 +17,9 @@ use tokio::time::sleep;
 
 use super::{Process, Shell, Stream, append, seconds};
 
-const REPLICA: usize = 3;
-const OLD: &str = "m6i.large";
-const NEW: &str = "m6i.xlarge";
+pub(super) const REPLICA: usize = 3;
+pub(super) const OLD: &str = "m6i.large";
+pub(super) const NEW: &str = "m6i.xlarge";
 
 fn kill(w: &mut World, n: usize) {
     w.shutdown(n);
@@ -29,7 +29,7 @@ fn stop(w: &mut World, n: usize) {
     w.stop_instances(&[w.instance_of(n).clone()]).unwrap();
 }
 
-fn terminate(w: &mut World, n: usize) {
+pub(super) fn terminate(w: &mut World, n: usize) {
     let mut instance = w.describe_instances(&[w.instance_of(n).clone()]).unwrap().remove(0);
     instance.state = InstanceState::Terminated;
     w.follow_instance(n, &instance);
@@ -42,7 +42,7 @@ fn break_volume(w: &mut World, n: usize) {
 }
 
 /// Starts a resize, or the strategy in `options`, with drain hooks.
-async fn start(rig: &Rig, mut options: Value) -> (Arc<Shell>, Process) {
+pub(super) async fn start(rig: &Rig, mut options: Value) -> (Arc<Shell>, Process) {
     options["cluster"] = json!("prod");
     if options.get("strategy").is_none() {
         options["targetInstanceType"] = json!(NEW);
@@ -53,21 +53,21 @@ async fn start(rig: &Rig, mut options: Value) -> (Arc<Shell>, Process) {
     (shell, worker)
 }
 
-fn sized(voters: usize, replicas: usize, config: WorldConfig) -> Rig {
+pub(super) fn sized(voters: usize, replicas: usize, config: WorldConfig) -> Rig {
     let addresses = (1..=voters + replicas).map(|n| Address::new(format!("10.0.1.{n}"), 2113)).collect();
     let names = (1..=voters + replicas).map(|n| format!("esdb-{n}")).collect();
     Rig::new(WorldConfig { voters, replicas, addresses, names, ..config })
 }
 
-fn types(rig: &Rig) -> Vec<String> {
+pub(super) fn types(rig: &Rig) -> Vec<String> {
     rig.world.with(|w| (0..w.node_count()).map(|n| w.instance_type(n).to_owned()).collect())
 }
 
-fn last_follower(rig: &Rig) -> usize {
+pub(super) fn last_follower(rig: &Rig) -> usize {
     rig.world.with(|w| (0..w.config().voters).rfind(|n| w.leader() != Some(*n)).unwrap())
 }
 
-async fn ended_within(rig: &Rig, minutes: u64) -> Stream {
+pub(super) async fn ended_within(rig: &Rig, minutes: u64) -> Stream {
     rig.ended(seconds(60 * minutes)).await;
     Stream::read(rig).await
 }

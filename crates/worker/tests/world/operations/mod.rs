@@ -13,6 +13,7 @@ mod recovery;
 mod restarts;
 mod scavenges;
 mod slow_store;
+mod verdicts;
 mod waiting;
 mod workloads;
 

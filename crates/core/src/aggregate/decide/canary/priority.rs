@@ -106,7 +106,7 @@ impl Deciding<'_> {
             }));
         }
         let is_overdue = is_due && own.is_some() || self.now.since(ended) > PERSON_AFTER;
-        if !is_overdue || is_unwanted && self.lifecycle()?.cluster.is_down(node) {
+        if !is_overdue || is_unwanted && self.lifecycle()?.cluster.verdict(node).is_unresponsive() {
             return Some(self.wait(Some(node), Code::CANARY, detail()));
         }
         let remedy = format!(

@@ -100,7 +100,7 @@ impl Deciding<'_> {
         let (own, probe) = (self.own_entry(node), &self.signals.probe);
         let successor = self.leader().filter(|(leader, own)| leader.node != *node && own.epoch > *epoch);
         let is_watched = canary.started.is_some();
-        let must_lead = is_watched || self.lifecycle()?.cluster.is_down(node);
+        let must_lead = is_watched || self.lifecycle()?.cluster.verdict(node).is_unresponsive();
         let violation =
             || canary.violation.clone().or_else(|| probe.unrecorded.as_ref().and_then(WritesProbed::too_much));
         let health = self.signals.health.fresh(self.now).filter(|_| !self.is_overridden(GateName::WhileOut));

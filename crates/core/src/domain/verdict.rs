@@ -1,0 +1,58 @@
+//! The one verdict on a member, from its own response, its peers' gossip and its instance. Plans, decisions and views
+//! match on it. Only the audit has rules of its own.
+
+use super::catch_up::NotCaughtUp;
+use super::instance::InstanceState;
+
+/// What is known about a member. A response outweighs EC2, because another instance may have taken over the address.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum MemberVerdict {
+    /// It responds, and has caught up.
+    Serving,
+    /// It responds, and is not known to have caught up.
+    Lagging(NotCaughtUp),
+    /// It does not respond to this machine, but its peers report it alive.
+    Unreachable,
+    /// It does not respond, and EC2 or its peers confirm that it is not running.
+    Down,
+    /// It does not respond, and its instance is terminated.
+    Gone,
+    /// It does not respond, and nothing shows why.
+    Unknown(Uncertainty),
+}
+
+/// Why a member that does not respond has no other verdict.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Uncertainty {
+    /// It has not been polled for long enough. A lost response proves nothing.
+    TooEarly,
+    /// Its peers report it alive, as they also do for a while after its end.
+    StillListed,
+    /// No peer responds either.
+    NoPeer,
+}
+
+impl MemberVerdict {
+    /// The verdict of a single poll on a member that did not respond. `by_peers` is whether a peer reports it alive, or
+    /// `None` if no peer responds. A decision needs a verdict that has lasted: see `ClusterWatch::verdict`.
+    pub fn of_silent(by_peers: Option<bool>, instance: Option<InstanceState>) -> Self {
+        match (instance, by_peers) {
+            (Some(InstanceState::ShuttingDown | InstanceState::Terminated), _) => Self::Gone,
+            (Some(InstanceState::Pending | InstanceState::Stopping | InstanceState::Stopped), _) | (_, Some(false)) => {
+                Self::Down
+            }
+            (_, Some(true)) => Self::Unreachable,
+            (_, None) => Self::Unknown(Uncertainty::NoPeer),
+        }
+    }
+
+    /// Whether its server is known not to run.
+    pub fn is_down(&self) -> bool {
+        matches!(self, Self::Down | Self::Gone)
+    }
+
+    /// Whether it has stopped responding to this machine, whatever the cause. This permits no stop.
+    pub fn is_unresponsive(&self) -> bool {
+        !matches!(self, Self::Serving | Self::Lagging(_) | Self::Unknown(Uncertainty::TooEarly))
+    }
+}

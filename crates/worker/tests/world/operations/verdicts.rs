@@ -1,0 +1,257 @@
+//! Members that only look down: the worker has no route to them, their instance was replaced, or they hold an election.
+
+use std::sync::{Arc, Mutex};
+
+use esdb_rollout_core::domain::availability::{ClusterPoll, PolledNode};
+use esdb_rollout_core::domain::cluster::{NodeState, View};
+use esdb_rollout_core::domain::ids::{Address, InstanceId};
+use esdb_rollout_core::domain::instance::{Instance, InstanceState};
+use esdb_rollout_core::domain::membership::Gossip;
+use esdb_rollout_core::ports::wrapper::{AdminWrapper, FleetWrapper};
+use esdb_rollout_core::ports::{ClusterAdmin, Fleet, FleetError, NodeError};
+use esdb_rollout_core::update::event::{
+    CancelRequested, PauseRequested, ResumeRequested, RetryRequested, RollbackRequested,
+};
+use esdb_rollout_rig::{Rig, quick_world};
+use esdb_rollout_views::status::Status;
+use serde_json::json;
+use tokio::time::sleep;
+
+use super::lasting_faults::{NEW, OLD, REPLICA, ended_within, last_follower, sized, start, terminate, types};
+use super::{Shell, Stream, TAKES, seconds};
+
+/// The worker's network, which has no route to one node, and EC2, which may still describe a replaced instance.
+struct Outside {
+    rig: Rig,
+    unreachable: Mutex<Option<Address>>,
+    replaced: Mutex<Option<Instance>>,
+}
+
+impl Outside {
+    fn around(rig: Rig) -> (Rig, Arc<Self>) {
+        let outside = Arc::new(Self { rig: rig.share(), unreachable: Mutex::default(), replaced: Mutex::default() });
+        (Rig { admin: outside.clone(), fleet: outside.clone(), ..rig }, outside)
+    }
+
+    fn cut(&self, n: Option<usize>) {
+        *self.unreachable.lock().unwrap() = n.map(|n| self.rig.world.with(|w| w.address(n).clone()));
+    }
+
+    fn replace(&self, n: usize, is_forgotten: bool) {
+        *self.replaced.lock().unwrap() = Some(self.rig.world.with(|w| w.replace_instance(n))).filter(|_| !is_forgotten);
+    }
+}
+
+impl AdminWrapper for Outside {
+    fn inner(&self) -> &dyn ClusterAdmin {
+        &*self.rig.admin
+    }
+
+    async fn gossip(&self, node: &Address) -> Result<View, NodeError> {
+        Ok(AdminWrapper::gossip_with_placeholders(self, node).await?.view)
+    }
+
+    async fn gossip_with_placeholders(&self, node: &Address) -> Result<Gossip, NodeError> {
+        if self.unreachable.lock().unwrap().as_ref() == Some(node) {
+            sleep(seconds(3)).await;
+            return Err(NodeError::TimedOut { node: node.clone(), after_ms: 3000 });
+        }
+        self.rig.admin.gossip_with_placeholders(node).await
+    }
+}
+
+impl FleetWrapper for Outside {
+    fn inner(&self) -> &dyn Fleet {
+        &*self.rig.fleet
+    }
+
+    async fn describe(&self, ids: &[InstanceId]) -> Result<Vec<Instance>, FleetError> {
+        let mut found = self.rig.fleet.describe(ids).await?;
+        found.extend(self.replaced.lock().unwrap().clone().filter(|old| ids.contains(&old.id)));
+        Ok(found)
+    }
+}
+
+#[track_caller]
+fn assert_contains(text: impl ToString, parts: &[&str]) {
+    let text = text.to_string();
+    assert!(parts.iter().all(|part| text.contains(part)), "expected {parts:?} in {text}");
+}
+
+/// Asserts that the result names the replica with this cause, and calls no node down.
+#[track_caller]
+fn assert_left_out(rig: &Rig, stream: &Stream, cause: &str) {
+    let status = stream.status(rig);
+    assert_contains(&status["warnings"], &["replicaLeftOut", "esdb-4", cause]);
+    let result = format!("{} {}", status["nodes"], status["warnings"]);
+    assert!(status["notRunning"][0].is_null() && !result.contains("down"), "{status}");
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn an_unreachable_replica_is_not_stopped_and_retry_leaves_it_out() {
+    for is_selected in [false, true] {
+        let (rig, outside) = Outside::around(Rig::new(quick_world(770)));
+        let (truth, _running) = (rig.watch_truth(), start(&rig, json!({})).await);
+        if is_selected {
+            rig.until("NodeSelected", 1).await;
+            rig.append(PauseRequested::default().into(), 2).await;
+        }
+        outside.cut(Some(REPLICA));
+        if is_selected {
+            sleep(seconds(15)).await;
+            rig.append(ResumeRequested::default().into(), 3).await;
+        }
+        let stream = Stream::until(&rig, "UpdateParked").await;
+        assert_eq!(truth.stops(), if is_selected { [0; 4] } else { [1, 1, 1, 0] }, "{stream}");
+        let (state, alert) = (stream.0.state(), &stream.status(&rig)["notices"][0]);
+        assert_contains(&alert["message"], &["cannot reach 10.0.1.4:2113"]);
+        assert_eq!(alert["command"], format!("esdb-rollout retry {}", rig.update));
+        if !is_selected {
+            let parts = ["cannot reach 10.0.1.4:2113", "route", "--nodes esdb-1,esdb-2,esdb-3", r#""esdb-4"]"#];
+            assert_contains(json!(state.plan), &parts);
+        }
+        let retry: RetryRequested = serde_json::from_value(json!({ "answers": state.parked_at })).unwrap();
+        rig.append(retry.into(), 4).await;
+        let stream = ended_within(&rig, 10).await;
+        assert_eq!((stream.verdict(), truth.check()), ("completed", vec![1, 1, 1, 0]), "{stream}");
+        assert_left_out(&rig, &stream, "unreachable");
+    }
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_rollback_leaves_an_unreachable_or_replaced_replica_running() {
+    for is_forgotten in [None, Some(false), Some(true)] {
+        let (rig, outside) = Outside::around(Rig::new(quick_world(771)));
+        let (truth, _running) = (rig.watch_truth(), start(&rig, json!({ "gates": ["beforeLeader"] })).await);
+        rig.until("ApprovalAwaited", 1).await;
+        match is_forgotten {
+            Some(is_forgotten) => outside.replace(REPLICA, is_forgotten),
+            None => outside.cut(Some(REPLICA)),
+        }
+        sleep(seconds(20)).await;
+        rig.append(RollbackRequested::default().into(), 2).await;
+        let stream = ended_within(&rig, 15).await;
+        assert_eq!(types(&rig), [OLD, OLD, OLD, NEW], "{stream}");
+        assert_eq!((stream.verdict(), truth.check()[REPLICA]), ("cancelled", 1), "{stream}");
+        assert_left_out(&rig, &stream, if is_forgotten.is_some() { "replaced" } else { "unreachable" });
+    }
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_rollback_without_capacity_abandons_no_node_beside_an_unreachable_replica() {
+    let (rig, outside) = Outside::around(Rig::new(quick_world(772)));
+    outside.cut(Some(REPLICA));
+    rig.world.with(|w| [OLD, NEW].map(|sold_out| w.sell_out(sold_out, true)));
+    let _running = start(&rig, json!({})).await;
+    rig.until("UpdateParked", 1).await;
+    rig.append(RollbackRequested::default().into(), 2).await;
+    sleep(seconds(300)).await;
+    rig.world.with(|w| w.sell_out(OLD, false));
+    let stream = ended_within(&rig, 10).await;
+    assert!(rig.world.with(|w| (0..4).all(|n| w.live(n))), "{stream}");
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn no_voter_is_stopped_while_one_is_unreachable() {
+    for is_planned in [false, true] {
+        let (rig, outside) = Outside::around(Rig::new(quick_world(773)));
+        let (truth, _running) = (rig.watch_truth(), start(&rig, json!({})).await);
+        if is_planned {
+            rig.until("InstanceStopped", 1).await;
+        }
+        outside.cut(Some(last_follower(&rig)));
+        sleep(seconds(200)).await;
+        let stream = Stream::read(&rig).await;
+        assert_eq!(truth.stops()[..3], [0; 3], "{stream}");
+        assert_contains(stream.status(&rig), &["cannot reach 10.0.1."]);
+        outside.cut(None);
+        assert_eq!(ended_within(&rig, 10).await.verdict(), if is_planned { "completed" } else { "rejected" });
+    }
+}
+
+/// Replaces a voter's instance while no worker runs, and follows the advice.
+async fn replace_a_voter(after: &str, is_forgotten: bool) {
+    let (rig, outside) = Outside::around(sized(3, 0, quick_world(774)));
+    let (shell, worker) = start(&rig, json!({ "dwellSeconds": 20 })).await;
+    rig.until(after, 1).await;
+    drop(worker);
+    let current = rig.world.with(|w| (0..3).find(|n| w.instance_state(*n) != InstanceState::Running));
+    outside.replace(current.unwrap_or_else(|| last_follower(&rig)), is_forgotten);
+    sleep(seconds(400)).await;
+    let _worker = shell.worker(&rig, 1, &["drain", "refill"]);
+    sleep(seconds(240)).await;
+    let status = Stream::read(&rig).await.status(&rig);
+    assert_contains(&status, &["serves on another instance", "`esdb-rollout apply`"]);
+    if current.is_none() {
+        assert_contains(&status["notices"][0]["remedy"], &[&format!("`esdb-rollout cancel {}`", rig.update)]);
+        rig.append(CancelRequested::default().into(), 2).await;
+    }
+    let status = ended_within(&rig, 1).await.status(&rig);
+    assert!(status["notRunning"][0].is_null() && !status.to_string().contains("replace th"), "{status}");
+
+    let next = Rig { update: esdb_rollout_core::domain::ids::UpdateId(uuid::Uuid::max()), ..rig };
+    next.append(esdb_rollout_rig::request(NEW).into(), 3).await;
+    assert_eq!(ended_within(&next, 10).await.verdict(), "completed");
+    assert_eq!(types(&next), [NEW; 3]);
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_replaced_voter_is_not_called_down() {
+    replace_a_voter("NodeUpdated", false).await;
+    replace_a_voter("InstanceStopped", false).await;
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn an_update_does_not_wait_for_an_instance_that_ec2_has_forgotten() {
+    replace_a_voter("NodeUpdated", true).await;
+    replace_a_voter("InstanceStopped", true).await;
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn after_node_waits_for_the_command_of_a_terminated_instance() {
+    let rig = Rig::new(quick_world(775));
+    super::start(&rig, &super::patch()).await;
+    let shell = Shell::new(&rig);
+    let _worker = shell.worker(&rig, 0, &["drain", "refill"]);
+    shell.until("patch", 1).await;
+    rig.world.with(|w| terminate(w, REPLICA));
+    sleep(TAKES - seconds(1)).await;
+    let stream = Stream::read(&rig).await;
+    assert!(shell.runs("refill").is_empty(), "{stream}");
+    assert_eq!(stream.status(&rig)["notices"][0]["code"], "instanceTerminated", "{stream}");
+    let stream = ended_within(&rig, 2).await;
+    assert_eq!((stream.verdict(), shell.drained()), ("failed", vec![]), "{stream}");
+}
+
+/// The status of an update that has tagged its first node, given the state that each node reports. The last one's
+/// instance is stopping, unless it responds.
+async fn status_with(states: [Option<NodeState>; 4]) -> Status {
+    let rig = Rig::new(quick_world(776));
+    let (_, worker) = start(&rig, json!({})).await;
+    rig.until("TagRequested", 1).await;
+    drop(worker);
+    let mut poll = ClusterPoll::default();
+    for (n, state) in states.into_iter().enumerate() {
+        let mut node = PolledNode::silent(rig.world.with(|w| w.address(n).clone()));
+        (node.state, node.instance_state) = (state, (n == REPLICA).then_some(InstanceState::Stopping));
+        poll.nodes.push(node);
+    }
+    Status::of(&"prod".into(), Some(&poll), &Stream::read(&rig).await.0, rig.clock.wall())
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn an_election_is_not_shown_as_an_outage() {
+    use NodeState::*;
+    let status = status_with([Unknown, PreLeader, PreReplica, ReadOnlyLeaderless].map(Some)).await;
+    assert_eq!(status.headline.unwrap(), "prod: 4 of 4 nodes up, electing a leader");
+    let status = status_with([Some(Unknown), None, None, Some(ReadOnlyLeaderless)]).await;
+    assert_eq!(status.headline.unwrap(), "prod: 0 of 4 nodes in service, NO LEADER");
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_stream_that_may_be_outdated_does_not_show_who_stopped_a_node() {
+    use NodeState::*;
+    for states in [[None; 4], [Some(Leader), Some(Follower), Some(Follower), None]] {
+        assert_contains(json!(status_with(states).await), &["it is unknown whether this update stopped it"]);
+    }
+}
