@@ -63,6 +63,8 @@ pub enum Bug {
     DoesNotWaitForTheApproval,
     /// Ignores the maintenance window.
     BeginsOutsideTheWindow,
+    /// Takes a member that it cannot reach for dead.
+    IgnoresThePeers,
     /// Never parks, and so sends no alert.
     NeverParks,
     /// Refuses the approval that the status advises.
@@ -240,6 +242,7 @@ impl Bug {
         (Bug::ActsWhilePaused, "L3"),
         (Bug::OverlooksAFailedReplica, "replica"),
         (Bug::StopsAStartingVoter, "starting"),
+        (Bug::IgnoresThePeers, "verdict"),
         (Bug::NeverParks, "alert"),
         (Bug::RefusesItsOwnAdvice, "advice"),
         (Bug::IgnoresTheCancellation, "cancel"),
@@ -557,6 +560,11 @@ impl Bug {
                 s.acts = vec![(Duration::from_secs(30), Act::Command(Command::Pause))];
                 s
             }
+            Bug::IgnoresThePeers => {
+                let mut s = asked(seed, json!({}));
+                s.acts = vec![(8 * SECOND, Act::Hazard(Hazard::Unreachable(1), 100 * SECOND))];
+                s
+            }
             Bug::NeverParks | Bug::RefusesItsOwnAdvice | Bug::IgnoresTheCancellation => {
                 let mut s = asked(seed, json!({ "gates": ["afterFirst"] }));
                 s.on_call_after = Some(Duration::ZERO);
@@ -797,6 +805,12 @@ impl Bug {
             Bug::SucceedsBesideADownMember if ports.life.is_session => {
                 Ok(View { server: node.clone(), ..ports.shared.cluster.with(|w| w.view(0)) })
             }
+            Bug::IgnoresThePeers => answer.map(|mut view| {
+                for member in &mut view.members {
+                    member.is_alive &= !ports.shared.checker(|c| c.is_unreachable_at(&member.address));
+                }
+                view
+            }),
             Bug::SkipsLeaderCheck => answer.map(|mut view| {
                 let leads = |s: NodeState| s == NodeState::Leader;
                 let leader = view.members.iter().position(|m| m.is_alive && leads(m.state));

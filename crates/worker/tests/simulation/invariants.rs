@@ -21,6 +21,7 @@ mod remedies;
 mod restarts;
 mod runs;
 mod scavenges;
+mod verdicts;
 mod waiting;
 mod workloads;
 
@@ -264,6 +265,7 @@ struct NodeTruth {
     unfenced_since: Option<Duration>,
     other_tag_since: Option<Duration>,
     stops: u32,
+    replacement: Option<verdicts::Replacement>,
 }
 
 impl NodeTruth {
@@ -970,7 +972,8 @@ impl Checker {
             }
         }
         // Beside a terminated voter, S2 and S3 allow a rollback no stop.
-        let lacks_a_voter = (0..self.voters).any(|n| w.instance_state(n) == InstanceState::Terminated);
+        let lacks_a_voter =
+            (0..self.voters).any(|n| w.instance_state(n) == InstanceState::Terminated || self.replaced_at(n).is_some());
         broken.retain(|(rule, _)| !(*rule == "rollback" && lacks_a_voter && entry.kind == "UpdateFailed"));
         for (rule, what) in broken {
             self.violation(rule, now, format!("{} at {}: {what}", entry.kind, entry.revision));
@@ -992,6 +995,7 @@ impl Checker {
         self.check_members(w, &entry);
         self.check_outages(&entry);
         self.check_down_members(&entry);
+        self.check_verdicts(&entry);
         self.check_on_call(w, update, &entry);
         self.check_remedies(w.now(), &entry);
     }
@@ -1284,7 +1288,7 @@ impl Checker {
         let mut members = plan.into_iter().flat_map(|p| p.list("members"));
         let planned = members.find(|m| m.get("node").and_then(Value::as_str) == Some(&self.names[n]));
         let instance = planned.and_then(|m| m.get("instance")).and_then(Value::as_str);
-        if instance != Some(self.instances[n].as_str()) {
+        if instance.and_then(|id| self.of_instance(id)) != Some(n) {
             self.violation("S5", now, format!("{call}: not in the plan"));
         }
         let voters = plan.and_then(|p| p.data.get("voters")).and_then(Value::as_u64);
@@ -1591,7 +1595,8 @@ impl Checker {
     }
 
     fn of_instance(&self, id: &str) -> Option<usize> {
-        self.instances.iter().position(|i| i == id)
+        let had_it = |node: &NodeTruth| node.replacement.as_ref().is_some_and(|replacement| replacement.old.id.0 == id);
+        self.instances.iter().position(|i| i == id).or_else(|| self.nodes.iter().position(had_it))
     }
 
     fn of_address(&self, address: &str) -> Option<usize> {

@@ -6,6 +6,8 @@ use esdb_rollout_core::domain::instance::InstanceState;
 use esdb_rollout_sim::model::Fault;
 use esdb_rollout_sim::world::{Random, World};
 
+use crate::invariants::Checker;
+use crate::preconditions::Hazard;
 use crate::scenario::{Act, OLD, Scenario, TARGET};
 
 /// The percentage of seeds with lasting faults, unless `ESDB_ROLLOUT_LASTING` gives another.
@@ -32,11 +34,21 @@ pub enum Damage {
 pub enum LastingFault {
     Node(usize, Damage),
     SoldOut(&'static str),
+    /// No worker can reach the node, although its peers can.
+    Unreachable(usize),
+    /// A new instance takes the node's address. EC2 describes the old one as terminated, or has forgotten it.
+    Replaced {
+        n: usize,
+        is_forgotten: bool,
+    },
 }
 
 impl LastingFault {
-    pub fn begin(self, w: &mut World) {
+    pub fn begin(self, c: &mut Checker, w: &mut World) {
+        c.lasting.push(self);
         match self {
+            Self::Unreachable(n) => c.hazards.push((Hazard::Unreachable(n), w.now()..Duration::MAX)),
+            Self::Replaced { n, is_forgotten } => c.replace_instance(w, n, is_forgotten),
             Self::Node(n, Damage::Killed) => w.shutdown(n),
             // EC2 refuses to stop a pending instance, which is then not damaged.
             Self::Node(n, Damage::Stopped | Damage::NeverStarts) => drop(w.stop_instances(&[w.instance_of(n).clone()])),
@@ -55,7 +67,9 @@ impl LastingFault {
                 w.add_fault(Fault::FallsBackToStopped { node: Some(n), reason, times: u32::MAX });
             }
             Self::SoldOut(t) => w.sell_out(t, true),
-            Self::Node(_, Damage::Killed | Damage::Stopped | Damage::Terminated) => {}
+            Self::Node(_, Damage::Killed | Damage::Stopped | Damage::Terminated)
+            | Self::Unreachable(_)
+            | Self::Replaced { .. } => {}
         }
     }
 }
@@ -98,8 +112,7 @@ pub fn draw(s: &mut Scenario) {
     let end = s.heal_at.as_millis().min(100_000) as u64;
     s.acts.extend(faults.into_iter().map(|f| (r.millis(0, end) * u32::from(r.percent(85)), Act::Breaks(f))));
     s.acts.sort_by_key(|(at, _)| *at);
-    // An `apply` runs only one update.
-    (s.applies, s.steered) = (0, true);
+    s.steered = true;
     s.on_call_after = Some(if r.percent(12) { FORGOTTEN_AFTER } else { Duration::ZERO });
     if r.percent(80) {
         s.first_answer_timeout = s.first_answer_timeout.min(Duration::from_secs(150));

@@ -11,6 +11,7 @@ mod groups;
 mod invariants;
 mod lasting;
 mod maintenance;
+mod misleading;
 mod on_call;
 mod operator;
 mod parallel;

@@ -27,7 +27,7 @@ use crate::bugs::Bug;
 use crate::invariants::{Checker, Entry, FREEZES, HolderAccess, SEEDS, START, Violation, who};
 use crate::lasting;
 use crate::maintenance::{Declared, Hooks};
-use crate::on_call::{Append, OnCall};
+use crate::on_call::{Append, ON_CALL, OnCall};
 use crate::operator::{self, Responder};
 use crate::ports::{FaultyPorts, Shared, SteppedClock, WorkerProcess};
 use crate::preconditions::Hazard;
@@ -116,6 +116,8 @@ struct Play {
     update: Uuid,
     /// The number of superseding requests sent.
     superseding: u128,
+    /// The number of stored requests of `on_call.rs`.
+    on_call_requests: usize,
     commands: u32,
     /// Cloned by each command until it is written, so the reference count shows whether any is in flight.
     under_way: Arc<()>,
@@ -196,6 +198,7 @@ impl Play {
             began,
             update: Uuid::from_u128(0xabc0_0001),
             superseding: 0,
+            on_call_requests: 0,
             commands: 0,
             under_way: Arc::default(),
             responder: Responder::default(),
@@ -237,6 +240,7 @@ impl Play {
                 }
                 next += 1;
             }
+            self.end_outdated_applies();
             self.tend_workers();
             if !self.healed {
                 self.follow_cues(tick).await;
@@ -441,6 +445,15 @@ impl Play {
         self.scenario.on_a_node.filter(|(on, _)| *on == worker).map(|(_, node)| node)
     }
 
+    /// An `apply` runs only one update, so the operator of `on_call.rs` kills it when it has made another request.
+    fn end_outdated_applies(&mut self) {
+        let requests = self.shared.checker(|c| c.histories.values().filter(|h| h[0].text("by") == ON_CALL).count());
+        if std::mem::replace(&mut self.on_call_requests, requests) < requests {
+            let running = self.workers.iter().filter_map(|slot| slot.running.as_ref());
+            running.filter(|running| running.apply.is_some()).for_each(|apply| apply.life.end());
+        }
+    }
+
     /// Starts workers that are due, and notices those that died.
     fn tend_workers(&mut self) {
         for i in 0..self.workers.len() {
@@ -491,9 +504,12 @@ impl Play {
         let launch = if self.healed || launches.is_empty() { Launch::Finish } else { launches.remove(0) };
         self.shared.note(format_args!("{} starts as apply: {launch:?}", who(life.incarnation)));
         // `apply` runs the latest stored request, unless that has ended before the update that it supersedes.
-        let latest = Uuid::from_u128(self.update.as_u128() + 0x10 * self.superseding);
-        let is_open = self.shared.checker(|c| c.histories.get(&latest).is_some_and(|h| !h.iter().any(Entry::is_end)));
-        let (update, handle) = (UpdateId(if is_open { latest } else { self.update }), Arc::<apply::Handle>::default());
+        let update = self.shared.checker(|c| {
+            let latest =
+                c.histories.iter().max_by_key(|(_, history)| (!history.iter().any(Entry::is_end), history[0].at));
+            latest.map_or(self.update, |(update, _)| *update)
+        });
+        let (update, handle) = (UpdateId(update), Arc::<apply::Handle>::default());
         let process = apply::Process { launch, update, slot, life: life.clone(), lives, build, handle: handle.clone() };
         Running { life, task: tokio::spawn(process.run()), apply: Some(handle) }
     }
@@ -591,10 +607,7 @@ impl Play {
         }
         let running = |i: usize| self.workers[i].running.as_ref();
         match act {
-            Act::Breaks(fault) => self.shared.observe(|c, w| {
-                c.lasting.push(fault);
-                fault.begin(w);
-            }),
+            Act::Breaks(fault) => self.shared.observe(|c, w| fault.begin(c, w)),
             Act::OperatorStarts(n) if self.shared.checker(|c| c.is_broken(n)) => {}
             Act::Freeze(n) => self.shared.cluster.with(|w| w.freeze(n)),
             Act::Thaw(n) => self.shared.cluster.with(|w| w.unfreeze(n)),
@@ -789,7 +802,7 @@ impl Play {
             });
             self.shared.cluster.with(|w| w.set_provisioning_time(Duration::ZERO));
             self.shared.faulty.store(false, Ordering::SeqCst);
-            self.shared.observe(|c, w| c.hazards.iter_mut().for_each(|(_, time)| time.end = time.end.min(w.now())));
+            self.shared.observe(|c, w| c.end_hazards(w.now()));
             let uses_wall_clock = ["window", "notBefore"].iter().any(|key| self.scenario.request.get(key).is_some());
             if uses_wall_clock {
                 self.shared.step_wall_clock(|clock_offset| *clock_offset = 0);

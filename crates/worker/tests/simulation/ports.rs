@@ -321,6 +321,10 @@ impl FaultyPorts {
         found.expect("a node of the cluster")
     }
 
+    fn is_cut_from(&self, node: &Address) -> bool {
+        self.life.is_cut(Side::Nodes) || self.shared.checker(|c| c.is_unreachable_at(node))
+    }
+
     fn of_update(stream: &StreamName) -> Option<uuid::Uuid> {
         stream.as_str().strip_prefix("clusterUpdate-").and_then(|u| u.parse().ok())
     }
@@ -729,7 +733,7 @@ impl FaultyPorts {
         };
         self.calls(call, effect, refusal, |ports| {
             let lost = || Err(NodeError::TimedOut { node: node.clone(), after_ms: 3000 });
-            if ports.life.is_cut(Side::Nodes) {
+            if ports.is_cut_from(node) {
                 return CallFault::Refused(lost());
             }
             if ports.chance(|w| w.node_call_refused) {
@@ -754,7 +758,7 @@ impl FaultyPorts {
         node: &Address,
         ask: impl Future<Output = Result<T, NodeError>>,
     ) -> Result<T, NodeError> {
-        if self.life.is_cut(Side::Nodes) || self.chance(|w| w.node_lost) {
+        if self.is_cut_from(node) || self.chance(|w| w.node_lost) {
             sleep(Duration::from_secs(3)).await;
             return Err(NodeError::TimedOut { node: node.clone(), after_ms: 3000 });
         }
@@ -1080,7 +1084,7 @@ impl ClusterAdmin for FaultyPorts {
     /// No loss or extra delay is injected here: the checker can require a worker to act only on a response that it
     /// received.
     async fn process_start(&self, n: &Address) -> Result<Option<jiff::Timestamp>, NodeError> {
-        if self.life.is_cut(Side::Nodes) {
+        if self.is_cut_from(n) {
             sleep(Duration::from_secs(3)).await;
             return Err(NodeError::TimedOut { node: n.clone(), after_ms: 3000 });
         }
@@ -1091,7 +1095,7 @@ impl ClusterAdmin for FaultyPorts {
 
     /// No loss or extra delay is injected here, as in `process_start`.
     async fn disk(&self, n: &Address) -> Result<Option<Disk>, NodeError> {
-        if self.life.is_cut(Side::Nodes) {
+        if self.is_cut_from(n) {
             sleep(Duration::from_secs(3)).await;
             return Err(NodeError::TimedOut { node: n.clone(), after_ms: 3000 });
         }
@@ -1105,7 +1109,7 @@ impl ClusterAdmin for FaultyPorts {
     }
 
     async fn has_license(&self, n: &Address) -> Result<bool, NodeError> {
-        if self.life.is_cut(Side::Nodes) {
+        if self.is_cut_from(n) {
             sleep(Duration::from_secs(3)).await;
             return Err(NodeError::TimedOut { node: n.clone(), after_ms: 3000 });
         }
@@ -1177,6 +1181,7 @@ impl wrapper::FleetWrapper for FaultyPorts {
             return Err(failure(code.expect("the list is not empty")));
         }
         let mut answer = self.fleet.describe(ids).await.inspect_err(|_| self.ec2_fails(None))?;
+        self.shared.checker(|c| answer.extend(c.replaced_instances().filter(|old| ids.contains(&old.id)).cloned()));
         if let Some(bug) = self.shared.bug {
             bug.describe(self, &mut answer);
         }

@@ -19,6 +19,8 @@ pub enum Hazard {
     ClusterSize(usize),
     /// The worker in this slot has another account's credentials. It must begin before that worker starts.
     WrongAccount(usize),
+    /// No worker can reach this node, although its peers can.
+    Unreachable(usize),
 }
 
 /// Adds a hazard from the second node's update on, when the plan can no longer refuse it.

@@ -492,6 +492,7 @@ impl Scenario {
         }
         preconditions::draw(&mut s);
         lasting::draw(&mut s);
+        crate::misleading::draw(&mut s);
         s
     }
 

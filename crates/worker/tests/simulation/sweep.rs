@@ -108,11 +108,21 @@ struct Setup {
     leaving: bool,
     /// What happens to a replica during the second node's update.
     replica: Option<lasting::Damage>,
+    /// What makes a serving member look down.
+    misleading: Option<Misleading>,
     /// Whether an operator stops a follower, and starts it again.
     starting: bool,
     /// Whether the first of two workers is in another account, and each precondition in turn blocks the last node.
     hazards: bool,
     canary: Option<Canary>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Misleading {
+    /// No worker ever reaches the replica, and an operator leaves it out.
+    Unreachable,
+    /// The updated replica gets another instance, and EC2 forgets the old one. An operator then cancels.
+    Replaced,
 }
 
 /// A resize to a smaller type, with a canary.
@@ -194,6 +204,7 @@ fn setups() -> Vec<Setup> {
             outage: false,
             leaving: false,
             replica: None,
+            misleading: None,
             starting: false,
             hazards: false,
             canary: None,
@@ -204,6 +215,9 @@ fn setups() -> Vec<Setup> {
         all.extend(matches!(operation, Resize).then(|| Setup { dropped: true, ..setup(0) }));
         for damage in [lasting::Damage::Terminated, lasting::Damage::NeverStarts] {
             all.extend(matches!(operation, Resize).then(|| Setup { replica: Some(damage), ..setup(1) }));
+        }
+        for fault in [Misleading::Unreachable, Misleading::Replaced] {
+            all.extend(matches!(operation, Resize).then(|| Setup { misleading: Some(fault), ..setup(0) }));
         }
         all.extend(matches!(operation, Resize).then(|| Setup { starting: true, ..setup(0) }));
         all.extend(matches!(operation, Resize).then(|| Setup { lost: true, ..setup(0) }));
@@ -288,6 +302,7 @@ impl Case {
             outage,
             leaving,
             replica,
+            misleading,
             starting,
             hazards,
             canary,
@@ -313,6 +328,7 @@ impl Case {
         let options: String = options.iter().filter(|(is_on, _)| *is_on).map(|(_, name)| *name).collect();
         let options = options + &incident.map(|incident| format!("{incident:?}")).unwrap_or_default();
         let options = options + &replica.map(|damage| format!("+replica{damage:?}")).unwrap_or_default();
+        let options = options + &misleading.map(|fault| format!("+replica{fault:?}")).unwrap_or_default();
         let steering = self.steering.map_or("alone".into(), |(command, cue)| format!("{command:?}@{cue:?}"));
         let crash = self.crash.map_or("none".into(), |p| format!("{:?}-{}-{:?}", p.site, p.at, p.wrong));
         let apply = apply.map(|apply| format!("+apply{apply:?}")).unwrap_or_default();
@@ -404,7 +420,19 @@ impl Case {
             s.set_size(3, 1);
             rare::add_starting_voter(&mut s, Duration::from_secs(100));
         }
-        if self.setup.replica.is_some() || self.setup.starting {
+        if let Some(fault) = self.setup.misleading {
+            s.set_size(3, 1);
+            let replaces = Act::Breaks(lasting::LastingFault::Replaced { n: 3, is_forgotten: true });
+            let at = |seconds, act| (Cue::SecondNode, Duration::from_secs(seconds), act);
+            match fault {
+                Misleading::Unreachable => {
+                    s.acts.push((Duration::ZERO, Act::Breaks(lasting::LastingFault::Unreachable(3))))
+                }
+                Misleading::Replaced => s.cued.extend([at(1, replaces), at(240, Act::Command(Command::Cancel))]),
+            }
+        }
+        if self.setup.replica.is_some() || self.setup.starting || self.setup.misleading == Some(Misleading::Unreachable)
+        {
             s.operator = Some(Operator { after: (5_000, 10_000), twice: 0, old: 0, silent: 0 });
         }
         if self.setup.leaving {
@@ -486,6 +514,16 @@ impl Case {
             let recorded = if self.setup.operation == Operation::Restart { "QuorumLost" } else { "MemberDown" };
             let is_due = command.is_none() && self.crash.is_none();
             return (is_due && !played.trace.contains(recorded)).then(|| format!("{recorded} is not recorded"));
+        }
+        if let Some(fault) = self.setup.misleading {
+            let (code, verdict, stops) = match fault {
+                Misleading::Unreachable => ("code=nodeNotReached", "UpdateCompleted", 0),
+                Misleading::Replaced => ("code=otherInstanceTerminated", "UpdateCancelled", 1),
+            };
+            let is_right = command.is_some() || played.trace.contains(code) && played.verdict == verdict;
+            let is_left_alone = played.stops[3] == stops || fault == Misleading::Replaced && command.is_some();
+            return (!is_right || !is_left_alone)
+                .then(|| format!("ended as {}, with {:?} stops", played.verdict, played.stops));
         }
         if self.setup.starting {
             // The operator's stop adds to the update's. While that voter is down, a start that was lost in the crash is

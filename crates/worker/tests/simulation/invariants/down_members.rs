@@ -34,6 +34,8 @@ impl Checker {
         let is_down = |n| {
             self.noticed_within != NOTICED_WITHIN_RELIABLY
                 || self.was_silent_since(n, sent.saturating_sub(NOTICED_WITHIN))
+                || self.was_unreachable(n, sent)
+                || self.replaced_at(n).is_some()
         };
         let is_unscavenged = |n: usize| self.task_succeeded(n) != Some(true);
         let (rule, what) = match (entry.kind.as_str(), self.names.iter().position(|name| name == entry.text("node"))) {

@@ -59,9 +59,9 @@ impl Checker {
         self.nodes[n].caught_up_at.is_some_and(|at| at + NOTICED_WITHIN > self.observed_at)
     }
 
-    /// The current node, if the update has begun to change it and it is not back.
+    /// The current node, if the update has begun to change it and it is not back, or not within reach.
     fn awaited_node(&self) -> Option<usize> {
-        let n = self.current_node().filter(|n| !self.is_caught_up(*n))?;
+        let n = self.current_node().filter(|n| !self.is_caught_up(*n) || self.was_unreachable(*n, self.observed_at))?;
         let mut of_node_update = self.history().iter().rev().take_while(|e| e.kind != "NodeSelected");
         of_node_update.any(|e| e.is_intent() && e.kind != "TagRequested").then_some(n)
     }
@@ -117,7 +117,7 @@ impl Checker {
         let is_follow_up = history[0].data.get("rollbackOf").is_some();
         let command = history.iter().position(|e| e.kind == "RollbackRequested" && e.text("by") == ON_CALL);
         let is_own = command.is_some_and(|at| is_rolling_back(&history[..=at]) && !is_rolling_back(&history[..at]));
-        let of_replica = |fault: &LastingFault| matches!(fault, LastingFault::Node(n, _) if *n >= self.voters);
+        let of_replica = |fault: &LastingFault| matches!(fault, LastingFault::Node(n, _) | LastingFault::Unreachable(n) | LastingFault::Replaced { n, .. } if *n >= self.voters);
         let are_voters_well = self.voters > 2 && (0..self.voters).all(|n| self.is_caught_up(n));
         // The update never abandons a replica that it has taken out of service.
         let applies = self.lasting.iter().all(of_replica) && are_voters_well && self.awaited_node().is_none();

@@ -103,7 +103,9 @@ impl Checker {
         let voters: Vec<usize> = down.iter().copied().filter(|n| *n < self.voters).collect();
         let lacks_quorum = holder.observes && 2 * voters.len() >= self.voters && voters.iter().any(is_unplanned);
         let is_misrecorded = |n: usize| match self.last_of(n, &["MemberDown", "MemberUp"]) {
-            Some(e) if e.kind == "MemberDown" => responds(w, n) && e.data["flapping"] != true && self.is_watched(n),
+            Some(e) if e.kind == "MemberDown" => {
+                responds(w, n) && !self.was_unreachable(n, now) && e.data["flapping"] != true && self.is_watched(n)
+            }
             _ => down.contains(&n) && is_unplanned(&n),
         };
         let wrong: Vec<bool> = (0..self.nodes.len()).map(|n| holder.records && is_misrecorded(n)).collect();
@@ -162,7 +164,8 @@ impl Checker {
     fn exact_time(&self, entry: &Entry, field: &str) -> Option<Duration> {
         let is_exact = self.clock_offset.len() == 1 && self.noticed_within == NOTICED_WITHIN_RELIABLY;
         let at: jiff::Timestamp = entry.text(field).parse().ok().filter(|_| is_exact)?;
-        Duration::try_from(at.duration_since(START)).ok()
+        let n = self.names.iter().position(|name| name == entry.text("node"))?;
+        Duration::try_from(at.duration_since(START)).ok().filter(|at| !self.was_unreachable(n, *at))
     }
 
     fn untrue_of_member_down(&self, n: usize, entry: &Entry) -> Option<&'static str> {

@@ -234,7 +234,7 @@ impl Checker {
         for pair in [["TaskStarted", "TaskEnded"], ["HookStarted", "HookEnded"], ["ScavengeRequested", "ScavengeEnded"]]
         {
             for n in 0..self.names.len() {
-                let is_there = w.instance_state(n) != InstanceState::Terminated;
+                let is_there = w.instance_state(n) != InstanceState::Terminated && self.replaced_at(n).is_none();
                 if is_there && self.last_of(n, &pair).is_some_and(|e| e.kind == pair[0]) {
                     self.violation("cleanup", end.at, format!("{} of {} has no outcome", pair[0], self.names[n]));
                 }
