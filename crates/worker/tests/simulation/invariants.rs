@@ -1583,7 +1583,10 @@ impl Checker {
         for n in 0..self.nodes.len() {
             let tag = w.facts().instances[n].details.tags.get(FENCE_TAG);
             // The tags of a terminated instance do not matter.
-            let Some(tag) = tag.filter(|_| w.instance_state(n) != InstanceState::Terminated) else { continue };
+            let Some(tag) = tag.filter(|_| w.instance_state(n) != InstanceState::Terminated && !self.is_stuck_at(n))
+            else {
+                continue;
+            };
             let whose = self.histories.iter().find(|(u, _)| tag.starts_with(&format!("{u}@")));
             let Some((update, history)) = whose else { continue };
             let last = history.iter().rev().find(|e| e.kind == "Untagged" && e.text("node") == self.names[n]);
@@ -1607,7 +1610,7 @@ impl Checker {
     pub fn check_final_state(&mut self, w: &World, update: Uuid, calm: bool) {
         let now = w.now();
         // Only the start of a stopped node needs no recorded intent.
-        let may_clean_up = !self.is_quorum_terminated(w) && !self.liveness.is_stuck;
+        let may_clean_up = !self.is_quorum_terminated(w);
         for n in 0..self.nodes.len() {
             if w.instance_state(n) != InstanceState::Running
                 && !self.nodes[n].stopped_externally
@@ -1617,14 +1620,18 @@ impl Checker {
                 self.violation("S6", now, what);
             }
             let (priority, before) = (w.priority(n), self.nodes[n].priority);
-            if may_clean_up && !self.nodes[n].priority_disputed && priority != before {
+            if may_clean_up && !self.is_stuck_at(n) && !self.nodes[n].priority_disputed && priority != before {
                 let what = format!("{} is left with priority {priority}, it had {before}", self.names[n]);
                 self.violation("S7", now, what);
             }
         }
         if may_clean_up {
             self.check_no_tags_left(w);
+        }
+        if may_clean_up && !self.is_stuck_after("Group") {
             self.check_groups_restored(w);
+        }
+        if may_clean_up && !self.is_stuck_after("CapacityRequested") {
             for reservation in w.reservations() {
                 let what = format!("{} is left, for {}", reservation.id, reservation.instance_type);
                 self.violation("reserved", now, what);

@@ -528,7 +528,10 @@ impl Case {
         if self.setup.starting {
             // The operator's stop adds to the update's. While that voter is down, a start that was lost in the crash is
             // repeated with the previous type.
-            let lost_a_start = self.crash.is_some() && played.verdict == "UpdateFailed startDidNotHappen";
+            let before_failure = played.trace.split(" InstanceStartFailed ").next().unwrap_or_default();
+            let since_intent = before_failure.rsplit(" InstanceStartRequested ").next().unwrap_or_default();
+            let was_never_called = since_intent.contains(" WorkerAssigned ") && !since_intent.contains("calls: start ");
+            let lost_a_start = was_never_called && played.verdict == "UpdateFailed startDidNotHappen";
             return (command.is_none() && !lost_a_start && played.verdict != "UpdateCompleted")
                 .then(|| format!("ended as {}", played.verdict));
         }

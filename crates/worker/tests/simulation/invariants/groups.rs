@@ -109,25 +109,31 @@ impl Checker {
             let fails = |n: &usize| !w.live(*n) || w.reachability(*n) != Reachability::Answers;
             self.groups.exposed.extend((0..self.nodes.len()).filter(is_active).filter(fails));
         }
-        for &n in &w.terminated_by_groups()[self.groups.terminated..] {
-            // A group that no update has reached replaces a member that hangs, as it would without an update.
-            let group = w.facts().instances[n].auto_scaling_group.as_deref();
-            let reaches = |e: &Entry| {
-                Some(e.text("group")) == group || e.kind == "NodeSelected" && e.text("node") == self.names[n]
-            };
-            if !self.histories.values().flatten().any(reaches) {
-                self.groups.exposed.insert(n);
-            }
-        }
         let judged = std::mem::replace(&mut self.groups.terminated, w.terminated_by_groups().len());
         for &n in &w.terminated_by_groups()[judged..] {
             self.note(w.now(), format!("its group terminates {}", self.names[n]));
-            // A group that is active replaces a broken member, as it should. A scavenge suspends no group.
-            let is_scavenged = || operation(self.history()) == "Scavenge";
-            let is_replaced = self.is_broken(n) && (self.current_node() != Some(n) || is_scavenged());
-            if !self.groups.exposed.contains(&n) && !is_replaced {
+            if !self.groups.exposed.contains(&n) && !self.is_rightly_terminated(w, n) {
                 self.violation("terminated", w.now(), format!("{} was terminated by its group", self.names[n]));
             }
+        }
+    }
+
+    /// Whether its group would have terminated node `n` without any update: it has failed by itself, and no update has
+    /// had to protect it, or has resumed the group in spite of that failure.
+    fn is_rightly_terminated(&self, w: &World, n: usize) -> bool {
+        let group_of = |n: usize| w.facts().instances[n].auto_scaling_group.as_deref();
+        let events = || self.histories.values().flatten();
+        let last = events().filter(|e| Some(e.text("group")) == group_of(n)).max_by_key(|e| e.at);
+        // A scavenge suspends no group, and neither does a command that restarts nothing.
+        let suspends = operation(self.history()) != "Scavenge" && !self.command_leaves_nodes_serving;
+        let is_protection_due = suspends && self.current_node().is_some_and(|current| group_of(current) == group_of(n));
+        let Some(failed_at) = self.nodes[n].lost_since.filter(|_| !self.nodes[n].ours) else { return false };
+        match last {
+            None => !is_protection_due,
+            Some(_) if !self.is_broken(n) || suspends && self.current_node() == Some(n) => false,
+            Some(_) if self.groups.lifted_at.is_some() => true,
+            Some(last) if last.kind.starts_with("GroupResume") => last.at < failed_at + HEALTHY_AFTER,
+            Some(_) => !is_protection_due,
         }
     }
 
@@ -227,7 +233,10 @@ impl Checker {
             };
             // Only a lifted suspension or a lasting fault can leave a member unhealthy after the scenario's repairs.
             let is_member = |n: usize| w.facts().instances[n].auto_scaling_group.as_ref() == Some(name);
-            let has_broken_member = (0..self.nodes.len()).any(|n| self.is_broken(n) && is_member(n));
+            let parks = self.histories.values().flatten().filter(|e| e.text("code") == "groupNotResumed");
+            let parked_at = parks.map(|e| e.at).min().unwrap_or_default();
+            let has_broken_member =
+                (0..self.nodes.len()).any(|n| self.is_broken(n) && is_member(n) && self.was_silent_since(n, parked_at));
             let is_excused =
                 (self.groups.lifted_at.is_some() || has_broken_member) && self.histories.values().any(reports);
             // The alert of a superseded update stands if its successor never gets a plan.

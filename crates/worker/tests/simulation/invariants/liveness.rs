@@ -35,7 +35,7 @@ pub(super) struct LivenessTruth {
     /// The length of the event store's log, and when it last grew.
     committed: (usize, Duration),
     /// Whether the run ended with an update that can never finish.
-    pub is_stuck: bool,
+    is_stuck: bool,
 }
 
 impl Checker {
@@ -44,8 +44,11 @@ impl Checker {
         self.lasting.iter().any(|fault| matches!(fault, LastingFault::Node(broken, _) if *broken == n))
     }
 
-    /// Whether a lasting fault may fail every start of node `n`.
+    /// Whether a lasting fault fails every start of node `n`, which the update has tried and has not given up.
     pub(super) fn cannot_start(&self, n: usize) -> bool {
+        if self.current_node() != Some(n) || !self.nodes[n].start_failed {
+            return false;
+        }
         let member = self.history().iter().flat_map(|e| e.list("members")).find(|m| m["node"] == self.names[n]);
         let stop = self.last_of(n, &["InstanceStopRequested"]);
         let last_type = stop.and_then(|e| e.list("returnTypes").last()).or(member.map(|m| &m["oldType"]));
@@ -53,6 +56,19 @@ impl Checker {
             LastingFault::SoldOut(t) => last_type.is_some_and(|last| last == t),
             fault => *fault == LastingFault::Node(n, Damage::NeverStarts),
         })
+    }
+
+    /// Whether an update that can never finish may leave its tag or a changed priority on node `n`.
+    pub(super) fn is_stuck_at(&self, n: usize) -> bool {
+        let election = self.last_of(n, &["ElectionPriorityRequested", "ElectionPriorityRestored"]);
+        self.liveness.is_stuck && (self.current_node() == Some(n) || election.is_some_and(Entry::is_intent))
+    }
+
+    /// Whether such an update has an event whose type starts with `prefix`, and so may owe its cleanup.
+    pub(super) fn is_stuck_after(&self, prefix: &str) -> bool {
+        let is_of_it =
+            |e: &Entry| e.kind.starts_with(prefix) || prefix == "Group" && e.data.get("adoptedGroups").is_some();
+        self.liveness.is_stuck && self.history().iter().any(is_of_it)
     }
 
     fn is_caught_up(&self, n: usize) -> bool {
