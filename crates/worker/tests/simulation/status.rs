@@ -129,13 +129,16 @@ impl StatusCheck {
             let is_changed = if is_task { checker.task_succeeded(n) == Some(true) } else { was_stopped };
             let mut warnings = status["warnings"].as_array().into_iter().flatten();
             let is_unknown = warnings.any(|warning| warning["code"] == "outcomeUnknown" && warning["node"] == names[n]);
+            let is_out_of_reach = n >= w.config().voters && checker.is_unreachable_at(w.address(n));
             let is_partial = was_interrupted(events, &names[n]) && node["phase"] != "pending";
             let untrue = match node["result"].as_str() {
                 _ if is_listed(n) && !is_current && responds(w, n) && end.is_none() => "serves, and is shown as down",
                 _ if !is_current && node["type"] != w.instance_type(n) => "has another type",
                 Some("updated") if !is_changed => "is shown as updated, and is not",
                 Some("updated") if !was_polled(checker, events, &names[n]) => "was updated without a health check",
-                Some("pending") if end.is_some_and(|e| e.kind == "UpdateCompleted") => "is left out",
+                Some("pending") if end.is_some_and(|e| e.kind == "UpdateCompleted") && !is_out_of_reach => {
+                    "is left out"
+                }
                 Some("pending" | "skipped") if !is_current && is_changed && !is_unknown && !is_partial => {
                     "was changed, and is shown as untouched"
                 }
