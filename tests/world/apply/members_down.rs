@@ -86,6 +86,23 @@ async fn a_parked_update_can_be_cancelled_although_a_stopped_member_keeps_its_gr
     }
 }
 
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn cancel_and_another_apply_finish_a_resize_whose_voter_was_replaced() {
+    let mut fixture = Fixture::of(quick_world(49)).await;
+    assert_eq!(fixture.apply(&format!("{RESIZE} --gates afterFirst")).result().await, Ok(Exit::Waiting));
+    fixture.rig.update = fixture.updates().await[0];
+    fixture.rig.world.with(|w| w.replace_instance((w.leader().unwrap() + 1) % 3));
+    sleep(Duration::from_secs(400)).await;
+    let approval = serde_json::json!({ "answers": fixture.state().await.awaited.unwrap().revision });
+    let approval: esdb_rollout::update::event::ApprovalGranted = serde_json::from_value(approval).unwrap();
+    fixture.rig.append(approval.into(), 1).await;
+    assert_eq!(fixture.apply_by_id().result().await, Ok(Exit::Waiting));
+    assert!(fixture.state().await.parked.unwrap().remedy.starts_with("cancel this update"));
+    fixture.rig.append(CancelRequested::default().into(), 2).await;
+    assert_eq!(fixture.apply_by_id().result().await, Ok(Exit::Cancelled));
+    assert_eq!(fixture.apply(RESIZE).result().await, Ok(Exit::Completed));
+}
+
 #[cfg(feature = "esdb")]
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_advice_continues_a_rollback_that_a_stopped_voter_has_paused() {

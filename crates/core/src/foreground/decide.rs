@@ -34,8 +34,9 @@ const CLEANUP_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long an exit waits for a new request to be admitted, so that the next `apply` finds it.
 const ADMISSION_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How long after the last event a live lease holder may still lift an outdated park. This outlasts the quiet period.
-const PARK_GRACE: Duration = Duration::from_secs(30);
+/// How long after the last event a live lease holder may still lift an outdated park. This outlasts the quiet period,
+/// and the time in which a new worker finds a member unreachable or its instance forgotten.
+const PARK_GRACE: Duration = Duration::from_secs(45);
 
 /// The delay before a worker that has failed is replaced.
 const RESTART_DELAY: Duration = Duration::from_secs(5);

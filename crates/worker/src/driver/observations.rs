@@ -152,7 +152,7 @@ impl Observations {
         let members = update.state().plan.as_ref().map_or(&[][..], |plan| &plan.members);
         // A worker in another region finds no instance, and a failed call is repeated for the current node alone.
         let current = update.current_node().map(|current| current.instance);
-        let is_conclusive = members.len() == 1 || found.iter().any(|instance| Some(&instance.id) != current);
+        let is_conclusive = found.iter().any(|instance| Some(&instance.id) != current);
         for member in members.iter().filter(|member| member.instance.is_known()) {
             let is_included = found.iter().any(|instance| instance.id == member.instance);
             if is_included || is_conclusive {

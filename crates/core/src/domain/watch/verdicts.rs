@@ -16,7 +16,7 @@ use crate::domain::verdict::{MemberVerdict, Uncertainty};
 const GOSSIP_LAG_MAX: Duration = Duration::from_secs(30);
 
 /// EC2 has forgotten an instance once this many consecutive responses have omitted it, over at least this time.
-const FORGOTTEN_AFTER: (u32, Duration) = (4, Duration::from_secs(30));
+const FORGOTTEN_AFTER: (u32, Duration) = (3, Duration::from_secs(30));
 
 /// The consecutive responses of EC2 that have omitted a member's instance.
 #[derive(Clone, Copy, Debug)]

@@ -84,6 +84,14 @@ impl NodeContext<'_> {
             return self.wait(Code::NODE_SILENT, "the node has not been polled yet", vec![]);
         };
         let since = self.now.since(self.current.step_seen);
+        let epoch = majority_epoch(self.observed.watch, self.cluster.plan.voters, self.now);
+        // The lag cannot be measured without the leader, however well the node replicates.
+        if epoch.is_none()
+            && self.own_entry().is_some()
+            && let Some(next) = self.blocked_by_unreachable_voter("cannot confirm that the node has caught up")
+        {
+            return next;
+        }
         if let Err(why) = level(track, self.observed.watch.samples(), self.cluster.max_delay, self.now) {
             return match self.catch_up_problem(track, &why, since) {
                 None => self.await_catch_up(seen, track, &why, since),
@@ -95,7 +103,7 @@ impl NodeContext<'_> {
                 }
             };
         }
-        let Some(epoch) = majority_epoch(self.observed.watch, self.cluster.plan.voters, self.now) else {
+        let Some(epoch) = epoch else {
             return self.agreement_awaited(since);
         };
         let numbers = vec![Measurement::Seconds.of(since.as_secs_f64())];

@@ -193,22 +193,22 @@ impl<'a> UpdateContext<'a> {
         since_plan.is_some_and(|since_plan| restarted.runs_for >= since_plan)
     }
 
+    /// Waits for a voter that only this worker cannot reach. `what` names the blocked step.
+    pub(super) fn blocked_by_unreachable_voter(&self, what: &str) -> Option<Proposal> {
+        let mut voters = self.cluster.plan.members.iter().filter(|m| m.is_voter(self.observed.watch));
+        let PlannedMember { node, address, .. } =
+            voters.find(|m| self.cluster.verdict(&m.node) == MemberVerdict::Unreachable)?;
+        let found = self.observed.watch.describe_unreachable((node, address), self.now);
+        Some(self.delayed_by_node(node, Code::VOTER_NOT_READY, format!("{what}: {found}; {RESTORE_ROUTE}"), vec![]))
+    }
+
     /// Waits for `blocker` to clear, and reports the related measurements. `what` names the blocked step.
     pub(super) fn blocked(&self, blocker: &Blocker, what: &str) -> Proposal {
         if let Some(next) = blocker.unresponsive().find_map(|node| self.blocked_by_tls(node, what)) {
             return next;
         }
-        let is_unreachable_voter = |m: &&PlannedMember| {
-            m.is_voter(self.observed.watch) && self.cluster.verdict(&m.node) == MemberVerdict::Unreachable
-        };
-        if let Some(PlannedMember { node, address, .. }) = self.cluster.plan.members.iter().find(is_unreachable_voter) {
-            let found = self.observed.watch.describe_unreachable((node, address), self.now);
-            return self.delayed_by_node(
-                node,
-                Code::VOTER_NOT_READY,
-                format!("{what}: {found}; {RESTORE_ROUTE}"),
-                vec![],
-            );
+        if let Some(next) = self.blocked_by_unreachable_voter(what) {
+            return next;
         }
         let why = if let Blocker::VoterNotReady(_, why) = blocker { Some(why) } else { None };
         let numbers = match why {

@@ -169,6 +169,18 @@ async fn no_voter_is_stopped_while_one_is_unreachable() {
     }
 }
 
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn an_unreachable_leader_raises_an_alert_while_a_node_returns() {
+    let (rig, outside) = Outside::around(Rig::new(quick_world(777)));
+    let _running = start(&rig, json!({})).await;
+    rig.until("InstanceStopped", 1).await;
+    outside.cut(rig.world.with(|w| w.leader()));
+    sleep(seconds(11 * 60)).await;
+    assert_contains(&Stream::read(&rig).await.status(&rig)["notices"][0], &["alert", "cannot reach 10.0.1."]);
+    outside.cut(None);
+    assert_eq!(ended_within(&rig, 10).await.verdict(), "completed");
+}
+
 /// Replaces a voter's instance while no worker runs, and follows the advice.
 async fn replace_a_voter(after: &str, is_forgotten: bool) {
     let (rig, outside) = Outside::around(sized(3, 0, quick_world(774)));
