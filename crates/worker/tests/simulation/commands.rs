@@ -58,7 +58,7 @@ impl Commands for FaultyPorts {
     }
 
     async fn run(&self, job: Job) -> RunResult {
-        let n = self.shared.cluster.with(|w| (0..w.node_count()).find(|n| *w.instance_of(*n) == job.instance));
+        let n = self.shared.checker(|c| c.of_instance(&job.instance.0));
         let n = n.expect("a node of the cluster");
         let result = match self.hook(&job.run.command) {
             Some((WHILE_OUT, hook)) => self.poll(hook).await,

@@ -1597,7 +1597,7 @@ impl Checker {
         }
     }
 
-    fn of_instance(&self, id: &str) -> Option<usize> {
+    pub fn of_instance(&self, id: &str) -> Option<usize> {
         let had_it = |node: &NodeTruth| node.replacement.as_ref().is_some_and(|replacement| replacement.old.id.0 == id);
         self.instances.iter().position(|i| i == id).or_else(|| self.nodes.iter().position(had_it))
     }

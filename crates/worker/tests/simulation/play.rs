@@ -467,7 +467,10 @@ impl Play {
                 running.task.abort();
                 running.life.end();
                 let most = self.scenario.respawn.as_millis() as u64;
-                let away = if self.healed { Duration::from_secs(2) } else { self.random.millis(100, most.max(101)) };
+                // Beside a lasting fault, `apply` may exit for an operator for hours.
+                let is_repeated = running.apply.is_some() && self.scenario.on_call_after.is_some();
+                let least = Duration::from_secs(if is_repeated { 20 } else { 2 });
+                let away = if self.healed { least } else { self.random.millis(100, most.max(101)) };
                 self.workers[i].comes_up = now + away;
                 self.shared.note(format_args!("{} is gone", who(running.life.incarnation)));
                 let now = self.shared.cluster.with(|w| w.now());
