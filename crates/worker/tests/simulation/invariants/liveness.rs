@@ -75,9 +75,11 @@ impl Checker {
         self.nodes[n].caught_up_at.is_some_and(|at| at + NOTICED_WITHIN > self.observed_at)
     }
 
-    /// The current node, if the update has begun to change it and it is not back, or not within reach.
+    /// The current node, if the update has begun to change it and it is not back, or no worker can see that it is.
     fn awaited_node(&self) -> Option<usize> {
-        let n = self.current_node().filter(|n| !self.is_caught_up(*n) || self.was_unreachable(*n, self.observed_at))?;
+        let is_out_of_reach = |n: usize| self.was_unreachable(n, self.observed_at);
+        let lacks_leader = (0..self.voters).any(|n| self.nodes[n].leads_since.is_some() && is_out_of_reach(n));
+        let n = self.current_node().filter(|n| !self.is_caught_up(*n) || is_out_of_reach(*n) || lacks_leader)?;
         let mut of_node_update = self.history().iter().rev().take_while(|e| e.kind != "NodeSelected");
         of_node_update.any(|e| e.is_intent() && e.kind != "TagRequested").then_some(n)
     }
