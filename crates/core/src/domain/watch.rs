@@ -291,8 +291,8 @@ pub struct ClusterWatch {
     samples: LeaderSamples,
     /// The start of the current period in which some node kept responding, and the time of the last response.
     responsive: Option<(Moment, Moment)>,
-    /// Since when a responding node has listed each member as alive.
-    listed_since: BTreeMap<Address, Moment>,
+    /// The members that a responding node lists as alive.
+    listed: BTreeMap<Address, verdicts::Listed>,
     /// The node that is being updated.
     current_node: Option<NodeName>,
     /// Whether that node's operation leaves it serving, so that its restarts are external too.
@@ -451,10 +451,10 @@ impl ClusterWatch {
                         record_refresh(track, own, polled_leaders, at, &self.samples);
                     }
                 }
+                self.note_listed(&view, at);
                 if let Some(track) = self.nodes.get_mut(name) {
                     track.last_view = Some((at, view));
                 }
-                self.note_listed(name, at);
             }
         }
     }

@@ -18,6 +18,14 @@ const GOSSIP_LAG_MAX: Duration = Duration::from_secs(30);
 /// EC2 has forgotten an instance once this many consecutive responses have omitted it, over at least this time.
 const FORGOTTEN_AFTER: (u32, Duration) = (3, Duration::from_secs(30));
 
+/// A member that gossip lists as alive.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Listed {
+    since: Moment,
+    /// When a new version of its entry last appeared.
+    refreshed: Moment,
+}
+
 /// The consecutive responses of EC2 that have omitted a member's instance.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Omissions {
@@ -55,9 +63,13 @@ impl ClusterWatch {
             return MemberVerdict::Unknown(Uncertainty::TooEarly);
         }
         let verdict = MemberVerdict::of_silent(by_peers, instance);
-        // Peers also see a member return before the next poll does.
-        let listed_for = self.listed_since.get(address).map_or(Duration::ZERO, |since| now.since(*since));
-        if verdict == MemberVerdict::Unreachable && listed_for.min(self.silent_for(node, now)) < GOSSIP_LAG_MAX {
+        // Peers see a member return before the next poll does. With a long gossip interval they also keep listing a dead
+        // one, whose entry then stays the same.
+        let is_seen = |listed: &Listed| {
+            let lasted = now.since(listed.since).min(self.silent_for(node, now));
+            lasted >= GOSSIP_LAG_MAX && now.since(listed.refreshed) + DOWN_AFTER < lasted
+        };
+        if verdict == MemberVerdict::Unreachable && !self.listed.get(address).is_some_and(is_seen) {
             return MemberVerdict::Unknown(Uncertainty::StillListed);
         }
         verdict
@@ -100,16 +112,19 @@ impl ClusterWatch {
         format!("{node} is alive according to its peers, but {cause}")
     }
 
-    /// Updates since when each member has been listed as alive, after a response from `node`.
-    pub(super) fn note_listed(&mut self, node: &NodeName, at: Moment) {
-        let mut listed = std::mem::take(&mut self.listed_since);
-        listed.retain(|address, _| self.peers_report_alive(address, at) == Some(true));
-        for entry in self.node(node).and_then(|track| track.fresh_view(at)).iter().flat_map(|view| &view.members) {
-            if entry.is_alive && !listed.contains_key(&entry.address) {
-                listed.insert(entry.address.clone(), at);
+    /// Notes the live members of a view that is about to be stored.
+    pub(super) fn note_listed(&mut self, view: &View, at: Moment) {
+        let mut listed = std::mem::take(&mut self.listed);
+        listed.retain(|address, _| self.peers_report_alive(address, at) != Some(false));
+        for entry in view.members.iter().filter(|entry| entry.is_alive) {
+            let mut known = self.nodes.values().filter_map(|track| track.last_view.as_ref()?.1.member(&entry.address));
+            match listed.get_mut(&entry.address) {
+                Some(_) if known.any(|known| known.time_stamp == entry.time_stamp) => {}
+                Some(listed) => listed.refreshed = at,
+                None => _ = listed.insert(entry.address.clone(), Listed { since: at, refreshed: at }),
             }
         }
-        self.listed_since = listed;
+        self.listed = listed;
     }
 
     /// Records whether EC2's response about all instances included that of `node`.
