@@ -104,6 +104,8 @@ impl OnCall {
                 ["esdb-rollout", "approve", _, "--answers", at] => {
                     return append("ApprovalGranted", answer(at.parse().ok()));
                 }
+                // `apply` is started again after each exit.
+                ["esdb-rollout", "apply", "--update", _] => return None,
                 // The instances that can be started are started anyway, so this one cannot.
                 ["aws", "ec2", "start-instances", ..] => {}
                 _ => c.violation("advice", now, format!("the operator cannot run `{command}`")),
