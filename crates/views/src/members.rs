@@ -109,7 +109,8 @@ pub(crate) fn of(poll: Option<&ClusterPoll>, history: &History) -> Vec<Member> {
     {
         members.push(combine(dropped, None, history, has_a_response));
     }
-    if Some(members.iter().filter(|member| member.voter && member.serves).count()) == voters {
+    let is_alive = |m: &Member| m.serves || has_a_response && m.availability == Availability::Unreachable;
+    if Some(members.iter().filter(|member| member.voter && is_alive(member)).count()) == voters {
         // A dead voter is then a former one, unless an update is still waiting for it.
         let is_awaited = |member: &Member| is_unfinished && state.member(&member.name).is_some();
         members.retain(|member| !(member.voter && member.is_down()) || is_awaited(member));
