@@ -7,6 +7,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use super::final_incident::FinalIncident;
 use super::snapshot::{Snapshot, WorkerProcess};
 use crate::config::notify::Occasion;
 use crate::domain::ids::{Incarnation, NodeName, Revision, UpdateId, WorkerName};
@@ -18,6 +19,9 @@ pub(super) const RECOVERY_DELAY: Duration = Duration::from_secs(30);
 /// The maximum number of problem keys in one alert. Any further keys share the last slot, which limits the effect of a
 /// client that appends events in a loop.
 const KEYS_MAX: usize = 20;
+
+/// The most incidents of ended updates that are remembered. An operator must resolve older ones.
+const INHERITED_MAX: usize = 20;
 
 /// The incident key of the shared last slot.
 const MORE: &str = "more";
@@ -131,17 +135,20 @@ pub(super) struct Checkpoint {
     pub ended: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sending: Option<Claim>,
+    /// The open incidents of the updates that have ended, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub inherited: Vec<FinalIncident>,
 }
 
 impl Checkpoint {
     /// The checkpoint for an update about which nothing has been sent.
-    pub fn start_of(update: UpdateId) -> Self {
-        Self { update: Some(update), ..Self::default() }
+    pub fn start_of(&self, update: UpdateId) -> Self {
+        Self { update: Some(update), inherited: self.inherited.clone(), ..Self::default() }
     }
 
     /// The checkpoint that marks an update, and all earlier ones, as fully reported.
-    pub fn end_of(update: Option<UpdateId>) -> Self {
-        Self { update, ended: true, ..Self::default() }
+    pub fn end_of(&self, update: Option<UpdateId>) -> Self {
+        Self { update, ended: true, inherited: self.inherited.clone(), ..Self::default() }
     }
 
     /// The next notification, if any. `duration` is the time since the update's problem appeared, changed or cleared.
@@ -185,6 +192,11 @@ impl Checkpoint {
         outages.filter(|key| snapshot.problems().all(|problem| problem.key != *key))
     }
 
+    /// The incidents of earlier updates that this one shows to be over.
+    pub fn repaired<'a>(&'a self, snapshot: &'a Snapshot) -> impl Iterator<Item = &'a FinalIncident> {
+        self.inherited.iter().filter(|incident| incident.after(snapshot).is_none())
+    }
+
     /// The checkpoint to write before sending, which claims the message for `by`.
     pub fn sending(&self, what: Due, snapshot: &Snapshot, by: &WorkerProcess) -> Self {
         let mut next = self.clone();
@@ -210,6 +222,7 @@ impl Checkpoint {
         };
         Self {
             trouble,
+            inherited: if theirs.ended && !self.ended { &theirs.inherited } else { &self.inherited }.clone(),
             started: self.started || theirs.started,
             ended: self.ended || theirs.ended,
             troubles_over: self.troubles_over.max(theirs.troubles_over),
@@ -237,6 +250,11 @@ impl Checkpoint {
             }
             Due::TookOver => next.took_over = snapshot.took_over.as_ref().map(|by| by.revision),
             Due::Ended => (next.ended, next.trouble) = (true, None),
+        }
+        if matches!(what, Due::GoesOn | Due::Ended) {
+            let open = self.inherited.iter().filter_map(|incident| incident.after(snapshot));
+            next.inherited = open.chain(FinalIncident::of(snapshot)).collect();
+            next.inherited.drain(..next.inherited.len().saturating_sub(INHERITED_MAX));
         }
         next
     }

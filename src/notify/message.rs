@@ -4,6 +4,7 @@ use serde::Serialize;
 use uuid::Uuid;
 
 use super::checkpoint::{Checkpoint, Due, incident};
+use super::final_incident::FinalIncident;
 use super::snapshot::{Down, Snapshot};
 use crate::aggregate::{Operation, Warning};
 use crate::domain::ids::{ClusterName, NodeName, UpdateId, WorkerName};
@@ -280,14 +281,18 @@ fn incidents(due: Due, snapshot: &Snapshot, checkpoint: &Checkpoint) -> (Option<
         None => incident(snapshot.update, key),
     };
     let over = || checkpoint.trouble.as_ref().map(|trouble| trouble.incidents(snapshot.update)).unwrap_or_default();
-    match due {
+    let (opens, mut closes) = match due {
         Due::NeedsPerson => (snapshot.problem.as_ref().map(|problem| of(&problem.key)), Vec::new()),
         // Ending with an unresolved problem opens a new incident, because no worker is handling it any more.
         Due::Ended => (snapshot.final_alert_key().map(of), over()),
         Due::GoesOn if checkpoint.is_all_clear(snapshot) => (None, over()),
         Due::GoesOn => (None, checkpoint.ended_outages(snapshot).map(of).collect()),
         Due::Started | Due::TookOver => (None, Vec::new()),
+    };
+    if matches!(due, Due::GoesOn | Due::Ended) {
+        closes.extend(checkpoint.repaired(snapshot).map(|incident| incident.id));
     }
+    (opens, closes)
 }
 
 /// A task's failure and the end of its output. More output would push the remedy past Slack's size limit.
@@ -369,8 +374,13 @@ fn wording(due: Due, snapshot: &Snapshot, checkpoint: &Checkpoint, at: jiff::Tim
         }
         (Due::GoesOn | Due::NeedsPerson, problem) => {
             let back = |key: &str| key.split_once(' ').map_or("the quorum".to_owned(), |(_, node)| node.to_owned());
-            let back: Vec<String> = checkpoint.ended_outages(snapshot).map(back).collect();
-            let only_outages = checkpoint.trouble.as_ref().is_some_and(|trouble| trouble.keys.len() == back.len());
+            let mut back: Vec<String> = checkpoint.ended_outages(snapshot).map(back).collect();
+            let only_outages = checkpoint.trouble.as_ref().is_none_or(|trouble| trouble.keys.len() == back.len());
+            for repaired in checkpoint.repaired(snapshot).flat_map(FinalIncident::subjects) {
+                if !back.contains(&repaired) {
+                    back.push(repaired);
+                }
+            }
             let subject = match checkpoint.is_all_clear(snapshot) && !only_outages {
                 true if progress.state() != UpdateState::Running => {
                     format!("{cluster}: the problem is over, and {what} is still {}", progress.state().word())

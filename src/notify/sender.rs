@@ -177,7 +177,9 @@ impl ChannelSender {
         let problem = problems.find(|p| !checkpoint.has_sent(&p.key) && lasted(p) >= p.delay).or(first);
         let snapshot = Snapshot { problem: problem.cloned(), ..seen.snapshot.clone() };
         let unchanged = now.since(seen.changed);
-        let has_recovered = unchanged >= RECOVERY_DELAY && checkpoint.ended_outages(&snapshot).next().is_some();
+        let is_any_over =
+            checkpoint.ended_outages(&snapshot).next().is_some() || checkpoint.repaired(&snapshot).next().is_some();
+        let has_recovered = unchanged >= RECOVERY_DELAY && is_any_over;
         let due = checkpoint.due(&snapshot, problem.map_or(unchanged, lasted));
         let due = due.filter(|due| *due != Due::NeedsPerson || !problem.is_some_and(is_covered));
         let due = due.or(has_recovered.then_some(Due::GoesOn))?;
@@ -205,7 +207,7 @@ impl ChannelSender {
                 }))?,
             };
             if checkpoint.update != Some(update) {
-                self.store.checkpoint = Some(Checkpoint::start_of(update));
+                self.store.checkpoint = Some(checkpoint.start_of(update));
             }
             if view.active_id == Some(update) {
                 *past = None;
@@ -227,7 +229,7 @@ impl ChannelSender {
                 return Some(seen.clone());
             }
             // Skip an update that is unreadable, never ended, or ended too long ago.
-            self.store.checkpoint = Some(Checkpoint::end_of(Some(update)));
+            self.store.checkpoint = Some(self.store.checkpoint.as_ref()?.end_of(Some(update)));
         }
     }
 
@@ -247,7 +249,7 @@ impl ChannelSender {
             ),
         }
         let old = admitted.iter().rev().find(|update| Some(**update) != active);
-        self.store.save(Checkpoint::end_of(old.copied())).await;
+        self.store.save(Checkpoint::default().end_of(old.copied())).await;
         true
     }
 

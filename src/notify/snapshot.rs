@@ -2,6 +2,7 @@
 
 use serde::Serialize;
 
+use super::final_incident::Findings;
 use crate::aggregate::{History, Operation};
 use crate::domain::ids::{ClusterName, Incarnation, InstanceId, NodeName, Revision, UpdateId, WorkerName};
 use crate::domain::reason;
@@ -64,6 +65,7 @@ pub(super) struct Snapshot {
     pub ended: Option<jiff::Timestamp>,
     /// Whether the update was cancelled or has failed, and left an Auto Scaling group suspended.
     pub abandoned_a_group: bool,
+    pub findings: Findings,
     /// The operation as a phrase, such as `the resize to m6i.xlarge`.
     pub what: String,
     pub progress: Overview,
@@ -119,6 +121,7 @@ impl Snapshot {
             down,
             ended: state.end.as_ref().and(state.last_at),
             abandoned_a_group: history.update().abandoned_a_group(),
+            findings: Findings::of(history, &status),
             what,
             progress,
             notices: status.notices,

@@ -3,6 +3,7 @@
 #![cfg(feature = "esdb")]
 
 mod outages;
+mod successors;
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -236,7 +237,8 @@ impl Process {
         parts.spawn(
             notifier(rig, &worker.writer, addressees(&worker.writer.worker)).run_with(worker.clusters.clone(), ending),
         );
-        parts.spawn(async move { worker.run(StartPoint::CheckpointOrBeginning, stopped).await.unwrap() });
+        let access = Arc::new(Access(GroupAccess::Suspend));
+        parts.spawn(async move { worker.run_with(access, StartPoint::CheckpointOrBeginning, stopped).await.unwrap() });
         Self { parts, _stop: stop, _end: end }
     }
 

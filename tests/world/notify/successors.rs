@@ -1,0 +1,90 @@
+//! The incident that an update's end opens, and the later update that resolves it.
+
+use esdb_rollout::domain::ids::UpdateId;
+use esdb_rollout::update::event::Gate;
+use tokio::time::sleep;
+
+use super::*;
+
+const MINUTE: Duration = Duration::from_secs(60);
+
+fn resize(nodes: &[&str]) -> UpdateRequested {
+    UpdateRequested { nodes: Some(nodes.iter().map(|node| (*node).into()).collect()), ..request("m6i.xlarge") }
+}
+
+fn gated(request: UpdateRequested) -> UpdateRequested {
+    UpdateRequested { gates: Some(vec![Gate::AfterFirst]), ..request }
+}
+
+async fn supersede(old: &Rig, request: UpdateRequested) -> Rig {
+    let new = Rig { update: UpdateId(Uuid::from_u128(old.update.0.as_u128() + 1)), ..old.share() };
+    new.append(UpdateRequested { supersedes: Some(old.update), ..request }.into(), new.update.0.as_u128()).await;
+    new
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn the_incident_of_a_suspended_group_is_resolved_with_its_resumption_despite_a_crash() {
+    for at in 0.. {
+        let (rig, mailbox, crash) = (Rig::new(quick_world(3)), Mailbox::default(), CrashPoint::new(Some(at)));
+        rig.world.with(|w| w.add_to_group("db", 0..4).load_balancer = true);
+        let first = with_crash_point(&rig, "w1", 0, &mailbox, &crash);
+        let restarts = async {
+            crash.crashed.notified().await;
+            first.kill().await;
+            let _second = healthy(&rig, "w1", 1, &mailbox);
+            std::future::pending::<()>().await;
+        };
+        let updates = async {
+            rig.append(request("m6i.xlarge").into(), 1).await;
+            rig.until("InstanceStopped", 1).await;
+            let new = supersede(&rig, resize(&["esdb-1"])).await;
+            let incident = mailbox.until("ended").await.opens.expect("the group is left suspended");
+            rig.world.until(|w| w.groups()["db"].suspended.is_empty().then_some(())).await;
+            assert!(mailbox.open_incidents().contains(&incident), "{}", mailbox.shown());
+            new.ended(LIMIT).await;
+            sleep(MINUTE / 2).await;
+        };
+        tokio::select! { () = restarts => {}, () = updates => {} }
+        assert!(mailbox.open_incidents().is_empty(), "crash at {at}\n{}", mailbox.shown());
+        rig.world.stop();
+        if crash.count.load(Ordering::SeqCst) <= at {
+            break;
+        }
+    }
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn the_incident_of_a_node_is_resolved_only_once_it_serves() {
+    let (rig, mailbox) = (Rig::new(quick_world(3)), Mailbox::default());
+    let _worker = healthy(&rig, "w1", 0, &mailbox);
+    rig.append(gated(request("m6i.xlarge")).into(), 1).await;
+    rig.until("ApprovalAwaited", 1).await;
+    rig.world.with(|w| w.shutdown(0));
+    sleep(MINUTE).await;
+    let rejected = supersede(&rig, request("m6i.nonesuch")).await;
+    let incident = mailbox.until("ended").await.opens.unwrap();
+    rejected.ended(LIMIT).await;
+    sleep(MINUTE).await;
+    assert_eq!(mailbox.open_incidents(), [incident], "{}", mailbox.shown());
+
+    supersede(&rejected, gated(resize(&["esdb-1", "esdb-2"]))).await.until("ApprovalAwaited", 1).await;
+    sleep(MINUTE).await;
+    let resolving = Vec::from_iter(mailbox.messages().into_iter().filter(|m| m.closes.contains(&incident)));
+    assert_eq!(Vec::from_iter(resolving.iter().map(|m| &*m.subject)), ["prod: esdb-1 is back"], "{}", mailbox.shown());
+    assert_eq!(mailbox.open_incidents().len(), 1, "the approval is still needed\n{}", mailbox.shown());
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn no_later_update_resolves_a_data_loss() {
+    let (rig, mailbox) = (with(3, Fault::ComesBackEmpty { node: 0 }), Mailbox::default());
+    let _worker = healthy(&rig, "w1", 0, &mailbox);
+    // A node that is down gives the incident another key.
+    rig.world.with(|w| w.shutdown(3));
+    rig.append(resize(&["esdb-1", "esdb-2"]).into(), 1).await;
+    let ended = mailbox.until("ended").await;
+    assert_eq!((ended.code.as_deref(), ended.down.len()), (Some("dataLost"), 1));
+    supersede(&rig, resize(&["esdb-4"])).await.ended(LIMIT).await;
+    sleep(MINUTE).await;
+    assert!(rig.world.with(|w| w.live(3)));
+    assert_eq!(mailbox.open_incidents(), [ended.opens.unwrap()], "{}", mailbox.shown());
+}
