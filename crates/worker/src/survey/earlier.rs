@@ -13,7 +13,7 @@ use crate::update::state::{Recorded, fold};
 pub(super) struct EarlierPlans {
     /// The members of the update that is rolled back, and then those of the cluster's latest plan.
     members: Vec<PlannedMember>,
-    /// The voters of the unfinished update that the request supersedes.
+    /// The voters of the unfinished update that the request supersedes, directly or through unplanned updates.
     pub superseded_voters: Vec<PlannedMember>,
 }
 
@@ -28,13 +28,20 @@ impl EarlierPlans {
             return Ok(plans);
         }
         let admissions = recent_admissions(log, &request.cluster).await?;
+        let (mut superseded, mut successor) = (request.supersedes, admissions.active);
         for update in admissions.ever.iter().rev() {
             let history = read(log, *update).await?;
             let state = fold(&history);
-            let Some(plan) = state.plan else { continue };
             // A worker plans a request after the update that it has claimed has ended.
-            let was_unfinished = history.iter().filter_map(claim).any(|claimant| Some(claimant) == admissions.active);
-            if request.supersedes == Some(*update) && (state.end.is_none() || was_unfinished) {
+            let was_unfinished = history.iter().filter_map(claim).any(|claimant| Some(claimant) == successor);
+            let is_superseded = superseded == Some(*update) && (state.end.is_none() || was_unfinished);
+            let Some(plan) = state.plan else {
+                if is_superseded {
+                    (superseded, successor) = (state.request.and_then(|request| request.supersedes), Some(*update));
+                }
+                continue;
+            };
+            if is_superseded {
                 let voters = plan.members.iter().filter(|m| m.role != Role::ReadOnlyReplica && m.instance.is_known());
                 plans.superseded_voters = voters.cloned().collect();
             }

@@ -10,11 +10,12 @@ use crate::domain::ids::{Address, NodeName};
 use crate::domain::instance::Instance;
 use crate::domain::membership::{Membership, MissingNode};
 use crate::ports::{FleetError, NodeError, Wanted};
+use crate::update::event::Role;
 use crate::update::observed::SurveyedMember;
 use crate::{ClusterHandle, NodeMapping};
 
 /// Identifies the voter that gossip lacks: the only node with a known instance that is absent and does not respond.
-/// Adds it to `unresponsive`.
+/// An earlier plan can rule out a replica. Adds the voter to `unresponsive`.
 pub(super) async fn dropped_voter(
     cluster: &ClusterHandle,
     membership: &Membership,
@@ -33,6 +34,9 @@ pub(super) async fn dropped_voter(
     let mut absent = Vec::new();
     for (name, node) in known {
         let Some(address) = node.address.clone().filter(|at| membership.member(at).is_none()) else { continue };
+        if earlier.member(&address).is_some_and(|m| m.role == Role::ReadOnlyReplica && m.instance == node.instance) {
+            continue;
+        }
         let error = match unresponsive.get(&address) {
             Some(error) => Some(error.clone()),
             None => cluster.admin.gossip(&address).await.err(),

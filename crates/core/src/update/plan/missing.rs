@@ -3,10 +3,16 @@
 use super::check::{CheckInput, NodeFindings, NodeInput};
 use super::finding::Finding;
 use super::replicas::data_stays;
+use crate::domain::cluster::MemberEntry;
 use crate::domain::ids::NodeName;
 use crate::domain::membership::MissingNode;
 use crate::domain::reason;
+use crate::domain::time::Moment;
+use crate::domain::watch::ClusterWatch;
 use crate::update::event::UpdatePlanned;
+
+/// Stands in `notRunning` for a missing voter that neither gossip nor the configuration names.
+pub const UNIDENTIFIED_VOTER: &str = "an unidentified voter";
 
 pub(super) fn missing_members<'a>(input: &'a CheckInput<'_>) -> NodeFindings<'a> {
     let named = &input.observed.watch.survey_details().absences.missing;
@@ -34,6 +40,22 @@ pub(super) fn dropped_voter(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Fin
 /// Whether a member was planned without a gossip entry, so that its priority and version were unknown.
 pub(crate) fn was_dropped(plan: &UpdatePlanned, node: &NodeName) -> bool {
     plan.checks.iter().any(|check| check.code == reason::DROPPED_VOTER && check.node.as_ref() == Some(node))
+}
+
+/// The voter that a plan lacks, if the node that it took for the dropped voter has turned out to be a replica, and no
+/// other voter has appeared. Any of the missing members may be that voter.
+pub(crate) fn unplanned_voter(plan: &UpdatePlanned, watch: &ClusterWatch, now: Moment) -> Vec<NodeName> {
+    let entries = || watch.nodes().filter_map(|(_, track)| track.fresh_view(now)).flat_map(|view| &view.members);
+    let planned = |entry: &MemberEntry| plan.members.iter().find(|member| member.address == entry.address);
+    let is_mistaken =
+        entries().filter(|entry| entry.is_read_only_replica).filter_map(planned).any(|m| was_dropped(plan, &m.node));
+    let has_appeared = entries().any(|entry| entry.is_alive && !entry.is_read_only_replica && planned(entry).is_none());
+    if !is_mistaken || has_appeared {
+        return Vec::new();
+    }
+    let missing = plan.checks.iter().filter(|check| check.code == reason::MISSING_MEMBER);
+    let names: Vec<NodeName> = missing.filter_map(|check| check.node.clone()).collect();
+    if names.is_empty() { vec![UNIDENTIFIED_VOTER.into()] } else { names }
 }
 
 /// The remedy if gossip lacks exactly one voter, which an update can repair once the configuration identifies it.

@@ -47,7 +47,9 @@ pub(crate) use environment::is_scheduled;
 #[doc(hidden)]
 pub use estimate::{NO_HISTORY, expected_node_seconds};
 pub(crate) use estimate::{exposure, seconds_per_node};
-pub(crate) use missing::was_dropped;
+#[doc(hidden)]
+pub use missing::UNIDENTIFIED_VOTER;
+pub(crate) use missing::{unplanned_voter, was_dropped};
 pub(crate) use order::Standing;
 pub use order::rank;
 pub(crate) use recovery::allows_a_stop;

@@ -280,3 +280,36 @@ async fn a_plan_names_a_stopped_or_terminated_voter_at_once() {
         rig.world.stop();
     }
 }
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_voter_is_missing_if_the_node_that_was_taken_for_it_is_a_replica() {
+    for (is_a_seed, missing) in [(true, "esdb-2"), (false, "an unidentified voter")] {
+        let (rig, mut handle) = cluster();
+        fail(&rig, World::shutdown, &[1, REPLICA], DROPPED).await;
+        configure(&rig, &mut handle, REPLICA);
+        handle.seeds.retain(|seed| is_a_seed || seed.host != "10.0.1.2");
+        let _worker = spawn(&rig, &handle);
+        let old = submit(&rig, resize(), json!({})).await;
+        Stream::until(&old, "ApprovalAwaited").await;
+        submit(&old, resize(), json!({ "supersedes": old.update })).await;
+        let stream = Stream::ended(&old).await;
+        assert_eq!(stream.status(&old)["notRunning"], json!([missing]), "{stream}");
+        rig.world.stop();
+    }
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_later_successor_tells_a_dropped_voter_from_a_configured_replica() {
+    let (rig, mut handle) = cluster();
+    configure(&rig, &mut handle, REPLICA);
+    let _worker = spawn(&rig, &handle);
+    let old = submit(&rig, resize(), json!({ "gates": ["afterFirst"] })).await;
+    Stream::until(&old, "ApprovalAwaited").await;
+    fail(&rig, World::shutdown, &[1, REPLICA], DROPPED).await;
+    let scheduled =
+        submit(&old, resize(), json!({ "supersedes": old.update, "notBefore": "2026-01-03T00:00:00Z" })).await;
+    assert_eq!(Stream::ended(&old).await.status(&old)["notRunning"], json!(["esdb-2", "esdb-4"]));
+    Stream::until(&scheduled, "WorkerAssigned").await;
+    let stream = approve_and_end(&submit(&scheduled, resize(), json!({ "supersedes": scheduled.update })).await).await;
+    assert_eq!((stream.verdict(), rig.world.with(|w| w.live(1))), ("completed", true), "{stream}");
+}
