@@ -32,6 +32,7 @@ use crate::views::plan::not_yet;
 use crate::views::trouble::Heard;
 use crate::views::update_state::UpdateState;
 use crate::views::why::held_by_a_person;
+use crate::views::why::when_it_ends;
 use crate::views::{plain, unattended};
 use crate::worker::FailuresReviewed;
 
@@ -300,9 +301,10 @@ pub async fn retry(args: AgainArgs, log: &dyn EventLog, clock: &dyn Clock) -> Re
     let state = tracked.state();
     if state.end.is_none() && state.cancelled.is_some() {
         return Err(Failure::refused(format!(
-            "update {} is being cancelled, and ends once its current node is back; check its status: esdb-rollout \
-             status {}",
-            args.id, args.id
+            "update {} is being cancelled, and ends {}; check its status: esdb-rollout status {}",
+            args.id,
+            when_it_ends(state),
+            args.id
         )));
     }
     steer(&tracked, SteeringCommand::Retry, retryable_revision(state), args.asked, log, clock).await
@@ -520,7 +522,7 @@ fn when_cancelled(update: &Update) -> String {
         (Operation::Run(run), Some(current)) => {
             format!("once command `{}` has finished on {} and its current node is back", run.command, current.node)
         }
-        _ => "once its current node is back".to_owned(),
+        _ => when_it_ends(update.state()).to_owned(),
     }
 }
 

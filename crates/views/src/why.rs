@@ -457,16 +457,20 @@ pub(crate) fn awaited(update: UpdateId, state: &State) -> Option<Why> {
     )
 }
 
+/// When an update that selects no further node ends.
+#[doc(hidden)]
+pub fn when_it_ends(state: &State) -> &'static str {
+    if state.in_hand.is_some() { "once its current node is back in service" } else { "after its cleanup" }
+}
+
 fn ending(state: &State, operation: &Operation) -> Option<Why> {
+    let when = when_it_ends(state);
     if state.cancelled.is_some() {
-        return Some(Why::of(
-            Code::CANCELLING,
-            "the update was cancelled and ends once its current node is back in service",
-        ));
+        return Some(Why::of(Code::CANCELLING, format!("the update was cancelled and ends {when}")));
     }
     let detail = match operation.is_reversible() {
-        true => "restoring the previous instance type of the updated nodes",
-        false => "the operation cannot be undone; the update ends once its current node is back in service",
+        true => "restoring the previous instance type of the updated nodes".to_owned(),
+        false => format!("the operation cannot be undone; the update ends {when}"),
     };
     state.goes_back().then(|| Why::of(Code::ROLLING_BACK, detail))
 }

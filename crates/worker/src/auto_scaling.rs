@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 
 use crate::aggregate::{Disruption, ResolvedSpec};
-use crate::domain::auto_scaling::{Group, GroupAccess, GroupInspection, GroupSurvey, LaunchSource, protects_members};
+use crate::domain::auto_scaling::{
+    Group, GroupAccess, GroupInspection, GroupSurvey, HealthProblem, LaunchSource, protects_members,
+};
 use crate::domain::ids::{InstanceId, InstanceType};
 use crate::domain::inspection::{Ec2Answer, Unanswered};
 use crate::ports::{CallClass, Fleet, FleetError};
@@ -26,7 +28,7 @@ pub(super) async fn describe(fleet: &dyn Fleet, name: &str) -> Ec2Answer<Group> 
 }
 
 /// Queries EC2 and the load balancers, and returns the reasons why members would fail the group's health checks.
-pub(super) async fn health_problems(fleet: &dyn Fleet, group: &Group) -> Ec2Answer<Vec<String>> {
+pub(super) async fn health_problems(fleet: &dyn Fleet, group: &Group) -> Ec2Answer<Vec<HealthProblem>> {
     let ids: Vec<InstanceId> = group.checked_members().map(|member| member.instance.clone()).collect();
     if ids.is_empty() {
         return Ok(Vec::new());
@@ -35,7 +37,7 @@ pub(super) async fn health_problems(fleet: &dyn Fleet, group: &Group) -> Ec2Answ
     for balancer in group.checking_load_balancers() {
         targets.push((balancer, query(fleet.target_states(balancer)).await?));
     }
-    Ok(group.health_problems(&query(fleet.status_checks(&ids)).await?, &targets))
+    Ok(group.problems_by_member(&query(fleet.status_checks(&ids)).await?, &targets))
 }
 
 async fn launch_types(fleet: &dyn Fleet, source: &LaunchSource) -> Ec2Answer<Vec<InstanceType>> {
@@ -78,7 +80,8 @@ async fn inspect(fleet: &dyn Fleet, name: &str, ids: &[InstanceId], access: Grou
             found.launch_types = Some(launch_types(fleet, source).await);
         }
         if access == GroupAccess::Suspend && !protects_members(&group.suspended) {
-            found.health = Some(health_problems(fleet, group).await);
+            let problems = health_problems(fleet, group).await;
+            found.health = Some(problems.map(|all| all.into_iter().map(|problem| problem.text).collect()));
         }
     }
     found.group = Some(described);

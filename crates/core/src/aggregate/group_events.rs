@@ -5,8 +5,8 @@ use crate::domain::ids::{NodeName, UpdateId};
 use crate::domain::stored::stored;
 
 stored! {
-    /// The state of an Auto Scaling group before a member is taken down. Recorded again if the group's owner suspends
-    /// it later.
+    /// The state of an Auto Scaling group when it is adopted, or before a member is taken down. Recorded again if the
+    /// group's owner suspends it later.
     #[non_exhaustive]
     struct GroupObserved {
         /// The group's name.
@@ -98,7 +98,7 @@ stored! {
         processes: Vec<String>,
         /// Why the group was not resumed.
         reason: String,
-        /// The superseding update, which adopts the processes if it is planned.
+        /// The superseding update, which adopts the processes, or passes them on if it is superseded before its plan.
         successor?: UpdateId,
     }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::Update;
 use super::group_recovery::{RecoverySuspension, UnrecordedSuspension};
-use crate::domain::auto_scaling::Group;
+use crate::domain::auto_scaling::{Group, HealthProblem};
 use crate::domain::time::Moment;
 
 /// The latest reads of each group, by name.
@@ -18,8 +18,10 @@ pub(super) struct GroupReads {
     pub described: Option<(Moment, Group)>,
     /// The latest attempt to read the group, and its error if it failed.
     pub attempted: Option<(Moment, Option<String>)>,
+    /// The first of the attempts that have failed since the last success.
+    pub failing_since: Option<Moment>,
     /// The reasons why members would fail the group's health checks. Empty if all would pass.
-    pub health: Option<(Moment, Vec<String>)>,
+    pub health: Option<(Moment, Vec<HealthProblem>)>,
     unrecorded: Option<UnrecordedSuspension>,
 }
 
@@ -29,6 +31,7 @@ impl GroupWatch {
         let reads = self.0.entry(name.to_owned()).or_default();
         if reads.attempted.as_ref().is_none_or(|(at, _)| *at <= sent) {
             reads.attempted = Some((sent, result.as_ref().err().cloned()));
+            reads.failing_since = result.is_err().then(|| reads.failing_since.unwrap_or(sent));
         }
         if let Ok(group) = result
             && reads.described.as_ref().is_none_or(|(at, _)| *at <= sent)
@@ -39,6 +42,12 @@ impl GroupWatch {
 
     /// Records the result of [`Group::health_problems`], for reads that started at `sent`.
     pub fn observe_health(&mut self, name: &str, sent: Moment, problems: Vec<String>) {
+        self.observe_member_health(name, sent, problems.into_iter().map(HealthProblem::of_the_group).collect());
+    }
+
+    /// Like [`Self::observe_health`], with the member that has each problem.
+    #[doc(hidden)]
+    pub fn observe_member_health(&mut self, name: &str, sent: Moment, problems: Vec<HealthProblem>) {
         self.0.entry(name.to_owned()).or_default().health = Some((sent, problems));
     }
 

@@ -211,7 +211,7 @@ impl Update {
     }
 
     /// Whether the update left a group suspended because it was cancelled or has failed. An update that completes does
-    /// so only at an operator's request.
+    /// so only at an operator's request, or with a replica down.
     pub fn abandoned_a_group(&self) -> bool {
         let is_incomplete = self.state.end.as_ref().is_some_and(|end| !matches!(end, End::Completed(_)));
         is_incomplete && self.warnings.iter().any(|warning| warning.code == GROUP_NOT_RESUMED)
@@ -258,8 +258,8 @@ impl Update {
                 let message = match e.successor {
                     None => format!("Auto Scaling group {group} was left suspended ({reason}); {advice}"),
                     Some(successor) => format!(
-                        "Auto Scaling group {group} was left suspended for update {successor} to resume; only if that \
-                         update ends without a plan, and {advice}; cause: {reason}"
+                        "Auto Scaling group {group} was left suspended for update {successor} to resume; only if neither \
+                         that update nor a successor gets a plan, and {advice}; cause: {reason}"
                     ),
                 };
                 (Code::GROUP_NOT_RESUMED, &e.node, self.state.with_region(&message))

@@ -117,14 +117,26 @@ impl Group {
     /// The reasons why members would be replaced if the group ran its health checks now. A result that is missing or
     /// still undecided counts as a reason.
     pub fn health_problems(&self, status: &StatusByInstance, targets: &[(&LoadBalancer, TargetStates)]) -> Vec<String> {
+        self.problems_by_member(status, targets).into_iter().map(|problem| problem.text).collect()
+    }
+
+    /// Like [`Self::health_problems`], with the member that has each problem.
+    #[doc(hidden)]
+    pub fn problems_by_member(
+        &self,
+        status: &StatusByInstance,
+        targets: &[(&LoadBalancer, TargetStates)],
+    ) -> Vec<HealthProblem> {
         let unsupported = self.health_checks.iter().filter(|kind| !["EC2", "EBS", "ELB"].contains(&kind.as_str()));
         let unsupported = unsupported.map(|kind| format!("the worker cannot evaluate {kind} health checks"));
         let of_members = self.checked_members().filter_map(|member| {
             let id = &member.instance;
             let in_balancers = || targets.iter().find_map(|(balancer, states)| target_problem(id, balancer, states));
-            member.unhealthy_mark().or_else(|| self.status_problem(id, status.get(id))).or_else(in_balancers)
+            let text =
+                member.unhealthy_mark().or_else(|| self.status_problem(id, status.get(id))).or_else(in_balancers)?;
+            Some(HealthProblem { member: Some(id.clone()), text })
         });
-        unsupported.chain(of_members).collect()
+        unsupported.map(HealthProblem::of_the_group).chain(of_members).collect()
     }
 
     fn status_problem(&self, id: &InstanceId, checks: Option<&StatusChecks>) -> Option<String> {
@@ -140,6 +152,21 @@ impl Group {
         results.into_iter().find_map(|(check, result)| {
             Some(format!("the {check} status check of {id} is {}", result.filter(|result| *result != "ok")?))
         })
+    }
+}
+
+/// A reason not to resume a group.
+#[doc(hidden)]
+#[derive(Clone, Debug)]
+pub struct HealthProblem {
+    /// The member that would be replaced. `None` if it could be any.
+    pub member: Option<InstanceId>,
+    pub text: String,
+}
+
+impl HealthProblem {
+    pub fn of_the_group(text: String) -> Self {
+        Self { member: None, text }
     }
 }
 

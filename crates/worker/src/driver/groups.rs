@@ -10,7 +10,7 @@ use tokio::time::timeout;
 use super::Driver;
 use crate::aggregate::GroupPoll;
 use crate::auto_scaling::{describe, health_problems};
-use crate::domain::auto_scaling::Group;
+use crate::domain::auto_scaling::{Group, HealthProblem};
 use crate::domain::time::Moment;
 
 /// The timeout of a read between an intent and its call. It leaves time for the call within the act window.
@@ -31,7 +31,7 @@ struct GroupPoller {
 struct PolledGroup {
     sent: Moment,
     group: Result<Group, String>,
-    health_problems: Option<Vec<String>>,
+    health_problems: Option<Vec<HealthProblem>>,
 }
 
 impl Driver {
@@ -51,7 +51,8 @@ impl Driver {
                 let group = describe(&*fleet, &name).await.map_err(|error| error.why);
                 let health_problems = match group.as_ref().ok().filter(|_| with_health) {
                     Some(group) => Some(health_problems(&*fleet, group).await.unwrap_or_else(|error| {
-                        vec![format!("the health of its members cannot be read: {}", error.why)]
+                        let text = format!("the health of its members cannot be read: {}", error.why);
+                        vec![HealthProblem::of_the_group(text)]
                     })),
                     None => None,
                 };
@@ -70,7 +71,7 @@ impl Driver {
             }
             self.signals.groups.observe(name, polled.sent, polled.group);
             if let Some(problems) = polled.health_problems {
-                self.signals.groups.observe_health(name, polled.sent, problems);
+                self.signals.groups.observe_member_health(name, polled.sent, problems);
             }
         }
     }

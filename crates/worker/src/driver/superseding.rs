@@ -1,10 +1,10 @@
 //! Reads what a superseded update and its successor need from each other.
 
 use super::Driver;
-use crate::aggregate::History;
+use crate::aggregate::{AdoptedGroup, History};
 use crate::domain::ids::{InstanceType, UpdateId};
 use crate::ports::ReadError;
-use crate::store::{fold_aggregate, read_page};
+use crate::store::{fold_aggregate, read_page, recent_admissions};
 
 /// The superseding update, and the instance type that it requests for the current node.
 #[derive(Default)]
@@ -37,12 +37,29 @@ impl Driver {
         let Some(superseded) = superseded.filter(|_| !matches!(self.signals.groups_to_adopt, Some(Ok(_)))) else {
             return;
         };
-        self.signals.groups_to_adopt = Some(match fold_aggregate(&*self.worker.log, superseded, self.now()).await {
-            Ok(update) => Ok(update.groups_left_to(self.update)),
-            // Its stream was deleted.
-            Err(ReadError::Refused { .. }) => Ok(Vec::new()),
-            Err(error @ (ReadError::Denied { .. } | ReadError::Unavailable { .. })) => Err(error.to_string()),
-        });
+        self.signals.groups_to_adopt = Some(self.groups_left_by(superseded).await.map_err(|error| error.to_string()));
+    }
+
+    /// Follows `supersedes` back through unplanned updates. Only the cluster's last planned update can have left a
+    /// group: after any later plan, a suspension may be someone else's.
+    async fn groups_left_by(&self, mut superseded: UpdateId) -> Result<Vec<AdoptedGroup>, ReadError> {
+        let (log, mut successor) = (&*self.worker.log, self.update);
+        let admitted = recent_admissions(log, &self.cluster).await?.ever;
+        for id in admitted.into_iter().rev().filter(|id| *id != self.update) {
+            let update = match fold_aggregate(log, id, self.now()).await {
+                // Its stream was deleted.
+                Err(ReadError::Refused { .. }) => break,
+                read => read?,
+            };
+            if update.state().plan.is_some() {
+                return Ok(update.groups_left_to(successor));
+            }
+            let earlier = update.state().request.as_ref().and_then(|request| request.supersedes);
+            if let Some(earlier) = earlier.filter(|_| id == superseded) {
+                (superseded, successor) = (earlier, id);
+            }
+        }
+        Ok(Vec::new())
     }
 
     /// The instance type that the superseding update requests for the current node.

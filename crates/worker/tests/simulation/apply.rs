@@ -37,7 +37,9 @@ pub enum Launch {
 pub fn draw(s: &mut Scenario) {
     let mut r = Random::named(s.seed, "apply");
     let acts = s.acts.iter().map(|(_, act)| act).chain(s.cued.iter().map(|(.., act)| act));
-    let requests = acts.filter(|act| matches!(act, Act::Command(Command::Supersede | Command::Rival))).count();
+    let requests = acts
+        .filter(|act| matches!(act, Act::Command(Command::Supersede | Command::SupersedePaused | Command::Rival)))
+        .count();
     if !(r.percent(30) || std::env::var_os("ESDB_ROLLOUT_APPLY").is_some()) || requests > 0 {
         return;
     }

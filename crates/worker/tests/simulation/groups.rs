@@ -43,18 +43,34 @@ pub enum Incident {
     Superseded,
     /// The event store hangs, and the group is then resumed from outside.
     LiftedWithoutStore,
+    /// The update is superseded by a scheduled one, which is superseded before its plan.
+    SupersededTwice,
+    /// The group is resumed from outside while the successor that has adopted it is paused.
+    LiftedAfterAdoption,
 }
 
 impl Incident {
     pub fn add_to(self, s: &mut Scenario, after: Duration) {
         let at = |delay, act| (Cue::SecondNode, Duration::from_secs(1) + delay, act);
         s.steered = true;
-        match self {
-            Self::Superseded => s.cued.extend([
+        let superseded = |command| {
+            [
                 at(Duration::ZERO, Act::Impairs(true)),
-                at(after, Act::Command(Command::Supersede)),
+                at(after, Act::Command(command)),
                 at(Duration::from_secs(150), Act::Impairs(false)),
-            ]),
+            ]
+        };
+        match self {
+            Self::Superseded => s.cued.extend(superseded(Command::Supersede)),
+            Self::SupersededTwice => {
+                s.cued.extend(superseded(Command::SupersedeLater));
+                s.cued.push((Cue::Superseded, Duration::from_secs(10) + after, Act::Command(Command::Supersede)));
+            }
+            Self::LiftedAfterAdoption => {
+                s.cued.retain(|(.., act)| *act != Act::OperatorResumesGroups);
+                s.cued.extend(superseded(Command::SupersedePaused));
+                s.cued.extend([Act::Impairs(false), Act::OperatorResumesGroups].map(|act| (Cue::Adoption, after, act)));
+            }
             Self::LiftedWithoutStore => {
                 let hangs = if s.store_elsewhere { Act::StoreFreezes } else { Act::FreezeLeader };
                 s.cued.retain(|(.., act)| *act != Act::OperatorResumesGroups);
@@ -79,6 +95,9 @@ pub fn draw(s: &mut Scenario) {
     let has_lift = s.cued.iter().any(|(.., act)| *act == Act::OperatorResumesGroups);
     if r.percent(if has_lift { 40 } else { 20 }) {
         let incident = if has_lift { Incident::LiftedWithoutStore } else { Incident::Superseded };
+        incident.add_to(s, r.millis(0, 8_000));
+    } else if r.percent(if has_lift { 40 } else { 20 }) {
+        let incident = if has_lift { Incident::LiftedAfterAdoption } else { Incident::SupersededTwice };
         incident.add_to(s, r.millis(0, 8_000));
     }
     let mut r = Random::named(s.seed, "leaving");

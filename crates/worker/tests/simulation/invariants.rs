@@ -982,7 +982,8 @@ impl Checker {
         self.check_runs(w, update, &entry);
         self.check_pending_restarts(&entry);
         self.check_hooks(update, &entry);
-        self.check_adoption(update, &entry);
+        self.check_adoption(w, update, &entry);
+        self.check_wait_for_replicas(w, update, &entry);
         self.check_gates(&entry);
         self.check_preconditions(w, &entry);
         self.excuse_unreachable_priority(&entry);

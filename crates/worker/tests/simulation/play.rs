@@ -358,6 +358,10 @@ impl Play {
             let has_come = match cue {
                 Cue::Crash => self.crashed,
                 Cue::Suspension => self.is_recorded("GroupSuspended"),
+                Cue::Superseded => self.is_recorded("UpdateSuperseded"),
+                Cue::Adoption => {
+                    self.shared.checker(|c| c.histories.values().flatten().any(|e| e.data["adoptedGroups"].is_array()))
+                }
                 Cue::Election => self.is_recorded("ElectionRequested"),
                 Cue::CanaryLeads => self.is_recorded("CanaryStarted"),
                 Cue::DataDoubt => self.shared.checker(|c| !c.unreviewed_doubts.is_empty()),
@@ -727,16 +731,25 @@ impl Play {
                     Command::Retry => ("RetryRequested", json!({ "answers": 0, "by": operator::APPROVER }), update),
                     Command::Garbage => ("PauseRequested", json!("text"), update),
                     Command::SecondRequest => ("UpdateRequested", self.scenario.request.clone(), update),
-                    Command::Supersede | Command::SupersedeWith(_) => {
+                    Command::Supersede
+                    | Command::SupersedeWith(_)
+                    | Command::SupersedeLater
+                    | Command::SupersedePaused => {
                         self.superseding += 1;
                         let new = Uuid::from_u128(update.as_u128() + 0x10 * self.superseding);
                         let mut request = self.scenario.request.clone();
                         if let Command::SupersedeWith(target) = command {
                             request["targetInstanceType"] = json!(target);
                         }
+                        if command == Command::SupersedeLater {
+                            let start: jiff::Timestamp = "2026-01-01T00:02:00Z".parse().unwrap();
+                            request["notBefore"] = json!(start + self.shared.cluster.with(|w| w.now()));
+                        }
+                        let pause =
+                            (command == Command::SupersedePaused).then(|| ("PauseRequested", json!({ "by": "ann" })));
                         request["supersedes"] = json!(self.shared.checker(|c| c.active).unwrap_or(update));
                         let waived = self.scenario.successor_waives.map(|check| ("CheckWaived", waiver(check)));
-                        let events = [("UpdateRequested", request)].into_iter().chain(waived).collect();
+                        let events = [("UpdateRequested", request)].into_iter().chain(waived).chain(pause).collect();
                         return self.append_all(UpdateId(new).stream(), events, None);
                     }
                     Command::Rival => ("UpdateRequested", self.scenario.request.clone(), Uuid::from_u128(0xabc0_0002)),

@@ -106,6 +106,10 @@ pub enum Cue {
     SecondNode,
     /// The suspension of an Auto Scaling group is recorded.
     Suspension,
+    /// An update has ended as superseded.
+    Superseded,
+    /// A plan has adopted an Auto Scaling group.
+    Adoption,
     /// A node has caught up without its data.
     DataLoss,
     /// A node has caught up, and its data could not be verified.
@@ -143,6 +147,10 @@ pub enum Command {
     Supersede,
     /// The same with another target type.
     SupersedeWith(&'static str),
+    /// The same, to start in two minutes.
+    SupersedeLater,
+    /// The same, paused from the start.
+    SupersedePaused,
 }
 
 /// The rate of each fault between a worker and the world, in percent. 0 disables a fault.

@@ -231,8 +231,14 @@ fn setups() -> Vec<Setup> {
         all.extend(matches!(operation, Resize).then(|| Setup { group: true, leaving: true, ..setup(0) }));
         if operation == Resize {
             all.push(Setup { apply: Some(Apply::Superseded), group: true, ..setup(1) });
-            let incidents = [Incident::Superseded, Incident::LiftedWithoutStore];
+            let incidents = [
+                Incident::Superseded,
+                Incident::LiftedWithoutStore,
+                Incident::SupersededTwice,
+                Incident::LiftedAfterAdoption,
+            ];
             all.extend(incidents.map(|incident| Setup { group: true, incident: Some(incident), ..setup(0) }));
+            all.push(Setup { group: true, replica: Some(lasting::Damage::Killed), ..setup(0) });
             let canaries =
                 [(Canary::Passes, 1), (Canary::TooSmall, 1), (Canary::PassesOfFive, 0), (Canary::TooSmallOfFive, 0)];
             all.extend(canaries.map(|(canary, bits)| Setup { canary: Some(canary), ..setup(bits) }));
@@ -453,7 +459,7 @@ impl Case {
         }
         (s.heal_at, s.ends_within, s.respawn) = (ENDS_WITHIN, Duration::ZERO, Duration::from_secs(3));
         self.setup.incident.iter().for_each(|incident| incident.add_to(&mut s, Duration::from_secs(2)));
-        if self.setup.incident == Some(Incident::LiftedWithoutStore) {
+        if matches!(self.setup.incident, Some(Incident::LiftedWithoutStore | Incident::LiftedAfterAdoption)) {
             // A lift needs an operator.
             (s.heal_at, s.ends_within) = (Duration::from_secs(150), ENDS_WITHIN);
         }
@@ -477,7 +483,11 @@ impl Case {
         }
         if let Some(incident) = self.setup.incident {
             // The invariants judge the group. A crash or a command may avoid the incident, or lose the race.
-            let event = if incident == Incident::Superseded { "GroupLeftSuspended" } else { "GroupSuspensionRestored" };
+            let event = match incident {
+                Incident::Superseded | Incident::SupersededTwice => "GroupLeftSuspended",
+                Incident::LiftedWithoutStore => "GroupSuspensionRestored",
+                Incident::LiftedAfterAdoption => "GroupSuspensionLifted",
+            };
             let is_right = played.trace.contains(event) && !played.trace.contains("its group terminates");
             let is_due = command.is_none() && self.crash.is_none();
             return (is_due && !is_right).then(|| format!("{event} is not recorded, or a member was terminated"));

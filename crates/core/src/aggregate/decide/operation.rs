@@ -37,8 +37,8 @@ impl Deciding<'_> {
             Ok(losses) => (self.configured_hooks(), losses),
             Err(wait) => return *wait,
         };
-        let adopted_groups = match self.groups_to_adopt() {
-            Ok(groups) => groups,
+        let (adopted_groups, observed_groups) = match self.adoption() {
+            Ok(adoption) => adoption,
             Err(wait) => return *wait,
         };
         let extension = |event: &Event| match event {
@@ -66,9 +66,8 @@ impl Deciding<'_> {
             }
             _ => None,
         };
-        Decision::Record(
-            self.proposed().iter().map(|e| NewEntry::Released(Box::new(e.clone()), extension(e))).collect(),
-        )
+        let entries = self.proposed().iter().map(|e| NewEntry::Released(Box::new(e.clone()), extension(e)));
+        Decision::Record(entries.chain(observed_groups).collect())
     }
 
     /// The lifecycle's proposal, adapted to this operation and its options.

@@ -65,6 +65,8 @@ impl GroupsState {
                 let group = self.by_name.entry(adopted.group.clone()).or_default();
                 (group.nodes, group.changed_at) = (adopted.nodes.clone(), folded.recorded.seen);
                 group.ours.extend(adopted.processes.iter().cloned());
+                // A `GroupObserved` follows, unless the group was unreadable or an older worker made the plan.
+                group.is_protected = protects_members(&group.ours);
             }
         }
         let Some((name, extension)) = folded.extension.and_then(|e| Some((e.group()?, e))) else { return };

@@ -100,7 +100,7 @@ fn acknowledge(unanswered: &UnansweredCommand, state: &State, id: &dyn Display) 
             Code::NOTHING_TO_RETRY,
             "the update is being cancelled",
             "",
-            "no action is needed: the update ends automatically once its current node is back in service",
+            "no action is needed: the update ends automatically",
         ),
         Event::RetryRequested(c) => {
             let found = format!("the update is not waiting for a retry of revision {}", c.answers);

@@ -16,6 +16,9 @@ use super::{ACT_WINDOW, Checker, Entry, operation};
 /// A node passes the load balancer's health check within this time after its process has started.
 const HEALTHY_AFTER: Duration = Duration::from_secs(60);
 
+/// The longest time from the read of a group to the plan that adopts it.
+const ADOPTS_WITHIN: Duration = Duration::from_secs(15);
+
 #[derive(Debug, Default)]
 pub(super) struct GroupTruth {
     /// The processes that each group's owner has suspended.
@@ -38,6 +41,10 @@ pub(super) struct GroupTruth {
 
 pub(super) fn is_protected(w: &World, group: &str) -> bool {
     ["HealthCheck", "ReplaceUnhealthy"].iter().all(|process| w.groups()[group].suspended.contains(*process))
+}
+
+fn is_planned(history: &[Entry]) -> bool {
+    history.iter().any(|e| e.kind == "UpdatePlanned")
 }
 
 fn is_alert(e: &Entry) -> bool {
@@ -63,7 +70,12 @@ impl Checker {
     pub fn lift_suspensions(&mut self, w: &mut World) {
         let last_event = |name: &str| self.history().iter().rfind(|e| e.text("group") == name);
         let is_confirmed = |e: &Entry| e.kind == "GroupSuspended" && e.text("outcome") == "succeeded";
-        let known = w.groups().keys().filter(|name| last_event(name).is_some_and(is_confirmed));
+        let is_adopted = |name: &str| {
+            self.history().iter().flat_map(|e| e.list("adoptedGroups")).any(|adopted| adopted["group"] == name)
+                && last_event(name).is_none_or(|e| e.kind == "GroupObserved")
+                && is_protected(w, name)
+        };
+        let known = w.groups().keys().filter(|name| last_event(name).is_some_and(is_confirmed) || is_adopted(name));
         let known: BTreeSet<String> = known.cloned().collect();
         let is_down = |n: &usize| w.instance_state(*n) != InstanceState::Running;
         let is_exposed = |n: &usize| is_down(n) || w.is_stuck(*n) || w.process_age(*n) < HEALTHY_AFTER;
@@ -194,8 +206,40 @@ impl Checker {
         }
     }
 
+    /// The `GroupLeftSuspended` events that name this update, or an unplanned one that it supersedes.
+    fn left_to(&self, update: Uuid) -> Vec<&Entry> {
+        let superseded = |id: &Uuid| {
+            let id: Uuid = self.histories.get(id)?.first()?.text("supersedes").parse().ok()?;
+            (!is_planned(self.histories.get(&id)?)).then_some(id)
+        };
+        let chain = Vec::from_iter(std::iter::successors(Some(update), superseded).map(|id| id.to_string()));
+        self.histories.values().flatten().filter(|e| chain.iter().any(|id| id == e.text("successor"))).collect()
+    }
+
+    /// The replicas that an update has left out, and that do not respond.
+    fn dead_replicas(&self, w: &World, history: &[Entry]) -> Vec<usize> {
+        let leaves_out = |e: &Entry, name: &str| match e.kind.as_str() {
+            "UpdatePlanned" => e.list("order").all(|node| node != name),
+            kind => e.text("node") == name && (kind == "ReplicaLeftOut" || e.text("code") == "replicaLeftOut"),
+        };
+        let dead = (self.voters..self.nodes.len()).filter(|n| !super::responds(w, *n));
+        dead.filter(|n| history.iter().any(|e| leaves_out(e, &self.names[*n]))).collect()
+    }
+
+    /// Checks the newest event. No update waits for a group in which only such replicas are unhealthy.
+    pub(super) fn check_wait_for_replicas(&mut self, w: &World, update: Uuid, entry: &Entry) {
+        if entry.kind != "UpdateParked" || entry.text("code") != "groupNotResumed" || self.groups.lifted_at.is_some() {
+            return;
+        }
+        let dead = self.dead_replicas(w, &self.histories[&update]);
+        let is_healthy = |n: usize| !self.is_broken(n) && super::responds(w, n) && w.process_age(n) > 5 * HEALTHY_AFTER;
+        if !dead.is_empty() && (0..self.nodes.len()).all(|n| dead.contains(&n) || is_healthy(n)) {
+            self.violation("resumed", entry.at, "the update waits for a replica that it has left out".into());
+        }
+    }
+
     /// Checks the newest event. A superseded update does not wait for its group, and only its successor adopts it.
-    pub(super) fn check_adoption(&mut self, update: Uuid, entry: &Entry) {
+    pub(super) fn check_adoption(&mut self, w: &World, update: Uuid, entry: &Entry) {
         let history = &self.histories[&update];
         let claims = history.iter().filter(|e| e.kind == "CancelRequested").map(|e| e.text("supersededBy"));
         let successor = claims.rev().find(|id| !id.is_empty()).unwrap_or_default();
@@ -206,13 +250,20 @@ impl Checker {
             }
             "GroupLeftSuspended" if entry.text("successor") != successor => "a group is left to the wrong update",
             "UpdatePlanned" => {
-                let id = update.to_string();
-                let left = self.histories.values().flatten().filter(|e| e.text("successor") == id).map(|e| &e.data);
-                let duty = |of: &Value| format!("{} {}", of["group"], of["processes"]);
-                if BTreeSet::from_iter(left.map(duty)) == entry.list("adoptedGroups").map(duty).collect() {
+                let duties = |of: &Value| {
+                    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+                    Vec::from_iter(
+                        of["processes"].as_array().into_iter().flatten().map(|p| (text(&of["group"]), text(p))),
+                    )
+                };
+                let left: BTreeSet<_> = self.left_to(update).into_iter().flat_map(|e| duties(&e.data)).collect();
+                let adopted: BTreeSet<_> = entry.list("adoptedGroups").flat_map(duties).collect();
+                let suspended = left.iter().filter(|(group, process)| w.groups()[group].suspended.contains(process));
+                let just_lifted = self.groups.lifted_at.is_some_and(|at| w.now() <= at + ADOPTS_WITHIN);
+                if suspended.eq(&adopted) || just_lifted && adopted.is_subset(&left) {
                     return;
                 }
-                "the plan does not adopt exactly what was left to it"
+                "the plan does not adopt exactly what was left to it and is still suspended"
             }
             _ => return,
         };
@@ -239,12 +290,11 @@ impl Checker {
                 (0..self.nodes.len()).any(|n| self.is_broken(n) && is_member(n) && self.was_silent_since(n, parked_at));
             let is_excused =
                 (self.groups.lifted_at.is_some() || has_broken_member) && self.histories.values().any(reports);
-            // The alert of a superseded update stands if its successor never gets a plan.
-            let is_unplanned = |h: &Vec<Entry>| h.iter().all(|e| e.kind != "UpdatePlanned");
-            let is_unadopted = self.histories.values().flatten().any(|e| {
-                let successor = e.text("successor").parse().ok().and_then(|id: Uuid| self.histories.get(&id));
-                e.kind == "GroupLeftSuspended" && e.text("group") == name && successor.is_some_and(is_unplanned)
-            });
+            // The alert of a superseded update stands if no successor gets a plan.
+            let planned = self.histories.iter().filter(|(_, history)| is_planned(history));
+            let adopted = Vec::from_iter(planned.flat_map(|(id, _)| self.left_to(*id)).map(|e| e.id));
+            let mut left = self.histories.values().flatten().filter(|e| !e.text("successor").is_empty());
+            let is_unadopted = left.any(|e| e.text("group") == name && !adopted.contains(&e.id));
             let is_excused = is_excused || is_unadopted;
             let mut changed = group.suspended.symmetric_difference(&self.groups.by_owner[name]);
             if changed.any(|process| !self.is_suspended_unknown_to_the_stream(name, process)) && !is_excused {

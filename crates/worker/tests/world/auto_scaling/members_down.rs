@@ -1,7 +1,7 @@
 //! Groups with a member that stays down: a superseding update, a cancellation, and a lift without a quorum.
 
 use esdb_rollout_core::domain::ids::UpdateId;
-use esdb_rollout_core::update::event::UpdateRequested;
+use esdb_rollout_core::update::event::{UpdateRequested, Window};
 
 use super::*;
 
@@ -21,10 +21,18 @@ impl Resize {
 
     /// Requests a resize of the dead follower.
     async fn then(&self, number: u128, target: &str, supersedes: Option<UpdateId>) -> Self {
+        self.then_with(number, UpdateRequested { supersedes, ..esdb_rollout_rig::request(target) }).await
+    }
+
+    fn successor(&self) -> UpdateRequested {
+        UpdateRequested { supersedes: Some(self.rig.update), ..esdb_rollout_rig::request("m6i.xlarge") }
+    }
+
+    async fn then_with(&self, number: u128, request: UpdateRequested) -> Self {
         let rig = Rig { update: UpdateId(uuid::Uuid::from_u128(number)), ..self.rig.share() };
         let dead = self.rig.world.with(|w| (0..3).find(|n| !w.live(*n))).unwrap();
         let nodes = Some(vec![format!("esdb-{}", dead + 1).as_str().into()]);
-        rig.append(UpdateRequested { supersedes, nodes, ..esdb_rollout_rig::request(target) }.into(), number).await;
+        rig.append(UpdateRequested { nodes, ..request }.into(), number).await;
         Self { rig, _stop: self._stop.clone() }
     }
 }
@@ -86,4 +94,94 @@ async fn a_lift_is_undone_without_a_quorum_and_recorded_afterwards() {
         resize.rig.ended(10 * MINUTE).await;
         assert_eq!(world.with(|w| group(w).suspended.clone()), BTreeSet::new());
     }
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_successor_guards_the_suspension_while_it_waits_for_its_window() {
+    let old = Resize::with_a_dead_follower().await;
+    let world = &old.rig.world;
+    world.with(|w| w.stop_instances(&[w.instance_of((0..3).find(|n| !w.live(*n)).unwrap()).clone()]).unwrap());
+    let window = Some(Window { cron: "0 2 * * SAT".into(), minutes: 60, time_zone: "UTC".into() });
+    let new = old.then_with(7, UpdateRequested { window, ..old.successor() }).await;
+    new.rig.until("UpdatePlanned", 1).await;
+    sleep(MINUTE).await;
+    // The update is parked after the first lift.
+    for _ in 0..3 {
+        world.with(|w| (0..4).for_each(|n| w.set_member_health(n, true)));
+        world.with(|w| suspend(w, &[]));
+        sleep(23 * SECOND).await;
+        let history = new.history().await;
+        let parked = history.state().parked.as_ref().map(|parked| parked.code.as_str());
+        let found = world.with(|w| (parked, w.terminated_by_groups().len(), group(w).suspended.len()));
+        assert_eq!(found, (Some("groupSuspensionLifted"), 0, OURS.len()), "{}", lines(history.recorded()));
+    }
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn what_is_still_suspended_is_adopted_through_unplanned_updates() {
+    let mut last = Resize::with_a_dead_follower().await;
+    for number in [7, 8] {
+        let not_before = Some(last.rig.clock.wall() + 600 * MINUTE);
+        last = last.then_with(number, UpdateRequested { not_before, ..last.successor() }).await;
+        sleep(MINUTE / 2).await;
+    }
+    // The owner resumes one process before the plan, and has a reason of their own to suspend it afterwards.
+    last.rig.world.with(|w| group(w).suspended.remove("InstanceRefresh"));
+    let last = last.then_with(9, last.successor()).await;
+    last.rig.until("UpdatePlanned", 1).await;
+    last.rig.world.with(|w| group(w).suspended.insert("InstanceRefresh".into()));
+    last.expect(5 * MINUTE, "completed", 2, &["AZRebalance", "InstanceRefresh"]).await;
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn the_end_waits_for_no_replica_that_was_left_out_unless_it_is_back() {
+    for (end, is_back) in [("cancelled", false), ("completed", false), ("cancelled", true)] {
+        let resize = Resize::start(GroupAccess::Suspend, |_| ()).await;
+        let rig = &resize.rig;
+        rig.until("InstanceStopRequested", 2).await;
+        rig.world.with(|w| w.shutdown(3));
+        rig.until("UpdateParked", 1).await;
+        resize.retry().await;
+        rig.until("InstanceStopRequested", 3).await;
+        if is_back {
+            rig.world.with(|w| w.reboot_instance(&w.instance_of(3).clone()).unwrap());
+        }
+        if end == "cancelled" {
+            rig.append(CancelRequested::default().into(), 2).await;
+        }
+        let (recorded, state) = rig.ended(6 * MINUTE).await;
+        let warns = resize.history().await.update().warnings().iter().any(|w| w.code == "groupNotResumed");
+        let found = rig.world.with(|w| (verdict_word(&state), warns, group(w).suspended.is_empty()));
+        assert_eq!(found, (end, !is_back, is_back), "{}", lines(&recorded));
+    }
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_cancelled_update_without_a_node_says_that_it_waits_for_its_group() {
+    let Resize { rig, _stop } = Resize::with_a_dead_follower().await;
+    rig.append(CancelRequested::default().into(), 2).await;
+    let mut said = String::new();
+    for _ in 0..30 {
+        let state = esdb_rollout_core::update::state::fold(&rig.history().await);
+        said += &esdb_rollout_views::why::why(rig.update, &state, rig.clock.wall()).unwrap().detail;
+        sleep(SECOND).await;
+    }
+    assert!(said.contains(GROUP) && !said.contains("current node"), "{said}");
+}
+
+/// A scavenge's preflight checks do not need the group.
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_group_that_stays_unreadable_is_adopted_as_it_was_left() {
+    let old = Resize::start(GroupAccess::Suspend, |_| ()).await;
+    old.rig.until("InstanceStopped", 1).await;
+    old.rig.world.with(|w| deny(w, "DescribeAutoScalingGroups"));
+    let (id, event_type) = (uuid::Uuid::from_u128(7), "UpdateRequested".into());
+    let data = json!({ "cluster": "prod", "strategy": "Scavenge", "supersedes": old.rig.update });
+    let new = Resize { rig: Rig { update: UpdateId(id), ..old.rig }, ..old };
+    let event = NewEvent { id, event_type, data, metadata: json!({}) };
+    new.rig.log.append(&new.rig.update.stream(), Expected::NoStream, vec![event]).await.unwrap();
+    new.rig.until("UpdatePlanned", 1).await;
+    new.rig.world.with(|w| w.facts_mut().denied.clear());
+    new.rig.ended(10 * MINUTE).await;
+    new.expect(Duration::ZERO, "completed", 1, &[]).await;
 }

@@ -5,10 +5,12 @@
 //! - `protect.rs` suspends a group before its first member is selected, and reads the suspension back before every
 //!   call that takes a member down. It also detects a suspension that was *lifted*: resumed outside the update.
 //! - `recovery.rs` allows a suspension while the event store has no leader, and records it afterwards.
+//! - `adopt.rs` takes over what a superseded update left suspended.
 //! - `leaving.rs` keeps a voter up while another one is leaving its group.
 //! - `resume.rs` is the cleanup that resumes the group before the update ends.
 //! - This file has what they share: the polls, and the calls with their outcomes.
 
+mod adopt;
 mod leaving;
 mod protect;
 mod recovery;
@@ -75,7 +77,8 @@ impl Deciding<'_> {
         let needed = node.flat_map(|node| self.groups_of_other_voters(node).chain(self.group_of(node)));
         let recorded = self.update.groups.by_name.keys().map(String::as_str);
         let groups: BTreeSet<String> = recorded.chain(needed).map(str::to_owned).collect();
-        let is_out = current.is_some_and(|current| current.step.out_of_service());
+        let is_out = current.is_some_and(|current| current.step.out_of_service())
+            || self.update.outages().iter().any(|outage| outage.until.is_none());
         let is_changing = self.update.groups.by_name.values().any(|group| group.open.is_some());
         let is_idle = !is_out && !is_changing && (self.state.parked.is_some() || self.state.stands_still());
         // A superseded update does not wait for health results that have become too old.

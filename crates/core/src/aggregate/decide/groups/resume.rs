@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use super::super::Deciding;
 use crate::aggregate::fold::GroupState;
-use crate::aggregate::{AdoptedGroup, Decision, GateName, GroupLeftSuspended, GroupResumeRequested};
-use crate::domain::auto_scaling::processes_command;
-use crate::domain::reason::Code;
-use crate::update::event::Event;
+use crate::aggregate::{Decision, GateName, GroupLeftSuspended, GroupResumeRequested};
+use crate::domain::auto_scaling::{HealthProblem, processes_command};
+use crate::domain::ids::InstanceId;
+use crate::domain::reason::{Code, REPLICA_LEFT_OUT};
+use crate::update::event::{Event, Role};
 use crate::update::limits::{PERSON_AFTER, TAKE_OVER_QUIET};
 
 /// The update parks if a group cannot be resumed for this long. EC2's status checks and a load balancer's default
@@ -29,17 +30,11 @@ enum Resumption {
     Pending,
     /// The group must not or cannot be resumed now, for this reason.
     Blocked(String),
+    /// Only replicas that the update has left out would fail the health checks, so waiting would not help.
+    BlockedByReplicas(String),
 }
 
 impl Deciding<'_> {
-    /// The groups that the plan adopts from the superseded update. `Err`: the wait while they are unknown.
-    pub(in crate::aggregate::decide) fn groups_to_adopt(&self) -> Result<Vec<AdoptedGroup>, Box<Decision>> {
-        let groups = self.signals.groups_to_adopt.clone().unwrap_or(Ok(Vec::new()));
-        groups.map_err(|error| {
-            Box::new(self.wait(None, Code::STORE_AWAY, format!("cannot read the superseded update: {error}")))
-        })
-    }
-
     /// The next step in resuming the groups, which must be done before the update's final event. `None` if the update
     /// is not about to end, or if nothing is left to do.
     pub(in crate::aggregate::decide) fn resume_groups(&self) -> Option<Decision> {
@@ -59,6 +54,7 @@ impl Deciding<'_> {
                     return Some(Decision::record(GroupResumeRequested { group: name.clone(), processes }));
                 }
                 Resumption::Pending => return Some(self.await_resume(name)),
+                Resumption::BlockedByReplicas(reason) => return Some(self.leave_suspended(name, state, reason)),
                 Resumption::Blocked(reason) => blocked = blocked.or(Some((name, state, reason))),
             }
         }
@@ -86,7 +82,15 @@ impl Deciding<'_> {
         }
         let health = self.signals.groups.get(name).and_then(|reads| reads.health.as_ref());
         match (health.filter(|(at, _)| *at >= self.read_horizon(name)), &state.failures) {
-            (Some((_, problems)), _) if !problems.is_empty() => Resumption::Blocked(problems.join("; ")),
+            (Some((_, problems)), _) if !problems.is_empty() => {
+                let reason = Vec::from_iter(problems.iter().map(|problem| &*problem.text)).join("; ");
+                let is_left_out =
+                    |problem: &HealthProblem| problem.member.as_ref().is_some_and(|id| self.ends_without(id));
+                match problems.iter().all(is_left_out) {
+                    true => Resumption::BlockedByReplicas(reason),
+                    false => Resumption::Blocked(reason),
+                }
+            }
             (Some((at, _)), _) if self.now.since(*at) <= HEALTH_MAX_AGE && self.may_call(state) => {
                 Resumption::Ready(processes)
             }
@@ -94,6 +98,28 @@ impl Deciding<'_> {
             (Some(_), None) => Resumption::Blocked("the health of its members is being read again".into()),
             (None, None) => Resumption::Pending,
         }
+    }
+
+    /// Whether this is the instance of a replica that was left out, and that the final event lists as not running.
+    fn ends_without(&self, instance: &InstanceId) -> bool {
+        let Some(plan) = &self.state.plan else { return false };
+        let replica = plan.members.iter().find(|m| m.instance == *instance && m.role == Role::ReadOnlyReplica);
+        let Some(node) = replica.map(|replica| &replica.node) else { return false };
+        let is_left_out = !plan.order.contains(node)
+            || self.update.warnings.iter().any(|warning| warning.code == REPLICA_LEFT_OUT && warning.node == *node);
+        is_left_out
+            && self.proposed().iter().any(|event| match event {
+                Event::UpdateCompleted(end) => end.not_running.contains(node),
+                Event::UpdateCancelled(end) => end.not_running.contains(node),
+                Event::UpdateFailed(end) => end.not_running.contains(node),
+                _ => false,
+            })
+    }
+
+    fn leave_suspended(&self, name: &str, state: &GroupState, reason: String) -> Decision {
+        let (node, successor) = (state.nodes.first().cloned().unwrap_or_default(), self.update.successor);
+        let processes = state.to_resume().into_iter().cloned().collect();
+        Decision::record(GroupLeftSuspended { group: name.to_owned(), node, processes, reason, successor })
     }
 
     fn await_resume(&self, name: &str) -> Decision {
@@ -109,22 +135,20 @@ impl Deciding<'_> {
         let is_parked = self.is_parked(gate, Code::GROUP_NOT_RESUMED);
         // A cancelled or failed update must free its cluster, so it ends once the alert has had time to be sent.
         let gives_up = !completes && is_parked && waited > PARKS_AFTER + PERSON_AFTER;
-        let processes = state.to_resume().into_iter().cloned().collect();
         let successor = self.update.successor;
         let is_in_flight = state.open.as_ref().is_some_and(|call| self.now.since(call.intent.seen) < TAKE_OVER_QUIET);
         if successor.is_some() && is_in_flight {
             return self.await_resume(name);
         }
         if successor.is_some() || gives_up || self.is_overridden(GateName::GroupResume) {
-            let node = state.nodes.first().cloned().unwrap_or_default();
-            return Decision::record(GroupLeftSuspended { group: name.to_owned(), node, processes, reason, successor });
+            return self.leave_suspended(name, state, reason);
         }
         if waited < PARKS_AFTER && !is_parked {
             let minutes = PARKS_AFTER.as_secs() / 60;
             let detail = format!("{found}; the worker alerts after waiting for {minutes} minutes");
             return self.delay(None, Code::GROUP_NOT_RESUMED, detail);
         }
-        let resume = processes_command("resume", name, &processes);
+        let resume = processes_command("resume", name, state.to_resume());
         let remedy = match completes {
             true => format!(
                 "fix the cause, and the worker resumes the group; to end the update and leave the group suspended: \

@@ -1,0 +1,46 @@
+//! Takes over the processes that a superseded update left suspended.
+
+use std::time::Duration;
+
+use super::super::Deciding;
+use super::POLL_EVERY;
+use crate::aggregate::{AdoptedGroup, Decision, GroupObserved, NewEntry, Query};
+use crate::domain::reason::Code;
+use crate::domain::time::Moment;
+
+/// The maximum age of the read on which an adoption is based. It allows for slow reads of several groups.
+const READ_MAX_AGE: Duration = Duration::from_secs(10);
+/// A group that stays unreadable for this long is adopted as it was left, because the update may be an urgent repair.
+const UNREADABLE_MAX: Duration = Duration::from_secs(30);
+
+impl Deciding<'_> {
+    /// The groups that the plan adopts, and the observations to record after the plan, from which on they are guarded.
+    /// `Err`: the step to take while they are unknown.
+    pub(in crate::aggregate::decide) fn adoption(&self) -> Result<(Vec<AdoptedGroup>, Vec<NewEntry>), Box<Decision>> {
+        let unread = |error| self.wait(None, Code::STORE_AWAY, format!("cannot read the superseded update: {error}"));
+        let mut groups = self.signals.groups_to_adopt.clone().unwrap_or(Ok(Vec::new())).map_err(unread)?;
+        let (watch, mut observations) = (&self.signals.groups, Vec::new());
+        for AdoptedGroup { group, nodes, processes } in &mut groups {
+            let Some(read) = watch.described_since(group, Moment(self.now.0.saturating_sub(READ_MAX_AGE))) else {
+                self.read_for_adoption(group).map_or(Ok(()), Err)?;
+                continue;
+            };
+            processes.retain(|process| read.suspended.contains(process));
+            let suspended = read.suspended.iter().cloned().collect();
+            observations.push(GroupObserved { group: group.clone(), nodes: nodes.clone(), suspended }.into());
+        }
+        groups.retain(|group| !group.processes.is_empty());
+        Ok((groups, observations))
+    }
+
+    /// The next step towards a fresh read of a group. `None` once the plan no longer waits for it.
+    fn read_for_adoption(&self, name: &str) -> Option<Decision> {
+        match self.signals.groups.get(name).and_then(|reads| reads.failing_since.zip(reads.attempted.as_ref())) {
+            Some((since, (last, _))) if last.since(since) >= UNREADABLE_MAX => None,
+            Some((_, (last, Some(error)))) if self.now.since(*last) < POLL_EVERY => {
+                Some(self.wait(None, Code::SURVEYING, format!("cannot read Auto Scaling group {name}: {error}")))
+            }
+            Some(_) | None => Some(Decision::Observe(Query::Group(name.to_owned()))),
+        }
+    }
+}
