@@ -35,6 +35,8 @@ pub(super) struct GroupTruth {
     /// The nodes that the lift put at risk: the current one, and those that were down or had just returned. Also
     /// those that failed while no worker could undo the lift.
     exposed: BTreeSet<usize>,
+    /// The groups that were left suspended while a replica that had been left out was dead.
+    left_for_a_replica: BTreeSet<String>,
     /// When each member that waits in a termination hook entered it.
     leaving: BTreeMap<usize, Duration>,
 }
@@ -228,6 +230,11 @@ impl Checker {
 
     /// Checks the newest event. No update waits for a group in which only such replicas are unhealthy.
     pub(super) fn check_wait_for_replicas(&mut self, w: &World, update: Uuid, entry: &Entry) {
+        if entry.kind == "GroupLeftSuspended" {
+            let group_of = |n: usize| w.facts().instances[n].auto_scaling_group.clone();
+            let groups = self.dead_replicas(w, &self.histories[&update]).into_iter().filter_map(group_of);
+            self.groups.left_for_a_replica.extend(groups.filter(|group| group == entry.text("group")));
+        }
         if entry.kind != "UpdateParked" || entry.text("code") != "groupNotResumed" || self.groups.lifted_at.is_some() {
             return;
         }
@@ -295,7 +302,7 @@ impl Checker {
             let adopted = Vec::from_iter(planned.flat_map(|(id, _)| self.left_to(*id)).map(|e| e.id));
             let mut left = self.histories.values().flatten().filter(|e| !e.text("successor").is_empty());
             let is_unadopted = left.any(|e| e.text("group") == name && !adopted.contains(&e.id));
-            let is_excused = is_excused || is_unadopted;
+            let is_excused = is_excused || is_unadopted || self.groups.left_for_a_replica.contains(name);
             let mut changed = group.suspended.symmetric_difference(&self.groups.by_owner[name]);
             if changed.any(|process| !self.is_suspended_unknown_to_the_stream(name, process)) && !is_excused {
                 let what =
