@@ -757,7 +757,7 @@
         if (!s.worker && s.request.supersedes) { return { code: "waitsForSuperseded", detail: "update " + s.request.supersedes + " must have ended first" }; }
         if (!s.worker) { return { code: "noWorker", detail: "no worker has taken it" }; }
         if (s.inHand) { return null; }
-        if (s.cancelled) { return { code: "cancelling", detail: "it ends once its current node is back in service" }; }
+        if (s.cancelled) { return { code: "cancelling", detail: "it ends after its cleanup" }; }
         if (goesBack(s) && s.spec.operation.name !== "resize") { return { code: "rollingBack", detail: "only a resize can be undone, so the update ends" }; }
         if (goesBack(s)) { return { code: "rollingBack", detail: "the nodes done so far are brought back to their old types" }; }
         return null;
