@@ -222,7 +222,7 @@ impl HttpAdmin {
             if let Some(Credentials { user, password }) = credentials {
                 request = request.basic_auth(user, Some(password));
             }
-            request.send()
+            request.timeout(self.time_out).send()
         };
         let mut response = self.call_with_renewal(node, &what, send).await?;
         self.clock.observe(response.headers().get(DATE).map(HeaderValue::as_bytes));
@@ -320,18 +320,6 @@ impl HttpAdmin {
                 Err(refused_with(node, what.to_owned(), 404))
             }
             (Err(error), _) => Err(error),
-        }
-    }
-
-    /// Whether the node's gossip requires authentication (`OverrideAnonymousEndpointAccessForGossip`).
-    ///
-    /// # Errors
-    /// Fails if gossip cannot be read for any other reason.
-    pub(super) async fn gossip_requires_auth(&self, node: &Address) -> Result<bool, NodeError> {
-        match self.view(node, None).await {
-            Ok(_) => Ok(false),
-            Err(NodeError::Status { status: 401 | 403, .. }) => Ok(true),
-            Err(error) => Err(error),
         }
     }
 

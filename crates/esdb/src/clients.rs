@@ -17,7 +17,7 @@ use esdb_rollout_core::domain::ids::Address;
 /// The minimum interval between renewals, so that a certificate that stays invalid does not cause constant file reads.
 const MIN_RENEWAL_INTERVAL: Duration = Duration::from_secs(5);
 /// The timeout for checking whether a node uses the opposite TLS setting.
-const TLS_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
+const TLS_CHECK_TIMEOUT: Duration = Duration::from_millis(1500);
 
 /// The settings from which clients are built.
 #[derive(Clone, Debug)]

@@ -1,6 +1,7 @@
 //! Validates the connection string and rebuilds it for the `eventstore` crate, whose own parser accepts mistakes.
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use eventstore::ClientSettings;
 
@@ -227,9 +228,14 @@ impl Target {
     ///
     /// - `maxDiscoverAttempts` is small because this adapter retries. With a value of 1, the client cannot connect.
     /// - `discoveryInterval` is short because the client sleeps for it before every connect, including the first.
+    /// - `gossipTimeout` also limits each connection, including one after a redirect.
     /// - `defaultDeadline` is only a hint to the server.
     /// - Credentials are passed per call, because the client does not percent-decode those in a connection string.
-    pub(super) fn settings(&self, connect_to: ConnectTo<'_>) -> Result<ClientSettings, ClientConfigError> {
+    pub(super) fn settings(
+        &self,
+        connect_to: ConnectTo<'_>,
+        connect_timeout: Duration,
+    ) -> Result<ClientSettings, ClientConfigError> {
         let (scheme, hosts, preference) = match connect_to {
             ConnectTo::Leader(seeds) => {
                 let hosts: Vec<String> = seeds.iter().map(ToString::to_string).collect();
@@ -242,8 +248,10 @@ impl Target {
         };
         let mut text = format!(
             "{scheme}://{hosts}?tls={}&tlsVerifyCert={}&nodePreference={preference}&maxDiscoverAttempts=3&discoveryInterval=10\
-             &gossipTimeout=1000&defaultDeadline=2500&keepAliveInterval=10000&keepAliveTimeout=10000",
-            self.tls, self.verify
+             &gossipTimeout={}&defaultDeadline=2500&keepAliveInterval=10000&keepAliveTimeout=10000",
+            self.tls,
+            self.verify,
+            connect_timeout.as_millis()
         );
         if let Some(path) = self.crate_ca_file() {
             let path = path.to_str().ok_or_else(|| {
@@ -351,6 +359,7 @@ fn encode(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::seeds::CONNECT_TIMEOUT_MAX;
 
     fn config(connection: &str) -> StoreConfig {
         StoreConfig { connection: connection.into(), ..StoreConfig::default() }
@@ -384,7 +393,9 @@ mod tests {
             let found: Vec<String> = target.hosts.iter().map(ToString::to_string).collect();
             assert_eq!(found, hosts, "{text}");
             assert_eq!((target.discover, target.tls), (discover, tls), "{text}");
-            let settings = target.settings(ConnectTo::Leader(&target.hosts)).unwrap_or_else(|e| panic!("{text}: {e}"));
+            let settings = target
+                .settings(ConnectTo::Leader(&target.hosts), CONNECT_TIMEOUT_MAX)
+                .unwrap_or_else(|e| panic!("{text}: {e}"));
             assert_eq!(settings.hosts().len(), hosts.len(), "{text}: no phantom host");
             for (crate_host, expected) in settings.hosts().iter().zip(hosts) {
                 assert_eq!(&format!("{}:{}", crate_host.host, crate_host.port), expected);
@@ -438,7 +449,7 @@ mod tests {
     #[test]
     fn one_node_is_asked_without_requiring_a_leader() {
         let target = Target::parse("esdb://a:1,b:2?tls=false").unwrap();
-        let settings = target.settings(ConnectTo::Node(&Address::new("b", 2))).unwrap();
+        let settings = target.settings(ConnectTo::Node(&Address::new("b", 2)), CONNECT_TIMEOUT_MAX).unwrap();
         assert_eq!(settings.hosts().len(), 1);
         assert_eq!(settings.node_preference(), eventstore::NodePreference::Random);
     }

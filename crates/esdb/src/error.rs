@@ -16,6 +16,8 @@ pub(super) enum Fault {
     Panicked,
     /// No client could be created.
     NoClient(String),
+    /// No node could be reached, so nothing was sent.
+    NotConnected(String),
 }
 
 /// The effect of a failed attempt.
@@ -53,6 +55,7 @@ impl Fault {
             Fault::TimedOut => (Effect::Unknown, true, "the request timed out".to_owned()),
             Fault::Panicked => (Effect::Unknown, true, "the client library panicked".to_owned()),
             Fault::NoClient(found) => (Effect::NotDone, true, found.clone()),
+            Fault::NotConnected(cause) => (Effect::NotDone, true, format!("cannot connect: {cause}")),
         };
         Failed { effect, renew, text }
     }
@@ -105,7 +108,11 @@ fn classify_text(text: &str) -> (Effect, bool) {
 /// Extracts the server's message from a formatted gRPC status.
 fn message_of(status: &str) -> &str {
     let message = status.split_once(", message: \"").and_then(|(_, rest)| rest.rsplit_once("\", details: ["));
-    message.map_or(status, |(message, _)| message)
+    match message.map_or(status, |(message, _)| message) {
+        // This stands for a refusal, an unknown host and a failed handshake.
+        "client error (Connect)" => "cannot connect",
+        message => message,
+    }
 }
 
 fn describe(error: &Error) -> String {
@@ -114,7 +121,9 @@ fn describe(error: &Error) -> String {
         Error::NotLeaderException(leader) => {
             format!("not the leader; the node redirects to {}:{}", leader.host, leader.port)
         }
-        Error::ServerError(status) => message_of(status).to_owned(),
+        Error::ServerError(status) | Error::GrpcConnectionError(GrpcConnectionError::Grpc(status)) => {
+            message_of(status).to_owned()
+        }
         Error::ConnectionClosed => "the client lost its connection".to_owned(),
         Error::Grpc { message, .. } if !message.is_empty() => message.clone(),
         Error::AccessDenied => {
@@ -123,8 +132,7 @@ fn describe(error: &Error) -> String {
         Error::GrpcConnectionError(GrpcConnectionError::MaxDiscoveryAttemptReached(_)) => {
             "no event store node is reachable".to_owned()
         }
-        Error::GrpcConnectionError(GrpcConnectionError::Grpc(_))
-        | Error::Grpc { .. }
+        Error::Grpc { .. }
         | Error::InternalParsingError(_)
         | Error::ResourceAlreadyExists
         | Error::ResourceNotFound

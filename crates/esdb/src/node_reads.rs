@@ -17,9 +17,8 @@ use esdb_rollout_core::domain::cluster::{NodeState, View};
 use esdb_rollout_core::domain::ids::{Address, StreamName};
 use esdb_rollout_core::ports::{ClusterAdmin, LocalRead, StoreProbe, StoredEvent};
 
-/// The timeout for connecting to a node and reading a whole stream. Together with the discovery of the nodes, a read
-/// takes about as long as the timeout of an ordinary event store call.
-const READ_TIME: Duration = Duration::from_millis(2500);
+/// The time for reading a whole stream, besides the time for connecting.
+const READ_TIME: Duration = Duration::from_millis(1500);
 
 /// The limits on events and data bytes read from each node. An update has a few hundred events of about a kilobyte, so
 /// a stream beyond these limits was flooded.
@@ -105,7 +104,8 @@ impl NodeReader {
     /// is omitted, because a partial history is misleading.
     pub(super) async fn read(&self, stream: &StreamName) -> Vec<LocalRead> {
         let nodes = self.probe().await.reached;
-        let deadline = Instant::now() + READ_TIME;
+        let connect_timeout = self.seeds.connect_timeout();
+        let deadline = Instant::now() + connect_timeout + READ_TIME;
         // The clients leak tasks. Dropping this runtime discards them, even if the caller is cancelled.
         let runtime = match SideRuntime::new("esdb-nodes") {
             Ok(runtime) => runtime,
@@ -116,7 +116,7 @@ impl NodeReader {
         };
         let mut tasks = JoinSet::new();
         for node in nodes {
-            let settings = match self.seeds.target().settings(ConnectTo::Node(&node)) {
+            let settings = match self.seeds.target().settings(ConnectTo::Node(&node), connect_timeout) {
                 Ok(settings) => settings,
                 Err(error) => {
                     tracing::warn!(%node, %error, "cannot create a client for an event store node");

@@ -11,13 +11,15 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use eventstore::{Client, ClientSettings};
+use futures::FutureExt;
+use futures::future::{BoxFuture, Shared};
 use tokio::sync::{Mutex, watch};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::error::Fault;
 use super::runtime::SideRuntime;
-use super::seeds::Seeds;
+use super::seeds::{CONNECT_TIMEOUT_MAX, Seeds};
 
 /// The initial backoff before a client is replaced. It equals the duration of the fastest election.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(200);
@@ -27,6 +29,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(2);
 /// One client and its dedicated runtime.
 pub(super) struct Generation {
     pub(super) number: u64,
+    pub(super) connected_at: Instant,
     client: Client,
     runtime: SideRuntime,
 }
@@ -36,7 +39,20 @@ impl Generation {
         let runtime = SideRuntime::new("esdb-client")
             .map_err(|e| Fault::NoClient(format!("cannot start the client's runtime: {e}")))?;
         let client = Client::with_runtime_handle(runtime.handle.clone(), settings).map_err(Fault::Client)?;
-        Ok(Self { number, client, runtime })
+        Ok(Self { number, connected_at: Instant::now(), client, runtime })
+    }
+
+    /// Finds the leader and connects to it.
+    async fn connect(number: u64, seeds: &Seeds) -> Result<Self, Fault> {
+        let generation = Self::start(number, seeds.settings().await?)?;
+        let settings = generation.client.settings();
+        let has_own_discovery = settings.is_dns_discovery_enabled() || settings.hosts().len() > 1;
+        let until = Instant::now() + if has_own_discovery { CONNECT_TIMEOUT_MAX } else { settings.gossip_timeout() };
+        match generation.run(until, |client| async move { client.server_info().await }).await {
+            Ok(_) => Ok(Self { connected_at: Instant::now(), ..generation }),
+            Err(Fault::TimedOut) => Err(Fault::NotConnected("the connection timed out".into())),
+            Err(fault) => Err(fault),
+        }
     }
 
     /// Runs one call until it finishes or `until` passes. A timed-out call is aborted, but may still take effect.
@@ -57,9 +73,12 @@ impl Generation {
     }
 }
 
+/// A generation that is connecting, or has connected.
+type Connection = Shared<BoxFuture<'static, Result<Arc<Generation>, Fault>>>;
+
 struct CurrentGeneration {
-    generation: Option<Arc<Generation>>,
-    next_number: u64,
+    connection: Option<Connection>,
+    number: u64,
     not_before: Option<Instant>,
 }
 
@@ -67,8 +86,6 @@ struct CurrentGeneration {
 pub(super) struct RenewableClient {
     seeds: Arc<Seeds>,
     current: Mutex<CurrentGeneration>,
-    /// Held while the next client is created, because discovering its seeds takes time.
-    making: Mutex<()>,
     /// The number of replacements since the last successful call.
     failures: AtomicU32,
     /// The total number of retired clients.
@@ -79,8 +96,7 @@ impl RenewableClient {
     pub(super) fn new(seeds: Arc<Seeds>) -> Self {
         Self {
             seeds,
-            current: Mutex::new(CurrentGeneration { generation: None, next_number: 1, not_before: None }),
-            making: Mutex::default(),
+            current: Mutex::new(CurrentGeneration { connection: None, number: 1, not_before: None }),
             failures: AtomicU32::new(0),
             retired: watch::Sender::new(0),
         }
@@ -95,37 +111,45 @@ impl RenewableClient {
         self.retired.subscribe()
     }
 
-    /// Returns the current client. If it was retired, one caller creates the next after the backoff while others wait.
+    /// Returns the current client, once it has connected. One that fails to connect is retired.
     pub(super) async fn current(&self) -> Result<Arc<Generation>, Fault> {
-        if let Some(generation) = &self.current.lock().await.generation {
-            return Ok(generation.clone());
-        }
-        let _making = self.making.lock().await;
-        let not_before = {
-            let current = self.current.lock().await;
-            if let Some(generation) = &current.generation {
-                return Ok(generation.clone());
-            }
-            current.not_before
+        let (number, connection) = {
+            let CurrentGeneration { connection, number, not_before } = &mut *self.current.lock().await;
+            (*number, connection.get_or_insert_with(|| self.connect(*number, *not_before)).clone())
         };
-        if let Some(at) = not_before {
-            sleep_until(at).await;
+        let connected = connection.await;
+        if let Err(fault) = &connected {
+            self.retire(number, &fault.verdict().text).await;
         }
-        let settings = self.seeds.settings().await.map_err(Fault::NoClient)?;
-        let mut current = self.current.lock().await;
-        let generation = Arc::new(Generation::start(current.next_number, settings)?);
-        current.next_number += 1;
-        current.generation = Some(generation.clone());
-        Ok(generation)
+        connected
+    }
+
+    /// Connects in the background, so that a caller that runs out of time leaves its progress to the next.
+    fn connect(&self, number: u64, not_before: Option<Instant>) -> Connection {
+        let (seeds, mut task) = (self.seeds.clone(), JoinSet::new());
+        task.spawn(async move {
+            if let Some(at) = not_before {
+                sleep_until(at).await;
+            }
+            let (generation, ()) = tokio::try_join!(Generation::connect(number, &seeds), seeds.check_redirect())?;
+            Ok(Arc::new(generation))
+        });
+        async move { task.join_next().await.and_then(Result::ok).unwrap_or(Err(Fault::Panicked)) }.boxed().shared()
+    }
+
+    /// The settings of the connected client, with which a second connection needs no discovery.
+    pub(super) async fn connected_settings(&self) -> Option<ClientSettings> {
+        let current = self.current.lock().await;
+        Some(current.connection.as_ref()?.peek()?.as_ref().ok()?.client.settings().clone())
     }
 
     /// Retires the client with this generation number, if it is still the current one.
     pub(super) async fn retire(&self, number: u64, why: &str) {
         let mut current = self.current.lock().await;
-        if current.generation.as_ref().is_none_or(|g| g.number != number) {
+        if current.number != number {
             return;
         }
-        current.generation = None;
+        (current.connection, current.number) = (None, number + 1);
         let pause = backoff(self.failures.fetch_add(1, Ordering::Relaxed));
         current.not_before = Some(Instant::now() + pause);
         tracing::debug!(generation = number, why, pause_ms = pause.as_millis(), "retiring the event store client");
@@ -173,17 +197,13 @@ mod tests {
         let target = Target::parse(&format!("esdb://127.0.0.1:{}?tls=false", closed_port())).unwrap();
         let clients = RenewableClient::new(Arc::new(Seeds::new(target).unwrap()));
         for round in 1..=2u64 {
-            let generation = clients.current().await.map_err(|f| f.verdict().text).unwrap();
-            assert_eq!(generation.number, round);
-            let until = Instant::now() + Duration::from_secs(5);
-            let fault = generation.run(until, |client| async move { client.server_info().await }).await.unwrap_err();
+            let fault = clients.current().await.map(drop).unwrap_err();
             assert!(
                 matches!(fault, Fault::Client(eventstore::Error::GrpcConnectionError(_))),
                 "round {round}: {fault:?}"
             );
             assert!(fault.verdict().renew);
-            clients.retire(generation.number, "test").await;
-            clients.retire(generation.number, "a second time changes nothing").await;
+            clients.retire(round, "a second time changes nothing").await;
         }
         assert_eq!(*clients.retirements().borrow(), 2);
     }
@@ -198,9 +218,10 @@ mod tests {
             ..Default::default()
         };
         let target = Target::of(&config).unwrap();
-        let generation = Generation::start(1, target.settings(ConnectTo::Leader(&target.hosts)).unwrap())
-            .map_err(|f| f.verdict().text)
-            .unwrap();
+        let generation =
+            Generation::start(1, target.settings(ConnectTo::Leader(&target.hosts), CONNECT_TIMEOUT_MAX).unwrap())
+                .map_err(|f| f.verdict().text)
+                .unwrap();
         let until = Instant::now() + Duration::from_secs(5);
         let fault = generation.run(until, |client| async move { client.server_info().await }).await.unwrap_err();
         assert!(matches!(fault, Fault::Client(eventstore::Error::GrpcConnectionError(_))), "{fault:?}");
@@ -209,9 +230,10 @@ mod tests {
     #[tokio::test]
     async fn calls_that_hang_or_panic_end() {
         let target = Target::parse("esdb://127.0.0.1:1?tls=false").unwrap();
-        let generation = Generation::start(1, target.settings(ConnectTo::Leader(&target.hosts)).unwrap())
-            .map_err(|f| f.verdict().text)
-            .unwrap();
+        let generation =
+            Generation::start(1, target.settings(ConnectTo::Leader(&target.hosts), CONNECT_TIMEOUT_MAX).unwrap())
+                .map_err(|f| f.verdict().text)
+                .unwrap();
         let until = || Instant::now() + Duration::from_millis(50);
         let hung = generation.run(until(), |_| std::future::pending::<eventstore::Result<()>>()).await;
         assert!(matches!(hung, Err(Fault::TimedOut)));

@@ -1,57 +1,75 @@
-//! Chooses the seed nodes through which a new client discovers the leader.
+//! Finds the event store's leader for a new client.
 //!
-//! With `esdb+discover://name`, the `eventstore` crate dials the name's addresses in sequence and gives up after a
-//! second. One stopped machine that drops packets can therefore cut the client off from the whole event store. This
-//! module queries the members concurrently instead, and gives each client the live members.
+//! The `eventstore` crate asks one seed after another, anonymously, and believes the first that responds. A stopped
+//! machine or a distant one uses up its time. This module asks all nodes concurrently, and gives the client one address.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use eventstore::ClientSettings;
-use futures::future::select_ok;
 use futures::stream::{self, FuturesUnordered};
-use futures::{FutureExt, StreamExt};
-use tokio::time::{Instant, timeout_at};
+use futures::{FutureExt, Stream, StreamExt};
+use tokio::time::{Instant, timeout};
 
 use super::admin::{HttpAdmin, NodeOwner};
 use super::clients::HttpSettings;
 use super::config::ClientConfigError;
 use super::connection::{ConnectTo, Target};
-use esdb_rollout_core::domain::cluster::{NodeState, View};
+use super::error::Fault;
+use esdb_rollout_core::domain::cluster::{MemberEntry, NodeState, View};
 use esdb_rollout_core::domain::ids::Address;
-use esdb_rollout_core::ports::ClusterAdmin;
+use esdb_rollout_core::ports::{ClusterAdmin, NodeError};
 
 /// The timeout for one node's response. A probe of the event store takes two rounds of requests, and both must fit
 /// within the timeout of one event store call.
 pub(super) const NODE_TIMEOUT: Duration = Duration::from_millis(1500);
-/// How long to wait for a response that names a leader, after receiving one that names none. A healthy node takes
-/// milliseconds.
+/// The same during a discovery, which waits this long only if no node responds.
+const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long to wait for the leader's own response after another node's. They are about equally far away.
 const LEADER_GRACE: Duration = Duration::from_millis(200);
-/// How long the check for IPv6 addresses may delay a new client.
-const IPV6_CHECK_TIMEOUT: Duration = Duration::from_millis(500);
+/// The time for connecting to a nearby node that has not reported itself as the leader. Gossip may name a frozen one.
+const CONNECT_TIMEOUT_MIN: Duration = Duration::from_secs(1);
+/// The time for any other connection. With TLS, it takes up to five round trips.
+pub(super) const CONNECT_TIMEOUT_MAX: Duration = Duration::from_secs(4);
+
+/// Where a new client starts.
+#[derive(Debug, PartialEq)]
+enum Route {
+    /// The direct host, or a node that has just reported itself as the leader.
+    Certain(Address),
+    /// The leader according to its peers, or else a node that can redirect to the next one.
+    Tentative(Address),
+    /// The client library's own discovery, because a proxy may pass only gRPC.
+    Library,
+}
 
 /// The seed nodes for one event store's clients.
 pub(super) struct Seeds {
     target: Target,
     nodes: HttpAdmin,
-    /// The client settings derived from the connection string alone.
-    configured: ClientSettings,
-    /// The members that were alive at the last discovery.
-    members: Mutex<BTreeSet<Address>>,
+    discovered: Mutex<Discovered>,
+}
+
+/// What earlier discoveries found.
+#[derive(Default)]
+struct Discovered {
+    /// The members that were alive.
+    members: BTreeSet<Address>,
+    /// How long the first response took, which is at least two round trips.
+    response_time: Option<Duration>,
     /// Whether gossip has shown that no member advertises an IPv6 address.
-    is_free_of_ipv6: AtomicBool,
+    is_free_of_ipv6: bool,
 }
 
 impl Seeds {
     /// # Errors
     /// Fails if no client can be created for the target.
     pub(super) fn new(target: Target) -> Result<Self, ClientConfigError> {
-        let configured = target.settings(ConnectTo::Leader(&target.hosts))?;
+        target.settings(ConnectTo::Leader(&target.hosts), CONNECT_TIMEOUT_MAX)?;
         let nodes = nodes_of(&target, NODE_TIMEOUT, None)?;
-        Ok(Self { target, nodes, configured, members: Mutex::default(), is_free_of_ipv6: AtomicBool::default() })
+        Ok(Self { target, nodes, discovered: Mutex::default() })
     }
 
     /// The parsed connection settings.
@@ -64,124 +82,91 @@ impl Seeds {
         &self.nodes
     }
 
+    fn discovered(&self) -> MutexGuard<'_, Discovered> {
+        self.discovered.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// The members that were alive at the last discovery. Empty if no discovery was needed.
     pub(super) fn members(&self) -> BTreeSet<Address> {
-        self.members.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.discovered().members.clone()
     }
 
-    /// The settings for a new client of the leader. Each discovery step is limited to the timeout for one node.
-    ///
-    /// # Errors
-    /// Describes why no client could reach the leader.
-    pub(super) async fn settings(&self) -> Result<ClientSettings, String> {
-        let (unusable, settings) = tokio::join!(self.unusable_address(), self.discovered_settings());
-        let Some(address) = unusable else { return Ok(settings) };
-        Err(format!(
-            "a node advertises the IPv6 address {address}, which the client library cannot follow; make the nodes \
-             advertise host names (AdvertiseHostToClientAs), or use another event store"
-        ))
+    /// The time that a client gets to connect to a node that may be frozen, given the measured distance.
+    pub(super) fn connect_timeout(&self) -> Duration {
+        let measured = self.discovered().response_time.map(|time| CONNECT_TIMEOUT_MIN + 3 * time);
+        measured.unwrap_or(CONNECT_TIMEOUT_MAX).min(CONNECT_TIMEOUT_MAX)
     }
 
-    /// The leader's address, if it is IPv6 and the client would take it from gossip or a redirect. Those have no
-    /// brackets, and the `eventstore` crate then panics. Without a leader, it may choose any member.
-    async fn unusable_address(&self) -> Option<Address> {
-        if self.is_free_of_ipv6.load(Ordering::Relaxed) {
-            return None;
-        }
-        let Target { hosts, discover, .. } = &self.target;
-        // If no host responds, the client reports that.
-        let first = select_ok(hosts.iter().map(|host| self.nodes.gossip(host)));
-        let (view, _) = tokio::time::timeout(IPV6_CHECK_TIMEOUT, first).await.ok()?.ok()?;
-        let is_ipv6 = |address: &&Address| address.host.contains(':');
-        let any = view.members.iter().map(|member| &member.address).find(is_ipv6);
-        self.is_free_of_ipv6.store(any.is_none(), Ordering::Relaxed);
-        let leader = view.members.iter().find(|m| m.is_alive && m.state == NodeState::Leader).map(|m| &m.address);
-        let is_direct = hosts.len() == 1 && !discover && leader.is_none_or(|leader| *leader == view.server);
-        leader.or(any).filter(is_ipv6).filter(|_| !is_direct).cloned()
+    /// The only host, if it is called without a discovery.
+    fn direct_host(&self) -> Option<&Address> {
+        self.target.hosts.first().filter(|_| self.target.hosts.len() == 1 && !self.target.discover)
     }
 
-    async fn discovered_settings(&self) -> ClientSettings {
-        if let Some(leader) = self.leader_from_authenticated_gossip().await {
-            match self.target.settings(ConnectTo::Known(&leader)) {
-                Ok(settings) => return settings,
-                Err(error) => tracing::warn!(%error, %leader, "cannot configure a client for the event store's leader"),
-            }
-        }
-        if !self.target.discover {
-            return self.configured.clone();
-        }
-        let members = self.discover_members(self.members()).await;
-        self.members.lock().unwrap_or_else(PoisonError::into_inner).clone_from(&members);
-        let members: Vec<Address> = members.into_iter().collect();
-        if members.is_empty() {
-            return self.configured.clone();
-        }
-        self.target.settings(ConnectTo::Leader(&members)).unwrap_or_else(|error| {
-            tracing::warn!(%error, "cannot configure a client with the discovered members; using the host name");
-            self.configured.clone()
-        })
-    }
-
-    /// Finds the leader if gossip requires authentication, because the client library reads gossip anonymously.
-    async fn leader_from_authenticated_gossip(&self) -> Option<Address> {
-        if self.target.credentials.is_none() || (self.target.hosts.len() == 1 && !self.target.discover) {
-            return None;
-        }
-        let nodes: BTreeSet<Address> = self.target.hosts.iter().cloned().chain(self.members()).collect();
-        let until = Instant::now() + NODE_TIMEOUT;
-        let mut auth_checks: FuturesUnordered<_> =
-            nodes.iter().map(|node| self.nodes.gossip_requires_auth(node)).collect();
-        loop {
-            match timeout_at(until, auth_checks.next()).await {
-                Ok(Some(Ok(true))) => break,
-                Ok(Some(Err(_))) => {}
-                Ok(Some(Ok(false)) | None) | Err(_) => return None,
-            }
-        }
-        let mut views: FuturesUnordered<_> = nodes.iter().map(|node| self.nodes.gossip(node)).collect();
-        while let Ok(Some(view)) = timeout_at(until, views.next()).await {
-            let Ok(view) = view else { continue };
-            if let Some(leader) = view.members.iter().find(|m| m.is_alive && m.state == NodeState::Leader) {
-                self.members.lock().unwrap_or_else(PoisonError::into_inner).clone_from(&live_members(&view));
-                return Some(leader.address.clone());
-            }
-        }
-        None
-    }
-
-    /// Returns the live members according to a node that knows a leader. Failing that, returns the union of all
-    /// responses and `known`, because an isolated node reports only itself.
-    async fn discover_members(&self, known: BTreeSet<Address>) -> BTreeSet<Address> {
-        let read_gossip = |nodes: HttpAdmin, node: Address| async move { nodes.gossip(&node).await };
-        let of_members: FuturesUnordered<_> =
-            known.iter().map(|node| read_gossip(self.nodes.clone(), node.clone())).collect();
-        let of_names = async {
-            let mut requests = Vec::new();
-            for host in &self.target.hosts {
-                // While no member is known, query every address that the name resolves to. Once members are known,
-                // their gossip lists the other nodes.
-                let each = if known.is_empty() { self.clients_per_address(host).await } else { Vec::new() };
-                let each = if each.is_empty() { vec![self.nodes.clone()] } else { each };
-                requests.extend(each.into_iter().map(|nodes| read_gossip(nodes, host.clone())));
-            }
-            requests.into_iter().collect::<FuturesUnordered<_>>()
+    /// The settings for a new client of the leader.
+    pub(super) async fn settings(&self) -> Result<ClientSettings, Fault> {
+        let route = match self.direct_host() {
+            Some(host) => Route::Certain(host.clone()),
+            None => self.discover().await?,
         };
-        let mut responses = std::pin::pin!(stream::select(of_members, of_names.flatten_stream()));
-        let mut until = Instant::now() + NODE_TIMEOUT;
-        let mut found = known.clone();
-        while let Ok(Some(response)) = timeout_at(until, responses.next()).await {
-            match response {
-                Ok(view) if view.members.iter().any(|m| m.is_alive && m.state == NodeState::Leader) => {
-                    return live_members(&view);
-                }
-                Ok(view) => {
-                    found.extend(live_members(&view));
-                    until = until.min(Instant::now() + LEADER_GRACE);
-                }
-                Err(error) => tracing::debug!(%error, "cannot read gossip from an event store node"),
+        let settings = match &route {
+            Route::Certain(node) => self.target.settings(ConnectTo::Known(node), CONNECT_TIMEOUT_MAX),
+            Route::Tentative(node) => self.target.settings(ConnectTo::Known(node), self.connect_timeout()),
+            Route::Library => self.target.settings(ConnectTo::Leader(&self.target.hosts), NODE_TIMEOUT),
+        };
+        settings.map_err(|error| Fault::NoClient(error.to_string()))
+    }
+
+    /// Checks that a client could follow the redirect of a direct host. If that is silent, the client reports it.
+    pub(super) async fn check_redirect(&self) -> Result<(), Fault> {
+        let Some(host) = self.direct_host().filter(|_| !self.discovered().is_free_of_ipv6) else { return Ok(()) };
+        let Ok(Ok(view)) = timeout(NODE_TIMEOUT, self.nodes.gossip(host)).await else { return Ok(()) };
+        self.discovered().is_free_of_ipv6 = view.members.iter().all(|member| followable(&member.address).is_ok());
+        leaders(&view).filter(|leader| leader.address != view.server).try_for_each(|leader| followable(&leader.address))
+    }
+
+    async fn discover(&self) -> Result<Route, Fault> {
+        let (started, mut views, mut errors) = (Instant::now(), Vec::new(), Vec::new());
+        let (mut responses, mut limit) = (std::pin::pin!(self.ask_all()), Duration::MAX);
+        while let Ok(Some(response)) = timeout(limit.saturating_sub(started.elapsed()), responses.next()).await {
+            let Ok(view) = response.map_err(|error| errors.push(error)) else { continue };
+            if views.is_empty() {
+                self.discovered().response_time = Some(started.elapsed());
+                limit = started.elapsed() + LEADER_GRACE;
             }
+            if leaders(&view).any(|leader| leader.address == view.server) {
+                self.discovered().members = live_members(&view).collect();
+                return followable(&view.server).map(|()| Route::Certain(view.server));
+            }
+            views.push(view);
         }
-        found
+        let Some(best_connected) = views.iter().max_by_key(|view| live_members(view).count()) else {
+            return unreachable(&errors).map_or(Ok(Route::Library), Err);
+        };
+        // The known members are kept, because an isolated node reports only itself.
+        self.discovered().members.extend(views.iter().flat_map(live_members));
+        let leader = views.iter().flat_map(leaders).max_by_key(|leader| leader.epoch);
+        let node = leader.map_or(&best_connected.server, |leader| &leader.address);
+        followable(node).map(|()| Route::Tentative(node.clone()))
+    }
+
+    /// Reads the gossip of the configured hosts and the known members, each with its own timeout.
+    fn ask_all(&self) -> impl Stream<Item = Result<View, NodeError>> {
+        let gossip = |mut nodes: HttpAdmin, node: Address| async move {
+            nodes.time_out = DISCOVERY_TIMEOUT;
+            nodes.gossip(&node).await
+        };
+        let mut nodes = self.members();
+        // While no member is known, query every address that the name resolves to.
+        let name = self.target.hosts.first().filter(|_| self.target.discover && nodes.is_empty());
+        nodes.extend(self.target.hosts.iter().filter(|_| name.is_none()).cloned());
+        let of_name = async move {
+            let Some(name) = name else { return FuturesUnordered::new() };
+            let each = self.clients_per_address(name).await;
+            let each = if each.is_empty() { vec![self.nodes.clone()] } else { each };
+            each.into_iter().map(|nodes| gossip(nodes, name.clone())).collect()
+        };
+        let of_nodes: FuturesUnordered<_> = nodes.into_iter().map(|node| gossip(self.nodes.clone(), node)).collect();
+        stream::select(of_nodes, of_name.flatten_stream())
     }
 
     /// Creates a client for each address of a name that resolves to several, because the first address may accept
@@ -215,10 +200,34 @@ pub(super) fn nodes_of(
     HttpAdmin::with(settings, credentials.clone(), NodeOwner::Store)
 }
 
-/// The live members of a view, except IPv6 addresses, which the `eventstore` crate cannot parse in a list of hosts.
-fn live_members(view: &View) -> BTreeSet<Address> {
-    let members = view.members.iter().filter(|m| m.is_alive);
-    members.map(|m| m.address.clone()).filter(|address| !address.host.contains(':')).collect()
+fn live_members(view: &View) -> impl Iterator<Item = Address> {
+    view.members.iter().filter(|member| member.is_alive).map(|member| member.address.clone())
+}
+
+fn leaders(view: &View) -> impl Iterator<Item = &MemberEntry> {
+    view.members.iter().filter(|member| member.is_alive && member.state == NodeState::Leader)
+}
+
+/// Refuses an IPv6 address. It has no brackets in a redirect, and the `eventstore` crate then panics.
+fn followable(address: &Address) -> Result<(), Fault> {
+    if !address.host.contains(':') {
+        return Ok(());
+    }
+    Err(Fault::NoClient(format!(
+        "a node advertises the IPv6 address {address}, which the client library cannot follow; make the nodes advertise \
+         host names (AdvertiseHostToClientAs), or use another event store"
+    )))
+}
+
+/// The fault if every node refused the connection or timed out.
+fn unreachable(errors: &[NodeError]) -> Option<Fault> {
+    let cause = |error: &NodeError| match error {
+        NodeError::Refused { .. } => Some("was refused"),
+        NodeError::TimedOut { .. } => Some("timed out"),
+        NodeError::Tls { .. } | NodeError::Status { .. } | NodeError::Other { .. } => None,
+    };
+    let causes = Vec::from_iter(errors.iter().map(cause).collect::<Option<BTreeSet<_>>>()?);
+    Some(Fault::NotConnected(format!("every connection {}", causes.join(" or "))))
 }
 
 #[cfg(test)]
@@ -249,8 +258,8 @@ mod tests {
                 "nodePriority": 0, "isReadOnlyReplica": false
             })
         };
-        let members: Vec<_> = members.iter().map(of).collect();
-        let view = json!({ "members": members, "serverIp": "127.0.0.1", "serverPort": 1 }).to_string();
+        let (members, port) = (Vec::from_iter(members.iter().map(of)), listener.local_addr().unwrap().port());
+        let view = json!({ "members": members, "serverIp": "127.0.0.1", "serverPort": port }).to_string();
         let handler = move || async move {
             match turn {
                 Turn::First(responded) => responded.notify_one(),
@@ -283,10 +292,25 @@ mod tests {
             serve(listener, Turn::Second(responded), &[(a, "(Unknown)"), (b, leader), (3, "Follower")]).await;
             let seeds =
                 Seeds::new(Target::parse(&format!("esdb+discover://127.0.0.1:{a}?tls=false")).unwrap()).unwrap();
-            let known = BTreeSet::from([Address::new("127.0.0.1", b)]);
-            let found = ports(seeds.discover_members(known).await);
+            seeds.discovered().members.insert(Address::new("127.0.0.1", b));
+            let route = seeds.discover().await.unwrap();
+            assert!(matches!(&route, Route::Certain(node) | Route::Tentative(node) if node.port == b), "{route:?}");
+            let found = ports(seeds.members());
             let wanted = if leader == "Leader" { BTreeSet::from([b, 3]) } else { BTreeSet::from([a, b, 3]) };
             assert_eq!(found, wanted, "{leader}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_leader_that_reports_itself_is_preferred_to_one_that_a_peer_reports() {
+        for state in ["Leader", "Unknown"] {
+            let ((stale, a), (listener, b), responded) = (listen().await, listen().await, Arc::new(Notify::new()));
+            serve(stale, Turn::First(responded.clone()), &[(a, "Follower"), (b, "Follower"), (3, "Leader")]).await;
+            serve(listener, Turn::Second(responded), &[(a, "Follower"), (b, state), (3, "(Leader)")]).await;
+            let target = Target::parse(&format!("esdb://127.0.0.1:{a},127.0.0.1:{b}?tls=false")).unwrap();
+            let found = Seeds::new(target).unwrap().discover().await.unwrap();
+            let at = |port| Address::new("127.0.0.1", port);
+            assert_eq!(found, if state == "Leader" { Route::Certain(at(b)) } else { Route::Tentative(at(3)) });
         }
     }
 

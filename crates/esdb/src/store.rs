@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::future::Future;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use eventstore::{AppendToStreamOptions, Client, ExpectedRevision, ReadAllOptions, StreamPosition};
-use futures::future::select_ok;
+use futures::FutureExt;
+use futures::future::{BoxFuture, Shared, WeakShared, select_ok};
 use serde_json::{Map, Value};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -16,10 +17,10 @@ use uuid::Uuid;
 
 use super::config::ClientConfigError;
 use super::connection::{StoreConfig, Target};
-use super::error::{Effect, Failed};
+use super::error::{Effect, Failed, Fault};
 use super::events::{drain, proposed, read_stream, stream_options, to_crate};
 use super::node_reads::NodeReader;
-use super::renewable_client::RenewableClient;
+use super::renewable_client::{Generation, RenewableClient};
 use super::seeds::Seeds;
 use super::{diagnosis, subscription, users};
 use esdb_rollout_core::domain::cluster::View;
@@ -32,11 +33,13 @@ use esdb_rollout_core::ports::{
 /// The timeout for one call, including retries. It outlasts an election (0.2 to 2.6 s) or a reconnect (0.1 to 1 s), and
 /// is short compared with the time in which a worker must detect an outage.
 const CALL_BUDGET: Duration = Duration::from_secs(5);
-/// The timeout for one attempt. Even a server without quorum responds after 2.2 s, so a server that exceeds this
-/// timeout is presumed dead.
+/// The part of that timeout that is left after the first connection, however long that took. It allows for a redirect.
+const AFTER_FIRST_CONNECTION: Duration = Duration::from_secs(4);
+/// The timeout for one attempt on an open connection. Even a server without quorum responds after 2.2 s, so a
+/// server that exceeds this timeout is presumed dead.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(2500);
-/// A retry starts only if at least this much time is left. An attempt that is cut short has an unknown outcome, hides
-/// the server's previous error, and discards a working client.
+/// A retry starts only if at least this much time is left. An attempt that is cut short has an unknown outcome, and
+/// hides the server's previous error.
 const SHORTEST_TRY: Duration = Duration::from_millis(500);
 /// The delay between attempts with the same client, about half of the fastest election.
 const RETRY_DELAY: Duration = Duration::from_millis(150);
@@ -71,7 +74,12 @@ impl EventStoreLog {
         let seeds = Arc::new(Seeds::new(target.clone())?);
         let node_reader = NodeReader::new(seeds.clone());
         Ok(Self {
-            calls: Arc::new(LeaderCalls { clients: Arc::new(RenewableClient::new(seeds)), node_reader, target }),
+            calls: Arc::new(LeaderCalls {
+                clients: Arc::new(RenewableClient::new(seeds)),
+                node_reader,
+                target,
+                diagnosis: Mutex::default(),
+            }),
         })
     }
 
@@ -109,7 +117,11 @@ struct LeaderCalls {
     target: Target,
     clients: Arc<RenewableClient>,
     node_reader: NodeReader,
+    diagnosis: Mutex<Option<WeakShared<Diagnosis>>>,
 }
+
+/// Describes a TLS or credentials problem, if there is one.
+type Diagnosis = BoxFuture<'static, Option<String>>;
 
 /// The result of a call that failed on its last attempt.
 struct CallFailure {
@@ -124,7 +136,7 @@ impl LeaderCalls {
     }
 
     /// Retries until an attempt succeeds or is refused, or `deadline` is too close for another.
-    async fn with_retries<T, F, Fut>(&self, deadline: Instant, call: F) -> Result<T, CallFailure>
+    async fn with_retries<T, F, Fut>(&self, mut deadline: Instant, call: F) -> Result<T, CallFailure>
     where
         F: Fn(Client) -> Fut,
         Fut: Future<Output = eventstore::Result<T>> + Send + 'static,
@@ -134,22 +146,20 @@ impl LeaderCalls {
         let mut waits = 0;
         let mut denials = 0;
         let mut last = None;
-        // The diagnosis runs in the background, so that it delays no attempt.
-        let mut diagnosis = JoinSet::new();
-        let last_start = deadline - SHORTEST_TRY;
+        let mut diagnosis = None;
         loop {
-            let generation = match timeout_at(last_start, self.clients.current()).await {
-                Ok(Ok(generation)) => generation,
-                Ok(Err(fault)) => return Err(CallFailure { verdict: fault.verdict(), unknown }),
-                Err(_) => return Err(explained(out_of_time(last, unknown), &mut diagnosis)),
+            let (generation, result) = match self.connection(&mut deadline).await {
+                Some(Ok(generation)) => (Some(generation.number), attempt(&generation, deadline, &call).await),
+                Some(Err(fault @ Fault::NoClient(_))) => return Err(CallFailure { verdict: fault.verdict(), unknown }),
+                Some(Err(fault)) => (None, Err(fault.verdict())),
+                None => return Err(explained(out_of_time(last, unknown), diagnosis)),
             };
-            let until = deadline.min(Instant::now() + ATTEMPT_TIMEOUT);
-            let mut verdict = match generation.run(until, &call).await {
+            let mut verdict = match result {
                 Ok(value) => {
                     self.clients.note_success();
                     return Ok(value);
                 }
-                Err(fault) => fault.verdict(),
+                Err(verdict) => verdict,
             };
             tracing::debug!(outcome = ?verdict.effect, renew = verdict.renew, text = %verdict.text, "event store call failed");
             match verdict.effect {
@@ -169,19 +179,43 @@ impl LeaderCalls {
             }
             if verdict.renew {
                 waits = 0;
-                if diagnosis.is_empty() {
-                    let clients = self.clients.clone();
-                    diagnosis.spawn(async move { diagnosis::of_connection(clients.seeds()).await });
+                diagnosis.get_or_insert_with(|| self.diagnose());
+                if let Some(generation) = generation {
+                    self.clients.retire(generation, &verdict.text).await;
                 }
-                self.clients.retire(generation.number, &verdict.text).await;
             }
             last = Some(verdict);
             let next = Instant::now() + RETRY_DELAY;
-            if next >= last_start {
-                return Err(explained(out_of_time(last, unknown), &mut diagnosis));
+            if next >= deadline - SHORTEST_TRY {
+                return Err(explained(out_of_time(last, unknown), diagnosis));
             }
             sleep_until(next).await;
         }
+    }
+
+    /// Waits for a connection while an attempt could still follow. A command does not repeat its first call, so the first
+    /// connection is limited only by its own timeouts, and may postpone the `deadline`.
+    async fn connection(&self, deadline: &mut Instant) -> Option<Result<Arc<Generation>, Fault>> {
+        if *self.clients.retirements().borrow() > 0 {
+            return timeout_at(*deadline - SHORTEST_TRY, self.clients.current()).await.ok();
+        }
+        let first = self.clients.current().await;
+        Some(first.inspect(|first| *deadline = (first.connected_at + AFTER_FIRST_CONNECTION).max(*deadline)))
+    }
+
+    /// Diagnoses the connection in the background, so that it delays no attempt. Calls that fail together share one
+    /// diagnosis, because it opens several connections to each node.
+    fn diagnose(&self) -> Shared<Diagnosis> {
+        let mut latest = self.diagnosis.lock().unwrap_or_else(PoisonError::into_inner);
+        let running =
+            latest.as_ref().and_then(WeakShared::upgrade).filter(|found| found.clone().now_or_never().is_none());
+        let diagnosis = running.unwrap_or_else(|| {
+            let (clients, mut task) = (self.clients.clone(), JoinSet::new());
+            task.spawn(async move { diagnosis::of_connection(clients.seeds()).await });
+            async move { task.join_next().await?.ok()? }.boxed().shared()
+        });
+        *latest = diagnosis.downgrade();
+        diagnosis
     }
 
     /// Appends the configured hosts to an error message, because the client library omits them.
@@ -351,6 +385,24 @@ impl LeaderCalls {
     }
 }
 
+/// Makes one attempt on an open connection.
+async fn attempt<T, Fut>(
+    generation: &Generation,
+    deadline: Instant,
+    call: impl FnOnce(Client) -> Fut,
+) -> Result<T, Failed>
+where
+    Fut: Future<Output = eventstore::Result<T>> + Send + 'static,
+    T: Send + 'static,
+{
+    let presumed_dead_at = Instant::now() + ATTEMPT_TIMEOUT;
+    generation.run(presumed_dead_at.min(deadline), call).await.map_err(|fault| {
+        let was_cut_short = matches!(fault, Fault::TimedOut) && deadline < presumed_dead_at;
+        let verdict = fault.verdict();
+        Failed { renew: verdict.renew && !was_cut_short, ..verdict }
+    })
+}
+
 /// Adds a user to the read ACL in a stream's metadata, and returns whether that changed it. A new ACL keeps `$admins`,
 /// the default for system streams.
 fn add_reader(metadata: &mut BTreeMap<String, Value>, user: &str) -> bool {
@@ -374,17 +426,13 @@ fn add_reader(metadata: &mut BTreeMap<String, Value>, user: &str) -> bool {
 }
 
 fn out_of_time(last: Option<Failed>, unknown: Option<String>) -> CallFailure {
-    let verdict = last.unwrap_or_else(|| Failed {
-        effect: Effect::NotDone,
-        renew: false,
-        text: "timed out creating a client".to_owned(),
-    });
+    let verdict = last.unwrap_or_else(|| Fault::NotConnected("the connection timed out".into()).verdict());
     CallFailure { verdict, unknown }
 }
 
 /// Replaces the error text with the TLS or credentials diagnosis, if one has finished.
-fn explained(mut failure: CallFailure, diagnosis: &mut JoinSet<Option<String>>) -> CallFailure {
-    if let Some(Ok(Some(found))) = diagnosis.try_join_next() {
+fn explained(mut failure: CallFailure, diagnosis: Option<Shared<Diagnosis>>) -> CallFailure {
+    if let Some(found) = diagnosis.and_then(FutureExt::now_or_never).flatten() {
         failure.verdict.text = found;
     }
     failure

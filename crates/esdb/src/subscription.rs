@@ -71,10 +71,10 @@ async fn supervise(
     mut from: StartFrom,
     out: &mpsc::Sender<Feed>,
 ) {
-    let mut failures = 0;
+    let (mut failures, mut known) = (0, clients.connected_settings().await);
     loop {
         let started = Instant::now();
-        let why = attempt(clients, &options, &mut from, out).await;
+        let why = attempt(clients, known.take(), &options, &mut from, out).await;
         if out.is_closed() {
             return;
         }
@@ -90,9 +90,11 @@ async fn supervise(
     }
 }
 
-/// Runs one attempt, forwarding its items and advancing `from`. Returns the reason why it ended.
+/// Runs one attempt, forwarding its items and advancing `from`. Returns the reason why it ended. Without `known`
+/// settings, it finds the leader first.
 async fn attempt(
     clients: &RenewableClient,
+    known: Option<ClientSettings>,
     options: &impl Fn(StartFrom) -> SubscribeToAllOptions,
     from: &mut StartFrom,
     out: &mpsc::Sender<Feed>,
@@ -100,9 +102,12 @@ async fn attempt(
     let mut retirements = clients.retirements();
     let (sender, mut items) = mpsc::channel(QUEUE);
     let options = options(*from);
-    let settings = match clients.seeds().settings().await {
-        Ok(settings) => settings,
-        Err(why) => return why,
+    let settings = match known {
+        Some(settings) => settings,
+        None => match tokio::try_join!(clients.seeds().settings(), clients.seeds().check_redirect()) {
+            Ok((settings, ())) => settings,
+            Err(fault) => return fault.verdict().text,
+        },
     };
     let pump = std::thread::Builder::new().name("esdb-subscription".to_owned());
     if let Err(error) = pump.spawn(move || run_pump(settings, options, sender)) {
