@@ -100,7 +100,10 @@ impl Reporter {
 /// Summarises the measurements in one line.
 fn line(seen: &ProbedWrites) -> String {
     let calls = count(usize::try_from(seen.errors).unwrap_or(usize::MAX), "failed call");
-    format!("{seen}; {} acknowledged, {calls}", seen.acknowledged)
+    format!(
+        "{seen} (as seen from this machine, including its reconnection); {} acknowledged, {calls}",
+        seen.acknowledged
+    )
 }
 
 /// Writes to a cluster until `--for` expires or a signal arrives, then prints the results.

@@ -262,12 +262,13 @@ impl Overview {
 
     /// A one-line summary of write availability, if a probe was requested or ran.
     pub fn writes_in_words(&self) -> Option<String> {
+        const AS_SEEN: &str = "(as seen from the probe's machine, including its reconnection)";
         let warning = self.writes_warning.as_ref().map(|warning| format!("WARNING: {warning}"));
         let measured = warning.or_else(|| self.writes.as_ref().map(ToString::to_string));
         let line = match (measured, self.unmeasured_seconds.map(short_seconds)) {
-            (Some(measured), Some(gap)) => format!("{measured} while the probe ran; NOT MEASURED for {gap}"),
+            (Some(measured), Some(gap)) => format!("{measured} while the probe ran {AS_SEEN}; NOT MEASURED for {gap}"),
             (None, Some(gap)) => format!("writes were NOT MEASURED for {gap}"),
-            (measured, None) => measured?,
+            (measured, None) => format!("{} {AS_SEEN}", measured?),
         };
         Some(plain(&line))
     }
@@ -436,7 +437,8 @@ mod tests {
         builder.push(probed(1.2, None)).push(probed(0.3, None));
         assert!(last(&builder).contains("1.2 s") && !last(&builder).contains("WARNING"), "{}", last(&builder));
         builder.push(probed(7.0, Some(5.0))).push(probed(0.3, Some(5.0)));
-        assert_eq!(last(&builder), format!("WARNING: {}", probed(7.0, Some(5.0)).too_much().unwrap()));
+        let warning = format!("WARNING: {} (as seen from", probed(7.0, Some(5.0)).too_much().unwrap());
+        assert!(last(&builder).starts_with(&warning), "{}", last(&builder));
     }
 
     #[test]

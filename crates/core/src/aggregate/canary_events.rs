@@ -119,7 +119,7 @@ stored! {
     /// Why a canary failed.
     #[non_exhaustive]
     enum CanaryFault {
-        /// Its median write is both twice the previous leader's and 50 ms more.
+        /// Its median write is both twice the previous leader's and 50 ms more, or is 100 ms more.
         SlowWrites,
         /// The request's write gap limit was exceeded.
         WriteGap,

@@ -19,10 +19,10 @@ use crate::update::event::WritesProbed;
 use crate::update::limits::SILENT_FOR;
 use crate::update::state::round_ms;
 
-/// The canary fails if its median is this many times the baseline, and also [`SLOWER_BY`] more. The factor allows for a
-/// distant probe, and the difference for the noise of fast writes.
-const SLOWER_TIMES: u32 = 2;
-const SLOWER_BY: Duration = Duration::from_millis(50);
+/// The canary fails if its median has doubled, but the allowed increase stays within these bounds. The lower one allows
+/// for the noise of fast writes. Without the upper one, a distant probe's round trip would hide a slow canary.
+const SLOWER_BY_MIN: Duration = Duration::from_millis(50);
+const SLOWER_BY_MAX: Duration = Duration::from_millis(100);
 
 /// A baseline is measured again if the canary has not been elected within this time, because the load changes.
 const BASELINE_MAX_AGE: jiff::SignedDuration = jiff::SignedDuration::from_mins(10);
@@ -170,11 +170,15 @@ impl Deciding<'_> {
             Err(query) => return Some(Decision::Observe(query)),
         };
         let (median, before) = (duration(measurement.median_seconds), duration(baseline.median_seconds));
-        if median < (before * SLOWER_TIMES).max(before + SLOWER_BY) {
+        let limit = before + before.clamp(SLOWER_BY_MIN, SLOWER_BY_MAX);
+        if median < limit {
             return Some(Decision::record(measurement));
         }
-        let [median, before] = [measurement.median_seconds, baseline.median_seconds].map(milliseconds);
-        let found = format!("its median write took {median}, against {before} under {}", baseline.node);
+        let [median, before, limit] = [median, before, limit].map(|time| milliseconds(time.as_secs_f64()));
+        let found = format!(
+            "its median write took {median}, against {before} under {}, and the limit is {limit}",
+            baseline.node
+        );
         Some(self.fail_canary(canary, CanaryFault::SlowWrites, found, Some(measurement.into())))
     }
 
