@@ -4,6 +4,7 @@
 
 use serde::Serialize;
 
+use crate::app::tracked::concurrently;
 use crate::domain::disk::gigabytes;
 use crate::domain::ids::{InstanceType, NodeName};
 use crate::domain::instance::TypeInfo;
@@ -54,22 +55,21 @@ fn resources(survey: &Survey, instance_type: &InstanceType) -> Resources {
 /// Queries each node that will be resized. For a node that reports no usage, only the figures from EC2 are filled in.
 pub(crate) async fn sizes(plan: &PlanView, survey: &Survey, admin: &dyn ClusterAdmin) -> Vec<Size> {
     let changes = |step: &&PlannedStep| step.already.is_none() && step.from_type != step.to_type;
-    let mut sizes = Vec::new();
-    for step in plan.steps.iter().filter(changes) {
-        let usage = admin.usage(&step.address).await;
-        let disk = if usage.is_ok() { admin.disk(&step.address).await.ok().flatten() } else { None };
-        let usage = usage.ok().flatten();
-        sizes.push(Size {
-            node: step.node.clone(),
-            load: usage.and_then(|usage| usage.load),
-            memory_bytes: usage.and_then(|usage| usage.process_memory),
-            disk_free_bytes: disk.as_ref().map(|disk| disk.available),
-            disk_bytes: disk.map(|disk| disk.total),
-            now: resources(survey, &step.from_type),
-            then: resources(survey, &step.to_type),
-        });
+    concurrently(plan.steps.iter().filter(changes).map(|step| size(step, survey, admin)).collect()).await
+}
+
+async fn size(step: &PlannedStep, survey: &Survey, admin: &dyn ClusterAdmin) -> Size {
+    let (usage, disk) = tokio::join!(admin.usage(&step.address), admin.disk(&step.address));
+    let (usage, disk) = (usage.ok().flatten(), disk.ok().flatten());
+    Size {
+        node: step.node.clone(),
+        load: usage.and_then(|usage| usage.load),
+        memory_bytes: usage.and_then(|usage| usage.process_memory),
+        disk_free_bytes: disk.as_ref().map(|disk| disk.available),
+        disk_bytes: disk.map(|disk| disk.total),
+        now: resources(survey, &step.from_type),
+        then: resources(survey, &step.to_type),
     }
-    sizes
 }
 
 /// Whether a node gets fewer vCPUs or less memory, so that its usage matters.

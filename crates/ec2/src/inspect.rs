@@ -6,11 +6,14 @@ use std::error::Error;
 
 use aws_sdk_ec2::error::{ProvideErrorMetadata, SdkError};
 use aws_sdk_ec2::types::{AttributeValue, InstanceAttributeName};
+use futures::future::join_all;
+use futures::{StreamExt, stream};
+use tokio::sync::Semaphore;
 
 use super::fleet::{Ec2Fleet, failed, fence_tag, filter, ours, text};
 use crate::domain::ids::{InstanceId, InstanceType};
 use crate::domain::inspection::{
-    Attributes, Ec2Answer, IamAction, Inspection, Right, ScheduledEvent, Unanswered, Volume,
+    Attributes, CONCURRENT_EC2_READS, Ec2Answer, IamAction, Inspection, Right, ScheduledEvent, Unanswered, Volume,
 };
 use crate::ports::FleetError;
 
@@ -26,23 +29,21 @@ impl Ec2Fleet {
         if ids.is_empty() {
             return Inspection::default();
         }
-        let mut attributes = BTreeMap::new();
-        for id in &ids {
-            attributes.insert(id.clone(), self.attributes(id).await);
-        }
-        let mut rights = BTreeMap::new();
         // Instances that are only observed need no permission to be changed.
         let touched: Touched<'_> = instances.iter().filter(|(_, types)| !types.is_empty()).collect();
-        if !touched.is_empty() {
-            for verb in IamAction::ALL {
-                rights.extend(self.right(verb, &touched).await.map(|right| (verb, right)));
-            }
-        }
+        let verbs = Vec::from_iter(IamAction::ALL.into_iter().filter(|_| !touched.is_empty()));
+        let slots = Semaphore::new(CONCURRENT_EC2_READS);
+        let (attributes, rights, events, volumes) = futures::join!(
+            join_all(ids.iter().map(|id| in_turn(&slots, self.attributes(id)))),
+            join_all(verbs.iter().map(|verb| self.right(*verb, &touched, &slots))),
+            in_turn(&slots, self.events(&ids)),
+            in_turn(&slots, self.volumes(&ids))
+        );
         Inspection {
-            attributes,
-            events: Some(self.events(&ids).await),
-            volumes: Some(self.volumes(&ids).await),
-            rights,
+            attributes: ids.into_iter().zip(attributes).collect(),
+            events: Some(events),
+            volumes: Some(volumes),
+            rights: verbs.into_iter().zip(rights).filter_map(|(verb, right)| Some((verb, right?))).collect(),
         }
     }
 
@@ -113,9 +114,9 @@ impl Ec2Fleet {
     }
 
     /// Checks one permission with a dry run on all the instances. Returns `None` if there is nothing to check.
-    async fn right(&self, verb: IamAction, instances: &Touched<'_>) -> Option<Right> {
+    async fn right(&self, verb: IamAction, instances: &Touched<'_>, slots: &Semaphore) -> Option<Right> {
         let all = || Some(instances.keys().map(|id| id.0.clone()).collect());
-        let ec2 = self.client();
+        let (ec2, slot) = (self.client(), slots.acquire().await);
         Some(match verb {
             IamAction::Stop => {
                 dry_run_result(verb.action(), ec2.stop_instances().set_instance_ids(all()).dry_run(true).send().await)
@@ -134,22 +135,29 @@ impl Ec2Fleet {
                 let request = ec2.delete_tags().set_resources(all()).tags(fence_tag(NO_UPDATE));
                 dry_run_result(verb.action(), request.dry_run(true).send().await)
             }
-            IamAction::Modify => return self.permission_to_modify(instances).await,
+            IamAction::Modify => {
+                drop(slot);
+                return self.permission_to_modify(instances, slots).await;
+            }
         })
     }
 
     /// Runs a dry run for each instance and candidate type, because a policy can restrict the type, and returns the
     /// worst result. Returns `None` if no instance changes its type.
-    async fn permission_to_modify(&self, instances: &Touched<'_>) -> Option<Right> {
+    async fn permission_to_modify(&self, instances: &Touched<'_>, slots: &Semaphore) -> Option<Right> {
         let mut worst = None;
         let changed = instances.iter().filter(|(_, types)| types.len() > 1);
         let each: Vec<(&InstanceId, &InstanceType)> =
             changed.flat_map(|(id, types)| std::iter::repeat(*id).zip(*types)).collect();
-        for (id, to) in each {
+        let dry_runs = Vec::from_iter(each.iter().map(|(id, to)| {
             let value = AttributeValue::builder().value(to.as_str()).build();
             let request = self.client().modify_instance_attribute().instance_id(id.as_str()).instance_type(value);
+            in_turn(slots, request.dry_run(true).send())
+        }));
+        let mut responses = stream::iter(dry_runs).buffered(CONCURRENT_EC2_READS);
+        for (id, to) in &each {
             let of_type = |why: String| format!("{id} as {to}: {why}");
-            match dry_run_result(IamAction::Modify.action(), request.dry_run(true).send().await) {
+            match dry_run_result(IamAction::Modify.action(), responses.next().await?) {
                 Right::Allowed => worst = worst.or(Some(Right::Allowed)),
                 Right::Denied(why) => return Some(Right::Denied(of_type(why))),
                 Right::Unknown(error) => {
@@ -158,6 +166,16 @@ impl Ec2Fleet {
             }
         }
         worst
+    }
+}
+
+/// Makes calls that follow one another, once a slot is free.
+fn in_turn<T>(slots: &Semaphore, calls: impl Future<Output = T>) -> impl Future<Output = T> {
+    // The SDK's futures take tens of kilobytes each.
+    let calls = Box::pin(calls);
+    async move {
+        let _slot = slots.acquire().await;
+        calls.await
     }
 }
 

@@ -74,8 +74,9 @@ async fn inspect(fleet: &dyn Fleet, name: &str, ids: &[InstanceId], access: Grou
     }
     found.volumes = Some(query(fleet.attached_volumes(ids)).await);
     if let Ok(group) = &described {
-        found.refreshes = Some(query(fleet.instance_refreshes(name)).await);
-        found.scheduled = Some(query(fleet.scheduled_actions(name)).await);
+        let (refreshes, scheduled) =
+            tokio::join!(query(fleet.instance_refreshes(name)), query(fleet.scheduled_actions(name)));
+        (found.refreshes, found.scheduled) = (Some(refreshes), Some(scheduled));
         if let Some(source) = &group.launch {
             found.launch_types = Some(launch_types(fleet, source).await);
         }

@@ -7,13 +7,14 @@ use super::ClusterHandle;
 use super::store::{read_update, recent_admissions};
 use super::survey::SurveyRequest;
 use crate::aggregate::{Entry, Operation, Spec};
-use crate::domain::ids::{Address, ClusterName, InstanceId, InstanceType, NodeName, Revision};
+use crate::concurrent::{describe_each, read_each};
+use crate::domain::ids::{Address, ClusterName, InstanceId, InstanceType, NodeName, Revision, UpdateId};
 use crate::domain::inspection::{Asked, Unanswered};
 use crate::domain::instance::Instance;
 use crate::domain::reason::Code;
 use crate::domain::time::Moment;
-use crate::ports::{ClusterAdmin, EventLog, NodeError};
-use crate::update::event::{NodeResult, UpdateRequested};
+use crate::ports::{ClusterAdmin, EventLog, NodeError, ReadError};
+use crate::update::event::{NodeResult, Reason, UpdateRequested};
 use crate::update::limits::NODE_CALL_TIMEOUT;
 use crate::update::observed::{PastChange, Survey, SurveyedMember};
 use crate::update::plan::failed_check;
@@ -49,35 +50,49 @@ pub(super) async fn inspect(
         (m.instance.id.clone(), started_with(request, operation, name, &m.instance))
     };
     let instances: BTreeMap<InstanceId, Vec<InstanceType>> = known().map(of_member).collect();
-    for t in present {
-        let described = cluster.fleet.type_info(&t).await.map_err(Unanswered::from);
-        survey.present_types.insert(t, described);
+    for (t, described) in describe_each(&present, |t| cluster.fleet.type_info(t)).await {
+        survey.present_types.insert(t.clone(), described.map_err(Unanswered::from));
     }
     survey.inspection = cluster.fleet.inspect(&instances).await;
 }
 
-/// Queries the nodes for running scavenges, and the event store for the durations of past updates.
-pub(super) async fn query_scavenges_and_history(
-    cluster: &ClusterHandle,
-    (request, Spec { operation, .. }, log): SurveyRequest<'_>,
-    survey: &mut Survey,
-) {
-    for (name, member) in survey.members.iter().filter(|(_, member)| !member.instance.state.is_off()) {
-        let response = cluster.admin.scavenge(&member.address).await;
-        if let (Operation::Scavenge(_), Err(error @ NodeError::Status { status: 404, .. })) = (operation, &response)
-            && operation.updates(request, name, &member.instance)
-        {
-            survey.reasons.push(failed_check(Code::SCAVENGE_API_DISABLED, format!("{name}: {error}")));
+/// The parts of a [`Survey`] that are read while EC2 is queried.
+pub(super) struct NodesAndHistory {
+    pub scavenges: BTreeMap<NodeName, Asked<Option<String>>>,
+    pub reasons: Vec<Reason>,
+    /// `None` if the operation takes no node out of service.
+    pub past: Option<Asked<Vec<PastChange>>>,
+}
+
+impl NodesAndHistory {
+    /// Queries the nodes for running scavenges, and the event store for the durations of past updates.
+    pub async fn query(
+        cluster: &ClusterHandle,
+        (request, Spec { operation, .. }, log): SurveyRequest<'_>,
+        members: &BTreeMap<NodeName, SurveyedMember>,
+    ) -> Self {
+        let running = Vec::from_iter(members.iter().filter(|(_, member)| !member.instance.state.is_off()));
+        let history = async {
+            if operation.leaves_the_node_serving() {
+                return None;
+            }
+            let read = tokio::time::timeout(HISTORY_TIMEOUT, past(&request.cluster, operation, log)).await;
+            let seconds = HISTORY_TIMEOUT.as_secs();
+            Some(read.unwrap_or_else(|_| Err(format!("past updates could not be read within {seconds} s"))))
+        };
+        let scavenges = read_each(running, |(_, member)| cluster.admin.scavenge(&member.address));
+        let (responses, past) = tokio::join!(scavenges, history);
+        let mut found = Self { scavenges: BTreeMap::new(), reasons: Vec::new(), past };
+        for ((name, member), response) in responses {
+            if let (Operation::Scavenge(_), Err(error @ NodeError::Status { status: 404, .. })) = (operation, &response)
+                && operation.updates(request, name, &member.instance)
+            {
+                found.reasons.push(failed_check(Code::SCAVENGE_API_DISABLED, format!("{name}: {error}")));
+            }
+            found.scavenges.insert(name.clone(), response.map_err(|error| error.to_string()));
         }
-        survey.scavenges.insert(name.clone(), response.map_err(|error| error.to_string()));
+        found
     }
-    if operation.leaves_the_node_serving() {
-        return;
-    }
-    survey.past = match tokio::time::timeout(HISTORY_TIMEOUT, past(&request.cluster, operation, log)).await {
-        Ok(past) => past,
-        Err(_) => Err(format!("past updates could not be read within {} s", HISTORY_TIMEOUT.as_secs())),
-    };
 }
 
 /// Queries whether a node has a valid license. `Err` describes why the query failed.
@@ -115,29 +130,41 @@ async fn past(cluster: &ClusterName, operation: &Operation, log: &dyn EventLog) 
     let admissions = recent_admissions(log, cluster).await.map_err(|e| e.to_string())?;
     let mut found = Vec::new();
     let (mut updates, mut reads) = (0, 0);
-    for update in admissions.ever.iter().rev().take(PAST_REQUESTS) {
-        let first = log.read(&update.stream(), Revision(0), 1).await.map_err(|e| e.to_string())?;
-        let spec = first.first().and_then(|request| Entry::decode(request, Moment::default()).spec);
-        if !spec.is_some_and(|spec| has_similar_duration(&spec.operation, operation)) {
-            continue;
-        }
-        let history = read_update(log, *update, Revision(0), Moment::default()).await.map_err(|e| e.to_string())?;
-        reads += 1;
-        let state = fold(&history);
-        let is_updated = |node| state.results.get(node).is_some_and(|outcome| outcome.result == NodeResult::Updated);
-        let changes = state
-            .phases
-            .iter()
-            .filter(|(node, p)| if operation.stops_the_instance() { p.stop > 0.0 } else { is_updated(*node) });
-        let before = found.len();
-        found.extend(changes.map(|(node, p)| PastChange {
-            node: node.clone(),
-            out_of_service: p.stop + p.modify + p.start + p.rejoin + p.catch_up,
-        }));
-        updates += usize::from(found.len() > before);
-        if updates == PAST_UPDATES || reads == PAST_READS {
-            break;
+    let latest = Vec::from_iter(admissions.ever.into_iter().rev().take(PAST_REQUESTS));
+    for batch in latest.chunks(PAST_UPDATES) {
+        for (_, read) in read_each(batch, |update| changes_if_similar(*update, operation, log)).await {
+            let Some(changes) = read.map_err(|e| e.to_string())? else { continue };
+            reads += 1;
+            updates += usize::from(!changes.is_empty());
+            found.extend(changes);
+            if updates == PAST_UPDATES || reads == PAST_READS {
+                return Ok(found);
+            }
         }
     }
     Ok(found)
+}
+
+/// Reads only the request of an update whose operation is not similar.
+async fn changes_if_similar(
+    update: UpdateId,
+    operation: &Operation,
+    log: &dyn EventLog,
+) -> Result<Option<Vec<PastChange>>, ReadError> {
+    let first = log.read(&update.stream(), Revision(0), 1).await?;
+    let spec = first.first().and_then(|request| Entry::decode(request, Moment::default()).spec);
+    if !spec.is_some_and(|spec| has_similar_duration(&spec.operation, operation)) {
+        return Ok(None);
+    }
+    let state = fold(&read_update(log, update, Revision(0), Moment::default()).await?);
+    let is_updated = |node| state.results.get(node).is_some_and(|outcome| outcome.result == NodeResult::Updated);
+    let changes = state
+        .phases
+        .iter()
+        .filter(|(node, p)| if operation.stops_the_instance() { p.stop > 0.0 } else { is_updated(*node) });
+    let changes = changes.map(|(node, p)| PastChange {
+        node: node.clone(),
+        out_of_service: p.stop + p.modify + p.start + p.rejoin + p.catch_up,
+    });
+    Ok(Some(changes.collect()))
 }

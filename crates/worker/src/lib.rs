@@ -12,6 +12,7 @@ mod backoff;
 mod cluster_poller;
 mod commands;
 mod compat;
+mod concurrent;
 mod data_losses;
 mod discovery;
 mod driver;

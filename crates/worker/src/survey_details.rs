@@ -9,10 +9,12 @@ use super::inspect::started_with;
 use super::perform::query_node;
 use super::survey::{SurveyRequest, fleet_failed};
 use crate::aggregate::Operation;
+use crate::concurrent::read_each;
 use crate::domain::capacity::WantedPlace;
-use crate::domain::ids::InstanceId;
+use crate::domain::ids::{InstanceId, NodeName};
 use crate::domain::instance::InstanceState;
 use crate::domain::survey_details::SurveyDetails;
+use crate::ports::NodeError;
 use crate::update::event::UpdateRequested;
 use crate::update::observed::Survey;
 use crate::update::plan::may_scale_down;
@@ -51,31 +53,26 @@ pub(super) async fn survey_details(
             }
         }
     }
-    if !operation.leaves_the_node_serving() {
-        // A stopped instance cannot respond, and has nothing in memory to lose.
-        let running = survey.members.iter().filter(|(_, member)| member.instance.state == InstanceState::Running);
-        for (name, member) in running {
-            let response = cluster.admin.is_in_memory(&member.address).await.map_err(|error| error.to_string());
-            details.in_memory.extend(response.transpose().map(|response| (name.clone(), response)));
-        }
-    }
+    // A stopped instance cannot respond, and has nothing in memory to lose.
+    let running_if = |is_needed: bool| {
+        Vec::from_iter(survey.members.iter().filter(|(_, m)| is_needed && m.instance.state == InstanceState::Running))
+    };
+    let admin = &cluster.admin;
+    let (in_memory, usage) = tokio::join!(
+        read_each(running_if(!operation.leaves_the_node_serving()), |(_, m)| admin.is_in_memory(&m.address)),
+        read_each(running_if(may_scale_down(survey)), |(_, m)| query_node(&m.address, admin.usage(&m.address)))
+    );
+    details.in_memory.extend(in_memory.into_iter().filter_map(|((name, _), response)| flag_of(name, response)));
+    details.usage.extend(usage.into_iter().filter_map(|((name, _), usage)| Some((name.clone(), usage??))));
     if *operation == Operation::Resize && survey.voters.is_some_and(|voters| voters.0 < 3) {
         details.event_store = log.membership().await;
     }
-    if may_scale_down(survey) {
-        for (name, member) in survey.members.iter().filter(|(_, m)| m.instance.state == InstanceState::Running) {
-            let usage = query_node(&member.address, cluster.admin.usage(&member.address)).await.flatten();
-            details.usage.extend(usage.map(|usage| (name.clone(), usage)));
-        }
-    }
     if let Operation::Scavenge(_) = operation {
-        let members = || survey.members.iter().filter(|(_, member)| !member.instance.state.is_off());
-        for (name, member) in members() {
-            let response = cluster.admin.is_archiver(&member.address).await.map_err(|error| error.to_string());
-            details.archivers.extend(response.transpose().map(|response| (name.clone(), response)));
-        }
+        let members = Vec::from_iter(survey.members.iter().filter(|(_, member)| !member.instance.state.is_off()));
+        let archivers = read_each(&members, |(_, member)| admin.is_archiver(&member.address)).await;
+        details.archivers.extend(archivers.into_iter().filter_map(|((name, _), response)| flag_of(name, response)));
         // Every node forwards this request to the leader, so the first response is enough.
-        for (_, member) in members() {
+        for (_, member) in members {
             let response = cluster.admin.auto_scavenge(&member.address).await;
             if details.auto_scavenge.insert(response.map_err(|error| error.to_string())).is_ok() {
                 break;
@@ -83,6 +80,11 @@ pub(super) async fn survey_details(
         }
     }
     Some(details)
+}
+
+/// `None` if the node does not report the option.
+fn flag_of(node: &NodeName, response: Result<Option<bool>, NodeError>) -> Option<(NodeName, Result<bool, String>)> {
+    Some((node.clone(), response.map_err(|error| error.to_string()).transpose()?))
 }
 
 /// The reservations that the update may request, for a dry run.

@@ -15,6 +15,10 @@ pub use self::Ec2Answer as Answer;
 #[doc(hidden)]
 pub use self::IamAction as Verb;
 
+/// How many descriptions and dry runs a survey sends to EC2 at a time. The whole account shares EC2's rate limits.
+#[doc(hidden)]
+pub const CONCURRENT_EC2_READS: usize = 4;
+
 /// A query result, or an error message.
 pub type Asked<T> = Result<T, String>;
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::{Driver, Observations};
 use crate::codec::decode_admission;
+use crate::concurrent::read_each;
 use crate::domain::ids::{ClusterName, ProcessId, UpdateId};
 use crate::domain::time::Moment;
 use crate::ports::{EventLog, ReadError, StoredEvent};
@@ -48,8 +49,9 @@ async fn recently_started_processes(
 ) -> Result<BTreeSet<ProcessId>, ReadError> {
     let admissions = read_recent_admissions(log, cluster, MAX_READ).await?;
     let mut found = BTreeSet::new();
-    for update in recent_updates(&admissions) {
-        found.extend(read_history(log, update, Moment::default()).await?.update().started_processes());
+    let reads = read_each(recent_updates(&admissions), |update| read_history(log, update, Moment::default()));
+    for (_, history) in reads.await {
+        found.extend(history?.update().started_processes());
     }
     Ok(found)
 }

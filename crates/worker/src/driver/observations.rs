@@ -9,6 +9,7 @@ use tokio::task::JoinSet;
 
 use crate::aggregate::{ResolvedSpec, Update};
 use crate::auto_scaling::survey_groups;
+use crate::concurrent::read_each;
 use crate::domain::auto_scaling::{GroupInspection, GroupSurvey};
 use crate::domain::cluster::NodeState;
 use crate::domain::disk::Disk;
@@ -355,11 +356,13 @@ impl Observations {
             self.start_observers(nodes, instances, clock, handle);
         }
         if request.is_some_and(|(_, spec, _)| !spec.operation.leaves_the_node_serving()) {
-            for (node, member) in &found.members {
-                let is_valid = match member.instance.state {
+            let licenses = read_each(&found.members, |(_, member)| async move {
+                match member.instance.state {
                     state if state.is_off() => Err(format!("the instance is {state}")),
                     _ => has_license(&*handle.admin, &member.address).await,
-                };
+                }
+            });
+            for ((node, _), is_valid) in licenses.await {
                 self.watch.absorb_license(node, clock.now(), is_valid);
             }
         }

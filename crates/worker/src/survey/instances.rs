@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use super::earlier::EarlierPlans;
 use super::{Resolved, SurveyRequest, is_configured, list, resolve};
 use crate::ClusterHandle;
+use crate::concurrent::describe_each;
 use crate::domain::cluster::MemberEntry;
 use crate::domain::ids::{Address, InstanceId, NodeName};
 use crate::domain::instance::Instance;
@@ -38,8 +39,8 @@ pub(super) async fn match_instances(
     if !all_ips.is_empty() {
         wanted.push(Wanted::PrivateIps(all_ips));
     }
-    for w in &wanted {
-        for instance in cluster.fleet.find(w).await? {
+    for (_, found) in describe_each(&wanted, |wanted| cluster.fleet.find(wanted)).await {
+        for instance in found? {
             candidates.insert(instance.id.clone(), instance);
         }
     }

@@ -14,9 +14,10 @@ use self::instances::match_instances;
 use self::missing::{dropped_voter, missing_nodes};
 use self::nodes::discover;
 use super::ClusterHandle;
-use super::inspect::{inspect, query_scavenges_and_history};
+use super::inspect::{NodesAndHistory, inspect};
 use super::shared_instances::{Neighbours, shared_instances};
 use crate::aggregate::{Operation, Spec};
+use crate::concurrent::{describe_each, read_each};
 use crate::domain::environment::WRONG_ACCOUNT;
 use crate::domain::ids::{Address, NodeName};
 use crate::domain::inspection::Inspection;
@@ -59,10 +60,15 @@ pub(super) async fn survey_for(
         return (survey, Default::default());
     };
     if let Some(for_request @ (request, Spec { operation, .. }, _)) = for_request {
-        query_ec2(cluster, request, operation, &mut survey).await;
-        // Skip the remaining queries if the request will be rejected or the survey must be repeated anyway.
-        if survey.reasons.is_empty() && survey.missing.is_empty() {
-            query_scavenges_and_history(cluster, for_request, &mut survey).await;
+        // The other queries do not count if the request will be rejected or the survey must be repeated anyway.
+        let is_viable = |survey: &Survey| survey.reasons.is_empty() && survey.missing.is_empty();
+        let members = is_viable(&survey).then(|| survey.members.clone());
+        let rest = async { Some(NodesAndHistory::query(cluster, for_request, members.as_ref()?).await) };
+        let ((), rest) = tokio::join!(query_ec2(cluster, request, operation, &mut survey), Box::pin(rest));
+        if let Some(rest) = rest.filter(|_| is_viable(&survey)) {
+            survey.reasons.extend(rest.reasons);
+            survey.scavenges = rest.scavenges;
+            survey.past = rest.past.unwrap_or(survey.past);
         }
     }
     (survey, others)
@@ -88,11 +94,9 @@ async fn find_members(
     let cluster = &cluster;
     let addresses = membership.members().map(|member| &member.address).filter(|address| !is_former(&stale, address));
     let addresses: Vec<&Address> = addresses.chain(&absences.dropped_voter).collect();
-    let mut members = Resolved::new();
-    for address in addresses {
-        // A name that does not resolve here may still match an instance's private DNS name or `Name` tag.
-        members.insert(address.clone(), resolve(cluster, address).await);
-    }
+    // A name that does not resolve here may still match an instance's private DNS name or `Name` tag.
+    let resolved = read_each(addresses, |address| resolve(cluster, address)).await;
+    let members: Resolved = resolved.into_iter().map(|(address, ips)| (address.clone(), ips)).collect();
     // A member cannot be queried if its host name does not resolve on this machine.
     let is_unknown = |(address, ips): &(&Address, &Vec<IpAddr>)| {
         ips.is_empty() && unresponsive.contains_key(address) && !membership.is_dead_replica(address)
@@ -180,8 +184,8 @@ fn empty_survey(cluster: &ClusterHandle, members: BTreeMap<NodeName, SurveyedMem
 
 /// Describes the requested instance types and, if that succeeds, inspects the instances.
 async fn query_ec2(cluster: &ClusterHandle, request: &UpdateRequested, operation: &Operation, survey: &mut Survey) {
-    for t in &request.types_to_try() {
-        match cluster.fleet.type_info(t).await {
+    for (t, described) in describe_each(&request.types_to_try(), |t| cluster.fleet.type_info(t)).await {
+        match described {
             Ok(info) => _ = survey.types.insert(t.clone(), info),
             Err(error) => fleet_failed(error, survey),
         }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{is_former, list};
 use crate::ClusterHandle;
+use crate::concurrent::read_each;
 use crate::domain::ids::Address;
 use crate::domain::membership::{Membership, StaleEntry, WithoutDeadVoters, unreachable_clients_address};
 use crate::domain::quorum::Voters;
@@ -20,17 +21,18 @@ pub(super) type Unresponsive = BTreeMap<Address, NodeError>;
 #[doc(hidden)]
 pub async fn read_membership(admin: &dyn ClusterAdmin, seeds: &[Address]) -> (Membership, Unresponsive) {
     let (mut membership, mut unresponsive) = (Membership::default(), Unresponsive::new());
-    for seed in seeds {
-        match admin.gossip_with_placeholders(seed).await {
+    for (seed, response) in read_each(seeds, |seed| admin.gossip_with_placeholders(seed)).await {
+        match response {
             Ok(gossip) => membership.add_seed(seed, gossip),
             Err(error) => _ = unresponsive.insert(seed.clone(), error),
         }
     }
     let others = membership.members().map(|member| member.address.clone()).filter(|address| !seeds.contains(address));
-    for member in others.collect::<Vec<_>>() {
-        match admin.gossip_with_placeholders(&member).await {
-            Ok(gossip) => membership.add_member(&member, gossip),
-            Err(error) => _ = unresponsive.insert(member, error),
+    let others = Vec::from_iter(others);
+    for (member, response) in read_each(&others, |member| admin.gossip_with_placeholders(member)).await {
+        match response {
+            Ok(gossip) => membership.add_member(member, gossip),
+            Err(error) => _ = unresponsive.insert(member.clone(), error),
         }
     }
     (membership, unresponsive)
@@ -133,10 +135,8 @@ fn set_voters(configured: Option<Voters>, sizes: &BTreeSet<u32>, survey: &mut Su
 
 /// The rejection reason for TLS failures. If a wrong `tls` setting caused all of them, the reason names that setting.
 async fn not_trusted(cluster: &ClusterHandle, untrusted: &BTreeMap<&Address, &NodeError>) -> Reason {
-    let mut wanted: BTreeSet<Option<bool>> = BTreeSet::new();
-    for node in untrusted.keys() {
-        wanted.insert(cluster.admin.tls_mismatch(node).await);
-    }
+    let mismatches = read_each(untrusted.keys(), |node| cluster.admin.tls_mismatch(node)).await;
+    let wanted: BTreeSet<Option<bool>> = mismatches.into_iter().map(|(_, tls)| tls).collect();
     let (1, Some(Some(tls))) = (wanted.len(), wanted.first()) else {
         return failed_check(Code::NODE_NOT_TRUSTED, list(untrusted.values()));
     };
@@ -156,12 +156,14 @@ async fn not_trusted(cluster: &ClusterHandle, untrusted: &BTreeMap<&Address, &No
 async fn check_operator_access(cluster: &ClusterHandle, members: &[&Address], survey: &mut Survey) -> BTreeSet<u32> {
     let mut sizes = BTreeSet::new();
     let (mut answered, mut errors) = (false, Vec::new());
-    for member in members {
-        let response = match cluster.admin.cluster_size(member).await {
+    let responses = read_each(members, |member| async move {
+        match cluster.admin.cluster_size(member).await {
             // A node may lack the options endpoint but have the scavenge endpoint.
             Ok(None) => cluster.admin.scavenge(member).await.map(|_| None),
             response => response,
-        };
+        }
+    });
+    for (_, response) in responses.await {
         match response {
             Ok(size) => {
                 answered = true;
