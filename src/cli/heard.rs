@@ -15,7 +15,7 @@ use crate::cli::note;
 use crate::config::Config;
 use crate::domain::ids::{ClusterName, UpdateId};
 use crate::exit::Exit;
-use crate::ports::{Clock, EventLog};
+use crate::ports::{Clock, EventLog, StoreProbe};
 use crate::update::state::State;
 use crate::views::hearing::Hearing;
 use crate::views::trouble::{Account, Heard, STORE_AWAY_AFTER};
@@ -45,8 +45,8 @@ pub(super) struct ObservedUpdate {
     pub tracked: Tracked,
     /// The observations that are not in the update's history.
     pub heard: Heard,
-    /// Whether the event store has a leader. If not, the history was read from the nodes that still respond.
-    pub is_led: bool,
+    /// Why the history is not from the event store's leader, but from the nodes that still respond.
+    pub leader_problem: Option<String>,
     /// Whether it is known to be the last update that its cluster has admitted.
     pub is_latest: bool,
 }
@@ -57,24 +57,31 @@ impl ObservedUpdate {
         self.tracked.account(&self.heard, clock)
     }
 
-    /// Checks that the update was read from the event store's leader.
-    ///
-    /// # Errors
-    /// Fails with [`Exit::Unreachable`] if the event store has no leader.
+    /// Whether the update was read from the event store's leader.
+    pub fn is_led(&self) -> bool {
+        self.leader_problem.is_none()
+    }
+
+    /// Fails with [`Exit::Unreachable`] unless the update was read from the event store's leader.
     pub fn require_leader(&self) -> Result<(), Failure> {
-        require_leader(self.is_led, &self.heard)
+        self.leader_problem.as_deref().map_or(Ok(()), |problem| Err(read_from_nodes(problem)))
     }
 }
 
-pub(super) fn require_leader(is_led: bool, heard: &Heard) -> Result<(), Failure> {
-    if is_led {
-        return Ok(());
+pub(super) fn read_from_nodes(problem: &str) -> Failure {
+    Failure::unreachable(format!("{problem}; this status was read from the nodes that still respond"))
+}
+
+/// Says that the event store has no leader only if its nodes do. Otherwise the fault may be the network's.
+fn leader_problem(nodes: &StoreProbe, heard: &Heard, failure: &Failure) -> String {
+    if nodes.leader_reported {
+        format!("the event store's nodes report a leader, but this machine cannot read from it: {failure}")
+    } else if nodes.answered == 0 {
+        failure.to_string()
+    } else {
+        let outage = short_seconds(heard.store_away.unwrap_or_default());
+        format!("the event store has no leader and has accepted no writes for {outage}")
     }
-    let outage = short_seconds(heard.store_away.unwrap_or_default());
-    Err(Failure::unreachable(format!(
-        "the event store has no leader and has accepted no writes for {outage}; this status was read from the nodes \
-         that still respond"
-    )))
 }
 
 /// Reads an update and its observations from the event store's leader. If there has been no leader for longer than an
@@ -92,12 +99,14 @@ pub(super) async fn observe(
             result => return result,
         };
         let outage = clock.now().since(started);
-        let Some((history, observed)) = read_without_leader(log, clock, update, outage).await else {
+        let (copy, nodes) = tokio::join!(read_without_leader(log, clock, update, outage), log.probe());
+        let Some((history, observed)) = copy else {
             return Err(failure);
         };
         if observed.store_away >= Some(STORE_AWAY_AFTER.as_secs_f64()) {
             let tracked = Tracked { update, history };
-            return Ok(ObservedUpdate { heard: observed, is_led: false, is_latest: false, tracked });
+            let leader_problem = Some(leader_problem(&nodes, &observed, &failure));
+            return Ok(ObservedUpdate { heard: observed, leader_problem, is_latest: false, tracked });
         }
     }
 }
@@ -118,7 +127,7 @@ async fn read_from_leader(
     }
     let mut observed = of_worker(log, clock, tracked.state()).await;
     observed.held_back = blocked;
-    Ok(ObservedUpdate { heard: observed, is_led: true, is_latest: false, tracked })
+    Ok(ObservedUpdate { heard: observed, leader_problem: None, is_latest: false, tracked })
 }
 
 /// Describes the EC2 scheduled events of the clusters' instances, each with the command that avoids it.

@@ -1,5 +1,6 @@
 //! `status`: prints the state of a cluster as it is now, and then the status of an update.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
@@ -90,7 +91,8 @@ pub(super) async fn execute(
     clock: &dyn Clock,
 ) -> Result<Exit, Failure> {
     let clients = if args.output == StatusOutput::Article { None } else { clients };
-    let sources = Sources { config, polls: ClusterPolls { config, clients, clock }, log, clock };
+    let polls = ClusterPolls { config, clients, clock };
+    let sources = Sources { config, polls, log, clock, output: args.output, has_an_update: AtomicBool::default() };
     let named = cluster_or_only(args.cluster.as_deref(), config);
     let (named, selection) = match args.id {
         Some(id) => (named.ok(), Selection::Id(id)),
@@ -101,8 +103,8 @@ pub(super) async fn execute(
         read = sources.read(&selection, &mut queued) => read,
         never = sources.show_in_advance(named.as_ref()) => match never {},
     };
-    let observed = match read {
-        Ok(Found::Update(observed)) => observed,
+    let Shown { observed, mut account, freezes, scheduled } = match read {
+        Ok(Found::Update(shown)) => *shown,
         Ok(Found::Nothing(cluster)) => return sources.show_without_update(cluster, args.output).await,
         Err(failure) => {
             // An unknown id says nothing about which cluster was meant.
@@ -115,13 +117,6 @@ pub(super) async fn execute(
         }
     };
     let state = observed.tracked.state();
-    // The cluster's other streams can be read only from a leader.
-    let cluster = state.request.as_ref().filter(|_| observed.is_led).map(|request| &request.cluster);
-    let (mut account, freezes, scheduled) = tokio::join!(
-        sources.account(&observed),
-        ActiveFreezes::read(cluster.filter(|_| args.output != StatusOutput::Article), log, clock),
-        scheduled_events(log, clock, cluster.filter(|_| args.output == StatusOutput::Table))
-    );
     account.status.add(queued);
     match args.output {
         StatusOutput::Table => {
@@ -151,9 +146,17 @@ enum Selection {
 }
 
 enum Found<'a> {
-    Update(Box<ObservedUpdate>),
+    Update(Box<Shown>),
     /// This cluster has no update.
     Nothing(&'a ClusterName),
+}
+
+/// An update, and everything that is shown with it.
+struct Shown {
+    observed: ObservedUpdate,
+    account: Account,
+    freezes: ActiveFreezes,
+    scheduled: Vec<String>,
 }
 
 struct Sources<'a> {
@@ -161,35 +164,37 @@ struct Sources<'a> {
     polls: ClusterPolls<'a>,
     log: &'a dyn EventLog,
     clock: &'a dyn Clock,
+    output: StatusOutput,
+    /// Whether the event store has returned an update.
+    has_an_update: AtomicBool,
 }
 
 impl Sources<'_> {
     /// Reads the update, and adds the notices about the cluster's waiting requests to `queued`.
     async fn read<'s>(&self, selection: &'s Selection, queued: &mut Vec<Notice>) -> Result<Found<'s>, Failure> {
-        let found = |observed| Found::Update(Box::new(observed));
-        let Self { config, log, clock, .. } = *self;
+        let Self { log, clock, .. } = *self;
         let cluster = match selection {
-            Selection::Id(id) => return observe(log, clock, config, *id).await.map(found),
+            Selection::Id(id) => return self.read_update(*id, false).await.map(Found::Update),
             Selection::DefaultOf(cluster) => cluster,
         };
-        // The client library adds 40 ms to every call, so the likely update is read during the search.
+        // The search needs a second connection, so the likely update is read meanwhile.
         let likely = async {
             let admitted = recent_admissions(log, cluster, 1).await.ok()?;
             let update = admitted.active.or(admitted.ever.last().copied())?;
-            Some((observe(log, clock, config, update).await.ok()?, admitted))
+            Some((self.read_update(update, true).await.ok()?, admitted))
         };
-        let (unassigned, likely) =
-            tokio::join!(unassigned_requests(log, clock, std::slice::from_ref(cluster), note), likely);
-        queued.extend(unassigned.iter().flat_map(|unassigned| queued_notices(unassigned, clock)));
-        if let Some((observed, admitted)) = likely.filter(|_| unassigned.is_ok()) {
+        let waiting = async {
+            let unassigned = unassigned_requests(log, clock, std::slice::from_ref(cluster), note).await;
             // A worker may have admitted a request during the search.
-            let is_latest = async || {
-                let last = log.read_last(&cluster.admission_stream()).await;
-                last.is_ok_and(|last| last.map(|event| event.revision) == admitted.last)
-            };
-            if admitted.active.is_some() || queued.is_empty() && is_latest().await {
-                return Ok(found(ObservedUpdate { is_latest: true, ..observed }));
-            }
+            let last = if unassigned.is_ok() { log.read_last(&cluster.admission_stream()).await.ok() } else { None };
+            (unassigned, last.flatten().map(|event| event.revision))
+        };
+        let ((unassigned, last_admission), likely) = tokio::join!(waiting, likely);
+        queued.extend(unassigned.iter().flat_map(|unassigned| queued_notices(unassigned, clock)));
+        if let Some((shown, admitted)) = likely.filter(|_| unassigned.is_ok())
+            && (admitted.active.is_some() || queued.is_empty() && last_admission == admitted.last)
+        {
+            return Ok(Found::Update(shown));
         }
         let search = async { default_update(cluster, &unassigned?, log).await };
         let update = match search.await {
@@ -200,7 +205,22 @@ impl Sources<'_> {
             result => result?,
         };
         let Some(update) = update else { return Ok(Found::Nothing(cluster)) };
-        observe(log, clock, config, update).await.map(found)
+        self.read_update(update, false).await.map(Found::Update)
+    }
+
+    async fn read_update(&self, update: UpdateId, is_latest: bool) -> Result<Box<Shown>, Failure> {
+        let Self { config, log, clock, output, .. } = *self;
+        let observed = ObservedUpdate { is_latest, ..observe(log, clock, config, update).await? };
+        self.has_an_update.store(true, Ordering::Relaxed);
+        // The cluster's other streams can be read only from a leader.
+        let request = observed.tracked.state().request.as_ref().filter(|_| observed.is_led());
+        let cluster = request.map(|request| &request.cluster);
+        let (account, freezes, scheduled) = tokio::join!(
+            self.account(&observed),
+            ActiveFreezes::read(cluster.filter(|_| output != StatusOutput::Article), log, clock),
+            scheduled_events(log, clock, cluster.filter(|_| output == StatusOutput::Table))
+        );
+        Ok(Box::new(Shown { observed, account, freezes, scheduled }))
     }
 
     /// Having no update is an error only for a cluster that cannot be shown, whose name may be wrong.
@@ -227,7 +247,8 @@ impl Sources<'_> {
         if let Some((name, Ok(mut poller))) = cluster.and_then(|name| Some((name, self.polls.poller(name)?))) {
             let status =
                 Status::of(name, Some(poller.poll(&[], self.clock).await), &History::default(), self.clock.wall());
-            if let Some(headline) = status.headline.filter(|_| status.leader.is_none()) {
+            let is_waiting = !self.has_an_update.load(Ordering::Relaxed);
+            if let Some(headline) = status.headline.filter(|_| is_waiting && status.leader.is_none()) {
                 note(&format!("{headline}; waiting for the event store"));
             }
         }
@@ -268,7 +289,7 @@ impl Sources<'_> {
     /// The cluster's latest planned update, unless it is the one that is shown or cannot be read.
     async fn other_latest_plan(&self, cluster: &ClusterName, shown: &ObservedUpdate) -> Option<Tracked> {
         let state = shown.tracked.state();
-        if !shown.is_led || state.plan.is_some() && (state.end.is_none() || shown.is_latest) {
+        if !shown.is_led() || state.plan.is_some() && (state.end.is_none() || shown.is_latest) {
             return None;
         }
         let latest = latest_planned_update(self.log, self.clock, cluster, Some(&shown.tracked)).await;

@@ -65,7 +65,7 @@ impl From<ReadError> for ApiProblem {
     fn from(error: ReadError) -> Self {
         let (status, remedy) = match error {
             ReadError::Unavailable { .. } => {
-                (StatusCode::SERVICE_UNAVAILABLE, "check that the event store has a leader, and try again")
+                (StatusCode::SERVICE_UNAVAILABLE, "check the network and the event store, and try again")
             }
             ReadError::Denied { .. } => {
                 (StatusCode::BAD_GATEWAY, "grant the worker's user permission to read the stream")

@@ -4,6 +4,7 @@
 mod apply;
 mod architecture;
 mod as_typed;
+mod distance;
 mod docs_install;
 mod drift;
 mod ec2_reactions;

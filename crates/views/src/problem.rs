@@ -239,10 +239,13 @@ fn store_problem(
         let is_out = is_restart_expected && service != Service::InTask;
         if is_out { format!(" while {node} is out of service") } else { format!(" during the task on {node}") }
     });
-    // Only another member's response shows that the fault is not the observer's.
-    let how = if heard.mute.is_empty() { "unreachable or unavailable" } else { "unavailable" };
+    // Only another member's response shows that the fault is not the observer's, unless it reports the node alive.
+    let polled = |node: &NodeName| heard.poll.as_ref()?.node(&state.member(node)?.address);
+    let is_only_unreachable = |node| polled(node).is_some_and(|polled| polled.by_peers == Some(true));
+    let mute = if heard.mute.iter().all(is_only_unreachable) { &[] } else { heard.mute.as_slice() };
+    let how = if mute.is_empty() { "unreachable or unavailable" } else { "unavailable" };
     let unavailable = format!("the event store has been {how} for {}{out}", short_seconds(outage));
-    let (found, repair) = match heard.mute.as_slice() {
+    let (found, repair) = match mute {
         [] => (unavailable, "check the network, such as a VPN, and that a majority of the store's nodes are running"),
         unresponsive => {
             let them = if unresponsive.len() == 1 { "it" } else { "them" };

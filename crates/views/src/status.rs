@@ -178,6 +178,9 @@ impl Facts<'_> {
         }
         let (serving, all) =
             (self.members.iter().filter(|m| m.serves).count(), self.members.len() + self.unlisted_voters());
+        if leader.is_none() && self.is_leader_unreachable() {
+            return format!("{serving} of {} in service, and this machine cannot reach the leader", count(all, "node"));
+        }
         // No node has its role during an election, which needs a majority of the voters.
         let up = || self.members.iter().filter(|member| member.availability == Availability::Up);
         let voters = || up().filter(|member| member.voter);
@@ -229,16 +232,25 @@ impl Facts<'_> {
         })
     }
 
+    /// Whether a node follows a leader, which may be a voter that only this machine cannot reach.
+    fn is_leader_unreachable(&self) -> bool {
+        let follows = |m: &Member| m.serves || matches!(m.state, Some(NodeState::CatchingUp | NodeState::Clone));
+        let is_unreachable = |m: &Member| m.voter && m.availability == Availability::Unreachable;
+        self.members.iter().any(follows) && self.members.iter().any(is_unreachable)
+    }
+
     fn no_leader(&self) -> Option<Notice> {
         let message = "no node that responds is the leader; an election takes a few seconds".to_owned();
-        self.has_a_response().then(|| Notice::new(Severity::Warning, Code::NO_LEADER, None, message))
+        (self.has_a_response() && !self.is_leader_unreachable())
+            .then(|| Notice::new(Severity::Warning, Code::NO_LEADER, None, message))
     }
 
     /// The notice that no node responds, unless the update, EC2 or a TLS error explains that for every member.
     fn no_response(&self) -> Option<Notice> {
         let is_unexplained = |m: &Member| !m.is_down() && !m.restart_expected && m.tls_error.is_none();
-        self.poll.filter(|poll| !poll.has_a_response() && self.members.iter().any(is_unexplained))?;
-        let message = "it is unknown whether they are running".to_owned();
+        let poll = self.poll.filter(|poll| !poll.has_a_response() && self.members.iter().any(is_unexplained))?;
+        let cause = if poll.nodes.iter().all(|node| node.has_timed_out) { "every request timed out, so " } else { "" };
+        let message = format!("{cause}it is unknown whether they are running");
         let remedy = "check this machine's network, such as its VPN, and the cluster's instances".to_owned();
         Some(Notice {
             title: Some("no node responds".to_owned()),
@@ -312,9 +324,11 @@ impl Facts<'_> {
     fn unreachable(&self, member: &Member) -> Option<Notice> {
         let is_informative = self.has_a_response() && !member.restart_expected || member.tls_error.is_some();
         let (node, address) = (&member.name, &member.address);
+        let has_timed_out = self.poll.and_then(|poll| poll.node(address)).is_some_and(|node| node.has_timed_out);
+        let cause = if has_timed_out { " (the request timed out)" } else { "" };
         let message = match &member.tls_error {
             Some(error) => format!("this machine cannot verify {node}: {error}"),
-            None => format!("this machine cannot reach {node} at {address}, but its peers report it alive"),
+            None => format!("this machine cannot reach {node} at {address}{cause}, but its peers report it alive"),
         };
         let remedy =
             member.tls_error.as_ref().map(|_| "check that `ca_file` has the CA of the node's certificate".into());

@@ -12,6 +12,7 @@ mod ec2_facts;
 mod ec2_query;
 mod headers;
 mod http;
+mod latency;
 mod listener;
 mod node;
 #[cfg(feature = "projections")]
@@ -43,7 +44,7 @@ use tokio::task::JoinSet;
 pub use self::security::{ADMINS, Hardening, OPS, Security, User};
 pub use self::tls::Certificates;
 
-use self::listener::{NodeListener, shutdown_requested};
+use self::listener::{NodeListener, RoundTrip, shutdown_requested};
 use self::node::{Node, Version};
 use esdb_rollout_core::domain::ids::Address;
 use esdb_rollout_sim::model::Reachability;
@@ -59,6 +60,7 @@ const BIND_RETRY: Duration = Duration::from_millis(200);
 pub struct WireCluster {
     ec2: Option<SocketAddr>,
     stop: watch::Sender<bool>,
+    round_trip: watch::Sender<Duration>,
     tasks: JoinSet<()>,
 }
 
@@ -112,7 +114,12 @@ pub async fn serve_with(
     let ec2 = listener.local_addr()?;
     let mut cluster = serve_nodes(world.clone(), options).await?;
     cluster.ec2 = Some(ec2);
-    let server = NodeListener::begin(listener, None, ssm::add_to(ec2::router(world.clone()), world));
+    let server = NodeListener::begin(
+        listener,
+        None,
+        ssm::add_to(ec2::router(world.clone()), world),
+        cluster.round_trip.subscribe(),
+    );
     let mut stopped = cluster.stop.subscribe();
     cluster.tasks.spawn(async move {
         shutdown_requested(&mut stopped).await;
@@ -129,6 +136,7 @@ pub async fn serve_nodes(world: SimWorld, options: impl Into<Options>) -> io::Re
     let Options { security, atom_pub } = options.into();
     let security = security.map(Arc::new);
     let (stop, stopped) = watch::channel(false);
+    let round_trip = watch::Sender::new(Duration::ZERO);
     let mut tasks = JoinSet::new();
 
     let mut nodes = Vec::new();
@@ -156,15 +164,21 @@ pub async fn serve_nodes(world: SimWorld, options: impl Into<Options>) -> io::Re
         };
         // Report a missing certificate now, rather than in the background task.
         node.tls()?;
-        tasks.spawn(run_node(node, at, listener, stopped.clone()));
+        tasks.spawn(run_node(node, at, listener, round_trip.subscribe(), stopped.clone()));
     }
-    Ok(WireCluster { ec2: None, stop, tasks })
+    Ok(WireCluster { ec2: None, stop, round_trip, tasks })
 }
 
 impl WireCluster {
     /// Returns the address of the EC2 Query API, if it is served. Prefix it with `http://` to get an endpoint URL.
     pub fn ec2_endpoint(&self) -> Option<SocketAddr> {
         self.ec2
+    }
+
+    /// Delays every new connection to a node or to EC2, as if its client were this far away.
+    #[doc(hidden)]
+    pub fn set_round_trip(&self, round_trip: Duration) {
+        self.round_trip.send_replace(round_trip);
     }
 
     /// Ends all connections and frees all ports.
@@ -179,7 +193,13 @@ impl WireCluster {
 }
 
 /// Serves one node, across restarts of its process, until the cluster is shut down.
-async fn run_node(mut node: Node, at: SocketAddr, listener: TcpListener, mut stopped: watch::Receiver<bool>) {
+async fn run_node(
+    mut node: Node,
+    at: SocketAddr,
+    listener: TcpListener,
+    round_trip: RoundTrip,
+    mut stopped: watch::Receiver<bool>,
+) {
     let mut spare = Some(listener);
     let mut server: Option<(u64, NodeListener)> = None;
     loop {
@@ -200,7 +220,10 @@ async fn run_node(mut node: Node, at: SocketAddr, listener: TcpListener, mut sto
                 let bound = spare.take().map_or_else(|| listener::bind(at), Ok);
                 match bound.and_then(|listener| Ok((listener, node.tls()?))) {
                     Ok((listener, tls)) => {
-                        server = Some((generation, NodeListener::begin(listener, tls, router(node.clone()))));
+                        server = Some((
+                            generation,
+                            NodeListener::begin(listener, tls, router(node.clone()), round_trip.clone()),
+                        ));
                     }
                     Err(error) => {
                         tracing::error!(%error, node = node.n, "cannot restart the node's listener; retrying");

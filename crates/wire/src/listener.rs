@@ -17,6 +17,11 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
 
+use super::latency::{BUFFER_BYTES, relay};
+
+/// The delay of new connections.
+pub(super) type RoundTrip = watch::Receiver<Duration>;
+
 /// The I/O state of a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum IoState {
@@ -136,10 +141,15 @@ pub(super) struct NodeListener {
 
 impl NodeListener {
     /// Serves `router` on a bound socket, with optional TLS. HTTP/1.1 and HTTP/2 are detected from the first bytes.
-    pub fn begin(listener: TcpListener, tls: Option<TlsAcceptor>, router: Router) -> NodeListener {
+    pub fn begin(
+        listener: TcpListener,
+        tls: Option<TlsAcceptor>,
+        router: Router,
+        round_trip: RoundTrip,
+    ) -> NodeListener {
         let gate = Gate::new();
         let mut tasks = JoinSet::new();
-        tasks.spawn(accept(listener, Arc::clone(&gate), tls, router));
+        tasks.spawn(accept(listener, Arc::clone(&gate), tls, router, round_trip));
         NodeListener { gate, tasks }
     }
 
@@ -182,7 +192,13 @@ pub(super) fn bind(address: SocketAddr) -> io::Result<TcpListener> {
     })
 }
 
-async fn accept(listener: TcpListener, gate: Arc<Gate>, tls: Option<TlsAcceptor>, router: Router) {
+async fn accept(
+    listener: TcpListener,
+    gate: Arc<Gate>,
+    tls: Option<TlsAcceptor>,
+    router: Router,
+    round_trip: RoundTrip,
+) {
     let mut connections = JoinSet::new();
     // Locals are dropped in reverse order. Declaring `listener` again here closes it before the connections.
     let listener = listener;
@@ -194,7 +210,7 @@ async fn accept(listener: TcpListener, gate: Arc<Gate>, tls: Option<TlsAcceptor>
                         tracing::debug!(%error, "cannot set TCP_NODELAY; small responses may be delayed");
                     }
                     let stream = GatedStream { stream, gate: Arc::clone(&gate) };
-                    connections.spawn(connection(stream, tls.clone(), router.clone()));
+                    connections.spawn(delayed(stream, tls.clone(), router.clone(), *round_trip.borrow()));
                 }
                 Err(error) => {
                     tracing::warn!(%error, "cannot accept a connection");
@@ -210,7 +226,21 @@ async fn accept(listener: TcpListener, gate: Arc<Gate>, tls: Option<TlsAcceptor>
     }
 }
 
-async fn connection(stream: GatedStream, tls: Option<TlsAcceptor>, router: Router) {
+/// A connection of either kind, so that the server is compiled only once.
+trait Io: AsyncRead + AsyncWrite + Unpin + Send {}
+impl<T: AsyncRead + AsyncWrite + Unpin + Send> Io for T {}
+
+async fn delayed(stream: GatedStream, tls: Option<TlsAcceptor>, router: Router, round_trip: Duration) {
+    if round_trip.is_zero() {
+        return connection(Box::new(stream), tls, router).await;
+    }
+    let (near, far) = tokio::io::duplex(BUFFER_BYTES);
+    if let (Err(error), ()) = tokio::join!(relay(stream, near, round_trip), connection(Box::new(far), tls, router)) {
+        tracing::debug!(%error, "a delayed connection ended");
+    }
+}
+
+async fn connection(stream: Box<dyn Io>, tls: Option<TlsAcceptor>, router: Router) {
     match tls {
         None => serve_connection(stream, router).await,
         Some(tls) => match tls.accept(stream).await {

@@ -18,11 +18,13 @@ use crate::domain::membership::Gossip;
 use crate::domain::time::Moment;
 use crate::ports::{Clock, ClusterAdmin, Fleet, FleetError, NodeError, Wanted};
 use crate::update::event::{PlannedMember, Role};
+use crate::update::limits::NODE_CALL_TIMEOUT;
 
-/// How long a poll waits for the nodes. A stopped instance never responds, not even with an error.
+/// How much longer than the fastest node a poll waits for each of the others. A stopped instance never responds, not even
+/// with an error.
 const TIMEOUT: Duration = Duration::from_millis(1200);
 
-/// How long a poll waits for an address that no responding node lists as a live member, once a majority of the voters
+/// The same for an address that no responding node lists as a live member, once a majority of the voters
 /// has responded. A voter that is cut off from its peers lists them all as dead.
 const DEAD_TIMEOUT: Duration = Duration::from_millis(250);
 
@@ -41,6 +43,8 @@ pub struct ClusterPoller {
     admin: Arc<dyn ClusterAdmin>,
     latest: ClusterPoll,
     polled_at: Option<Moment>,
+    /// How long the first response to the last poll took.
+    fastest: Option<Duration>,
 }
 
 impl ClusterPoller {
@@ -65,7 +69,7 @@ impl ClusterPoller {
             nodes.into_iter().filter_map(|(name, at, instance)| Some((at.clone()?, (name.clone(), instance.clone()))));
         let mut latest = ClusterPoll::default();
         (latest.voters, latest.region, latest.uses_tls) = (voters, region, admin.uses_tls());
-        Self { seeds, configured: configured.collect(), names, admin, latest, polled_at: None }
+        Self { seeds, configured: configured.collect(), names, admin, latest, polled_at: None, fastest: None }
     }
 
     /// Replaces the configured number of voters.
@@ -86,8 +90,8 @@ impl ClusterPoller {
         let first = self.seeds.iter().chain(planned.iter().map(|member| &member.address)).chain(known.clone());
         let planned_voters = planned.iter().filter(|member| member.role != Role::ReadOnlyReplica).count();
         let voters = self.latest.voters.map_or(planned_voters, |voters| voters as usize);
-        let Responses { views, responded, tls_errors } =
-            ask(&*self.admin, first.cloned().collect(), voters, clock).await;
+        let Responses { views, responded, tls_errors, timed_out, fastest } =
+            ask(&*self.admin, first.cloned().collect(), voters, self.fastest, clock).await;
         let entries = || views.iter().flat_map(|view| &view.members);
         let mut addresses: BTreeSet<&Address> = entries().map(|entry| &entry.address).collect();
         if views.is_empty() {
@@ -107,6 +111,7 @@ impl ClusterPoller {
             node.state = own.map(|own| own.state);
             node.by_peers = peers_report_alive(address, &views);
             node.tls_error = tls_errors.get(address).cloned().filter(|_| own.is_none());
+            node.has_timed_out = own.is_none() && timed_out.contains(address);
             if let Some(before) = before.filter(|_| is_continuous && own.is_none()) {
                 node.instance_state = before.instance_state;
                 node.silent_since = before.silent_since.or(before.state.map(|_| wall));
@@ -118,7 +123,7 @@ impl ClusterPoller {
         let absent = expected.filter(|at| lacks_voters && !addresses.contains(at) && !responded.contains(at));
         let absent = BTreeSet::from_iter(absent).into_iter().map(node).collect();
         (self.latest.nodes, self.latest.absent) = (nodes, absent);
-        self.polled_at = Some(started);
+        (self.polled_at, self.fastest) = (Some(started), fastest);
         &self.latest
     }
 
@@ -158,6 +163,8 @@ struct Responses {
     views: Vec<View>,
     responded: BTreeSet<Address>,
     tls_errors: BTreeMap<Address, String>,
+    timed_out: BTreeSet<Address>,
+    fastest: Option<Duration>,
 }
 
 impl Responses {
@@ -171,20 +178,29 @@ impl Responses {
     }
 }
 
-/// Asks each address for its gossip, and then each further member that a response lists.
-async fn ask(admin: &dyn ClusterAdmin, mut asked: BTreeSet<Address>, voters: usize, clock: &dyn Clock) -> Responses {
+/// Asks each address for its gossip, and then each further member that a response lists. Until a node has
+/// responded, `fastest_before` stands for the distance.
+async fn ask(
+    admin: &dyn ClusterAdmin,
+    mut asked: BTreeSet<Address>,
+    voters: usize,
+    fastest_before: Option<Duration>,
+    clock: &dyn Clock,
+) -> Responses {
     let gossip = |address: Address| async move { (admin.gossip(&address).await, address) };
     let mut calls: FuturesUnordered<_> = asked.iter().cloned().map(gossip).collect();
-    let (mut responses, mut pending, started) = (Responses::default(), asked.clone(), clock.now());
+    let (mut responses, started) = (Responses::default(), clock.now());
+    let mut pending: BTreeMap<Address, Moment> = asked.iter().map(|address| (address.clone(), started)).collect();
     loop {
-        let Responses { views, .. } = &responses;
-        let is_awaited = |address: &Address| peers_report_alive(address, views) != Some(false);
-        let limit = if pending.iter().any(is_awaited) || !responses.have_a_majority(&asked, voters) {
-            TIMEOUT
-        } else {
-            DEAD_TIMEOUT
+        let has_a_majority = responses.have_a_majority(&asked, voters);
+        let limit = |address: &Address| {
+            let is_dead = has_a_majority && peers_report_alive(address, &responses.views) == Some(false);
+            let margin = if is_dead { DEAD_TIMEOUT } else { TIMEOUT };
+            responses.fastest.or(fastest_before).map_or(NODE_CALL_TIMEOUT, |fastest| fastest + margin)
         };
-        let Ok(Some((response, address))) = timeout(started.after(limit).since(clock.now()), calls.next()).await else {
+        let deadline = pending.iter().map(|(address, sent)| sent.after(limit(address))).max().unwrap_or(started);
+        let Ok(Some((response, address))) = timeout(deadline.since(clock.now()), calls.next()).await else {
+            responses.timed_out.extend(pending.into_keys());
             return responses;
         };
         pending.remove(&address);
@@ -193,14 +209,16 @@ async fn ask(admin: &dyn ClusterAdmin, mut asked: BTreeSet<Address>, voters: usi
                 let view = Gossip::from(view).view;
                 for member in &view.members {
                     if asked.len() < MAX_ADDRESSES && asked.insert(member.address.clone()) {
-                        pending.insert(member.address.clone());
+                        pending.insert(member.address.clone(), clock.now());
                         calls.push(gossip(member.address.clone()));
                     }
                 }
+                responses.fastest.get_or_insert(clock.now().since(started));
                 responses.views.push(view);
                 responses.responded.insert(address);
             }
             Err(error @ NodeError::Tls { .. }) => drop(responses.tls_errors.insert(address, error.to_string())),
+            Err(NodeError::TimedOut { .. }) => _ = responses.timed_out.insert(address),
             Err(error) => tracing::debug!(%address, %error, "the node does not respond"),
         }
     }

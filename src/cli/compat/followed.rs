@@ -2,7 +2,7 @@
 
 use crate::app::failure::Failure;
 use crate::app::tracked::{Tracked, no_such_update};
-use crate::cli::heard::{ObservedUpdate, observe, require_leader};
+use crate::cli::heard::{ObservedUpdate, observe, read_from_nodes};
 use crate::config::Config;
 use crate::domain::ids::{ClusterName, Revision, UpdateId};
 use crate::ports::{Clock, EventLog};
@@ -87,6 +87,7 @@ pub struct HeardUpdate {
     pub heard: Heard,
     /// Whether the event store has a leader. If not, the history was read from the nodes that still respond.
     pub is_led: bool,
+    leader_problem: Option<String>,
     tracked: Tracked,
 }
 
@@ -101,7 +102,8 @@ impl HeardUpdate {
     /// # Errors
     /// Fails with [`Exit::Unreachable`](crate::exit::Exit::Unreachable) if the event store has no leader.
     pub fn says_whether_led(&self) -> Result<(), Failure> {
-        require_leader(self.is_led, &self.heard)
+        let problem = self.leader_problem.as_deref().unwrap_or("the event store is unavailable");
+        if self.is_led { Ok(()) } else { Err(read_from_nodes(problem)) }
     }
 }
 
@@ -113,6 +115,12 @@ pub async fn told(
     config: &Config,
     update: UpdateId,
 ) -> Result<HeardUpdate, Failure> {
-    let ObservedUpdate { tracked, heard, is_led, .. } = observe(log, clock, config, update).await?;
-    Ok(HeardUpdate { followed: Followed::from(&tracked), heard, is_led, tracked })
+    let ObservedUpdate { tracked, heard, leader_problem, .. } = observe(log, clock, config, update).await?;
+    Ok(HeardUpdate {
+        followed: Followed::from(&tracked),
+        heard,
+        is_led: leader_problem.is_none(),
+        leader_problem,
+        tracked,
+    })
 }

@@ -53,7 +53,7 @@ async fn run_checks(settings: &Settings, clock: &dyn Clock, findings: &mut Findi
             return Err(Reported);
         }
         Err(error) => {
-            findings.fail("connection", error, "check that the event store has a leader");
+            findings.fail("connection", error, "check the network, and that the event store has a leader");
             return Err(Reported);
         }
     };

@@ -79,6 +79,9 @@ pub struct PolledNode {
     pub instance_state: Option<InstanceState>,
     /// The TLS error, if that is why it does not respond.
     pub tls_error: Option<String>,
+    /// Whether the request timed out, which a slow network can cause.
+    #[doc(hidden)]
+    pub has_timed_out: bool,
     /// Since when it has been silent, if that is known.
     pub silent_since: Option<jiff::Timestamp>,
 }
@@ -95,6 +98,7 @@ impl PolledNode {
             by_peers: None,
             instance_state: None,
             tls_error: None,
+            has_timed_out: false,
             silent_since: None,
         }
     }

@@ -1,0 +1,116 @@
+//! What a distant machine measures and reports. `tests/program/distance.rs` has its connections.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use esdb_rollout::cli::heard::told;
+use esdb_rollout::config::Config;
+use esdb_rollout::ports::{Expected, NewEvent};
+use esdb_rollout::sim::model::WorldConfig;
+use esdb_rollout::views::trouble::{Account, Heard};
+use esdb_rollout_core::aggregate::History;
+use esdb_rollout_rig::tap::{Kind, Tap, tapped};
+use esdb_rollout_rig::{Rig, quick_world, request};
+use esdb_rollout_views::status::Status;
+use esdb_rollout_worker::{ClusterHandle, ClusterPoller, preview, read_history};
+use serde_json::json;
+use tokio::time::{Instant, sleep};
+
+/// Each call takes as many round trips as with TLS.
+struct Network {
+    round_trip: Duration,
+    /// The host of a node whose responses never arrive.
+    lost_host: Option<String>,
+}
+
+#[async_trait]
+impl Tap for Network {
+    async fn before(&self, kind: Kind, to: &str) -> usize {
+        let is_lost = self.lost_host.as_deref() == Some(to);
+        sleep(if is_lost { HOUR } else { self.round_trip * if kind == Kind::Node { 3 } else { 2 } }).await;
+        0
+    }
+    async fn after(&self, _: usize) {}
+    fn has_no_way_to_the_leader(&self) -> bool {
+        self.lost_host.is_some()
+    }
+}
+
+const HOUR: Duration = Duration::from_secs(3600);
+
+fn far(rig: &Rig, milliseconds: u64, lost_node: Option<usize>) -> Rig {
+    let lost_host = lost_node.map(|n| rig.world.with(|w| w.config().addresses[n].host.clone()));
+    tapped(rig, Arc::new(Network { round_trip: Duration::from_millis(milliseconds), lost_host }))
+}
+
+fn handle(rig: &Rig) -> ClusterHandle {
+    rig.worker(0).clusters.values().next().unwrap().clone()
+}
+
+async fn status(rig: &Rig) -> Status {
+    let mut poller = ClusterPoller::of_handle(&handle(rig));
+    Status::of(&"prod".into(), Some(poller.poll(&[], &*rig.clock).await), &History::default(), rig.clock.wall())
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_poll_waits_for_distant_nodes_but_not_for_a_frozen_one() {
+    let rig = Rig::new(quick_world(901));
+    let healthy = status(&far(&rig, 500, None)).await;
+    assert!(healthy.leader.is_some() && healthy.notices.is_empty(), "{healthy}");
+    let too_far = status(&far(&rig, 1500, None)).await.to_string();
+    assert!(too_far.contains("every request timed out"), "{too_far}");
+    let started = Instant::now();
+    let frozen = status(&far(&rig, 1, Some(3))).await;
+    assert!(frozen.notices.len() == 1 && started.elapsed() < Duration::from_millis(1250), "{frozen}");
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_cluster_whose_leader_times_out_is_not_called_leaderless() {
+    let rig = Rig::new(quick_world(902));
+    let shown = status(&far(&rig, 100, rig.world.with(|w| w.leader()))).await;
+    let codes = Vec::from_iter(shown.notices.iter().map(|notice| notice.code.as_str()));
+    assert!(codes == ["nodeUnreachable"] && !shown.to_string().contains("NO LEADER"), "{shown}");
+    assert!(shown.notices[0].message.contains("timed out"), "{shown}");
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn an_event_store_whose_leader_times_out_is_not_called_leaderless() {
+    let rig = Rig::new(quick_world(902));
+    rig.append(request("m6i.xlarge").into(), 1).await;
+    let rig = far(&rig, 100, rig.world.with(|w| w.leader()));
+    let read = told(&*rig.log, &*rig.clock, &Config::default(), rig.update).await.unwrap();
+    let error = read.says_whether_led().unwrap_err().to_string();
+    assert!(error.contains("no response") && !error.contains("no leader"), "{error}");
+}
+
+/// Time is virtual, so it counts the calls that wait for one another.
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_plan_reads_concurrently() {
+    let rig = far(&Rig::new(quick_world(903)), 300, None);
+    let started = Instant::now();
+    let found = preview(&handle(&rig), &*rig.log, &rig.clock, &request("m6i.xlarge"), &[]).await;
+    let round_trips = started.elapsed().as_millis() / 300;
+    assert!(found.assessment.missing.is_empty() && round_trips <= 50, "{round_trips}: {:?}", found.assessment.missing);
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn distance_hides_no_slow_canary_and_fails_no_healthy_one() {
+    let mut wrong = Vec::new();
+    // Under the higher load, each of the canary's writes takes 165 ms longer.
+    for (load, expected) in
+        [(8.0, ["FAILED", "and the limit is 7"]), (2.0, ["completed", "including its reconnection"])]
+    {
+        let rig = Rig::new(WorldConfig { instance_type: "m6i.2xlarge".into(), ..quick_world(904) });
+        rig.world.with(|w| w.set_leader_load(load));
+        let data = json!({ "cluster": "prod", "targetInstanceType": "m6i.large", "canary": { "seconds": 20 } });
+        let event = NewEvent { id: rig.update.0, event_type: "UpdateRequested".into(), data, metadata: json!({}) };
+        rig.log.append(&rig.update.stream(), Expected::NoStream, vec![event]).await.unwrap();
+        let _worker = far(&rig, 300, None).spawn(0);
+        rig.ended(HOUR).await;
+        let history = read_history(&*rig.log, rig.update, rig.clock.now()).await.unwrap();
+        let shown = Account::in_history(rig.update, &history, &Heard::default(), rig.clock.wall()).to_string();
+        wrong.extend(Some(shown).filter(|shown| !expected.iter().all(|part| shown.contains(part))));
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
