@@ -59,20 +59,22 @@ pub async fn preview_within(
     request: &UpdateRequested,
     waivers: &[Waiver],
 ) -> Preview {
-    let mut observations = Observations::default();
+    let (mut observations, mut of_the_past) = (Observations::default(), Observations::default());
+    let (update, since) = (Update::default(), clock.now());
     let (requested, mut spec) = (spec, spec.clone());
-    let ((refused, ahead), (), ()) = tokio::join!(
+    let for_request = Some((request, requested.spec(), log));
+    let ((refused, ahead), (), (), ()) = tokio::join!(
         check_admission(cluster, log, &**clock, requested, request),
-        observations.load_known_restarts(&request.cluster, log),
-        load_data_losses(&mut spec, &request.cluster, log)
+        of_the_past.load_known_restarts(&request.cluster, log),
+        load_data_losses(&mut spec, &request.cluster, log),
+        Box::pin(observations.survey_unplanned(cluster, neighbours, clock, for_request, requested))
     );
+    observations.earlier_processes = of_the_past.earlier_processes;
     if refused.iter().any(|reason| reason.code == reason::STORE_NOT_READ) {
         // One finding is enough for an event store that cannot be read.
         spec = requested.clone();
     }
-    let (update, since) = (Update::default(), clock.now());
     loop {
-        observations.survey_unplanned(cluster, neighbours, clock, Some((request, spec.spec(), log)), &spec).await;
         spec.set_group_survey(&observations.groups);
         spec.set_environment(environment(cluster, &**clock));
         observations.set_cadence(&update);
@@ -109,6 +111,7 @@ pub async fn preview_within(
             }
         }
         tokio::time::sleep(POLL_INTERVAL).await;
+        Box::pin(observations.survey_unplanned(cluster, neighbours, clock, for_request, requested)).await;
     }
 }
 
