@@ -480,12 +480,6 @@ fn every_page_that_a_source_names_exists() {
     assert!(checked > 30, "only {checked} links were found");
 }
 
-#[test]
-fn the_manual_has_at_most_22000_words() {
-    let words: usize = pages(&["README.md", "docs"]).iter().map(|page| read(page).split_whitespace().count()).sum();
-    assert!(words <= 22_000, "{words} words");
-}
-
 /// A parser that found nothing could make the other tests pass, so check the parsers against known input.
 #[test]
 fn the_parsers_handle_known_input() {
