@@ -312,7 +312,7 @@ fn added_types_and_fields_are_trusted_only_if_they_decode() {
         // The example replaces the first event of its type. If there is none, it replaces a comparable outcome.
         let (lines, outcome) = match name {
             "InstanceStopRequested" | "InstanceStartFailed" => (&restart, "InstanceStarted"),
-            "UpdateCancelled" | "UpdateFailed" => (&command, "UpdateCompleted"),
+            "UpdateCancelled" | "UpdateFailed" | "UpdateSuperseded" => (&command, "UpdateCompleted"),
             _ => (&command, "TaskEnded"),
         };
         let position = |name: &str| lines.iter().position(|line| line.event_type == name);

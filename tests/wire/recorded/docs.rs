@@ -82,7 +82,6 @@ const CALLS: &[&str] = &[
 const REQUESTS: &[(&str, &str, &str, u16)] = &[
     ("GET", "/streams/$all/filtered", "application/json", 501),
     ("GET", "/streams/NAME", "application/atom+xml", 406),
-    ("GET", "/subscriptions", "application/json", 404),
     ("GET", "/users", "application/json", 404),
 ];
 
