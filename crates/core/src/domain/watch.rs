@@ -520,7 +520,13 @@ impl ClusterWatch {
 
     /// Records the status of the projections, as the leader reports it.
     pub fn absorb_projections(&mut self, leader: ProcessId, status: BTreeMap<String, String>) {
+        // A leader that has resigned no longer lists what it ran, and its gossip entry may say so only later.
+        let own = self.node_of(leader).and_then(|node| self.node(node)?.last_own());
+        let has_resigned = status.is_empty() || own.is_some_and(|own| own.state != NodeState::Leader);
         let known = &mut self.projections;
+        if known.by == Some(leader) && has_resigned {
+            return;
+        }
         if known.by != Some(leader) {
             let ran = known.status.iter().filter(|(_, status)| is_projection_running(status));
             let ran: BTreeSet<String> = ran.map(|(name, _)| name.clone()).collect();
