@@ -121,10 +121,16 @@ pub(super) fn await_descriptions_before_end(next: Proposal, at: &UpdateContext<'
     }
 }
 
-/// Waits until each member on a running instance has responded, or counts as down or unreachable.
+/// Waits until each member on a running instance has responded, or counts as down or unreachable. A member whose instance
+/// is gone must have missed a poll, or count as replaced.
 fn await_members(at: &UpdateContext<'_>) -> Option<Proposal> {
     let is_in_doubt = |m: &&PlannedMember| {
-        at.observed.instances.get(&m.instance).is_some_and(|seen| seen.instance.state == InstanceState::Running)
+        let state = at.observed.instances.get(&m.instance).map(|seen| seen.instance.state);
+        if state == Some(InstanceState::Terminated) || at.observed.is_gone(m) {
+            let may_respond = at.observed.watch.node(&m.node).is_none_or(|track| track.silent_since.is_none());
+            return may_respond && !at.observed.is_replaced(m, at.now);
+        }
+        state == Some(InstanceState::Running)
             && matches!(
                 at.cluster.verdict(&m.node),
                 MemberVerdict::Unknown(Uncertainty::TooEarly | Uncertainty::StillListed)
