@@ -122,7 +122,7 @@ impl UnusedField {
 }
 
 fn mistake(found: String, remedy: String) -> Reason {
-    Reason::of(Code::BAD_REQUEST, found, "a request in which every known field takes effect", remedy)
+    Reason::of(Code::BAD_REQUEST, found, "no field that looks like an option but would be ignored", remedy)
 }
 
 fn from_the_article(name: &str) -> Option<Reason> {
