@@ -115,7 +115,7 @@ fn a_replaced_voter_and_a_removed_replica() {
     let (node, former) = (fixture.node(1), [fixture.node(98), fixture.node(99)]);
     assert_outcome(fixture.setup(&[&node, "--voters", "4"]), 2, &["ClusterSize is 3; omit the option"]);
     let (code, output) = fixture.setup(&[&node]);
-    assert!(code == 0 && output.matches("note: ").count() == 2 && !output.contains("warning"), "{output}");
+    assert!(code == 0 && output.matches("note: gossip").count() == 2 && !output.contains("warning"), "{output}");
     assert_ready(&fixture, &["note", &former[0], &former[1]]);
     for command in [&PLAN[..], &["doctor"]] {
         let (code, output) = fixture.outcome_with("voters = 3", "voters = 4", command);
