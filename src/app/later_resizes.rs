@@ -9,7 +9,6 @@ use crate::app::admissions::admissions;
 use crate::app::failure::Failure;
 use crate::app::tracked::{Tracked, read_many};
 use crate::domain::ids::{ClusterName, InstanceType, NodeName};
-use crate::domain::words::{comma_list, shell_word};
 use crate::exit::Exit;
 use crate::ports::{Clock, EventLog};
 use crate::update::event::UpdateRequested;
@@ -34,7 +33,7 @@ pub(super) async fn refuse_overwrite(
         Err(failure) if failure.exit() == Exit::Unreachable => return Err(failure),
         Err(failure) => format!("cannot check whether this would overwrite a later resize: {failure}"),
     };
-    Err(Failure::refused(found).with_remedy(format!("to do it on purpose: `{}`", apply_command(request))))
+    Err(Failure::refused(found).with_remedy(format!("to do it on purpose: `{}`", request.apply_command())))
 }
 
 fn is_resize(tracked: &Tracked) -> bool {
@@ -94,16 +93,4 @@ fn resizes(request: &UpdateRequested, node: &NodeName) -> bool {
 
 fn type_left<'a>(state: &'a State, node: &NodeName) -> Option<&'a InstanceType> {
     state.types.get(node).or_else(|| Some(&state.member(node)?.old_type))
-}
-
-/// The command that plans the same types for the same nodes, and asks first.
-fn apply_command(request: &UpdateRequested) -> String {
-    let options = [
-        ("cluster", Some(request.cluster.to_string())),
-        ("target-type", request.target_instance_type.as_ref().map(ToString::to_string)),
-        ("nodes", request.nodes.as_ref().map(|nodes| comma_list(nodes.iter().map(NodeName::as_str)))),
-        ("gates", request.gates.as_ref().map(|gates| comma_list(gates.iter().map(ToString::to_string)))),
-    ];
-    let given = options.into_iter().filter_map(|(name, value)| Some((name, value.filter(|value| !value.is_empty())?)));
-    given.fold("esdb-rollout apply".to_owned(), |line, (name, value)| format!("{line} --{name} {}", shell_word(&value)))
 }

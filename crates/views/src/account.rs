@@ -108,6 +108,8 @@ impl Account {
         }
         let mut progress = Overview::in_history(progress, state, history);
         progress.warnings.extend(workloads::warnings(history, heard.poll.as_ref().map(|poll| poll.uses_tls)));
+        let id = progress.update;
+        progress.warnings.extend(super::changed_types::warnings(id, history.update()));
         let with_canary = |left: f64| left + canary::seconds_left(history, now).ceil();
         progress.seconds_left = progress.seconds_left.filter(|_| !heard.is_overdue).map(with_canary);
         // A missing worker is the most urgent problem, unless its `apply` has exited and left no node out of service.

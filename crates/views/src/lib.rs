@@ -12,6 +12,7 @@ mod ansi;
 pub mod article;
 #[doc(hidden)]
 pub mod canary;
+mod changed_types;
 #[doc(hidden)]
 pub mod compat;
 pub mod current_node;

@@ -492,7 +492,8 @@ impl Progress {
         }
         if !self.nodes.is_empty() {
             let role = if members.is_empty() { "ROLE BEFORE" } else { "NOW" };
-            let mut rows = vec![["NODE", role, "TYPE", "CURRENT", "PHASE", "TIME"].map(String::from).to_vec()];
+            let recorded_type = if matches!(self.verdict, "running" | "parked") { "CURRENT" } else { "LEFT AS" };
+            let mut rows = vec![["NODE", role, "TYPE", recorded_type, "PHASE", "TIME"].map(String::from).to_vec()];
             for node in &self.nodes {
                 rows.push(vec![
                     node.name.to_string(),
@@ -560,7 +561,7 @@ Resize of prod to m6i.xlarge: completed after 3m10s, 2 of 4 nodes updated, 2 ski
 by: ada
 why: more memory
 worker: w1
-NODE    ROLE BEFORE      TYPE                    CURRENT     PHASE    TIME
+NODE    ROLE BEFORE      TYPE                    LEFT AS     PHASE    TIME
 esdb-4  ReadOnlyReplica  m6i.large → m6i.xlarge  m6i.large   skipped
 esdb-3  Follower         m6i.large → m6i.xlarge  m6i.large   skipped
 esdb-2  Follower         m6i.large → m6i.xlarge  m6i.xlarge  updated  1m24s

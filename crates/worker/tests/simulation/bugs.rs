@@ -153,6 +153,8 @@ pub enum Bug {
     OverlooksALostLicense,
     /// Does not recognise Terraform by its client token.
     OverlooksTheClientToken,
+    /// Takes the type of a finished node from the stream.
+    TrustsTheRecordedType,
     /// Leaves the commands in a remedy unmarked.
     OmitsBackticks,
     /// Treats a command as finished as soon as it has started.
@@ -287,6 +289,7 @@ impl Bug {
         (Bug::CreatesNoScavengePoint, "erased"),
         (Bug::OverlooksALostLicense, "license"),
         (Bug::OverlooksTheClientToken, "drift"),
+        (Bug::TrustsTheRecordedType, "result"),
         (Bug::OmitsBackticks, "remedy"),
         (Bug::DoesNotWaitForTheCommand, "overlap"),
         (Bug::ChangesTheRunId, "run id"),
@@ -517,6 +520,11 @@ impl Bug {
                 s
             }
             Bug::OverlooksTheClientToken => Scenario { launched_by_terraform: true, ..asked(seed, json!({})) },
+            Bug::TrustsTheRecordedType => {
+                let mut s = asked(seed, json!({ "dwellSeconds": 10 }));
+                crate::reverted::add(&mut s, Duration::ZERO);
+                s
+            }
             Bug::CreatesNoScavengePoint => {
                 let mut s = asked(seed, json!({}));
                 s.request = json!({ "cluster": "prod", "strategy": "Scavenge" });
@@ -1003,6 +1011,11 @@ impl Bug {
     /// Alters the instance descriptions.
     pub fn describe(self, ports: &FaultyPorts, instances: &mut [Instance]) {
         for instance in instances {
+            if self == Bug::TrustsTheRecordedType
+                && ports.shared.observe(|c, w| *w.instance_of(3) == instance.id && c.has_external_type(3))
+            {
+                instance.instance_type = crate::scenario::TARGET.into();
+            }
             let unseen = instance.fence().is_some_and(|tag| {
                 let foreign = tag.starts_with(OTHER_INSTALLATION_TAG);
                 let dropped = || ports.shared.checker(|c| c.wants_removed(tag));

@@ -19,6 +19,7 @@ mod outages;
 mod preconditions;
 mod remedies;
 mod restarts;
+mod results;
 mod runs;
 mod scavenges;
 mod verdicts;
@@ -241,6 +242,8 @@ struct NodeTruth {
     stopped_externally: bool,
     /// Whether its instance type was changed externally.
     type_changed_externally: bool,
+    /// When an operator last changed the type.
+    type_changed_at: Option<Duration>,
     /// Its process, as last seen.
     process: Option<ProcessId>,
     /// The last process that resulted from a restart that the update did not cause.
@@ -504,6 +507,7 @@ impl Checker {
 
     pub fn operator_changed_type(&mut self, n: usize) {
         self.nodes[n].type_changed_externally = true;
+        self.nodes[n].type_changed_at = Some(self.observed_at);
     }
 
     pub fn operator_changed_priority(&mut self, n: usize, (process, to): (ProcessId, i32), now: Duration) {
@@ -993,6 +997,7 @@ impl Checker {
         self.check_license(w, update, &entry);
         self.check_workloads(update, &entry);
         self.check_drift(w, update, &entry);
+        self.check_result(w, update, &entry);
         self.check_members(w, &entry);
         self.check_outages(&entry);
         self.check_down_members(&entry);

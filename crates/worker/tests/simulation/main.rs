@@ -21,6 +21,7 @@ mod ports;
 mod preconditions;
 mod rare;
 mod regressions;
+mod reverted;
 mod scavenges;
 mod scenario;
 mod search;

@@ -501,6 +501,7 @@ impl Scenario {
         preconditions::draw(&mut s);
         lasting::draw(&mut s);
         crate::misleading::draw(&mut s);
+        crate::reverted::draw(&mut s);
         s
     }
 

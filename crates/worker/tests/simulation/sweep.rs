@@ -112,6 +112,8 @@ struct Setup {
     misleading: Option<Misleading>,
     /// Whether an operator stops a follower, and starts it again.
     starting: bool,
+    /// Whether the updated replica is set back to its old type, and an operator later accepts that.
+    reverted: bool,
     /// Whether the first of two workers is in another account, and each precondition in turn blocks the last node.
     hazards: bool,
     canary: Option<Canary>,
@@ -206,6 +208,7 @@ fn setups() -> Vec<Setup> {
             replica: None,
             misleading: None,
             starting: false,
+            reverted: false,
             hazards: false,
             canary: None,
         };
@@ -261,6 +264,7 @@ fn setups() -> Vec<Setup> {
     let workloads = Setup { workloads: true, ..resize };
     all.push(Setup { group: true, apply: Some(Apply::Repeated), ..workloads });
     all.extend([Setup { canary: Some(Canary::Passes), ..workloads }, Setup { operation: Scavenge, ..workloads }]);
+    all.extend([None, Some(Apply::Repeated)].map(|apply| Setup { reverted: true, apply, ..resize }));
     all
 }
 
@@ -310,6 +314,7 @@ impl Case {
             replica,
             misleading,
             starting,
+            reverted,
             hazards,
             canary,
         } = self.setup;
@@ -329,6 +334,7 @@ impl Case {
             (outage, "+outage"),
             (leaving, "+leaving"),
             (starting, "+starting"),
+            (reverted, "+reverted"),
             (hazards, "+hazards"),
         ];
         let options: String = options.iter().filter(|(is_on, _)| *is_on).map(|(_, name)| *name).collect();
@@ -426,6 +432,11 @@ impl Case {
             s.set_size(3, 1);
             rare::add_starting_voter(&mut s, Duration::from_secs(100));
         }
+        if self.setup.reverted {
+            s.set_size(3, 1);
+            crate::reverted::add(&mut s, Duration::ZERO);
+            s.cued.push((Cue::SecondNode, Duration::from_secs(360), Act::Command(Command::Resume)));
+        }
         if let Some(fault) = self.setup.misleading {
             s.set_size(3, 1);
             let replaces = Act::Breaks(lasting::LastingFault::Replaced { n: 3, is_forgotten: true });
@@ -463,7 +474,7 @@ impl Case {
             // A lift needs an operator.
             (s.heal_at, s.ends_within) = (Duration::from_secs(150), ENDS_WITHIN);
         }
-        (s.planned, s.steered, s.checks_progress) = (self.crash, true, !self.setup.starting);
+        (s.planned, s.steered, s.checks_progress) = (self.crash, true, !self.setup.starting && !self.setup.reverted);
         s
     }
 
@@ -534,6 +545,13 @@ impl Case {
             let is_left_alone = played.stops[3] == stops || fault == Misleading::Replaced && command.is_some();
             return (!is_right || !is_left_alone)
                 .then(|| format!("ended as {}, with {:?} stops", played.verdict, played.stops));
+        }
+        if self.setup.reverted {
+            // The replica's second stop is the operator's.
+            let was_paused_once = played.trace.matches(" UpdatePaused by ").count() == 1;
+            let is_right = was_paused_once && played.verdict == "UpdateCompleted" && played.stops == [1, 1, 1, 2];
+            return (command.is_none() && !is_right)
+                .then(|| format!("expected one pause; ended as {}, with {:?} stops", played.verdict, played.stops));
         }
         if self.setup.starting {
             // The operator's stop adds to the update's. While that voter is down, a start that was lost in the crash is

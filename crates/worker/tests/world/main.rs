@@ -23,6 +23,7 @@ mod operations;
 mod pace;
 mod plan;
 mod recovery_start;
+mod result_check;
 mod servers;
 mod shapes;
 mod store_restore;

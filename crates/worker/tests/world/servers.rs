@@ -52,7 +52,7 @@ fn findings<'a>(assessment: &'a Assessment, code: &str) -> Vec<&'a str> {
     checks.map(|check| check.found.as_str()).collect()
 }
 
-async fn history(rig: &Rig) -> History {
+pub async fn history(rig: &Rig) -> History {
     read_history(&*rig.log, rig.update, Moment::default()).await.unwrap()
 }
 

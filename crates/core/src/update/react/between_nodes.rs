@@ -17,7 +17,8 @@ impl UpdateContext<'_> {
         }
         let (state, observed) = (self.state, self.observed);
         if let Some(end) = end(state, observed, self.now) {
-            return record(end);
+            let check = if matches!(end, Event::UpdateCompleted(_)) { self.check_result() } else { None };
+            return check.unwrap_or_else(|| record(end));
         }
         if let Some(failure) = &state.failure
             && state.held()

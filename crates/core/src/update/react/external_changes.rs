@@ -7,10 +7,11 @@ use super::super::observed::InstanceSeen;
 use super::super::state::{FOREIGN_START, FOREIGN_STOP, FOREIGN_TYPE, ForeignChange, SERVER_VERSION, State};
 use super::{Proposal, UpdateContext};
 use crate::domain::ec2::attributed;
-use crate::domain::ids::NodeName;
+use crate::domain::ids::{InstanceType, NodeName};
 use crate::domain::instance::InstanceState;
 use crate::domain::reason::{self, Code};
 use crate::update::event::Role;
+use crate::update::spec::Operation;
 
 /// Describes the external change that has this `what` and `found`.
 pub fn describe_change(what: &str, found: &str) -> String {
@@ -62,6 +63,7 @@ impl<'a> UpdateContext<'a> {
                 member.instance
             ),
             (FOREIGN_STOP, None) => "; it is running again".to_owned(),
+            (FOREIGN_TYPE, _) => member.and_then(|member| self.restore_advice(member, found)).unwrap_or_default(),
             (FOREIGN_START, _) => "; if a schedule or a script did that, disable it before you resume".to_owned(),
             (reason::SERVER_LICENSE, _) => {
                 "; check its log, and correct the license before you resume; or roll back a resize".to_owned()
@@ -78,6 +80,24 @@ impl<'a> UpdateContext<'a> {
         format!("{node}: {}{advice}", describe_change(what, found))
     }
 
+    /// How to give a finished node its target type again, which this update will not do.
+    fn restore_advice(&self, member: &PlannedMember, found: &str) -> Option<String> {
+        let (id, target, apply) =
+            (self.observed.update, &member.new_type, self.state.request.as_ref()?.apply_command());
+        let resizes = *self.operation == Operation::Resize && !self.is_rollback;
+        (resizes && self.is_finished(member) && target.as_str() != found)
+            .then(|| format!("; resuming accepts that; to restore {target} instead: `{apply} --supersede {id}`"))
+    }
+
+    pub(super) fn recorded_type(&self, member: &'a PlannedMember) -> &'a InstanceType {
+        self.state.types.get(&member.node).unwrap_or(&member.old_type)
+    }
+
+    /// Whether the description is too late to show the state from before this update's last change.
+    pub(super) fn is_settled(&self, seen: &InstanceSeen) -> bool {
+        self.state.last_seen.is_some_and(|last| seen.at.since(last.max(seen.state_since)) >= SETTLE_AFTER)
+    }
+
     /// Evidence for an external change of the instance type.
     pub(super) fn type_evidence(&self, seen: &InstanceSeen) -> Vec<Evidence> {
         let unnamed = cloudtrail_hint("changed the type: look for ModifyInstanceAttribute");
@@ -90,9 +110,7 @@ impl<'a> UpdateContext<'a> {
         let (state, request) = (self.state, self.state.request.as_ref()?);
         self.cluster.plan.members.iter().find_map(|m| {
             let seen = self.observed.instances.get(&m.instance)?;
-            let settled = state.last_seen.is_some_and(|last| seen.at.since(last) >= SETTLE_AFTER)
-                && seen.at.since(seen.state_since) >= SETTLE_AFTER;
-            let (found, had) = (&seen.instance.instance_type, state.types.get(&m.node).unwrap_or(&m.old_type));
+            let (found, had, settled) = (&seen.instance.instance_type, self.recorded_type(m), self.is_settled(seen));
             let tried = request.fallback_types.iter().flatten().filter(|_| state.order.contains(&m.node));
             let mut ours = [&m.old_type, &m.new_type].into_iter().chain(tried);
             let (what, found, expected, observed) = if found != had && (settled || !ours.any(|t| t == found)) {

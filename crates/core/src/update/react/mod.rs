@@ -24,6 +24,7 @@ mod proposal;
 mod replaced;
 mod replica;
 mod request;
+mod result_check;
 mod select;
 mod start;
 mod steps;

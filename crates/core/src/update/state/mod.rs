@@ -111,7 +111,7 @@ pub struct ForeignChange {
 }
 
 impl ForeignChange {
-    fn of(e: &ForeignChangeSeen) -> Self {
+    pub(crate) fn of(e: &ForeignChangeSeen) -> Self {
         Self { node: e.node.clone(), what: e.what.clone(), found: e.found.clone() }
     }
 }

@@ -1,7 +1,7 @@
 //! Values derived from the state of an update.
 
 use super::super::event::*;
-use super::{DATA_LOST, INSTANCE_TERMINATED, InHand, OTHER_TERMINATED, State, Step, WINDOW_CLOSED};
+use super::{DATA_LOST, FOREIGN_TYPE, INSTANCE_TERMINATED, InHand, OTHER_TERMINATED, State, Step, WINDOW_CLOSED};
 use crate::domain::ids::{InstanceType, NodeName, Revision};
 use crate::domain::instance::FenceValue;
 use crate::domain::reason;
@@ -75,7 +75,9 @@ impl State {
         // A node that was left alone because of an external change has not been updated, and an operator must decide
         // what happens to it.
         let is_undecided = self.foreign.is_some() && self.results.values().any(|r| r.result == NodeResult::RolledBack);
-        let is_complete = self.remaining().next().is_none() && !is_undecided;
+        let is_paused_for_a_type =
+            self.paused.is_some() && self.foreign.as_ref().is_some_and(|c| c.what == FOREIGN_TYPE);
+        let is_complete = self.remaining().next().is_none() && !is_undecided && !is_paused_for_a_type;
         let is_unwanted = self.cancelled.is_some() || self.rollback.is_some();
         !self.held() && (self.failure.is_some() || is_unwanted || is_complete)
     }

@@ -1,0 +1,81 @@
+//! Compares each finished node's type with EC2's description before a resize completes.
+
+use std::time::Duration;
+
+use super::{Proposal, UpdateContext, record_all};
+use crate::domain::reason::Code;
+use crate::update::event::{Event, ForeignChangeSeen, NodeResult, PlannedMember, UpdatePaused};
+use crate::update::limits::{PERSON_AFTER, SETTLE_AFTER};
+use crate::update::observed::InstanceSeen;
+use crate::update::spec::Operation;
+use crate::update::state::{FOREIGN_TYPE, ForeignChange};
+
+/// Longer than the longest interval between two descriptions.
+const DESCRIPTION_MAX_AGE: Duration = Duration::from_secs(20);
+
+impl UpdateContext<'_> {
+    /// The step that must precede the completion, unless every finished node has its recorded type.
+    pub(super) fn check_result(&self) -> Option<Proposal> {
+        if *self.operation != Operation::Resize || self.is_rollback {
+            return None;
+        }
+        let mut changed = Vec::new();
+        // The final event lists a member whose instance is gone as not running.
+        for member in self.cluster.plan.members.iter().filter(|m| self.is_finished(m) && !self.observed.is_gone(m)) {
+            let seen = self.observed.instances.get(&member.instance);
+            let Some(seen) = seen.filter(|seen| self.now.since(seen.at) <= DESCRIPTION_MAX_AGE) else {
+                return Some(self.await_description(member));
+            };
+            if seen.instance.instance_type != *self.recorded_type(member) {
+                changed.push((member, seen));
+            }
+        }
+        if let Some((member, seen)) = changed.iter().find(|(_, seen)| !self.is_settled(seen)) {
+            let (node, found, expected) = (&member.node, &seen.instance.instance_type, self.recorded_type(member));
+            let limit = SETTLE_AFTER.as_secs();
+            let detail = format!("EC2 reports {node} as {found} instead of {expected}; reading it again in {limit} s");
+            return Some(self.delayed(Code::INSTANCE_TYPE, detail, vec![]));
+        }
+        (!changed.is_empty()).then(|| self.record_changed_types(changed))
+    }
+
+    /// Whether the member is updated, or had its target type already. It is then not selected again.
+    pub(super) fn is_finished(&self, member: &PlannedMember) -> bool {
+        let result = self.state.results.get(&member.node).map(|outcome| outcome.result);
+        matches!(result, Some(NodeResult::Updated | NodeResult::Skipped))
+    }
+
+    /// Records all changes with one pause, which names the last. A return to the target type needs no pause.
+    fn record_changed_types(&self, mut changed: Vec<(&PlannedMember, &InstanceSeen)>) -> Proposal {
+        let misses_its_target = |(m, seen): &(&PlannedMember, &InstanceSeen)| seen.instance.instance_type != m.new_type;
+        changed.sort_by_key(misses_its_target);
+        let pauses = changed.last().is_some_and(misses_its_target) && self.state.paused.is_none();
+        let changes = Vec::from_iter(changed.into_iter().map(|(member, seen)| ForeignChangeSeen {
+            node: member.node.clone(),
+            attempt: 1,
+            what: FOREIGN_TYPE.into(),
+            found: seen.instance.instance_type.to_string(),
+            expected: self.recorded_type(member).to_string(),
+            observed: self.type_evidence(seen),
+        }));
+        let why = changes.last().filter(|_| pauses).map(|change| self.why_paused(&ForeignChange::of(change)));
+        let pause = why.map(|why| UpdatePaused { by: None, why: Some(why) }.into());
+        record_all(changes.into_iter().map(Event::from).chain(pause))
+    }
+
+    fn await_description(&self, PlannedMember { node, instance, .. }: &PlannedMember) -> Proposal {
+        let Some(trouble) = self.observed.fleet_trouble else {
+            return self.wait(Code::DESCRIBING_INSTANCES, format!("reading the type of {node} again"), vec![]);
+        };
+        let found = format!("cannot verify the type of {node}: {}", trouble.why);
+        if self.now.since(trouble.since) <= PERSON_AFTER {
+            return self.delayed(Code::DESCRIBING_INSTANCES, found, vec![]);
+        }
+        let remedy = format!(
+            "check the worker's credentials and its connection to EC2: `aws ec2 describe-instances --instance-ids \
+             {instance}`; to end the update unverified instead: `esdb-rollout cancel {}`",
+            self.observed.update
+        );
+        self.parked(Code::INSTANCE_UNSEEN, found, &remedy)
+    }
+}

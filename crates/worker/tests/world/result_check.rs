@@ -1,0 +1,97 @@
+//! A resize reads each finished node's type again before it completes.
+
+use std::time::Duration;
+
+use esdb_rollout_core::update::event::*;
+use esdb_rollout_core::update::state::{End, fold};
+use esdb_rollout_rig::{Rig, lines, quick_world, request};
+use esdb_rollout_sim::model::Fault;
+use esdb_rollout_views::trouble::{Account, Heard};
+use tokio::time::{Instant, sleep};
+
+const LIMIT: Duration = Duration::from_secs(600);
+const OLD: &str = "m6i.large";
+const TARGET: &str = "m6i.xlarge";
+
+/// Changes the replica's type as Terraform would.
+async fn set_replica_to(rig: &Rig, instance_type: &str) {
+    let ids = [rig.world.with(|w| w.instance_of(3).clone())];
+    rig.world.with(|w| w.stop_instances(&ids).unwrap());
+    sleep(Duration::from_millis(4500)).await;
+    rig.world.with(|w| w.modify_instance_type(&ids[0], &instance_type.into()).unwrap());
+    rig.world.with(|w| w.start_instances(&ids).unwrap());
+}
+
+/// Requests a resize, sets the replica back while the leader is out, and waits until the leader is updated.
+async fn resize_with_a_reverted_replica(rig: &Rig) {
+    rig.append(request(TARGET).into(), 1).await;
+    rig.until("InstanceStopRequested", 4).await;
+    set_replica_to(rig, OLD).await;
+    rig.until("NodeUpdated", 4).await;
+}
+
+async fn status(rig: &Rig) -> String {
+    let history = crate::servers::history(rig).await;
+    Account::in_history(rig.update, &history, &Heard::default(), rig.clock.wall()).to_string()
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_finished_node_with_another_type_pauses_once_and_is_named_in_the_result() {
+    for is_repaired in [false, true] {
+        let rig = Rig::new(quick_world(3));
+        let _worker = rig.spawn(0);
+        resize_with_a_reverted_replica(&rig).await;
+        sleep(Duration::from_secs(25)).await;
+        let state = fold(&rig.history().await);
+        assert!(state.end.is_none() && state.paused.is_none(), "{}", lines(&rig.history().await));
+        sleep(LIMIT).await;
+        let (text, apply) = (status(&rig).await, "esdb-rollout apply --cluster prod --target-type m6i.xlarge");
+        assert!(fold(&rig.history().await).needs_a_person(), "{text}");
+        assert!(text.contains(&format!("`{apply} --supersede {}`", rig.update)) && text.contains("CURRENT"), "{text}");
+
+        if is_repaired {
+            set_replica_to(&rig, TARGET).await;
+            sleep(Duration::from_secs(20)).await;
+        }
+        rig.append(ResumeRequested::default().into(), 2).await;
+        let (history, state) = rig.ended(LIMIT).await;
+        let (events, text) = (lines(&history), status(&rig).await);
+        assert!(matches!(state.end, Some(End::Completed(_))), "{events}");
+        assert_eq!(["UpdatePaused", "NodeSelected"].map(|kind| events.matches(kind).count()), [1, 4], "{events}");
+        assert_eq!(text.contains("esdb-4 was changed to m6i.large"), !is_repaired, "{text}");
+        assert_eq!(text.contains(&format!("`{apply}`")), !is_repaired, "{text}");
+        assert!(text.contains("LEFT AS") && !text.contains("CURRENT"), "{text}");
+    }
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn the_check_delays_no_cancellation_or_rollback() {
+    let commands: [(Event, _, _); 2] = [
+        (CancelRequested::default().into(), "UpdateCancelled", 1),
+        (RollbackRequested::default().into(), "NodeSelected", 5),
+    ];
+    for (command, event, times) in commands {
+        let rig = Rig::new(quick_world(3));
+        let _worker = rig.spawn(0);
+        resize_with_a_reverted_replica(&rig).await;
+        sleep(Duration::from_secs(5)).await;
+        let sent = Instant::now();
+        rig.append(command, 2).await;
+        rig.until(event, times).await;
+        assert!(sent.elapsed() < Duration::from_secs(15), "{}", lines(&rig.history().await));
+    }
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_result_that_cannot_be_checked_is_no_success() {
+    let rig = Rig::new(quick_world(3));
+    let _worker = rig.spawn(0);
+    resize_with_a_reverted_replica(&rig).await;
+    let (action, code) = ("DescribeInstances".into(), "UnauthorizedOperation".into());
+    rig.world.with(|w| w.add_fault(Fault::CallFails { action, code, times: u32::MAX }));
+    sleep(LIMIT).await;
+    let parked = fold(&rig.history().await).parked.expect("the update is parked");
+    assert!(parked.code == "instanceUnseen" && parked.remedy.contains("esdb-rollout cancel"), "{parked:?}");
+    rig.append(CancelRequested::default().into(), 2).await;
+    assert!(matches!(rig.ended(LIMIT).await.1.end, Some(End::Cancelled(_))));
+}
