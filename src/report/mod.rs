@@ -8,6 +8,7 @@ mod checks;
 mod compat;
 mod elections;
 mod events;
+mod node_status;
 mod node_updates;
 mod nodes;
 mod operator_actions;
@@ -25,6 +26,7 @@ use maud::{DOCTYPE, PreEscaped, html};
 use sha2::{Digest, Sha256};
 
 pub use self::compat::{html, html_of};
+pub(crate) use self::node_status::NodeStatus;
 use self::node_updates::NodeUpdates;
 pub(crate) use self::text::list;
 use crate::aggregate::History;

@@ -3,12 +3,14 @@
 use jiff::Timestamp;
 use maud::{Markup, html};
 
+use super::node_status::NodeStatus;
 use super::node_updates::{NodeUpdate, Outage, Phase};
 use super::text::{list, remedy, since};
 use crate::aggregate::History;
 use crate::domain::ids::NodeName;
 use crate::update::event::{NodeResult, Role};
 use crate::update::state::{CANCELLED, ROLLED_BACK, State};
+use crate::views::overview::Overview;
 use crate::views::progress::{CHANGED_EXTERNALLY, NodeProgress, Progress};
 use crate::views::short_seconds;
 use crate::views::unfinished::Unfinished;
@@ -54,7 +56,7 @@ fn spent(out: &Outage) -> impl Iterator<Item = &(Phase, f64)> {
 
 /// Data shared by all node rows.
 struct NodesContext<'a> {
-    progress: &'a Progress,
+    progress: &'a Overview,
     state: &'a State,
     history: &'a History,
     /// When the update started.
@@ -105,13 +107,12 @@ fn node(node: &NodeProgress, node_updates: &[&NodeUpdate], context: &NodesContex
         (true, None) => "out of service",
         (false, _) => result(node, progress.in_hand.as_ref() == Some(&node.name), context.history),
     };
-    let is_left_down = state.end.is_some() && progress.not_running.contains(&node.name);
     let zone = state.member(&node.name).and_then(|member| member.zone.as_deref());
     html! {
-        li {
+        li data-state=(NodeStatus::of(node, progress, context.history).state.word()) {
             div.who {
                 strong { (node.name) }
-                p { (role(node.role_at_selection.unwrap_or(node.planned_role))) @if let Some(zone) = zone { ", " (zone) } }
+                p { (role(node.role_at_selection.unwrap_or(node.planned_role))) @if let Some(zone) = zone { ", " bdi.whole { (zone) } } }
                 p { (node.instance) }
             }
             div {
@@ -122,7 +123,7 @@ fn node(node: &NodeProgress, node_updates: &[&NodeUpdate], context: &NodesContex
                 }
             }
             div.became {
-                strong.alarm[is_left_down] { (became) }
+                strong { (became) }
                 p { (node.from_type) @if node.instance_type != node.from_type { " → " (node.instance_type) } }
                 @if let Some(left) = left_in(node, context.history) { p { (left) } }
             }
@@ -131,7 +132,7 @@ fn node(node: &NodeProgress, node_updates: &[&NodeUpdate], context: &NodesContex
 }
 
 pub fn nodes(
-    progress: &Progress,
+    progress: &Overview,
     state: &State,
     history: &History,
     node_updates: &[NodeUpdate],

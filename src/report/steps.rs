@@ -149,7 +149,6 @@ impl StepKind {
                 StepKind::ChangeType | StepKind::Start => {
                     @if next.is_empty() { "The worker retries, and finally falls back to the previous instance type." }
                     @else { "The worker retries, then falls back to " @for (n, other) in next.iter().enumerate() { @if n > 0 { ", then to " } (other) } "." }
-                    " The node is not left down."
                 }
                 StepKind::Rejoin => {
                     @if silent == Some(OnSilentNode::Reboot) { "An unresponsive node is rebooted once. After that, an alert is sent." }

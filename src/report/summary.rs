@@ -74,14 +74,14 @@ fn completed(progress: &Overview, state: &State, cluster: &str) -> String {
         some if some < members => format!("{some} nodes"),
         all => format!("All {all} nodes"),
     };
-    let (are, were) = if progress.nodes.len() == 1 { ("is", "was") } else { ("are", "were") };
+    let were = if progress.nodes.len() == 1 { "was" } else { "were" };
     match (progress.operation(), &progress.target_instance_type) {
         (Some(Operation::Restart), _) => format!("{nodes} of {cluster} {were} restarted."),
         (Some(Operation::Reboot), _) => format!("{nodes} of {cluster} {were} rebooted."),
         (Some(Operation::Scavenge(_)), _) => format!("{nodes} of {cluster} {were} scavenged."),
         (Some(command @ Operation::Run(_)), _) => format!("{nodes} of {cluster} ran {}.", noun(command)),
         (_, Some(target)) if progress.nodes.iter().all(|node| node.instance_type == *target) => {
-            format!("{nodes} of {cluster} {are} running as {target}.")
+            format!("{nodes} of {cluster} {were} running as {target} when the update completed.")
         }
         (_, _) => format!("{nodes} of {cluster} {were} updated."),
     }
@@ -164,7 +164,7 @@ fn follow_up_actions(
             if is_done && progress.state() != UpdateState::RolledBack { &node.to_type } else { &node.from_type };
         if node.instance_type != *expected {
             actions.push(html! {
-                "Check that this is intended: " bdi { (node.name) } " is running as " (node.instance_type) " instead of " (expected)
+                "Check that this is intended: " bdi { (node.name) } " was left as " (node.instance_type) " instead of " (expected)
             });
         }
         actions.extend(left_in(node, history).map(|how| html! { "Check " bdi { (node.name) } ": " (how) }));
@@ -230,7 +230,7 @@ pub fn summary(
     // A requested approval gate is expected, so it is not styled as an alarm.
     let asks = account.only_awaits_approval();
     html! {
-        section.summary.asks[asks].alarm[account.problem().is_some() && !asks] {
+        section.summary.asks[asks].alarm[account.problem().is_some() && !asks] data-state=(progress.state().word()) {
             h1 { (title) }
             dl {
                 @if let Some(failure) = &progress.task_failure {
@@ -250,7 +250,7 @@ pub fn summary(
                 }
                 dt { "Result" }
                 dd {
-                    strong { (capitalize(progress.state().word())) }
+                    strong.badge data-state=(progress.state().word()) { (capitalize(progress.state().word())) }
                     @if let Some(code) = &progress.code { " (" (code) ")" }
                     @if !progress.nodes.is_empty() { ": " (results(progress, history)) }
                     @if let Some(not_undone) = progress.not_undone_in_words() { p { (capitalize(&not_undone)) } }

@@ -12,20 +12,20 @@ use maud::{Markup, html};
 use super::annotations::{
     Note, Wait, WaitKind, covered_seconds, later, leads, notes, outage_spans, waits, write_outages,
 };
+use super::node_status::NodeStatus;
 use super::node_updates::{NodeUpdate, Phase};
-use super::nodes::{result, role};
+use super::nodes::role;
 use super::steps::step_list;
 use super::summary::ended_at;
 use super::time_axis::TimeAxis;
 use crate::aggregate::History;
 use crate::domain::ids::NodeName;
 use crate::domain::writes::at_most;
-use crate::update::event::{NodeResult, Role};
+use crate::update::event::Role;
 use crate::update::state::State;
 use crate::views::overview::Overview;
 use crate::views::progress::NodeProgress;
 use crate::views::short_seconds;
-use crate::views::unfinished::Unfinished;
 use crate::views::update_notices::{began_unwatched, ended_unwatched};
 
 /// The minimum width of a bar, in percent, so that short periods stay visible.
@@ -77,7 +77,7 @@ fn parts(node_update: &NodeUpdate) -> Vec<(&'static str, Timestamp, Timestamp)> 
     let back = later(out.from, back);
     let end = out.to.unwrap_or(node_update.until);
     parts.push(("out", out.from, back.min(end)));
-    if back < end {
+    if back < end && out.spent.iter().any(|(phase, _)| *phase == Phase::CatchUp) {
         parts.push(("catchUp", back, end));
     }
     parts
@@ -112,7 +112,6 @@ fn track(node: &NodeProgress, node_updates: &[&NodeUpdate], context: &ChartConte
 
 fn row(index: usize, node: &NodeProgress, context: &ChartContext<'_>) -> Markup {
     let is_current = context.progress.in_hand.as_ref() == Some(&node.name);
-    let is_left_down = context.progress.not_running.contains(&node.name) && !is_current;
     let node_updates: Vec<&NodeUpdate> =
         context.node_updates.iter().filter(|node_update| node_update.node == node.name).collect();
     let planned = node_updates.iter().filter_map(|node_update| node_update.out.as_ref());
@@ -129,15 +128,7 @@ fn row(index: usize, node: &NodeProgress, context: &ChartContext<'_>) -> Markup 
         (false, true) => "up to ",
         (false, false) => "",
     };
-    let is_pending = node.result == NodeResult::Pending
-        && Unfinished::of(context.history.update(), &node.name, node.result).is_none()
-        && context.state.end.is_none();
-    let status = match (is_left_down, is_current, is_pending) {
-        (true, ..) => "not running",
-        (_, true, _) => node.phase.as_str(),
-        (.., true) => "not started",
-        _ => result(node, false, context.history),
-    };
+    let status = NodeStatus::of(node, context.progress, context.history);
     let role = if node.planned_role == Role::ReadOnlyReplica {
         "replica".to_owned()
     } else {
@@ -147,14 +138,14 @@ fn row(index: usize, node: &NodeProgress, context: &ChartContext<'_>) -> Markup 
         p.who { strong { (node.name) } " " span { (role) } }
         (track(node, &node_updates, context))
         p.became {
-            strong.alarm[is_left_down] { (status) } " "
-            span { (node.instance_type) @if out >= 0.5 { ", " (bound) (short_seconds(out)) " out" } }
+            strong { (status.label) } " "
+            span { @if context.state.end.is_some() { "left as " } (node.instance_type) @if out >= 0.5 { ", " (bound) (short_seconds(out)) " out" } }
         }
     };
     // The page keeps a row expanded across refreshes for as long as its id stays the same.
     let id = format!("{index}-{}{}", node_updates.len(), if is_current { "-now" } else { "" });
     html! {
-        li {
+        li data-state=(status.state.word()) {
             @if node_updates.is_empty() || !context.expandable { div.row { (row) } }
             @else {
                 details id=(format!("turn-{id}")) open[is_current] {
@@ -246,8 +237,9 @@ fn legend(waits: &[Wait], context: &ChartContext<'_>, has_gaps: bool) -> Markup 
         (WaitKind::Blocked, "blocked by a check"),
         (WaitKind::Parked, "needs attention"),
     ];
+    let first = context.progress.nodes.first().map(|node| NodeStatus::of(node, context.progress, context.history));
     html! {
-        ul.legend {
+        ul.legend data-state=[first.map(|status| status.state.word())] {
             @for (class, label) in parts.into_iter().filter(|(class, _)| drawn.contains(class)) { li { i class=(class) {} (label) } }
             @if context.node_updates.iter().any(|node_update| node_update.is_rollback) { li { i.back {} "rollback" } }
             @if context.history.update().outages().iter().any(|outage| outage.node.is_some()) { li { i.down {} "down" } }

@@ -13,6 +13,7 @@ use crate::domain::availability::{Availability, ClusterPoll};
 use crate::domain::cluster::NodeState;
 use crate::domain::ids::{ClusterName, NodeName, Revision};
 use crate::ports::Clock;
+use crate::report::NodeStatus;
 use crate::update::event::Gate;
 use crate::update::state::{Body, Recorded};
 use crate::views::absence::Absence;
@@ -42,6 +43,7 @@ pub(super) struct UpdateView {
     /// Why a rollback undid nothing, and which nodes are affected.
     #[serde(skip_serializing_if = "Option::is_none")]
     not_undone_message: Option<String>,
+    node_status: BTreeMap<NodeName, NodeStatus>,
     /// The nodes that remain to be updated, in order.
     next: Vec<NodeName>,
     /// The commands that apply now and that the caller may send.
@@ -87,6 +89,7 @@ impl UpdateView {
             _ => commands.first().copied(),
         };
         let context = EffectContext { outage, leader: leader.as_ref(), operation, skipped: skipped.as_ref(), canary };
+        let status_of = |node| NodeStatus::of(node, &account.progress, &loaded.tracked.history);
         Self {
             does: commands.iter().map(|command| (*command, describe_effect(*command, state, context))).collect(),
             recommended: first.filter(is_recommended).filter(|_| !account.status.is_impaired()),
@@ -94,6 +97,7 @@ impl UpdateView {
             summary: account.progress.headline(),
             waiting_numbers: account.progress.waiting.as_ref().map(|why| numbers(&why.numbers)).unwrap_or_default(),
             not_undone_message: account.progress.not_undone_in_words(),
+            node_status: account.progress.nodes.iter().map(|node| (node.name.clone(), status_of(node))).collect(),
             account,
             next: state.remaining().filter(|_| continues).cloned().collect(),
             commands,

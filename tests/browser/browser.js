@@ -45,7 +45,7 @@ export async function newPage(browser, errors, options) {
  */
 export async function startResize(page, type, reason) {
   const dialog = page.getByRole('dialog');
-  await clickUntil(page.getByRole('button', { name: 'Start…' }), dialog);
+  await clickUntil(page.getByRole('button', { name: 'New update…' }), dialog);
   await dialog.getByLabel('Target instance type').fill(type);
   await dialog.getByLabel('Reason').fill(reason);
   await dialog.getByRole('button', { name: 'Show plan' }).click();
@@ -75,7 +75,7 @@ export function showAllEvents(page) {
 }
 
 /** Clicks until `result` is visible. A click is lost if a refresh replaces or moves the button while it is pressed. */
-async function clickUntil(/** @type {Locator} */ button, /** @type {Locator} */ result) {
+export async function clickUntil(/** @type {Locator} */ button, /** @type {Locator} */ result) {
   for (let attempt = 0; attempt < 5; attempt++) {
     await button.click();
     if (await result.isVisible()) return;

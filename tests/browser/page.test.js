@@ -7,7 +7,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { launch, newPage, perform, showAllEvents, startResize } from './browser.js';
+import { clickUntil, launch, newPage, perform, showAllEvents, startResize } from './browser.js';
 import { Cluster } from './cluster.js';
 import { takeScreenshots } from './screenshots.js';
 
@@ -50,7 +50,7 @@ async function assertLoadingStates(/** @type {Page} */ page, /** @type {Cluster}
   release();
   await page.getByRole('heading', { name: 'Loading cluster status…' }).waitFor();
   await page.getByText('Loading updates…').waitFor();
-  assert.equal(await page.getByRole('button', { name: 'Start…' }).count(), 0);
+  assert.equal(await page.getByRole('button', { name: 'New update…' }).count(), 0);
 
   isLoading = false;
   await page.getByRole('heading', { name: '3 of 3 nodes in service' }).waitFor();
@@ -68,12 +68,58 @@ async function assertServerVerdict(/** @type {Page} */ page) {
     await route.fulfill({ json });
   });
   await page.locator('#about', { hasText: 'replaced-worker' }).waitFor();
-  assert.equal(await page.locator('#title').textContent(), headline);
-  assert.equal(await page.locator('#verdict').getAttribute('class'), 'alarm');
+  assert.equal(await page.locator('#cluster').textContent(), headline);
+  assert.equal(await page.locator('#alerts').getAttribute('data-state'), 'failed');
   await assertShownAsText(page, 'notice-text', ['alerts']);
   assert.equal(await page.locator('#commands .first, #next:not(:empty)').count(), 0, 'the page promises to continue');
   await page.unrouteAll({ behavior: 'wait' });
-  await page.locator('#verdict:not(.alarm)').waitFor();
+  await page.locator('#alerts').waitFor({ state: 'hidden' });
+}
+
+/** Checks that an update that waits before its leader needs no scrolling, and that each state has one colour. */
+async function assertFirstScreen(/** @type {Page} */ page) {
+  await page.locator('#timeline .notes', { hasText: 'approval' }).waitFor();
+  for (const part of ['#alerts', '#title', '#progress', '#commands', '#nodes', '#timeline']) {
+    const bottom = await page.locator(part).evaluate((element) => element.getBoundingClientRect().bottom + scrollY);
+    assert.ok(bottom > 0 && bottom <= 800, `${part} ends at ${bottom}`);
+  }
+  const colours = (/** @type {string} */ selector) =>
+    page.evaluate((all) => [...document.querySelectorAll(all)].map((e) => getComputedStyle(e).color).sort(), selector);
+  const cards = await colours('#nodes .badge');
+  assert.deepEqual(await colours('#timeline .became strong'), cards);
+  await page.locator('#past .badge', { hasText: 'waiting' }).waitFor();
+  assert.equal(new Set([...cards, ...(await colours('#past .badge'))]).size, 3, 'updated, pending and waiting');
+}
+
+/** Plans a resize with a canary and fallback types, and then a restart, which has neither. */
+async function assertResizeOptions(/** @type {Page} */ page) {
+  const dialog = page.getByRole('dialog');
+  const plan = async () => {
+    const button = dialog.getByRole('button', { name: 'Show plan' });
+    const [response] = await Promise.all([page.waitForResponse('**/api/plan'), button.click()]);
+    await dialog.getByRole('button', { name: 'Start this plan' }).waitFor();
+    return [response.request().postDataJSON().fallbackTypes, (await response.json()).spec?.canary?.seconds];
+  };
+  await clickUntil(page.getByRole('button', { name: 'New update…' }), dialog);
+  await dialog.getByLabel('Target instance type').fill(NEW_TYPE);
+  await dialog.getByLabel('Fallback types').fill(' r6i.xlarge, m6i.2xlarge,');
+  await dialog.getByLabel('Canary').fill('10');
+  await dialog.getByLabel('Reason').fill('options');
+  assert.deepEqual(await plan(), [['r6i.xlarge', 'm6i.2xlarge'], 600]);
+  await dialog.getByLabel('Operation').selectOption('Ec2InstanceRestart');
+  assert.deepEqual(await plan(), [undefined, undefined]);
+  await page.reload();
+}
+
+/** Has the worker refuse a retry, and checks that the dialog offers the remedy's command. */
+async function assertRefusal(/** @type {Page} */ page, /** @type {string[]} */ errors) {
+  const command = `esdb-rollout apply --cluster sim --target-type ${NEW_TYPE}`;
+  const json = { error: 'this would overwrite a later resize', remedy: `to do it on purpose: \`${command}\`` };
+  await page.route('**/retry', (route) => route.fulfill({ status: 409, json }), { times: 1 });
+  await assert.rejects(perform(page, 'Retry', 'again'), /409/);
+  assert.equal(await page.locator('#ask-wrong .command code').textContent(), command);
+  await page.getByRole('button', { name: 'Close' }).click();
+  assert.match(errors.pop() ?? '', /409/);
 }
 
 /** Starts, pauses, resumes and rolls back a resize through the page. */
@@ -88,23 +134,25 @@ async function assertActions(/** @type {Page} */ page, /** @type {Cluster} */ cl
 
   await perform(page, 'Pause', markup('pause-reason'));
   await waitsFor('paused');
-  await page.locator('#summary', { hasText: ': paused after' }).waitFor();
+  await page.locator('#summary', { hasText: 'Paused after' }).waitFor();
   await assertShownAsText(page, 'pause-reason', ['lead', 'facts', 'timeline']);
-  assert.equal(await page.locator('#remedy').textContent(), '', 'the Resume button replaces the command');
+  assert.equal(await page.locator('#update .command').count(), 0, 'the Resume button replaces the command');
   assert.deepEqual(await page.locator('#commands .first').allTextContents(), ['Resume…']);
   await assertServerVerdict(page);
 
   await perform(page, 'Resume', '');
   await waitsFor('approvalAwaited');
   assert.deepEqual(await types(), [NEW_TYPE, NEW_TYPE, OLD_TYPE]);
-  const banner = page.locator('#verdict.asks, #verdict.alarm');
-  assert.equal(await banner.getAttribute('class'), 'asks', 'a requested approval must not be shown as an alert');
+  const banner = page.locator('#alerts:not(:empty)');
+  assert.equal(await banner.getAttribute('data-state'), 'waiting', 'a requested approval must not look like a fault');
+  await assertFirstScreen(page);
 
   await perform(page, 'Roll back', markup('rollback-reason'));
   await assertShownAsText(page, 'rollback-reason', ['timeline']);
   await cluster.until('the rollback to finish', async () => (await cluster.update(id)).verdict === 'cancelled');
   assert.deepEqual(await types(), [OLD_TYPE, OLD_TYPE, OLD_TYPE]);
-  await page.locator('#about', { hasText: 'was rolled back' }).waitFor();
+  await page.getByRole('heading', { level: 1, name: 'rolled back' }).waitFor();
+  assert.equal(await page.locator('#nodes li', { hasText: `this update left it as ${OLD_TYPE}` }).count(), 3);
 
   const history = await cluster.history(id);
   const commands = history.filter((event) => event.data.by === 'ada' && event.type.endsWith('Requested'));
@@ -154,9 +202,11 @@ test('an operator starts, pauses, resumes and rolls back an update', { timeout: 
   const errors = [];
   try {
     await cluster.start('--replicas', '0', '--speed', '30');
-    const page = await newPage(browser, errors);
+    const page = await newPage(browser, errors, { viewport: { width: 1440, height: 800 } });
     await assertLoadingStates(page, cluster);
+    await assertResizeOptions(page);
     await assertActions(page, cluster);
+    await assertRefusal(page, errors);
     await assertCopyableCommands(page);
 
     const coloured = markup('\x1b[31mcli-reason\x1b[0m');

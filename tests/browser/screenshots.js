@@ -22,7 +22,7 @@ export async function takeScreenshots(browser, errors, directory) {
   const [healthy, faulty] = [new Cluster(), new Cluster()];
   try {
     await Promise.all([healthy.start(), faulty.start('--fault', 'kms')]);
-    const desktop = await newPage(browser, errors, { viewport: { width: 1040, height: 800 } });
+    const desktop = await newPage(browser, errors, { viewport: { width: 1200, height: 800 } });
     const phone = await newPage(browser, errors, { viewport: { width: 390, height: 844 } });
     await desktop.goto(`${healthy.url}#token=${healthy.token}`);
     await phone.goto(`${faulty.url}#token=${faulty.token}`);
@@ -30,7 +30,7 @@ export async function takeScreenshots(browser, errors, directory) {
     const id = await healthy.updateId();
     await startResize(phone, 'r6i.xlarge', REASON);
 
-    await phone.locator('#verdict.alarm').waitFor();
+    await phone.locator('#alerts[data-state=failed]').waitFor();
     await phone.screenshot({ path: join(directory, 'page-phone.png') });
     await phone.close();
 
@@ -38,7 +38,7 @@ export async function takeScreenshots(browser, errors, directory) {
     // By its third step the leader's update has a visible bar in the timeline.
     await desktop.locator('#timeline [open] .steps > .past + .past ~ .now').waitFor();
     const height = await desktop.locator('#timeline').evaluate((e) => e.getBoundingClientRect().bottom + scrollY + 16);
-    const clip = { x: 0, y: 0, width: 1040, height };
+    const clip = { x: 0, y: 0, width: 1200, height };
     await desktop.screenshot({ path: join(directory, 'page.png'), fullPage: true, clip });
 
     await healthy.until('the update to complete', async () => (await healthy.update(id)).verdict === 'completed');

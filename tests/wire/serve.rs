@@ -348,7 +348,7 @@ async fn the_report_is_a_download_in_the_requested_time_zone() {
     assert_eq!(response.headers()["content-disposition"], name.as_str());
     let html = response.text().await.unwrap();
     assert!(
-        html.contains("All 4 nodes of prod are running as m6i.xlarge.") && html.contains(" in Europe/Madrid"),
+        html.contains("All 4 nodes of prod were running as m6i.xlarge") && html.contains(" in Europe/Madrid"),
         "{html}"
     );
     assert!(!served.get(&report).await.text().await.unwrap().contains("Madrid"));

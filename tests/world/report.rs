@@ -152,6 +152,26 @@ fn reports_match_the_golden_file() {
 }
 
 #[test]
+fn a_node_has_the_same_colour_in_the_timeline_and_in_its_row() {
+    let held = recorded("held-and-retried");
+    let through = |event_type| held[..=positions(&held, event_type)[0]].to_vec();
+    let cases = [
+        (recorded("completed")[..21].to_vec(), "running", ["completed", "running", "queued", "queued"]),
+        (recorded("data-lost"), "failed", ["completed", "failed", "queued", "queued"]),
+        (recorded("rolled-back-on-request"), "rolled back", ["rolled back", "rolled back", "queued", "queued"]),
+        (through("InstanceStartFailed"), "running", ["waiting", "queued", "queued", "queued"]),
+        (through("UpdateParked"), "parked", ["failed", "queued", "queued", "queued"]),
+    ];
+    for (events, update, nodes) in cases {
+        let html = report(&events);
+        let states = between(&html, "<main>", "</main>").split("data-state=\"").skip(1);
+        let states: Vec<&str> = states.filter_map(|rest| rest.split('"').next()).collect();
+        // The summary and its badge, the timeline, its legend, and the rows.
+        assert_eq!(states, [&[update; 2][..], &nodes, &nodes[..1], &nodes].concat());
+    }
+}
+
+#[test]
 fn the_report_lists_every_event() {
     for name in ["completed", "rebooted", "held-and-retried", "rejected"] {
         let events = recorded(name);

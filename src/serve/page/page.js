@@ -15,6 +15,21 @@ function el(tag, attributes, ...children) {
   return element;
 }
 
+/**
+ * Keeps names such as `esdb-4` from breaking at their hyphen, which CSS alone cannot do. Copied text is unchanged.
+ * @param {Element} root
+ * @returns {Element} `root`
+ */
+function keepNamesWhole(root) {
+  for (const child of [...root.childNodes]) {
+    if (child instanceof Element && !child.matches('svg, pre, .command')) keepNamesWhole(child);
+    if (child instanceof Text && child.data.includes('-')) {
+      child.replaceWith(...child.data.split(/(\s+)/).map(word => word.includes('-') ? el('bdi', { class: 'whole' }, word) : word));
+    }
+  }
+  return root;
+}
+
 /** Shows something anew only where it has changed: whoever reads, selects or is about to click is left in peace. */
 const shown = new Map();
 function show(id, what, make) {
@@ -22,11 +37,12 @@ function show(id, what, make) {
   if (shown.get(id) === key) return;
   shown.set(id, key);
   $(id).replaceChildren(...make(what));
+  keepNamesWhole($(id));
 }
 
 /** Shows markup that the worker made. Parts that are as before stay, and what somebody has opened stays open. */
 function draw(id, markup) {
-  const made = [...new DOMParser().parseFromString(markup, 'text/html').body.children].flatMap(part => [...part.children]);
+  const made = [...new DOMParser().parseFromString(markup, 'text/html').body.children].flatMap(part => [...part.children]).map(keepNamesWhole);
   const old = [...$(id).children];
   for (const part of made.flatMap(part => [...part.querySelectorAll('details')])) {
     const before = document.getElementById(part.id);
@@ -47,7 +63,7 @@ function draw(id, markup) {
 class Refused extends Error {
   constructor(status, { error, remedy }) {
     super(remedy ? `${sentence(error)} ${sentence(remedy)}` : error);
-    this.status = status;
+    Object.assign(this, { status, error, remedy });
   }
 }
 
@@ -154,6 +170,24 @@ function remedy(text) {
   return [el('p', {}, withCode(parts.slice(0, at))), copyable(parts[at]), ...rest.some(Boolean) ? [el('p', {}, withCode(rest))] : []];
 }
 
+/**
+ * Shows in a dialog why its request failed, with any command on its own line.
+ * @param {string} id
+ * @param {Error & { error?: string, remedy?: string }} failed
+ */
+function showError(id, { message, error = message, remedy: fix }) {
+  $(id).replaceChildren(el('p', {}, el('strong', {}, withCode(splitCode(sentence(error))))), ...fix ? remedy(fix) : []);
+  keepNamesWhole($(id)).scrollIntoView({ block: 'nearest' });
+}
+
+/**
+ * A label in the colour that the style sheet gives to `state`.
+ * @param {string} state
+ * @param {string} [label]
+ * @returns {HTMLElement}
+ */
+const badge = (state, label = state) => el('span', { class: 'badge', 'data-state': state }, label);
+
 const ended = ['completed', 'failed', 'cancelled', 'rejected'];
 
 /** For each waiting code, the command that its remedy recommends. */
@@ -165,38 +199,47 @@ const continuesWith = { paused: 'resume', approvalAwaited: 'approve' };
  * @typedef {{ code: string, severity: string, title?: string, message: string, remedy?: string, since?: string, orEarlier?: boolean, nextTry?: string }} Notice
  */
 
-/** The class and the tab's mark for each value of a cluster's `attention`. */
-const styles = { alert: ['alarm', '▲ '], approval: ['asks', '● '] };
+/** The state whose colour the alerts have, and the tab's mark, for each value of a cluster's `attention`. */
+const styles = { alert: ['failed', '▲ '], approval: ['waiting', '● '] };
 
 /**
- * The worker's most urgent alert, or else its headline.
- * @param {{ notices: Notice[], headline?: string, isLoading: boolean }} cluster
+ * A cluster in a few words: its most urgent alert, or else its update's state, or else its headline.
+ * @param {{ name: string, notices: Notice[], headline?: string, attention?: string, isLoading: boolean, update?: { state: string } }} cluster
  * @returns {string}
  */
-function titleOf({ notices: [first], headline, isLoading }) {
-  if (first?.title && !isLoading) return capitalize(first.title);
-  return isLoading || !headline ? 'Loading cluster status…' : headline;
+function shortStatus({ name, notices: [first], headline, attention, isLoading, update }) {
+  if (isLoading) return 'loading…';
+  if (first?.title) return first.title;
+  return update && !attention ? `update ${update.state}` : headline?.replace(`${name}: `, '') ?? 'loading…';
 }
 
 /**
- * The parts of a notice. Its title is left out if the page has the same one.
+ * Splits an update's summary into its request and its progress, which starts with the state.
+ * @param {{ summary: string, state: string }} update
+ * @returns {[string, string]}
+ */
+function splitSummary({ summary, state }) {
+  const at = summary.lastIndexOf(`: ${state}`);
+  return at < 0 ? [summary, ''] : [summary.slice(0, at), capitalize(summary.slice(at + 2))];
+}
+
+/**
+ * The parts of a notice.
  * @param {Notice} notice
- * @param {string} pageTitle
  * @returns {{ label?: string, text: string }}
  */
-function worded({ severity, title, message, code, since, orEarlier, nextTry }, pageTitle) {
+function worded({ severity, title, message, code, since, orEarlier, nextTry }) {
   if (!title) return severity === 'info' ? { text: sentence(message) } : { label: 'Warning', text: `${message} [${code}].` };
   const time = (/** @type {string} */ at) => clock(at, now() - new Date(at) > 43200000).textContent;
   const start = since ? ` Since ${time(since)}${orEarlier ? ' or earlier' : ''}.` : '';
   const retry = !nextTry ? '' : new Date(nextTry) > now() ? ` Next retry at ${time(nextTry)}.` : ' Retrying the instance start.';
-  const text = `${message} [${code}].${start}${retry}`;
-  return capitalize(title) === pageTitle ? { text: capitalize(text) } : { label: capitalize(title), text };
+  return { label: capitalize(title), text: `${message} [${code}].${start}${retry}` };
 }
 
 /** The sentences below the summary. Durations in them go on. */
 function lead(update, waiting) {
   const parts = [];
-  // Who froze the cluster, and until when, stands beside the button that ends it.
+  // A freeze has its own line.
   if (waiting && waiting.code !== 'frozen') {
     parts.push(sentence(update.waitingNumbers ? `${waiting.detail} (${update.waitingNumbers})` : waiting.detail));
   }
@@ -204,17 +247,41 @@ function lead(update, waiting) {
   return parts.join(' ');
 }
 
+/** Replaces the `approve` command, which would not check the user's permission. */
+const mayNotApprove = 'you do not have permission to approve this update; ask another operator';
+
 /**
- * The remedy of a notice or a wait, unless a button replaces it.
- * @param {{ code: string, remedy?: string }} reason
+ * The remedy of a notice or a wait, unless a button or the next steps replace it.
+ * @param {{ code: string, remedy?: string, inSteps?: boolean }} reason
  * @param {string[]} offered The commands that have a button.
  * @param {string} [you] Whoever is signed in.
  * @returns {string | undefined}
  */
-function remedyOf({ code, remedy: fix }, offered, you) {
-  if (offered.includes(continuesWith[code])) return undefined;
-  // The command line would not ask whether they may.
-  return you && code === 'approvalAwaited' ? 'you do not have permission to approve this update; ask another operator' : fix;
+function remedyOf({ code, remedy: fix, inSteps }, offered, you) {
+  if (inSteps || offered.includes(continuesWith[code])) return undefined;
+  return you && code === 'approvalAwaited' ? mayNotApprove : fix;
+}
+
+/**
+ * Renders the next steps, in order. A button takes the place of its command.
+ * @param {{ action: string, text?: string, command?: string, alternative?: boolean }[]} steps
+ * @param {Record<string, string>} buttons The label of each command that has a button.
+ * @param {string} [you] Whoever is signed in.
+ * @returns {HTMLElement[]}
+ */
+function renderSteps(steps, buttons, you) {
+  return steps.flatMap(({ action, text, command, alternative }, index) => {
+    const label = el('b', {}, alternative ? 'Or: ' : index === 0 ? 'Next: ' : 'Then: ');
+    const line = clause => el('p', {}, label, withCode(splitCode(capitalize(clause))));
+    const quotes = other => other?.includes(`\`${command}\``);
+    if (buttons[action]) return [line(`${text ? `${text}: ` : ''}choose “${buttons[action]}”.`)];
+    if (you && action === 'approve') return [line(`${mayNotApprove}.`)];
+    if (alternative && steps.some(step => quotes(step.text))) return [];
+    if (command && !quotes(text)) return [el('div', { class: 'step' }, line(text ? `${text}:` : ''), copyable(command))];
+    const parts = remedy(text);
+    parts[0].prepend(label);
+    return parts;
+  });
 }
 
 /** What to do about it. `ofWait` is the remedy for what the update waits for. */
@@ -242,15 +309,11 @@ function warnings(update) {
 }
 
 /** Who asked for what, and when. */
-function about(update, isPast) {
+function about(update) {
   if (!update) return [];
-  const was = ['completed', 'failed'].includes(update.verdict) ? '' : 'was ';
-  const end = ended.includes(update.verdict) && `${isPast ? 'This update' : 'The last update'} ${was}${update.state} after ${took(update.seconds)}. `;
   const why = update.why ? `: “${update.why}”.` : '.';
-  const worker = !end && update.worker && ` Its worker is ${update.worker}.`;
-  // The summary names the request of an unfinished update.
-  const request = end ? [end, ...renderRequest(capitalize(update.what)), ', requested'] : ['Requested'];
-  return [...request, ` by ${update.by ?? 'an unknown user'}`, update.requestedAt && ' on ', update.requestedAt && clock(update.requestedAt, true), why, worker].filter(Boolean);
+  const worker = !ended.includes(update.verdict) && update.worker && ` Its worker is ${update.worker}.`;
+  return [`Requested by ${update.by ?? 'an unknown user'}`, update.requestedAt && ' on ', update.requestedAt && clock(update.requestedAt, true), why, worker].filter(Boolean);
 }
 
 /** The newest request of a cluster, where it was refused: whoever asked may not have heard of it. */
@@ -265,33 +328,48 @@ function refusal([last], current) {
   ];
 }
 
-const startUpdate = starter({ ask, post, el, remedy, sentence, took, started: () => look().catch(wrong) });
+const startUpdate = starter({ ask, post, el, remedy, sentence, showError, took, started: () => look().catch(wrong) });
 
 // The parts of the page -------------------------------------------------------------------------------------------------------------------
 
-function nodeTile(node, live, isInHand) {
+/**
+ * A node's instance type. It was recorded by the update, so after the update's end it may be out of date.
+ * @param {{ type?: string, toType?: string, result?: string }} node
+ * @param {{ verdict: string, rollback?: object, cancelling: boolean }} [update]
+ * @returns {string | undefined}
+ */
+function typeOf({ type, toType, result }, update) {
+  if (!type) return undefined;
+  if (ended.includes(update.verdict)) return `this update left it as ${type}`;
+  return result === 'pending' && type !== toType && !update.rollback && !update.cancelling ? `${type} → ${toType}` : type;
+}
+
+function nodeTile({ name, live, status, type }) {
   const state = live?.state;
   const role = !live ? 'state unknown' : live.tlsError ? 'TLS error' : state === null ? live.availability : roles[state] ?? plain(state).toLowerCase();
   const alarm = live?.needsAttention;
-  const type = node.type && el('span', {}, isInHand ? `${node.phase}, ${node.type}` : node.type);
-  return el('li', { class: alarm ? 'alarm' : isInHand && 'now' }, el('strong', {}, node.name), el('span', { class: state === 'Leader' && 'leads' }, role), type);
+  return el('li', { 'data-state': alarm ? 'failed' : status?.state },
+    el('div', { class: 'heading' }, el('strong', {}, name), status && badge(status.state, status.label)),
+    el('p', { class: alarm ? 'alarm' : state === 'Leader' && 'leads' }, role),
+    type && el('p', {}, type));
 }
 
 function showNodes(cluster, update, isPast) {
   const planned = update?.nodes ?? [];
   const live = isPast ? [] : cluster.nodes;
   const others = live.filter(node => !planned.some(known => known.name === node.name));
-  const rows = [...planned, ...others].toSorted((a, b) => a.name.localeCompare(b.name, 'en', { numeric: true }));
+  const rows = [...planned, ...others.toSorted((a, b) => a.name.localeCompare(b.name, 'en', { numeric: true }))];
   $('nodes-section').hidden = rows.length === 0 || isPast;
-  const tile = node => [node, live.find(n => n.name === node.name), node.name === update?.inHand];
-  show('nodes', rows.map(({ seconds, ...node }) => tile(node)), tiles => tiles.map(tile => nodeTile(...tile)));
+  const tile = node => ({ name: node.name, live: live.find(n => n.name === node.name), status: update?.nodeStatus[node.name], type: typeOf(node, update) });
+  show('nodes', rows.map(tile), tiles => tiles.map(nodeTile));
+  show('cluster', update && cluster.headline || 'Nodes', text => [text]);
   const next = (cluster.attention === 'alert' ? [] : update?.next ?? []).map(name => planned.find(node => node.name === name) ?? { name });
   const role = node => live.find(n => n.name === node.name)?.state ?? node.plannedRole;
   show('next', next.map(node => [node.name, role(node)]), names => {
     if (names.length === 0) return [];
     if (update.canary) return [`Remaining: ${names.map(([name]) => name).join(', ')}.`];
-    const leader = names.some(([, role]) => role === 'Leader') ? ' The leader is updated last. It resigns first, which interrupts writes for 1 to 2 seconds.' : '';
-    return [`Next: ${names.map(([name]) => name).join(', then ')}.${leader}`];
+    const leader = names.some(([, role]) => role === 'Leader') ? ' The leader’s resignation pauses writes for 1 to 2 seconds.' : '';
+    return [`Next node: ${names.map(([name]) => name).join(', then ')}.${leader}`];
   });
 }
 
@@ -315,17 +393,32 @@ const needsNoReason = ['pause', 'resume', 'thaw'];
 
 let asking;
 
-/** What may be asked of the update and of its cluster, and beside it what that would do now. */
+/**
+ * The label of a command's button. It names any safeguard that the command would skip.
+ * @param {string} command
+ * @param {{ retrySkips?: string, awaitedGate?: string, waiting?: { code: string } }} update
+ * @param {{ frozen?: object }} cluster
+ * @returns {string}
+ */
+function labelOf(command, update, cluster) {
+  if (command === 'retry' && update.retrySkips) return `Skip ${update.retrySkips}`;
+  if (command === 'approve' && update.awaitedGate === 'dataUnknown') return 'Approve unverified data';
+  if (command === 'rollback' && cluster.frozen) return 'Roll back despite the freeze';
+  if (command === 'rollback' && update.waiting?.code === 'windowClosed') return 'Roll back outside the window';
+  return words[command];
+}
+
+/** The buttons for the update and its cluster. Each opens a dialog that says what it would do now. */
 function showCommands(cluster, update, offered, seen) {
   const isUnderWay = cluster.update && !ended.includes(cluster.update.verdict);
-  const ofUpdate = offered.map(command => [command, command === 'retry' && update.retrySkips ? `Skip ${update.retrySkips}` : words[command], update.does[command]]);
+  const ofUpdate = offered.map(command => [command, labelOf(command, update, cluster), update.does[command]]);
   const ofCluster = [
-    seen.mayPlan && !cluster.isLoading && !isUnderWay && ['start', 'Start', 'Configure an update and review its plan before it starts.'],
+    seen.mayPlan && !cluster.isLoading && !isUnderWay && ['start', 'New update'],
     seen.maySteer && !cluster.frozen && ['freeze', 'Freeze', `Set a change freeze on ${cluster.name}. No node update starts until the time that you choose.`],
     seen.maySteer && cluster.frozen && ['thaw', 'Thaw', `End the change freeze of ${cluster.name} now, so that updates can continue.`],
   ].filter(Boolean);
   show('commands', [cluster.name, update?.update, update?.awaits, update?.recommended, ofUpdate, ofCluster], () => [...ofUpdate, ...ofCluster].map(([command, word, does]) => {
-    const button = el('button', { type: 'button', class: command === update?.recommended && 'first', 'aria-describedby': `does-${command}` }, `${word}…`);
+    const button = el('button', { type: 'button', class: command === update?.recommended && 'first' }, `${word}…`);
     button.addEventListener('click', () => {
       if (command === 'start') return startUpdate(cluster.name);
       const isOfCluster = ['freeze', 'thaw'].includes(command);
@@ -334,7 +427,7 @@ function showCommands(cluster, update, offered, seen) {
       askWhy({ title: `${word}?`, text: does, word, isOptional: needsNoReason.includes(command), isUntil: command === 'freeze' },
         said => ask(path, post({ ...said, ...answers })));
     });
-    return el('li', {}, button, el('p', { id: `does-${command}` }, does));
+    return el('li', {}, button);
   }));
 }
 
@@ -342,7 +435,7 @@ function showCommands(cluster, update, offered, seen) {
 function askWhy({ title, text, word, isOptional, isUntil }, act) {
   asking = act;
   $('ask-title').textContent = title;
-  $('ask-text').textContent = text;
+  show('ask-text', text, () => [text]);
   $('ask-do').textContent = word;
   $('ask-wrong').textContent = '';
   $('why').value = '';
@@ -365,7 +458,7 @@ $('ask-form').addEventListener('submit', async event => {
     $('ask').close();
     look().catch(wrong);
   } catch (error) {
-    $('ask-wrong').textContent = error.message;
+    showError('ask-wrong', error);
   }
   $('ask-do').disabled = false;
 });
@@ -395,6 +488,7 @@ function showFacts(news) {
   $('facts').replaceChildren(...latest.map(fact => el('li', { class: news.includes(fact) && 'new' },
     clock(fact.at),
     el('div', {}, plain(fact.type), fact.node && `, ${fact.node}`, fact.what && [': ', el('span', { class: 'soft' }, fact.what)]))));
+  keepNamesWhole($('facts'));
   $('more').hidden = all.length <= few;
   $('more').textContent = isWhole ? 'Show latest only' : `Show all ${all.length}`;
 }
@@ -424,7 +518,7 @@ function showPast(cluster, updates, current) {
     const isDown = update.notRunning.length > 0 && update.verdict !== 'running';
     return el('li', {}, el('a', { href: `#${encodeURIComponent(cluster.name)}/${update.update}`, 'aria-current': update.update === current && 'true' },
       update.requestedAt ? clock(update.requestedAt, true) : el('span'),
-      el('span', { class: isDown && 'alarm' }, isDown ? `${update.state}, node down${ended.includes(update.verdict) ? ' at its end' : ''}` : update.warnings ? `${update.state}, ${plural(update.warnings.length, 'warning')}` : update.state),
+      el('span', {}, badge(update.state), ' ', isDown ? badge('failed', `node down${ended.includes(update.verdict) ? ' at its end' : ''}`) : update.warnings && badge('waiting', plural(update.warnings.length, 'warning'))),
       el('span', { class: 'what' }, renderRequest(update.what), el('span', { class: 'soft' }, [update.by && ` by ${update.by}`, update.why && `: ${update.why}`])),
       el('span', { class: 'took soft' }, took(update.seconds))));
   }));
@@ -480,10 +574,39 @@ async function look() {
   await Promise.all([showTimeline(update), refreshList(cluster, update)]);
 }
 
+/** The update's state, request and progress. A cluster without an update shows its headline instead. */
+function showHeading(cluster, update) {
+  const [title, progress] = update ? splitSummary(update) : [!cluster.isLoading && cluster.headline || 'Loading cluster status…', ''];
+  $('update').dataset.state = update?.state ?? '';
+  show('title', [title, update?.state], () => [...update ? [badge(update.state), ' '] : [], ...renderRequest(title)]);
+  show('summary', progress, text => [text].filter(Boolean));
+  show('progress', update?.nodes.map(({ name }) => update.nodeStatus[name].state) ?? [], states => states.map(state => el('i', { 'data-state': state })));
+}
+
+/** The notices and next steps of `status`, which is the cluster's or a past update's, and what the update waits for. */
+function showAdvice(cluster, update, status, offered, you) {
+  // What the update waits for is said once: by its alert if it has one, and otherwise in the lead.
+  const isWait = notice => notice.code === update?.waiting?.code;
+  const notices = status.notices.filter(notice => notice.severity !== 'info' || !isWait(notice));
+  const waiting = notices.some(notice => notice.severity === 'alert' && isWait(notice)) ? undefined : update?.waiting;
+  const buttons = Object.fromEntries(offered.map(command => [command, labelOf(command, update, cluster)]));
+  const stepsIn = notices.some(notice => notice.severity === 'alert') ? 'alerts' : 'notices';
+  for (const [id, isInfo] of [['alerts', false], ['notices', true]]) {
+    const items = notices.filter(notice => (notice.severity === 'info') === isInfo).map(notice => ({ ...worded(notice), fix: remedyOf(notice, offered, you) }));
+    const steps = id === stepsIn && status.steps || [];
+    show(id, [items, steps, buttons], () => [
+      ...items.flatMap(({ label, text, fix }) => [el('p', {}, label && el('strong', {}, `${label}: `), withCode(splitCode(text))), ...fix ? remedy(fix) : []]),
+      ...renderSteps(steps, buttons, you),
+    ]);
+  }
+  show('lead', lead(update, waiting), text => [text].filter(Boolean));
+  const ofWait = waiting && remedyOf({ ...waiting, inSteps: status.notices.some(notice => isWait(notice) && notice.inSteps) }, offered, you);
+  show('remedy', remedies(update, ofWait), items => items.flatMap(({ text, fix }) => [...text ? [el('p', {}, sentence(text))] : [], ...fix ? remedy(fix) : []]));
+}
+
 function render(seen, cluster, update, isPast) {
-  const title = isPast ? `Update of ${new Date(update.requestedAt ?? seen.at).toLocaleDateString('en-GB', { day: 'numeric', month: 'long' })}: ${update.state}` : titleOf(cluster);
   const isLive = !isPast && !cluster.isLoading;
-  const [style, mark] = isLive && styles[cluster.attention] || ['', ''];
+  const [alertState, mark] = isLive && styles[cluster.attention] || ['waiting', ''];
   $('loading').hidden = true;
   $('main').hidden = false;
   $('source').textContent = `worker ${seen.worker}${seen.you ? `, signed in as ${seen.you}` : ''}`;
@@ -494,29 +617,18 @@ function render(seen, cluster, update, isPast) {
     : readAgo > 8 && (seen.readAt || performance.now() > 8000) ? `Waiting for the event store to respond. The update status is ${Number.isFinite(readAgo) ? `${took(readAgo)} old` : 'not available yet'}.` : '');
   const others = seen.clusters.map(other => ({
     name: other.name,
-    short: other.attention || !other.update?.waiting ? titleOf(other).replace(`${other.name}: `, '') : other.update.state,
+    short: shortStatus(other),
     alarm: other.attention === 'alert' && !other.isLoading,
   }));
   $('clusters').hidden = others.length < 2;
   show('clusters', [others, cluster.name], () => others.map(({ name, short, alarm }) =>
     el('a', { href: `#${encodeURIComponent(name)}`, 'aria-current': name === cluster.name && 'true', class: alarm && 'alarm' }, name, el('span', {}, short))));
-  $('verdict').className = style;
-  $('cluster').textContent = title === cluster.headline ? '' : isLive && cluster.headline || cluster.name;
-  if ($('title').textContent !== title) $('title').textContent = title;
-  show('summary', update?.waiting ? update.summary : '', text => text ? renderRequest(text) : []);
+  $('alerts').dataset.state = alertState;
+  showHeading(cluster, update);
   show('failure', update?.taskFailure ?? null, failure);
   show('warnings', warnings(update), texts => texts.map(text => el('p', {}, el('strong', {}, 'Warning: '), withCode(splitCode(`${text}.`)))));
-  // What the update waits for is said once: by its alert if it has one, and otherwise in the lead.
-  const isWait = notice => notice.code === update?.waiting?.code;
-  const notices = (isPast ? update.notices : isLive ? cluster.notices : []).filter(notice => notice.severity !== 'info' || !isWait(notice));
-  const waiting = notices.some(notice => notice.severity === 'alert' && isWait(notice)) ? undefined : update?.waiting;
-  for (const [id, isInfo] of [['alerts', false], ['notices', true]]) {
-    const items = notices.filter(notice => (notice.severity === 'info') === isInfo).map(notice => ({ ...worded(notice, title), fix: remedyOf(notice, offered, seen.you) }));
-    show(id, items, () => items.flatMap(({ label, text, fix }) => [el('p', {}, label && el('strong', {}, `${label}: `), withCode(splitCode(text))), ...fix ? remedy(fix) : []]));
-  }
-  show('lead', lead(update, waiting), text => [text].filter(Boolean));
-  show('remedy', remedies(update, waiting && remedyOf(waiting, offered, seen.you)), items => items.flatMap(({ text, fix }) => [...text ? [el('p', {}, sentence(text))] : [], ...fix ? remedy(fix) : []]));
-  show('about', [update?.update, update?.verdict, update?.worker, isPast], () => about(update, isPast));
+  showAdvice(cluster, update, isPast ? update : isLive ? cluster : { notices: [] }, offered, seen.you);
+  show('about', [update?.update, update?.verdict, update?.worker, isPast], () => [...about(update), ...isPast ? [' ', el('a', { href: `#${encodeURIComponent(cluster.name)}` }, 'Show the cluster now')] : []]);
   showCommands(cluster, update, offered, seen);
   show('frozen', cluster.frozen ?? null, frozen => frozen ? [`${frozen.by ?? 'An unknown user'} has frozen ${cluster.name} until `, clock(frozen.until, true), frozen.why ? `: “${frozen.why}”.` : '.', ' No node update starts before then.'] : []);
   show('announced', cluster.awsEvents ?? [], events => events.flatMap(({ what, command }) => [el('p', {}, `${sentence(what)} To do so at a time of your choice:`), copyable(command)]));
@@ -524,7 +636,7 @@ function render(seen, cluster, update, isPast) {
   showNodes(cluster, update, isPast);
   followFacts(update?.update);
   showPast(cluster, past.updates, update?.update);
-  document.title = mark + (title === cluster.headline ? title : `${cluster.name}: ${title}`);
+  document.title = `${mark}${cluster.name}: ${isPast ? `${update.what}, ${update.state}` : shortStatus(cluster)}`;
 }
 
 $('sign-in-form').addEventListener('submit', event => {

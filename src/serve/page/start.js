@@ -6,6 +6,21 @@ const gigabytes = bytes => `${Math.round(bytes / 2 ** 30 * 10) / 10} GB`;
 const known = (value, tell) => value === null || value === undefined ? 'unknown' : tell(value);
 const roles = { Leader: 'leader', Follower: 'follower', ReadOnlyReplica: 'read-only replica' };
 
+const isResize = () => $('start-what').value === 'Ec2InstanceTypeUpdate';
+
+/**
+ * The request's fields that only a resize has.
+ * @returns {{ targetInstanceType: string, fallbackTypes?: string[], canary?: { seconds: number } }}
+ */
+function resizeFields() {
+  const fallbackTypes = $('start-fallback').value.split(/[\s,]+/).filter(Boolean);
+  return {
+    targetInstanceType: $('start-type').value.trim(),
+    ...(fallbackTypes.length > 0 && { fallbackTypes }),
+    ...($('start-canary').value && { canary: { seconds: 60 * $('start-canary').valueAsNumber } }),
+  };
+}
+
 /** What the form asks for, as a request. */
 function request(cluster) {
   const [hour, minute] = $('start-time').value.split(':').map(Number);
@@ -13,7 +28,7 @@ function request(cluster) {
   return {
     cluster,
     strategy: $('start-what').value,
-    ...($('start-what').value === 'Ec2InstanceTypeUpdate' && { targetInstanceType: $('start-type').value.trim() }),
+    ...(isResize() && resizeFields()),
     ...($('start-when').value && { window: { cron: `${minute} ${hour} * * ${$('start-when').value}`, minutes: 60 * $('start-hours').value, timeZone } }),
     ...($('start-gate').checked && { gates: ['beforeLeader'] }),
     why: $('start-why').value,
@@ -24,8 +39,8 @@ function has({ type, vcpus, memoryBytes, burstable }) {
   return `${type}: ${known(vcpus, n => `${n} vCPUs`)}, ${known(memoryBytes, gigabytes)}${burstable ? ', burstable' : ''}`;
 }
 
-/** `ask`, `el`, `remedy`, `sentence` and `took` are the page's; `started` is told when an update has been started. */
-export function starter({ ask, post, el, remedy, sentence, took, started }) {
+/** `ask`, `el`, `remedy`, `sentence`, `showError` and `took` are the page's; `started` is told when an update has been started. */
+export function starter({ ask, post, el, remedy, sentence, showError, took, started }) {
   let cluster;
 
   /** What speaks against it, or should be known, each with what to do. */
@@ -64,7 +79,7 @@ export function starter({ ask, post, el, remedy, sentence, took, started }) {
         $('start').close();
         started();
       } catch (error) {
-        $('start-wrong').textContent = error.message;
+        showError('start-wrong', error);
         start.disabled = false;
       }
     });
@@ -78,6 +93,7 @@ export function starter({ ask, post, el, remedy, sentence, took, started }) {
       el('ul', { class: 'objections' }, objections(plan)),
       ...plan.verdict === 'refused' ? [] : [
         el('ol', { class: 'planned' }, plan.steps.map(step)),
+        wanted.fallbackTypes && el('p', {}, `Fallback types, in order: ${wanted.fallbackTypes.join(', ')}.`),
         plan.elections > 0 && el('p', {}, `${elections} writes for 1 to 2 seconds.`),
         ...plan.notes.map(note => el('p', {}, note)),
         plan.opens.length > 0 ? el('p', {}, `Nodes are stopped only during the maintenance window, which opens ${plan.opens.join('; ')}.`) : plan.begins && el('p', {}, sentence(plan.begins)),
@@ -92,8 +108,8 @@ export function starter({ ask, post, el, remedy, sentence, took, started }) {
   const forget = () => {
     $('plan').replaceChildren();
     $('start-wrong').textContent = '';
-    $('start-type-row').hidden = $('start-what').value !== 'Ec2InstanceTypeUpdate';
-    $('start-type').required = !$('start-type-row').hidden;
+    $('start-resize').hidden = !isResize();
+    $('start-resize').disabled = !isResize();
     $('start-window').hidden = !$('start-when').value;
   };
   // A plan that was shown is not that of what is typed afterwards.
@@ -109,7 +125,7 @@ export function starter({ ask, post, el, remedy, sentence, took, started }) {
       const plan = await (await ask('api/plan', post(wanted))).json();
       if (JSON.stringify(wanted) === JSON.stringify(request(cluster))) show(plan, wanted);
     } catch (error) {
-      $('start-wrong').textContent = error.message;
+      showError('start-wrong', error);
     }
     $('start-look').disabled = false;
     $('start-look').textContent = 'Show plan';
