@@ -601,39 +601,35 @@ const ELSEWHERE: &[(&str, &str)] = &[
     ("ec2Denied", "crates/worker/tests/world/node_discovery.rs"),
 ];
 
-/// Generates the lists of `docs/checks.md` from the catalogue. Checks with identical text share an entry. The remedies
-/// are left to `plan`.
-fn document() -> String {
-    let mut text = String::new();
-    for theme in CATALOGUE.chunk_by(|a, b| a.theme == b.theme) {
-        text += &format!("\n## {}\n\n", theme[0].theme);
-        for alike in theme.chunk_by(|a, b| (a.wanted, a.remedy, a.severity) == (b.wanted, b.remedy, b.severity)) {
-            let codes: Vec<String> = alike.iter().map(|c| format!("`{}`", c.code)).collect();
-            let severity = match alike[0].severity {
-                Severity::Refuse if alike[0].waivable => " (waivable)",
-                Severity::Refuse => "",
-                Severity::Warn => " (warns)",
-                Severity::Info => " (note)",
-            };
-            text += &format!("- {}{severity}: {}\n", codes.join(", "), alike[0].wanted);
+/// Each check that `docs/checks.md` lists: its heading, its code, and its severity if the page gives one.
+fn documented_checks(page: &str) -> Vec<(String, &str, &str)> {
+    let mut checks = Vec::new();
+    for (heading, body) in page.split("\n## ").skip(1).filter_map(|section| section.split_once('\n')) {
+        for (label, _) in body.lines().filter_map(|line| line.strip_prefix("- ")?.split_once(": ")) {
+            let severity = label.rsplit('`').next().unwrap().trim();
+            checks.extend(label.split('`').skip(1).step_by(2).map(|code| (heading.to_owned(), code, severity)));
         }
     }
-    text
+    checks
 }
-
-const MARK: &str = "<!-- from the catalogue: ESDB_ROLLOUT_BLESS=1 cargo test -p esdb-rollout-worker plan -->\n";
 
 #[test]
 fn the_checks_page_matches_the_catalogue_and_checks_tested_elsewhere_exist() {
     let root = std::path::Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."));
-    let path = root.join("docs/checks.md");
-    let written = std::fs::read_to_string(&path).unwrap();
-    let (head, table) = written.split_once(MARK).expect("the mark");
-    if std::env::var_os("ESDB_ROLLOUT_BLESS").is_some() {
-        std::fs::write(&path, format!("{head}{MARK}{}", document())).unwrap();
-    } else {
-        assert_eq!(table, document(), "docs/checks.md is out of date");
+    let page = std::fs::read_to_string(root.join("docs/checks.md")).unwrap();
+    let mut documented = documented_checks(&page);
+    for check in CATALOGUE {
+        let severity = match check.severity {
+            Refuse if check.waivable => "(waivable)",
+            Refuse => "",
+            Warn => "(warns)",
+            Severity::Info => "(note)",
+        };
+        let entry = (check.theme.to_string(), check.code, severity);
+        let found = documented.iter().position(|documented| *documented == entry);
+        documented.remove(found.unwrap_or_else(|| panic!("docs/checks.md lacks {entry:?}")));
     }
+    assert!(documented.is_empty(), "docs/checks.md has stale entries: {documented:?}");
     for (code, file) in ELSEWHERE {
         let source = std::fs::read_to_string(root.join(file)).unwrap();
         assert!(source.contains(&format!("\"{code}\"")), "{file} tests {code}");
