@@ -52,6 +52,10 @@ fn checked(line: &str) -> String {
     let asks = command.starts_with("esdb-rollout apply") && !command.contains("--yes");
     let answer = if asks { "echo yes | " } else { "" };
     let signal = if comment.contains("Ctrl-C") { "interrupt " } else { "" };
+    // Only a terminal is offered the run, so the script repeats the section's `apply`.
+    if comment.contains("run the update here") {
+        return format!("{command}\nesdb-rollout apply --target-type m6i.xlarge --yes\n");
+    }
     match comment.split_once("exits with ") {
         Some((_, expected)) => format!("code=0; {answer}{signal}{command} || code=$?; [ $code = {expected} ]\n"),
         None => format!("{answer}{signal}{command}\n"),
@@ -68,6 +72,7 @@ fn run(fixture: &Fixture, commands: &str) {
     let install = INSTALL.split("```sh\n").find(|block| block.starts_with("cargo install")).unwrap();
     let (install, _) = install.split_once("```").unwrap();
     let commands = commands.replace(NODE, &fixture.node(1)).replace(EC2, &format!("{net}.100:{EC2_PORT}"));
+    let commands = commands.replace("--listen 127.0.0.1", &format!("--listen {net}.100"));
     let script = PRELUDE.to_owned() + install + &commands.lines().map(checked).collect::<String>();
     // `timeout` kills its whole process group, including the background jobs.
     let shell = fixture.program("timeout", &["--signal=KILL", "300", "bash", "-c", &script]);
