@@ -6,7 +6,7 @@ use esdb_rollout::sim::world::Shape;
 
 use crate::fixture::cluster::has_resolver;
 use crate::fixture::process::{Outcome, assert_outcome};
-use crate::fixture::{FILE, Fixture, PLAN};
+use crate::fixture::{FILE, Fixture, PLAN, PROGRAM};
 
 const CLUSTER: &str = "Bob's-\"prod\"";
 const NODE: &str = "EventStore Node 2, `b`";
@@ -55,4 +55,35 @@ fn the_typed_configuration_is_repeated_except_in_json() {
     assert_outcome(run(&[&PLAN[..], &["--output", "json"]].concat()), 3, &["&& esdb-rollout start "]);
     let frozen = fixture.outcome(&["freeze", "--until", "1h", "--why", "sales", "--config", CONFIG]);
     assert_outcome(paste(&fixture, &frozen, "end the freeze: `", "`"), 0, &[CLUSTER]);
+}
+
+#[test]
+fn a_reason_is_shown_as_typed() {
+    const WHY: &str = "aws said that update 6f1c2a34-5b6c-4d7e-8f90-a1b2c3d4e5f6 is DOWN, so we ran \
+        `esdb-rollout list` and left one ` open until the end of a line that is wider than the terminal";
+    let fixture = Fixture::with_shape(Shape::default(), None);
+    assert_outcome(fixture.setup(&[&fixture.node(1), "--cluster", "prod"]), 0, &[]);
+    let apply = ["apply", "--strategy", "restart", "--gates", "eachNode", "--yes", "--why", WHY];
+    assert_outcome(fixture.outcome(&apply), 7, &[]);
+    fixture.run_ok(&["pause", "--by", "ann", "--why", WHY]);
+    fixture.run_ok(&["freeze", "--until", "1h", "--why", WHY]);
+    let on_terminal = |columns: u32, command: &str| {
+        let line = format!("stty cols {columns} rows 40; '{PROGRAM}' --config {FILE} {command}");
+        fixture.program("script", &["-qec", &line, "/dev/null"]).env("TERM", "xterm").input("").outcome().1
+    };
+    for (command, reasons) in [("status", 4), ("list", 3), ("history", 2)] {
+        let (wide, narrow) = (on_terminal(900, command), on_terminal(80, command));
+        assert_eq!(wide.matches(WHY).count(), reasons, "{wide}");
+        assert!(command == "history" || wide.contains(&format!("--config {FILE} thaw")), "{wide}");
+        let is_unbroken = |line: &str| line.contains("aws said") && line.contains("open until");
+        assert!(!narrow.lines().any(is_unbroken), "{narrow}");
+    }
+}
+
+#[test]
+fn the_reason_of_a_freeze_is_limited() {
+    let fixture = Fixture::with_shape(Shape::default(), None);
+    assert_outcome(fixture.setup(&[&fixture.node(1), "--cluster", "prod"]), 0, &[]);
+    fixture.run_ok(&["freeze", "--until", "1h", "--why", &"sale ".repeat(20_000)]);
+    assert_eq!(fixture.outcome(&["status"]).1.matches("sale ").count(), 400);
 }

@@ -41,6 +41,10 @@ impl Line {
             (Event::UpdateRequested(e), _) => {
                 join([format!("another request for {}", e.cluster), by_and_why(&e.by, &e.why)])
             }
+            // Otherwise it would read like the worker's own pause for an external change.
+            (Event::UpdatePaused(e), _) if e.by.is_none() && e.why.is_some() && is_requested(&e.why, history) => {
+                by_and_why(&Some("an unknown user".to_owned()), &e.why)
+            }
             (Event::TaskEnded(e), Some(Extension::TaskEnded(result))) => {
                 added::task_ended(e, result, added::declares_a_restart(recorded.revision, history))
             }
@@ -95,6 +99,11 @@ impl fmt::Display for Line {
         let text = format!("{at}  {:>4}  {:<28}  {node:<10}  {}", self.revision.0, self.type_name, self.essence);
         f.write_str(plain(&text).trim_end())
     }
+}
+
+/// Whether an operator has requested a pause with this reason.
+fn is_requested(why: &Option<String>, history: &History) -> bool {
+    super::events(history.recorded()).any(|(_, event)| matches!(event, Event::PauseRequested(e) if e.why == *why))
 }
 
 fn by_and_why(by: &Option<String>, why: &Option<String>) -> String {

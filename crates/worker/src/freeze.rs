@@ -4,6 +4,7 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use serde::{Deserialize, Serialize};
 
+use crate::codec::free_text;
 use crate::domain::ids::{ClusterName, Revision, StreamName};
 use crate::ports::{EventLog, ReadError};
 use crate::update::window::date;
@@ -42,9 +43,9 @@ pub struct Thaw {
 }
 
 impl Freeze {
-    /// Creates a freeze that expires at `until`.
+    /// Creates a freeze that expires at `until`. As in a command, `by` and `why` are cut after 2,000 characters.
     pub fn until(until: Timestamp, by: Option<String>, why: Option<String>) -> Self {
-        Self { until, by, why }
+        Self { until, by: by.as_deref().map(free_text), why: why.as_deref().map(free_text) }
     }
 
     /// Describes the freeze for operators, with the command that ends it.
@@ -86,11 +87,11 @@ pub(crate) async fn read_freeze(
 ) -> Result<Option<(Revision, Freeze)>, ReadError> {
     let last = log.read_last(&freeze_stream(cluster)).await?.filter(|last| last.event_type == CLUSTER_FROZEN);
     let freeze = last.map(|last| {
-        let freeze = serde_json::from_value(last.data).unwrap_or_else(|error| {
+        let Freeze { until, by, why } = serde_json::from_value(last.data).unwrap_or_else(|error| {
             let why = format!("cannot decode the last event of {}: {error}", last.stream);
             Freeze::until(Timestamp::MAX, None, Some(why))
         });
-        (last.revision, freeze)
+        (last.revision, Freeze::until(until, by, why))
     });
     Ok(freeze.filter(|(_, freeze)| now < freeze.until))
 }

@@ -5,6 +5,7 @@ mod sentence;
 mod table;
 #[cfg(test)]
 mod tests;
+mod user_text;
 
 use std::io::IsTerminal;
 use std::os::fd::AsFd;
@@ -27,18 +28,19 @@ pub(super) fn abbreviate_ids(has_clusters: bool) {
 
 /// Returns `text` as it is to be written to `stream`.
 pub(super) fn fit(text: &str, stream: &(impl AsFd + IsTerminal + RawStream)) -> String {
-    let text = super::printed_commands::complete(text);
+    let text = user_text::hide(text);
+    let text = super::printed_commands::complete(&text);
     if !IsTerminal::is_terminal(stream) {
-        return text.into_owned();
+        return user_text::reveal(&text);
     }
     let layout = Layout {
         width: terminal_size::terminal_size_of(stream).map_or(u16::MAX, |(width, _)| width.0).into(),
         has_colour: AutoStream::choice(stream) != ColorChoice::Never,
     };
-    match RESOLVES_PREFIXES.load(Ordering::Relaxed) {
+    user_text::reveal(&match RESOLVES_PREFIXES.load(Ordering::Relaxed) {
         true => layout.text(&with_short_ids(&text)),
         false => layout.text(&text),
-    }
+    })
 }
 
 #[derive(Clone, Copy)]

@@ -27,6 +27,11 @@ impl Table {
         Some(Self(rows))
     }
 
+    /// The number of rows below the titles.
+    pub fn rows(&self) -> usize {
+        self.0.len() - 1
+    }
+
     pub fn lines(&self, layout: Layout) -> Vec<String> {
         // Narrower gaps and cells are preferred to a column below its row.
         let fits = |(gap, narrowest)| {

@@ -267,6 +267,12 @@ fn truncate(text: &str, max: usize) -> String {
     }
 }
 
+/// Limits the length of a `by` or `why`.
+#[doc(hidden)]
+pub fn free_text(text: &str) -> String {
+    truncate(text, FREE_TEXT_MAX)
+}
+
 fn shortened(text: &str) -> String {
     truncate(text, QUOTED_MAX)
 }
@@ -308,7 +314,7 @@ fn body(stored: &StoredEvent) -> Body {
                 map.insert(key.to_owned(), Value::String(text.clone()));
             }
             if let Some(Value::String(text)) = map.get_mut(key) {
-                *text = truncate(text, FREE_TEXT_MAX);
+                *text = free_text(text);
             }
         }
         let limit = if stored.revision == Revision(0) { REQUEST_MAX } else { COMMAND_MAX };
