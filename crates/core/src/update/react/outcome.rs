@@ -10,6 +10,7 @@ use super::external_changes::describe_change;
 use super::{NodeContext, Proposal, record_all};
 use crate::domain::catch_up::{DataJudgement, DataKept};
 use crate::domain::cluster::MemberEntry;
+use crate::domain::ec2::lacks_capacity;
 use crate::domain::ids::InstanceType;
 use crate::domain::instance::InstanceState;
 use crate::domain::reason::{self, Code};
@@ -146,9 +147,15 @@ impl NodeContext<'_> {
     fn why_not_changed(&self, has: &InstanceType) -> (&str, String) {
         let again = self.try_again();
         if let Some(FailedStart { instance_type: tried, code, .. }) = self.current.failed_starts.last() {
-            let found =
-                format!("{} failed to start as {tried} ({code}); it is running as {has}", self.current.instance);
-            return (code, format!("{found}; fix the cause, then {again}"));
+            let found = format!("{} failed to start as {tried} ({code}), and returned as {has}", self.current.instance);
+            let advice = match lacks_capacity(code) {
+                true => {
+                    "EC2 lacks capacity, so request another type with `--target-type`, allow others with \
+                    `--fallback-types`, or reserve it before each stop with `--hold-capacity`; or wait, and"
+                }
+                false => "fix the cause, then",
+            };
+            return (code, format!("{found}; {advice} {again}"));
         }
         if self.state.rollback.is_some() {
             (ROLLED_BACK, self.unchanged_remedy())

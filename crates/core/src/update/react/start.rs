@@ -202,7 +202,12 @@ impl NodeContext<'_> {
         Some(if should_park {
             self.wait(Code::INSTANCE_WILL_NOT_START, found, numbers)
         } else {
-            let detail = format!("{id} failed to start as {wanted}: {}", why_no_start(&last.code));
+            let mut detail = format!("{id} failed to start as {wanted}: {}", why_no_start(&last.code));
+            let later = self.current.return_types.iter().skip_while(|t| *t != wanted).skip(1);
+            let later = Vec::from_iter(later.map(InstanceType::as_str));
+            if !is_last && !later.is_empty() {
+                detail += &format!("; if that persists, the node returns as {}", later.join(", or else as "));
+            }
             self.delayed(Code::START_FAILED, detail, numbers)
         })
     }
