@@ -21,7 +21,6 @@ use crate::cli::start::{report_response, without_a_worker};
 use crate::cli::{note, print, update_id};
 use crate::config::Config;
 use crate::domain::ids::{NodeName, Revision, UpdateId};
-use crate::domain::reason;
 use crate::exit::Exit;
 use crate::ports::{Clock, EventLog};
 use crate::update::event::*;
@@ -33,7 +32,7 @@ use crate::views::trouble::Heard;
 use crate::views::update_state::UpdateState;
 use crate::views::why::held_by_a_person;
 use crate::views::why::when_it_ends;
-use crate::views::{plain, unattended};
+use crate::views::{plain, steps};
 use crate::worker::FailuresReviewed;
 
 // The released name of this type.
@@ -206,7 +205,7 @@ async fn note_next_step(tracked: &Tracked, log: &dyn EventLog, clock: &dyn Clock
     }
     match progress.silence() {
         Some(silence) => note(&without_its_worker(tracked, &heard, clock).unwrap_or(silence)),
-        None if state.end.is_none() && heard.is_foreground() => note(&if_killed(tracked)),
+        None if state.end.is_none() && heard.is_foreground() => note(&if_killed(tracked, clock)),
         None if state.end.is_none() && state.holder.is_none() => {
             note(&format!("Nothing happens unless a worker or `apply` is running. {}", without_a_worker(update)));
         }
@@ -214,29 +213,19 @@ async fn note_next_step(tracked: &Tracked, log: &dyn EventLog, clock: &dyn Clock
     }
 }
 
-fn steps(tracked: &Tracked) -> String {
-    format!("Next: {}", unattended::steps(tracked.update, tracked.state()).join("\nThen: "))
-}
-
-fn if_killed(tracked: &Tracked) -> String {
-    let killed = "If the `apply` that runs the update has been killed";
-    match tracked.history.update().node_is_out_of_service() {
-        // That returns the node to service, also during a pause.
-        true => format!("{killed}, run: {}", unattended::apply_command(tracked.update)),
-        false => format!("{killed}:\n{}", steps(tracked)),
-    }
+fn if_killed(tracked: &Tracked, clock: &dyn Clock) -> String {
+    let steps = steps::lines(&tracked.account(&Heard::default().after_exit(), clock).status.steps);
+    format!("If the `apply` that runs the update has been killed:\n{}", steps.join("\n"))
 }
 
 /// What to do if the lease holder is dead or has exited. The nodes are not polled, so a stopped one may have returned.
 fn without_its_worker(tracked: &Tracked, heard: &Heard, clock: &dyn Clock) -> Option<String> {
     let account = tracked.account(heard, clock);
-    let is_node_out = account.absences.iter().any(|absence| absence.is_out_of_service);
-    let advice = if heard.has_exited() && !is_node_out {
-        format!("Its `apply` has exited.\n{}", steps(tracked))
-    } else {
-        let problem = account.problem().filter(|problem| problem.code == reason::NO_WORKER)?;
-        plain(&format!("{}; {}", problem.message, problem.remedy.as_deref()?))
+    let cause = match heard.has_exited() {
+        true => "Its `apply` has exited.".to_owned(),
+        false => plain(&heard.silent.and(account.problem())?.message),
     };
+    let advice = format!("{cause}\n{}", steps::lines(&account.status.steps).join("\n"));
     let down =
         |node| format!("{node} was NOT RUNNING as last recorded; to check: esdb-rollout status {}", tracked.update);
     Some(account.progress.not_running.iter().map(|node| plain(&down(node)) + "\n").chain([advice]).collect())
@@ -454,7 +443,7 @@ fn report_unread(
 ) -> Result<Exit, Failure> {
     let update = tracked.update;
     let advice = without_its_worker(tracked, heard, clock)
-        .or_else(|| heard.is_foreground().then(|| if_killed(tracked)))
+        .or_else(|| heard.is_foreground().then(|| if_killed(tracked, clock)))
         .unwrap_or_else(|| format!("Check that a worker is running. {}", without_a_worker(update)));
     let is_rollback = matches!(command, Event::RollbackRequested(_));
     irreversibility_notice(tracked.history.update()).iter().filter(|_| is_rollback).for_each(|text| note(text));

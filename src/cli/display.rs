@@ -58,7 +58,7 @@ fn live_text(account: &Account, now: jiff::Timestamp) -> String {
     let (Account { progress, status, .. }, problem) = (account, account.problem());
     let failure = progress.task_failure.iter().map(|failure| failure.message.clone());
     let step = match (problem, &progress.waiting) {
-        (Some(problem), _) => status.alert_lines(problem),
+        (Some(_), _) => status.attention_lines(problem),
         (None, Some(why)) if progress.stuck || why.remedy.is_some() => vec![why.progress()],
         (None, why) => why.iter().map(|why| why.sentence()).collect(),
     };

@@ -85,7 +85,7 @@ pub(super) async fn follow_with(polls: &ClusterPolls<'_>, log: &dyn EventLog, ho
         follower.monitor.settle(log, clock, follower.tracked.state()).await;
     }
     let poll = polls.during(&follower.tracked).await;
-    follower.finish(poll.as_ref(), log, clock).await?;
+    follower.finish(poll.as_ref(), false, log, clock).await?;
     let unfinished = format!("the update has not ended; to watch it again: esdb-rollout watch {}", how.update);
     match ending {
         Ending::Interrupted => note(&unfinished),
@@ -209,12 +209,14 @@ impl Follower {
     pub async fn finish(
         &mut self,
         poll: Option<&ClusterPoll>,
+        is_left_unattended: bool,
         log: &dyn EventLog,
         clock: &dyn Clock,
     ) -> Result<Account, Failure> {
         self.display.close();
         // The exit does not wait for an event store that is unavailable.
         let observed = if self.has_outage { Heard::default() } else { self.observe(log, clock).await };
+        let observed = if is_left_unattended { observed.after_exit() } else { observed };
         let account = self.tracked.account_with(&observed, poll, clock);
         ignore_broken_pipe(show_account(&account, self.output))?;
         Ok(account)

@@ -14,6 +14,7 @@ use crate::update::state::round_ms;
 use crate::views::drift::Drift;
 use crate::views::notice::{Notice, Severity};
 use crate::views::status::is_of_the_cluster;
+use crate::views::steps::{self, Step};
 use crate::views::task_failure::TaskFailure;
 use crate::views::trouble::STORE_AWAY;
 use crate::views::update_state::UpdateState;
@@ -81,6 +82,10 @@ pub struct Message {
     #[doc(hidden)]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub notices: Vec<Notice>,
+    /// What to do, in order.
+    #[doc(hidden)]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub steps: Vec<Step>,
     /// What to change in infrastructure code or a launch template. Only an `ended` message has it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub drift: Option<Drift>,
@@ -166,6 +171,7 @@ impl Message {
             task_failure,
             warnings: snapshot.progress.warnings.clone(),
             notices: snapshot.notices.clone(),
+            steps: snapshot.steps.clone(),
             drift: snapshot.progress.drift.clone().filter(|_| due == Due::Ended),
             verdict: snapshot.progress.verdict,
             code,
@@ -201,6 +207,7 @@ impl Message {
             task_failure: None,
             warnings: Vec::new(),
             notices: Vec::new(),
+            steps: Vec::new(),
             drift: None,
             verdict: "running",
             code,
@@ -358,18 +365,23 @@ fn wording(due: Due, snapshot: &Snapshot, checkpoint: &Checkpoint, at: jiff::Tim
                 Some(title) => format!("{cluster}: {title}; {what} needs attention"),
                 None => format!("{cluster}: {what} needs attention: {code}"),
             };
-            let what_to_do = remedy.as_ref().map(|remedy| format!("What to do: {remedy}"));
+            let what_to_do =
+                remedy.as_ref().filter(|_| !problem.in_steps).map(|remedy| format!("What to do: {remedy}"));
+            let skips_a_safeguard = snapshot.steps.iter().any(|s| s.is_alternative && s.command == problem.command);
+            let command =
+                if skips_a_safeguard { steps::next_command(&snapshot.steps) } else { problem.command.as_deref() };
             Wording {
                 subject,
                 lines: down
                     .chain([format!("Cause: {code}: {message}")])
                     .chain(what_to_do)
+                    .chain(steps::lines(&snapshot.steps))
                     .chain(notes(snapshot))
                     .collect(),
                 code: Some(code.clone()),
                 found: Some(message.clone()),
                 remedy: remedy.clone(),
-                command: problem.command.clone().unwrap_or_else(|| status.clone()),
+                command: command.unwrap_or(&status).to_owned(),
             }
         }
         (Due::GoesOn | Due::NeedsPerson, problem) => {
@@ -390,23 +402,25 @@ fn wording(due: Due, snapshot: &Snapshot, checkpoint: &Checkpoint, at: jiff::Tim
                     format!("{cluster}: {} {} back", back.join(" and "), if back.len() == 1 { "is" } else { "are" })
                 }
             };
-            let resume =
-                snapshot.notices.iter().find(|notice| notice.code == reason::PAUSED).and_then(|n| n.command.as_ref());
             let rest = match problem {
-                Some(problem) => format!("The update still needs attention: {}: {}", problem.code, problem.message),
-                None => resume.map_or("No further action is required.".to_owned(), |command| {
-                    format!("To continue the update: `{command}`")
-                }),
+                Some(problem) => {
+                    Some(format!("The update still needs attention: {}: {}", problem.code, problem.message))
+                }
+                None => snapshot.steps.is_empty().then(|| "No further action is required.".to_owned()),
             };
-            informational(subject, std::iter::once(rest).chain(notes(snapshot)).collect())
+            informational(
+                subject,
+                rest.into_iter().chain(steps::lines(&snapshot.steps)).chain(notes(snapshot)).collect(),
+            )
         }
         (Due::TookOver, _) => {
             let from = snapshot.took_over.as_ref().map_or("(unknown)", |by| by.from.as_str());
             let by = progress.worker.as_ref().map_or("(unknown)", |worker| worker.as_str());
-            let lines = [
-                format!("Worker {from} stopped sending heartbeats during the update. Worker {by} took over."),
-                format!("What to do: restart {from}. Until then, there may be no worker left to take over from {by}."),
-            ];
+            let cause = format!("Worker {from} stopped sending heartbeats during the update. Worker {by} took over.");
+            let restart = snapshot.took_over.as_ref().filter(|takeover| !takeover.is_from_apply()).map(|_| {
+                format!("What to do: restart {from}. Until then, there may be no worker left to take over from {by}.")
+            });
+            let lines = [cause].into_iter().chain(restart).chain(steps::lines(&snapshot.steps));
             informational(
                 format!("{cluster}: worker {by} took over {what} from unresponsive worker {from}"),
                 down.chain(lines).collect(),

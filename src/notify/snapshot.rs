@@ -11,6 +11,7 @@ use crate::update::state::{Body, DATA_LOST, Recorded};
 use crate::views::notice::{Notice, Severity};
 use crate::views::operation::with_arguments;
 use crate::views::overview::Overview;
+use crate::views::steps::Step;
 use crate::views::trouble::{Account, Heard};
 
 /// The incident key for an update that was cancelled or has failed, and left an Auto Scaling group suspended.
@@ -46,6 +47,14 @@ pub(super) struct Takeover {
     pub from: WorkerName,
 }
 
+impl Takeover {
+    /// Whether the dead process was an `apply`, which names its workers `HOST-apply-ID`.
+    pub fn is_from_apply(&self) -> bool {
+        let id = self.from.as_str().rsplit_once("-apply-").map(|(_, id)| id);
+        id.is_some_and(|id| id.len() == 8 && id.chars().all(|c| c.is_ascii_hexdigit()))
+    }
+}
+
 /// The state of one update at a point in time.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Snapshot {
@@ -57,6 +66,7 @@ pub(super) struct Snapshot {
     pub begun: bool,
     /// Everything that an operator should know, most urgent first.
     pub notices: Vec<Notice>,
+    pub steps: Vec<Step>,
     /// The one of [`Self::problems`] that the next alert is about.
     pub problem: Option<Notice>,
     pub took_over: Option<Takeover>,
@@ -125,6 +135,7 @@ impl Snapshot {
             what,
             progress,
             notices: status.notices,
+            steps: status.steps,
         }
     }
 }

@@ -1,13 +1,13 @@
 //! The timeline's annotations: periods of waiting, leadership, write outages, and numbered notes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use jiff::{SignedDuration, Timestamp};
 use maud::{Markup, html};
 
 use super::elections::{LeaderTransfer, leader_transfers, voters_out_without_a_quorum};
 use super::node_updates::NodeUpdate;
-use super::operator_actions::{gate_position, operator_action};
+use super::operator_actions::operator_action;
 use super::text::{capitalize, list, quotation, who};
 use crate::aggregate::{Activity, Extension, History, Operation, Outcome, Refusal, describe_foreign_change};
 use crate::domain::ids::{InstanceType, NodeName, Revision, UpdateId};
@@ -17,6 +17,7 @@ use crate::update::measurement::Measurement;
 use crate::update::state::{Body, CANCELLED, DWELLING, FROZEN, ROLLED_BACK, Recorded, State, WINDOW_CLOSED};
 use crate::views::old_streams::{lacks_added_fields, unresponsive_by_text};
 use crate::views::operation::with_arguments;
+use crate::views::operator_actions::gate_position;
 use crate::views::overview::Overview;
 use crate::views::short_seconds;
 use crate::views::timeline::Line;
@@ -299,8 +300,8 @@ pub fn notes(progress: &Overview, full_history: &History, waits: &[Wait]) -> Vec
                 html! { (who(e.by.as_deref())) " requested " (request_summary(progress)) @if let Some(why) = &e.why { ": " (quotation(why)) } },
             ),
             Event::RollbackRequested(_) | Event::CancelRequested(_) if !refused.contains(&recorded.revision) => {
-                operator_action(event, &BTreeMap::new())
-                    .map(|(what, why)| html! { (what) @if let Some(why) = why { ": " (quotation(why)) } })
+                operator_action(recorded, history)
+                    .map(|(what, why)| html! { (what) @if let Some(why) = &why { ": " (quotation(why)) } })
             }
             Event::WorkerAssigned(e) if e.reason == AssignedBecause::Silent => {
                 Some(html! { "Worker " bdi { (e.worker) } " took over after the previous worker’s lease expired" })

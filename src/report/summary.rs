@@ -20,6 +20,7 @@ use crate::views::overview::Overview;
 use crate::views::progress::Progress;
 use crate::views::short_seconds;
 use crate::views::status::is_of_the_cluster;
+use crate::views::steps::marked_lines;
 use crate::views::trouble::Account;
 use crate::views::update_notices::SPACE_RECLAIMED;
 use crate::views::update_state::UpdateState;
@@ -131,7 +132,7 @@ fn tagged(history: &[Recorded]) -> Vec<&InstanceId> {
 
 /// The follow-up actions for the operator, most urgent first.
 fn follow_up_actions(
-    Account { progress, absences, status, .. }: &Account,
+    account @ Account { progress, absences, status, .. }: &Account,
     state: &State,
     history: &History,
 ) -> Vec<Markup> {
@@ -140,13 +141,10 @@ fn follow_up_actions(
         progress.warnings.iter().map(|warning| html! { strong { "Warning: " } (warning.message) }).collect();
     let Some(end) = &state.end else {
         if let Some(why) = &progress.waiting {
-            actions.push(html! { (capitalize(progress.state().word())) ": " (why.detail) @if let Some(what) = &why.remedy { ". " (remedy(what)) } });
+            let advice = why.remedy.as_ref().filter(|_| !account.is_wait_in_steps());
+            actions.push(html! { (capitalize(progress.state().word())) ": " (why.detail) @if let Some(what) = advice { ". " (remedy(what)) } });
         }
-        let advice = progress.waiting.as_ref().and_then(|why| why.remedy.as_deref()).unwrap_or_default();
-        actions.extend(status.further_steps().map(|(step, command)| match advice.contains(command) {
-            true => remedy(&step.message),
-            false => remedy(&format!("{}: `{command}`", step.message)),
-        }));
+        actions.extend(marked_lines(&status.steps).iter().map(|step| remedy(step)));
         return actions;
     };
     for left in absences {
@@ -223,10 +221,12 @@ pub fn summary(
     let actions = follow_up_actions(account, state, history);
     // Warnings, the update's own problem and the reclaimed space have rows of their own.
     let notices = status.notices.iter().filter(|notice| match notice.severity {
-        Severity::Info => notice.code != SPACE_RECLAIMED && status.further_steps().all(|(step, _)| step != *notice),
+        Severity::Info => notice.code != SPACE_RECLAIMED,
         _ => is_of_the_cluster(&notice.code),
     });
     let notices: Vec<&Notice> = notices.collect();
+    // Only an unfinished update lists its steps.
+    let worded = |n: &Notice| if n.in_steps && state.end.is_none() { n.line(at) } else { n.advice(at) };
     // A requested approval gate is expected, so it is not styled as an alarm.
     let asks = account.only_awaits_approval();
     html! {
@@ -268,7 +268,7 @@ pub fn summary(
                 }
                 @if !notices.is_empty() {
                     dt { "Notices" }
-                    dd { ul { @for notice in notices { li { (remedy(&notice.advice(at))) } } } }
+                    dd { ul { @for notice in notices { li { (remedy(&worded(notice))) } } } }
                 }
                 @if let Some(totals) = progress.reclaimed_in_words() {
                     dt { "Disk space" }

@@ -22,6 +22,7 @@ use crate::views::gate::Override;
 use crate::views::members::Member;
 use crate::views::notice::Notice;
 use crate::views::status::{Status, is_of_the_cluster};
+use crate::views::steps::{Action, Step};
 use crate::views::timeline::Line;
 use crate::views::trouble::Account;
 use crate::views::why::numbers;
@@ -83,11 +84,12 @@ impl UpdateView {
             SteeringCommand::Retry => skipped.is_none() && account.progress.verdict != "cancelled",
             _ => false,
         };
-        // As in the terminal, a pause ends before its gate is passed.
-        let first = match commands[..] {
-            [SteeringCommand::Approve, SteeringCommand::Resume, ..] => Some(SteeringCommand::Resume),
-            _ => commands.first().copied(),
-        };
+        let advised = account.status.steps.iter().find_map(|step| match step.action {
+            Action::Resume => Some(SteeringCommand::Resume),
+            Action::Approve { .. } => Some(SteeringCommand::Approve),
+            _ => None,
+        });
+        let first = advised.filter(|command| commands.contains(command)).or(commands.first().copied());
         let context = EffectContext { outage, leader: leader.as_ref(), operation, skipped: skipped.as_ref(), canary };
         let status_of = |node| NodeStatus::of(node, &account.progress, &loaded.tracked.history);
         Self {
@@ -221,6 +223,8 @@ pub(super) struct ClusterView {
     attention: Option<Attention>,
     /// The notices about the cluster and its update.
     notices: Vec<Notice>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    steps: Vec<Step>,
     nodes: Vec<NodeView>,
     out_of_service: Vec<OutOfService>,
     /// The active update, or else the latest.
@@ -249,7 +253,7 @@ impl ClusterView {
         let out_of_service =
             account.zip(loaded).map(|(account, loaded)| out_of_service(account, &loaded.tracked.history));
         let out_of_service = out_of_service.unwrap_or_default();
-        let Status { headline, members, notices, .. } = status;
+        let Status { headline, members, notices, steps, .. } = status;
         let node = |member: Member| NodeView {
             needs_attention: member.needs_attention()
                 || out_of_service.iter().any(|out| out.node == member.name && !out.comes_back),
@@ -272,6 +276,7 @@ impl ClusterView {
             headline,
             attention,
             notices,
+            steps,
             nodes: members.into_iter().map(node).collect(),
             out_of_service,
             update,

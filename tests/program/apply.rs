@@ -265,22 +265,28 @@ fn a_failing_hook_is_alerted_before_the_exit_and_the_advice_fits_an_update_witho
     fixture.extend_config(&additions);
     let (code, output) = fixture.outcome(&[&RESIZE[..], &["--yes"]].concat());
     assert!(code == 7 && fixture.read("alerts").contains("hookFailed"), "{output}{}", fixture.read("alerts"));
+    let alerts = fixture.read("alerts");
+    let mut messages = serde_json::Deserializer::from_str(&alerts).into_iter::<Value>().map(Result::unwrap);
+    let alert = messages.find(|message| message["code"] == "hookFailed").unwrap();
+    let [text, command] = ["text", "command"].map(|field| alert[field].as_str().unwrap().to_owned());
+    assert!(command.contains("apply --update") && !alerts.contains("automatically"), "{alert}");
     let [parked, parked_list, cancel, status, list] =
         ["status", "list", "cancel", "status", "list"].map(|command| fixture.outcome(&[command]).1);
     let counts = [
         (&output, "Next: fix the cause"),
         (&output, "apply --update"),
         (&parked, "esdb-rollout retry"),
-        (&parked, "without before_node"),
+        (&parked, "Or: to skip before_node"),
+        (&text, "Or: to skip before_node"),
         (&output, "nothing watches"),
         (&parked, "Then: esdb-rollout apply --update"),
-        (&parked_list, "only the next `apply`"),
+        (&parked_list, "Then: esdb-rollout apply --update"),
         (&cancel, ": esdb-rollout "),
         (&status, "apply --update"),
         (&list, "parked, cancelling"),
     ]
     .map(|(text, part)| text.matches(part).count());
-    assert_eq!(counts, [1; 10], "{output}{parked}{parked_list}{cancel}{status}{list}");
+    assert_eq!(counts, [1; 11], "{output}{parked}{parked_list}{cancel}{status}{list}");
 }
 
 #[test]

@@ -5,6 +5,8 @@
 mod countdowns;
 mod exits;
 mod members_down;
+#[cfg(feature = "esdb")]
+mod steps;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -286,7 +286,7 @@ async fn an_alert_names_the_node_the_time_the_cause_and_the_remedy() {
         format!("since {}", since.strftime("%Y-%m-%d %H:%M:%S UTC")),
         "Cause: instanceWillNotStart: ".to_owned(),
         "InsufficientInstanceCapacity".to_owned(),
-        "What to do: ".to_owned(),
+        "Next: ".to_owned(),
         "requested by test".to_owned(),
     ];
     for part in &sent {
@@ -319,7 +319,7 @@ impl Commands for UndrainFails {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
-async fn a_failing_after_node_hook_sends_an_alert_that_names_the_operation_and_suggests_retry() {
+async fn a_failing_after_node_hook_sends_an_alert_that_names_the_operation_and_retry_as_an_alternative() {
     let rig = Rig::new(quick_world(45));
     let run = json!({ "command": "upgrade", "arguments": { "version": "24.10.14" } });
     let data = json!({ "cluster": "prod", "strategy": "Command", "run": run });
@@ -335,7 +335,7 @@ async fn a_failing_after_node_hook_sends_an_alert_that_names_the_operation_and_s
 
     let alert = mailbox.until("needsPerson").await;
     let shown = mailbox.shown();
-    assert!(alert.command.starts_with(&format!("esdb-rollout retry {}", rig.update)), "{shown}");
+    assert!(alert.text.contains("Or: to skip after_node") && !alert.command.contains("retry"), "{shown}");
     assert!(alert.subject.contains("command `upgrade") && !alert.subject.contains("restart"), "{shown}");
     assert!(["undrain", "esdb-4", "exit code 3"].iter().all(|part| alert.text.contains(part)), "{shown}");
     // Retries of the hook send no further alerts.
@@ -785,4 +785,16 @@ async fn an_idle_notifier_reads_once_a_minute() {
     tokio::time::sleep(Duration::from_secs(600)).await;
     let calls = counted.0.load(Ordering::SeqCst) - before;
     assert!((9..=11).contains(&calls), "{calls} in ten minutes");
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_takeover_from_an_apply_asks_for_no_restart() {
+    let (rig, mailbox) = (Rig::new(quick_world(46)), Mailbox::default());
+    let killed = healthy(&rig, "laptop-apply-0a1b2c3d", 0, &mailbox);
+    rig.append(request("m6i.xlarge").into(), 1).await;
+    rig.until("InstanceStopped", 1).await;
+    killed.kill().await;
+    let _next = healthy(&rig, "w2", 1, &mailbox);
+    let text = mailbox.until("goesOn").await.text;
+    assert!(text.contains("took over") && !text.contains("restart"), "{text}");
 }

@@ -8,11 +8,13 @@ use serde::Serialize;
 use super::absence::{self, Absence};
 use super::notice::{Notice, Severity};
 use super::operation::noun;
+use super::operator_actions::{self, OperatorAction};
 use super::overview::Overview;
 use super::progress::Progress;
 use super::status::{Status, is_of_the_cluster};
+use super::steps::{self, Situation};
 use super::trouble::{Heard, Trouble};
-use super::unattended::{routine_approval, waits_for_an_operator, with_pending_pauses};
+use super::unattended::{waits_for_an_operator, with_pending_pauses};
 use super::update_notices::{self, REQUEST_QUEUED};
 use super::why::Why;
 use super::{canary, events, plain, problem, seconds_between, workloads};
@@ -41,6 +43,11 @@ pub struct Account {
     #[doc(hidden)]
     #[serde(skip)]
     pub absences: Vec<Absence>,
+    /// The most recent commands, oldest first.
+    #[serde(rename = "operatorActions", skip_serializing_if = "Vec::is_empty")]
+    operator_actions: Vec<OperatorAction>,
+    #[serde(skip)]
+    only_needs_apply: bool,
     #[serde(skip)]
     problem: Option<Notice>,
     /// Whether it is at a gate that the request asked for, and no external change has paused it.
@@ -91,7 +98,9 @@ impl Account {
             let left = absences.iter().find(|absence| outage.node.as_ref() == Some(&absence.node));
             outage.remedy = left.and_then(|left| left.remedy.clone()).or(outage.remedy.take());
         }
-        let mut problem = problem::of(&progress, state, history, heard, (&status, &absences), now);
+        let situation = Situation { update: progress.update, state, history, heard };
+        let diagnosis = problem::of(&progress, state, history, heard, (&status, &absences), now);
+        let mut problem = diagnosis.as_ref().map(|diagnosis| situation.advise(diagnosis));
         let own = problem.clone().filter(|problem| !problem::is_covered(problem, &status));
         if state.end.is_none() {
             let outage = status.alerts().next();
@@ -123,10 +132,22 @@ impl Account {
         };
         status.add(update_notices::of(&progress, state, history).into_iter().filter(|notice| !is_the_problem(notice)));
         status.add(is_unwatched.then(|| update_notices::unwatched(progress.update)));
+        status.steps = steps::of(&mut status, Some(situation), diagnosis.as_ref());
+        let only_needs_apply = situation.only_needs_apply(&status.steps);
+        let operator_actions = operator_actions::latest(history.recorded());
         let trouble = problem.as_ref().map(|problem| Trouble::of(problem, now));
-        let is_at_a_requested_gate = routine_approval(progress.update, state).is_some()
+        let is_at_a_requested_gate = update_notices::requested_approval(state).is_some()
             && state.paused.as_ref().and(state.foreign.as_ref()).is_none();
-        Self { progress, trouble, status, absences, problem, is_at_a_requested_gate }
+        Self {
+            progress,
+            trouble,
+            status,
+            absences,
+            operator_actions,
+            only_needs_apply,
+            problem,
+            is_at_a_requested_gate,
+        }
     }
 
     /// The update's own problem, or else the most urgent alert about its cluster while it is unfinished.
@@ -149,11 +170,31 @@ impl Account {
             && !self.status.is_impaired()
     }
 
+    /// Whether its `apply` has gone, and running the update again is the only step that remains.
+    #[doc(hidden)]
+    pub fn only_needs_apply(&self) -> bool {
+        self.only_needs_apply
+    }
+
+    /// Whether the steps replace the remedy of what the update waits for.
+    #[doc(hidden)]
+    pub fn is_wait_in_steps(&self) -> bool {
+        let mut replaced = self.problem.iter().chain(&self.status.notices).filter(|notice| notice.in_steps);
+        self.progress.waiting.as_ref().is_some_and(|why| replaced.any(|notice| notice.code == why.code))
+    }
+
     /// Shows the cluster as `latest` does, which is the status of another update.
     #[doc(hidden)]
     pub fn set_cluster(&mut self, mut latest: Status) {
         latest.notices.retain(|notice| notice.severity == Severity::Alert || is_of_the_cluster(&notice.code));
+        // A step is shown only with its cause.
+        latest.steps.retain(|_| !latest.notices.is_empty());
         latest.add(std::mem::take(&mut self.status.notices).into_iter().filter(|own| !is_of_the_cluster(&own.code)));
+        // An update that is not planned yet has steps of its own. Those of the other update come first.
+        if self.progress.nodes.is_empty() {
+            self.status.steps.retain(|step| !latest.steps.contains(step));
+            latest.steps.append(&mut self.status.steps);
+        }
         self.status = latest;
     }
 }
@@ -190,10 +231,10 @@ fn report_unresponsive(progress: &mut Progress, state: &State, history: &History
 impl fmt::Display for Account {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (mut progress, status) = (self.progress.clone(), &self.status);
-        // With a poll, the reason for a wait that needs an operator precedes the steps to take.
-        let leads = status.headline.is_some() && progress.waiting.is_some() && self.own_problem().is_some();
+        // The reason for a wait that needs an operator precedes the steps to take.
+        let leads = progress.waiting.is_some() && self.own_problem().is_some();
         status.write_with(f, if leads { self.own_problem() } else { None })?;
-        if status.headline.is_some() {
+        if status.headline.is_some() || !status.steps.is_empty() {
             writeln!(f)?;
         }
         progress.task_failure.iter().try_for_each(|failure| write!(f, "{failure}"))?;
@@ -209,9 +250,9 @@ impl fmt::Display for Account {
             progress.not_running.clear();
         }
         // The notices about the cluster and the steps are printed above.
-        progress.waiting.take_if(|why| leads || status.headline.is_some() && is_of_the_cluster(&why.code));
+        progress.waiting.take_if(|why| leads || is_of_the_cluster(&why.code));
         if let Some(waiting) = &mut progress.waiting {
-            waiting.remedy.take_if(|remedy| status.is_a_step(remedy));
+            waiting.remedy.take_if(|_| self.is_wait_in_steps());
         }
         let waiting = self.progress.waiting.as_ref().map(|why| why.code.as_str());
         let is_shown = |notice: &&Notice| {
@@ -224,6 +265,10 @@ impl fmt::Display for Account {
         let notices = status.notices.iter().filter(|notice| !is_shown(notice)).map(|notice| notice.line(status.at));
         let members =
             if status.members.iter().any(|member| member.state.is_some()) { &status.members[..] } else { &[] };
-        progress.write_with(f, (members, status.at), notices)
+        progress.write_with(f, (members, status.at), notices)?;
+        match self.operator_actions.as_slice() {
+            [] => Ok(()),
+            actions => write!(f, "\n{}", operator_actions::table(actions)),
+        }
     }
 }

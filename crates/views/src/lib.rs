@@ -25,6 +25,8 @@ pub mod members;
 pub mod notice;
 pub mod old_streams;
 pub mod operation;
+#[doc(hidden)]
+pub mod operator_actions;
 pub mod overview;
 pub mod plan;
 mod problem;
@@ -35,13 +37,14 @@ mod server_versions;
 mod start_error;
 #[doc(hidden)]
 pub mod status;
+#[doc(hidden)]
+pub mod steps;
 pub mod task_failure;
 #[cfg(test)]
 mod test_history;
 pub mod timeline;
 pub mod trouble;
-#[doc(hidden)]
-pub mod unattended;
+mod unattended;
 pub mod unfinished;
 #[doc(hidden)]
 pub mod update_notices;

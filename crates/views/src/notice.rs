@@ -44,9 +44,9 @@ pub struct Notice {
     /// The command to run next, if one command helps.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub command: Option<String>,
-    /// The safeguard that `command` skips, if any.
-    #[serde(skip)]
-    pub(crate) skips: Option<&'static str>,
+    /// Whether the status's steps replace the remedy.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub in_steps: bool,
     /// When the condition began, if that is known.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub since: Option<Timestamp>,
@@ -84,7 +84,7 @@ impl Notice {
             message,
             remedy: None,
             command: None,
-            skips: None,
+            in_steps: false,
             since: None,
             or_earlier: false,
             next_try: None,

@@ -7,17 +7,16 @@ use jiff::Timestamp;
 use super::absence::Absence;
 use super::canary::unproven_leader;
 use super::current_node;
-use super::gate::{Override, gate_name};
+use super::gate::gate_name;
 use super::notice::{ALERT_DELAY, Notice, Severity};
 use super::progress::Progress;
 use super::status::{QUORUM_LOST, Status, VOTER_DOWN};
 use super::trouble::{Heard, Restarts, STORE_AWAY, STORE_AWAY_AFTER, WORKER_KEEPS_ENDING};
-use super::unattended::{self, approve_command};
-use super::why::{NO_WORKER, Why, held_by_a_person, resume_command};
-use super::{events, names, quoted, short_seconds};
+use super::why::{NO_WORKER, Why, held_by_a_person};
+use super::{events, names, short_seconds};
 use crate::aggregate::codes::{GROUP_NOT_RESUMED, GROUP_NOT_SUSPENDED, GROUP_SUSPENSION_LIFTED};
 use crate::aggregate::codes::{HOOK_FAILED, HOOKS_MISSING, REPLICA_FAILED, RESTART_NOT_SEEN};
-use crate::aggregate::{Activity, CanarySelected, CurrentNode, GateName, History, Service, resign_by_hand};
+use crate::aggregate::{Activity, CanarySelected, CurrentNode, History, Service, resign_by_hand};
 use crate::domain::ids::NodeName;
 use crate::domain::instance::InstanceState;
 use crate::domain::reason::{self, Code};
@@ -46,8 +45,7 @@ pub(crate) fn of(
     if state.end.is_some() && down.is_empty() {
         return None;
     }
-    let observed =
-        worker_problem(progress, state, current, heard).or_else(|| store_problem(history, state, current, heard));
+    let observed = worker_problem(progress, state, heard).or_else(|| store_problem(history, state, current, heard));
     let (mut why, lasted) = match observed {
         Some((why, seconds)) => (why, Duration::try_from_secs_f64(seconds).ok()),
         None if state.end.is_some() => (left_down(progress, still_down().next()?), None),
@@ -91,7 +89,7 @@ pub(crate) fn of(
         Some(_) | None => None,
     };
     let outage = node.as_ref().and_then(|node| status.outage_of(node));
-    let command = next_command(progress, state, history, heard, &why.code).or_else(|| outage?.command.clone());
+    let command = outage.and_then(|outage| outage.command.clone());
     let subject = outage.filter(|_| stopped.is_some()).cloned().unwrap_or_else(|| Notice {
         title: Some(title(progress, history, &down, heard, node.as_ref(), &why)),
         since,
@@ -102,8 +100,7 @@ pub(crate) fn of(
     // A lifted suspension never clears by itself, and the group may be about to terminate a node.
     let delay = if why.code == GROUP_SUSPENSION_LIFTED { Duration::ZERO } else { ALERT_DELAY };
     let Why { code, detail: message, numbers, remedy } = why;
-    let skips = skipped_by_retry(state, history, &code);
-    Some(Notice { severity: Severity::Alert, code, message, numbers, remedy, command, skips, key, delay, ..subject })
+    Some(Notice { severity: Severity::Alert, code, message, numbers, remedy, command, key, delay, ..subject })
 }
 
 /// The cause of a pause for an instance that was stopped from outside. It replaces the stored message, which says how
@@ -112,7 +109,7 @@ fn external_stop(state: &State, status: &Status) -> Option<String> {
     let change = state.foreign.as_ref().filter(|change| change.what == FOREIGN_STOP)?;
     state.paused.as_ref().filter(|paused| paused.by.is_none())?;
     let cause = format!("{}: {}", change.node, describe_change(&change.what, &change.found));
-    let member = status.members.iter().find(|member| member.name == change.node)?;
+    let member = status.members.iter().chain(&status.down).find(|member| member.name == change.node)?;
     if member.state.is_some() || matches!(member.instance_state, Some(InstanceState::Pending | InstanceState::Running))
     {
         return Some(format!("{cause}; it has been started since"));
@@ -130,47 +127,6 @@ pub(crate) fn is_covered(problem: &Notice, status: &Status) -> bool {
     })
 }
 
-/// The one command that resolves the problem without ending the update, if there is one.
-fn next_command(progress: &Progress, state: &State, history: &History, heard: &Heard, code: &str) -> Option<String> {
-    let update = progress.update;
-    let current = CurrentNode::of(state, history.update());
-    match (code, &state.awaited) {
-        _ if state.end.is_some() => None,
-        (NO_WORKER, _) => restart_commands(progress, state, current, heard).into_iter().next(),
-        (STORE_AWAY, _) if current.is_none() && heard.mute.is_empty() => {
-            unproven_leader(history.update()).map(|canary| resign_by_hand(&canary.selected.resign_url).1)
-        }
-        (STORE_AWAY, _) => current.filter(is_stopped).map(|current| start_command(&current, state, heard)),
-        (reason::PAUSED, _) => Some(resume_command(update, state)),
-        (reason::APPROVAL_AWAITED, Some(awaited)) => Some(approve_command(update, awaited)),
-        _ => skipped_by_retry(state, history, code).map(|_| format!("esdb-rollout retry {update}")),
-    }
-}
-
-/// What `retry` skips, if the update is parked with `code` at a gate for which that is advised.
-fn skipped_by_retry(state: &State, history: &History, code: &str) -> Option<&'static str> {
-    state.parked.as_ref().filter(|parked| parked.code == code && state.cancelled.is_none() && state.end.is_none())?;
-    // A retry could leave a node down without credentials, whereas a login continues the update by itself.
-    let gate = history.update().parked_gate().filter(|gate| *gate != GateName::Credentials)?;
-    Some(Override::of(gate, None)?.skips)
-}
-
-/// The commands that replace a dead lease holder, in order.
-fn restart_commands(
-    progress: &Progress,
-    state: &State,
-    current: Option<CurrentNode<'_>>,
-    heard: &Heard,
-) -> Vec<String> {
-    match &progress.cluster {
-        _ if !heard.is_foreground => vec!["esdb-rollout worker".to_owned()],
-        Some(cluster) if current.is_some_and(|current| current.is_restart_expected) => {
-            vec![format!("esdb-rollout apply --recover --cluster {}", quoted(cluster.as_str()))]
-        }
-        _ => unattended::steps(progress.update, state),
-    }
-}
-
 /// Whether the update may have stopped the node's instance. A task leaves it running.
 fn is_stopped(current: &CurrentNode<'_>) -> bool {
     current.activity == Activity::Restarting
@@ -181,12 +137,7 @@ fn start_command(current: &CurrentNode<'_>, state: &State, heard: &Heard) -> Str
 }
 
 /// A problem with the lease holder, and its duration in seconds.
-fn worker_problem(
-    progress: &Progress,
-    state: &State,
-    current: Option<CurrentNode<'_>>,
-    heard: &Heard,
-) -> Option<(Why, f64)> {
+fn worker_problem(progress: &Progress, state: &State, heard: &Heard) -> Option<(Why, f64)> {
     let worker = progress.worker.as_ref().filter(|_| state.end.is_none())?;
     if let Some(Restarts { times, within, lived }) = heard.restarts {
         let (in_all, each) = (short_seconds(within), short_seconds(lived));
@@ -200,18 +151,7 @@ fn worker_problem(
         true => format!("no process has run the update for {}", short_seconds(silent)),
         false => format!("worker {worker} has sent no heartbeat for {}", short_seconds(silent)),
     };
-    let serves = current.is_some_and(|current| heard.serves(state, current.node));
-    let remedy = match heard.is_foreground {
-        false => "restart the worker, or start another that is configured for this cluster",
-        true if current.is_some_and(|current| current.is_restart_expected) => match serves {
-            true => "its `apply` has ended; finish the node's update",
-            false => "its `apply` has ended; bring the node back",
-        },
-        true if heard.has_exited => "to continue the update",
-        true => "its `apply` has ended; continue the update",
-    };
-    let remedy = format!("{remedy}: `{}`", restart_commands(progress, state, current, heard).join("`, then `"));
-    Some((Why::of(Code::NO_WORKER, found).remedy(remedy), silent))
+    Some((Why::of(Code::NO_WORKER, found), silent))
 }
 
 /// An outage of the event store, and its duration in seconds. It is reported only while the operation is under way on

@@ -10,7 +10,8 @@ use serde::Serialize;
 
 use super::members::{self, Member};
 use super::notice::{Notice, Severity};
-use super::update_notices::{REQUEST_QUEUED, began_unwatched};
+use super::steps::{self, Step};
+use super::update_notices::began_unwatched;
 use super::{columns, names, plain, seconds_between, short_seconds};
 use crate::aggregate::History;
 use crate::domain::availability::{Availability, ClusterPoll};
@@ -46,6 +47,9 @@ pub struct Status {
     pub members: Vec<Member>,
     /// Most urgent first.
     pub notices: Vec<Notice>,
+    /// What to do, in order.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub steps: Vec<Step>,
     /// The members that are down, although no update has taken them out of service.
     #[serde(skip)]
     pub(crate) down: Vec<Member>,
@@ -69,6 +73,7 @@ impl Status {
         let quorum = facts.lost_quorum().or_else(|| facts.no_leader().filter(|_| leader.is_none()));
         status.add(quorum.into_iter().chain(members.iter().filter_map(|member| facts.notice(member))));
         status.add(facts.missing_voters().or_else(|| facts.no_response()));
+        status.steps = steps::of(&mut status, None, None);
         Self { members: if poll.is_some() { members } else { Vec::new() }, ..status }
     }
 
@@ -105,14 +110,7 @@ impl Status {
 
     /// The one command to run next.
     pub fn next_command(&self) -> Option<&str> {
-        self.next_notice()?.command.as_deref()
-    }
-
-    /// The most urgent notice that has a command. Withdrawing a queued request is only an option.
-    fn next_notice(&self) -> Option<&Notice> {
-        let has_alerts = self.alerts().next().is_some();
-        let urgent = self.notices.iter().filter(|notice| !has_alerts || notice.severity == Severity::Alert);
-        urgent.filter(|notice| notice.code != REQUEST_QUEUED).find(|notice| notice.command.is_some())
+        steps::next_command(&self.steps)
     }
 
     /// A table of the members.

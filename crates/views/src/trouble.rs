@@ -74,6 +74,12 @@ impl Heard {
         self.has_exited
     }
 
+    /// The observations once the `apply` that runs the update has exited, and no other process is left.
+    #[doc(hidden)]
+    pub fn after_exit(self) -> Self {
+        Self { is_foreground: true, has_exited: true, silent: self.silent.or(Some(0.0)), ..self }
+    }
+
     /// Adds a poll of the cluster's nodes. Only the cluster's latest update may be given one.
     #[doc(hidden)]
     pub fn with_poll(mut self, state: &State, poll: Option<&ClusterPoll>) -> Self {

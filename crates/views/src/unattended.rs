@@ -1,10 +1,7 @@
-//! An unfinished update that no process runs: what its unread commands amount to, and how an operator continues it.
+//! What the unread commands of an update amount to, while no process runs it.
 
-use esdb_rollout_core::foreground::is_paused_by_an_operator;
-
-use crate::domain::ids::UpdateId;
-use crate::update::event::{Event, Gate};
-use crate::update::state::{AwaitedApproval, State, UnansweredCommand};
+use crate::update::event::Event;
+use crate::update::state::{State, UnansweredCommand};
 
 /// The state once the pending pauses and resumptions are processed, if there are any. The fold applies every other
 /// command as soon as it is stored.
@@ -33,24 +30,4 @@ pub(crate) fn waits_for_an_operator(state: &State) -> bool {
         }
     };
     (state.paused.is_some() || state.needs_a_person()) && state.unanswered.iter().all(is_blocked)
-}
-
-/// The commands that continue the update without a standing worker, in order.
-pub fn steps(update: UpdateId, state: &State) -> Vec<String> {
-    let resume = is_paused_by_an_operator(state).then(|| format!("esdb-rollout resume {update}"));
-    resume.into_iter().chain(routine_approval(update, state)).chain([apply_command(update)]).collect()
-}
-
-/// The command for an approval that the request asked for. One of unverified data needs a check first.
-pub(crate) fn routine_approval(update: UpdateId, state: &State) -> Option<String> {
-    let awaited = state.awaited.as_ref().filter(|awaited| awaited.gate != Gate::DataUnknown)?;
-    state.cancelled.is_none().then(|| approve_command(update, awaited))
-}
-
-pub fn apply_command(update: UpdateId) -> String {
-    format!("esdb-rollout apply --update {update}")
-}
-
-pub(crate) fn approve_command(update: UpdateId, awaited: &AwaitedApproval) -> String {
-    format!("esdb-rollout approve {update} --answers {}", awaited.revision)
 }

@@ -5,16 +5,15 @@ use jiff::Timestamp;
 use super::notice::{Notice, Severity};
 use super::operation::planned_erasure;
 use super::overview::Overview;
-use super::unattended::{apply_command, routine_approval};
+use super::steps::{apply_command, approve_command, resume_command};
 use super::why::awaited;
-use super::why::resume_command;
 use super::{canary, events, length, names, seconds_between, short_seconds};
 use crate::aggregate::{Activity, History, Outage, Update, Warning};
 use crate::domain::ids::UpdateId;
 use crate::domain::reason::{self, Code};
-use crate::update::event::{Event, NodeResult};
+use crate::update::event::{Event, Gate, NodeResult};
 use crate::update::plan::INDEXES_CHECK;
-use crate::update::state::{End, State};
+use crate::update::state::{AwaitedApproval, End, State};
 
 /// The code of a request that no worker has picked up.
 pub const REQUEST_QUEUED: &str = reason::REQUEST_QUEUED;
@@ -110,12 +109,17 @@ fn paused(id: UpdateId, state: &State) -> Option<Notice> {
     Some(Notice { command: Some(resume_command(id, state)), ..info(Code::PAUSED, "the update is paused".to_owned()) })
 }
 
+/// The pending approval, if the request asked for it. One of unverified data needs a check first.
+pub(crate) fn requested_approval(state: &State) -> Option<&AwaitedApproval> {
+    state.awaited.as_ref().filter(|awaited| awaited.gate != Gate::DataUnknown && state.cancelled.is_none())
+}
+
 /// The approval that a paused update also needs.
 fn approval_after_a_pause(id: UpdateId, state: &State) -> Option<Notice> {
     state.paused.as_ref().filter(|_| state.end.is_none() && state.cancelled.is_none())?;
     let why = awaited(id, state)?;
     Some(Notice {
-        command: routine_approval(id, state),
+        command: requested_approval(state).map(|awaited| approve_command(id, awaited)),
         remedy: why.remedy,
         ..info(Code::APPROVAL_AWAITED, why.detail)
     })

@@ -9,7 +9,7 @@ use super::current_node::down_since;
 use super::old_streams::lacks_added_fields;
 use super::operation::noun;
 use super::problem::ongoing_park;
-use super::unattended::approve_command;
+use super::steps::{CHECK_THE_DATA, approve_command, resume_command};
 use super::{names, seconds_between, short_seconds};
 use crate::aggregate::codes::{HOOK_RUNS, NODE_SILENT, RESTART_AWAITED};
 use crate::aggregate::{Activity, CurrentNode, History, Operation, Service};
@@ -428,15 +428,6 @@ fn paused(update: UpdateId, state: &State) -> Option<Why> {
     Some(Why::of(Code::PAUSED, detail).remedy(format!("to continue: `{}`", resume_command(update, state))))
 }
 
-/// The command that continues a paused update.
-pub(crate) fn resume_command(update: UpdateId, state: &State) -> String {
-    let is_by_apply = state.paused.as_ref().is_some_and(|paused| paused.by.as_deref() == Some(PAUSED_BY_APPLY));
-    format!(
-        "esdb-rollout {} {update}",
-        if is_by_apply && state.foreign.is_none() { "apply --update" } else { "resume" }
-    )
-}
-
 pub(crate) fn awaited(update: UpdateId, state: &State) -> Option<Why> {
     let awaited = state.awaited.as_ref()?;
     // Only a canary is the subject of this gate after its own update.
@@ -445,15 +436,12 @@ pub(crate) fn awaited(update: UpdateId, state: &State) -> Option<Why> {
     let node = awaited.node.as_ref().map(before).unwrap_or_default();
     let unverified: Vec<NodeName> = state.data_unknown.iter().map(|(_, node)| node.clone()).collect();
     let (doubt, check) = match awaited.gate == Gate::DataUnknown && !unverified.is_empty() {
-        true => (
-            format!(": cannot confirm that {} kept its data", names(&unverified)),
-            "first check that its volume is mounted, and compare its database size with the other nodes'; ",
-        ),
-        false => (String::new(), ""),
+        true => (format!(": cannot confirm that {} kept its data", names(&unverified)), CHECK_THE_DATA),
+        false => (String::new(), "to approve"),
     };
     Some(
         Why::of(Code::APPROVAL_AWAITED, format!("approval required{node} (gate {}){doubt}", awaited.gate))
-            .remedy(format!("{check}to approve: `{}`", approve_command(update, awaited))),
+            .remedy(format!("{check}: `{}`", approve_command(update, awaited))),
     )
 }
 

@@ -21,11 +21,11 @@ use crate::cli::worker::worker_failure;
 use crate::domain::ids::UpdateId;
 use crate::domain::reason;
 use crate::exit::Exit;
-use crate::foreground::{Ending, Goal, is_paused_by_an_operator};
-use crate::update::state::State;
+use crate::foreground::{Ending, Goal};
 use crate::views::current_node::last_known;
 use crate::views::plain;
-use crate::views::unattended::{self, apply_command};
+use crate::views::steps;
+use crate::views::trouble::{Account, Heard};
 use crate::worker::advance_checkpoint;
 use crate::worker::session::{Options, Runner, Session, View};
 
@@ -153,7 +153,7 @@ impl<'a> Attendance<'a> {
         let is_shown = failure.is_none() && !is_forced;
         let mut shown = None;
         if is_shown {
-            match self.follower.finish(poll, log, clock).await {
+            match self.follower.finish(poll, !view.is_watched_by_another, log, clock).await {
                 Ok(account) if self.apply.args.start.output == Output::Table => shown = Some(account),
                 Ok(_) => {}
                 // The terminal may be gone, which must not hide the update's exit code.
@@ -167,100 +167,46 @@ impl<'a> Attendance<'a> {
         }
         if let Some(node) = view.node_out_of_service.as_ref().filter(|_| !view.has_standing_worker || view.holds_lease)
         {
-            let command = recover_command(&self.apply.cluster);
             let known = last_known(view.history.update(), node);
-            note(&plain(&format!(
-                "WARNING: {known} when the update was last read. Unless a worker is running, run: {command}"
-            )));
+            // The steps have the command, unless the node belongs to a superseded update or another process may act.
+            let advice = match !view.is_watched_by_another && view.history.update().node_is_out_of_service() {
+                true => String::new(),
+                false => format!(". Unless a worker is running, run: {}", recover_command(&self.apply.cluster)),
+            };
+            note(&plain(&format!("WARNING: {known} when the update was last read{advice}")));
         }
-        let (update, state, has_status) = (self.tracked().update, self.tracked().state(), shown.is_some());
-        let is_called_unwatched = shown.as_ref().is_some_and(|shown| shown.status.unwatched().is_some());
-        let status = shown.map(|shown| shown.to_string()).unwrap_or_default();
-        let is_halted = state.needs_a_person() || is_paused_by_an_operator(state);
-        let is_paused_here = !is_halted && state.paused.is_some() && state.end.is_none() && !self.apply.args.recover;
-        let advise = |step| note(&if is_called_unwatched { step } else { with_watcher(step, &view) });
-        match ending {
-            Ending::NodeNotRunning if self.tracked().state().end.is_none() => {
-                advise(member_down(update, state, &status));
-            }
-            // Repeating `--recover` would only pause the update again.
-            _ if has_status && self.apply.args.recover && state.end.is_none() && !view.is_watched_by_another => {
-                advise(format!(
-                    "the update has not ended. Follow any advice above.{}",
-                    missing_steps(update, state, &status)
-                ));
-            }
-            Ending::NeedsOperator if is_halted && status.contains(&apply_command(update)) => {
-                advise("Follow the steps above. For the last one, you can also repeat this command.".into());
-            }
-            Ending::NeedsOperator if has_status && is_halted => {
-                advise(format!("First follow the advice above. {}", afterwards(update, &view)));
-            }
-            Ending::Interrupted | Ending::TimedOut if has_status && is_paused_here => {
-                advise("Repeating this command also continues the update.".into());
-            }
-            _ => self.note_next_step(),
-        }
+        self.advise(shown.as_ref(), ending == Ending::NodeNotRunning);
         failure.map_or(Ok(Exit::of_ending(ending)), Err)
     }
 
     /// Says what to do about the update if it has not ended.
     pub fn note_next_step(&self) {
-        if self.tracked().state().end.is_none() {
-            note(&next_step(self.tracked().update, self.tracked().state(), &self.view.borrow()));
+        self.advise(None, false);
+    }
+
+    /// The same, without repeating the status that was `shown`.
+    fn advise(&self, shown: Option<&Account>, is_member_down: bool) {
+        let (tracked, is_watched) = (self.tracked(), self.view.borrow().is_watched_by_another);
+        if tracked.state().end.is_some() {
+            return;
         }
-    }
-}
-
-/// What the user must know and do after an exit from an unfinished update.
-fn next_step(update: UpdateId, state: &State, view: &View) -> String {
-    let has_parked = state.parked.is_some() && state.cancelled.is_none();
-    let is_waiting = state.paused.is_some() || state.needs_a_person();
-    let then = afterwards(update, view);
-    let step = if is_paused_by_an_operator(state) {
-        format!("apply did not pause the update, so first run `esdb-rollout resume {update}`. {then}")
-    } else if has_parked {
-        format!("the update is parked; first follow its remedy. {then}")
-    } else if let Some(awaited) = state.awaited.as_ref().filter(|_| state.cancelled.is_none()) {
-        format!("to approve the next step: `esdb-rollout approve {update} --answers {}`. {then}", awaited.revision)
-    } else if view.is_watched_by_another && !is_waiting {
-        format!("the update continues; to watch it: esdb-rollout watch {update}")
-    } else {
-        format!(
-            "the update has not ended; to continue it, repeat its command or run: esdb-rollout apply --update {update}"
-        )
-    };
-    with_watcher(step, view)
-}
-
-/// How the update continues once an operator has acted.
-fn afterwards(update: UpdateId, view: &View) -> String {
-    match view.has_standing_worker {
-        true => format!("The standing worker then continues; to watch it: esdb-rollout watch {update}"),
-        false => format!("Then run: esdb-rollout apply --update {update}"),
-    }
-}
-
-/// The next step while a member is down, which is more urgent than whatever the update waits for.
-fn member_down(update: UpdateId, state: &State, status: &str) -> String {
-    let steps = missing_steps(update, state, status);
-    format!(
-        "a member is down, and the update has not ended. Follow the advice above.{steps}\n\
-         If the member needs another instance type, request that with: --supersede {update}\n\
-         If it cannot be repaired, first run: esdb-rollout cancel {update}"
-    )
-}
-
-/// A line for each command that continues the update, unless the printed `status` has it.
-fn missing_steps(update: UpdateId, state: &State, status: &str) -> String {
-    let steps = unattended::steps(update, state).into_iter().filter(|command| !status.contains(command));
-    steps.map(|command| format!("\nThen: {command}")).collect()
-}
-
-fn with_watcher(step: String, view: &View) -> String {
-    match view.is_watched_by_another {
-        true => step,
-        false => format!("{step}\nUntil then nothing watches the cluster, so a node that fails raises no alert."),
+        let (update, mut lines) = (tracked.update, vec!["the update has not ended".to_owned()]);
+        if shown.is_some_and(|shown| !shown.status.steps.is_empty()) {
+            lines[0] += "; follow the steps above";
+        } else {
+            let heard = if is_watched { Heard::default() } else { Heard::default().after_exit() };
+            lines.extend(steps::lines(&tracked.account(&heard, self.apply.foreground.clock()).status.steps));
+        }
+        if is_watched {
+            lines.push(format!("To watch it: esdb-rollout watch {update}"));
+        } else if shown.is_none_or(|shown| shown.status.unwatched().is_none()) {
+            lines.push("Until then nothing watches the cluster, so a node that fails raises no alert.".to_owned());
+        }
+        if is_member_down {
+            lines.push(format!("A member is down. If it needs another type, request that with: --supersede {update}"));
+            lines.push(format!("If it cannot be repaired, first run: esdb-rollout cancel {update}"));
+        }
+        note(&lines.join("\n"));
     }
 }
 
@@ -275,23 +221,6 @@ async fn report_queue(apply: &Apply<'_>, update: UpdateId, view: &watch::Receive
         if let Some(line) = line.filter(|line| reported.as_ref() != Some(line)) {
             note(&format!("{line}; to see those updates: esdb-rollout list"));
             reported = Some(line);
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::update::event::UpdateParked;
-
-    #[test]
-    fn a_parked_update_needs_another_apply_only_without_a_standing_worker() {
-        let parked = UpdateParked { code: "nodeSilent".into(), found: String::new(), remedy: String::new() };
-        let state = State { parked: Some(parked), ..State::default() };
-        for has_standing_worker in [false, true] {
-            let view = View { has_standing_worker, is_watched_by_another: true, ..View::default() };
-            let text = next_step(UpdateId(uuid::Uuid::nil()), &state, &view);
-            assert_eq!(text.contains("apply --update"), !has_standing_worker, "{text}");
         }
     }
 }

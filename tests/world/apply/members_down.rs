@@ -126,7 +126,7 @@ async fn the_advice_continues_a_rollback_that_a_stopped_voter_has_paused() {
     let advises_resume = shown.to_string().contains(&format!("esdb-rollout resume {update}"));
     assert_eq!((is_dated_after_the_stop, advises_resume), (true, true), "{shown}");
     assert_eq!(shown.to_string().matches("is DOWN").count(), 1, "{shown}");
-    let live = shown.status.alert_lines(shown.problem().unwrap()).join("\n");
+    let live = shown.status.attention_lines(shown.problem()).join("\n");
     assert_eq!(["is DOWN", "start-instances"].map(|part| live.matches(part).count()), [1, 1], "{live}");
 
     fixture.rig.append(ResumeRequested { by: None, why: None }.into(), 2).await;

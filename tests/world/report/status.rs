@@ -54,7 +54,7 @@ fn each_state_has_one_word_in_the_terminal_the_report_and_json() {
         let (headline, json) = (status.progress.headline(), json!(status));
         let is_one_word = headline.contains(&format!(": {word}"))
             && !headline.contains(", paused")
-            && status.to_string().contains("\nwaiting: ") == (word == "waiting");
+            && status.to_string().contains("\nwaiting: ") == (word == "waiting" && status.problem().is_none());
         if !is_one_word || !report.contains(&format!("result\n{word}")) || json["state"] != word {
             wrong.push(format!("{word}: {headline}"));
         }
@@ -104,6 +104,18 @@ fn an_outage_that_a_worker_found_at_its_first_poll_has_a_minimum_length() {
         let length = if is_minimum { "at least 5s" } else { "5s" };
         assert!(status(&down).to_string().contains(&format!("esdb-2 is DOWN ({length})")), "{}", status(&down));
         assert!(status(&up).to_string().contains(&format!("esdb-2 was down for {length}")), "{}", status(&up));
+    }
+}
+
+#[test]
+fn resume_is_advised_with_the_change_that_it_accepts_even_if_the_worker_is_dead() {
+    let events = until("changed-by-others", "UpdatePaused");
+    let change = events.last().unwrap()["data"]["why"].as_str().unwrap();
+    for silent in [None, Some(60.0)] {
+        let mut heard = Heard::default();
+        heard.silent = silent;
+        let text = status_with(&events, &heard).to_string();
+        assert_eq!([change, "esdb-rollout resume"].map(|part| text.matches(part).count()), [1, 1], "{text}");
     }
 }
 
