@@ -25,6 +25,21 @@ groups:
             The node will not recover automatically. To see the node and the next step, run:
             esdb-rollout status --cluster {{ $labels.cluster }}
 
+      # Only the next update resets this metric, so the alert ends after a day. The rule above covers `leftDown`.
+      - alert: EsdbRolloutUpdateEndedBadly
+        expr: >-
+          time() - max by (cluster, code) (esdb_rollout_update_final_alert_timestamp_seconds{code!="leftDown"} > 0)
+          < 86400
+        labels:
+          severity: critical
+        annotations:
+          summary: >-
+            An update of {{ $labels.cluster }} ended with
+            {{ if eq $labels.code "dataLost" }}a node's data lost{{ else }}an Auto Scaling group suspended{{ end }}
+          description: >-
+            This alert ends after a day or with the next update, even without a repair. To see the next step, run:
+            esdb-rollout status --cluster {{ $labels.cluster }}
+
       - alert: EsdbRolloutVoterDown
         expr: max by (cluster, node) (esdb_rollout_trouble{code=~"voterDown|quorumLost"}) > 0
         labels:

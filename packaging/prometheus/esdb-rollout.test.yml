@@ -75,6 +75,34 @@ tests:
               description: >-
                 To see the problem and the next step, run: esdb-rollout status --cluster waits
 
+  - name: a data loss and a suspended group alert for a day
+    interval: 5m
+    input_series:
+      - series: esdb_rollout_update_final_alert_timestamp_seconds{cluster="prod", code="dataLost"}
+        values: 0 300x300
+      - series: esdb_rollout_update_final_alert_timestamp_seconds{cluster="prod", code="leftDown"}
+        values: 0 300x300
+      - series: esdb_rollout_update_final_alert_timestamp_seconds{cluster="test", code="groupAbandoned"}
+        values: 0 300x300
+    alert_rule_test:
+      - {eval_time: 4m, alertname: EsdbRolloutUpdateEndedBadly}
+      - eval_time: 24h
+        alertname: EsdbRolloutUpdateEndedBadly
+        exp_alerts:
+          - exp_labels: {severity: critical, cluster: prod, code: dataLost}
+            exp_annotations:
+              summary: An update of prod ended with a node's data lost
+              description: >-
+                This alert ends after a day or with the next update, even without a repair. To see the next step, run:
+                esdb-rollout status --cluster prod
+          - exp_labels: {severity: critical, cluster: test, code: groupAbandoned}
+            exp_annotations:
+              summary: An update of test ended with an Auto Scaling group suspended
+              description: >-
+                This alert ends after a day or with the next update, even without a repair. To see the next step, run:
+                esdb-rollout status --cluster test
+      - {eval_time: 24h6m, alertname: EsdbRolloutUpdateEndedBadly}
+
   - name: a voter goes down while an update is paused
     interval: 1m
     input_series:

@@ -438,11 +438,13 @@ fn notes(snapshot: &Snapshot) -> Vec<String> {
 
 fn ended(snapshot: &Snapshot, mut lines: Vec<String>, status: String) -> Wording {
     let Snapshot { cluster, what, progress, .. } = snapshot;
-    let subject = match (snapshot.down.is_empty(), progress.state().word()) {
-        (false, state) => {
-            let left = if snapshot.down.len() == 1 { "was left" } else { "were left" };
-            format!("{cluster}: {} {left} DOWN: {what} has ended ({state})", names(&snapshot.down))
-        }
+    let mut harm: Vec<String> = snapshot.lost_data.iter().map(|node| format!("{node} LOST ITS DATA")).collect();
+    if !snapshot.down.is_empty() {
+        let left = if snapshot.down.len() == 1 { "was left" } else { "were left" };
+        harm.push(format!("{} {left} DOWN", names(&snapshot.down)));
+    }
+    let subject = match (harm.is_empty(), progress.state().word()) {
+        (false, state) => format!("{cluster}: {}: {what} has ended ({state})", harm.join(" and ")),
         (true, "failed") => format!("{cluster}: {what} FAILED; all nodes are running"),
         (true, "completed") => format!("{cluster}: {what} has completed"),
         (true, state) => format!("{cluster}: {what} was {state}"),

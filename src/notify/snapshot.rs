@@ -5,17 +5,14 @@ use serde::Serialize;
 use super::final_incident::Findings;
 use crate::aggregate::{History, Operation};
 use crate::domain::ids::{ClusterName, Incarnation, InstanceId, NodeName, Revision, UpdateId, WorkerName};
-use crate::domain::reason;
 use crate::update::event::{AssignedBecause, Event, NodeResult};
-use crate::update::state::{Body, DATA_LOST, Recorded};
+use crate::update::state::{Body, Recorded};
+use crate::views::final_alerts::final_alerts;
 use crate::views::notice::{Notice, Severity};
 use crate::views::operation::with_arguments;
 use crate::views::overview::Overview;
 use crate::views::steps::Step;
 use crate::views::trouble::{Account, Heard};
-
-/// The incident key for an update that was cancelled or has failed, and left an Auto Scaling group suspended.
-const GROUP_ABANDONED: &str = "groupAbandoned";
 
 /// A node that is not running.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -73,8 +70,9 @@ pub(super) struct Snapshot {
     pub down: Vec<Down>,
     /// When the update ended.
     pub ended: Option<jiff::Timestamp>,
-    /// Whether the update was cancelled or has failed, and left an Auto Scaling group suspended.
-    pub abandoned_a_group: bool,
+    pub final_alerts: [(&'static str, bool); 3],
+    /// The nodes that lost their data in this update, unless an operator has continued it since.
+    pub lost_data: Vec<NodeName>,
     pub findings: Findings,
     /// The operation as a phrase, such as `the resize to m6i.xlarge`.
     pub what: String,
@@ -90,22 +88,16 @@ impl Snapshot {
     /// The incident key if the update ended with a node down, with data lost, or with a group suspended. Ending
     /// this way raises a separate alert, because the update may have raised none while it was running.
     pub fn final_alert_key(&self) -> Option<&'static str> {
-        let has_lost_data = self.progress.code.as_deref() == Some(DATA_LOST);
-        if self.ended.is_none() {
-            None
-        } else if !self.down.is_empty() {
-            Some(reason::LEFT_DOWN)
-        } else if has_lost_data {
-            Some(DATA_LOST)
-        } else {
-            self.abandoned_a_group.then_some(GROUP_ABANDONED)
-        }
+        self.final_alerts.into_iter().find_map(|(key, applies)| applies.then_some(key))
     }
 
     /// Builds the snapshot at `now` from the update's history and live observations.
     pub fn of(update: UpdateId, cluster: &ClusterName, history: &History, heard: &Heard, now: jiff::Timestamp) -> Self {
         let state = history.state();
-        let Account { progress, status, absences, .. } = Account::in_history(update, history, heard, now);
+        let account = Account::in_history(update, history, heard, now);
+        let final_alerts = final_alerts(history, &account);
+        let losses = history.update().unreviewed_data_losses(update).losses;
+        let Account { progress, status, absences, .. } = account;
         let down = absences.into_iter().filter(|absence| absence.is_down).map(|absence| Down {
             instance: state.member(&absence.node).map(|member| member.instance.clone()),
             node: absence.node,
@@ -130,7 +122,8 @@ impl Snapshot {
             took_over: took_over(history.recorded()),
             down,
             ended: state.end.as_ref().and(state.last_at),
-            abandoned_a_group: history.update().abandoned_a_group(),
+            final_alerts,
+            lost_data: losses.into_iter().filter(|loss| loss.update == update).map(|loss| loss.node).collect(),
             findings: Findings::of(history, &status),
             what,
             progress,

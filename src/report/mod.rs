@@ -13,7 +13,7 @@ mod node_updates;
 mod nodes;
 mod operator_actions;
 mod steps;
-mod summary;
+pub(crate) mod summary;
 mod text;
 mod time_axis;
 mod timeline;

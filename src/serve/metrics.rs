@@ -20,6 +20,8 @@ use super::view::{account, out_of_service};
 use crate::domain::availability::ClusterPoll;
 use crate::domain::ids::{ClusterName, NodeName};
 use crate::ports::Clock;
+use crate::report::summary::ended_at;
+use crate::views::final_alerts::final_alerts;
 use crate::views::status::{QUORUM_LOST, VOTER_DOWN};
 use crate::views::trouble::Account;
 
@@ -50,7 +52,7 @@ struct TroubleLabels {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct RejectionLabels {
+struct CodeLabels {
     cluster: String,
     code: String,
 }
@@ -85,7 +87,8 @@ struct ClusterMetrics {
     troubles: Family<TroubleLabels, Gauge>,
     operations: Family<OperationLabels, Gauge>,
     warnings: Family<ClusterLabel, Gauge>,
-    rejections: Family<RejectionLabels, Seconds>,
+    rejections: Family<CodeLabels, Seconds>,
+    final_alerts: Family<CodeLabels, Seconds>,
     elections: Family<ClusterLabel, Counter>,
     out_of_service: Family<ClusterLabel, Gauge>,
     out_since: Family<NodeLabels, Seconds>,
@@ -126,7 +129,7 @@ pub(super) fn text<'a>(
     // The list is newest first. Iterating in reverse lets the newest value overwrite the others.
     for summary in rejected.iter().rev() {
         if let Some((at, reason)) = summary.requested_at.zip(summary.reasons.first()) {
-            let labels = RejectionLabels { cluster: summary.cluster.to_string(), code: reason.code.clone() };
+            let labels = CodeLabels { cluster: summary.cluster.to_string(), code: reason.code.clone() };
             metrics.rejections.get_or_create(&labels).set(seconds(at));
         }
     }
@@ -169,6 +172,11 @@ impl ClusterMetrics {
             "request_refused_timestamp_seconds",
             "Time of the latest request that was rejected before a worker was assigned, by code",
             self.rejections,
+        );
+        to.register(
+            "update_final_alert_timestamp_seconds",
+            "Time at which the latest update ended with the alert that the code names, otherwise 0",
+            self.final_alerts,
         );
         to.register("frozen", "1 if a change freeze is in effect for the cluster, otherwise 0", self.frozen);
         to.register("frozen_until_timestamp_seconds", "Time at which the change freeze ends", self.frozen_until);
@@ -251,11 +259,15 @@ impl ClusterMetrics {
             let node = node.map(|node| node.to_string()).unwrap_or_default();
             self.troubles.get_or_create_owned(&TroubleLabels { cluster: cluster.clone(), node, code })
         };
-        let state = loaded.tracked.state();
+        let (state, recorded) = (loaded.tracked.state(), loaded.account(clock));
+        let ended = ended_at(loaded.tracked.history.recorded());
+        for (code, applies) in final_alerts(&loaded.tracked.history, &recorded) {
+            let labels = CodeLabels { cluster: cluster.clone(), code: code.into() };
+            self.final_alerts.get_or_create(&labels).set(ended.filter(|_| applies).map_or(0.0, seconds));
+        }
         // The poll is from the previous scrape, so a member's outage counts only once it is recorded. A lost quorum
         // cannot be recorded while it lasts. The cluster is not monitored between updates.
-        let recorded = loaded.account(clock).status;
-        let outages = recorded.alerts().filter(|alert| alert.code == VOTER_DOWN);
+        let outages = recorded.status.alerts().filter(|alert| alert.code == VOTER_DOWN);
         let outages = outages.chain(status.alerts().filter(|alert| alert.code == QUORUM_LOST));
         let mut problems: Vec<(Option<NodeName>, String)> =
             outages.filter(|_| state.end.is_none()).map(|alert| (alert.node.clone(), alert.code.clone())).collect();

@@ -19,6 +19,7 @@ use esdb_rollout::config::{Config, parse};
 use esdb_rollout::domain::ids::{ClusterName, Incarnation, Revision, UpdateId, WorkerName};
 use esdb_rollout::ports::Expected;
 use esdb_rollout::serve::{Access, beside};
+use esdb_rollout::sim::model::Fault;
 use esdb_rollout::update::event::{
     Admission, AdmissionEvent, Event, Gate, RollbackRequested, UpdateCompleted, UpdateRequested,
 };
@@ -870,6 +871,27 @@ async fn alerts_and_dashboard_use_only_exported_metrics() {
     let file = folder.path().join("dashboard.yml");
     std::fs::write(&file, group.to_string()).unwrap();
     promtool(&["check", "rules", file.to_str().unwrap()], "");
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_data_loss_is_exported_with_the_time_at_which_its_update_ended() {
+    let mut config = quick_world(43);
+    config.faults.push(Fault::ComesBackEmpty { node: 0 });
+    let rig = Rig::new(config);
+    rig.run(request("m6i.xlarge"), LIMIT).await;
+    let ended = rig.clock.wall().as_second() as f64;
+    // A later event must not raise the alert again.
+    tokio::time::sleep(Duration::from_secs(600)).await;
+    rig.append(RollbackRequested::default().into(), 9).await;
+    tokio::time::resume();
+    let (_worker, served) = Served::start(rig.worker(1), None);
+    served.until("/api/updates", |found| found["complete"] == true).await;
+    let text = served.get("/metrics").await.text().await.unwrap();
+    let [lost, down, group] = ["dataLost", "leftDown", "groupAbandoned"].map(|code| {
+        let series = format!("esdb_rollout_update_final_alert_timestamp_seconds{{cluster=\"prod\",code=\"{code}\"}} ");
+        text.lines().find_map(|line| line.strip_prefix(&series)?.parse::<f64>().ok()).expect(&text)
+    });
+    assert!((lost - ended).abs() < 60.0 && [down, group] == [0.0; 2], "{ended}: {text}");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]

@@ -356,6 +356,7 @@ async fn data_loss_is_sent_to_a_channel_that_only_gets_alerts() {
     tokio::time::sleep(QUIET).await;
     let last = mailbox.messages().pop().expect("an alert was sent");
     assert_eq!((last.code.as_deref(), last.incident), (Some("dataLost"), Some(Incident::Trigger)), "{}", last.text);
+    assert_eq!(last.subject, "prod: esdb-1 LOST ITS DATA: the resize to m6i.xlarge has ended (failed)");
     assert_eq!(mailbox.open_incidents(), last.opens.into_iter().collect::<Vec<_>>(), "the incident stays open");
 }
 

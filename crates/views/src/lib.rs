@@ -17,6 +17,8 @@ mod changed_types;
 pub mod compat;
 pub mod current_node;
 pub mod drift;
+#[doc(hidden)]
+pub mod final_alerts;
 pub mod gate;
 pub mod hearing;
 #[doc(hidden)]

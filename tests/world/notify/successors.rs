@@ -83,6 +83,7 @@ async fn no_later_update_resolves_a_data_loss() {
     rig.append(resize(&["esdb-1", "esdb-2"]).into(), 1).await;
     let ended = mailbox.until("ended").await;
     assert_eq!((ended.code.as_deref(), ended.down.len()), (Some("dataLost"), 1));
+    assert!(ended.subject.contains("esdb-1 LOST ITS DATA and esdb-4 was left DOWN"), "{}", ended.subject);
     supersede(&rig, resize(&["esdb-4"])).await.ended(LIMIT).await;
     sleep(MINUTE).await;
     assert!(rig.world.with(|w| w.live(3)));
