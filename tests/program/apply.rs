@@ -155,10 +155,8 @@ fn nothing_is_written_without_a_confirmation() {
     let before = events(&fixture);
     let (code, output) = fixture.outcome(&["plan", "--target-type", "m6i.xlarge"]);
     assert!(code == 3 && output.contains("\nSTEP  NODE "), "a missing standing worker refuses the plan: {output}");
-    let soon = "1970-01-01T00:01:00Z";
-    let expiring = fixture.command(&RESIZE).env("AWS_SESSION_TOKEN", "t").env("AWS_CREDENTIAL_EXPIRATION", soon);
-    let (code, output) = expiring.input("no\n").outcome();
-    assert!(code == 3 && output.contains("the AWS credentials expire at Thu 1 Jan 1970 00:01"), "{output}");
+    let (code, output) = fixture.command(&RESIZE).input("no\n").outcome();
+    assert_eq!(code, 3, "{output}");
     let (code, output) = fixture.command(&RESIZE).input("").outcome();
     assert!(code == 2 && output.contains("--yes"), "{output}");
     let recover = fixture.run_ok(&["apply", "--recover", "--output", "json"]);

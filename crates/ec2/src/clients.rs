@@ -16,6 +16,7 @@ use aws_credential_types::provider::ProvideCredentials;
 use aws_credential_types::provider::error::CredentialsError;
 use aws_sdk_ec2::Client;
 use aws_sdk_ec2::config::SharedCredentialsProvider;
+use jiff::Timestamp;
 use tokio::sync::watch;
 
 use super::AwsConfig;
@@ -34,6 +35,8 @@ const READ_TRY_TIME: Duration = Duration::from_secs(4);
 const READ_TRIES: u32 = 3;
 /// The SDK's initial backoff between read attempts, which doubles and has jitter.
 const READ_RETRY_AFTER: Duration = Duration::from_millis(200);
+/// The lifetime of the credentials of `role_arn`. Every role allows it.
+pub(super) const ROLE_SESSION: Duration = Duration::from_secs(3600);
 /// The environment variable that overrides the endpoint for EC2 only.
 const ENDPOINT_OF_EC2: &str = "AWS_ENDPOINT_URL_EC2";
 
@@ -55,6 +58,8 @@ pub(super) struct Ec2Clients {
     /// The owner of the instances that EC2 described last.
     pub(super) account: watch::Sender<Option<String>>,
     pub(super) clock: ServerClock,
+    /// When EC2 last accepted a call, by its own clock.
+    pub(super) accepted_at: watch::Sender<Option<Timestamp>>,
 }
 
 /// A client for each AWS service. They share their credentials.
@@ -101,12 +106,17 @@ impl Ec2Clients {
         let shared = shared.into_builder().credentials_provider(SharedCredentialsProvider::new(signing.clone()));
         let (assumes_a_role, account, clock) = (config.role_arn.is_some(), Default::default(), ServerClock::default());
         let services = services(&config, shared.identity_cache(IdentityCache::no_cache()).build(), &clock);
-        Ok(Self { region, is_loopback, services, own, signing, assumes_a_role, account, clock })
+        let accepted_at = watch::Sender::default();
+        Ok(Self { region, is_loopback, services, own, signing, assumes_a_role, account, clock, accepted_at })
     }
 
     /// The resolved region.
     pub(super) fn region(&self) -> &str {
         &self.region
+    }
+
+    pub(super) fn note_success(&self) {
+        self.accepted_at.send_replace(self.clock.now());
     }
 
     /// Discards the credentials if the error shows that they were rejected.
@@ -152,7 +162,8 @@ fn role_credentials(role: String, shared: &aws_config::SdkConfig, own: &Credenti
         let shared = shared.to_builder().identity_cache(IdentityCache::no_cache()).build();
         let (role, own) = (AssumeRoleProvider::builder(&role).configure(&shared), own.clone());
         async move {
-            let provider = role.session_name("esdb-rollout").build_from_provider(own.get().await?).await;
+            let role = role.session_name("esdb-rollout").session_length(ROLE_SESSION);
+            let provider = role.build_from_provider(own.get().await?).await;
             provider.provide_credentials().await.map_err(|error| Unavailable::of(&error, None))
         }
     })

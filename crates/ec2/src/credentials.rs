@@ -22,7 +22,7 @@ const RENEW_BEFORE: Duration = Duration::from_secs(15 * 60);
 /// The minimum interval between loads, because missing or rejected credentials are rarely replaced immediately.
 const MIN_INTERVAL: Duration = Duration::from_secs(10);
 /// AWS's sources return the same credentials until five minutes before their expiry at the latest. A source that does
-/// so later may have no others.
+/// so later caches them until they expire, or has no others.
 const REPLACED_BEFORE: Duration = Duration::from_secs(4 * 60);
 
 /// Why the credentials may not be replaced in time.
@@ -152,15 +152,19 @@ impl CredentialsCache {
         let is_slow = state.loading_since.is_some_and(|since| wall_clock() > since + CALL_WAITS);
         let failed = state.error.clone().map(RenewalProblem::Failed);
         failed
-            .or(is_slow.then_some(RenewalProblem::Slow))
             .or(state.is_not_extended.then_some(RenewalProblem::NotExtended))
+            .or(is_slow.then_some(RenewalProblem::Slow))
     }
 
-    /// Discards credentials that AWS has rejected, so that the next call loads them again.
+    /// Discards credentials that AWS has rejected, so that the next call loads them again. Their expiry stays known.
     pub(super) fn discard(&self) {
         let now = wall_clock();
         self.state.send_modify(|state| {
-            if state.discarded_at.is_none_or(|at| now >= at + MIN_INTERVAL) && state.current.take().is_some() {
+            if state.discarded_at.is_none_or(|at| now >= at + MIN_INTERVAL)
+                && state.usable(now).is_some()
+                && let Some((_, until)) = &mut state.current
+            {
+                *until = Some(SystemTime::UNIX_EPOCH);
                 tracing::info!("loading the AWS credentials again because they were rejected");
                 (state.next_load, state.discarded_at) = (Some(now), Some(now));
             }

@@ -2,16 +2,19 @@
 
 use aws_config::BehaviorVersion;
 use aws_credential_types::Credentials;
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 
-use super::clients::{Ec2Clients, own_credentials, with_ca_bundle};
-use super::credentials::{CredentialsCache, RenewalProblem};
+use super::clients::{Ec2Clients, ROLE_SESSION, own_credentials, with_ca_bundle};
+use super::credentials::{CredentialsCache, RenewalProblem, wall_clock};
 use super::credentials_error::{CHECK_THE_HELPER, Unavailable};
 use super::{AwsConfig, Ec2Fleet};
 use crate::domain::environment::CredentialsState;
 
 /// The variable in which `aws configure export-credentials` and aws-vault state the expiry. The SDK ignores it.
 const EXPIRATION_VARIABLE: &str = "AWS_CREDENTIAL_EXPIRATION";
+
+/// If AWS accepts the credentials this long after their stated expiry, the variable is left over from earlier ones.
+const DISPROVED_AFTER: SignedDuration = SignedDuration::from_mins(10);
 
 const RESTART: &str = "restart the worker, or apply, with new credentials in its environment; the AWS CLI prints them: \
                        `aws configure export-credentials --profile NAME --format env`";
@@ -38,6 +41,16 @@ impl CredentialsExpiry {
             (None, None) => Self::Never,
         }
     }
+
+    /// Drops a stated expiry that is well before the time at which AWS accepted the credentials.
+    fn unless_disproved(self, accepted_at: Option<Timestamp>) -> Self {
+        match (self, accepted_at) {
+            (Self::Fixed(Some(at)), Some(accepted)) if accepted.duration_since(at) > DISPROVED_AFTER => {
+                Self::Fixed(None)
+            }
+            _ => self,
+        }
+    }
 }
 
 /// Loads the credentials and returns their expiry, or `None` if they cannot be loaded. With `role_arn`, this is the
@@ -51,7 +64,13 @@ impl Ec2Fleet {
     /// Like [`credentials_expiry`], for the credentials of this client, so that a helper does not run again.
     #[doc(hidden)]
     pub async fn credentials_expiry(&self) -> Option<CredentialsExpiry> {
-        expiry_of(&self.clients.own).await
+        let expiry = expiry_of(&self.clients.own).await?;
+        if matches!(expiry, CredentialsExpiry::Fixed(Some(at)) if wall_clock() > std::time::SystemTime::from(at))
+            && let Err(error) = self.check_credentials().await
+        {
+            tracing::debug!(%error, "the credentials do not work after their stated expiry");
+        }
+        Some(expiry.unless_disproved(self.clients.own_accepted_at()))
     }
 }
 
@@ -59,20 +78,24 @@ async fn expiry_of(cache: &CredentialsCache) -> Option<CredentialsExpiry> {
     Some(CredentialsExpiry::of(&cache.get().await.ok()?))
 }
 
-/// The value of [`EXPIRATION_VARIABLE`], if the credentials come from the environment.
+/// The value of [`EXPIRATION_VARIABLE`], if the credentials come from the environment. AWS's GitHub action prints it
+/// as a JSON string.
 fn stated_expiry(credentials: &Credentials) -> Option<Timestamp> {
     let is_from_environment = std::env::var("AWS_ACCESS_KEY_ID").is_ok_and(|id| id == credentials.access_key_id());
-    std::env::var(EXPIRATION_VARIABLE).ok().filter(|_| is_from_environment)?.trim().parse().ok()
+    std::env::var(EXPIRATION_VARIABLE).ok().filter(|_| is_from_environment)?.trim().trim_matches('"').parse().ok()
 }
 
-fn state_of(cache: &CredentialsCache) -> CredentialsState {
+fn state_of(cache: &CredentialsCache, accepted_at: Option<Timestamp>) -> CredentialsState {
     use CredentialsExpiry::{Fixed, RenewedAt};
-    let (at, remedy) = match (cache.renewal_problem(), cache.current().as_ref().map(CredentialsExpiry::of)) {
+    let expiry = cache.current().map(|current| CredentialsExpiry::of(&current).unless_disproved(accepted_at));
+    let (at, remedy) = match (cache.renewal_problem(), expiry) {
         (Some(RenewalProblem::Failed(Unavailable { cause, remedy, .. })), _) => {
             return CredentialsState::RenewalFails { cause, remedy };
         }
         (Some(RenewalProblem::Slow), Some(RenewedAt(at))) => (at, CHECK_THE_HELPER),
-        (Some(RenewalProblem::NotExtended), Some(RenewedAt(at))) => (at, LOG_IN),
+        (Some(RenewalProblem::NotExtended), Some(RenewedAt(at))) => {
+            return CredentialsState::Cached { at, remedy: LOG_IN.into() };
+        }
         (_, Some(Fixed(Some(at)))) => (at, RESTART),
         _ => return CredentialsState::NoKnownEnd,
     };
@@ -80,18 +103,29 @@ fn state_of(cache: &CredentialsCache) -> CredentialsState {
 }
 
 impl Ec2Clients {
+    /// When the session of `role_arn` ends, if that role has been assumed.
+    fn session_end(&self) -> Option<Timestamp> {
+        self.signing.current().filter(|_| self.assumes_a_role)?.expiry()?.try_into().ok()
+    }
+
+    /// When AWS last accepted this process's own credentials. With `role_arn`, they only start its sessions.
+    fn own_accepted_at(&self) -> Option<Timestamp> {
+        if self.assumes_a_role {
+            self.session_end()?.checked_sub(ROLE_SESSION).ok()
+        } else {
+            *self.accepted_at.borrow()
+        }
+    }
+
     pub(super) fn credentials_state(&self) -> CredentialsState {
-        use CredentialsState::{Expiring, NoKnownEnd, RenewalFails};
-        let (signing, session) = (state_of(&self.signing), self.signing.current().filter(|_| self.assumes_a_role));
-        let (NoKnownEnd, Some(CredentialsExpiry::RenewedAt(end))) =
-            (&signing, session.as_ref().map(CredentialsExpiry::of))
-        else {
-            return signing;
-        };
+        use CredentialsState::{Cached, Expiring, NoKnownEnd, RenewalFails};
+        let signing = state_of(&self.signing, *self.accepted_at.borrow());
+        let (NoKnownEnd, Some(end)) = (&signing, self.session_end()) else { return signing };
         // A role's session outlasts the credentials that assumed it, but is renewed only with those.
-        match state_of(&self.own) {
+        match state_of(&self.own, self.own_accepted_at()) {
             NoKnownEnd => NoKnownEnd,
             Expiring { at, remedy } => Expiring { at: at.max(end), remedy },
+            Cached { at, remedy } => Cached { at: at.max(end), remedy },
             RenewalFails { remedy, .. } => Expiring { at: end, remedy },
         }
     }

@@ -101,10 +101,12 @@ impl Ec2Fleet {
     pub async fn check_credentials(&self) -> Result<(), FleetError> {
         self.load_credentials().await;
         match self.client().describe_instances().dry_run(true).send().await {
-            Ok(_) => Ok(()),
             // EC2 reports a successful dry run as an error.
-            Err(e) if e.code() == Some("DryRunOperation") => Ok(()),
-            Err(e) => Err(failed("DescribeInstances", e)),
+            Err(e) if e.code() != Some("DryRunOperation") => Err(failed("DescribeInstances", e)),
+            _ => {
+                self.clients.note_success();
+                Ok(())
+            }
         }
     }
 
@@ -120,6 +122,7 @@ impl Ec2Fleet {
             let reservation = reservation
                 .map_err(|e| failed("DescribeInstances", e))
                 .inspect_err(|error| self.clients.note_error(error))?;
+            self.clients.note_success();
             self.check_owner(text(&reservation.owner_id))?;
             for instance in reservation.instances() {
                 instances.push(observed(instance)?);

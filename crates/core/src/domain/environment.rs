@@ -54,6 +54,11 @@ pub enum CredentialsState {
         at: Timestamp,
         remedy: String,
     },
+    /// Their source keeps returning them, and may do so until they expire at this time.
+    Cached {
+        at: Timestamp,
+        remedy: String,
+    },
     RenewalFails {
         cause: String,
         remedy: String,

@@ -1157,6 +1157,9 @@ impl wrapper::FleetWrapper for FaultyPorts {
         if self.shared.noticed_since(Hazard::RenewalFails, Bug::OverlooksAFailedRenewal).is_some() {
             return CredentialsState::RenewalFails { cause: "injected fault".into(), remedy };
         }
+        if let Some(since) = self.shared.noticed_since(Hazard::CredentialsCached, Bug::OverlooksTheExpiry) {
+            return CredentialsState::Cached { at: START + since + CREDENTIALS_LAST, remedy };
+        }
         match self.shared.noticed_since(Hazard::CredentialsExpire, Bug::OverlooksTheExpiry) {
             Some(since) => CredentialsState::Expiring { at: START + since + CREDENTIALS_LAST, remedy },
             None => CredentialsState::NoKnownEnd,

@@ -8,19 +8,25 @@ use serde_json::json;
 
 use crate::scenario::{Act, Cue, Scenario};
 
-/// How long credentials last after [`Hazard::CredentialsExpire`] has begun. No node is expected to be that quick.
+/// How long credentials last after their hazard has begun. No node is expected to be that quick.
 pub const CREDENTIALS_LAST: Duration = Duration::from_secs(100);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Hazard {
     RenewalFails,
     CredentialsExpire,
+    /// A helper returns the same credentials until the hazard ends.
+    CredentialsCached,
     /// This node reports two voters more than there are.
     ClusterSize(usize),
     /// The worker in this slot has another account's credentials. It must begin before that worker starts.
     WrongAccount(usize),
     /// No worker can reach this node, although its peers can.
     Unreachable(usize),
+}
+
+impl Hazard {
+    pub const OF_CREDENTIALS: [Self; 3] = [Self::RenewalFails, Self::CredentialsExpire, Self::CredentialsCached];
 }
 
 /// Adds a hazard from the second node's update on, when the plan can no longer refuse it.
@@ -56,7 +62,7 @@ pub fn draw(s: &mut Scenario) {
         1 => add_clock_jump(s, lasts),
         2 if s.workers > 1 && s.applies == 0 => add_wrong_account(s),
         _ => {
-            let hazard = if r.percent(50) { Hazard::RenewalFails } else { Hazard::CredentialsExpire };
+            let hazard = Hazard::OF_CREDENTIALS[r.below(3) as usize];
             s.acts.push((r.millis(0, s.heal_at.as_millis() as u64 / 2), Act::Hazard(hazard, lasts)));
             s.acts.sort_by_key(|(at, _)| *at);
             s.steered = true;

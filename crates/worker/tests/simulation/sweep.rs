@@ -403,6 +403,7 @@ impl Case {
             preconditions::add_wrong_account(&mut s);
             preconditions::add_clock_jump(&mut s, Duration::from_secs(70));
             preconditions::add(&mut s, Hazard::RenewalFails, Duration::from_secs(100));
+            s.acts.insert(0, (Duration::ZERO, Act::Hazard(Hazard::CredentialsCached, Duration::from_secs(80))));
             (0..3).for_each(|n| preconditions::add(&mut s, Hazard::ClusterSize(n), Duration::from_secs(130)));
         }
         if self.setup.lost {

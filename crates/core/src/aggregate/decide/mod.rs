@@ -159,7 +159,7 @@ impl Deciding<'_> {
             matches!(self.proposal, Proposal::Halted(halt, _) if *halt == Halt::Window || self.state.paused.is_some());
         self.state.in_hand.as_ref().is_some_and(|current| current.step < Step::Stopping)
             && self.update.awaited_restart().is_none()
-            && (is_halted || self.is_parked_before_the_stop())
+            && (is_halted || self.is_parked_before_the_stop() || self.expired_credentials().is_some())
     }
 
     fn ends_the_node_update(&self) -> bool {

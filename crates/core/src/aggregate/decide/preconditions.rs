@@ -12,10 +12,14 @@ use crate::domain::reason::{self, Code};
 use crate::domain::time::lasting;
 use crate::update::event::Role;
 use crate::update::plan::{expected_node_seconds, is_scheduled};
+use crate::update::state::Step;
 
 /// An unmet precondition blocks at once, and parks after this time. That allows for another renewal of the credentials,
 /// for another `Date` header after this machine has slept, and for a handover.
 pub(super) const PARKS_AFTER: Duration = Duration::from_secs(20);
+
+/// How long after their expiry a source has to replace cached credentials.
+const REPLACED_WITHIN: Duration = Duration::from_secs(60);
 
 /// A voter's `ClusterSize` is read again after this time.
 const SIZE_MAX_AGE: Duration = Duration::from_secs(10);
@@ -72,12 +76,13 @@ impl Deciding<'_> {
         if is_exempt || self.is_overridden(GateName::Credentials) {
             return None;
         }
-        let (found, remedy) = match &self.environment()?.credentials {
+        let credentials = &self.environment()?.credentials;
+        let (found, remedy) = match credentials {
             CredentialsState::NoKnownEnd => return None,
             CredentialsState::RenewalFails { cause, remedy } => {
                 (format!("the AWS credentials cannot be renewed, and may expire while {node} is down: {cause}"), remedy)
             }
-            CredentialsState::Expiring { at, remedy } => {
+            CredentialsState::Expiring { at, remedy } | CredentialsState::Cached { at, remedy } => {
                 let needed = self.expected_time(node);
                 if Duration::try_from(at.duration_since(self.true_time())).is_ok_and(|left| left >= needed) {
                     return None;
@@ -86,11 +91,40 @@ impl Deciding<'_> {
                 (format!("the AWS credentials expire at {at} UTC, and {node} may need {needed}"), remedy)
             }
         };
+        if matches!(credentials, CredentialsState::Cached { at, .. } if !self.is_replacement_overdue(*at)) {
+            let detail = format!("{found}; waiting for their source to replace them");
+            return Some(self.delay(None, Code::CREDENTIALS_EXPIRING, detail));
+        }
         let remedy = format!(
             "{remedy}; the update then continues automatically; to update {node} anyway: `esdb-rollout retry {}`",
             self.observed.update
         );
         Some(self.unmet(Some(GateName::Credentials), Code::CREDENTIALS_EXPIRING, found, remedy))
+    }
+
+    fn is_replacement_overdue(&self, expiry: jiff::Timestamp) -> bool {
+        Duration::try_from(self.true_time().duration_since(expiry)).is_ok_and(|since| since >= REPLACED_WITHIN)
+    }
+
+    /// The park for credentials that were not replaced, while no node is out. Without EC2's responses the lifecycle
+    /// proposes no step, so the gate is not asked.
+    pub(super) fn expired_credentials(&self) -> Option<Decision> {
+        let failing_for = self.now.since(self.observed.fleet_trouble?.since);
+        self.proposal.waiting().filter(|waiting| waiting.delay && waiting.code == reason::DESCRIBING_INSTANCES)?;
+        if self.state.in_hand.as_ref().is_some_and(|current| current.step >= Step::Stopping) {
+            return None;
+        }
+        let (found, remedy) = match &self.environment()?.credentials {
+            CredentialsState::Cached { at, remedy } if self.is_replacement_overdue(*at) => {
+                (format!("the AWS credentials expired at {} UTC", at.strftime("%Y-%m-%d %H:%M:%S")), remedy)
+            }
+            CredentialsState::RenewalFails { cause, remedy } if failing_for >= REPLACED_WITHIN => {
+                (format!("the AWS credentials cannot be renewed: {cause}"), remedy)
+            }
+            _ => return None,
+        };
+        let remedy = format!("{remedy}; the update then continues automatically");
+        Some(self.park(None, Code::CREDENTIALS_EXPIRING, found, remedy))
     }
 
     fn expected_time(&self, node: &NodeName) -> Duration {

@@ -9,7 +9,7 @@ use crate::update::react::{Proposal, answer};
 type Stage = fn(&Deciding<'_>, &Gates<'_>) -> Option<Decision>;
 
 /// ARCHITECTURE.md describes the stages under these names.
-const STAGES: [(&str, Stage); 17] = [
+const STAGES: [(&str, Stage); 18] = [
     ("group call", |d, _| d.due_group_call().map(Decision::Execute)),
     ("lifecycle call", |d, _| d.lifecycle_call()),
     ("side effect", |d, _| d.side_effect()),
@@ -25,6 +25,7 @@ const STAGES: [(&str, Stage); 17] = [
     // After the cleanups, because a node that is still drained may fail the group's health checks.
     ("group resume", |d, _| d.resume_groups()),
     ("gates", |_, gates| gates.blocker().cloned()),
+    ("expired credentials", |d, _| d.expired_credentials().filter(|_| d.state.parked.is_none())),
     ("canary selection", |d, _| d.select_canary()),
     ("task", |d, _| d.task_step()),
     ("workloads", |d, _| d.await_workloads()),

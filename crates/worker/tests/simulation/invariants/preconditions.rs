@@ -5,7 +5,7 @@ use std::time::Duration;
 use esdb_rollout_sim::world::World;
 
 use super::{Checker, Entry, RESULTS, START, is_recovery, is_rolling_back, operation, responds};
-use crate::preconditions::Hazard;
+use crate::preconditions::{CREDENTIALS_LAST, Hazard};
 
 /// A worker's knowledge of a node's `ClusterSize`, or of the state of its instance, may be this old.
 const KNOWN_WITHIN: Duration = Duration::from_secs(30);
@@ -26,6 +26,12 @@ impl Checker {
         if acts && holds(Hazard::WrongAccount(slot), Duration::ZERO) {
             return self.violation("account", entry.at, format!("a worker in another account records {}", entry.kind));
         }
+        let may_be_replaced = holds(Hazard::CredentialsCached, Duration::ZERO)
+            && !holds(Hazard::CredentialsCached, CREDENTIALS_LAST)
+            && !holds(Hazard::RenewalFails, Duration::ZERO);
+        if may_be_replaced && entry.kind == "UpdateParked" && entry.text("code") == "credentialsExpiring" {
+            return self.violation("credentials", entry.at, "parked before cached credentials expired".to_owned());
+        }
         let history = self.history();
         let earlier = history.iter().rev().filter(|e| e.revision < entry.revision);
         let of_this_node = earlier.take_while(|e| e.kind == "NodeSkipped" || !RESULTS.contains(&&*e.kind));
@@ -42,7 +48,7 @@ impl Checker {
 
         let retries = of_this_node.filter(|e| e.kind == "RetryRequested");
         let mut retried = retries.filter_map(|e| history.get(e.data["answers"].as_u64()? as usize));
-        let may_expire = [Hazard::RenewalFails, Hazard::CredentialsExpire].iter().any(|h| holds(*h, Duration::ZERO));
+        let may_expire = Hazard::OF_CREDENTIALS.iter().any(|h| holds(*h, Duration::ZERO));
         let has = |key| history.first().is_some_and(|request| !request.data[key].is_null());
         let is_scheduled = (has("window") || has("notBefore")) && !has("rollbackOf") && !is_rolling_back(history);
         let is_clock_wrong = self.wall(sent).is_some_and(|wall| wall.duration_since(START + sent).abs().as_secs() > 60);

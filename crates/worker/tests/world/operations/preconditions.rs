@@ -26,6 +26,8 @@ const OLD: &str = "m6i.large";
 struct Faults {
     is_in_wrong_account: bool,
     credentials: CredentialsState,
+    /// Whether EC2 rejects the credentials.
+    have_expired: bool,
     hours_ahead: i64,
     has_no_date: bool,
     /// Once the files are edited, the processes that still have the old `ClusterSize`.
@@ -54,10 +56,13 @@ impl Machine {
         self.1.lock().unwrap().clone()
     }
 
-    fn check_account(&self) -> Result<(), FleetError> {
-        let Some(message) = Fleet::account(self).mismatch() else { return Ok(()) };
+    fn authenticate(&self) -> Result<(), FleetError> {
+        let expired = self.faults().have_expired.then(|| ("Request has expired.".to_owned(), "RequestExpired"));
+        let Some((message, code)) = Fleet::account(self).mismatch().zip(Some(WRONG_ACCOUNT)).or(expired) else {
+            return Ok(());
+        };
         let (call, class) = ("DescribeInstances".into(), CallClass::Unauthenticated);
-        Err(FleetError { call, class, code: WRONG_ACCOUNT.into(), message, request_id: None })
+        Err(FleetError { call, class, code: code.into(), message, request_id: None })
     }
 }
 
@@ -86,11 +91,11 @@ impl FleetWrapper for Machine {
     }
 
     async fn describe(&self, ids: &[InstanceId]) -> Result<Vec<Instance>, FleetError> {
-        self.check_account().and(self.0.fleet.describe(ids).await)
+        self.authenticate().and(self.0.fleet.describe(ids).await)
     }
 
     async fn find(&self, wanted: &Wanted) -> Result<Vec<Instance>, FleetError> {
-        self.check_account().and(self.0.fleet.find(wanted).await)
+        self.authenticate().and(self.0.fleet.find(wanted).await)
     }
 }
 
@@ -277,6 +282,37 @@ async fn a_renewal_that_fails_after_the_selection_leaves_the_node_serving_and_un
     rig.until("InstanceStopRequested", 1).await;
     assert_eq!(shell.drained(), ["esdb-4"]);
     ends_as(&rig, "completed").await;
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn cached_credentials_park_only_if_they_are_not_replaced_within_a_minute_of_their_expiry() {
+    let rejected: fn(&mut Faults) = |f| f.have_expired = true;
+    let session_ends: fn(&mut Faults) = |f| {
+        f.have_expired = true;
+        renewal_fails(f);
+    };
+    for from in ["UpdateRequested", "TagRequested"] {
+        for (at_expiry, replaced_after, parks) in
+            [(rejected, 50, 0), (rejected, 80, 1), (session_ends, 80, 1), (|_| {}, 80, 1)]
+        {
+            let (rig, machine) = Machine::new(772);
+            let (shell, _worker) = start(&rig, json!({ "nodes": ["esdb-4"] })).await;
+            rig.until(from, 1).await;
+            let at = machine.0.clock.wall() + seconds(200);
+            machine.set(|f| f.credentials = CredentialsState::Cached { at, remedy: "run `aws login`".into() });
+            sleep(seconds(200)).await;
+            machine.set(at_expiry);
+            sleep(seconds(replaced_after)).await;
+            let stream = Stream::read(&rig).await;
+            assert_eq!(["InstanceStopRequested", "UpdateParked"].map(|e| stream.count(e)), [0, parks], "{stream}");
+            if let Some(parked) = &stream.0.state().parked {
+                assert!(parked.remedy.contains("aws login") && shell.drained().is_empty(), "{stream}");
+            }
+            machine.set(|f| *f = Faults::default());
+            let stream = ends_as(&rig, "completed").await;
+            assert_eq!(stream.count("UpdateParked"), parks, "{stream}");
+        }
+    }
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
