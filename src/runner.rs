@@ -13,7 +13,10 @@ use std::sync::Arc;
 use async_trait::async_trait;
 
 use self::aws::AwsEnvironment;
+#[cfg(all(feature = "esdb", feature = "ec2"))]
+pub(crate) use self::process::find_program;
 pub(crate) use self::process::is_executable;
+pub(crate) use self::ssm::WithheldSecret;
 use crate::config::Settings;
 use crate::config::commands::{ConfiguredCommand, Hooks, RestartPolicy};
 use crate::domain::auto_scaling::GroupAccess;
@@ -57,10 +60,10 @@ impl Configured {
         Self { commands, hooks, places, group_access, clients: BTreeMap::new(), aws: aws.collect() }
     }
 
-    /// Whether a command uses `ssm.sh`, and this process has only access keys, which it does not pass on.
-    pub(crate) fn lacks_aws_credentials(&self, cluster: &ClusterName, command: &str) -> bool {
-        let configured = self.aws.get(cluster).zip(self.commands.get(command));
-        configured.is_some_and(|(aws, command)| aws.lacks_credentials(&command.environment) && ssm::is_used_by(command))
+    /// The secret that a command lacks, if it uses `ssm.sh` and this process has no other AWS credentials.
+    pub(crate) fn withheld_aws_secret(&self, cluster: &ClusterName, command: &str) -> Option<WithheldSecret> {
+        let command = self.commands.get(command)?;
+        self.aws.get(cluster)?.withheld_secret(&command.environment).filter(|_| ssm::is_used_by(command))
     }
 
     fn find(&self, cluster: &ClusterName, run: &Run) -> Result<&ConfiguredCommand, Reason> {

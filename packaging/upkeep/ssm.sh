@@ -32,7 +32,7 @@ ssm_use_workers_environment() {
     done
     # `aws`, or a profile's `credential_process`, may be installed only for the worker's user.
     PATH+=${ESDB_ROLLOUT_AWS_ENV_PATH:+:$ESDB_ROLLOUT_AWS_ENV_PATH}
-    # `aws` caches the credentials of an assumed role under HOME. The packaged service has no home directory.
+    # `aws` caches the credentials of an assumed role under HOME. The worker's user may have no home directory.
     [[ -w ${HOME:-} || -d ${HOME:-}/.aws ]] || HOME=$(mktemp -d)
     export HOME
     # The worker trusts the system's CAs, and `aws` only its own. AWS_CA_BUNDLE and `ca_bundle` override this variable.

@@ -10,7 +10,7 @@ use crate::config::Settings;
 use crate::domain::auto_scaling::GroupAccess;
 use crate::domain::ids::ClusterName;
 use crate::ports::{Clock, EventLog};
-use crate::runner::{Configured, is_executable};
+use crate::runner::{Configured, WithheldSecret, is_executable};
 use crate::update::event::Reason;
 use crate::update::plan::waiver_refusal;
 use crate::update::plan::{GROUP_CHECK, VOLUME_CHECK};
@@ -55,11 +55,20 @@ impl KnownCommands {
     /// run it.
     pub fn local_warning(&self, spec: &Spec, cluster: &ClusterName) -> Option<String> {
         let Operation::Run(Run { command, .. }) = &spec.operation else { return None };
-        if self.commands.lacks_aws_credentials(cluster, command) {
+        if let Some(secret) = self.commands.withheld_aws_secret(cluster, command) {
+            let why = match secret {
+                WithheldSecret::AccessKeys => {
+                    "unless this machine has an instance role, because access keys in the environment are not passed \
+                     on; put them into a profile with `aws configure`"
+                }
+                WithheldSecret::ContainerToken => {
+                    "because AWS_CONTAINER_AUTHORIZATION_TOKEN is not passed on; save it without a newline in a \
+                     private file and set AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE to its path"
+                }
+            };
             return Some(format!(
-                "warning: command `{command}` would have no AWS credentials here, unless this machine has an instance \
-                 role, because access keys in the environment are not passed on; put them into a profile with \
-                 `aws configure`, or set the cluster's `aws.profile`"
+                "warning: command `{command}` would have no AWS credentials here, {why}, or set the cluster's \
+                 `aws.profile`"
             ));
         }
         self.not_installed.contains(command).then(|| {

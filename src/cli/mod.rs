@@ -57,6 +57,8 @@ pub mod rehearse;
 pub mod report;
 pub mod request;
 #[cfg(all(feature = "esdb", feature = "ec2"))]
+mod service;
+#[cfg(all(feature = "esdb", feature = "ec2"))]
 mod setup;
 #[cfg(all(feature = "esdb", feature = "ec2"))]
 pub mod sim;
@@ -95,7 +97,7 @@ const GLOBAL_HEADING: &str = "Global options";
 /// The options that apply to every subcommand.
 #[derive(Args, Clone)]
 pub struct Global {
-    /// Configuration file [default: ./esdb-rollout.toml, if it exists]
+    /// Configuration file [default: ./esdb-rollout.toml, or else the service's]
     #[arg(long, global = true, value_name = "FILE", env = "ESDB_ROLLOUT_CONFIG", help_heading = GLOBAL_HEADING)]
     pub config: Option<PathBuf>,
     /// Event store connection string

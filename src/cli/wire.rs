@@ -18,7 +18,7 @@ use crate::cli::worker::LogFormat;
 use crate::cli::{
     admin_commands, apply, cluster_or_only, command, completions, console, doctor, first_write, freeze, fresh_id,
     history, list, log_lines, named, note, notify, plan, policy, probe, projections, read_all, rehearse, report,
-    settings, setup, sim, start, status, watch, worker,
+    service, settings, setup, sim, start, status, watch, worker,
 };
 use crate::codec::Writer;
 use crate::config::notify::Notify;
@@ -49,12 +49,16 @@ pub fn program() -> impl Future<Output = Result<Exit, Failure>> {
 }
 
 /// Runs a subcommand.
-pub(super) async fn execute(CommandLine { global, mut command, short_id }: CommandLine) -> Result<Exit, Failure> {
+pub(super) async fn execute(CommandLine { mut global, mut command, short_id }: CommandLine) -> Result<Exit, Failure> {
     match &command {
         CliCommand::Worker { args, .. } => log_lines::begin(args.log_format, log_lines::OF_WORKERS)?,
         CliCommand::Apply(_) => log_lines::begin(LogFormat::Text, log_lines::OF_APPLY)?,
         CliCommand::Sim { .. } => log_lines::begin(LogFormat::Text, "warn")?,
         _ => log_lines::begin(LogFormat::Text, log_lines::OF_COMMANDS)?,
+    }
+    // `setup` writes its own file, and a second worker must not start by accident.
+    if !matches!(command, CliCommand::Setup(_) | CliCommand::Worker { .. }) {
+        global.config = service::fallback_file(&global).or(global.config);
     }
     let settings = match command {
         // These subcommands must run even if the configuration is missing or invalid.
@@ -197,6 +201,7 @@ async fn run_worker(
     let notifier = notifier(settings.notify.clone(), &worker)?;
     tokio::spawn(look_out_for_aws(worker.clone(), notifier.addressees.clone()));
     let notifying = tokio::spawn(notifier.run_with(worker.clusters.clone(), ending));
+    tokio::spawn(service::report_ready(worker.log.clone()));
     let ended = worker::execute(args, worker, commands).await;
     end.send_replace(true);
     if let Ok(Exit::Completed) = ended {
@@ -284,10 +289,7 @@ pub(super) fn credentials(login: Option<&LoginSource>) -> Result<Option<Credenti
 
 pub(super) fn store_config(config: &Config, connection_name: &str) -> Result<StoreConfig, Failure> {
     let Some(store) = &config.store else {
-        return Err(Failure::usage(
-            "no event store is configured; write a configuration with `esdb-rollout setup ADDRESS`, add [store] with \
-             `connection` to yours, or pass --store esdb://HOST:2113",
-        ));
+        return Err(service::unconfigured(config, "event store", "[store] with `connection`"));
     };
     Ok(StoreConfig {
         connection: store.connection.clone(),
@@ -342,10 +344,7 @@ pub(super) async fn build_worker(
     let config = &settings.config;
     let (name, limits) = (args.worker_name(), args.limits(config));
     if config.clusters.is_empty() {
-        return Err(Failure::usage(
-            "no cluster is configured; write a configuration with `esdb-rollout setup ADDRESS`, or add [clusters.NAME] \
-             with `seeds` to yours",
-        ));
+        return Err(service::unconfigured(config, "cluster", "[clusters.NAME] with `seeds`"));
     }
     // The server shows this name in its connection list, and accepts only ASCII.
     let plain: String = name.as_str().chars().filter(|c| c.is_ascii_graphic()).collect();

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::ssm::SsmEnvironment;
+use super::ssm::{SsmEnvironment, WithheldSecret};
 use crate::config::Aws;
 
 /// Variables that select a region. Version 1 of the AWS CLI and boto3 read only the second.
@@ -51,9 +51,10 @@ impl AwsEnvironment {
         Self { region, credentials, ssm: SsmEnvironment::new(aws, worker_variable) }
     }
 
-    /// Whether `ssm.sh` would find no credentials, other than an instance role, although the worker has some.
-    pub(super) fn lacks_credentials(&self, environment: &BTreeMap<String, String>) -> bool {
-        self.ssm.has_only_access_keys && !selects_credentials(environment) && !environment.contains_key("HOME")
+    /// The worker's secret that `ssm.sh` would need, unless the command's environment has credentials of its own.
+    pub(super) fn withheld_secret(&self, environment: &BTreeMap<String, String>) -> Option<WithheldSecret> {
+        let has_own = environment.keys().any(|name| name == "HOME" || name.starts_with("AWS_CONTAINER_"));
+        self.ssm.withheld.filter(|_| !has_own && !selects_credentials(environment))
     }
 
     /// Adds the variables to a command's environment. A command that sets its own region keeps that region, and one

@@ -3,11 +3,12 @@
 //! The command does not inherit the worker's environment. It runs under `timeout`, so the command and its children are
 //! terminated on time even if the worker dies.
 
+use std::ffi::OsStr;
 use std::fs::Permissions;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::PermissionsExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{ExitStatus, Stdio};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -99,14 +100,35 @@ pub(super) fn not_started(reason: String) -> RunResult {
 /// Exit codes 126 and 127 alone do not show that the program never ran: a script may return them after it has
 /// scheduled a reboot.
 pub(crate) fn is_executable(command: &ConfiguredCommand) -> bool {
-    let is_executable_file =
-        |path: &Path| path.metadata().is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o111 != 0);
-    match (command.line.first(), command.environment.get("PATH")) {
-        (Some(program), Some(path)) if !program.contains('/') => {
-            std::env::split_paths(path).any(|directory| is_executable_file(&directory.join(program)))
-        }
-        (program, _) => program.is_some_and(|program| is_executable_file(Path::new(program))),
+    command.line.first().is_some_and(|program| find_program(program, search_path(command)).is_some())
+}
+
+fn search_path(command: &ConfiguredCommand) -> &OsStr {
+    command.environment.get("PATH").map(OsStr::new).unwrap_or_default()
+}
+
+/// Finds an executable as `execvp` does: a name without a slash is searched for in `path`.
+pub(crate) fn find_program(program: &str, path: &OsStr) -> Option<PathBuf> {
+    let is_executable =
+        |file: &PathBuf| file.metadata().is_ok_and(|found| found.is_file() && found.permissions().mode() & 0o111 != 0);
+    if program.contains('/') {
+        return Some(PathBuf::from(program)).filter(is_executable);
     }
+    std::env::split_paths(path).map(|directory| directory.join(program)).find(is_executable)
+}
+
+/// Prepares `timeout` in a new session, which has no terminal. A program that prompts, such as `ssh`, then fails at once.
+/// On the terminal of `apply` it would be suspended until its timeout, as it is on a system without `setsid`.
+fn timeout_program(command: &ConfiguredCommand) -> io::Result<tokio::process::Command> {
+    let timeout = find_program("timeout", search_path(command)).ok_or(io::ErrorKind::NotFound)?;
+    let paths = [search_path(command), OsStr::new("/usr/bin:/bin")];
+    let Some(setsid) = paths.into_iter().find_map(|path| find_program("setsid", path)) else {
+        return Ok(tokio::process::Command::new(timeout));
+    };
+    // `setsid` forks only if it leads a process group, so the exit status is that of `timeout`.
+    let mut program = tokio::process::Command::new(setsid);
+    program.arg(timeout);
+    Ok(program)
 }
 
 /// Starts a process that relays a command's output to the worker, and discards it once the worker has exited. Without
@@ -123,7 +145,7 @@ fn relay() -> io::Result<(OwnedFd, pipe::Receiver)> {
 /// Starts a command with one pipe for stdout and stderr, which keeps their lines in order.
 fn spawn(command: &ConfiguredCommand, job: &Job, signal: Option<&SignalFiles>) -> io::Result<(Child, pipe::Receiver)> {
     let (writer, output) = relay()?;
-    let mut program = tokio::process::Command::new("timeout");
+    let mut program = timeout_program(command)?;
     program.args(["-k", KILL_GRACE_SECONDS, &limit(command).as_secs().to_string()]).args(&command.line);
     program.env_clear().envs(&command.environment).envs(variables(job));
     program.env("ESDB_ROLLOUT_TIMEOUT_SECONDS", limit(command).as_secs().to_string());

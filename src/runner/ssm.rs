@@ -50,6 +50,14 @@ const METADATA_SERVICE: &str = "169.254.169.254";
 
 type Variables = BTreeMap<&'static str, String>;
 
+/// A secret in the worker's environment, which no command gets.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum WithheldSecret {
+    AccessKeys,
+    /// The token for a container's credentials, as in CloudShell.
+    ContainerToken,
+}
+
 /// It is not `Debug`, because a proxy's URL may contain a password.
 #[derive(Clone, Default)]
 pub(super) struct SsmEnvironment {
@@ -57,8 +65,8 @@ pub(super) struct SsmEnvironment {
     /// The home directory and AWS's files.
     files: Variables,
     role: Variables,
-    /// Whether the worker's only known credentials are the access keys in its environment.
-    pub has_only_access_keys: bool,
+    /// The secret on which the worker's only known credentials depend.
+    pub withheld: Option<WithheldSecret>,
 }
 
 impl SsmEnvironment {
@@ -84,8 +92,14 @@ impl SsmEnvironment {
         let region = REGION_VARIABLES.into_iter().find_map(&worker_variable).filter(|_| !keys.contains("region"));
         connection.extend(region.map(|region| ("AWS_DEFAULT_REGION", region)));
 
-        let has_only_access_keys = worker_variable("AWS_ACCESS_KEY_ID").is_some() && !has_profile && role.is_empty();
-        Self { connection, files, role, has_only_access_keys }
+        let withheld = if has_profile || role.keys().any(|name| name.ends_with("_TOKEN_FILE")) {
+            None
+        } else if role.is_empty() {
+            worker_variable("AWS_ACCESS_KEY_ID").map(|_| WithheldSecret::AccessKeys)
+        } else {
+            worker_variable("AWS_CONTAINER_AUTHORIZATION_TOKEN").map(|_| WithheldSecret::ContainerToken)
+        };
+        Self { connection, files, role, withheld }
     }
 
     /// Adds the variables to a command's configured environment. The worker's files and role are never mixed with the
@@ -171,8 +185,8 @@ mod tests {
             .unwrap();
         for (more, expected) in [("", true), ("AWS_PROFILE=sso", false), ("AWS_WEB_IDENTITY_TOKEN_FILE=t", false)] {
             let worker = format!("AWS_ACCESS_KEY_ID=k AWS_CONFIG_FILE={} {more}", file.path().display());
-            assert_eq!(of(&worker).has_only_access_keys, expected, "{more}");
+            assert_eq!(of(&worker).withheld, expected.then_some(WithheldSecret::AccessKeys), "{more}");
         }
-        assert!(!of("").has_only_access_keys);
+        assert_eq!(of("").withheld, None);
     }
 }

@@ -57,6 +57,11 @@ impl Fixture {
     /// An empty home directory, without a cluster or AWS settings. Only `PATH` is inherited, with the program first.
     pub fn new() -> Self {
         static NEXT: AtomicU32 = AtomicU32::new(0);
+        let service = "/etc/esdb-rollout/esdb-rollout.toml";
+        assert!(
+            fs::File::open(service).is_err(),
+            "run the tests as a user who cannot read {service}: they would use it"
+        );
         let home = tempfile::tempdir().unwrap();
         let path = format!("{}:{}", Path::new(PROGRAM).parent().unwrap().display(), std::env::var("PATH").unwrap());
         let environment =

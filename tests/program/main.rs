@@ -22,6 +22,7 @@ mod printed_commands;
 mod processes;
 mod projections;
 mod rehearse;
+mod service;
 mod setup;
 mod shapes;
 mod status;

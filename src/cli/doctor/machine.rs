@@ -2,12 +2,13 @@
 
 use std::ffi::OsStr;
 use std::os::unix::fs::PermissionsExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use super::findings::Findings;
 use crate::config::notify::Way;
 use crate::config::{LoginSource, Settings, text};
 use crate::esdb::Credentials;
+use crate::runner::find_program;
 use crate::views::quoted;
 
 /// Checks the commands and notification channels.
@@ -61,16 +62,6 @@ fn check_program(program: &str, path: &OsStr, findings: &mut Findings) {
             findings.fail("program", detail, "install it, or use its absolute path in `command`");
         }
     }
-}
-
-/// Finds an executable as `execvp` does: a name without a slash is searched for in `path`.
-fn find_program(program: &str, path: &OsStr) -> Option<PathBuf> {
-    let is_executable =
-        |file: &PathBuf| file.metadata().is_ok_and(|found| found.is_file() && found.permissions().mode() & 0o111 != 0);
-    if program.contains('/') {
-        return Some(PathBuf::from(program)).filter(is_executable);
-    }
-    std::env::split_paths(path).map(|directory| directory.join(program)).find(is_executable)
 }
 
 fn check_secret(file: &Path, findings: &mut Findings) {
