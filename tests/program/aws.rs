@@ -14,7 +14,7 @@ use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::PrivatePkcs8KeyDer;
 
 use crate::fixture::process::{Invocation, Outcome, assert_outcome};
-use crate::fixture::{FILE, Fixture, PLAN};
+use crate::fixture::{FILE, Fixture, PLAN, REPOSITORY, wait_until};
 use crate::support::{Cluster, VERSION, config};
 
 const APPLY: [&str; 4] = ["apply", "--target-type", "m6i.xlarge", "--yes"];
@@ -91,25 +91,87 @@ fn a_slow_clock_is_noticed_and_is_not_in_the_digest() {
     assert!(code == 0 && !output.contains("clock"), "without AWS, a node confirms the clock: {output}");
 }
 
-#[test]
 #[expect(clippy::disallowed_methods, reason = "the SDK compares an expiry with the real time")]
+fn in_seconds(seconds: i64) -> jiff::Timestamp {
+    jiff::Timestamp::now() + jiff::SignedDuration::from_secs(seconds)
+}
+
+/// Writes the file `session`, as the output of a `credential_process`.
+fn log_in(fixture: &Fixture, seconds: i64) {
+    let session = serde_json::json!({
+        "Version": 1, "AccessKeyId": "a", "SecretAccessKey": "s", "SessionToken": "t", "Expiration": in_seconds(seconds)
+    });
+    fixture.write("session", session.to_string());
+}
+
+#[test]
+fn an_update_waits_for_a_helper_that_caches_its_credentials() {
+    let fixture = configured();
+    log_in(&fixture, 200);
+    let apply = with_profile(&fixture, "credential_process = cat session", &APPLY);
+    let mut apply = apply.args(&["--nodes", "node-4"]).spawn("apply");
+    let waits = || apply.log().contains("waiting for their source") || apply.has_exited();
+    wait_until("the wait", 180, waits);
+    assert_unchanged(&fixture);
+    log_in(&fixture, 3600);
+    assert_eq!(apply.wait(300), Some(0));
+}
+
+#[test]
+fn a_stated_expiry_counts_until_a_call_succeeds_well_after_it() {
+    let fixture = configured();
+    let apply = |expiry: String| {
+        let apply = fixture.command(&APPLY[..3]).args(&["--nodes", "node-4"]);
+        apply.env("AWS_SESSION_TOKEN", "t").env("AWS_CREDENTIAL_EXPIRATION", &expiry)
+    };
+    let warning = "the AWS credentials expire at";
+    // AWS's GitHub action adds the quotes.
+    assert_outcome(apply(format!("\"{}\"", in_seconds(-60))).input("no\n").outcome(), 3, &[warning]);
+    let (code, output) = apply(in_seconds(-86_400).to_string()).args(&["--yes"]).outcome();
+    assert!(code == 0 && !output.contains(warning), "{output}");
+}
+
+#[test]
+fn a_plan_warns_that_the_packaged_scripts_get_no_container_token() {
+    let fixture = configured();
+    let script = format!("{REPOSITORY}/packaging/upkeep/ssm-patch.sh");
+    fixture.extend_config(&format!("\n[commands.patch]\ncommand = ['{script}']\nrestarts = 'machine'\n"));
+    for (file, warns) in [("", true), ("token", false)] {
+        let plan =
+            fixture.command(&["plan", "--run", "patch"]).env("AWS_CONTAINER_CREDENTIALS_FULL_URI", &fixture.ec2());
+        let plan =
+            plan.env("AWS_CONTAINER_AUTHORIZATION_TOKEN", "t").env("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE", file);
+        let (code, output) = plan.outcome();
+        assert_eq!((code, output.contains("AUTHORIZATION_TOKEN is not passed on")), (0, warns), "{output}");
+    }
+}
+
+#[test]
+fn an_omitted_ena_attribute_is_off_unless_the_current_type_requires_ena() {
+    const ENABLED: &str = "<enaSupport>true</enaSupport>";
+    for (current, code) in [("m4.large", 3), ("m6i.large", 0)] {
+        let mut world = config(VERSION);
+        world.instance_type = current.into();
+        world.offered_types.push(("m4.large".into(), "x86_64".into()));
+        let fixture = Fixture::with_cluster(world);
+        let ec2 = altered_ec2(&fixture, |_, body| body.replace(ENABLED, ""));
+        fixture.write(FILE, format!("standing_worker = false\n{}", fixture.read(FILE).replace(&fixture.ec2(), &ec2)));
+        let (found, output) = fixture.outcome(&PLAN);
+        assert_eq!((found, output.contains("enaMissing")), (code, code == 3), "{output}");
+    }
+}
+
+#[test]
 fn no_node_is_stopped_with_the_last_credentials_of_a_session() {
     let fixture = configured();
-    let log_in = |seconds| {
-        let expiry = jiff::Timestamp::now() + jiff::SignedDuration::from_secs(seconds);
-        let session = serde_json::json!({
-            "Version": 1, "AccessKeyId": "a", "SecretAccessKey": "s", "SessionToken": "t", "Expiration": expiry
-        });
-        fixture.write("session", session.to_string());
-    };
     let helper = "credential_process = cat session && rm session";
     let apply = [&APPLY[..], &["--nodes", "node-4"]].concat();
-    log_in(200);
+    log_in(&fixture, 200);
     let expected = ["credentialsExpiring", "cannot be renewed", "No such file", "aws configure export-credentials"];
     assert_outcome(with_profile(&fixture, helper, &apply).outcome(), 7, &expected);
     assert_unchanged(&fixture);
     // Credentials of `aws login` always last 15 minutes at most.
-    log_in(600);
+    log_in(&fixture, 600);
     let (code, output) = with_profile(&fixture, helper, &apply).outcome();
     assert!(code == 0 && !output.contains("WARNING: the AWS credentials"), "{output}");
 }
@@ -138,7 +200,7 @@ fn a_ca_bundle_is_honoured_as_by_the_aws_cli() {
         with_profile(&fixture, &settings, line).env("AWS_ENDPOINT_URL", &url).env("AWS_CA_BUNDLE", variable).outcome()
     };
     assert_outcome(run("company.pem", "other.pem", &["doctor"]), 0, &[]);
-    assert_outcome(run("", "company.pem", &["doctor"]), 0, &[]);
+    assert_outcome(run("", "~/company.pem", &["doctor"]), 0, &[]);
     assert_outcome(run("other.pem", "company.pem", &["doctor"]), 1, &["no trusted CA"]);
     assert_outcome(run("", "", &PLAN), 3, &["ec2Denied", "set AWS_CA_BUNDLE"]);
     assert_outcome(run("missing.pem", "", &["doctor"]), 1, &["missing.pem, which AWS_CA_BUNDLE names"]);

@@ -76,11 +76,7 @@ fn an_update_completes_with_moto_as_ec2() {
         plan["checks"].as_array().unwrap().iter().filter(is_finding).filter_map(|c| c["code"].as_str()).collect();
     findings.dedup();
     assert_eq!(plan["verdict"], "readyWithWarnings", "{plan:#}");
-    assert_eq!(
-        findings,
-        ["cpuOptions", "enaMissing"],
-        "only the checks that moto has no data for are unknown: {plan:#}"
-    );
+    assert_eq!(findings, ["cpuOptions"], "only the checks that moto has no data for are unknown: {plan:#}");
 
     let started = fixture.run_ok(&["start", "--target-type", "m6i.xlarge", "--wait", "--timeout", "5m"]);
     let history = fixture.history(started.lines().next().unwrap().trim());

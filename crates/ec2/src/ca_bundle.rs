@@ -37,7 +37,7 @@ pub(super) async fn http_client(config: &AwsConfig) -> Result<Option<SharedHttpC
         Some(path) => (VARIABLE, Some(PathBuf::from(path))),
         None => ("the AWS profile's ca_bundle", profile::ca_bundle(config.profile.as_deref()).await),
     };
-    let Some(path) = path else { return Ok(None) };
+    let Some(path) = path.map(expand_home) else { return Ok(None) };
     let context = read(&path).map_err(|why| {
         ours("LoadConfiguration", "BadCaBundle", format!("cannot use {}, which {setting} names: {why}", path.display()))
     })?;
@@ -47,6 +47,11 @@ pub(super) async fn http_client(config: &AwsConfig) -> Result<Option<SharedHttpC
         connector.set_sleep_impl(components.and_then(|components| components.sleep_impl()));
         connector.proxy_config(ProxyConfig::from_env()).tls_context(context.clone()).build()
     })))
+}
+
+/// Replaces a leading `~` with the home directory, as the AWS CLI does.
+fn expand_home(path: PathBuf) -> PathBuf {
+    path.strip_prefix("~").ok().and_then(|rest| Some(std::env::home_dir()?.join(rest))).unwrap_or(path)
 }
 
 /// The SDK panics on a certificate that it cannot parse. A system's bundle often has a few, so those are left out.

@@ -394,7 +394,12 @@ const TABLE: &[Row] = &[
         }
     }),
     ("enaMissing", Failed, Refuse, |s| s.world = |w| of_instance(w).ena = Some(false)),
-    ("enaMissing", Unknown, Warn, |s| s.world = |w| of_instance(w).ena = None),
+    ("enaMissing", Unknown, Warn, |s| {
+        s.world = |w| {
+            of_instance(w).ena = None;
+            of_type(w, "m6i.xlarge", |t| t.ena = None);
+        }
+    }),
     ("ebsOptimizedUnsupported", Failed, Refuse, |s| {
         s.world = |w| {
             of_instance(w).ebs_optimized = Some(true);

@@ -89,7 +89,10 @@ pub(super) fn boot_mode(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding
 }
 
 pub(super) fn ena(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
-    node.each_type(input, |t| match (t.details.ena.as_deref(), node.instance.details.ena) {
+    // EC2 omits the attribute where it is off. An instance whose current type requires ENA must have it.
+    let of_current_type = || Some(input.current_type(node.instance)?.details.ena.as_deref()? == "required");
+    let is_enabled = node.instance.details.ena.or_else(of_current_type);
+    node.each_type(input, |t| match (t.details.ena.as_deref(), is_enabled) {
         (None, _) => not_reported(format!("whether {} requires ENA", t.instance_type)),
         (Some("required"), Some(true)) => Finding::passed("enabled".into()),
         (Some("required"), Some(false)) => {
