@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# EXPERIMENTAL: upgrades EventStoreDB 24.10 to KurrentDB 26.0, on Debian and Ubuntu: --argument version=26.0.3
+# EXPERIMENTAL: upgrades EventStoreDB 24.10 to KurrentDB 26.0, on Debian and Ubuntu: --argument version=26.0.4
 #
 # KurrentDB has another package, unit, user and configuration file. The database stays in its directory.
 # The vendor's kurrent-lts repository must be configured on the node.
@@ -11,7 +11,7 @@ source "$(dirname "$0")/ssm.sh"
 # shellcheck disable=SC2034 # `job_on_node` reads the variables by name.
 version=${ESDB_ROLLOUT_ARGUMENT_VERSION:-} migrates=yes discard_unit_edits=${DISCARD_UNIT_EDITS:-no}
 [[ $version =~ ^26\.0\.[0-9]+$ ]] ||
-    refuse "expected a version of 26.0, such as --argument version=26.0.3, found '$version'"
+    refuse "expected a version of 26.0, such as --argument version=26.0.4, found '$version'"
 
 echo "warning: this script is experimental, and has not been tried with the vendor's packages" >&2
 job_on_node upgrade.sh version migrates discard_unit_edits

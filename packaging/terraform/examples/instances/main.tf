@@ -33,6 +33,7 @@ resource "aws_instance" "node" {
   private_ip             = each.value.private_ip
   vpc_security_group_ids = var.security_group_ids
 
+  # Terraform ignores a later change of `volume_size`. Grow each volume with `aws ec2 modify-volume`.
   ebs_block_device {
     device_name           = "/dev/sdf"
     volume_type           = "gp3"
@@ -51,7 +52,7 @@ resource "aws_instance" "node" {
     # and replaces them for a new image. The values still apply to instances that are created later.
     ignore_changes = [instance_type, ami, user_data, user_data_base64]
 
-    # A change to `subnet_id`, `private_ip` or `ebs_block_device` would replace all nodes at once.
+    # A change to `subnet_id` or `private_ip`, or another `ebs_block_device`, would replace all nodes at once.
     prevent_destroy = true
   }
 }
