@@ -184,7 +184,11 @@ impl Page {
         check(is_parked == is_blocked && series == wanted.collect(), &format!("the metrics: {series:?}"));
         if let Some(trouble) = &account.trouble {
             let report = read(&self.get(&format!("/api/updates/{}/report", rig.update)).await);
-            for part in [Some(&trouble.title), trouble.why.remedy.as_ref()].into_iter().flatten() {
+            // A step without a text replaces a remedy that only gives its command.
+            let command = account.problem().and_then(|problem| problem.command.as_ref());
+            let is_bare = account.status.steps.iter().any(|s| s.text.is_none() && s.command.as_ref() == command);
+            let advice = if is_bare { command } else { trouble.why.remedy.as_ref() };
+            for part in [Some(&trouble.title), advice].into_iter().flatten() {
                 check(report.contains(&part.to_lowercase().replace('`', "")), &format!("the report lacks: {part}"));
             }
         }
