@@ -1,14 +1,16 @@
-//! The operator of a cluster with lasting faults, who sees only what `status` shows. It runs the next command where
+//! The operator of a cluster with lasting faults, who sees only what `status` shows. It follows the steps where
 //! the world allows that, and otherwise cancels, rolls back or supersedes the update.
 
 use std::time::Duration;
 
 use esdb_rollout_core::aggregate::History;
 use esdb_rollout_sim::world::Random;
+use esdb_rollout_views::steps::Action;
 use esdb_rollout_views::trouble::Account;
 use serde_json::{Value, json};
 use uuid::Uuid;
 
+use crate::apply::Launch;
 use crate::invariants::Checker;
 use crate::operator::APPROVER;
 use crate::scenario::Scenario;
@@ -18,6 +20,9 @@ const REQUESTS: u128 = 2;
 
 /// How many next commands it runs for one update, before it concludes that they do not help.
 const COMMANDS_MAX: u32 = 12;
+
+/// The time that a rollback gets to clear the alert.
+const ROLLBACK_TIME: Duration = Duration::from_secs(90);
 
 /// The `why` of a command that the status advised.
 pub const ADVISED: &str = "advised";
@@ -31,6 +36,20 @@ pub struct Append {
     pub after: Option<u64>,
     pub kind: &'static str,
     pub data: Value,
+}
+
+/// How to start `apply` for an unfinished update that no process runs, unless the steps put a command before that.
+pub fn advised_launch(account: &Account, c: &mut Checker, now: Duration) -> Option<Launch> {
+    for step in &account.status.steps {
+        match step.action {
+            Action::Recover => return Some(Launch::Recover),
+            Action::Apply => return Some(Launch::Finish),
+            Action::Resume | Action::Approve { .. } => return None,
+            _ => {}
+        }
+    }
+    c.violation("advice", now, format!("no process runs the update, and no step starts one: {account}"));
+    None
 }
 
 pub struct OnCall {
@@ -65,7 +84,7 @@ impl OnCall {
         self.requests < REQUESTS
     }
 
-    /// Reads the status of the latest update. As in the CLI, `history` supplies the revision that `retry` refers to.
+    /// Reads the status of the latest update. `history` supplies only the revision that an append expects.
     pub fn attend(
         &mut self,
         account: &Account,
@@ -76,7 +95,7 @@ impl OnCall {
     ) -> Option<Append> {
         let (status, progress) = (&account.status, &account.progress);
         let has_alert = status.alerts().next().is_some();
-        if !has_ended && !has_alert && status.next_command().is_none() {
+        if !has_ended && !has_alert && status.steps.is_empty() {
             self.due = None;
             return None;
         }
@@ -90,26 +109,32 @@ impl OnCall {
         }
         let (update, state) = (progress.update.0, history.state());
         let append = |kind, data| Some(Append { update, after: state.last_revision().map(|last| last.0), kind, data });
-        let answer = |revision: Option<u64>| json!({ "answers": revision, "by": APPROVER, "why": ADVISED });
+        let answer = |revision: u64| json!({ "answers": revision, "by": APPROVER, "why": ADVISED });
         // Some operators prefer a rollback to the advice.
         let obeys = self.commands < COMMANDS_MAX && (self.has_rolled_back || self.random.percent(80));
-        if let Some(command) = status.next_command().filter(|_| obeys) {
-            let words: Vec<&str> = command.split(' ').collect();
-            self.commands += u32::from(words[0] == "esdb-rollout");
-            match words[..] {
-                ["esdb-rollout", "resume", _] => return append("ResumeRequested", json!({ "why": ADVISED })),
-                ["esdb-rollout", "retry", _] => {
-                    return append("RetryRequested", answer(state.parked_at.map(|at| at.0)));
+        // Every fault that can be repaired has been, so a remedy changes nothing.
+        let has_remedy = status.steps.iter().any(|step| step.action == Action::Remedy);
+        for step in status.steps.iter().filter(|_| obeys) {
+            let (kind, data) = match step.action {
+                Action::Resume => ("ResumeRequested", json!({ "why": ADVISED })),
+                Action::Retry { answers } => ("RetryRequested", answer(answers.0)),
+                Action::Approve { answers } => ("ApprovalGranted", answer(answers.0)),
+                Action::Rollback if !self.has_rolled_back => {
+                    (self.has_rolled_back, self.absence) = (true, ROLLBACK_TIME);
+                    ("RollbackRequested", json!({ "by": ON_CALL, "why": ADVISED }))
                 }
-                ["esdb-rollout", "approve", _, "--answers", at] => {
-                    return append("ApprovalGranted", answer(at.parse().ok()));
-                }
-                // `apply` is started again after each exit.
-                ["esdb-rollout", "apply", "--update", _] => return None,
+                // See `advised_launch`.
+                Action::Apply | Action::Recover if !has_remedy => return None,
+                Action::Apply | Action::Recover | Action::Remedy | Action::Rollback => continue,
                 // The instances that can be started are started anyway, so this one cannot.
-                ["aws", "ec2", "start-instances", ..] => {}
-                _ => c.violation("advice", now, format!("the operator cannot run `{command}`")),
-            }
+                Action::StartInstances => break,
+                Action::Resign | Action::StartWorker => {
+                    c.violation("advice", now, format!("the operator cannot take the step {step:?}"));
+                    break;
+                }
+            };
+            self.commands += 1;
+            return append(kind, data);
         }
         let is_blocked = has_alert || progress.paused;
         if !is_blocked || progress.cancelling {
@@ -117,8 +142,7 @@ impl OnCall {
         }
         match self.random.below(4) {
             0 | 1 if !std::mem::replace(&mut self.has_rolled_back, true) => {
-                // A rollback gets some time to clear the alert.
-                self.absence = Duration::from_secs(90);
+                self.absence = ROLLBACK_TIME;
                 append("RollbackRequested", json!({ "by": ON_CALL }))
             }
             2 if self.has_requests_left() => self.next_request(account, Some(update)),

@@ -27,7 +27,7 @@ use crate::bugs::Bug;
 use crate::invariants::{Checker, Entry, FREEZES, HolderAccess, SEEDS, START, Violation, who};
 use crate::lasting;
 use crate::maintenance::{Declared, Hooks};
-use crate::on_call::{Append, ON_CALL, OnCall};
+use crate::on_call::{Append, ON_CALL, OnCall, advised_launch};
 use crate::operator::{self, Responder};
 use crate::ports::{FaultyPorts, Shared, SteppedClock, WorkerProcess};
 use crate::preconditions::Hazard;
@@ -118,6 +118,9 @@ struct Play {
     superseding: u128,
     /// The number of stored requests of `on_call.rs`.
     on_call_requests: usize,
+    /// Whether only that operator starts `apply`, and how it has decided to start the next one.
+    follows_steps: bool,
+    advised_launch: Option<Launch>,
     commands: u32,
     /// Cloned by each command until it is written, so the reference count shows whether any is in flight.
     under_way: Arc<()>,
@@ -199,6 +202,8 @@ impl Play {
             update: Uuid::from_u128(0xabc0_0001),
             superseding: 0,
             on_call_requests: 0,
+            follows_steps: false,
+            advised_launch: None,
             commands: 0,
             under_way: Arc::default(),
             responder: Responder::default(),
@@ -330,6 +335,14 @@ impl Play {
     /// Lets the operator respond to the status. Returns whether the run is over.
     fn attend(&mut self, on_call: &mut OnCall, status: &StatusCheck) -> bool {
         let has_ended = self.ended();
+        // An `apply` on a member needs a second one, on another machine.
+        self.follows_steps = self.scenario.applies == self.scenario.workers
+            && self.scenario.on_a_node.is_none()
+            && self.shared.checker(|c| status.shows_the_only_open_update(c));
+        let is_unattended = self.follows_steps && self.workers.iter().all(|slot| slot.running.is_none());
+        let unattended = is_unattended.then(|| self.shared.observe(|_, w| status.unattended(w)));
+        self.advised_launch =
+            unattended.as_ref().and_then(|account| self.shared.observe(|c, w| advised_launch(account, c, w.now())));
         let (append, is_over) = self.shared.observe(|c, w| {
             let (account, history) = status.shown(w);
             let has_alert = account.status.alerts().next().is_some();
@@ -337,7 +350,8 @@ impl Play {
             // Between two updates, the status is still that of the first.
             let is_current = has_ended || c.active.is_some() && history.state().end.is_none();
             let may_act = is_current && !is_over && Arc::strong_count(&self.under_way) == 1;
-            (may_act.then(|| on_call.attend(&account, history, has_ended, c, w.now())).flatten(), is_over)
+            let account = unattended.as_ref().unwrap_or(&account);
+            (may_act.then(|| on_call.attend(account, history, has_ended, c, w.now())).flatten(), is_over)
         });
         if let Some(Append { update, after, kind, data }) = append {
             self.shared.note(format_args!("operator sends {kind} {data}"));
@@ -481,7 +495,8 @@ impl Play {
                 self.shared.checker(|c| c.worker_dies(now));
             }
             let Slot { running, comes_up, is_retired, .. } = &self.workers[i];
-            if running.is_none() && *comes_up <= now && !off && (self.healed || !is_retired) {
+            let is_wanted = !self.follows_steps || self.advised_launch.is_some();
+            if is_wanted && running.is_none() && *comes_up <= now && !off && (self.healed || !is_retired) {
                 self.workers[i].running = Some(self.spawn(i));
             }
         }
@@ -509,6 +524,7 @@ impl Play {
         }
         let launches = &mut self.scenario.launches;
         let launch = if self.healed || launches.is_empty() { Launch::Finish } else { launches.remove(0) };
+        let launch = self.advised_launch.take().unwrap_or(launch);
         self.shared.note(format_args!("{} starts as apply: {launch:?}", who(life.incarnation)));
         // `apply` runs the latest stored request, unless that has ended before the update that it supersedes.
         let update = self.shared.checker(|c| {

@@ -145,6 +145,17 @@ fn an_apply_that_times_out_while_it_listens_for_a_dead_worker_pauses_the_update(
 }
 
 #[test]
+fn the_steps_alone_lead_from_a_killed_apply_to_the_end_of_its_update() {
+    let mut s = Scenario { applies: 1, on_call_after: Some(Duration::ZERO), ..Scenario::calm(5) };
+    // The second call is the first stop.
+    s.planned = Some(Planned { site: Site::Call, at: 1, wrong: FaultKind::CrashAfter });
+    let played = play(&s, None);
+    let launches = played.trace.lines().filter_map(|line| Some(line.split_once("starts as apply: ")?.1));
+    assert_eq!(Vec::from_iter(launches.take(3)), ["Finish", "Recover", "Finish"], "{}", played.trace);
+    assert!(played.violations.is_empty(), "{}", played.excerpt());
+}
+
+#[test]
 fn a_restart_waiver_covers_only_restarts_from_before_the_update() {
     let new_cluster = Scenario { ran_before: Duration::from_secs(30), steered: true, ..Scenario::calm(5) };
     let waived = Scenario { waivers: vec!["voterRestarted"], heal_at: Duration::from_secs(600), ..new_cluster.clone() };

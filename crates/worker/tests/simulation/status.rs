@@ -63,7 +63,22 @@ impl StatusCheck {
 
     /// The status and the history, as of the last comparison.
     pub fn shown(&self, w: &World) -> (Account, &History) {
-        let heard = Heard::default().with_poll(self.history.state(), Some(&self.poll));
+        self.shown_with(Heard::default(), w)
+    }
+
+    /// The same once the last `apply` has exited.
+    pub fn unattended(&self, w: &World) -> Account {
+        self.shown_with(Heard::default().after_exit(), w).0
+    }
+
+    /// Whether it shows an update that has not ended, and no later request waits.
+    pub fn shows_the_only_open_update(&self, checker: &Checker) -> bool {
+        let open = checker.histories.iter().filter(|(_, history)| !history.iter().any(Entry::is_end));
+        self.history.state().end.is_none() && open.map(|(update, _)| *update).eq([self.update])
+    }
+
+    fn shown_with(&self, heard: Heard, w: &World) -> (Account, &History) {
+        let heard = heard.with_poll(self.history.state(), Some(&self.poll));
         (Account::in_history(UpdateId(self.update), &self.history, &heard, START + w.now()), &self.history)
     }
 
