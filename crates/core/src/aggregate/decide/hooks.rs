@@ -286,7 +286,9 @@ impl Deciding<'_> {
             return self.needs_cleanups(gates).then(|| self.hooks_are_missing(node, Hook::AfterNode.key()));
         }
         if let Some((at, found)) = after.failure() {
-            let is_exhausted = after.failures >= QUICK_ATTEMPTS;
+            // The operator may have repaired the hook before cancelling.
+            let has_a_last_attempt = self.state.cancelled.is_some() && !after.has_run_since_cancel;
+            let is_exhausted = after.failures >= QUICK_ATTEMPTS && !has_a_last_attempt;
             // Without `before_node` there is nothing to undo.
             if !self.has_hook(Hook::BeforeNode) || self.is_overridden(GateName::AfterNode) || gives_up && is_exhausted {
                 return skip(found);
@@ -294,7 +296,7 @@ impl Deciding<'_> {
             let gate = Some(GateName::AfterNode);
             // If the node lifecycle has its own reason to park, that takes precedence.
             let may_park = self.state.parked.is_none() || self.proposal.waiting().is_none();
-            let backs_off = self.backs_off(Hook::AfterNode, at, after);
+            let backs_off = !has_a_last_attempt && self.backs_off(Hook::AfterNode, at, after);
             if backs_off && is_exhausted && may_park && !self.is_parked(gate, Code::HOOK_FAILED) {
                 let remedy = format!(
                     "{node} may still be drained; fix the cause, and the update continues automatically; to continue without after_node: `esdb-rollout retry {}`",

@@ -40,6 +40,8 @@ pub(in crate::aggregate) struct HookCycle {
 pub(in crate::aggregate) struct HookAttempts {
     pub started: u32,
     pub failures: u32,
+    /// Whether an attempt has started since the update was cancelled.
+    pub has_run_since_cancel: bool,
     /// The attempt that has no outcome yet.
     pub open: Option<(IntentRecord, HookStarted)>,
     /// The latest outcome, and when this process first saw it.
@@ -76,6 +78,7 @@ impl HookState {
                 }
                 let Some(attempts) = self.cycle.as_mut().map(|cycle| cycle.attempts(e.hook)) else { return };
                 attempts.started = attempts.started.saturating_add(1);
+                attempts.has_run_since_cancel = state.cancelled.is_some();
                 attempts.open = Some((folded.intent_record(), e.clone()));
             }
             (_, Some(Extension::HookEnded(e))) if e.hook == Hook::AfterNode && e.outcome == Outcome::Succeeded => {
