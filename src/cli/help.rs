@@ -17,7 +17,7 @@ const GROUPS: [(&str, &[&str]); 5] = [
 fn everyday_options(command: &str) -> Option<&'static str> {
     match command {
         "plan" | "apply" | "start" => Some(
-            "cluster strategy target-type nodes run argument canary why output \
+            "cluster strategy target-type nodes run argument canary gates window why output \
              strict verbose yes update recover wait timeout",
         ),
         "rehearse" => Some("strategy target-type run nodes replicas fault kill-worker tls speed output"),

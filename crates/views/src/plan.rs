@@ -403,28 +403,25 @@ impl PlanView {
     }
 
     fn table(&self, wording: &Wording, verbose: bool) -> Vec<Vec<String>> {
-        let is_estimated = |s: &PlannedStep| s.already.is_none() && s.out_of_service_seconds.is_some();
-        let has_times = verbose || !wording.keeps_serving && self.steps.iter().any(is_estimated);
-        let titles =
-            ["STEP", "NODE", "ROLE", "INSTANCE", "TYPE"].into_iter().chain(has_times.then_some("OUT OF SERVICE"));
-        let more = ["ELECTIONS", "ZONE", "ADDRESS"].into_iter().filter(|_| verbose);
+        // Without `verbose`, a row fits 80 columns.
+        let titles = ["STEP", "NODE", "ROLE", "INSTANCE", "TYPE"].into_iter();
+        let more = ["OUT OF SERVICE", "ELECTIONS", "ZONE", "ADDRESS"].into_iter().filter(|_| verbose);
         let mut rows = vec![titles.chain(more).map(str::to_owned).collect::<Vec<_>>()];
         for (n, s) in self.steps.iter().enumerate() {
             let types = match &s.already {
                 Some(why) if verbose => format!("{} ({why})", s.from_type),
-                Some(_) if has_times => s.from_type.to_string(),
                 Some(_) => format!("{} (skipped)", s.from_type),
                 None if s.from_type == s.to_type => s.from_type.to_string(),
                 None => format!("{} → {}", s.from_type, s.to_type),
             };
             let mut row =
                 vec![(n + 1).to_string(), s.node.to_string(), s.role.to_string(), s.instance.to_string(), types];
-            row.extend(has_times.then(|| match &s.already {
-                Some(_) => "skipped".into(),
-                None if wording.keeps_serving => "no".into(),
-                None => about(s.out_of_service_seconds),
-            }));
             if verbose {
+                row.push(match &s.already {
+                    Some(_) => "skipped".into(),
+                    None if wording.keeps_serving => "no".into(),
+                    None => about(s.out_of_service_seconds),
+                });
                 let zone = s.zone.clone().unwrap_or_else(|| "?".into());
                 row.extend([s.elections.to_string(), zone, s.address.to_string()]);
             }
