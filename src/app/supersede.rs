@@ -1,4 +1,4 @@
-//! Checks a superseding request before it is submitted. A worker cancels the old update first, and plans afterwards.
+//! Checks a request that a worker plans only later, when the superseded update is cancelled or the start time has come.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,14 +8,19 @@ use crate::app::request::Submission;
 use crate::app::validation::KnownCommands;
 use crate::domain::reason;
 use crate::ports::{Clock, EventLog};
-use crate::update::event::Reason;
+use crate::update::event::{Reason, UpdateRequested};
 use crate::update::plan::{GROUP_CHECK, Theme, Waiver, find};
 use crate::worker::{ClusterHandle, Neighbours, Preview, preview_within};
 
 /// Enough for one survey of a cluster in which a node hangs.
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Returns the reasons for which the request will be rejected however the old update ends.
+/// Whether a worker would reject the request too late for its author to correct it.
+pub(crate) fn is_planned_later(request: &UpdateRequested, clock: &dyn Clock) -> bool {
+    request.supersedes.is_some() || request.not_before > Some(clock.wall())
+}
+
+/// Returns the reasons for which the request will be rejected whenever it is planned.
 ///
 /// # Errors
 /// Describes why the cluster could not be surveyed from here.
@@ -42,7 +47,7 @@ pub(crate) async fn lasting_refusals(
     }
 }
 
-/// Whether a refusal depends neither on the old update's progress, nor on the permissions and policy of this process.
+/// Whether a refusal depends neither on an update's progress, nor on the permissions and policy of this process.
 fn is_lasting(reason: &Reason) -> bool {
     match reason.code.as_str() {
         reason::UNKNOWN_NODE

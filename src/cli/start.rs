@@ -10,7 +10,7 @@ use crate::app::admissions::{queue_wait, supersede_wait};
 use crate::app::failure::Failure;
 use crate::app::request::Submission;
 use crate::app::start::{await_response, rejection, submit};
-use crate::app::supersede::lasting_refusals;
+use crate::app::supersede::{is_planned_later, lasting_refusals};
 use crate::app::tracked::Tracked;
 use crate::app::validation::{KnownCommands, validate};
 use crate::app::waiting_requests::is_initialized;
@@ -52,8 +52,10 @@ Without --wait, the command waits up to 10 s for the worker's response. It exits
 request, for example because the cluster has another active update.
 
 A cluster runs one update at a time. To replace the active update, use --supersede ID. That update ends first, as with
-`cancel`, and then the new one starts. If this machine can reach the nodes and EC2, an unsuitable type or instance is
-refused before that.
+`cancel`, and then the new one starts.
+
+With --supersede or --not-before, an unsuitable type or instance is refused at once, if this machine can reach the
+nodes and EC2.
 
 {FROM_HELP}
 
@@ -89,7 +91,7 @@ pub struct StartArgs {
 }
 
 /// Validates and submits the request, then follows it or reports the worker's response. `connect` gives access to
-/// the cluster, which only a superseding request needs.
+/// the cluster, which only a superseding or scheduled request needs.
 pub(super) async fn execute<Access: Future<Output = Result<(ClusterHandle, Arc<dyn Clock>), String>>>(
     args: StartArgs,
     operation: &TaskArgs,
@@ -104,16 +106,18 @@ pub(super) async fn execute<Access: Future<Output = Result<(ClusterHandle, Arc<d
     commands.narrow_waivers(&mut submission);
     refuse_if_invalid(&submission, &spec, &commands, log, clock).await?;
     let cluster = submission.request.cluster.clone();
-    if let Some(old) = submission.request.supersedes {
+    if is_planned_later(&submission.request, clock) {
+        let risk = match submission.request.supersedes {
+            Some(old) => format!("update {old} ends even if it is rejected"),
+            None => "it may be rejected at its start time, so run `plan` with the same options".to_owned(),
+        };
         let checked = match connect(cluster.clone()).await {
             Ok((handle, clock)) => lasting_refusals(&submission, &spec, &commands, &handle, log, &clock).await,
             Err(error) => Err(error),
         };
         match checked {
             Ok(reasons) => refuse(&reasons)?,
-            Err(error) => note(&plain(&format!(
-                "the request was not checked against the cluster ({error}); update {old} ends even if it is rejected"
-            ))),
+            Err(error) => note(&plain(&format!("the request was not checked against the cluster ({error}); {risk}"))),
         }
     }
     if !config.clusters.is_empty() && !config.clusters.contains_key(&cluster) {

@@ -22,7 +22,7 @@ use crate::app::failure::Failure;
 use crate::app::follow_up::FollowUp;
 use crate::app::request::{Submission, UniqueFields, finalize, from_document, parse_waiver};
 use crate::app::start::{await_response, encode_request, rejection};
-use crate::app::supersede::lasting_refusals;
+use crate::app::supersede::{is_planned_later, lasting_refusals};
 use crate::app::tracked::Tracked;
 use crate::app::validation::validate;
 use crate::config::Config;
@@ -115,12 +115,12 @@ pub(super) async fn start(
     }
     let mut reasons = validate(&submission, &spec, &server.commands, &*server.log, &*server.clock).await;
     if reasons.is_empty()
-        && submission.request.supersedes.is_some()
+        && is_planned_later(&submission.request, &*server.clock)
         && let Some(handle) = server.handles.get(cluster)
     {
         match lasting_refusals(&submission, &spec, &server.commands, handle, &*server.log, &server.clock).await {
             Ok(found) => reasons = found,
-            Err(error) => tracing::warn!(%error, "a superseding request was not checked against the cluster"),
+            Err(error) => tracing::warn!(%error, "a request was not checked against the cluster"),
         }
     }
     if !reasons.is_empty() {
