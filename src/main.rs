@@ -11,7 +11,7 @@ fn main() -> ExitCode {
     use esdb_rollout::exit::Exit;
 
     #[cfg(all(feature = "esdb", feature = "ec2"))]
-    let work = esdb_rollout::cli::wire::program();
+    let work = esdb_rollout::cli::wire::interactive_program();
     #[cfg(not(all(feature = "esdb", feature = "ec2")))]
     let work = esdb_rollout::cli::first_look::FirstLook::read().run();
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {

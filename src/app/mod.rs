@@ -17,6 +17,7 @@ pub(crate) mod names;
 pub(crate) mod plan;
 pub(crate) mod poll;
 pub(crate) mod request;
+pub(crate) mod request_differences;
 pub(crate) mod sizes;
 pub(crate) mod start;
 pub(crate) mod steer;

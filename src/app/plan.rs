@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::aggregate::{Operation, Spec};
 use crate::app::request::Submission;
 use crate::app::sizes;
-use crate::app::unfinished::{is_same_request, unfinished_update};
+use crate::app::unfinished::{is_same_request, only_needs_to_end, unfinished_update};
 use crate::app::validation::KnownCommands;
 use crate::domain::reason::{self, Code};
 use crate::ports::{Clock, EventLog};
@@ -36,6 +36,12 @@ pub(crate) async fn make_plan(
     let (mut refused, now) = (preview.refused, clock.wall());
     if let Some(busy) = refused.iter_mut().find(|reason| reason.code == reason::CLUSTER_BUSY) {
         match unfinished_update(log, &**clock, name).await {
+            Ok(Some(old)) if only_needs_to_end(&old) => {
+                busy.remedy = format!(
+                    "update {0} is cancelled; without a standing worker, finish that: `esdb-rollout apply --update {0}`",
+                    old.update
+                );
+            }
             Ok(Some(same)) if is_same_request(&same, request, spec.spec()) => {
                 let (update, is_scavenge) = (same.update, matches!(spec.operation(), Operation::Scavenge(_)));
                 let then = if is_scavenge { ", and then run a new scavenge" } else { "" };

@@ -89,16 +89,19 @@ pub(crate) fn recover_command(cluster: &ClusterName) -> String {
     format!("esdb-rollout apply --recover --cluster {}", quoted(cluster.as_str()))
 }
 
-/// Whether an update does what `request` and `spec` ask for, or retries that. The requester, the reason and the plan
-/// digest may differ, because they change between two runs of the same command.
+/// Whether an update is cancelled and has no node out of service, so that only its cleanups remain.
+pub(crate) fn only_needs_to_end(tracked: &Tracked) -> bool {
+    let state = tracked.state();
+    state.cancelled.is_some() && state.holder.is_some() && !tracked.history.update().node_is_out_of_service()
+}
+
+/// A request without the fields that change between two runs of the same command.
+pub(super) fn comparable(request: &UpdateRequested) -> UpdateRequested {
+    UpdateRequested { by: None, why: None, plan_digest: None, resumes: None, ..request.clone() }
+}
+
+/// Whether an update does what `request` and `spec` ask for, or retries that.
 pub(crate) fn is_same_request(tracked: &Tracked, request: &UpdateRequested, spec: &Spec) -> bool {
-    let comparable = |request: &UpdateRequested| UpdateRequested {
-        by: None,
-        why: None,
-        plan_digest: None,
-        resumes: None,
-        ..request.clone()
-    };
     tracked.history.update().spec() == spec
         && tracked.history.update().request_mistakes().is_empty()
         && tracked.state().request.as_ref().is_some_and(|stored| comparable(stored) == comparable(request))

@@ -45,6 +45,14 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Interval between polls for the response.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
+/// The paragraph in the help of each command that can run its update.
+macro_rules! offer_help {
+    () => {
+        "At a keyboard, with `standing_worker = false`, it offers to run the update if no other process does. The exit
+code is then that of `apply`, or 0 for a finished cancellation or rollback."
+    };
+}
+
 /// The requester and the reason, which are recorded with a command.
 #[derive(Args, Clone, Debug, Default)]
 pub struct ByAndWhy {
@@ -75,15 +83,17 @@ pub struct PauseArgs {
 
 /// Options of `cancel`.
 #[derive(Args, Debug)]
-#[command(after_help = "\
+#[command(after_help = concat!("\
 Prints the command's revision to a pipe, and returns without waiting. The update ends once its current node is back; use
 `watch` to follow it. Exits with code 3 if the update has already ended.
 
 To replace an update with another, use `start --supersede ID` instead. If you cancel a superseding request, the update
 that it was to replace still ends.
 
+", offer_help!(), "
+
 Example:
-  esdb-rollout cancel ID --why 'the wrong type'")]
+  esdb-rollout cancel ID --why 'the wrong type'"))]
 pub struct CancelArgs {
     /// Update ID
     #[arg(value_name = "ID", value_parser = update_id)]
@@ -95,16 +105,18 @@ pub struct CancelArgs {
 
 /// Options of `resume`.
 #[derive(Args, Debug)]
-#[command(after_help = "\
+#[command(after_help = concat!("\
 Prints the command's revision to a pipe, and waits up to 10 s for the worker's response. Exits with code 3 if the worker
 rejects the command.
 
 --after-failures takes no ID. Workers that run with --stop-after-failures start no new updates after that many
 consecutive failures. Use this option to confirm that you have reviewed the failures.
 
+", offer_help!(), "
+
 Examples:
   esdb-rollout resume ID
-  esdb-rollout resume --after-failures --why 'the image was broken'")]
+  esdb-rollout resume --after-failures --why 'the image was broken'"))]
 pub struct ResumeArgs {
     /// Update ID
     #[arg(value_name = "ID", value_parser = update_id, required_unless_present = "after_failures")]
@@ -119,16 +131,20 @@ pub struct ResumeArgs {
 
 /// Options of `approve`.
 #[derive(Args, Debug)]
-#[command(after_help = "\
+#[command(after_help = concat!("\
 `status` shows the pending approval and the command that grants it. --answers identifies the approval request by its
-revision, so that you approve only what you have reviewed. Without --answers, nothing is approved: the full command is
-printed, and the exit code is 2.
+revision, so that you approve only what you have reviewed. At a keyboard, you can omit it: the command shows what it
+would approve, and asks. Otherwise, and always at the gate dataUnknown, nothing is approved without it: the full
+command is printed, and the exit code is 2.
 
 Prints the command's revision to a pipe, and waits up to 10 s for the worker's response. Exits with code 3 if the worker
 rejects the command.
 
-Example:
-  esdb-rollout approve ID --answers 42")]
+", offer_help!(), "
+
+Examples:
+  esdb-rollout approve
+  esdb-rollout approve ID --answers 42"))]
 pub struct ApproveArgs {
     /// Update ID
     #[arg(value_name = "ID", value_parser = update_id)]
@@ -143,7 +159,7 @@ pub struct ApproveArgs {
 
 /// Pauses an update.
 pub async fn pause(args: PauseArgs, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
-    steer(&Tracked::read(log, clock, args.id).await?, SteeringCommand::Pause, None, args.asked, log, clock).await
+    store(args.id, SteeringCommand::Pause, None, args.asked, log, clock).await.and(Ok(Exit::Completed))
 }
 
 /// Resumes a paused update, or allows workers to start new updates after consecutive failures.
@@ -155,12 +171,12 @@ pub async fn resume(args: ResumeArgs, log: &dyn EventLog, clock: &dyn Clock) -> 
         note("workers can start new updates again");
         return Ok(Exit::Completed);
     };
-    steer(&Tracked::read(log, clock, id).await?, SteeringCommand::Resume, None, args.asked, log, clock).await
+    store(id, SteeringCommand::Resume, None, args.asked, log, clock).await.and(Ok(Exit::Completed))
 }
 
 /// Cancels an update.
 pub async fn cancel(args: CancelArgs, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
-    steer(&Tracked::read(log, clock, args.id).await?, SteeringCommand::Cancel, None, args.asked, log, clock).await
+    store(args.id, SteeringCommand::Cancel, None, args.asked, log, clock).await.and(Ok(Exit::Completed))
 }
 
 /// Prints a command's revision for scripts.
@@ -232,7 +248,8 @@ fn without_its_worker(tracked: &Tracked, heard: &Heard, clock: &dyn Clock) -> Op
 }
 
 /// The text after the options in the help of `retry`.
-pub(super) const RETRY_HELP: &str = "\
+pub(super) const RETRY_HELP: &str = concat!(
+    "\
 If the update is parked, the failed step is retried. If it is waiting after a failure (`--on-failure hold`), the
 failed node is updated again. Prints the command's revision to a pipe, and waits up to 10 s for the worker's response.
 Exits with code 3 if the worker rejects the command.
@@ -240,11 +257,16 @@ Exits with code 3 if the worker rejects the command.
 If the update has ended, starts a new update with the same request and prints its id. Nodes that are already updated
 are skipped, except in a scavenge. Exits with code 3 if that would overwrite a later resize.
 
+",
+    offer_help!(),
+    "
+
 Example:
-  esdb-rollout retry ID --why 'quota raised'";
+  esdb-rollout retry ID --why 'quota raised'"
+);
 
 /// The text after the options in the help of `rollback`.
-pub(super) const ROLLBACK_HELP: &str = "\
+pub(super) const ROLLBACK_HELP: &str = concat!("\
 If the update is running, each updated node returns to its previous type, one at a time and with the same safety
 checks. The update then ends as cancelled. Prints the command's revision to a pipe, and waits up to 10 s for the worker's
 response. Exits with code 3 if the worker rejects the command.
@@ -255,14 +277,17 @@ update's id is printed.
 
 If the update has ended, starts a new update to the previous types and prints its id. The new update keeps
 --hold-capacity and --max-write-gap, and a change freeze does not block it. Exits with code 3 if that would overwrite
-a later resize.
+a later resize. At a keyboard, with one configured cluster, you can omit the ID of the latest resize: the command shows
+each node's types, and asks.
 
 A restart, reboot, command or scavenge cannot be undone. For these, `rollback` cancels the update and lists the nodes
 that stay changed. It exits with code 3 if the update has already ended.
 
+", offer_help!(), "
+
 Examples:
   esdb-rollout rollback ID --why 'slower than before'
-  esdb-rollout rollback ID --in-window";
+  esdb-rollout rollback ID --in-window");
 
 /// Options of `retry` and `rollback`.
 #[derive(Args, Debug)]
@@ -286,17 +311,25 @@ pub struct RollbackArgs {
 
 /// Retries the step at which an update is waiting. If the update has ended, starts a new one with the same request.
 pub async fn retry(args: AgainArgs, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
-    let tracked = Tracked::read(log, clock, args.id).await?;
+    store_retry(args.id, args.asked, log, clock).await.and(Ok(Exit::Completed))
+}
+
+/// Like [`retry`]. Returns the update that carries it out.
+pub(super) async fn store_retry(
+    id: UpdateId,
+    asked: ByAndWhy,
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+) -> Result<UpdateId, Failure> {
+    let tracked = Tracked::read(log, clock, id).await?;
     let state = tracked.state();
     if state.end.is_none() && state.cancelled.is_some() {
         return Err(Failure::refused(format!(
-            "update {} is being cancelled, and ends {}; check its status: esdb-rollout status {}",
-            args.id,
-            when_it_ends(state),
-            args.id
+            "update {id} is being cancelled, and ends {}; check its status: esdb-rollout status {id}",
+            when_it_ends(state)
         )));
     }
-    steer(&tracked, SteeringCommand::Retry, retryable_revision(state), args.asked, log, clock).await
+    steer(&tracked, SteeringCommand::Retry, retryable_revision(state), asked, log, clock).await
 }
 
 /// Rolls back an update, immediately or in its maintenance window. If the update has ended, starts a new one to do so.
@@ -306,10 +339,21 @@ pub async fn rollback_when(
     log: &dyn EventLog,
     clock: &dyn Clock,
 ) -> Result<Exit, Failure> {
-    let tracked = Tracked::read(log, clock, args.id).await?;
-    let (id, update, state) = (args.id, tracked.history.update(), tracked.state());
+    store_rollback(args.id, args.asked, when, log, clock).await.and(Ok(Exit::Completed))
+}
+
+/// Like [`rollback_when`]. Returns the update that carries it out.
+pub(super) async fn store_rollback(
+    id: UpdateId,
+    asked: ByAndWhy,
+    when: RollbackArgs,
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+) -> Result<UpdateId, Failure> {
+    let tracked = Tracked::read(log, clock, id).await?;
+    let (update, state) = (tracked.history.update(), tracked.state());
     if when.in_window {
-        let ByAndWhy { by, why } = args.asked;
+        let ByAndWhy { by, why } = asked;
         return start_follow_up(&tracked, rollback_request_in_window(update, id, by, why)?, log, clock).await;
     }
     let window = state.request.as_ref().and_then(|request| request.window.as_ref());
@@ -319,10 +363,23 @@ pub async fn rollback_when(
             "{closed}; the rollback ignores the window and stops nodes now. With --in-window it would have waited"
         ));
     }
-    steer(&tracked, SteeringCommand::Rollback, None, args.asked, log, clock).await
+    steer(&tracked, SteeringCommand::Rollback, None, asked, log, clock).await
 }
 
-/// Applies `command`, by appending an event or by requesting a follow-up update, and reports the result.
+/// Reads an update, and applies `command` to it.
+pub(super) async fn store(
+    id: UpdateId,
+    command: SteeringCommand,
+    answers: Option<Revision>,
+    asked: ByAndWhy,
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+) -> Result<UpdateId, Failure> {
+    steer(&Tracked::read(log, clock, id).await?, command, answers, asked, log, clock).await
+}
+
+/// Applies `command`, by appending an event or by requesting a follow-up update, and reports the result. Returns the
+/// update that carries it out.
 async fn steer(
     tracked: &Tracked,
     command: SteeringCommand,
@@ -330,12 +387,14 @@ async fn steer(
     ByAndWhy { by, why }: ByAndWhy,
     log: &dyn EventLog,
     clock: &dyn Clock,
-) -> Result<Exit, Failure> {
+) -> Result<UpdateId, Failure> {
     let id = tracked.update;
     let action = action_for(id, tracked.history.update(), command, answers, by, why);
     match action.map_err(|error| explain(error, command, tracked))? {
-        SteeringAction::Append(event) if command == SteeringCommand::Cancel => send_cancel(id, event, log, clock).await,
-        SteeringAction::Append(event) => send(id, event, log, clock).await,
+        SteeringAction::Append(event) if command == SteeringCommand::Cancel => {
+            send_cancel(id, event, log, clock).await.and(Ok(id))
+        }
+        SteeringAction::Append(event) => send(id, event, log, clock).await.and(Ok(id)),
         SteeringAction::Start(follow_up) => start_follow_up(tracked, follow_up, log, clock).await,
     }
 }
@@ -363,12 +422,12 @@ fn explain(error: SteeringError, command: SteeringCommand, tracked: &Tracked) ->
     }
 }
 
-async fn start_follow_up(
+pub(super) async fn start_follow_up(
     earlier: &Tracked,
     follow_up: FollowUp,
     log: &dyn EventLog,
     clock: &dyn Clock,
-) -> Result<Exit, Failure> {
+) -> Result<UpdateId, Failure> {
     let (submission, spec) = follow_up.into_parts(earlier, log, clock).await?;
     let (of, request) = (earlier.update, &submission.request);
     let summary = match request.supersedes {
@@ -384,13 +443,14 @@ async fn start_follow_up(
     } else {
         report_response(log, clock, &Config::default(), update).await?;
     }
-    Ok(Exit::Completed)
+    Ok(update)
 }
 
 /// Grants an approval.
 pub async fn approve(args: ApproveArgs, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
-    let tracked = Tracked::read(log, clock, args.id).await?;
-    steer(&tracked, SteeringCommand::Approve, args.answers.map(Revision), args.asked, log, clock).await
+    store(args.id, SteeringCommand::Approve, args.answers.map(Revision), args.asked, log, clock)
+        .await
+        .and(Ok(Exit::Completed))
 }
 
 /// Appends a command, prints its revision, and waits for the worker's response.
@@ -477,7 +537,7 @@ fn confirmation(update: UpdateId, folded: &Update, command: &Event) -> String {
     match command {
         Event::RollbackRequested(_) => match irreversibility_notice(folded) {
             Some(notice) => format!("{notice}. The update is to be cancelled instead, {}", when_cancelled(folded)),
-            None => "rolling back: updated nodes return to their previous type, then the update ends".to_owned(),
+            None => "rollback requested; updated nodes return to their previous type, then the update ends".to_owned(),
         },
         Event::RetryRequested(_)
             if folded.spec().operation.is_reversible()

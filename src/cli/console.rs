@@ -1,5 +1,5 @@
 //! Writes to stdout and stderr. While the console is detached, a thread does the writing, so that a terminal or pipe
-//! that is not read never blocks the caller. Messages on stderr appear above the live lines, if there are any.
+//! that is not read never blocks the caller. Messages on stderr appear above the live lines or the prompt.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -45,6 +45,13 @@ fn detached() -> MutexGuard<'static, Option<Queues>> {
 
 /// The live lines at the bottom of the terminal. Every access may block, so it goes through [`on_stderr`].
 static LIVE: Mutex<Option<ProgressBar>> = Mutex::new(None);
+
+/// The prompt that waits for an answer on the terminal's last line. It is accessed like [`LIVE`].
+static PROMPT: Mutex<Option<String>> = Mutex::new(None);
+
+fn prompt() -> MutexGuard<'static, Option<String>> {
+    PROMPT.lock().unwrap_or_else(PoisonError::into_inner)
+}
 
 static IS_CAPTURED: AtomicBool = AtomicBool::new(false);
 
@@ -145,12 +152,45 @@ pub(super) fn write_stderr(bytes: Vec<u8>) {
         return;
     }
     on_stderr(MAX_MESSAGES, move |live| {
+        let bytes = match &*prompt() {
+            Some(text) => [b"\r", " ".repeat(text.len()).as_bytes(), b"\r", &bytes, text.as_bytes()].concat(),
+            None => bytes,
+        };
         let write = || drop(io::stderr().lock().write_all(&bytes));
         match live {
             Some(live) => live.suspend(write),
             None => write(),
         }
     });
+}
+
+/// A prompt that stays below all messages until it is dropped.
+pub(super) struct Prompt {
+    /// Whether the user's answer has ended the prompt's line.
+    pub is_answered: bool,
+}
+
+impl Prompt {
+    /// Calls `prepare` just before the prompt appears, which a blocked terminal can delay.
+    pub fn show(text: String, prepare: impl FnOnce() + Send + 'static) -> Self {
+        on_stderr(usize::MAX, move |_| {
+            drop(io::stderr().write_all(b"\n"));
+            prepare();
+            drop(io::stderr().write_all(text.as_bytes()));
+            *prompt() = Some(text);
+        });
+        Self { is_answered: false }
+    }
+}
+
+impl Drop for Prompt {
+    fn drop(&mut self) {
+        let end = if self.is_answered { "" } else { "\n" };
+        on_stderr(usize::MAX, move |_| {
+            *prompt() = None;
+            drop(io::stderr().write_all(end.as_bytes()));
+        });
+    }
 }
 
 /// Replaces the live lines.

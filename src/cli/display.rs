@@ -4,14 +4,18 @@ use std::io::IsTerminal;
 
 use indicatif::ProgressDrawTarget;
 
+use crate::app::tracked::Tracked;
 use crate::cli::failure::Failure;
 use crate::cli::{Output, console, note, print, terminal};
+use crate::domain::reason;
 use crate::update::event::NodeResult;
+use crate::update::state::State;
 use crate::views::notice::{Notice, Severity};
 use crate::views::plain;
 use crate::views::timeline::Line;
 use crate::views::trouble::Account;
 use crate::views::update_notices::OUTAGE;
+use crate::views::why::held_by_a_person;
 
 #[derive(Clone, Copy)]
 pub(super) enum UpdateDisplay {
@@ -62,12 +66,28 @@ fn live_text(account: &Account, now: jiff::Timestamp) -> String {
         (None, Some(why)) if progress.stuck || why.remedy.is_some() => vec![why.progress()],
         (None, why) => why.iter().map(|why| why.sentence()).collect(),
     };
-    // The other informational notices can wait for the final status.
-    let is_news = |notice: &&Notice| {
-        notice.severity != Severity::Info || notice.code == OUTAGE || notice.code.starts_with("canary")
-    };
     let is_repeated = |notice: &&Notice| problem.is_some() && notice.severity == Severity::Alert;
     let notices = status.notices.iter().filter(is_news).filter(|n| !is_repeated(n)).map(|notice| notice.advice(now));
+    progress_text(account, failure.chain(step).chain(notices))
+}
+
+/// What a user should see before approving: the notices, the nodes and the gate.
+pub(super) fn approval_text(tracked: &Tracked, account: &Account, now: jiff::Timestamp) -> String {
+    let notices = account.status.notices.iter().filter(is_news).filter(|n| n.code != reason::APPROVAL_AWAITED);
+    let gate = held_by_a_person(tracked.update, &State { paused: None, ..tracked.state().clone() });
+    let line = |notice: &Notice| if notice.code == reason::PAUSED { notice.message.clone() } else { notice.line(now) };
+    let progress = progress_text(account, notices.map(line));
+    format!("{progress}\n{}", plain(&gate.map(|why| why.sentence()).unwrap_or_default()))
+}
+
+/// The other informational notices can wait for the final status.
+fn is_news(notice: &&Notice) -> bool {
+    notice.severity != Severity::Info || notice.code == OUTAGE || notice.code.starts_with("canary")
+}
+
+/// A headline, the `details`, and one line per node.
+fn progress_text(account: &Account, details: impl Iterator<Item = String>) -> String {
+    let progress = &account.progress;
     let width = progress.nodes.iter().map(|node| node.name.as_str().chars().count()).max().unwrap_or_default();
     // The recorded roles are outdated after an election.
     let has_new_roles = progress.elections > 0 || progress.spec.as_ref().is_some_and(|spec| spec.canary.is_some());
@@ -85,6 +105,6 @@ fn live_text(account: &Account, now: jiff::Timestamp) -> String {
         format!("{mark} {:<width$}  {line}{}", node.name.as_str(), if is_down { "  DOWN" } else { "" })
     });
     let writes = progress.writes_warning.iter().map(|warning| format!("WARNING: {warning}"));
-    let lines = [progress.headline()].into_iter().chain(failure).chain(step).chain(notices).chain(writes).chain(nodes);
+    let lines = [progress.headline()].into_iter().chain(details).chain(writes).chain(nodes);
     lines.map(|line| plain(&line)).collect::<Vec<_>>().join("\n  ")
 }

@@ -16,6 +16,8 @@ mod compat;
 #[cfg(all(feature = "esdb", feature = "ec2"))]
 mod completions;
 mod console;
+#[cfg(all(feature = "esdb", feature = "ec2"))]
+mod control;
 mod display;
 #[cfg(all(feature = "esdb", feature = "ec2"))]
 mod doctor;
@@ -31,6 +33,7 @@ pub mod heard;
 mod help;
 pub mod history;
 pub mod init;
+mod keyboard;
 pub mod list;
 #[cfg(feature = "store")]
 pub mod log_lines;

@@ -13,7 +13,9 @@ use crate::cli::certificate::PROBE_CANNOT_CONNECT;
 use crate::cli::cluster_polls::ClusterPolls;
 use crate::cli::command_line::{CliCommand, CommandLine};
 pub use crate::cli::compat::entry_points::{assemble, run_cli as run, run_today};
+use crate::cli::control::{Accepted, Control, is_control};
 use crate::cli::failure::Failure;
+use crate::cli::keyboard::Keyboard;
 use crate::cli::worker::LogFormat;
 use crate::cli::{
     admin_commands, apply, cluster_or_only, command, completions, console, doctor, first_write, freeze, fresh_id,
@@ -45,15 +47,26 @@ const NOTIFY_FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 /// Parses the process's arguments, and returns a future that runs the subcommand. On `--help` or a usage error, prints
 /// the message and exits.
 pub fn program() -> impl Future<Output = Result<Exit, Failure>> {
-    execute(CommandLine::read())
+    execute(CommandLine::read(), None)
+}
+
+/// Like [`program`], with the questions that only a person at a terminal gets.
+#[doc(hidden)]
+pub fn interactive_program() -> impl Future<Output = Result<Exit, Failure>> {
+    execute(CommandLine::read(), Keyboard::detect())
 }
 
 /// Runs a subcommand.
-pub(super) async fn execute(CommandLine { mut global, mut command, short_id }: CommandLine) -> Result<Exit, Failure> {
+pub(super) async fn execute(
+    CommandLine { mut global, mut command, short_id }: CommandLine,
+    keyboard: Option<Keyboard>,
+) -> Result<Exit, Failure> {
+    let control_keyboard = keyboard.as_ref().filter(|_| is_control(&command));
     match &command {
         CliCommand::Worker { args, .. } => log_lines::begin(args.log_format, log_lines::OF_WORKERS)?,
         CliCommand::Apply(_) => log_lines::begin(LogFormat::Text, log_lines::OF_APPLY)?,
         CliCommand::Sim { .. } => log_lines::begin(LogFormat::Text, "warn")?,
+        _ if control_keyboard.is_some() => log_lines::begin(LogFormat::Text, log_lines::OF_APPLY)?,
         _ => log_lines::begin(LogFormat::Text, log_lines::OF_COMMANDS)?,
     }
     // `setup` writes its own file, and a second worker must not start by accident.
@@ -73,6 +86,13 @@ pub(super) async fn execute(CommandLine { mut global, mut command, short_id }: C
     // The connection is opened lazily, because some subcommands do not need it.
     let connection = OnceCell::new();
     let log = || connection.get_or_try_init(|| async { store(config, "esdb-rollout") });
+    if let Some(keyboard) = control_keyboard {
+        let control = Control { keyboard, settings: &settings, log: log().await?, clock: &clock };
+        return match Box::pin(control.execute(command, short_id)).await? {
+            Some(accepted) => detached(run_accepted(accepted, &settings, keyboard, clock)).await,
+            None => Ok(Exit::Completed),
+        };
+    }
     if let Some(short_id) = short_id.or_else(|| named::implied(&command, config)) {
         named::resolve(&mut command, short_id.find(config, log().await?, &clock).await?);
     }
@@ -95,10 +115,8 @@ pub(super) async fn execute(CommandLine { mut global, mut command, short_id }: C
             start::execute(args, &operation, &settings, |name| connect(name, &settings), log().await?, &clock).await
         }
         CliCommand::Apply(args) => {
-            console::detach().map_err(Failure::other)?;
-            let exit = run_apply(&args, &settings, clock).await;
-            console::attach().await;
-            exit
+            let adapters = foreground_worker(&args, &settings, clock).await?;
+            detached(run_apply(&args, &settings, keyboard, adapters)).await
         }
         CliCommand::Status(args) => status::execute(args, config, Some(&settings), log().await?, &clock).await,
         CliCommand::Watch(args) => watch::execute(args, &polls, log().await?).await,
@@ -211,8 +229,42 @@ async fn run_worker(
     ended
 }
 
-async fn run_apply(args: &apply::ApplyArgs, settings: &Settings, clock: SystemClock) -> Result<Exit, Failure> {
-    let config = &settings.config;
+/// Runs an update while another thread writes the output.
+async fn detached(running: impl Future<Output = Result<Exit, Failure>>) -> Result<Exit, Failure> {
+    console::detach().map_err(Failure::other)?;
+    let exit = running.await;
+    console::attach().await;
+    exit
+}
+
+/// Runs the update of a control command. Without working AWS credentials, it takes no lease.
+async fn run_accepted(
+    Accepted { update, cluster, asked }: Accepted,
+    settings: &Settings,
+    keyboard: &Keyboard,
+    clock: SystemClock,
+) -> Result<Exit, Failure> {
+    let prepare = async {
+        let args = apply::ApplyArgs::offered(update, asked).map_err(Failure::usage)?;
+        let (worker, fleets) = foreground_worker(&args, settings, clock).await?;
+        if let Some(fleet) = fleets.get(&cluster) {
+            load_credentials(fleet).await;
+            fleet.check_credentials().await.map_err(fleet_failure)?;
+        }
+        Ok((args, (worker, fleets)))
+    };
+    let (args, adapters) = prepare.await.map_err(|failure: Failure| {
+        let failure = failure.during("the command is stored, but this process cannot run the update");
+        failure.with_remedy(format!("then run: esdb-rollout apply --update {update}"))
+    })?;
+    run_apply(&args, settings, Some(keyboard.clone()), adapters).await
+}
+
+async fn foreground_worker(
+    args: &apply::ApplyArgs,
+    settings: &Settings,
+    clock: SystemClock,
+) -> Result<(Worker, BTreeMap<ClusterName, Ec2Fleet>), Failure> {
     let worker_args = worker::WorkerArgs {
         name: None,
         max_concurrent_updates: 1,
@@ -221,8 +273,17 @@ async fn run_apply(args: &apply::ApplyArgs, settings: &Settings, clock: SystemCl
         from_beginning: false,
         log_format: LogFormat::Text,
     };
+    build_worker(settings, &worker_args, clock).await
+}
+
+async fn run_apply(
+    args: &apply::ApplyArgs,
+    settings: &Settings,
+    keyboard: Option<Keyboard>,
+    (worker, fleets): (Worker, BTreeMap<ClusterName, Ec2Fleet>),
+) -> Result<Exit, Failure> {
+    let config = &settings.config;
     let commands = Arc::new(Configured { clients: clients(config)?, ..Configured::of(settings) });
-    let (worker, fleets) = build_worker(settings, &worker_args, clock).await?;
     // The heartbeat URL monitors standing workers. If `apply` pinged it, the monitor would not notice that those
     // workers are down.
     let template = Notifier { heartbeat: None, ..notifier(settings.notify.clone(), &worker)? };
@@ -230,6 +291,7 @@ async fn run_apply(args: &apply::ApplyArgs, settings: &Settings, clock: SystemCl
     let interrupts = apply::interrupts::listen_with_suspension(worker_starts.clone().notified_owned())?;
     let mut foreground = apply::Foreground::new(worker, commands, interrupts.clone());
     foreground.known_commands = KnownCommands::of_client(settings);
+    foreground.keyboard = keyboard;
     foreground.expects_a_worker = settings.standing_worker;
     foreground.store_user = read_all::store_user(config);
     let warning = |name: &ClusterName| Some((name.clone(), probe_warning(settings, name)?));
@@ -245,7 +307,7 @@ async fn run_apply(args: &apply::ApplyArgs, settings: &Settings, clock: SystemCl
         *current.lock().unwrap_or_else(PoisonError::into_inner) = Some((end, task));
         worker_starts.notify_one();
     });
-    let ended = apply::run(args, config, &foreground).await;
+    let ended = Box::pin(apply::run(args, config, &foreground)).await;
     let notifying = notifying.lock().unwrap_or_else(PoisonError::into_inner).take();
     if let Some((end, mut notifying)) = notifying {
         end.send_replace(true);

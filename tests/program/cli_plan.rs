@@ -359,3 +359,28 @@ fn the_plan_of_an_unfinished_request_says_that_apply_continues_it() {
         assert_eq!(reason.contains("would continue it"), continues, "{reason}");
     }
 }
+
+#[test]
+fn a_scheduled_request_is_checked_at_once_if_ec2_can_be_asked() {
+    let fixture = with_worker();
+    let misspelt = [&["start", "--target-type", "r6i.xlrage"], &SCHEDULED[2..]].concat();
+    let (code, id, stderr) = fixture.run(&misspelt);
+    assert!(code == 3 && id.is_empty() && stderr.contains("r6i.xlrage"), "{stderr}");
+    let (code, _, stderr) = fixture.command(&misspelt).env_remove("AWS_ACCESS_KEY_ID").run();
+    assert!(code == 0 && stderr.contains("may be rejected at its start time"), "{stderr}");
+}
+
+#[test]
+fn apply_says_once_what_ctrl_c_does_beside_a_standing_worker() {
+    let fixture = with_worker();
+    let id = fixture.run_ok(&[&["start"], &SCHEDULED[..]].concat());
+    let apply = fixture.command(&["apply", "--update", id.trim(), "--yes"]).spawn("apply");
+    apply.wait_for_log("Ctrl-C does not pause", 60);
+    assert_eq!(apply.log().matches("Ctrl-C").count(), 1, "{}", apply.log());
+}
+
+#[test]
+fn the_short_help_of_apply_shows_gates_and_windows() {
+    let help = Fixture::new().run_ok(&["apply", "-h"]);
+    assert!(help.contains("--gates") && help.contains("--window"), "{help}");
+}

@@ -13,6 +13,8 @@ mod distance;
 mod ec2_api;
 mod fixture;
 mod fleet;
+#[cfg(target_os = "linux")]
+mod keyboard;
 mod long_history;
 mod moto;
 mod notify;

@@ -7,6 +7,7 @@ mod exits;
 mod members_down;
 #[cfg(feature = "esdb")]
 mod steps;
+mod unfinished;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -27,6 +27,9 @@ Shows the plan, asks for confirmation, and runs the update in this process. It n
 initialises the event store itself. If its database user cannot read $all, an admin must first run
 `init --worker-user USER` once.
 
+If you confirmed at the keyboard, it also asks at each gate of --gates, and keeps watching the cluster meanwhile.
+Otherwise, or after any answer but `yes`, it exits there with code 7.
+
 If a standing worker serves the cluster, that worker runs the update, and this command follows it as `start --wait`
 does. If that worker dies, this command takes over.
 
@@ -35,7 +38,8 @@ The command never exits by itself while a node that it stopped is down. Ctrl-C, 
 member is down and no cleanup is due.
 
 If this process is killed, a stopped node stays down. Run the same command again to bring the node back and continue
-the update, or use --recover to only bring it back. A different request is refused until the update has ended. A
+the update, or use --recover to only bring it back. A different request is refused until the update has ended, but
+a cancellation that has no node out of service is finished first, after confirmation. A
 repeated scavenge finishes the earlier one, and then runs a new one.
 --recover also pauses an update that a standing worker runs, but waits for one that another live `apply` runs.
 
@@ -59,7 +63,7 @@ pub struct ApplyArgs {
     /// Do not ask for confirmation
     #[arg(long, short)]
     pub(super) yes: bool,
-    /// Run this existing update instead of a new one, for example after `cancel`, `retry` or `rollback`
+    /// Run this existing update instead of a new one
     #[arg(long, value_name = "ID", value_parser = update_id, conflicts_with_all = request_options())]
     #[arg(conflicts_with_all = ["cluster", "recover"])]
     pub(super) update: Option<UpdateId>,
@@ -68,6 +72,9 @@ pub struct ApplyArgs {
     pub(super) recover: bool,
     #[command(flatten)]
     pub(crate) own_instance: OwnInstanceOption,
+    /// Whether a control command runs the update, after the user has accepted its offer.
+    #[arg(skip)]
+    pub(super) is_offered: bool,
 }
 
 /// Adapts the options of `start`, `plan` and `worker`. `apply` accepts `--wait`, but always waits.
@@ -122,6 +129,15 @@ impl FromArgMatches for OwnInstanceOption {
 }
 
 impl ApplyArgs {
+    /// The options with which a control command runs its update, including those from the environment.
+    #[cfg(all(feature = "esdb", feature = "ec2"))]
+    pub(in crate::cli) fn offered(update: UpdateId, asked: ByAndWhy) -> Result<Self, clap::Error> {
+        let command = crate::cli::parsing::customise(Self::augment_args(Command::new("apply")));
+        let mut args = Self::from_arg_matches(&command.try_get_matches_from(["apply"])?)?;
+        (args.update, args.is_offered, args.start.request.asked) = (Some(update), true, asked);
+        Ok(args)
+    }
+
     /// Replaces the abbreviated id of `--update` or `--supersede`, which exclude each other.
     #[cfg(all(feature = "esdb", feature = "ec2"))]
     pub(in crate::cli) fn resolve_id(&mut self, update: UpdateId) {

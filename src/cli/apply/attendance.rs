@@ -1,6 +1,7 @@
 //! Runs the session of `apply` beside its display, and reports how it ended.
 
 use std::convert::Infallible;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -86,7 +87,7 @@ impl<'a> Attendance<'a> {
     async fn attend(&mut self, goal: Goal, supersedes: bool) -> Ending {
         let Self { apply, session, view, follower, waits } = self;
         let (foreground, update) = (apply.foreground, follower.tracked.update);
-        let (log, clock) = (foreground.log(), foreground.clock());
+        let clock = foreground.clock();
         let finishes = goal == Goal::Finish;
         let options = Options {
             goal,
@@ -97,16 +98,26 @@ impl<'a> Attendance<'a> {
         let suspension = interrupts::wait_for(&foreground.interrupts, |i| i == Interrupt::Pause(interrupts::CTRL_Z));
         let suspension = suspension.map(|()| note(NOT_SUSPENDED)).then(|()| std::future::pending::<Infallible>());
         let interrupt = || foreground.interrupts.borrow().cause();
-        let running = match supersedes {
-            true => session.prepare_to_supersede(interrupt).left_future(),
-            false => session.run(options, interrupt).right_future(),
+        session.asks_at_gates = apply.is_at_keyboard.load(Ordering::Relaxed);
+        let running = async {
+            loop {
+                let run = match supersedes {
+                    true => session.prepare_to_supersede(interrupt).left_future(),
+                    false => session.run(options, interrupt).right_future(),
+                };
+                tokio::select! {
+                    biased;
+                    ending = run => return ending,
+                    () = Box::pin(apply.show_and_ask(follower, view)) => note("nothing was approved"),
+                }
+                session.asks_at_gates = false;
+            }
         };
         let ending = tokio::select! {
             biased;
             never = suspension => match never {},
             () = interrupts::wait_for(&foreground.interrupts, |i| i == Interrupt::Exit) => Ending::Interrupted,
             ending = running => ending,
-            _ = follower.show_changes(view.clone(), log, clock) => unreachable!("the events of `apply` go to stderr"),
             never = waits.report(view.clone(), clock) => match never {},
             never = report_queue(apply, update, view) => match never {},
             never = advancing, if goal != Goal::Guard => match never {},

@@ -11,6 +11,7 @@ use super::interrupts::Interrupt;
 use super::notice::Expiry;
 use crate::app::validation::KnownCommands;
 use crate::cli::fresh_id;
+use crate::cli::keyboard::Keyboard;
 use crate::codec::Writer;
 use crate::domain::ids::{ClusterName, Incarnation, WorkerName};
 use crate::ports::{Clock, EventLog};
@@ -28,6 +29,7 @@ pub struct Foreground {
     pub(super) commands: Arc<dyn Commands>,
     pub(super) interrupts: watch::Receiver<Interrupt>,
     pub(crate) known_commands: KnownCommands,
+    pub(crate) keyboard: Option<Keyboard>,
     /// The setting `standing_worker`.
     pub(crate) expects_a_worker: bool,
     /// The event store's user, for the command that grants it a missing permission.
@@ -46,6 +48,7 @@ impl Foreground {
             commands,
             interrupts,
             known_commands: KnownCommands::default(),
+            keyboard: None,
             expects_a_worker: true,
             store_user: None,
             probe_warnings: BTreeMap::new(),

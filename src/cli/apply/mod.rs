@@ -3,13 +3,16 @@
 mod args;
 mod attendance;
 mod foreground;
+mod gates;
 pub(super) mod interrupts;
 pub(super) mod notice;
+mod other_update;
 mod prompt;
 mod supersede;
 mod waits;
 
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures::FutureExt;
 
@@ -24,14 +27,14 @@ use crate::app::request::Submission;
 use crate::app::start::submit;
 use crate::app::tracked::Tracked;
 use crate::app::unfinished::{
-    abandoned_request, is_same_request, latest_planned_update, read_even_without_leader, recover_command,
-    unfinished_update,
+    abandoned_request, is_same_request, latest_planned_update, read_even_without_leader, unfinished_update,
 };
 use crate::cli::advice::init_command;
 use crate::cli::display::UpdateDisplay;
 use crate::cli::failure::{Failure, ignore_broken_pipe};
 use crate::cli::follow::show_account;
 use crate::cli::init::initialise;
+use crate::cli::keyboard::Keyboard;
 use crate::cli::status::ClusterOnly;
 use crate::cli::{Output, cluster_or_only, note, plan, print, start};
 use crate::config::Config;
@@ -42,7 +45,7 @@ use crate::exit::Exit;
 use crate::foreground::{Ending, Goal, is_paused_by_an_operator};
 use crate::ports::ReadError;
 use crate::update::event::UpdateRequested;
-use crate::views::current_node::last_known;
+use crate::update::state::State;
 use crate::views::operation::erasure_cut_off;
 use crate::views::plain;
 use crate::views::plan::PlanView;
@@ -95,7 +98,8 @@ pub async fn run(args: &ApplyArgs, config: &Config, foreground: &Foreground) -> 
     })?;
     let heartbeats =
         Heartbeats::new(Some(cluster.clone()), clock.now()).expecting_a_worker(foreground.expects_a_worker);
-    let apply = Apply { args, config, foreground, cluster, handle, heartbeats, deadline: OnceLock::new() };
+    let (deadline, is_at_keyboard) = (OnceLock::new(), AtomicBool::new(args.is_offered));
+    let apply = Apply { args, config, foreground, cluster, handle, heartbeats, deadline, is_at_keyboard };
     tokio::select! {
         biased;
         never = apply.heartbeats.monitor(log, clock) => match never {},
@@ -120,6 +124,8 @@ struct Apply<'a> {
     /// Monitored from the start, so that the result is known by the time that the plan has been read.
     heartbeats: Heartbeats,
     deadline: OnceLock<Option<Moment>>,
+    /// Whether the confirmation was typed at its question, and was no part of a pasted block.
+    is_at_keyboard: AtomicBool,
 }
 
 impl Apply<'_> {
@@ -130,7 +136,13 @@ impl Apply<'_> {
             Task::Continue(tracked) => return self.resume(*tracked).await,
             Task::Recover => return self.recover(unfinished().await?).await,
         };
-        match unfinished().await? {
+        let unfinished = unfinished().await?;
+        if let Some(old) = &unfinished
+            && let Some(exit) = Box::pin(self.replace_cancelled(old, &submission, &spec)).await?
+        {
+            return Ok(exit);
+        }
+        match unfinished {
             Some(tracked) if is_same_request(&tracked, &submission.request, &spec) => match spec.operation {
                 Operation::Scavenge(_) => self.scavenge_again(tracked, submission, &spec).await,
                 _ => self.resume(tracked).await,
@@ -138,7 +150,7 @@ impl Apply<'_> {
             Some(tracked) if submission.request.supersedes == Some(tracked.update) => {
                 Box::pin(self.supersede(tracked, submission, &spec)).await
             }
-            Some(tracked) => Err(self.different_request(&tracked)),
+            Some(tracked) => Err(self.different_request(&tracked, &submission.request, &spec)),
             None => self.start(self.plan_and_confirm(&submission, &spec).await?, submission, &spec).await,
         }
     }
@@ -196,12 +208,7 @@ impl Apply<'_> {
     async fn scavenge_again(&self, old: Tracked, submission: Submission, spec: &Spec) -> Result<Exit, Failure> {
         note("an earlier scavenge is unfinished, so this command finishes it, and then runs a new one");
         let (attendance, ending) = self.continue_update(old).await?;
-        let is_timed_out = self.deadline().is_some_and(|deadline| deadline <= self.foreground.clock().now());
-        let ending = match ending {
-            Ending::Completed if self.foreground.interrupts.borrow().cause().is_some() => Ending::Interrupted,
-            Ending::Completed if is_timed_out => Ending::TimedOut,
-            ending => ending,
-        };
+        let ending = self.interruption().filter(|_| ending == Ending::Completed).unwrap_or(ending);
         if ending != Ending::Completed {
             note("the new scavenge was not started, so recent deletions are not erased");
             return attendance.conclude(ending).await;
@@ -246,7 +253,9 @@ impl Apply<'_> {
             note(warning);
         }
         let nodes = plan.steps.iter().filter(|step| step.already.is_none()).map(|step| step.out_of_service_seconds);
-        let is_announced = self.announce((request, spec), nodes.collect(), expiry);
+        self.announce_risks((request, spec), nodes.collect(), expiry);
+        let mut announcing = std::pin::pin!(self.announce_runner(spec));
+        let is_announced = announcing.as_mut().now_or_never().is_some();
         if checkpoint(log).await?.1.is_none() {
             note("The update is recorded in the event store, which this command will initialise first.");
             let clusters: Vec<Candidate<'_>> =
@@ -257,22 +266,20 @@ impl Apply<'_> {
         }
         self.confirm("Apply this plan?", NOTHING_STARTED).await?;
         // Until it is known who would run the update, an interrupt must leave no request behind.
-        let listening = async {
-            while self.heartbeats.is_listening(clock.now()) {
-                tokio::time::sleep(POLL_INTERVAL / 5).await;
-            }
-        };
-        explained(listening, &waits::listening()).await;
         if !is_announced {
-            self.announce_standing_worker();
+            explained(announcing, &waits::listening()).await;
         }
         Ok(Confirmation::Given(Box::new(plan)))
     }
 
     async fn resume(&self, tracked: Tracked) -> Result<Exit, Failure> {
+        let before = Box::new(tracked.state().clone());
         let (attendance, ending) = self.continue_update(tracked).await?;
         let tracked = attendance.tracked().clone();
         let exit = attendance.conclude(ending).await?;
+        if self.args.is_offered && has_ended_as_asked(&before, tracked.state(), exit) {
+            return Ok(Exit::Completed);
+        }
         Box::pin(self.guard_superseded(&tracked, exit)).await
     }
 
@@ -282,7 +289,10 @@ impl Apply<'_> {
         let request = state.request.clone().filter(|_| state.end.is_none());
         let is_held = is_paused_by_an_operator(state) && !self.args.start.stay;
         if let Some((request, at)) = request.as_ref().zip(state.requested_at).filter(|_| !is_held) {
-            note(&format!("continuing update {update}: {}", self.headline(&tracked)));
+            note(&match self.args.is_offered {
+                true => format!("running update {update}"),
+                false => format!("continuing update {update}: {}", self.headline(&tracked)),
+            });
             erasure_cut_off(&spec.operation, request, at).iter().for_each(|what| note(&format!("It erases {what}.")));
         }
         let nodes = state.remaining().count() + usize::from(state.in_hand.is_some());
@@ -290,16 +300,17 @@ impl Apply<'_> {
         let mut attendance = Attendance::new(self, tracked);
         let announce = async {
             let Some(request) = &request else { return };
-            self.announce((request, &spec), nodes, (self.foreground.credentials_expiry)(self.cluster.clone()).await);
+            let expiry = (self.foreground.credentials_expiry)(self.cluster.clone()).await;
+            self.announce_risks((request, &spec), nodes, expiry);
         };
-        if self.args.yes && !is_held {
+        let announce_runner = async {
+            if request.is_some() {
+                self.announce_runner(&spec).await;
+            }
+        };
+        if (self.args.yes || self.args.is_offered) && !is_held {
             // Loading the credentials can take seconds, which a stopped node must not wait for.
-            let announcing = announce.then(|()| std::future::pending());
-            let ending = tokio::select! {
-                biased;
-                never = announcing => never,
-                ending = attendance.pursue(Goal::Finish) => ending,
-            };
+            let ending = beside(announce.then(|()| announce_runner), Box::pin(attendance.pursue(Goal::Finish))).await;
             return Ok((attendance, ending));
         }
         let ending = attendance.pursue(Goal::Guard).await;
@@ -324,7 +335,7 @@ impl Apply<'_> {
                 return Err(declined);
             }
         }
-        let ending = attendance.pursue(Goal::Finish).await;
+        let ending = beside(announce_runner, Box::pin(attendance.pursue(Goal::Finish))).await;
         Ok((attendance, ending))
     }
 
@@ -366,46 +377,63 @@ impl Apply<'_> {
         *self.deadline.get_or_init(|| Some(self.foreground.clock().now().after(self.args.start.timeout?)))
     }
 
-    /// Says which process will run the update, and returns whether it is a standing worker. `nodes` holds each node's
-    /// predicted time out of service, in seconds.
-    fn announce(
+    /// The signal or the timeout that keeps this command from starting another update.
+    fn interruption(&self) -> Option<Ending> {
+        let is_timed_out = self.deadline().is_some_and(|deadline| deadline <= self.foreground.clock().now());
+        let signal = self.foreground.interrupts.borrow().cause();
+        signal.map(|_| Ending::Interrupted).or(is_timed_out.then_some(Ending::TimedOut))
+    }
+
+    /// States the risks of running the update in this process, unless a standing worker is known to run it. `nodes`
+    /// holds each node's predicted time out of service, in seconds.
+    fn announce_risks(
         &self,
         (request, spec): (&UpdateRequested, &Spec),
         nodes: Vec<Option<f64>>,
         expiry: Option<notice::Expiry>,
-    ) -> bool {
-        if self.announce_standing_worker() {
-            return true;
+    ) {
+        if self.heartbeats.standing_worker().is_some() {
+            return;
         }
         let clock = self.foreground.clock();
         let is_certain = !self.foreground.expects_a_worker || !self.heartbeats.is_listening(clock.now());
-        let subject = match is_certain {
-            true => "This process",
-            false => {
-                "If a standing worker is running, it runs the update, and Ctrl-C does not pause that. Otherwise this process"
-            }
-        };
-        if spec.operation.leaves_the_node_serving() {
-            note(&format!("{subject} runs the update. {}", notice::FOREGROUND_SCAVENGE));
-            return false;
+        let subject = if is_certain { "This process" } else { "Unless a standing worker is running, this process" };
+        if !self.args.is_offered {
+            let risk = notice::if_killed(&spec.operation, "the same command again");
+            note(&format!("{subject} runs the update. {risk}"));
         }
-        note(&format!("{subject} runs the update. {}", notice::FOREGROUND));
         let end = notice::estimated_end(request, nodes.into_iter(), clock.wall());
+        let expiry = expiry.filter(|_| !spec.operation.leaves_the_node_serving());
         expiry.and_then(|expiry| notice::credentials_warning(expiry, end, clock.wall())).iter().for_each(|w| note(w));
-        false
     }
 
-    fn announce_standing_worker(&self) -> bool {
-        let Some((_, worker)) = self.heartbeats.standing_worker() else { return false };
-        note(&plain(&format!(
-            "Worker {worker} serves this cluster and runs the update. This command only follows it, so Ctrl-C does not \
-             pause the update."
-        )));
-        true
+    /// Waits until it is known which process runs the update, and says what Ctrl-C does.
+    async fn announce_runner(&self, spec: &Spec) {
+        while self.heartbeats.is_listening(self.foreground.clock().now()) {
+            tokio::time::sleep(POLL_INTERVAL / 5).await;
+        }
+        match self.heartbeats.standing_worker() {
+            Some((_, worker)) => note(&plain(&format!(
+                "Worker {worker} serves this cluster and runs the update. This command only follows it, so Ctrl-C does \
+                 not pause the update."
+            ))),
+            None => note(notice::if_interrupted(&spec.operation)),
+        }
+    }
+
+    /// The keyboard, unless the options are those of a script.
+    fn keyboard(&self) -> Option<&Keyboard> {
+        self.foreground.keyboard.as_ref().filter(|_| !self.args.yes && self.args.start.output == Output::Table)
     }
 
     async fn confirm(&self, question: &str, outcome: &str) -> Result<(), Failure> {
-        if self.args.yes { Ok(()) } else { prompt::confirm(question, outcome).await }
+        let is_idle = || self.keyboard().is_some_and(Keyboard::is_idle);
+        let was_idle = is_idle();
+        if !self.args.yes {
+            prompt::confirm(question, outcome).await?;
+        }
+        self.is_at_keyboard.store(was_idle && is_idle(), Ordering::Relaxed);
+        Ok(())
     }
 
     async fn interrupted(&self) {
@@ -417,29 +445,6 @@ impl Apply<'_> {
         let ReadError::Denied { .. } = error else { return error.into() };
         let command = init_command(self.foreground.store_user.as_deref().unwrap_or("USER"), self.config);
         Failure::other(anyhow::anyhow!("the event store's user cannot read $all; an admin must run once: {command}"))
-    }
-
-    /// The refusal of a request that differs from the cluster's unfinished update.
-    fn different_request(&self, unfinished: &Tracked) -> Failure {
-        let (update, headline) = (unfinished.update, self.headline(unfinished));
-        let cluster = unfinished.state().request.as_ref().map(|request| &request.cluster);
-        let recovery = unfinished.history.update().node_out_of_service().zip(cluster).map(|(node, cluster)| {
-            let known = plain(&last_known(unfinished.history.update(), node));
-            format!("\nAs last recorded, {known}. To bring it back: {}", recover_command(cluster))
-        });
-        let waiting = unfinished.state().request.as_ref().filter(|_| unfinished.state().holder.is_none());
-        let replace = match waiting.and_then(|request| request.supersedes) {
-            // Only one replacement can be pending.
-            Some(old) => format!("run `esdb-rollout cancel {update}`, and then use: --supersede {old}"),
-            None => format!("add: --supersede {update}"),
-        };
-        Failure::refused(format!(
-            "update {update} has a different request, and has not finished: {headline}{}\n\
-             To continue it: esdb-rollout apply --update {update}\n\
-             To replace it, {replace}",
-            recovery.unwrap_or_default()
-        ))
-        .during(NOTHING_STARTED)
     }
 
     /// Summarises an update, without the time left, because its worker may be dead.
@@ -486,6 +491,24 @@ pub(super) async fn await_notifications(sending: impl Future, interrupts: &tokio
                 note("WARNING: a notification was not sent; to test the channels: esdb-rollout notify test");
             }
         }
+    }
+}
+
+/// Whether the cancellation or rollback that was pending `before` has finished. An update that had already failed still
+/// ends as failed.
+fn has_ended_as_asked(before: &State, after: &State, exit: Exit) -> bool {
+    let failure = |state: &State| state.failure.as_ref().map(|failure| failure.revision);
+    let has_ended = exit == Exit::Cancelled || exit == Exit::Failed && failure(before) == failure(after);
+    let is_rolled_back = before.rollback.is_some() && !after.rollback_failed && after.left_changed().next().is_none();
+    has_ended && (before.cancelled.is_some() || is_rolled_back)
+}
+
+/// Awaits `work`, and runs `background` meanwhile.
+async fn beside<T>(background: impl Future<Output = ()>, work: impl Future<Output = T>) -> T {
+    tokio::select! {
+        biased;
+        never = background.then(|()| std::future::pending()) => never,
+        result = work => result,
     }
 }
 

@@ -5,19 +5,27 @@ use std::time::Duration;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
+use crate::aggregate::Operation;
 use crate::update::event::UpdateRequested;
 use crate::update::plan::expected_node_seconds;
 use crate::update::window::{date, is_open, next_opening};
 
-/// The risks of running an update without a standing worker.
-pub(super) const FOREGROUND: &str = "\
-If it is killed, or this machine sleeps or loses its network, nothing starts a stopped node until you run the same \
-command again. Ctrl-C is safe: it returns the current node to service, and pauses.";
+/// The risk of running an update without a standing worker. `remedy` names the command to run afterwards.
+pub(in crate::cli) fn if_killed(operation: &Operation, remedy: &str) -> String {
+    let risk = match operation.leaves_the_node_serving() {
+        true => "the current node's scavenge keeps running",
+        false => "or this machine sleeps or loses its network, nothing starts a stopped node",
+    };
+    format!("If it is killed, {risk} until you run {remedy}.")
+}
 
-/// The same for an operation that takes no node out of service.
-pub(super) const FOREGROUND_SCAVENGE: &str = "\
-If it is killed, the current node's scavenge keeps running until you run the same command again. Ctrl-C stops that \
-scavenge and pauses the update.";
+/// The effect of Ctrl-C without a standing worker.
+pub(super) fn if_interrupted(operation: &Operation) -> &'static str {
+    match operation.leaves_the_node_serving() {
+        true => "Ctrl-C stops the current node's scavenge, and pauses the update.",
+        false => "Ctrl-C is safe: it returns the current node to service, and pauses.",
+    }
+}
 
 /// The expiry of temporary AWS credentials that cannot be renewed, if it is known.
 #[derive(Clone, Copy, Debug)]

@@ -10,9 +10,10 @@ use super::{
     is_paused_by_apply,
 };
 use crate::aggregate::Update;
+use crate::domain::ids::Revision;
 use crate::domain::time::Moment;
 use crate::lease::LEASE;
-use crate::update::event::{AssignedBecause, Event};
+use crate::update::event::{AssignedBecause, Event, Gate};
 use crate::update::limits::{EC2_CALL_TIMEOUT, TAKE_OVER_QUIET, TICKET_AFTER};
 use crate::update::react::answer_command;
 use crate::update::state::{State, UnansweredCommand};
@@ -57,6 +58,7 @@ pub fn decide(update: &Update, superseded: Option<&Update>, signals: &Signals, n
     Directive {
         decision,
         waits: wait.into_iter().chain(deciding.operator_wait(wait)).chain(deciding.lease_wait()).collect(),
+        gate_to_ask: deciding.answerable_gate().filter(|_| deciding.reason().is_none() && !is_paused(deciding.state)),
         holds_lease: deciding.holds_lease(),
         has_standing_worker: deciding.has_standing_worker(),
         is_watched_by_another: deciding.has_standing_worker() || deciding.has_another_live_holder(),
@@ -183,8 +185,19 @@ impl Deciding<'_> {
             return Some(Reason::Unreadable);
         }
         let is_held = is_paused(self.state) && !self.may_resume() && !self.is_ending();
-        let is_halted = self.needs_operator() || is_held && self.signals.goal != Goal::Watch;
+        let is_halted =
+            self.needs_operator() && self.answerable_gate().is_none() || is_held && self.signals.goal != Goal::Watch;
         (is_halted && !self.signals.stays).then_some(Reason::NeedsOperator)
+    }
+
+    /// The pending approval, if the user can give it here and the update needs nothing else. Unverified data needs a
+    /// check first, so it is never approved at a prompt.
+    fn answerable_gate(&self) -> Option<Revision> {
+        let State { awaited, parked, foreign, cancelled, broken, .. } = self.state;
+        let needs_nothing_else = parked.is_none() && foreign.is_none() && cancelled.is_none() && broken.is_none();
+        let asks = self.signals.asks_at_gates && self.signals.goal == Goal::Finish && self.is_unfinished();
+        let awaited = awaited.as_ref().filter(|awaited| awaited.gate != Gate::DataUnknown)?;
+        (asks && needs_nothing_else).then_some(awaited.revision)
     }
 
     /// Whether the update needs an operator, and a worker has had the chance to find otherwise. It may if a command has

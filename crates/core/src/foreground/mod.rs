@@ -11,7 +11,7 @@ pub use decide::decide;
 pub use members::{MemberChecks, Members};
 pub use signals::{HolderHeartbeat, LISTEN_FOR, OwnWorker, Signals, WorkerFailure};
 
-use crate::domain::ids::NodeName;
+use crate::domain::ids::{NodeName, Revision};
 use crate::update::state::{End, State};
 
 /// The `by` of the pauses and resumptions that `apply` requests.
@@ -138,6 +138,8 @@ pub enum Wait {
 pub struct Directive {
     pub decision: Decision,
     pub waits: Vec<Wait>,
+    /// The revision of the approval request that the user is to be asked about now.
+    pub gate_to_ask: Option<Revision>,
     /// Whether this process's worker holds the lease.
     pub holds_lease: bool,
     /// Whether a standing worker for the cluster is sending heartbeats.

@@ -17,6 +17,8 @@ pub struct Signals {
     pub goal: Goal,
     /// Whether to keep running while the update needs an operator.
     pub stays: bool,
+    /// Whether the user answers the request's gates at this command's terminal.
+    pub asks_at_gates: bool,
     /// Whether a request to supersede the update follows, so that a node that is stuck need not return first.
     pub supersedes: bool,
     pub deadline: Option<Moment>,

@@ -17,7 +17,7 @@ pub use self::members::MemberCheck;
 use crate::aggregate::{History, Update};
 use crate::codec::encode_command_after;
 use crate::domain::availability::ClusterPoll;
-use crate::domain::ids::{ClusterName, NodeName, UpdateId};
+use crate::domain::ids::{ClusterName, NodeName, Revision, UpdateId};
 use crate::domain::instance::{FENCE_TAG, InstanceState, is_fence_of};
 use crate::domain::time::Moment;
 use crate::foreground::{BY_APPLY, Decision, Directive, Ending, Goal, Reason, Signals, Wait, WorkerFailure, decide};
@@ -56,6 +56,8 @@ pub struct View {
     /// Since when the update has been unreadable, and the latest error.
     pub outage: Option<(Moment, ReadError)>,
     pub waits: Vec<Wait>,
+    /// The revision of the approval request that the user is to be asked about now.
+    pub gate_to_ask: Option<Revision>,
     /// The node that this update, or the one that it supersedes, has out of service.
     pub node_out_of_service: Option<NodeName>,
     pub holds_lease: bool,
@@ -86,6 +88,8 @@ pub struct Session<'a> {
     read_error: Option<ReadError>,
     /// Why the worker ended, for [`Ending::WorkerFailed`].
     pub worker_error: Option<WorkerError>,
+    /// Whether the next [`Session::run`] waits at a gate, while its caller asks about [`View::gate_to_ask`].
+    pub asks_at_gates: bool,
     view: watch::Sender<View>,
 }
 
@@ -113,6 +117,7 @@ impl<'a> Session<'a> {
             worker: None,
             read_error: None,
             worker_error: None,
+            asks_at_gates: false,
         }
     }
 
@@ -131,6 +136,7 @@ impl<'a> Session<'a> {
     pub async fn run(&mut self, options: Options, interrupt: impl Fn() -> Option<&'static str>) -> Ending {
         self.signals.restart(if self.runner.is_some() { options.goal } else { Goal::Watch }, self.clock.now());
         (self.signals.stays, self.signals.deadline) = (options.stays, options.deadline);
+        self.signals.asks_at_gates = self.asks_at_gates;
         self.run_to_exit(interrupt).await
     }
 
@@ -233,6 +239,7 @@ impl<'a> Session<'a> {
             history: self.history.clone(),
             outage: self.signals.outage_since().zip(self.read_error.clone()),
             waits: directive.waits.clone(),
+            gate_to_ask: directive.gate_to_ask,
             node_out_of_service: self.active().1.node_out_of_service().cloned(),
             holds_lease: directive.holds_lease,
             has_standing_worker: directive.has_standing_worker,

@@ -1,0 +1,87 @@
+//! A new request finds an unfinished update in its way: `apply` finishes that update's cancellation, or refuses.
+
+use super::attendance::Attendance;
+use super::{Apply, NOTHING_STARTED, interrupted};
+use crate::aggregate::Spec;
+use crate::app::request::Submission;
+use crate::app::request_differences::differences;
+use crate::app::tracked::Tracked;
+use crate::app::unfinished::{is_same_request, only_needs_to_end, recover_command};
+use crate::cli::failure::Failure;
+use crate::cli::note;
+use crate::exit::Exit;
+use crate::foreground::Goal;
+use crate::update::event::UpdateRequested;
+use crate::views::current_node::last_known;
+use crate::views::plain;
+
+impl Apply<'_> {
+    /// Finishes the cancellation of `old` after confirmation, and then plans the request. Returns `None` if it has done
+    /// nothing.
+    pub(super) async fn replace_cancelled(
+        &self,
+        old: &Tracked,
+        submission: &Submission,
+        spec: &Spec,
+    ) -> Result<Option<Exit>, Failure> {
+        // A job that is run again must not restart what an operator has cancelled.
+        let is_rerun = self.args.yes && is_same_request(old, &submission.request, spec);
+        if !only_needs_to_end(old) || submission.request.supersedes.is_some() || is_rerun {
+            return Ok(None);
+        }
+        let found = format!("update {} is cancelled, but has not ended", old.update);
+        let is_confirmed = match self.keyboard() {
+            Some(keyboard) => tokio::select! {
+                biased;
+                () = self.interrupted() => return Ok(Some(interrupted(NOTHING_STARTED))),
+                answer = keyboard.offer(&found, "Finish that cancellation first?") => answer,
+            },
+            None => self.args.yes,
+        };
+        if !is_confirmed {
+            return Ok(None);
+        }
+        note(&format!("finishing the cancellation of update {}", old.update));
+        let mut attendance = Attendance::new(self, old.clone());
+        let ending = attendance.pursue(Goal::Finish).await;
+        let has_ended = attendance.tracked().state().end.is_some();
+        if let Some(ending) = if has_ended { self.interruption() } else { Some(ending) } {
+            note("the new update was not started");
+            return attendance.conclude(ending).await.map(Some);
+        }
+        // Its warnings matter for the next update, such as a node that stays drained.
+        self.show(&attendance.tracked().account(&Default::default(), self.foreground.clock()).to_string())?;
+        drop(attendance);
+        note("\nplanning the new update");
+        self.start(self.plan_and_confirm(submission, spec).await?, submission.clone(), spec).await.map(Some)
+    }
+
+    /// The refusal of a request that differs from the cluster's unfinished update.
+    pub(super) fn different_request(&self, unfinished: &Tracked, request: &UpdateRequested, spec: &Spec) -> Failure {
+        let (update, state, headline) = (unfinished.update, unfinished.state(), self.headline(unfinished));
+        let recovery = unfinished.history.update().node_out_of_service().map_or_else(String::new, |node| {
+            let known = plain(&last_known(unfinished.history.update(), node));
+            format!("\nAs last recorded, {known}. To bring it back: {}", recover_command(&self.cluster))
+        });
+        let waiting = state.request.as_ref().filter(|_| state.holder.is_none());
+        let replace = match waiting.and_then(|request| request.supersedes) {
+            // Only one replacement can be pending.
+            Some(old) => format!("run `esdb-rollout cancel {update}`, and then use: --supersede {old}"),
+            None => format!("add: --supersede {update}"),
+        };
+        let (found, goal) = if state.cancelled.is_some() {
+            ("is cancelled, but has not ended".to_owned(), "finish the cancellation")
+        } else {
+            let lines = [headline].into_iter().chain(differences(unfinished, request, spec));
+            let lines = Vec::from_iter(lines.map(|line| plain(&line))).join("\n  ");
+            let goal = if state.rollback.is_some() { "finish the rollback" } else { "continue it" };
+            (format!("has a different request, and has not finished: {lines}"), goal)
+        };
+        Failure::refused(format!(
+            "update {update} {found}{recovery}\n\
+             To {goal}: esdb-rollout apply --update {update}\n\
+             To replace it, {replace}"
+        ))
+        .during(NOTHING_STARTED)
+    }
+}

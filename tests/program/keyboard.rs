@@ -1,0 +1,229 @@
+//! Everyday tasks in an interactive shell on a pseudo-terminal, without a standing worker.
+
+use std::io::Write;
+use std::process::Stdio;
+
+use esdb_rollout::sim::model::WorldConfig;
+use serde_json::Value;
+
+use crate::fixture::process::{Process, send_signal};
+use crate::fixture::{FILE, Fixture, wait_for, wait_until};
+use crate::support::{VERSION, config};
+
+const RESIZE: &str = "apply --target-type m6i.xlarge --nodes esdb-1,esdb-4 --gates afterFirst";
+const RUN_HERE: &str = "Run the update here?";
+const CONFIRM: &str = " Type `yes` to confirm: ";
+/// The end of the shell's prompt, which starts with the last exit code.
+const READY: &str = " ready>";
+const CTRL_C: &str = "\x03";
+
+struct Terminal {
+    shell: Process,
+    fixture: Fixture,
+    /// The length of the output that has been checked.
+    read: usize,
+}
+
+impl Terminal {
+    fn open() -> Self {
+        let fixture = Fixture::with_cluster(WorldConfig { initial_log_bytes: 10_000_000, ..config(VERSION) });
+        fixture.write(FILE, format!("standing_worker = false\n{}", fixture.read(FILE)));
+        let line = format!("stty cols 80 rows 40; exec env --default-signal PS1='exit $?{READY}' bash --norc -i");
+        let script = fixture.program("script", &["-qec", &line, "/dev/null"]).env("TERM", "xterm").env("NO_COLOR", "1");
+        let mut terminal = Self { shell: script.stdin(Stdio::piped()).spawn("terminal"), fixture, read: 0 };
+        terminal.exits(0);
+        terminal
+    }
+
+    fn types(&mut self, keys: &str) -> &mut Self {
+        self.shell.child.stdin.as_mut().unwrap().write_all(keys.as_bytes()).unwrap();
+        self
+    }
+
+    fn runs(&mut self, line: &str) -> &mut Self {
+        self.types(&format!("(echo $BASHPID >pid; exec esdb-rollout {line})\n"))
+    }
+
+    /// The new output, up to the first of `marks`.
+    #[track_caller]
+    fn until(&mut self, marks: &[&str]) -> String {
+        let shown = wait_for(&marks.join(" or "), 180, || {
+            let new = self.shell.log().split_off(self.read);
+            let end = marks.iter().filter_map(|mark| Some(new.find(mark)? + mark.len())).min()?;
+            Some(new[..end].to_owned())
+        });
+        self.read += shown.len();
+        shown
+    }
+
+    /// The output up to the next question or exit, which must end with `expected`. A redrawn question does not count.
+    #[track_caller]
+    fn next(&mut self, expected: &str) -> String {
+        let shown = self.until(&[CONFIRM, READY]);
+        if shown.ends_with(CONFIRM) && !shown.rsplit_once('\n').is_some_and(|(above, _)| above.ends_with("\n\r")) {
+            return shown + &self.next(expected);
+        }
+        assert!(shown.ends_with(expected), "expected {expected:?}:\n{shown}");
+        shown
+    }
+
+    #[track_caller]
+    fn asks(&mut self, question: &str) -> String {
+        self.next(&format!("{question}{CONFIRM}"))
+    }
+
+    #[track_caller]
+    fn exits(&mut self, code: i32) -> String {
+        self.next(&format!("exit {code}{READY}"))
+    }
+
+    #[track_caller]
+    fn confirms(&mut self, question: &str) -> &mut Self {
+        self.asks(question);
+        self.types("yes\n")
+    }
+
+    fn kills(&mut self) {
+        send_signal(self.fixture.read("pid").trim().parse().unwrap(), "KILL");
+        self.exits(137);
+    }
+
+    /// Runs a command twice, and ends it at its question: with Ctrl-C after `yes` without Enter, and with `kill -9`.
+    #[track_caller]
+    fn abandons(&mut self, line: &str, question: &str) {
+        self.runs(line).asks(question);
+        self.types("yes").types(CTRL_C).exits(130);
+        self.runs(line).asks(question);
+        self.kills();
+    }
+
+    /// The events of one type in the latest update.
+    fn events(&self, event_type: &str) -> Vec<Value> {
+        let lines = self.fixture.run_retrying(&["history", "--output", "json"]);
+        let events = lines.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
+        events.filter(|event| event["type"] == event_type).collect()
+    }
+
+    fn gate(&self) -> String {
+        self.events("ApprovalAwaited").last().unwrap()["revision"].to_string()
+    }
+
+    fn resized(&self) -> usize {
+        self.fixture.world().with(|world| (0..4).filter(|n| world.instance_type(*n) == "m6i.xlarge").count())
+    }
+}
+
+#[test]
+fn one_command_resizes_with_an_approval_and_one_undoes_that() {
+    let mut terminal = Terminal::open();
+    terminal.runs(RESIZE).confirms("Apply this plan?").until(&["running"]);
+    terminal.types("yes\n");
+    assert!(terminal.asks("Approve?").contains("approval required before esdb-1 (gate afterFirst)"));
+    assert_eq!((terminal.events("ApprovalGranted").len(), terminal.resized()), (0, 1), "earlier input is no answer");
+    terminal.types("yes\n").exits(0);
+    assert_eq!((terminal.events("WorkerAssigned").len(), terminal.resized()), (1, 2), "one worker kept running");
+    assert!(terminal.events("ApprovalGranted")[0].to_string().contains("ada"));
+
+    let plan = terminal.runs("plan --target-type m6i.large").exits(0);
+    assert!(plan.contains("m6i.xlarge → m6i.large\r") && plan.contains("in total"), "{plan}");
+
+    let question = "Roll back, and run the update here?";
+    terminal.abandons("rollback", question);
+    let shown = terminal.runs("rollback").asks(question);
+    assert!(shown.contains("esdb-4  m6i.xlarge → m6i.large") && shown.contains("freezes"), "{shown}");
+    terminal.types("y\n").exits(2);
+    terminal.runs("rollback").confirms(question).asks("Approve?");
+    terminal.fixture.run_ok(&["approve", "--answers", &terminal.gate()]);
+    assert!(terminal.exits(0).contains("the question is withdrawn"));
+    assert_eq!(terminal.resized(), 0);
+    terminal.runs("rollback").exits(2);
+}
+
+#[test]
+fn scripts_are_not_asked_and_one_command_continues() {
+    let mut terminal = Terminal::open();
+    terminal.runs(RESIZE).types("yes\n").asks("Apply this plan?");
+    terminal.exits(7);
+    terminal.runs(RESIZE).confirms("Continue this update?").asks("Approve?");
+    terminal.types(CTRL_C).exits(130);
+    terminal.abandons("approve", "Approve, and run the update here?");
+    assert!(terminal.events("ApprovalGranted").is_empty());
+
+    // While another step remains, there is no offer.
+    terminal.runs("resume").exits(0);
+    terminal.runs("pause").exits(0);
+    terminal.runs("approve").confirms("Approve?").exits(0);
+
+    terminal.fixture.write("job.sh", "esdb-rollout resume\nexit $?\n");
+    for line in ["bash job.sh", "CI=true esdb-rollout resume", "esdb-rollout resume | cat"] {
+        terminal.types(&format!("{line}\n")).exits(0);
+    }
+    terminal.types("esdb-rollout resume\n(exit 42)").exits(0);
+    terminal.types("\n").exits(42);
+    terminal.fixture.write("worker.toml", terminal.fixture.configuration());
+    terminal.runs("resume --config worker.toml").exits(0);
+
+    let leases = terminal.events("WorkerAssigned").len();
+    terminal.fixture.write("aws.conf", "[default]\ncredential_process = sh -c 'touch asked; false'\n");
+    terminal.types("env -u AWS_ACCESS_KEY_ID AWS_CONFIG_FILE=aws.conf esdb-rollout resume\n").asks(RUN_HERE);
+    assert!(!terminal.fixture.exists("asked"));
+    assert!(terminal.types("yes\n").exits(9).contains("the command is stored, but"));
+    assert_eq!((terminal.events("WorkerAssigned").len(), terminal.fixture.exists("asked")), (leases, true));
+
+    terminal.abandons("resume", RUN_HERE);
+    terminal.runs("resume").confirms(RUN_HERE).exits(0);
+    assert_eq!(terminal.resized(), 2);
+}
+
+#[test]
+fn one_command_rolls_back_after_apply_was_killed_at_its_question() {
+    let mut terminal = Terminal::open();
+    terminal.runs(RESIZE).confirms("Apply this plan?").asks("Approve?");
+    terminal.kills();
+    // The lease expires while this question does.
+    terminal.runs("approve").until(&[CONFIRM]);
+    assert!(terminal.exits(2).contains("no answer within 30 s"));
+    terminal.runs("rollback").confirms(RUN_HERE).exits(0);
+    assert_eq!((terminal.events("ApprovalGranted").len(), terminal.resized()), (0, 0));
+}
+
+#[test]
+fn one_command_each_cancels_retries_and_approves() {
+    let mut terminal = Terminal::open();
+    let resize = RESIZE.replace("esdb-1", "esdb-1,esdb-2");
+    terminal.runs(&resize).confirms("Apply this plan?").asks("Approve?");
+    terminal.types("no\n").exits(7);
+    terminal.runs(&format!("{resize} --timeout 5")).confirms("Continue this update?").asks("Approve?");
+    terminal.exits(8);
+    terminal.runs("cancel").asks(RUN_HERE);
+    terminal.types("\x04").exits(0);
+    terminal.abandons(RESIZE, "Finish that cancellation first?");
+    terminal.runs("cancel").confirms(RUN_HERE).exits(0);
+    assert_eq!((terminal.events("UpdateCancelled").len(), terminal.resized()), (1, 1));
+
+    terminal.runs("retry").confirms(RUN_HERE).asks("Approve?");
+    terminal.types("\n").exits(7);
+    terminal.runs("approve").confirms("Approve, and run the update here?").exits(0);
+    assert_eq!(terminal.resized(), 3);
+}
+
+#[test]
+fn a_member_that_dies_during_the_question_is_reported() {
+    let mut terminal = Terminal::open();
+    terminal.runs(RESIZE).confirms("Apply this plan?").asks("Approve?");
+    terminal.fixture.world().with(|world| world.shutdown(0));
+    terminal.until(&["MemberDown"]);
+    terminal.until(&[CONFIRM]);
+    terminal.types("no\n").exits(5);
+}
+
+#[test]
+fn unverified_data_is_not_approved_at_a_prompt() {
+    let mut terminal = Terminal::open();
+    terminal.fixture.world().with(|world| world.shutdown(0));
+    wait_until("gossip to report it", 60, || terminal.fixture.outcome(&["status"]).1.contains("DOWN"));
+    let shown =
+        terminal.runs("apply --target-type m6i.xlarge --nodes esdb-1,esdb-3").confirms("Apply this plan?").exits(7);
+    assert!(shown.contains("dataUnknown"), "{shown}");
+    assert!(terminal.runs("approve").exits(2).contains("--answers"));
+}
