@@ -145,6 +145,7 @@ async function assertActions(/** @type {Page} */ page, /** @type {Cluster} */ cl
   assert.deepEqual(await types(), [NEW_TYPE, NEW_TYPE, OLD_TYPE]);
   const banner = page.locator('#alerts:not(:empty)');
   assert.equal(await banner.getAttribute('data-state'), 'waiting', 'a requested approval must not look like a fault');
+  assert.match(await banner.innerText(), /Next: Choose “Approve”\.$/);
   await assertFirstScreen(page);
 
   await perform(page, 'Roll back', markup('rollback-reason'));

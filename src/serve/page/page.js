@@ -628,7 +628,8 @@ function render(seen, cluster, update, isPast) {
   show('failure', update?.taskFailure ?? null, failure);
   show('warnings', warnings(update), texts => texts.map(text => el('p', {}, el('strong', {}, 'Warning: '), withCode(splitCode(`${text}.`)))));
   showAdvice(cluster, update, isPast ? update : isLive ? cluster : { notices: [] }, offered, seen.you);
-  show('about', [update?.update, update?.verdict, update?.worker, isPast], () => [...about(update), ...isPast ? [' ', el('a', { href: `#${encodeURIComponent(cluster.name)}` }, 'Show the cluster now')] : []]);
+  show('about', [update?.update, update?.verdict, update?.worker], () => about(update));
+  show('not-current', isPast && cluster.name, name => name ? [el('strong', {}, 'This is not the cluster’s current update. '), el('a', { href: `#${encodeURIComponent(name)}` }, `Show ${name} now`)] : []);
   showCommands(cluster, update, offered, seen);
   show('frozen', cluster.frozen ?? null, frozen => frozen ? [`${frozen.by ?? 'An unknown user'} has frozen ${cluster.name} until `, clock(frozen.until, true), frozen.why ? `: “${frozen.why}”.` : '.', ' No node update starts before then.'] : []);
   show('announced', cluster.awsEvents ?? [], events => events.flatMap(({ what, command }) => [el('p', {}, `${sentence(what)} To do so at a time of your choice:`), copyable(command)]));
@@ -668,7 +669,7 @@ if (brought) {
   sessionStorage.setItem('token', decodeURIComponent(brought[1]));
   history.replaceState(null, '', location.pathname);
 }
-addEventListener('hashchange', () => look().catch(wrong));
+addEventListener('hashchange', () => look().then(() => scrollTo(0, 0)).catch(wrong));
 
 for (;;) {
   if ($('sign-in').hidden || sessionStorage.getItem('token')) await look().catch(wrong);
