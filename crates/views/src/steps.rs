@@ -289,6 +289,7 @@ impl Situation<'_> {
             "fix the cause{}",
             if heard.is_foreground { "" } else { ", and the update continues automatically" }
         );
+        let is_verifying = problem.code == reason::INSTANCE_UNSEEN && state.in_hand.is_none();
         Some(match (problem.code.as_str(), self.gate(problem)) {
             (reason::PAUSED | reason::APPROVAL_AWAITED | reason::NO_WORKER, _) => return None,
             (reason::HOOK_FAILED, Some(GateName::BeforeNode)) | (_, Some(GateName::WhileOut)) => Step::remedy(fix),
@@ -296,7 +297,8 @@ impl Situation<'_> {
                 let node = problem.node.as_ref().map_or("the node", |node| node.as_str());
                 Step::remedy(format!("{node} may still be drained; {fix}"))
             }
-            _ if heard.is_foreground && lacks_ec2(problem) => {
+            // The remedy for a result that cannot be verified also names the way out.
+            _ if heard.is_foreground && lacks_ec2(problem) && !is_verifying => {
                 Step::remedy("renew the AWS credentials, or restore the connection to EC2")
             }
             (STORE_AWAY, _) => {
