@@ -18,6 +18,8 @@ mod completions;
 mod console;
 #[cfg(all(feature = "esdb", feature = "ec2"))]
 mod control;
+#[cfg(all(feature = "esdb", feature = "ec2"))]
+mod dispatch;
 mod display;
 #[cfg(all(feature = "esdb", feature = "ec2"))]
 mod doctor;

@@ -39,7 +39,7 @@ pub async fn run_cli(cli: Cli) -> Result<Exit, Failure> {
 /// Runs the subcommand of a [`Today`].
 #[cfg(all(feature = "esdb", feature = "ec2"))]
 pub async fn run_today(today: Today) -> Result<Exit, Failure> {
-    wire::execute(today.into_command_line(), None).await
+    crate::cli::dispatch::execute(today.into_command_line(), None).await
 }
 
 /// Builds a worker that manages every configured cluster. [`Config`] has no field for `cluster_dns`, so that key is

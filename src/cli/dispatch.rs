@@ -1,0 +1,333 @@
+//! Runs the parsed subcommand with the adapters that it needs.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use futures::FutureExt;
+use tokio::sync::OnceCell;
+
+use crate::app::validation::KnownCommands;
+use crate::cli::apply::notice::Expiry;
+use crate::cli::certificate::PROBE_CANNOT_CONNECT;
+use crate::cli::cluster_polls::ClusterPolls;
+use crate::cli::command_line::{CliCommand, CommandLine};
+use crate::cli::control::{Accepted, Control, is_control};
+use crate::cli::failure::Failure;
+use crate::cli::keyboard::Keyboard;
+use crate::cli::wire::{
+    OwnInstance, aws_settings, build_worker, client, clients, fleet, fleet_failure, handle, load_credentials,
+    neighbours, notifier, store, store_projections, warn_if_temporary,
+};
+use crate::cli::worker::LogFormat;
+use crate::cli::{
+    admin_commands, apply, cluster_or_only, command, completions, console, doctor, first_write, freeze, history, list,
+    log_lines, named, note, notify, plan, policy, probe, projections, read_all, rehearse, report, service, settings,
+    setup, sim, start, status, watch, worker,
+};
+use crate::config::{Config, Settings};
+use crate::domain::ids::ClusterName;
+use crate::ec2::{CredentialsExpiry, Ec2Fleet};
+use crate::esdb::EventStoreLog;
+use crate::exit::Exit;
+use crate::notify::{Notifier, Successor, look_out_for_aws};
+use crate::ports::{Clock, SystemClock};
+use crate::runner::Configured;
+use crate::serve::ServeArgs;
+use crate::worker::{ClusterHandle, Worker};
+
+/// How long a stopping worker waits for its pending notifications to be delivered.
+const NOTIFY_FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Parses the process's arguments, and returns a future that runs the subcommand. On `--help` or a usage error, prints
+/// the message and exits.
+pub fn program() -> impl Future<Output = Result<Exit, Failure>> {
+    execute(CommandLine::read(), None)
+}
+
+/// Like [`program`], with the questions that only a person at a terminal gets.
+#[doc(hidden)]
+pub fn interactive_program() -> impl Future<Output = Result<Exit, Failure>> {
+    execute(CommandLine::read(), Keyboard::detect())
+}
+
+/// Runs a subcommand.
+pub(super) async fn execute(
+    CommandLine { mut global, mut command, short_id }: CommandLine,
+    keyboard: Option<Keyboard>,
+) -> Result<Exit, Failure> {
+    let control_keyboard = keyboard.as_ref().filter(|_| is_control(&command));
+    match &command {
+        CliCommand::Worker { args, .. } => log_lines::begin(args.log_format, log_lines::OF_WORKERS)?,
+        CliCommand::Apply(_) => log_lines::begin(LogFormat::Text, log_lines::OF_APPLY)?,
+        CliCommand::Sim { .. } => log_lines::begin(LogFormat::Text, "warn")?,
+        _ if control_keyboard.is_some() => log_lines::begin(LogFormat::Text, log_lines::OF_APPLY)?,
+        _ => log_lines::begin(LogFormat::Text, log_lines::OF_COMMANDS)?,
+    }
+    // `setup` writes its own file, and a second worker must not start by accident.
+    if !matches!(command, CliCommand::Setup(_) | CliCommand::Worker { .. }) {
+        global.config = service::fallback_file(&global).or(global.config);
+    }
+    let settings = match command {
+        // These subcommands must run even if the configuration is missing or invalid.
+        CliCommand::Rehearse { .. }
+        | CliCommand::Sim { .. }
+        | CliCommand::Setup(_)
+        | CliCommand::Doctor(_)
+        | CliCommand::Completions(_) => Settings::default(),
+        _ => settings(&global)?,
+    };
+    let (config, clock) = (&settings.config, SystemClock::start());
+    // The connection is opened lazily, because some subcommands do not need it.
+    let connection = OnceCell::new();
+    let log = || connection.get_or_try_init(|| async { store(config, "esdb-rollout") });
+    if let Some(keyboard) = control_keyboard {
+        let control = Control { keyboard, settings: &settings, log: log().await?, clock: &clock };
+        return match Box::pin(control.execute(command, short_id)).await? {
+            Some(accepted) => detached(run_accepted(accepted, &settings, keyboard, clock)).await,
+            None => Ok(Exit::Completed),
+        };
+    }
+    if let Some(short_id) = short_id.or_else(|| named::implied(&command, config)) {
+        named::resolve(&mut command, short_id.find(config, log().await?, &clock).await?);
+    }
+    // A command that needs the event store reports invalid settings itself.
+    if first_write::may_write_first(&command)
+        && let Ok(log) = log().await
+    {
+        first_write::announce(&settings, log).await;
+    }
+    let polls = ClusterPolls { config, clients: Some(&settings), clock: &clock };
+    match command {
+        CliCommand::Setup(args) => setup::run(&args, &global).await,
+        CliCommand::Doctor(args) => doctor::run(&args, &global, &clock).await,
+        CliCommand::Policy(args) => policy::run(&args, &settings).await,
+        CliCommand::Completions(args) => completions::run(&args),
+        CliCommand::Plan { args, display, operation } => {
+            show_plan(args, &display, &operation, &settings, log().await?, clock).await
+        }
+        CliCommand::Start { args, operation } => {
+            start::execute(args, &operation, &settings, |name| connect(name, &settings), log().await?, &clock).await
+        }
+        CliCommand::Apply(args) => {
+            let adapters = foreground_worker(&args, &settings, clock).await?;
+            detached(run_apply(&args, &settings, keyboard, adapters)).await
+        }
+        CliCommand::Status(args) => status::execute(args, config, Some(&settings), log().await?, &clock).await,
+        CliCommand::Watch(args) => watch::execute(args, &polls, log().await?).await,
+        CliCommand::History(args) => history::run(args, log().await?, &clock).await,
+        CliCommand::List(args) => list::execute(args, config, Some(&settings), log().await?, &clock).await,
+        CliCommand::Projections(args) => projections::run(&args, &store_projections(config)?).await,
+        CliCommand::Pause(args) => command::pause(args, log().await?, &clock).await,
+        CliCommand::Resume(args) => command::resume(args, log().await?, &clock).await,
+        CliCommand::Cancel(args) => command::cancel(args, log().await?, &clock).await,
+        CliCommand::Retry(args) => command::retry(args, log().await?, &clock).await,
+        CliCommand::Rollback { args, when } => command::rollback_when(args, when, log().await?, &clock).await,
+        CliCommand::Approve(args) => command::approve(args, log().await?, &clock).await,
+        CliCommand::Worker { args, serve } => run_worker(&args, &serve, &settings, clock).await,
+        CliCommand::Init(args) => admin_commands::init(&args, config, &clock).await,
+        CliCommand::Grant(args) => admin_commands::grant(&args, config).await,
+        CliCommand::Rehearse { args, extras } => rehearse::execute(&args, &extras).await,
+        CliCommand::Sim { args, nodes, aws } => sim::execute(&args, nodes, aws).await,
+        CliCommand::Freeze(args) => freeze::clock::freeze_and_compare(args, &settings, log().await?, &clock).await,
+        CliCommand::Thaw(args) => freeze::thaw(args, config, log().await?, &clock).await,
+        CliCommand::Notify(args) => notify::execute(&args, &settings, &clock).await,
+        CliCommand::Report(args) => report::execute(args, &polls, log().await?).await,
+        CliCommand::Probe(args) => probe_writes(&args, config, clock).await,
+    }
+}
+
+/// Gives `start` access to a cluster. `start` needs no AWS credentials, so it never prompts for them.
+async fn connect(name: ClusterName, settings: &Settings) -> Result<(ClusterHandle, Arc<dyn Clock>), String> {
+    let cluster = settings.config.clusters.get(&name).ok_or("it is not in this configuration")?;
+    if crate::ec2::may_prompt(&aws_settings(cluster)).await {
+        return Err("the AWS profile may prompt for credentials".into());
+    }
+    let fleet = fleet(cluster, settings).await.map_err(|error| error.message)?;
+    let handle = handle(cluster, settings.cluster_dns(&name), fleet).map_err(|error| error.to_string())?;
+    Ok((handle, Arc::new(SystemClock::start())))
+}
+
+async fn show_plan(
+    args: plan::PlanArgs,
+    display: &plan::AddedArgs,
+    operation: &start::TaskArgs,
+    settings: &Settings,
+    log: &EventStoreLog,
+    clock: SystemClock,
+) -> Result<Exit, Failure> {
+    let config = &settings.config;
+    let (submission, spec) = operation.request(&args.request, config)?;
+    let cluster = plan::cluster_of(&submission, config)?;
+    let fleet = fleet(cluster, settings).await.map_err(|error| Failure::usage(error.message))?;
+    load_credentials(&fleet).await;
+    let own = OwnInstance { configured: worker::own_instance_from_environment()?, ..OwnInstance::default() };
+    let own = own.identify(&fleet).await;
+    let cluster_dns = settings.cluster_dns(&submission.request.cluster);
+    probe_warning(settings, &submission.request.cluster).filter(|_| spec.probe.is_some()).iter().for_each(|w| note(w));
+    let cluster = handle(cluster, cluster_dns, fleet.running_on(own))?;
+    let neighbours = neighbours(config, &submission.request.cluster);
+    let typed: Vec<String> = std::env::args_os().map(|word| word.to_string_lossy().into_owned()).collect();
+    let context = plan::PlanContext {
+        verbose: display.verbose,
+        typed: &typed,
+        spec,
+        commands: KnownCommands::of_client(settings),
+        standing_worker: settings.standing_worker,
+    };
+    let permission = read_all::check_for_plan(settings, log);
+    let name = submission.request.cluster.clone();
+    let shown =
+        plan::show(&args, context, submission, (&cluster, &neighbours), (log, permission), Arc::new(clock.clone()));
+    let exit = tokio::join!(shown, plan::note_ahead(&name, config, log, &clock)).0?;
+    first_write::announce(settings, log).await;
+    Ok(exit)
+}
+
+/// The warning for an update with a write probe, if the probe may be unable to verify the cluster's certificates.
+fn probe_warning(settings: &Settings, cluster: &ClusterName) -> Option<String> {
+    settings.cluster_dns(cluster).filter(|_| settings.config.clusters.get(cluster).is_some_and(|c| c.tls))?;
+    Some(format!(
+        "warning: if a node's certificate covers only `cluster_dns`, {PROBE_CANNOT_CONNECT}. Its result would look \
+         like a write outage"
+    ))
+}
+
+async fn run_worker(
+    args: &worker::WorkerArgs,
+    serve: &ServeArgs,
+    settings: &Settings,
+    clock: SystemClock,
+) -> Result<Exit, Failure> {
+    let config = &settings.config;
+    let served = serve.access().map_err(Failure::usage)?;
+    let commands = Arc::new(Configured { clients: clients(config)?, ..Configured::of(settings) });
+    let (mut worker, fleets) = build_worker(settings, args, clock).await?;
+    for (cluster, fleet) in fleets {
+        tokio::spawn(warn_if_temporary(cluster, fleet));
+    }
+    if let Some((listen, access)) = served {
+        worker = crate::serve::beside_with(worker, config, KnownCommands::of_worker(settings), listen, access);
+    }
+    // Notifications run in their own task, so that a slow channel never delays an update.
+    let (end, ending) = tokio::sync::watch::channel(false);
+    let notifier = notifier(settings.notify.clone(), &worker)?;
+    tokio::spawn(look_out_for_aws(worker.clone(), notifier.addressees.clone()));
+    let notifying = tokio::spawn(notifier.run_with(worker.clusters.clone(), ending));
+    tokio::spawn(service::report_ready(worker.log.clone()));
+    let ended = worker::execute(args, worker, commands).await;
+    end.send_replace(true);
+    if let Ok(Exit::Completed) = ended {
+        // The next worker delivers any notifications that are still pending.
+        let _ = tokio::time::timeout(NOTIFY_FLUSH_TIMEOUT, notifying).await;
+    }
+    ended
+}
+
+/// Runs an update while another thread writes the output.
+async fn detached(running: impl Future<Output = Result<Exit, Failure>>) -> Result<Exit, Failure> {
+    console::detach().map_err(Failure::other)?;
+    let exit = running.await;
+    console::attach().await;
+    exit
+}
+
+/// Runs the update of a control command. Without working AWS credentials, it takes no lease.
+async fn run_accepted(
+    Accepted { update, cluster, asked }: Accepted,
+    settings: &Settings,
+    keyboard: &Keyboard,
+    clock: SystemClock,
+) -> Result<Exit, Failure> {
+    let prepare = async {
+        let args = apply::ApplyArgs::offered(update, asked).map_err(Failure::usage)?;
+        let (worker, fleets) = foreground_worker(&args, settings, clock).await?;
+        if let Some(fleet) = fleets.get(&cluster) {
+            load_credentials(fleet).await;
+            fleet.check_credentials().await.map_err(fleet_failure)?;
+        }
+        Ok((args, (worker, fleets)))
+    };
+    let (args, adapters) = prepare.await.map_err(|failure: Failure| {
+        let failure = failure.during("the command is stored, but this process cannot run the update");
+        failure.with_remedy(format!("then run: esdb-rollout apply --update {update}"))
+    })?;
+    run_apply(&args, settings, Some(keyboard.clone()), adapters).await
+}
+
+async fn foreground_worker(
+    args: &apply::ApplyArgs,
+    settings: &Settings,
+    clock: SystemClock,
+) -> Result<(Worker, BTreeMap<ClusterName, Ec2Fleet>), Failure> {
+    let worker_args = worker::WorkerArgs {
+        name: None,
+        max_concurrent_updates: 1,
+        stop_after_failures: None,
+        own_instance: args.own_instance.0.clone(),
+        from_beginning: false,
+        log_format: LogFormat::Text,
+    };
+    build_worker(settings, &worker_args, clock).await
+}
+
+async fn run_apply(
+    args: &apply::ApplyArgs,
+    settings: &Settings,
+    keyboard: Option<Keyboard>,
+    (worker, fleets): (Worker, BTreeMap<ClusterName, Ec2Fleet>),
+) -> Result<Exit, Failure> {
+    let config = &settings.config;
+    let commands = Arc::new(Configured { clients: clients(config)?, ..Configured::of(settings) });
+    // The heartbeat URL monitors standing workers. If `apply` pinged it, the monitor would not notice that those
+    // workers are down.
+    let template = Notifier { heartbeat: None, ..notifier(settings.notify.clone(), &worker)? };
+    let worker_starts = Arc::new(tokio::sync::Notify::new());
+    let interrupts = apply::interrupts::listen_with_suspension(worker_starts.clone().notified_owned())?;
+    let mut foreground = apply::Foreground::new(worker, commands, interrupts.clone());
+    foreground.known_commands = KnownCommands::of_client(settings);
+    foreground.keyboard = keyboard;
+    foreground.expects_a_worker = settings.standing_worker;
+    foreground.store_user = read_all::store_user(config);
+    let warning = |name: &ClusterName| Some((name.clone(), probe_warning(settings, name)?));
+    foreground.probe_warnings = config.clusters.keys().filter_map(warning).collect();
+    foreground.credentials_expiry = Box::new(move |name| credentials_expiry(fleets.get(&name).cloned()).boxed());
+    let notifying = Arc::new(Mutex::new(None));
+    let current = notifying.clone();
+    foreground.on_worker_start = Box::new(move |worker, cluster| {
+        let notifier = Notifier { writer: worker.writer.clone(), clusters: vec![cluster.clone()], ..template.clone() };
+        let ((end, ending), mut task) = (tokio::sync::watch::channel(false), tokio::task::JoinSet::new());
+        task.spawn(notifier.run_until(worker.clusters.clone(), ending, Successor::None));
+        // This aborts the notifier of the previous worker.
+        *current.lock().unwrap_or_else(PoisonError::into_inner) = Some((end, task));
+        worker_starts.notify_one();
+    });
+    let ended = Box::pin(apply::run(args, config, &foreground)).await;
+    let notifying = notifying.lock().unwrap_or_else(PoisonError::into_inner).take();
+    if let Some((end, mut notifying)) = notifying {
+        end.send_replace(true);
+        apply::await_notifications(notifying.join_next(), &interrupts).await;
+    }
+    ended
+}
+
+/// Returns when a cluster's AWS credentials expire, unless they are renewed. The plan reports a failure to load them.
+async fn credentials_expiry(fleet: Option<Ec2Fleet>) -> Option<Expiry> {
+    let fleet = fleet?;
+    load_credentials(&fleet).await;
+    match fleet.credentials_expiry().await? {
+        CredentialsExpiry::Fixed(at) => Some(Expiry(at)),
+        _ => None,
+    }
+}
+
+async fn probe_writes(args: &probe::ProbeArgs, config: &Config, clock: SystemClock) -> Result<Exit, Failure> {
+    let name = cluster_or_only(args.cluster.as_deref(), config)?;
+    let Some(cluster) = config.clusters.get(&name) else {
+        return Err(Failure::usage(format!(
+            "cluster {name} is not configured; correct --cluster, or add [clusters.{name}] with `seeds`"
+        )));
+    };
+    let (client, store) = (Arc::new(client(cluster)?), Arc::new(store(config, "esdb-rollout probe")?));
+    probe::run(args, name, client, store, Arc::new(clock)).await
+}
