@@ -4,18 +4,17 @@ use std::ffi::OsString;
 
 use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
 
-use crate::cli::named::{self, ShortId};
-use crate::cli::{
-    Global, command, freeze, help, history, init, list, operation, parsing, plan, printed_commands, start, status,
-    watch, worker,
-};
-#[cfg(feature = "store")]
-use crate::cli::{notify, probe, rehearse, report};
+use crate::cli::Global;
+use crate::cli::args::{help, operation, parsing};
 #[cfg(all(feature = "esdb", feature = "ec2"))]
-use crate::{
-    cli::{apply, completions, doctor, policy, projections, setup, sim},
-    serve,
-};
+use crate::cli::commands::{apply, completions, doctor, policy, projections, setup, sim};
+use crate::cli::commands::{command, freeze, history, init, list, plan, start, status, watch, worker};
+#[cfg(feature = "store")]
+use crate::cli::commands::{notify, probe, rehearse, report};
+use crate::cli::named::{self, ShortId};
+use crate::cli::output::printed_commands;
+#[cfg(all(feature = "esdb", feature = "ec2"))]
+use crate::serve;
 
 pub(super) const AFTER_HELP: &str = "\
 Start with `rehearse` on a simulated cluster, then `setup`, `plan` and `apply`.
@@ -128,7 +127,7 @@ pub(crate) enum CliCommand {
     Init(init::InitArgs),
     /// Allow a database user to run updates; may change the default ACL
     #[cfg(all(feature = "esdb", feature = "ec2"))]
-    Grant(super::admin_commands::GrantArgs),
+    Grant(crate::cli::commands::admin_commands::GrantArgs),
     /// Rehearse an update on a simulated cluster and EC2
     #[cfg(feature = "store")]
     #[command(mut_arg("strategy", rehearse::with_every_strategy))]

@@ -8,23 +8,25 @@ use futures::FutureExt;
 use tokio::sync::OnceCell;
 
 use crate::app::validation::KnownCommands;
-use crate::cli::apply::notice::Expiry;
-use crate::cli::certificate::PROBE_CANNOT_CONNECT;
-use crate::cli::cluster_polls::ClusterPolls;
 use crate::cli::command_line::{CliCommand, CommandLine};
-use crate::cli::control::{Accepted, Control, is_control};
+use crate::cli::commands::apply::notice::Expiry;
+use crate::cli::commands::control::{Accepted, Control, is_control};
+use crate::cli::commands::{
+    admin_commands, apply, command, completions, doctor, freeze, history, list, notify, plan, policy, probe,
+    projections, rehearse, report, setup, sim, start, status, watch, worker,
+};
 use crate::cli::failure::Failure;
-use crate::cli::keyboard::Keyboard;
+use crate::cli::output::keyboard::Keyboard;
+use crate::cli::output::log_format::LogFormat;
+use crate::cli::output::{console, log_lines};
+use crate::cli::queries::certificate::PROBE_CANNOT_CONNECT;
+use crate::cli::queries::cluster_polls::ClusterPolls;
+use crate::cli::queries::{first_write, read_all};
 use crate::cli::wire::{
     OwnInstance, aws_settings, build_worker, client, clients, fleet, fleet_failure, handle, load_credentials,
     neighbours, notifier, store, store_projections, warn_if_temporary,
 };
-use crate::cli::worker::LogFormat;
-use crate::cli::{
-    admin_commands, apply, cluster_or_only, command, completions, console, doctor, first_write, freeze, history, list,
-    log_lines, named, note, notify, plan, policy, probe, projections, read_all, rehearse, report, service, settings,
-    setup, sim, start, status, watch, worker,
-};
+use crate::cli::{cluster_or_only, named, note, service, settings};
 use crate::config::{Config, Settings};
 use crate::domain::ids::ClusterName;
 use crate::ec2::{CredentialsExpiry, Ec2Fleet};

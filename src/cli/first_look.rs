@@ -4,11 +4,14 @@
 use clap::error::ErrorKind;
 use clap::{ArgMatches, Command, CommandFactory, FromArgMatches, Parser, Subcommand};
 
+use crate::cli::args::parsing;
 use crate::cli::command_line::CliCommand;
+use crate::cli::commands::rehearse;
+use crate::cli::commands::rehearse::{RehearsalExtras, RehearseArgs};
 use crate::cli::failure::Failure;
-use crate::cli::rehearse::{RehearsalExtras, RehearseArgs};
-use crate::cli::worker::LogFormat;
-use crate::cli::{log_lines, note, parsing, rehearse};
+use crate::cli::note;
+use crate::cli::output::log_format::LogFormat;
+use crate::cli::output::log_lines;
 use crate::exit::Exit;
 
 const WITHOUT_AWS_NOTE: &str = "built without the AWS client, so EC2 is simulated in process; `cargo run -- rehearse` \

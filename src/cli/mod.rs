@@ -1,90 +1,42 @@
-//! The command line: one module per subcommand, and the composition root ([`wire`]), which creates the adapters.
+//! The command line: `command_line` defines it, `dispatch` runs one of the `commands`, and [`wire`] creates the adapters.
 //!
 //! Data goes to stdout, and everything else to stderr. Most subcommands are clients that need only the event store.
 //! `worker`, `plan` and `apply` also call the nodes and EC2, and `probe` writes to the cluster.
 
-#[cfg(all(feature = "esdb", feature = "ec2"))]
-mod admin_commands;
-mod advice;
-pub mod apply;
-#[cfg(all(feature = "esdb", feature = "ec2"))]
-mod certificate;
-mod cluster_polls;
-pub mod command;
+mod args;
 mod command_line;
+mod commands;
 mod compat;
 #[cfg(all(feature = "esdb", feature = "ec2"))]
-mod completions;
-mod console;
-#[cfg(all(feature = "esdb", feature = "ec2"))]
-mod control;
-#[cfg(all(feature = "esdb", feature = "ec2"))]
 mod dispatch;
-mod display;
-#[cfg(all(feature = "esdb", feature = "ec2"))]
-mod doctor;
 pub mod failure;
 #[cfg(all(feature = "store", not(all(feature = "esdb", feature = "ec2"))))]
 pub mod first_look;
-#[cfg(all(feature = "esdb", feature = "ec2"))]
-mod first_write;
-pub mod follow;
-pub mod freeze;
-mod grant;
-pub mod heard;
-mod help;
-pub mod history;
-pub mod init;
-mod keyboard;
-pub mod list;
-#[cfg(feature = "store")]
-pub mod log_lines;
-#[cfg(all(feature = "esdb", feature = "ec2"))]
-mod membership;
 pub mod named;
-#[cfg(feature = "store")]
-pub mod notify;
-mod operation;
-mod parsing;
-pub mod plan;
-#[cfg(all(feature = "esdb", feature = "ec2"))]
-mod policy;
-mod printed_commands;
-#[cfg(feature = "store")]
-pub mod probe;
-#[cfg(all(feature = "esdb", feature = "ec2"))]
-pub mod projections;
-#[cfg(all(feature = "esdb", feature = "ec2"))]
-mod read_all;
-#[cfg(feature = "store")]
-pub mod rehearse;
-#[cfg(feature = "store")]
-pub mod report;
-pub mod request;
+mod output;
+mod queries;
 #[cfg(all(feature = "esdb", feature = "ec2"))]
 mod service;
 #[cfg(all(feature = "esdb", feature = "ec2"))]
-mod setup;
-#[cfg(all(feature = "esdb", feature = "ec2"))]
-pub mod sim;
-pub mod start;
-pub mod status;
-pub mod store;
-mod terminal;
-pub mod waiting_requests;
-pub mod watch;
-#[cfg(all(feature = "esdb", feature = "ec2"))]
 pub mod wire;
-pub mod worker;
 
+pub use self::args::request;
+pub use self::commands::{apply, command, follow, freeze, history, init, list, plan, start, status, watch, worker};
+#[cfg(feature = "store")]
+pub use self::commands::{notify, probe, rehearse, report};
+#[cfg(all(feature = "esdb", feature = "ec2"))]
+pub use self::commands::{projections, sim};
 pub use self::compat::{Cli, Command, configuration, today};
-#[doc(hidden)]
-pub use self::console::capture_output;
-/// The former name of [`waiting_requests`].
-#[doc(hidden)]
-pub use self::waiting_requests as untaken;
+#[cfg(feature = "store")]
+pub use self::output::log_lines;
+pub use self::queries::{heard, store, waiting_requests};
 pub(crate) use crate::app::names::cluster_named;
 pub use crate::app::names::{cluster_or_only, fresh_id, update_id};
+#[doc(hidden)]
+pub use crate::cli::output::console::capture_output;
+/// The former name of [`waiting_requests`].
+#[doc(hidden)]
+pub use crate::cli::queries::waiting_requests as untaken;
 
 use std::io::ErrorKind;
 use std::path::PathBuf;
@@ -94,6 +46,7 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 
 use crate::cli::failure::Failure;
+use crate::cli::output::{console, printed_commands, terminal};
 use crate::config::{Overrides, Settings, text};
 
 /// The heading of the global options in `--help`.

@@ -11,9 +11,9 @@ use crate::app::tracked::Tracked;
 use crate::app::waiting_requests::{recent_updates, unassigned_requests};
 #[cfg(any(test, all(feature = "esdb", feature = "ec2")))]
 use crate::cli::command_line::CliCommand;
+use crate::cli::commands::status::StatusArgs;
 pub use crate::cli::compat::entry_points::{about, of_several_clusters};
 use crate::cli::failure::Failure;
-use crate::cli::status::StatusArgs;
 use crate::cli::{note, update_id};
 use crate::config::Config;
 use crate::domain::ids::{ClusterName, UPDATE_PREFIX, UpdateId};

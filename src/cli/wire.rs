@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use tokio::sync::OnceCell;
 
+use crate::cli::commands::worker;
 pub use crate::cli::compat::entry_points::{assemble, run_cli as run, run_today};
 #[doc(hidden)]
 pub use crate::cli::dispatch::interactive_program;
 pub use crate::cli::dispatch::program;
 use crate::cli::failure::Failure;
-use crate::cli::{fresh_id, note, service, worker};
+use crate::cli::{fresh_id, note, service};
 use crate::codec::Writer;
 use crate::config::notify::Notify;
 use crate::config::{Cluster, Config, LoginSource, Settings};
@@ -231,7 +232,7 @@ fn admin(cluster: &Cluster, cluster_dns: Option<&str>) -> Result<HttpAdmin, Fail
 }
 
 #[async_trait::async_trait]
-impl super::cluster_polls::ClusterClients for Settings {
+impl crate::cli::queries::cluster_polls::ClusterClients for Settings {
     fn admin(&self, name: &ClusterName, cluster: &Cluster) -> Result<Arc<dyn ClusterAdmin>, Failure> {
         Ok(Arc::new(admin(cluster, self.cluster_dns(name))?))
     }

@@ -522,6 +522,19 @@ fn orphaned_test_files(workspace: &Path) -> Vec<PathBuf> {
 }
 
 #[test]
+fn the_command_line_imports_neither_its_dispatcher_nor_a_subcommand_from_below() {
+    for (file, path) in sources() {
+        let forbidden: &[&str] = match file.strip_prefix("cli/").map(layer_of) {
+            Some("commands") => &["dispatch::"],
+            Some("args" | "output" | "queries") => &["dispatch::", "cli::commands::"],
+            _ => continue,
+        };
+        let code = product_code(&fs::read_to_string(path).unwrap());
+        forbidden.iter().for_each(|module| assert!(!code.contains(module), "{file} imports {module}"));
+    }
+}
+
+#[test]
 fn tests_in_virtual_time_seed_their_runtime() {
     let mut found = Vec::new();
     for directory in ["src", "tests", "crates/worker"] {

@@ -7,21 +7,23 @@ use super::Command;
 use super::{Cli, today::Today};
 use crate::app::access::Grantee;
 use crate::app::validation::KnownCommands;
-use crate::cli::command::{self, AgainArgs, RollbackArgs};
-use crate::cli::failure::Failure;
-use crate::cli::grant::Grant;
-use crate::cli::init::{self, InitArgs};
-use crate::cli::list::{self, ListArgs};
-use crate::cli::named::{self, ShortId};
-use crate::cli::plan::{self, AddedArgs, PlanArgs, PlanContext};
-use crate::cli::request::{RequestArgs, Wish};
-use crate::cli::start::{self, StartArgs, TaskArgs};
-use crate::cli::worker::{self, WorkerArgs};
-use crate::cli::{Output, print};
-#[cfg(feature = "store")]
-use crate::cli::{notify, rehearse};
+use crate::cli::args::request::{RequestArgs, Wish};
+use crate::cli::commands::command::{self, AgainArgs, RollbackArgs};
+use crate::cli::commands::grant::Grant;
+use crate::cli::commands::init::{self, InitArgs};
+use crate::cli::commands::list::{self, ListArgs};
+use crate::cli::commands::plan::{self, AddedArgs, PlanArgs, PlanContext};
 #[cfg(all(feature = "esdb", feature = "ec2"))]
-use crate::cli::{sim, wire};
+use crate::cli::commands::sim;
+use crate::cli::commands::start::{self, StartArgs, TaskArgs};
+use crate::cli::commands::worker::{self, WorkerArgs};
+#[cfg(feature = "store")]
+use crate::cli::commands::{notify, rehearse};
+use crate::cli::failure::Failure;
+use crate::cli::named::{self, ShortId};
+#[cfg(all(feature = "esdb", feature = "ec2"))]
+use crate::cli::wire;
+use crate::cli::{Output, print};
 use crate::config::{Config, Settings};
 use crate::domain::ids::UpdateId;
 use crate::exit::Exit;

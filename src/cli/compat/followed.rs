@@ -2,7 +2,7 @@
 
 use crate::app::failure::Failure;
 use crate::app::tracked::{Tracked, no_such_update};
-use crate::cli::heard::{ObservedUpdate, observe, read_from_nodes};
+use crate::cli::queries::heard::{ObservedUpdate, observe, read_from_nodes};
 use crate::config::Config;
 use crate::domain::ids::{ClusterName, Revision, UpdateId};
 use crate::ports::{Clock, EventLog};

@@ -12,10 +12,11 @@ use clap::builder::Resettable;
 use clap::{CommandFactory, Parser, Subcommand};
 
 use crate::cli::command_line::{AFTER_HELP, CommandLine};
-use crate::cli::failure::Failure;
-use crate::cli::{Global, command, history, init, list, plan, settings, start, status, watch, worker};
+use crate::cli::commands::{command, history, init, list, plan, start, status, watch, worker};
 #[cfg(all(feature = "esdb", feature = "ec2"))]
-use crate::cli::{projections, rehearse, sim};
+use crate::cli::commands::{projections, rehearse, sim};
+use crate::cli::failure::Failure;
+use crate::cli::{Global, settings};
 use crate::config::Config;
 
 /// Rolling changes of an EventStoreDB (KurrentDB) cluster on AWS EC2, without downtime.

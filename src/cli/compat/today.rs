@@ -5,13 +5,16 @@ use std::ffi::OsString;
 use clap::Subcommand;
 
 use super::{Cli, Command};
+use crate::cli::Global;
 use crate::cli::command_line::{CliCommand, CommandLine};
-use crate::cli::named::ShortId;
-use crate::cli::{Global, command, freeze, plan, start};
-#[cfg(feature = "store")]
-use crate::cli::{notify, probe, rehearse, report};
 #[cfg(all(feature = "esdb", feature = "ec2"))]
-use crate::{cli::sim, serve};
+use crate::cli::commands::sim;
+use crate::cli::commands::{command, freeze, plan, start};
+#[cfg(feature = "store")]
+use crate::cli::commands::{notify, probe, rehearse, report};
+use crate::cli::named::ShortId;
+#[cfg(all(feature = "esdb", feature = "ec2"))]
+use crate::serve;
 
 /// The parsed command line, including the subcommands and options that [`Cli`] cannot hold.
 #[derive(Debug)]

@@ -1,0 +1,131 @@
+//! Lays out the help: the commands in groups, a summary of each for `-h`, and everything for `--help`.
+//!
+//! Commands and options declare only their full text. The summary is derived from it here.
+
+use clap::{Arg, Command};
+
+/// The commands by purpose.
+const GROUPS: [(&str, &[&str]); 5] = [
+    ("Run an update", &["plan", "apply", "start", "worker"]),
+    ("Inspect", &["status", "watch", "list", "history", "report"]),
+    ("Control", &["pause", "resume", "approve", "retry", "cancel", "rollback", "freeze", "thaw"]),
+    ("Set up", &["setup", "doctor", "policy", "init", "grant", "projections", "completions"]),
+    ("Test", &["rehearse", "sim", "probe", "notify"]),
+];
+
+/// The options that `-h` shows for a command that has too many. The other commands show all of theirs.
+fn everyday_options(command: &str) -> Option<&'static str> {
+    match command {
+        "plan" | "apply" | "start" => Some(
+            "cluster strategy target-type nodes run argument canary gates window why output \
+             strict verbose yes update recover wait timeout",
+        ),
+        "rehearse" => Some("strategy target-type run nodes replicas fault kill-worker tls speed output"),
+        "sim" => Some("write-config nodes replicas server-version fault tls speed base-ip ec2-ip"),
+        _ => None,
+    }
+}
+
+/// The most lines of examples that `-h` shows.
+const EXAMPLE_LINES: usize = 4;
+
+/// Replaces the program's list of commands with [`GROUPS`].
+pub(crate) fn group_commands(program: Command) -> Command {
+    let (header, literal) = (program.get_styles().get_header(), program.get_styles().get_literal());
+    let row = |name: &&str| {
+        Some(format!("\n  {literal}{name:<11}{literal:#}  {}", program.find_subcommand(name)?.get_about()?))
+    };
+    let group = |(title, names): (&str, &[&str])| {
+        format!("\n\n{header}{title}:{header:#}{}", names.iter().filter_map(row).collect::<String>())
+    };
+    let template = format!("{{about}}\n\n{{usage-heading}} {{usage}}{}{{after-help}}", GROUPS.map(group).concat());
+    let usage = format!("{} [--config <FILE>] [--store <ESDB://…>] [--version] <COMMAND>", program.get_name());
+    program.help_template(template).override_usage(usage)
+}
+
+/// Moves the details of a command and its subcommands to `--help`. The first examples also stay in `-h`.
+pub(crate) fn split(command: Command) -> Command {
+    let everyday = everyday_options(command.get_name());
+    let is_everyday = |option: &Arg| {
+        everyday.zip(option.get_long()).is_none_or(|(names, long)| names.split(' ').any(|name| name == long))
+    };
+    let command = command.mut_subcommands(split).mut_args(|option| {
+        let is_hidden = !is_everyday(&option);
+        summarise(option).hide_short_help(is_hidden)
+    });
+    let Some(details) = command.get_after_help().map(|text| paragraphs(&text.to_string())) else { return command };
+    let more = if everyday.is_some() { "More options and details: --help" } else { "Details: --help" };
+    let summary = examples(&details).map_or(more.to_owned(), |examples| format!("{examples}\n\n{more}"));
+    command.after_help(summary).after_long_help(details)
+}
+
+/// Shortens an option's text in `-h` to its first sentence and its default.
+fn summarise(option: Arg) -> Arg {
+    let text = option.get_help().map(ToString::to_string).unwrap_or_default();
+    let Some((first, rest)) = text.split_once(". ") else { return option };
+    let default = rest.rfind(" [default: ").map_or("", |at| &rest[at..]);
+    let long = option.get_long_help().cloned().unwrap_or_else(|| text.clone().into());
+    option.help(format!("{first}{default}")).long_help(long)
+}
+
+/// The heading and the first complete commands of the examples in a help text.
+fn examples(details: &str) -> Option<String> {
+    let mut lines = details.lines().skip_while(|line| !["Example:", "Examples:"].contains(line));
+    let heading = lines.next()?;
+    let mut lines: Vec<&str> = lines.take_while(|line| line.starts_with(' ')).take(EXAMPLE_LINES).collect();
+    while lines.pop_if(|line| line.ends_with('\\')).is_some() {}
+    Some(format!("{heading}\n{}", lines.join("\n")))
+}
+
+/// Joins the lines of each paragraph, so that clap can wrap them to the terminal's width. Indented lines are tables or
+/// examples, and are left unchanged.
+fn paragraphs(text: &str) -> String {
+    let mut joined = String::with_capacity(text.len());
+    let mut in_paragraph = false;
+    for line in text.lines() {
+        let is_prose = !line.is_empty() && !line.starts_with(' ');
+        if !joined.is_empty() {
+            joined.push(if in_paragraph && is_prose { ' ' } else { '\n' });
+        }
+        joined.push_str(line);
+        in_paragraph = is_prose;
+    }
+    joined
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cli::command_line::CommandLine;
+
+    /// A command and all its subcommands.
+    fn all(command: &Command) -> Vec<Command> {
+        std::iter::once(command.clone()).chain(command.get_subcommands().flat_map(all)).collect()
+    }
+
+    #[test]
+    fn every_short_help_fits_a_screen_and_the_long_help_has_the_rest() {
+        let mut program = CommandLine::definition().disable_help_subcommand(true);
+        program.build();
+        for command in all(&program) {
+            let (name, mut command) = (command.get_name().to_owned(), command.term_width(100));
+            let (short, long) = (command.render_help().to_string(), command.render_long_help().to_string());
+            assert!(short.lines().count() <= 45, "{name} has {} lines:\n{short}", short.lines().count());
+            for option in command.get_arguments().filter(|option| !option.is_hide_set()).filter_map(Arg::get_long) {
+                assert!(long.contains(&format!("--{option}")), "--{option} in {long}");
+            }
+            for subcommand in command.get_subcommands().map(Command::get_name) {
+                assert_eq!(short.matches(&format!("\n  {subcommand} ")).count(), 1, "{subcommand} in {short}");
+            }
+            for line in command.get_after_long_help().map(ToString::to_string).unwrap_or_default().lines() {
+                assert!(!line.starts_with(' ') || line.chars().count() <= 80, "too wide for a table in {name}: {line}");
+            }
+        }
+    }
+
+    #[test]
+    fn paragraphs_are_joined_and_tables_are_not() {
+        let text = "One\nparagraph.\n\nAnother:\n  a  1\n  b  2\nand\nmore";
+        assert_eq!(paragraphs(text), "One paragraph.\n\nAnother:\n  a  1\n  b  2\nand more");
+    }
+}

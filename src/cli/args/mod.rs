@@ -1,0 +1,7 @@
+//! The options that several subcommands share, and the extensions to the parser. Nothing here imports a subcommand.
+
+pub(super) mod by_and_why;
+pub(super) mod help;
+pub(super) mod operation;
+pub(super) mod parsing;
+pub mod request;

@@ -1,0 +1,454 @@
+//! The options that `start` and `plan` share, and how they combine with a `--from` document into a request.
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::PathBuf;
+
+use anyhow::Context;
+use clap::builder::PossibleValuesParser;
+use clap::{Args, builder::TypedValueParser};
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+use crate::aggregate::Spec;
+use crate::app::failure::Failure;
+use crate::app::request::{Submission, UniqueFields, finalize, from_document, parse_waiver};
+pub use crate::app::request::{Submission as Wish, Waived};
+use crate::cli::args::by_and_why::ByAndWhy;
+use crate::cli::{duration, span, update_id};
+use crate::config::{Config, text};
+use crate::domain::ids::{InstanceType, NodeName, UpdateId};
+use crate::domain::words::list_items;
+use crate::ports::{Clock, SystemClock};
+use crate::update::event::{Gate, OnFailure, OnSilentNode, UpdateRequested, Window};
+use crate::update::plan::waiver_refusal;
+use crate::update::strategy::Strategy;
+use crate::update::window::{check, with_short_names};
+
+/// The description of `--from` in the help of `start` and `plan`.
+pub const FROM_HELP: &str = "\
+--from reads the request from a JSON file of at most 1 MiB. Its fields are cluster, strategy, targetInstanceType,
+nodes, fallbackTypes, onFailure, onSilentNode, nodeTimeoutSeconds, planDigest, gates, notBefore, window, dwellSeconds,
+acceptDowntime, supersedes, resumes, by, why, run, scavenge, probe and canary. A command-line option overrides only
+the corresponding field.
+
+--from also accepts the two documents from the article \"Scaling up/down EventStoreDB without downtime\". The input
+document has UpdateStrategy, TargetInstanceType and MaxNumberOfIterationsPerNodeUpdate (5 s per iteration). The status
+document is what `status --output article` prints; an update started from it continues where the previous one stopped.
+Both can also have the fields above. An unknown field is an error.";
+
+/// The size limit of a request document, in MiB. Real documents, including status documents, are a few KiB.
+const MAX_DOCUMENT_MIB: usize = 1;
+
+/// Headings of option groups in the help.
+const SCHEDULING: &str = "Scheduling";
+const FAILURES: &str = "Failure handling";
+const CHECKS: &str = "Preflight checks";
+
+/// The options that define an update request.
+#[derive(Args, Debug, Default)]
+pub struct RequestArgs {
+    /// Name of the cluster [default: the only configured cluster]
+    #[arg(long, value_name = "NAME")]
+    pub cluster: Option<String>,
+    /// Operation to run on each node: resize or restart [default: Ec2InstanceTypeUpdate]
+    #[arg(long, value_parser = word::<Strategy>(Strategy::NAMES))]
+    pub strategy: Option<Strategy>,
+    /// Target instance type, such as m6i.xlarge. To override it for one node: m6i.xlarge,esdb-4=m6i.large
+    #[arg(long, value_name = "TYPE")]
+    pub target_type: Option<String>,
+    /// Update only these nodes
+    #[arg(long, value_name = "NODE,…", value_delimiter = ',')]
+    pub nodes: Vec<String>,
+    /// Instance types to try, in order, if EC2 cannot start the target type
+    #[arg(long, value_name = "TYPE,…", value_delimiter = ',', help_heading = FAILURES)]
+    pub fallback_types: Vec<String>,
+    /// Action when a node fails to update: roll back that node and stop, roll back all nodes, or wait for an operator
+    /// [default: rollBackNode]
+    #[arg(long, value_parser = word::<OnFailure>(&["rollBackNode", "rollBackAll", "hold"]), help_heading = FAILURES)]
+    pub on_failure: Option<OnFailure>,
+    /// Action when an instance is running but its node is unresponsive: wait for an operator, or reboot it once
+    /// [default: hold]
+    #[arg(long, value_parser = word::<OnSilentNode>(&["hold", "reboot"]), help_heading = FAILURES)]
+    pub on_silent_node: Option<OnSilentNode>,
+    /// Maintenance window in which nodes may be stopped: start (cron), length and time zone, such as
+    /// '0 2 * * SAT/3h/Europe/Madrid'. A length without a unit is in minutes
+    #[arg(long, value_name = "CRON/DURATION/ZONE", value_parser = window, help_heading = SCHEDULING)]
+    pub window: Option<Window>,
+    /// Wait for approval at these gates
+    #[arg(long, value_name = "GATE,…", value_delimiter = ',', value_parser = word::<Gate>(&["beforeLeader", "afterFirst", "eachNode"]), help_heading = SCHEDULING)]
+    pub gates: Vec<Gate>,
+    /// Earliest start time, such as 2026-01-31T02:00:00Z or '2026-01-31 03:00 Europe/Madrid'
+    #[arg(long, value_name = "TIME", value_parser = moment, help_heading = SCHEDULING)]
+    pub not_before: Option<jiff::Timestamp>,
+    /// Delay between nodes, such as 90s or 15m
+    #[arg(long = "dwell", alias = "dwell-seconds", value_name = "DURATION", value_parser = seconds, help_heading = SCHEDULING)]
+    pub dwell_seconds: Option<f64>,
+    /// Timeout for each node, such as 30m or 2h
+    #[arg(long = "node-timeout", alias = "node-timeout-seconds", value_name = "DURATION", value_parser = seconds, help_heading = FAILURES)]
+    pub node_timeout_seconds: Option<f64>,
+    /// Accept the downtime that updating a cluster with one or two voters causes
+    #[arg(long, help_heading = CHECKS)]
+    pub accept_downtime: bool,
+    /// Start only if the plan still has this digest from `plan`
+    #[arg(long, value_name = "DIGEST", help_heading = CHECKS)]
+    pub plan_digest: Option<String>,
+    /// Replace this active update. It ends first, with every node running
+    #[arg(long, value_name = "ID", value_parser = update_id)]
+    pub supersede: Option<UpdateId>,
+    /// Waive these preflight checks, for one node or all nodes. Requires --why
+    #[arg(long, value_name = "CODE[@NODE],…", value_delimiter = ',', requires = "why", value_parser = parse_waiver, help_heading = CHECKS)]
+    pub waive: Vec<Waived>,
+    /// Time at which the waivers expire, such as 2026-01-31T06:00:00Z
+    #[arg(long, value_name = "TIME", value_parser = moment, requires = "waive", help_heading = CHECKS)]
+    pub waive_until: Option<jiff::Timestamp>,
+    /// The requester and the reason.
+    #[command(flatten)]
+    pub asked: ByAndWhy,
+    /// Read the request from this JSON file, or from stdin if FILE is -
+    #[arg(long, value_name = "FILE")]
+    pub from: Option<PathBuf>,
+}
+
+/// Parses a date and time, followed by a UTC offset or the name of a time zone.
+pub(crate) fn moment(text: &str) -> Result<jiff::Timestamp, String> {
+    let text = text.trim();
+    let (local, zone) = text.rsplit_once(' ').map_or((text, ""), |(local, zone)| (local.trim_end(), zone));
+    if let Ok(at) = text.parse().or_else(|_| format!("{local}{zone}").parse()) {
+        return Ok(at);
+    }
+    // `apply` recognises its unfinished update by the request, which must therefore be the same on every run.
+    if let Some(at) = span(text).and_then(|span| SystemClock::start().wall().checked_add(span).ok()) {
+        return Err(format!(
+            "a duration would mean another time whenever the command is repeated; {text} from now is {at:.0}"
+        ));
+    }
+    let cause = match (local.parse::<jiff::civil::DateTime>(), jiff::tz::TimeZoneDatabase::bundled().get(zone)) {
+        _ if text.parse::<jiff::civil::DateTime>().is_ok() => "it has no time zone; ".to_owned(),
+        (Ok(local), Ok(zone)) => match zone.to_ambiguous_timestamp(local).unambiguous() {
+            Ok(at) => return Ok(at),
+            Err(_) => "daylight saving time skips or repeats that time; ".to_owned(),
+        },
+        (Ok(_), Err(_)) if zone.starts_with(char::is_alphabetic) => format!("`{zone}` is not an IANA time zone; "),
+        _ if is_impossible_date(text) => "that date does not exist; ".to_owned(),
+        _ if text.ends_with('M') && duration(text).is_ok() => "M could mean minutes or months; ".to_owned(),
+        _ => String::new(),
+    };
+    Err(format!(
+        "{cause}expected a date, time and zone, such as 2026-01-31T02:00:00Z or '2026-01-31 03:00 Europe/Madrid'"
+    ))
+}
+
+/// Whether `text` starts like a date, but with a month or day that the calendar lacks.
+fn is_impossible_date(text: &str) -> bool {
+    let has_the_form = |date: &&str| date.replace(|c: char| c.is_ascii_digit(), "0") == "0000-00-00";
+    text.get(..10).filter(has_the_form).is_some_and(|date| date.parse::<jiff::civil::Date>().is_err())
+}
+
+/// Parses a duration into seconds. The range of a bare number is checked with the rest of the request.
+fn seconds(text: &str) -> Result<f64, String> {
+    let number = text.parse().ok().filter(|seconds: &f64| seconds.is_finite());
+    number.map_or_else(|| duration(text).map(|duration| duration.as_secs_f64()), Ok)
+}
+
+/// Parses the length of a window. A bare number is in minutes.
+fn whole_minutes(text: &str) -> Option<u32> {
+    if !text.ends_with(char::is_alphabetic) {
+        return text.parse().ok();
+    }
+    let millis = (duration(text).ok()?.as_secs_f64() * 1000.0).round() as u64;
+    u32::try_from(millis / 60_000).ok().filter(|_| millis.is_multiple_of(60_000))
+}
+
+fn window(text: &str) -> Result<Window, String> {
+    // Cron expressions and time zones can both contain slashes, so the length is the last number after five cron fields.
+    let parts: Vec<&str> = text.split('/').map(str::trim).collect();
+    let minutes = (1..parts.len()).rev().find_map(|at| {
+        Some((at, whole_minutes(parts.get(at)?)?)).filter(|_| parts[..at].join("/").split_whitespace().count() == 5)
+    });
+    let Some((at, minutes)) = minutes else {
+        return Err("expected CRON/DURATION/ZONE in whole minutes, such as '0 2 * * SAT/3h/Europe/Madrid'".into());
+    };
+    let window =
+        Window { cron: with_short_names(&parts[..at].join("/")), minutes, time_zone: parts[at + 1..].join("/") };
+    let reasons: Vec<String> = check(&window).iter().map(|r| format!("{}, expected {}", r.found, r.wanted)).collect();
+    if reasons.is_empty() { Ok(window) } else { Err(reasons.join("; ")) }
+}
+
+/// Parses an enum from its serialized names, in any case if the option ignores case.
+pub(crate) fn word<T: DeserializeOwned + Clone + Send + Sync + 'static>(
+    words: &'static [&'static str],
+) -> impl TypedValueParser<Value = T> {
+    PossibleValuesParser::new(words).try_map(|text| {
+        let stored = words.iter().find(|word| word.eq_ignore_ascii_case(&text)).map_or(text, |word| (*word).to_owned());
+        serde_json::from_value::<T>(Value::String(stored))
+    })
+}
+
+impl RequestArgs {
+    /// Reads the `--from` document, and returns the combined request with the document's spec.
+    ///
+    /// # Errors
+    /// The document is unreadable or invalid, or a waiver names a check that cannot be waived.
+    pub(crate) fn read(&self, config: &Config) -> Result<(Submission, Spec), Failure> {
+        let (request, spec) = combine(self, self.from.as_ref().map(read_document).transpose()?, config)?;
+        let ByAndWhy { by, why } = &self.asked;
+        let waivers = self.waive.iter().map(|waived| waived.event(self.waive_until, by.clone(), why.clone()));
+        let submission = Submission { request, waivers: waivers.collect() };
+        match submission.waivers.iter().find_map(waiver_refusal) {
+            Some(reason) => Err(Failure::refused(reason).during("nothing was started")),
+            None => Ok((submission, spec)),
+        }
+    }
+}
+
+/// Reads to the end of `source`, up to the size limit. It counts the bytes, because pipes and devices report no size.
+fn read_limited(source: impl Read) -> io::Result<Vec<u8>> {
+    let too_large = || format!("the request exceeds the limit of {MAX_DOCUMENT_MIB} MiB; check the input of --from");
+    text::read_limited(source, MAX_DOCUMENT_MIB, too_large)
+}
+
+fn read_document(path: &PathBuf) -> Result<Value, Failure> {
+    let name = path.display();
+    let bytes =
+        if path.as_os_str() == "-" { read_limited(std::io::stdin()) } else { File::open(path).and_then(read_limited) };
+    let usage = |error: anyhow::Error| Failure::usage(format!("{error:#}"));
+    let bytes = bytes.with_context(|| format!("cannot read {name}")).map_err(usage)?;
+    let text = text::decode(bytes)
+        .map_err(|found| Failure::usage(format!("cannot read {name}: found {found}; {}", text::REMEDY)))?;
+    let value: Value =
+        serde_json::from_str(&text).with_context(|| format!("{name} is not valid JSON; correct it")).map_err(usage)?;
+    if value.is_object() {
+        let unique = serde_json::from_str::<UniqueFields>(&text);
+        unique.map(|_| value).map_err(|error| Failure::usage(format!("{name}: {error}; remove one")))
+    } else {
+        Err(Failure::usage(format!(
+            "{name} is not a JSON object; use a document such as {{\"targetInstanceType\": …}}"
+        )))
+    }
+}
+
+/// Builds a request from `document`, and overrides its fields with the options in `args`.
+///
+/// # Errors
+/// The document is invalid, or the cluster cannot be determined.
+pub fn with_document(args: &RequestArgs, document: Option<Value>, config: &Config) -> Result<UpdateRequested, Failure> {
+    let (request, spec) = combine(args, document, config)?;
+    if spec.task().is_some() {
+        return Err(Failure::usage(format!("the document specifies {}; pass it to `start::run`", json!(spec))));
+    }
+    Ok(request)
+}
+
+/// The request of `document` and `args`, and the spec of `document`.
+fn combine(args: &RequestArgs, document: Option<Value>, config: &Config) -> Result<(UpdateRequested, Spec), Failure> {
+    let (mut request, spec) = from_document(args.cluster.as_deref(), document.unwrap_or(json!({})), &[], config)?;
+    if let Some(strategy) = args.strategy {
+        request.strategy = strategy;
+    }
+    if let Some(target) = &args.target_type {
+        request.target_instance_type = Some(InstanceType(target.clone()));
+    }
+    if !args.nodes.is_empty() {
+        // clap also splits at an escaped comma.
+        request.nodes =
+            Some(list_items(&args.nodes.join(",")).iter().map(|name| NodeName::from(name.trim())).collect());
+    }
+    if !args.fallback_types.is_empty() {
+        request.fallback_types = Some(args.fallback_types.iter().cloned().map(InstanceType).collect());
+    }
+    if !args.gates.is_empty() {
+        request.gates = Some(args.gates.clone());
+    }
+    if args.accept_downtime {
+        request.accept_downtime = Some(true);
+    }
+    request.plan_digest = args.plan_digest.clone().or(request.plan_digest);
+    request.supersedes = args.supersede.or(request.supersedes);
+    request.on_failure = args.on_failure.or(request.on_failure);
+    request.on_silent_node = args.on_silent_node.or(request.on_silent_node);
+    request.window = args.window.clone().or(request.window);
+    request.not_before = args.not_before.or(request.not_before);
+    request.dwell_seconds = args.dwell_seconds.or(request.dwell_seconds);
+    request.node_timeout_seconds = args.node_timeout_seconds.or(request.node_timeout_seconds);
+    Ok((finalize(request, args.asked.by.clone(), args.asked.why.clone())?, spec))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cli::command_line::{CliCommand, CommandLine};
+    use crate::domain::ids::Revision;
+    use crate::exit::Exit;
+
+    fn args(line: &[&str]) -> RequestArgs {
+        let line = ["esdb-rollout", "start"].iter().chain(line);
+        let cli = CommandLine::read_from(line).unwrap_or_else(|e| panic!("{e}"));
+        let CliCommand::Start { args, .. } = cli.command else { panic!("expected the start subcommand") };
+        args.request
+    }
+
+    fn request_json(line: &[&str], document: Option<Value>) -> Value {
+        serde_json::to_value(with_document(&args(line), document, &Config::default()).unwrap_or_else(|e| panic!("{e}")))
+            .unwrap()
+    }
+
+    #[test]
+    fn options_become_a_request() {
+        let line = [
+            "--cluster",
+            "prod",
+            "--target-type",
+            "m6i.xlarge",
+            "--nodes",
+            "a,b",
+            "--fallback-types",
+            "m5.large",
+            "--on-failure",
+            "hold",
+            "--gates",
+            "beforeLeader,eachNode",
+            "--not-before",
+            "2026-01-31T02:00:00Z",
+            "--dwell-seconds",
+            "5",
+            "--node-timeout-seconds",
+            "900",
+            "--accept-downtime",
+            "--plan-digest",
+            "9f86d081884c7d65",
+            "--supersede",
+            "6f1c2a34-5b6c-4d7e-8f90-a1b2c3d4e5f6",
+            "--by",
+            "ada",
+            "--why",
+            "x",
+        ];
+        assert_eq!(
+            request_json(&line, None),
+            json!({
+                "cluster": "prod", "strategy": "Ec2InstanceTypeUpdate", "targetInstanceType": "m6i.xlarge", "nodes": ["a", "b"],
+                "fallbackTypes": ["m5.large"], "onFailure": "hold", "gates": ["beforeLeader", "eachNode"],
+                "notBefore": "2026-01-31T02:00:00Z", "dwellSeconds": 5.0, "nodeTimeoutSeconds": 900.0, "acceptDowntime": true,
+                "planDigest": "9f86d081884c7d65", "supersedes": "6f1c2a34-5b6c-4d7e-8f90-a1b2c3d4e5f6",
+                "by": "ada", "why": "x"
+            })
+        );
+    }
+
+    #[test]
+    fn durations_with_units_equal_the_released_numbers() {
+        let request =
+            |options: [&str; 3]| request_json(&[&["--cluster=p", "--target-type=t"][..], &options].concat(), None);
+        assert_eq!(
+            request(["--dwell=1.5m", "--node-timeout=2h", "--window=*/30 2 * * SAT/3h/Europe/Madrid"]),
+            request(["--dwell-seconds=90", "--node-timeout-seconds=7200", "--window=*/30 2 * * SAT/180/Europe/Madrid"])
+        );
+        for invalid in ["--dwell=soon", "--node-timeout=-1m", "--window=0 2 * * SAT/90s/UTC"] {
+            assert!(CommandLine::read_from(["x", "start", invalid]).is_err(), "{invalid}");
+        }
+    }
+
+    #[test]
+    fn both_document_formats_are_read() {
+        let native = json!({ "cluster": "prod", "targetInstanceType": "m6i.xlarge", "by": "bob", "why": "y" });
+        let from_native = request_json(&["--target-type", "m7i.large", "--by", "ada"], Some(native));
+        assert_eq!(
+            from_native,
+            json!({ "cluster": "prod", "strategy": "Ec2InstanceTypeUpdate", "targetInstanceType": "m7i.large", "by": "bob", "why": "y" })
+        );
+        let one = "6f1c2a34-5b6c-4d7e-8f90-a1b2c3d4e5f6";
+        let superseding = request_json(
+            &[],
+            Some(json!({ "cluster": "prod", "targetInstanceType": "m6i.xlarge", "supersedes": one })),
+        );
+        assert_eq!(superseding["supersedes"], one);
+        let article = json!({ "UpdateStrategy": "Ec2InstanceTypeUpdate", "TargetInstanceType": "t2.xlarge", "MaxNumberOfIterationsPerNodeUpdate": 1000 });
+        let from_article = request_json(&["--cluster", "prod", "--by", "ada"], Some(article));
+        assert_eq!(from_article["nodeTimeoutSeconds"], json!(5000.0));
+        assert_eq!(from_article["targetInstanceType"], "t2.xlarge");
+    }
+
+    #[test]
+    fn case_and_whitespace_are_normalized() {
+        let proper = request_json(&["--cluster", "sim", "--target-type", "m6i.xlarge", "--dwell-seconds", "5"], None);
+        let line = ["--cluster", " sim ", "--target-type", "M6I.XLARGE ", "--dwell-seconds", "5"];
+        assert_eq!(request_json(&line, None), proper);
+        let document = json!({ "cluster": " sim ", "targetInstanceType": " M6I.xlarge", "dwellSeconds": "5" });
+        assert_eq!(request_json(&[], Some(document)), proper);
+        let article = json!({ "TargetInstanceType": "M6I.XLARGE", "MaxNumberOfIterationsPerNodeUpdate": "1000" });
+        assert_eq!(request_json(&["--cluster", "sim"], Some(article))["nodeTimeoutSeconds"], json!(5000.0));
+    }
+
+    #[test]
+    fn a_byte_order_mark_is_accepted_and_other_encodings_are_refused() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("input.json");
+        std::fs::write(&path, b"\xef\xbb\xbf{ \"cluster\": \"p\" }\r\n").unwrap();
+        assert_eq!(read_document(&path).unwrap(), json!({ "cluster": "p" }));
+        std::fs::write(&path, b"{ \"why\": \"gr\xf6\xdfer\" }").unwrap();
+        let failure = read_document(&path).unwrap_err().to_string();
+        assert!(failure.ends_with("input.json: found line 1 in another encoding; save it as UTF-8"), "{failure}");
+    }
+
+    #[test]
+    fn a_document_over_the_size_limit_is_refused() {
+        assert_eq!(read_limited(io::repeat(b' ').take(1 << 20)).unwrap().len(), 1 << 20);
+        assert!(read_limited(io::repeat(b' ').take((1 << 20) + 1)).is_err());
+        let failure = read_document(&"/dev/zero".into()).unwrap_err();
+        assert!(failure.exit() == Exit::Usage && failure.to_string().contains("limit of 1 MiB"), "{failure}");
+        assert!(FROM_HELP.contains("1 MiB"));
+    }
+
+    #[test]
+    fn errors_name_the_invalid_field() {
+        let failure = |line: &[&str], document: Value| {
+            let failure = with_document(&args(line), Some(document), &Config::default()).unwrap_err();
+            assert_eq!(failure.exit(), Exit::Usage);
+            failure.to_string()
+        };
+        assert!(failure(&[], json!({ "targetInstanceType": "x" })).contains("--cluster"));
+        assert!(failure(&["--cluster", "p"], json!({ "cluster": 7 })).contains("`cluster` is 7; use a cluster name"));
+        assert!(failure(&[], json!({ "cluster": "p", "targetType": "x" })).contains("unknown field `targetType`"));
+        assert!(failure(&[], json!({ "cluster": "p", "gates": ["never"] })).contains("beforeLeader"));
+        let soon = failure(&[], json!({ "cluster": "p", "dwellSeconds": "soon" }));
+        assert!(soon.ends_with("`dwellSeconds` is \"soon\": expected a number; correct it"), "{soon}");
+        assert!(failure(&["--cluster", "p"], json!({ "UpdateStrategy": "Reboot" })).contains("Ec2InstanceRestart"));
+        assert!(CommandLine::read_from(["x", "start", "--gates", "never"]).is_err());
+        assert!(CommandLine::read_from(["x", "start", "--timeout", "5"]).is_err(), "--timeout needs --wait");
+        assert!(moment("2027-02-30T02:00:00Z").unwrap_err().starts_with("that date does not exist"));
+        for option in ["--not-before", "--waive-until"] {
+            let line = ["x", "start", "--waive", "fence", "--why", "x", option, "tomorrow"];
+            let error = CommandLine::read_from(line).unwrap_err().to_string();
+            assert!(error.contains("2026-01-31T02:00:00Z"), "{error}");
+        }
+    }
+
+    #[test]
+    fn waivers() {
+        let line = [
+            "--cluster",
+            "p",
+            "--target-type",
+            "t",
+            "--waive",
+            "stopProtection@esdb-2,placementGroup",
+            "--why",
+            "x",
+            "--by",
+            "ada",
+        ];
+        let submission = args(&line).wish(&Config::default()).unwrap();
+        let shown: Vec<(Option<&str>, Option<&str>)> =
+            submission.waivers.iter().map(|w| (w.check.as_deref(), w.node.as_ref().map(NodeName::as_str))).collect();
+        assert_eq!(shown, [(Some("stopProtection"), Some("esdb-2")), (Some("placementGroup"), None)]);
+        assert!(submission.waivers.iter().all(|w| w.answers == Revision(0) && w.why.as_deref() == Some("x")));
+        for code in ["votersDiffer", "ownMachine", "nonsense"] {
+            let failure =
+                args(&["--cluster", "p", "--waive", code, "--why", "x"]).wish(&Config::default()).unwrap_err();
+            assert_eq!(failure.exit(), Exit::Refused, "{code}");
+        }
+        assert!(CommandLine::read_from(["x", "start", "--waive", "stopProtection"]).is_err(), "--waive needs --why");
+        assert!(CommandLine::read_from(["x", "start", "--waive", "stopProtection@", "--why", "x"]).is_err());
+    }
+}

@@ -1,0 +1,154 @@
+//! The options and help text of `apply`.
+
+use clap::builder::Resettable;
+use clap::{Arg, ArgMatches, Args, Command, FromArgMatches, Id};
+
+use crate::cli::args::by_and_why::ByAndWhy;
+use crate::cli::args::request::RequestArgs;
+use crate::cli::commands::plan::AddedArgs;
+use crate::cli::commands::start::{StartArgs, TaskArgs};
+use crate::cli::commands::worker::WorkerArgs;
+use crate::cli::update_id;
+use crate::domain::ids::{InstanceId, UpdateId};
+use crate::exit;
+
+/// The options that describe a new request, which `--update` and `--recover` would ignore. They do use the cluster, the
+/// requester and the reason.
+fn request_options() -> Vec<Id> {
+    let options = TaskArgs::augment_args(RequestArgs::augment_args(Command::new("apply")));
+    let ids = options.get_arguments().map(|option| option.get_id().clone());
+    ids.filter(|id| !["cluster", "by", "why"].contains(&id.as_str())).collect()
+}
+
+/// Options of `apply`.
+#[derive(Args, Debug)]
+#[command(after_help = format!("\
+Shows the plan, asks for confirmation, and runs the update in this process. It needs no standing worker, and it
+initialises the event store itself. If its database user cannot read $all, an admin must first run
+`init --worker-user USER` once.
+
+If you confirmed at the keyboard, it also asks at each gate of --gates, and keeps watching the cluster meanwhile.
+Otherwise, or after any answer but `yes`, it exits there with code 7.
+
+If a standing worker serves the cluster, that worker runs the update, and this command follows it as `start --wait`
+does. If that worker dies, this command takes over.
+
+The command never exits by itself while a node that it stopped is down. Ctrl-C, Ctrl-Z, SIGTERM, a closed terminal and
+--timeout return the current node to service and pause the update. A second Ctrl-C exits immediately. Exit code 0 means that no
+member is down and no cleanup is due.
+
+If this process is killed, a stopped node stays down. Run the same command again to bring the node back and continue
+the update, or use --recover to only bring it back. A different request is refused until the update has ended, but
+a cancellation that has no node out of service is finished first, after confirmation. A
+repeated scavenge finishes the earlier one, and then runs a new one.
+--recover also pauses an update that a standing worker runs, but waits for one that another live `apply` runs.
+
+The request options, --from and --output json are those of `start`. With --output json, the plan goes to stderr.
+
+{}
+
+Examples:
+  esdb-rollout apply --target-type m6i.xlarge
+  esdb-rollout apply --target-type m6i.xlarge --yes --timeout 2h --output json
+  esdb-rollout apply --recover
+  esdb-rollout apply --update ID", exit::APPLY_HELP))]
+#[command(mut_args(for_apply))]
+pub struct ApplyArgs {
+    #[command(flatten)]
+    pub(crate) start: StartArgs,
+    #[command(flatten)]
+    pub(crate) operation: TaskArgs,
+    #[command(flatten)]
+    pub(super) display: AddedArgs,
+    /// Do not ask for confirmation
+    #[arg(long, short)]
+    pub(super) yes: bool,
+    /// Run this existing update instead of a new one
+    #[arg(long, value_name = "ID", value_parser = update_id, conflicts_with_all = request_options())]
+    #[arg(conflicts_with_all = ["cluster", "recover"])]
+    pub(super) update: Option<UpdateId>,
+    /// Only bring back the node that the cluster's unfinished update left down, and pause that update
+    #[arg(long, conflicts_with_all = request_options(), conflicts_with_all = ["timeout", "stay"])]
+    pub(super) recover: bool,
+    #[command(flatten)]
+    pub(crate) own_instance: OwnInstanceOption,
+    /// Whether a control command runs the update, after the user has accepted its offer.
+    #[arg(skip)]
+    pub(super) is_offered: bool,
+}
+
+/// Adapts the options of `start`, `plan` and `worker`. `apply` accepts `--wait`, but always waits.
+fn for_apply(option: Arg) -> Arg {
+    let help = match option.get_id().as_str() {
+        "wait" => return option.hide(true),
+        "timeout" => "Pause the update after this duration, such as 90, 15m or 2h",
+        "stay" => "Keep running when the update needs attention, instead of exiting with code 7",
+        "output" => "Output format of the final status",
+        "own_instance" => {
+            "EC2 instance that this process runs on and must never stop; required in a container [default: detected]"
+        }
+        _ => return option,
+    };
+    option.help(help).requires(Resettable::Reset)
+}
+
+/// The option `--own-instance`. Its declaration is copied from [`WorkerArgs`] at run time, because flattening that
+/// struct would add the other options of `worker`, and splitting it would change its public fields.
+#[derive(Debug)]
+pub(crate) struct OwnInstanceOption(pub Option<InstanceId>);
+
+impl OwnInstanceOption {
+    const ID: &str = "own_instance";
+}
+
+impl Args for OwnInstanceOption {
+    fn augment_args(command: Command) -> Command {
+        let worker = WorkerArgs::augment_args(Command::new("worker"));
+        command.args(
+            worker
+                .get_arguments()
+                .filter(|option| option.get_id() == Self::ID)
+                .map(|option| option.clone().display_order(None)),
+        )
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        Self::augment_args(command)
+    }
+}
+
+impl FromArgMatches for OwnInstanceOption {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        Ok(Self(matches.get_one(Self::ID).cloned()))
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        self.0 = Self::from_arg_matches(matches)?.0.or(self.0.take());
+        Ok(())
+    }
+}
+
+impl ApplyArgs {
+    /// The options with which a control command runs its update, including those from the environment.
+    #[cfg(all(feature = "esdb", feature = "ec2"))]
+    pub(crate) fn offered(update: UpdateId, asked: ByAndWhy) -> Result<Self, clap::Error> {
+        let command = crate::cli::args::parsing::customise(Self::augment_args(Command::new("apply")));
+        let mut args = Self::from_arg_matches(&command.try_get_matches_from(["apply"])?)?;
+        (args.update, args.is_offered, args.start.request.asked) = (Some(update), true, asked);
+        Ok(args)
+    }
+
+    /// Replaces the abbreviated id of `--update` or `--supersede`, which exclude each other.
+    #[cfg(all(feature = "esdb", feature = "ec2"))]
+    pub(crate) fn resolve_id(&mut self, update: UpdateId) {
+        let option = if self.update.is_some() { &mut self.update } else { &mut self.start.request.supersede };
+        *option = Some(update);
+    }
+
+    /// The reason for `--update` or `--recover`, with its author. Without those options, the request records both.
+    pub(super) fn reason(&self) -> Option<String> {
+        let ByAndWhy { by, why } = &self.start.request.asked;
+        let why = why.as_ref().filter(|_| self.update.is_some() || self.recover)?;
+        Some(by.as_ref().map_or_else(|| why.clone(), |by| format!("{by}: {why}")))
+    }
+}

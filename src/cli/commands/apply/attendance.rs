@@ -1,0 +1,237 @@
+//! Runs the session of `apply` beside its display, and reports how it ended.
+
+use std::convert::Infallible;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures::FutureExt;
+use tokio::sync::watch;
+
+use super::interrupts::{self, Interrupt};
+use super::waits::WaitReporter;
+use super::{Apply, CHECKING_MEMBERS, explained, members_unknown, prompt};
+use crate::app::admissions::queue_wait;
+use crate::app::tracked::Tracked;
+use crate::app::unfinished::recover_command;
+use crate::cli::Output;
+use crate::cli::commands::follow::{Follow, Follower, UNREADABLE, store_lost};
+use crate::cli::commands::start::StartArgs;
+use crate::cli::commands::worker::worker_failure;
+use crate::cli::failure::Failure;
+use crate::cli::note;
+use crate::domain::ids::UpdateId;
+use crate::domain::reason;
+use crate::exit::Exit;
+use crate::foreground::{Ending, Goal};
+use crate::views::current_node::last_known;
+use crate::views::plain;
+use crate::views::steps;
+use crate::views::trouble::{Account, Heard};
+use crate::worker::advance_checkpoint;
+use crate::worker::session::{Options, Runner, Session, View};
+
+/// The interval between checks of whether an update that has not started is queued.
+const QUEUE_CHECK_INTERVAL: Duration = Duration::from_secs(10);
+
+const NOT_SUSPENDED: &str = "Ctrl-Z does not suspend apply while it runs an update: it pauses the update and exits";
+
+/// `apply`'s attendance to one update.
+pub(super) struct Attendance<'a> {
+    apply: &'a Apply<'a>,
+    session: Session<'a>,
+    view: watch::Receiver<View>,
+    follower: Follower,
+    waits: WaitReporter,
+}
+
+impl<'a> Attendance<'a> {
+    pub fn new(apply: &'a Apply<'a>, tracked: Tracked) -> Self {
+        let Apply { foreground, cluster, handle, heartbeats, .. } = apply;
+        let new_worker = Box::new(|| (foreground.new_worker(cluster), foreground.commands.clone()));
+        let runner = Runner { cluster: cluster.clone(), handle, new_worker, why: apply.args.reason() };
+        let (update, ports) = (tracked.update, (foreground.log(), foreground.clock()));
+        let session = Session::new((update, tracked.history.clone()), ports, heartbeats, Some(runner));
+        let StartArgs { timeout, stay, output, .. } = apply.args.start;
+        let follower = Follower::standby(Follow { update, timeout, stay, output, events_are_data: false }, tracked);
+        Self { apply, view: session.view(), session, waits: WaitReporter::new(update), follower }
+    }
+
+    /// The update as it was last displayed.
+    pub fn tracked(&self) -> &Tracked {
+        &self.follower.tracked
+    }
+
+    /// Pursues a goal, and shows the progress. A forced exit ends as interrupted.
+    pub async fn pursue(&mut self, goal: Goal) -> Ending {
+        self.attend(goal, false).await
+    }
+
+    /// Brings the update's node back, unless it is stuck.
+    pub async fn prepare_to_supersede(&mut self) -> Ending {
+        self.attend(Goal::Guard, true).await
+    }
+
+    pub async fn leave_to_operator(&mut self) -> Ending {
+        explained(self.session.leave_to_operator(), CHECKING_MEMBERS).await
+    }
+
+    /// Awaits `other`. A worker that is still returning a node continues meanwhile, and is then stopped.
+    pub async fn wind_down_during<T>(&mut self, other: impl Future<Output = T>) -> T {
+        tokio::select! {
+            biased;
+            result = other => result,
+            never = self.session.wind_down().then(|()| std::future::pending::<Infallible>()) => match never {},
+        }
+    }
+
+    async fn attend(&mut self, goal: Goal, supersedes: bool) -> Ending {
+        let Self { apply, session, view, follower, waits } = self;
+        let (foreground, update) = (apply.foreground, follower.tracked.update);
+        let clock = foreground.clock();
+        let finishes = goal == Goal::Finish;
+        let options = Options {
+            goal,
+            stays: finishes && apply.args.start.stay,
+            deadline: finishes.then(|| apply.deadline()).flatten(),
+        };
+        let advancing = advance_checkpoint(&foreground.worker).then(|()| std::future::pending::<Infallible>());
+        let suspension = interrupts::wait_for(&foreground.interrupts, |i| i == Interrupt::Pause(interrupts::CTRL_Z));
+        let suspension = suspension.map(|()| note(NOT_SUSPENDED)).then(|()| std::future::pending::<Infallible>());
+        let interrupt = || foreground.interrupts.borrow().cause();
+        session.asks_at_gates = apply.is_at_keyboard.load(Ordering::Relaxed);
+        let running = async {
+            loop {
+                let run = match supersedes {
+                    true => session.prepare_to_supersede(interrupt).left_future(),
+                    false => session.run(options, interrupt).right_future(),
+                };
+                tokio::select! {
+                    biased;
+                    ending = run => return ending,
+                    () = Box::pin(apply.show_and_ask(follower, view)) => note("nothing was approved"),
+                }
+                session.asks_at_gates = false;
+            }
+        };
+        let ending = tokio::select! {
+            biased;
+            never = suspension => match never {},
+            () = interrupts::wait_for(&foreground.interrupts, |i| i == Interrupt::Exit) => Ending::Interrupted,
+            ending = running => ending,
+            never = waits.report(view.clone(), clock) => match never {},
+            never = report_queue(apply, update, view) => match never {},
+            never = advancing, if goal != Goal::Guard => match never {},
+        };
+        self.catch_up();
+        ending
+    }
+
+    /// Guards the update until `other` completes. The terminal is left to `other`, which may be asking a question.
+    pub async fn guard_during<T>(&mut self, other: impl Future<Output = T>) -> T {
+        let Self { apply, session, view, waits, .. } = self;
+        let result = tokio::select! {
+            biased;
+            result = other => result,
+            never = session.guard() => match never {},
+            never = waits.report_recoveries(view.clone(), apply.foreground.clock(), prompt::show_question) => match never {},
+        };
+        self.catch_up();
+        result
+    }
+
+    fn catch_up(&mut self) {
+        let view = self.view.borrow().clone();
+        // The events go to stderr, whose errors are ignored.
+        drop(self.follower.show_events(&view));
+        self.follower.display.close();
+    }
+
+    /// Prints the final status, and what to do about an update that has not ended.
+    ///
+    /// # Errors
+    /// Fails if the event store is lost or the worker cannot continue.
+    pub async fn conclude(mut self, ending: Ending) -> Result<Exit, Failure> {
+        let (foreground, view) = (self.apply.foreground, self.view.borrow().clone());
+        let (log, clock) = (foreground.log(), foreground.clock());
+        let failure = match ending {
+            Ending::StoreLost => Some(store_lost(&view, clock)),
+            Ending::WorkerFailed => self.session.worker_error.take().map(worker_failure),
+            _ => None,
+        };
+        // After a forced exit, do not wait for the event store.
+        let is_forced = *foreground.interrupts.borrow() == Interrupt::Exit;
+        let poll = self.session.poll().filter(|_| ending != Ending::Completed);
+        let is_shown = failure.is_none() && !is_forced;
+        let mut shown = None;
+        if is_shown {
+            match self.follower.finish(poll, !view.is_watched_by_another, log, clock).await {
+                Ok(account) if self.apply.args.start.output == Output::Table => shown = Some(account),
+                Ok(_) => {}
+                // The terminal may be gone, which must not hide the update's exit code.
+                Err(error) => note(&format!("cannot print the final status: {error}")),
+            }
+        }
+        match ending {
+            Ending::MembersUnknown => note(&members_unknown(poll)),
+            Ending::Unreadable => note(UNREADABLE),
+            _ => {}
+        }
+        if let Some(node) = view.node_out_of_service.as_ref().filter(|_| !view.has_standing_worker || view.holds_lease)
+        {
+            let known = last_known(view.history.update(), node);
+            // The steps have the command, unless the node belongs to a superseded update or another process may act.
+            let advice = match !view.is_watched_by_another && view.history.update().node_is_out_of_service() {
+                true => String::new(),
+                false => format!(". Unless a worker is running, run: {}", recover_command(&self.apply.cluster)),
+            };
+            note(&plain(&format!("WARNING: {known} when the update was last read{advice}")));
+        }
+        self.advise(shown.as_ref(), ending == Ending::NodeNotRunning);
+        failure.map_or(Ok(Exit::of_ending(ending)), Err)
+    }
+
+    /// Says what to do about the update if it has not ended.
+    pub fn note_next_step(&self) {
+        self.advise(None, false);
+    }
+
+    /// The same, without repeating the status that was `shown`.
+    fn advise(&self, shown: Option<&Account>, is_member_down: bool) {
+        let (tracked, is_watched) = (self.tracked(), self.view.borrow().is_watched_by_another);
+        if tracked.state().end.is_some() {
+            return;
+        }
+        let (update, mut lines) = (tracked.update, vec!["the update has not ended".to_owned()]);
+        if shown.is_some_and(|shown| !shown.status.steps.is_empty()) {
+            lines[0] += "; follow the steps above";
+        } else {
+            let heard = if is_watched { Heard::default() } else { Heard::default().after_exit() };
+            lines.extend(steps::lines(&tracked.account(&heard, self.apply.foreground.clock()).status.steps));
+        }
+        if is_watched {
+            lines.push(format!("To watch it: esdb-rollout watch {update}"));
+        } else if shown.is_none_or(|shown| shown.status.unwatched().is_none()) {
+            lines.push("Until then nothing watches the cluster, so a node that fails raises no alert.".to_owned());
+        }
+        if is_member_down {
+            lines.push(format!("A member is down. If it needs another type, request that with: --supersede {update}"));
+            lines.push(format!("If it cannot be repaired, first run: esdb-rollout cancel {update}"));
+        }
+        note(&lines.join("\n"));
+    }
+}
+
+/// Reports if the update is queued behind others.
+async fn report_queue(apply: &Apply<'_>, update: UpdateId, view: &watch::Receiver<View>) -> Infallible {
+    let (log, clock, mut reported) = (apply.foreground.log(), apply.foreground.clock(), None);
+    loop {
+        tokio::time::sleep(QUEUE_CHECK_INTERVAL).await;
+        let history = view.borrow().history.clone();
+        let wait = queue_wait(log, clock, apply.config, update, history.state(), note).await;
+        let line = wait.ok().flatten().filter(|why| why.code == reason::WAITS_FOR_ROOM).map(|why| plain(&why.line()));
+        if let Some(line) = line.filter(|line| reported.as_ref() != Some(line)) {
+            note(&format!("{line}; to see those updates: esdb-rollout list"));
+            reported = Some(line);
+        }
+    }
+}

@@ -1,0 +1,98 @@
+//! Asks for the approvals of `--gates`, while the session and its worker keep running.
+
+use tokio::sync::watch;
+
+use super::Apply;
+use crate::app::append::append_command;
+use crate::cli::commands::follow::Follower;
+use crate::cli::note;
+use crate::cli::output::display::{UpdateDisplay, approval_text};
+use crate::cli::output::keyboard::Keyboard;
+use crate::domain::ids::Revision;
+use crate::update::event::ApprovalGranted;
+use crate::views::trouble::Heard;
+use crate::worker::session::View;
+
+impl Apply<'_> {
+    /// Shows the progress, and asks at each gate that the session names. Returns if an approval is not given.
+    pub(super) async fn show_and_ask(&self, follower: &mut Follower, view: &watch::Receiver<View>) {
+        let mut asked = None;
+        loop {
+            let gate = self.showing(follower, view, next_gate(view, asked)).await;
+            asked = gate;
+            if let Some((gate, keyboard)) = gate.zip(self.keyboard()) {
+                // The events go to stderr, whose errors are ignored.
+                drop(follower.show_events(&view.borrow()));
+                // A redraw would overwrite the answer.
+                let display = std::mem::replace(&mut follower.display, UpdateDisplay::Lines { data: false });
+                display.close();
+                let continues = self.ask_at(gate, keyboard, follower, view).await;
+                follower.display = display;
+                if !continues {
+                    return;
+                }
+            }
+        }
+    }
+
+    /// Returns whether the approval was stored, or the question has become obsolete.
+    async fn ask_at(
+        &self,
+        gate: Revision,
+        keyboard: &Keyboard,
+        follower: &mut Follower,
+        view: &watch::Receiver<View>,
+    ) -> bool {
+        let (log, clock, tracked) = (self.foreground.log(), self.foreground.clock(), &follower.tracked);
+        note(&approval_text(tracked, &tracked.account(&Heard::default(), clock), clock.wall()));
+        let answer = async {
+            tokio::select! {
+                biased;
+                () = self.interrupted() => None,
+                _ = next_gate(view, Some(gate)) => None,
+                is_approved = keyboard.ask("Approve?") => Some(is_approved),
+            }
+        };
+        match self.showing(follower, view, answer).await {
+            None => {
+                note("the question is withdrawn");
+                true
+            }
+            Some(false) => false,
+            Some(true) => {
+                let by = self.args.start.request.asked.by.clone();
+                let granted = ApprovalGranted { answers: gate, check: None, node: None, until: None, by, why: None };
+                let stored = append_command(log, clock, follower.tracked.update, &granted.into()).await;
+                stored.inspect_err(|failure| note(&format!("cannot store the approval: {failure}"))).is_ok()
+            }
+        }
+    }
+
+    /// Shows the progress until `other` completes.
+    async fn showing<T>(
+        &self,
+        follower: &mut Follower,
+        view: &watch::Receiver<View>,
+        other: impl Future<Output = T>,
+    ) -> T {
+        let (log, clock) = (self.foreground.log(), self.foreground.clock());
+        tokio::select! {
+            biased;
+            _ = Box::pin(follower.show_changes(view.clone(), log, clock)) => unreachable!("the events go to stderr"),
+            result = other => result,
+        }
+    }
+}
+
+/// Waits for a new view whose gate differs from `known`.
+async fn next_gate(view: &watch::Receiver<View>, known: Option<Revision>) -> Option<Revision> {
+    let mut view = view.clone();
+    view.mark_unchanged();
+    while view.changed().await.is_ok() {
+        let gate = view.borrow_and_update().gate_to_ask;
+        if gate != known {
+            return gate;
+        }
+    }
+    std::future::pending().await
+}

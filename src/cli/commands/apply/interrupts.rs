@@ -1,0 +1,106 @@
+//! Translates signals into the two requests that `apply` understands: pause safely, and exit immediately.
+
+use std::time::Duration;
+
+use libc::SIGTSTP;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::{mpsc, watch};
+use tokio::time::Instant;
+
+use crate::cli::failure::Failure;
+use crate::cli::note;
+
+/// A second Ctrl-C within this time is a duplicate, because wrappers such as `sudo` forward the signal that the
+/// terminal also delivers.
+const DUPLICATE_WINDOW: Duration = Duration::from_secs(1);
+
+pub(super) const CTRL_Z: &str = "Ctrl-Z";
+
+/// Whether the user has asked `apply` to stop, and how urgently.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Interrupt {
+    /// Keep running.
+    #[default]
+    None,
+    /// Return the current node to service, pause the update and exit. The text names the cause, such as `SIGTERM`.
+    Pause(&'static str),
+    /// Exit immediately, even if a node is down.
+    Exit,
+}
+
+impl Interrupt {
+    /// The name of the signal that has arrived, if any.
+    pub(super) fn cause(self) -> Option<&'static str> {
+        match self {
+            Self::None => None,
+            Self::Pause(cause) => Some(cause),
+            Self::Exit => Some("Ctrl-C"),
+        }
+    }
+}
+
+/// Handles SIGINT, SIGTERM and SIGHUP from now on. Only Ctrl-C can force an exit, because supervisors and closing
+/// terminals often send their signal more than once.
+///
+/// # Errors
+/// Fails if a signal handler cannot be installed.
+pub fn listen() -> Result<watch::Receiver<Interrupt>, Failure> {
+    listen_with_suspension(std::future::pending())
+}
+
+/// Like [`listen`]. Once `is_running` completes, Ctrl-Z acts like SIGTERM, because a suspended process starts no node.
+pub(crate) fn listen_with_suspension(
+    is_running: impl Future<Output = ()> + Send + 'static,
+) -> Result<watch::Receiver<Interrupt>, Failure> {
+    let listen =
+        |kind| signal(kind).map_err(|e| Failure::other(anyhow::Error::new(e).context("cannot listen for signals")));
+    let heeds_hangup = !is_hangup_ignored();
+    let mut interrupt = listen(SignalKind::interrupt())?;
+    let mut terminate = listen(SignalKind::terminate())?;
+    let mut hangup = listen(SignalKind::hangup())?;
+    let (sender, receiver) = watch::channel(Interrupt::None);
+    let (suspension, mut suspended) = mpsc::channel(1);
+    tokio::spawn(async move {
+        is_running.await;
+        let Ok(mut signals) = listen(SignalKind::from_raw(SIGTSTP)).inspect_err(|error| note(&error.to_string()))
+        else {
+            return;
+        };
+        while signals.recv().await.is_some() {
+            // Only the first signal counts.
+            _ = suspension.try_send(());
+        }
+    });
+    tokio::spawn(async move {
+        let cause = tokio::select! {
+            _ = interrupt.recv() => "Ctrl-C",
+            _ = terminate.recv() => "SIGTERM",
+            _ = hangup.recv(), if heeds_hangup => "a closed terminal",
+            Some(()) = suspended.recv() => CTRL_Z,
+        };
+        sender.send_replace(Interrupt::Pause(cause));
+        let first = Instant::now();
+        while interrupt.recv().await.is_some() {
+            if first.elapsed() >= DUPLICATE_WINDOW {
+                sender.send_replace(Interrupt::Exit);
+            }
+        }
+    });
+    Ok(receiver)
+}
+
+/// Whether the process was started with SIGHUP ignored, as by `nohup`. This can be detected only on Linux.
+fn is_hangup_ignored() -> bool {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+    // SIGHUP is signal 1, which is the mask's lowest bit.
+    mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).is_some_and(|mask| mask & 1 == 1)
+}
+
+/// Waits until `is_wanted` accepts the current request. Never returns if the sender is dropped first.
+pub(super) async fn wait_for(interrupts: &watch::Receiver<Interrupt>, is_wanted: impl Fn(Interrupt) -> bool) {
+    if interrupts.clone().wait_for(|interrupt| is_wanted(*interrupt)).await.is_err() {
+        std::future::pending::<()>().await;
+    }
+}

@@ -1,0 +1,529 @@
+//! `apply`: plans an update, asks for confirmation, and runs the ordinary worker for it in the foreground.
+
+mod args;
+mod attendance;
+mod foreground;
+mod gates;
+pub(crate) mod interrupts;
+pub(crate) mod notice;
+mod other_update;
+mod prompt;
+mod supersede;
+mod waits;
+
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use futures::FutureExt;
+
+pub use self::args::ApplyArgs;
+use self::attendance::Attendance;
+pub use self::foreground::Foreground;
+pub use self::interrupts::{Interrupt, listen as listen_for_interrupts};
+use crate::aggregate::{Operation, Spec};
+use crate::app::first_write::{Candidate, consequences, untouched_cluster};
+use crate::app::plan::make_plan;
+use crate::app::request::Submission;
+use crate::app::start::submit;
+use crate::app::tracked::Tracked;
+use crate::app::unfinished::{
+    abandoned_request, is_same_request, latest_planned_update, read_even_without_leader, unfinished_update,
+};
+use crate::cli::commands::follow::show_account;
+use crate::cli::commands::init::initialise;
+use crate::cli::commands::status::ClusterOnly;
+use crate::cli::commands::{plan, start};
+use crate::cli::failure::{Failure, ignore_broken_pipe};
+use crate::cli::output::advice::init_command;
+use crate::cli::output::display::UpdateDisplay;
+use crate::cli::output::keyboard::Keyboard;
+use crate::cli::{Output, cluster_or_only, note, print};
+use crate::config::Config;
+use crate::domain::availability::ClusterPoll;
+use crate::domain::ids::{ClusterName, UpdateId};
+use crate::domain::time::Moment;
+use crate::exit::Exit;
+use crate::foreground::{Ending, Goal, is_paused_by_an_operator};
+use crate::ports::ReadError;
+use crate::update::event::UpdateRequested;
+use crate::update::state::State;
+use crate::views::operation::erasure_cut_off;
+use crate::views::plain;
+use crate::views::plan::PlanView;
+use crate::views::status::Status;
+use crate::views::trouble::Heard;
+use crate::views::update_state::UpdateState;
+use crate::worker::session::{Heartbeats, MemberCheck, POLL_INTERVAL};
+use crate::worker::{ClusterHandle, checkpoint, neighbours};
+
+const NOTHING_STARTED: &str = "nothing was started";
+const CHECKING_MEMBERS: &str = "checking for up to 10 s whether every member is running";
+
+/// The explanation of [`Ending::MembersUnknown`].
+fn members_unknown(poll: Option<&ClusterPoll>) -> String {
+    let (cause, remedy) = match poll.is_some_and(ClusterPoll::has_a_response) {
+        true => ("no node reports the number of voters", "check GET /info/options, and `voters` in the configuration"),
+        false => ("no node responds", "check the cluster: esdb-rollout status"),
+    };
+    format!("{cause} to this machine, so it cannot confirm that every member is running; {remedy}")
+}
+
+/// Runs `apply`, and returns the update's exit code.
+///
+/// # Errors
+/// Fails if the request is refused or not confirmed, or if the event store is lost.
+pub async fn run(args: &ApplyArgs, config: &Config, foreground: &Foreground) -> Result<Exit, Failure> {
+    let (log, clock) = (foreground.log(), foreground.clock());
+    let (cluster, task) = if let Some(update) = args.update {
+        let tracked = read_even_without_leader(log, clock, update).await?;
+        let is_known =
+            |cluster: &ClusterName| tracked.state().end.is_none() || foreground.worker.clusters.contains_key(cluster);
+        let Some(cluster) = tracked.state().request.as_ref().map(|request| request.cluster.clone()).filter(is_known)
+        else {
+            // There is nothing to run, and no cluster to check.
+            ignore_broken_pipe(show_account(&tracked.account(&Heard::default(), clock), args.start.output))?;
+            return Ok(Exit::of(tracked.state()).unwrap_or(Exit::Other));
+        };
+        (cluster, Task::Continue(Box::new(tracked)))
+    } else if args.recover {
+        (cluster_or_only(args.start.request.cluster.as_deref(), config)?, Task::Recover)
+    } else {
+        let (mut submission, spec) = args.operation.request(&args.start.request, config)?;
+        foreground.known_commands.narrow_waivers(&mut submission);
+        (submission.request.cluster.clone(), Task::Request(Box::new(submission), spec))
+    };
+    let handle = foreground.worker.clusters.get(&cluster).ok_or_else(|| {
+        Failure::usage(format!(
+            "cluster {cluster} is not in this configuration; correct --cluster, or add [clusters.{cluster}]"
+        ))
+    })?;
+    let heartbeats =
+        Heartbeats::new(Some(cluster.clone()), clock.now()).expecting_a_worker(foreground.expects_a_worker);
+    let (deadline, is_at_keyboard) = (OnceLock::new(), AtomicBool::new(args.is_offered));
+    let apply = Apply { args, config, foreground, cluster, handle, heartbeats, deadline, is_at_keyboard };
+    tokio::select! {
+        biased;
+        never = apply.heartbeats.monitor(log, clock) => match never {},
+        exit = Box::pin(apply.perform(task)) => exit,
+    }
+}
+
+/// What the command line asks for.
+enum Task {
+    Request(Box<Submission>, Spec),
+    Continue(Box<Tracked>),
+    Recover,
+}
+
+/// One invocation of `apply`.
+struct Apply<'a> {
+    args: &'a ApplyArgs,
+    config: &'a Config,
+    foreground: &'a Foreground,
+    cluster: ClusterName,
+    handle: &'a ClusterHandle,
+    /// Monitored from the start, so that the result is known by the time that the plan has been read.
+    heartbeats: Heartbeats,
+    deadline: OnceLock<Option<Moment>>,
+    /// Whether the confirmation was typed at its question, and was no part of a pasted block.
+    is_at_keyboard: AtomicBool,
+}
+
+impl Apply<'_> {
+    async fn perform(&self, task: Task) -> Result<Exit, Failure> {
+        let unfinished = || unfinished_update(self.foreground.log(), self.foreground.clock(), &self.cluster);
+        let (submission, spec) = match task {
+            Task::Request(submission, spec) => (*submission, spec),
+            Task::Continue(tracked) => return self.resume(*tracked).await,
+            Task::Recover => return self.recover(unfinished().await?).await,
+        };
+        let unfinished = unfinished().await?;
+        if let Some(old) = &unfinished
+            && let Some(exit) = Box::pin(self.replace_cancelled(old, &submission, &spec)).await?
+        {
+            return Ok(exit);
+        }
+        match unfinished {
+            Some(tracked) if is_same_request(&tracked, &submission.request, &spec) => match spec.operation {
+                Operation::Scavenge(_) => self.scavenge_again(tracked, submission, &spec).await,
+                _ => self.resume(tracked).await,
+            },
+            Some(tracked) if submission.request.supersedes == Some(tracked.update) => {
+                Box::pin(self.supersede(tracked, submission, &spec)).await
+            }
+            Some(tracked) => Err(self.different_request(&tracked, &submission.request, &spec)),
+            None => self.start(self.plan_and_confirm(&submission, &spec).await?, submission, &spec).await,
+        }
+    }
+
+    /// Requests and runs a new update, if its plan was confirmed.
+    async fn start(&self, answer: Confirmation, submission: Submission, spec: &Spec) -> Result<Exit, Failure> {
+        let plan = match answer {
+            Confirmation::Given(plan) => plan,
+            Confirmation::Refused => return Ok(Exit::Refused),
+            Confirmation::Interrupted => return Ok(interrupted(NOTHING_STARTED)),
+            Confirmation::NothingToDo => {
+                let (exit, status) = self.check_members().await?;
+                if exit != Exit::Completed {
+                    self.show(&status.to_string())?;
+                }
+                return Ok(exit);
+            }
+        };
+        self.finish(self.request(&plan, submission, spec).await?).await
+    }
+
+    async fn request(&self, plan: &PlanView, mut submission: Submission, spec: &Spec) -> Result<UpdateId, Failure> {
+        let (log, clock) = (self.foreground.log(), self.foreground.clock());
+        // Set the digest, so that only the plan that was shown can run. A scheduled or superseding request gets no
+        // digest, because the cluster will have changed by the time that request is planned.
+        let request = &mut submission.request;
+        if request.not_before.is_none() && request.supersedes.is_none() && request.plan_digest.is_none() {
+            request.plan_digest.clone_from(&plan.digest);
+        }
+        if checkpoint(log).await?.1.is_none() {
+            initialise(log, clock).await?;
+        }
+        let update = match abandoned_request(log, clock, &submission.request, spec).await? {
+            Some(update) => {
+                note("the same request is already waiting for a worker, so this command runs that one");
+                update
+            }
+            None => submit(&submission, spec, log, clock).await?,
+        };
+        // The final status replaces the live lines, and starts with the id.
+        if !matches!(UpdateDisplay::new(self.args.start.output, false), UpdateDisplay::Live) {
+            note(&format!("update {update}"));
+        }
+        Ok(update)
+    }
+
+    /// Runs an update that was just requested.
+    async fn finish(&self, update: UpdateId) -> Result<Exit, Failure> {
+        let mut attendance = Attendance::new(self, Tracked::empty(update));
+        let ending = attendance.pursue(Goal::Finish).await;
+        attendance.conclude(ending).await
+    }
+
+    /// Finishes an unfinished scavenge, and runs a new one. The first erases nothing that was deleted after its request.
+    async fn scavenge_again(&self, old: Tracked, submission: Submission, spec: &Spec) -> Result<Exit, Failure> {
+        note("an earlier scavenge is unfinished, so this command finishes it, and then runs a new one");
+        let (attendance, ending) = self.continue_update(old).await?;
+        let ending = self.interruption().filter(|_| ending == Ending::Completed).unwrap_or(ending);
+        if ending != Ending::Completed {
+            note("the new scavenge was not started, so recent deletions are not erased");
+            return attendance.conclude(ending).await;
+        }
+        note("the earlier scavenge has completed; planning the new one");
+        drop(attendance);
+        self.start(self.plan_and_confirm(&submission, spec).await?, submission, spec).await
+    }
+
+    /// Shows the plan and the warnings, and asks for confirmation. Writes nothing.
+    async fn plan_and_confirm(&self, submission: &Submission, spec: &Spec) -> Result<Confirmation, Failure> {
+        tokio::select! {
+            biased;
+            () = self.interrupted() => Ok(Confirmation::Interrupted),
+            confirmed = self.ask_about_plan(submission, spec) => confirmed,
+        }
+    }
+
+    async fn ask_about_plan(&self, submission: &Submission, spec: &Spec) -> Result<Confirmation, Failure> {
+        let Foreground { worker, known_commands, .. } = self.foreground;
+        let (log, clock, request) = (self.foreground.log(), self.foreground.clock(), &submission.request);
+        start::refuse_if_invalid(submission, spec, known_commands, log, clock).await?;
+        // Permission to read `$all` is needed both to detect a standing worker and to initialise the event store.
+        log.end_of_log().await.map_err(|error| self.cannot_read_all(error).during(NOTHING_STARTED))?;
+        let cluster = (self.handle, &neighbours(&worker.clusters, &self.cluster));
+        let ahead = plan::note_ahead(&self.cluster, self.config, log, clock);
+        let queued = futures::future::join(plan::note_queued(&self.cluster, log, clock), ahead).map(|_| None);
+        let planning = make_plan(submission, spec, known_commands, cluster, log, &worker.clock, queued);
+        // This loads the credentials, which may take longer than the plan's checks allow.
+        let expiry = (self.foreground.credentials_expiry)(self.cluster.clone()).await;
+        let (plan, sizes) = plan::with_progress(Box::pin(planning), &self.cluster, waits::OBSERVATION, false).await;
+        self.show(&plan::text(&plan, &sizes, self.args.display.verbose))?;
+        let plan = plan.view().clone();
+        if plan.verdict == "refused" || !plan.has_work() {
+            if self.args.start.output == Output::Json {
+                ignore_broken_pipe(print(&serde_json::to_string(&plan).map_err(Failure::other)?))?;
+            }
+            return Ok(if plan.verdict == "refused" { Confirmation::Refused } else { Confirmation::NothingToDo });
+        }
+        known_commands.local_warning(spec, &self.cluster).iter().for_each(|warning| note(warning));
+        if let Some(warning) = self.foreground.probe_warnings.get(&self.cluster).filter(|_| spec.probe.is_some()) {
+            note(warning);
+        }
+        let nodes = plan.steps.iter().filter(|step| step.already.is_none()).map(|step| step.out_of_service_seconds);
+        self.announce_risks((request, spec), nodes.collect(), expiry);
+        let mut announcing = std::pin::pin!(self.announce_runner(spec));
+        let is_announced = announcing.as_mut().now_or_never().is_some();
+        if checkpoint(log).await?.1.is_none() {
+            note("The update is recorded in the event store, which this command will initialise first.");
+            let clusters: Vec<Candidate<'_>> =
+                worker.clusters.iter().map(|(name, handle)| (name, &*handle.seeds, handle.admin.clone())).collect();
+            if let Some(cluster) = untouched_cluster(log, clusters.into_iter()).await {
+                note(&format!("note: {}", consequences(cluster)));
+            }
+        }
+        self.confirm("Apply this plan?", NOTHING_STARTED).await?;
+        // Until it is known who would run the update, an interrupt must leave no request behind.
+        if !is_announced {
+            explained(announcing, &waits::listening()).await;
+        }
+        Ok(Confirmation::Given(Box::new(plan)))
+    }
+
+    async fn resume(&self, tracked: Tracked) -> Result<Exit, Failure> {
+        let before = Box::new(tracked.state().clone());
+        let (attendance, ending) = self.continue_update(tracked).await?;
+        let tracked = attendance.tracked().clone();
+        let exit = attendance.conclude(ending).await?;
+        if self.args.is_offered && has_ended_as_asked(&before, tracked.state(), exit) {
+            return Ok(Exit::Completed);
+        }
+        Box::pin(self.guard_superseded(&tracked, exit)).await
+    }
+
+    /// Continues an existing update. A node that is down is brought back before any question is asked.
+    async fn continue_update(&self, tracked: Tracked) -> Result<(Attendance<'_>, Ending), Failure> {
+        let (update, state, spec) = (tracked.update, tracked.state(), tracked.history.update().spec().clone());
+        let request = state.request.clone().filter(|_| state.end.is_none());
+        let is_held = is_paused_by_an_operator(state) && !self.args.start.stay;
+        if let Some((request, at)) = request.as_ref().zip(state.requested_at).filter(|_| !is_held) {
+            note(&match self.args.is_offered {
+                true => format!("running update {update}"),
+                false => format!("continuing update {update}: {}", self.headline(&tracked)),
+            });
+            erasure_cut_off(&spec.operation, request, at).iter().for_each(|what| note(&format!("It erases {what}.")));
+        }
+        let nodes = state.remaining().count() + usize::from(state.in_hand.is_some());
+        let nodes = vec![tracked.history.update().seconds_per_node(); nodes.max(1)];
+        let mut attendance = Attendance::new(self, tracked);
+        let announce = async {
+            let Some(request) = &request else { return };
+            let expiry = (self.foreground.credentials_expiry)(self.cluster.clone()).await;
+            self.announce_risks((request, &spec), nodes, expiry);
+        };
+        let announce_runner = async {
+            if request.is_some() {
+                self.announce_runner(&spec).await;
+            }
+        };
+        if (self.args.yes || self.args.is_offered) && !is_held {
+            // Loading the credentials can take seconds, which a stopped node must not wait for.
+            let ending = beside(announce.then(|()| announce_runner), Box::pin(attendance.pursue(Goal::Finish))).await;
+            return Ok((attendance, ending));
+        }
+        let ending = attendance.pursue(Goal::Guard).await;
+        if attendance.tracked().state().end.is_none() {
+            if ending != Ending::Completed || is_held {
+                let ending = if ending == Ending::Completed { attendance.leave_to_operator().await } else { ending };
+                return Ok((attendance, ending));
+            }
+            let unchanged = format!("update {update} was not continued");
+            let question = announce.then(|()| self.confirm("Continue this update?", &unchanged));
+            let answer = tokio::select! {
+                biased;
+                answer = attendance.guard_during(question) => Some(answer),
+                () = self.interrupted() => None,
+            };
+            if !matches!(answer, Some(Ok(()))) {
+                let ending = attendance.pursue(Goal::Guard).await;
+                let Some(Err(declined)) = answer.filter(|_| ending == Ending::Completed) else {
+                    return Ok((attendance, if ending == Ending::Completed { Ending::Interrupted } else { ending }));
+                };
+                attendance.note_next_step();
+                return Err(declined);
+            }
+        }
+        let ending = beside(announce_runner, Box::pin(attendance.pursue(Goal::Finish))).await;
+        Ok((attendance, ending))
+    }
+
+    /// Brings back the node of the cluster's unfinished update, if there is one, and pauses that update.
+    async fn recover(&self, unfinished: Option<Tracked>) -> Result<Exit, Failure> {
+        let Some(tracked) = unfinished else {
+            note(&format!("cluster {} has no unfinished update, so there is nothing to recover", self.cluster));
+            plan::note_queued(&self.cluster, self.foreground.log(), self.foreground.clock()).await;
+            let (exit, status) = self.check_members().await?;
+            ignore_broken_pipe(print(&match self.args.start.output {
+                Output::Table => status.to_string(),
+                Output::Json => {
+                    serde_json::to_string(&ClusterOnly { cluster: &self.cluster, status }).map_err(Failure::other)?
+                }
+            }))?;
+            return Ok(exit);
+        };
+        note(&format!("recovering update {}: {}", tracked.update, self.headline(&tracked)));
+        let mut attendance = Attendance::new(self, tracked);
+        let ending = attendance.pursue(Goal::Recover).await;
+        attendance.conclude(ending).await
+    }
+
+    /// The exit code of a command that has no update to run, and the state of the cluster on which it is based.
+    async fn check_members(&self) -> Result<(Exit, Status), Failure> {
+        let (log, clock) = (self.foreground.log(), self.foreground.clock());
+        let latest = latest_planned_update(log, clock, &self.cluster, None).await?;
+        let history = latest.map(|latest| latest.history).unwrap_or_default();
+        let mut members = MemberCheck::new(self.cluster.clone(), self.handle);
+        let ending = explained(members.confirm(&history, clock), CHECKING_MEMBERS).await;
+        if ending == Ending::MembersUnknown {
+            note(&members_unknown(members.poll()));
+        }
+        Ok((Exit::of_ending(ending), Status::of(&self.cluster, members.poll(), &history, clock.wall())))
+    }
+
+    /// When `--timeout` expires. It starts with the first call.
+    fn deadline(&self) -> Option<Moment> {
+        *self.deadline.get_or_init(|| Some(self.foreground.clock().now().after(self.args.start.timeout?)))
+    }
+
+    /// The signal or the timeout that keeps this command from starting another update.
+    fn interruption(&self) -> Option<Ending> {
+        let is_timed_out = self.deadline().is_some_and(|deadline| deadline <= self.foreground.clock().now());
+        let signal = self.foreground.interrupts.borrow().cause();
+        signal.map(|_| Ending::Interrupted).or(is_timed_out.then_some(Ending::TimedOut))
+    }
+
+    /// States the risks of running the update in this process, unless a standing worker is known to run it. `nodes`
+    /// holds each node's predicted time out of service, in seconds.
+    fn announce_risks(
+        &self,
+        (request, spec): (&UpdateRequested, &Spec),
+        nodes: Vec<Option<f64>>,
+        expiry: Option<notice::Expiry>,
+    ) {
+        if self.heartbeats.standing_worker().is_some() {
+            return;
+        }
+        let clock = self.foreground.clock();
+        let is_certain = !self.foreground.expects_a_worker || !self.heartbeats.is_listening(clock.now());
+        let subject = if is_certain { "This process" } else { "Unless a standing worker is running, this process" };
+        if !self.args.is_offered {
+            let risk = notice::if_killed(&spec.operation, "the same command again");
+            note(&format!("{subject} runs the update. {risk}"));
+        }
+        let end = notice::estimated_end(request, nodes.into_iter(), clock.wall());
+        let expiry = expiry.filter(|_| !spec.operation.leaves_the_node_serving());
+        expiry.and_then(|expiry| notice::credentials_warning(expiry, end, clock.wall())).iter().for_each(|w| note(w));
+    }
+
+    /// Waits until it is known which process runs the update, and says what Ctrl-C does.
+    async fn announce_runner(&self, spec: &Spec) {
+        while self.heartbeats.is_listening(self.foreground.clock().now()) {
+            tokio::time::sleep(POLL_INTERVAL / 5).await;
+        }
+        match self.heartbeats.standing_worker() {
+            Some((_, worker)) => note(&plain(&format!(
+                "Worker {worker} serves this cluster and runs the update. This command only follows it, so Ctrl-C does \
+                 not pause the update."
+            ))),
+            None => note(notice::if_interrupted(&spec.operation)),
+        }
+    }
+
+    /// The keyboard, unless the options are those of a script.
+    fn keyboard(&self) -> Option<&Keyboard> {
+        self.foreground.keyboard.as_ref().filter(|_| !self.args.yes && self.args.start.output == Output::Table)
+    }
+
+    async fn confirm(&self, question: &str, outcome: &str) -> Result<(), Failure> {
+        let is_idle = || self.keyboard().is_some_and(Keyboard::is_idle);
+        let was_idle = is_idle();
+        if !self.args.yes {
+            prompt::confirm(question, outcome).await?;
+        }
+        self.is_at_keyboard.store(was_idle && is_idle(), Ordering::Relaxed);
+        Ok(())
+    }
+
+    async fn interrupted(&self) {
+        interrupts::wait_for(&self.foreground.interrupts, |interrupt| interrupt != Interrupt::None).await;
+    }
+
+    /// Other streams have been read by now, so a denial is not due to a wrong password.
+    fn cannot_read_all(&self, error: ReadError) -> Failure {
+        let ReadError::Denied { .. } = error else { return error.into() };
+        let command = init_command(self.foreground.store_user.as_deref().unwrap_or("USER"), self.config);
+        Failure::other(anyhow::anyhow!("the event store's user cannot read $all; an admin must run once: {command}"))
+    }
+
+    /// Summarises an update, without the time left, because its worker may be dead.
+    fn headline(&self, tracked: &Tracked) -> String {
+        let mut overview = tracked.account(&Heard::default(), self.foreground.clock()).progress;
+        overview.seconds_left = None;
+        // The stream alone does not show whether a process is running it.
+        plain(&match (overview.state(), &overview.rollback) {
+            (UpdateState::Running, Some(_)) => format!("rollback of the {}", overview.what()),
+            (UpdateState::Running, None) => overview.what(),
+            _ => overview.headline(),
+        })
+    }
+
+    /// Prints the plan. With `--output json`, stdout is reserved for the final object.
+    fn show(&self, text: &str) -> Result<(), Failure> {
+        match self.args.start.output {
+            Output::Table => ignore_broken_pipe(print(text)),
+            Output::Json => {
+                note(text);
+                Ok(())
+            }
+        }
+    }
+}
+
+/// The result of showing a plan.
+enum Confirmation {
+    Given(Box<PlanView>),
+    Refused,
+    NothingToDo,
+    Interrupted,
+}
+
+/// Waits until the notifications are sent that are due at the exit, because no worker may follow.
+#[cfg(all(feature = "esdb", feature = "ec2"))]
+pub(crate) async fn await_notifications(sending: impl Future, interrupts: &tokio::sync::watch::Receiver<Interrupt>) {
+    const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(30);
+    let message = format!("sending notifications, for up to {} s", TIMEOUT.as_secs());
+    tokio::select! {
+        () = interrupts::wait_for(interrupts, |interrupt| interrupt == Interrupt::Exit) => {}
+        sent = explained(tokio::time::timeout(TIMEOUT, sending), &message) => {
+            if sent.is_err() {
+                note("WARNING: a notification was not sent; to test the channels: esdb-rollout notify test");
+            }
+        }
+    }
+}
+
+/// Whether the cancellation or rollback that was pending `before` has finished. An update that had already failed still
+/// ends as failed.
+fn has_ended_as_asked(before: &State, after: &State, exit: Exit) -> bool {
+    let failure = |state: &State| state.failure.as_ref().map(|failure| failure.revision);
+    let has_ended = exit == Exit::Cancelled || exit == Exit::Failed && failure(before) == failure(after);
+    let is_rolled_back = before.rollback.is_some() && !after.rollback_failed && after.left_changed().next().is_none();
+    has_ended && (before.cancelled.is_some() || is_rolled_back)
+}
+
+/// Awaits `work`, and runs `background` meanwhile.
+async fn beside<T>(background: impl Future<Output = ()>, work: impl Future<Output = T>) -> T {
+    tokio::select! {
+        biased;
+        never = background.then(|()| std::future::pending()) => never,
+        result = work => result,
+    }
+}
+
+/// Awaits `work`, and prints `message` if that is not brief.
+async fn explained<T>(work: impl Future<Output = T>, message: &str) -> T {
+    let mut work = std::pin::pin!(work);
+    if let Ok(result) = tokio::time::timeout(waits::BRIEF, &mut work).await {
+        return result;
+    }
+    note(message);
+    work.await
+}
+
+fn interrupted(outcome: &str) -> Exit {
+    note(&format!("\ninterrupted; {outcome}"));
+    Exit::Interrupted
+}

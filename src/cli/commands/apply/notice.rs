@@ -1,0 +1,63 @@
+//! The warnings that `apply` prints before it runs an update in the foreground.
+
+use std::time::Duration;
+
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
+
+use crate::aggregate::Operation;
+use crate::update::event::UpdateRequested;
+use crate::update::plan::expected_node_seconds;
+use crate::update::window::{date, is_open, next_opening};
+
+/// The risk of running an update without a standing worker. `remedy` names the command to run afterwards.
+pub(crate) fn if_killed(operation: &Operation, remedy: &str) -> String {
+    let risk = match operation.leaves_the_node_serving() {
+        true => "the current node's scavenge keeps running",
+        false => "or this machine sleeps or loses its network, nothing starts a stopped node",
+    };
+    format!("If it is killed, {risk} until you run {remedy}.")
+}
+
+/// The effect of Ctrl-C without a standing worker.
+pub(super) fn if_interrupted(operation: &Operation) -> &'static str {
+    match operation.leaves_the_node_serving() {
+        true => "Ctrl-C stops the current node's scavenge, and pauses the update.",
+        false => "Ctrl-C is safe: it returns the current node to service, and pauses.",
+    }
+}
+
+/// The expiry of temporary AWS credentials that cannot be renewed, if it is known.
+#[derive(Clone, Copy, Debug)]
+#[cfg_attr(not(all(feature = "esdb", feature = "ec2")), allow(dead_code, reason = "only the EC2 adapter reports it"))]
+pub(crate) struct Expiry(pub Option<Timestamp>);
+
+/// Estimates when an update ends, given each remaining node's predicted time out of service, in seconds.
+pub(super) fn estimated_end(
+    request: &UpdateRequested,
+    nodes: impl Iterator<Item = Option<f64>>,
+    now: Timestamp,
+) -> Timestamp {
+    let earliest = request.not_before.map_or(now, |at| at.max(now));
+    let closed = request.window.as_ref().filter(|window| !is_open(window, earliest));
+    let start = closed.and_then(|window| next_opening(window, earliest)).map_or(earliest, |at| at.timestamp());
+    let dwell = request.dwell_seconds.unwrap_or_default();
+    let seconds: f64 = nodes.map(|seconds| expected_node_seconds(seconds) + dwell).sum();
+    Duration::try_from_secs_f64(seconds).ok().and_then(|time| start.checked_add(time).ok()).unwrap_or(Timestamp::MAX)
+}
+
+/// Returns a warning if the credentials may expire before `end`.
+pub(super) fn credentials_warning(expiry: Expiry, end: Timestamp, now: Timestamp) -> Option<String> {
+    let time = |at: Timestamp| date(&at.to_zoned(TimeZone::UTC), now);
+    let expires = match expiry.0 {
+        Some(at) if at > end => return None,
+        Some(at) => format!("expire at {}", time(at)),
+        None => "are temporary, with an unknown expiry".into(),
+    };
+    Some(format!(
+        "WARNING: the AWS credentials {expires}. The update may run until about {}, and a stopped node cannot be \
+         started without valid credentials. This process cannot renew them. It reads a credentials file again if you \
+         renew that, but not its environment.",
+        time(end)
+    ))
+}

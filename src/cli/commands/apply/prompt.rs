@@ -1,0 +1,47 @@
+//! Asks the user to confirm an update.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use tokio::sync::oneshot;
+
+use crate::cli::failure::Failure;
+use crate::cli::note;
+use crate::cli::output::console;
+
+/// The question that is waiting for its answer.
+static PENDING: Mutex<Option<String>> = Mutex::new(None);
+
+fn pending() -> MutexGuard<'static, Option<String>> {
+    PENDING.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Prints the question that is waiting for its answer, if there is one. Other output may have followed it.
+pub(super) fn show_question() {
+    if let Some(question) = &*pending() {
+        // If stderr is closed, the answer can still be read.
+        console::write_stderr(format!("\n{question} Type `yes` to confirm: ").into_bytes());
+    }
+}
+
+/// Asks `question` on stderr, and reads the answer from stdin.
+///
+/// # Errors
+/// Fails unless the answer is `yes`. The message ends with `outcome`, which tells the user the consequence of not
+/// confirming.
+pub(super) async fn confirm(question: &str, outcome: &str) -> Result<(), Failure> {
+    *pending() = Some(question.to_owned());
+    show_question();
+    // Use a plain thread. When a signal ends the command, the runtime would wait for a blocking task to finish reading.
+    let (sender, answer) = oneshot::channel();
+    std::thread::spawn(move || sender.send(std::io::stdin().lines().next()));
+    let answer = answer.await;
+    *pending() = None;
+    match answer {
+        Ok(Some(Ok(line))) if line.trim().eq_ignore_ascii_case("yes") => Ok(()),
+        Ok(Some(Ok(_))) => Err(Failure::refused(format!("the answer was not `yes`; {outcome}"))),
+        Ok(Some(Err(_)) | None) | Err(_) => {
+            note("");
+            Err(Failure::usage(format!("cannot read an answer from stdin; {outcome}. To skip the question, add --yes")))
+        }
+    }
+}

@@ -1,0 +1,651 @@
+//! The steering subcommands: `pause`, `resume`, `cancel`, `retry`, `rollback` and `approve`.
+//!
+//! Each appends a command to a running update. For an update that has ended, `retry` and `rollback` start a new one.
+
+use std::io::IsTerminal;
+use std::time::Duration;
+
+use clap::Args;
+
+use crate::aggregate::{Activity, Operation, Update};
+use crate::app::append::{already_ended, append_command, review_failures};
+use crate::app::failure::Failure;
+use crate::app::follow_up::{FollowUp, irreversibility_notice, rollback_request_in_window};
+use crate::app::start::submit;
+use crate::app::steer::{SteeringAction, SteeringCommand, SteeringError, action_for, retryable_revision};
+use crate::app::tracked::Tracked;
+pub use crate::cli::args::by_and_why::ByAndWhy;
+use crate::cli::commands::start::{report_response, without_a_worker};
+pub use crate::cli::compat::entry_points::rollback;
+use crate::cli::failure::ignore_broken_pipe;
+use crate::cli::queries::heard::{has_only_apply, of_worker};
+use crate::cli::{note, print, update_id};
+use crate::config::Config;
+use crate::domain::ids::{NodeName, Revision, UpdateId};
+use crate::exit::Exit;
+use crate::ports::{Clock, EventLog};
+use crate::update::event::*;
+use crate::update::react::expected_refusal;
+use crate::update::state::{Body, State, Step};
+use crate::update::window::closed;
+use crate::views::plan::not_yet;
+use crate::views::trouble::Heard;
+use crate::views::update_state::UpdateState;
+use crate::views::why::held_by_a_person;
+use crate::views::why::when_it_ends;
+use crate::views::{plain, steps};
+use crate::worker::FailuresReviewed;
+
+// The released name of this type.
+#[doc(hidden)]
+pub use crate::cli::args::by_and_why::ByAndWhy as Asked;
+
+/// Time to wait for the worker's response. It normally takes at most a second, unless the event store is unavailable.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Interval between polls for the response.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The paragraph in the help of each command that can run its update.
+macro_rules! offer_help {
+    () => {
+        "At a keyboard, with `standing_worker = false`, it offers to run the update if no other process does. The exit
+code is then that of `apply`, or 0 for a finished cancellation or rollback."
+    };
+}
+
+/// Options of `pause`.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Prints the command's revision to a pipe, and waits up to 10 s for the worker's response. Exits with code 3 if the worker
+rejects the command.
+
+Example:
+  esdb-rollout pause ID --why 'month-end run'")]
+pub struct PauseArgs {
+    /// Update ID
+    #[arg(value_name = "ID", value_parser = update_id)]
+    pub id: UpdateId,
+    /// The requester and the reason.
+    #[command(flatten)]
+    pub asked: ByAndWhy,
+}
+
+/// Options of `cancel`.
+#[derive(Args, Debug)]
+#[command(after_help = concat!("\
+Prints the command's revision to a pipe, and returns without waiting. The update ends once its current node is back; use
+`watch` to follow it. Exits with code 3 if the update has already ended.
+
+To replace an update with another, use `start --supersede ID` instead. If you cancel a superseding request, the update
+that it was to replace still ends.
+
+", offer_help!(), "
+
+Example:
+  esdb-rollout cancel ID --why 'the wrong type'"))]
+pub struct CancelArgs {
+    /// Update ID
+    #[arg(value_name = "ID", value_parser = update_id)]
+    pub id: UpdateId,
+    /// The requester and the reason.
+    #[command(flatten)]
+    pub asked: ByAndWhy,
+}
+
+/// Options of `resume`.
+#[derive(Args, Debug)]
+#[command(after_help = concat!("\
+Prints the command's revision to a pipe, and waits up to 10 s for the worker's response. Exits with code 3 if the worker
+rejects the command.
+
+--after-failures takes no ID. Workers that run with --stop-after-failures start no new updates after that many
+consecutive failures. Use this option to confirm that you have reviewed the failures.
+
+", offer_help!(), "
+
+Examples:
+  esdb-rollout resume ID
+  esdb-rollout resume --after-failures --why 'the image was broken'"))]
+pub struct ResumeArgs {
+    /// Update ID
+    #[arg(value_name = "ID", value_parser = update_id, required_unless_present = "after_failures")]
+    pub id: Option<UpdateId>,
+    /// Allow workers to start new updates again after consecutive failures
+    #[arg(long, conflicts_with = "id")]
+    pub after_failures: bool,
+    /// The requester and the reason.
+    #[command(flatten)]
+    pub asked: ByAndWhy,
+}
+
+/// Options of `approve`.
+#[derive(Args, Debug)]
+#[command(after_help = concat!("\
+`status` shows the pending approval and the command that grants it. --answers identifies the approval request by its
+revision, so that you approve only what you have reviewed. At a keyboard, you can omit it: the command shows what it
+would approve, and asks. Otherwise, and always at the gate dataUnknown, nothing is approved without it: the full
+command is printed, and the exit code is 2.
+
+Prints the command's revision to a pipe, and waits up to 10 s for the worker's response. Exits with code 3 if the worker
+rejects the command.
+
+", offer_help!(), "
+
+Examples:
+  esdb-rollout approve
+  esdb-rollout approve ID --answers 42"))]
+pub struct ApproveArgs {
+    /// Update ID
+    #[arg(value_name = "ID", value_parser = update_id)]
+    pub id: UpdateId,
+    /// Revision of the approval request, as shown by `status`
+    #[arg(long, value_name = "REVISION")]
+    pub answers: Option<u64>,
+    /// The requester and the reason.
+    #[command(flatten)]
+    pub asked: ByAndWhy,
+}
+
+/// Pauses an update.
+pub async fn pause(args: PauseArgs, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
+    store(args.id, SteeringCommand::Pause, None, args.asked, log, clock).await.and(Ok(Exit::Completed))
+}
+
+/// Resumes a paused update, or allows workers to start new updates after consecutive failures.
+pub async fn resume(args: ResumeArgs, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
+    // An omitted ID is parsed as a placeholder.
+    let Some(id) = args.id.filter(|_| !args.after_failures) else {
+        let ByAndWhy { by, why } = args.asked;
+        review_failures(log, clock, &FailuresReviewed { by, why }).await?;
+        note("workers can start new updates again");
+        return Ok(Exit::Completed);
+    };
+    store(id, SteeringCommand::Resume, None, args.asked, log, clock).await.and(Ok(Exit::Completed))
+}
+
+/// Cancels an update.
+pub async fn cancel(args: CancelArgs, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
+    store(args.id, SteeringCommand::Cancel, None, args.asked, log, clock).await.and(Ok(Exit::Completed))
+}
+
+/// Prints a command's revision for scripts.
+fn print_revision(revision: Revision) -> Result<(), Failure> {
+    if std::io::stdout().is_terminal() { Ok(()) } else { ignore_broken_pipe(print(&revision.to_string())) }
+}
+
+/// Appends a cancellation. It does not wait, because the update ends only once its current node is back.
+async fn send_cancel(update: UpdateId, command: Event, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
+    let revision = append_command(log, clock, update, &command).await?;
+    print_revision(revision)?;
+    let tracked = Tracked::read(log, clock, update).await;
+    if tracked.as_ref().is_ok_and(|tracked| tracked.state().holder.is_none()) {
+        note("cancellation requested; no worker had picked up the request, so it will never run");
+        return Ok(Exit::Completed);
+    }
+    note(match &tracked {
+        Ok(tracked) if tracked.state().in_hand.is_none() => "cancellation requested; no further node is updated",
+        _ => "cancellation requested; the update ends once its current node is back",
+    });
+    match tracked {
+        Ok(tracked) => {
+            if let Some(warning) = unfinished_rollback(update, tracked.state()) {
+                note(&warning);
+            }
+            note_next_step(&tracked, log, clock).await;
+        }
+        // The command is stored. Only the check of the worker's heartbeat failed.
+        Err(error) => tracing::debug!(%error, "cannot read the worker's heartbeat"),
+    }
+    Ok(Exit::Completed)
+}
+
+/// Says how to follow the update, or how to run it if no worker may be there to act on a stored command.
+async fn note_next_step(tracked: &Tracked, log: &dyn EventLog, clock: &dyn Clock) {
+    let (update, state) = (tracked.update, tracked.state());
+    let heard = of_worker(log, clock, state).await;
+    let mut progress = tracked.progress(clock);
+    progress.worker_silent_seconds = heard.silent;
+    if progress.silence().is_none() {
+        note(&format!("Follow it with: esdb-rollout watch {update}"));
+    }
+    match progress.silence() {
+        Some(silence) => note(&without_its_worker(tracked, &heard, clock).unwrap_or(silence)),
+        None if state.end.is_none() && heard.is_foreground() => note(&if_killed(tracked, clock)),
+        None if state.end.is_none() && state.holder.is_none() => {
+            note(&format!("Nothing happens unless a worker or `apply` is running. {}", without_a_worker(update)));
+        }
+        None => {}
+    }
+}
+
+fn if_killed(tracked: &Tracked, clock: &dyn Clock) -> String {
+    let steps = steps::lines(&tracked.account(&Heard::default().after_exit(), clock).status.steps);
+    format!("If the `apply` that runs the update has been killed:\n{}", steps.join("\n"))
+}
+
+/// What to do if the lease holder is dead or has exited. The nodes are not polled, so a stopped one may have returned.
+fn without_its_worker(tracked: &Tracked, heard: &Heard, clock: &dyn Clock) -> Option<String> {
+    let account = tracked.account(heard, clock);
+    let cause = match heard.has_exited() {
+        true => "Its `apply` has exited.".to_owned(),
+        false => plain(&heard.silent.and(account.problem())?.message),
+    };
+    let advice = format!("{cause}\n{}", steps::lines(&account.status.steps).join("\n"));
+    let down =
+        |node| format!("{node} was NOT RUNNING as last recorded; to check: esdb-rollout status {}", tracked.update);
+    Some(account.progress.not_running.iter().map(|node| plain(&down(node)) + "\n").chain([advice]).collect())
+}
+
+/// The text after the options in the help of `retry`.
+pub(crate) const RETRY_HELP: &str = concat!(
+    "\
+If the update is parked, the failed step is retried. If it is waiting after a failure (`--on-failure hold`), the
+failed node is updated again. Prints the command's revision to a pipe, and waits up to 10 s for the worker's response.
+Exits with code 3 if the worker rejects the command.
+
+If the update has ended, starts a new update with the same request and prints its id. Nodes that are already updated
+are skipped, except in a scavenge. Exits with code 3 if that would overwrite a later resize.
+
+",
+    offer_help!(),
+    "
+
+Example:
+  esdb-rollout retry ID --why 'quota raised'"
+);
+
+/// The text after the options in the help of `rollback`.
+pub(crate) const ROLLBACK_HELP: &str = concat!("\
+If the update is running, each updated node returns to its previous type, one at a time and with the same safety
+checks. The update then ends as cancelled. Prints the command's revision to a pipe, and waits up to 10 s for the worker's
+response. Exits with code 3 if the worker rejects the command.
+
+The rollback starts immediately, even if the update is paused or its maintenance window is closed. With --in-window,
+the update instead ends with every node running, and a new update rolls the nodes back during the same window. The new
+update's id is printed.
+
+If the update has ended, starts a new update to the previous types and prints its id. The new update keeps
+--hold-capacity and --max-write-gap, and a change freeze does not block it. Exits with code 3 if that would overwrite
+a later resize. At a keyboard, with one configured cluster, you can omit the ID of the latest resize: the command shows
+each node's types, and asks.
+
+A restart, reboot, command or scavenge cannot be undone. For these, `rollback` cancels the update and lists the nodes
+that stay changed. It exits with code 3 if the update has already ended.
+
+", offer_help!(), "
+
+Examples:
+  esdb-rollout rollback ID --why 'slower than before'
+  esdb-rollout rollback ID --in-window");
+
+/// Options of `retry` and `rollback`.
+#[derive(Args, Debug)]
+pub struct AgainArgs {
+    /// Update ID
+    #[arg(value_name = "ID", value_parser = update_id)]
+    pub id: UpdateId,
+    /// The requester and the reason.
+    #[command(flatten)]
+    pub asked: ByAndWhy,
+}
+
+/// Options that control when a rollback may stop nodes.
+#[derive(Args, Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct RollbackArgs {
+    /// Stop nodes only during the update's maintenance window, instead of immediately
+    #[arg(long)]
+    pub in_window: bool,
+}
+
+/// Retries the step at which an update is waiting. If the update has ended, starts a new one with the same request.
+pub async fn retry(args: AgainArgs, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
+    store_retry(args.id, args.asked, log, clock).await.and(Ok(Exit::Completed))
+}
+
+/// Like [`retry`]. Returns the update that carries it out.
+pub(crate) async fn store_retry(
+    id: UpdateId,
+    asked: ByAndWhy,
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+) -> Result<UpdateId, Failure> {
+    let tracked = Tracked::read(log, clock, id).await?;
+    let state = tracked.state();
+    if state.end.is_none() && state.cancelled.is_some() {
+        return Err(Failure::refused(format!(
+            "update {id} is being cancelled, and ends {}; check its status: esdb-rollout status {id}",
+            when_it_ends(state)
+        )));
+    }
+    steer(&tracked, SteeringCommand::Retry, retryable_revision(state), asked, log, clock).await
+}
+
+/// Rolls back an update, immediately or in its maintenance window. If the update has ended, starts a new one to do so.
+pub async fn rollback_when(
+    args: AgainArgs,
+    when: RollbackArgs,
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+) -> Result<Exit, Failure> {
+    store_rollback(args.id, args.asked, when, log, clock).await.and(Ok(Exit::Completed))
+}
+
+/// Like [`rollback_when`]. Returns the update that carries it out.
+pub(crate) async fn store_rollback(
+    id: UpdateId,
+    asked: ByAndWhy,
+    when: RollbackArgs,
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+) -> Result<UpdateId, Failure> {
+    let tracked = Tracked::read(log, clock, id).await?;
+    let (update, state) = (tracked.history.update(), tracked.state());
+    if when.in_window {
+        let ByAndWhy { by, why } = asked;
+        return start_follow_up(&tracked, rollback_request_in_window(update, id, by, why)?, log, clock).await;
+    }
+    let window = state.request.as_ref().and_then(|request| request.window.as_ref());
+    let closed = window.and_then(|window| closed(window, clock.wall()));
+    if let Some(closed) = closed.filter(|_| state.end.is_none() && state.to_roll_back().next().is_some()) {
+        note(&format!(
+            "{closed}; the rollback ignores the window and stops nodes now. With --in-window it would have waited"
+        ));
+    }
+    steer(&tracked, SteeringCommand::Rollback, None, asked, log, clock).await
+}
+
+/// Reads an update, and applies `command` to it.
+pub(crate) async fn store(
+    id: UpdateId,
+    command: SteeringCommand,
+    answers: Option<Revision>,
+    asked: ByAndWhy,
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+) -> Result<UpdateId, Failure> {
+    steer(&Tracked::read(log, clock, id).await?, command, answers, asked, log, clock).await
+}
+
+/// Applies `command`, by appending an event or by requesting a follow-up update, and reports the result. Returns the
+/// update that carries it out.
+async fn steer(
+    tracked: &Tracked,
+    command: SteeringCommand,
+    answers: Option<Revision>,
+    ByAndWhy { by, why }: ByAndWhy,
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+) -> Result<UpdateId, Failure> {
+    let id = tracked.update;
+    let action = action_for(id, tracked.history.update(), command, answers, by, why);
+    match action.map_err(|error| explain(error, command, tracked))? {
+        SteeringAction::Append(event) if command == SteeringCommand::Cancel => {
+            send_cancel(id, event, log, clock).await.and(Ok(id))
+        }
+        SteeringAction::Append(event) => send(id, event, log, clock).await.and(Ok(id)),
+        SteeringAction::Start(follow_up) => start_follow_up(tracked, follow_up, log, clock).await,
+    }
+}
+
+/// Explains why a command does not apply, and names the command to run next.
+fn explain(error: SteeringError, command: SteeringCommand, tracked: &Tracked) -> Failure {
+    let (id, state) = (tracked.update, tracked.state());
+    match (error, &state.awaited) {
+        (SteeringError::Ended, _) => already_ended(tracked),
+        (SteeringError::NoFollowUp(failure), _) => failure,
+        _ if command == SteeringCommand::Retry => Failure::refused(format!(
+            "update {id} has not failed, so there is nothing to retry; check its status: esdb-rollout status {id}"
+        )),
+        (SteeringError::WrongRevision(revision), Some(awaited)) => {
+            let node = awaited.node.as_ref().map(|n| format!(" for {n}")).unwrap_or_default();
+            Failure::usage(format!(
+                "nothing was approved: update {id} is waiting at approval gate {}{node}; to approve: esdb-rollout \
+                 approve {id} --answers {revision}",
+                awaited.gate
+            ))
+        }
+        _ => Failure::refused(format!(
+            "update {id} is not waiting for approval; check its status: esdb-rollout status {id}"
+        )),
+    }
+}
+
+pub(crate) async fn start_follow_up(
+    earlier: &Tracked,
+    follow_up: FollowUp,
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+) -> Result<UpdateId, Failure> {
+    let (submission, spec) = follow_up.into_parts(earlier, log, clock).await?;
+    let (of, request) = (earlier.update, &submission.request);
+    let summary = match request.supersedes {
+        Some(_) => format!("update {of} ends first, with every node running; the new update then replaces it"),
+        None => format!("update {of} has ended, so a new update was requested"),
+    };
+    let later = not_yet(request, clock.wall()).map(|when| format!("; {when}")).unwrap_or_default();
+    let update = submit(&submission, &spec, log, clock).await?;
+    ignore_broken_pipe(print(&update.to_string()))?;
+    note(&format!("{summary}{later}"));
+    if earlier.state().end.is_some() && has_only_apply(log, clock, earlier.state()).await {
+        note(&format!("to run it: esdb-rollout apply --update {update}"));
+    } else {
+        report_response(log, clock, &Config::default(), update).await?;
+    }
+    Ok(update)
+}
+
+/// Grants an approval.
+pub async fn approve(args: ApproveArgs, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
+    store(args.id, SteeringCommand::Approve, args.answers.map(Revision), args.asked, log, clock)
+        .await
+        .and(Ok(Exit::Completed))
+}
+
+/// Appends a command, prints its revision, and waits for the worker's response.
+async fn send(update: UpdateId, command: Event, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
+    let revision = append_command(log, clock, update, &command).await?;
+    print_revision(revision)?;
+    let started = clock.now();
+    let mut tracked = Tracked::read(log, clock, update).await?;
+    // A standing worker would have taken over from an `apply` that has exited.
+    let heard = of_worker(log, clock, tracked.state()).await;
+    loop {
+        if let Some(reasons) = rejection_reasons(&tracked, revision) {
+            return Err(Failure::refused(format!("the command was rejected: {}", describe(&reasons))));
+        }
+        if has_taken_effect(tracked.state(), revision, &command) {
+            let blocked = still_blocked(update, tracked.state(), &command);
+            note(&blocked.unwrap_or_else(|| confirmation(update, tracked.history.update(), &command)));
+            // Every other command takes effect through a worker's response, which shows that a worker is running.
+            if matches!(command, Event::RollbackRequested(_)) {
+                note_next_step(&tracked, log, clock).await;
+            }
+            return Ok(Exit::Completed);
+        }
+        if tracked.state().end.is_some() {
+            let state = UpdateState::of_ended(tracked.history.update()).word();
+            return Err(Failure::refused(format!(
+                "update {update} ended before the command took effect ({state}); for details: esdb-rollout status \
+                 {update}"
+            )));
+        }
+        if heard.has_exited() || clock.now().since(started) >= RESPONSE_TIMEOUT {
+            let heard = if heard.has_exited() { heard } else { of_worker(log, clock, tracked.state()).await };
+            return report_unread(&tracked, revision, &command, &heard, clock);
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+        if let Err(error) = tracked.catch_up(log, clock).await {
+            // The command is stored. Only reading the response failed.
+            tracing::debug!(%error, "cannot read the response yet");
+        }
+    }
+}
+
+/// Says what becomes of a command that no worker has read.
+fn report_unread(
+    tracked: &Tracked,
+    revision: Revision,
+    command: &Event,
+    heard: &Heard,
+    clock: &dyn Clock,
+) -> Result<Exit, Failure> {
+    let update = tracked.update;
+    let advice = without_its_worker(tracked, heard, clock)
+        .or_else(|| heard.is_foreground().then(|| if_killed(tracked, clock)))
+        .unwrap_or_else(|| format!("Check that a worker is running. {}", without_a_worker(update)));
+    let is_rollback = matches!(command, Event::RollbackRequested(_));
+    irreversibility_notice(tracked.history.update()).iter().filter(|_| is_rollback).for_each(|text| note(text));
+    let outcome = match expected_refusal(tracked.state(), revision, update) {
+        Some(reasons) if is_rollback && tracked.state().cancelled.is_some() => {
+            return Err(Failure::refused(format!("the command will be rejected: {}\n{advice}", describe(&reasons))));
+        }
+        // The update is already in the state that was asked for, or has changed nothing that could be rolled back.
+        Some(reasons) => format!("the command changes nothing: {}", describe(&reasons)),
+        None if heard.has_exited() => "the command is stored.".to_owned(),
+        None => format!(
+            "no worker responded within {} s. The command is stored and takes effect when a worker reads it.",
+            RESPONSE_TIMEOUT.as_secs()
+        ),
+    };
+    note(&format!("{outcome}\n{advice}"));
+    Ok(Exit::Completed)
+}
+
+/// Whether a command has taken effect. A rollback gets its response only when the update ends, so it counts as
+/// effective as soon as it starts.
+fn has_taken_effect(state: &State, revision: Revision, command: &Event) -> bool {
+    match command {
+        Event::RollbackRequested(requested) => state.rollback.as_ref() == Some(requested),
+        _ => !state.unanswered.iter().any(|u| u.revision == revision),
+    }
+}
+
+fn confirmation(update: UpdateId, folded: &Update, command: &Event) -> String {
+    let state = folded.state();
+    match command {
+        Event::RollbackRequested(_) => match irreversibility_notice(folded) {
+            Some(notice) => format!("{notice}. The update is to be cancelled instead, {}", when_cancelled(folded)),
+            None => "rollback requested; updated nodes return to their previous type, then the update ends".to_owned(),
+        },
+        Event::RetryRequested(_)
+            if folded.spec().operation.is_reversible()
+                && state.in_hand.as_ref().is_some_and(|current| current.step == Step::Started) =>
+        {
+            format!(
+                "waiting for the node again. If it stays unresponsive, start it with its previous type: esdb-rollout \
+                 rollback {update}"
+            )
+        }
+        Event::PauseRequested(_) if folded.spec().operation.leaves_the_node_serving() => {
+            format!("pausing: a running scavenge is stopped. To continue: esdb-rollout resume {update}")
+        }
+        Event::PauseRequested(_) => {
+            format!(
+                "pausing: a node that is out of service returns first, and no other is stopped. To continue: \
+                 esdb-rollout resume {update}"
+            )
+        }
+        Event::ResumeRequested(_) | Event::ApprovalGranted(_) | Event::RetryRequested(_) => {
+            format!("the update continues once its checks pass. Follow it with: esdb-rollout watch {update}")
+        }
+        _ => format!("{} was accepted", command.type_name()),
+    }
+}
+
+/// Describes when a cancelled update ends. The worker never interrupts a running command.
+fn when_cancelled(update: &Update) -> String {
+    let current = update.current_node().filter(|current| current.activity == Activity::Task);
+    match (&update.spec().operation, current) {
+        (Operation::Run(run), Some(current)) => {
+            format!("once command `{}` has finished on {} and its current node is back", run.command, current.node)
+        }
+        _ => when_it_ends(update.state()).to_owned(),
+    }
+}
+
+/// Describes the operator action that the update still needs after a command was accepted.
+fn still_blocked(update: UpdateId, state: &State, command: &Event) -> Option<String> {
+    if matches!(command, Event::PauseRequested(_)) {
+        return None;
+    }
+    held_by_a_person(update, state)
+        .map(|why| format!("accepted, but the update cannot continue yet: {}", plain(&why.line())))
+}
+
+/// Lists the nodes that will keep the new instance type because the cancellation interrupts their rollback.
+fn unfinished_rollback(update: UpdateId, state: &State) -> Option<String> {
+    let remaining: Vec<&str> = state.rollback.iter().flat_map(|_| state.to_roll_back()).map(NodeName::as_str).collect();
+    let nodes = remaining.join(", ");
+    (!remaining.is_empty()).then(|| {
+        format!(
+            "the rollback stops, which leaves {nodes} on the new type. To roll back after the update has ended: \
+             esdb-rollout rollback {update}"
+        )
+    })
+}
+
+fn describe(reasons: &[Reason]) -> String {
+    Vec::from_iter(reasons.iter().map(|r| format!("{} ({}); {}", r.found, r.code, r.remedy))).join("; ")
+}
+
+fn rejection_reasons(tracked: &Tracked, revision: Revision) -> Option<Vec<Reason>> {
+    tracked.history.recorded().iter().find_map(|recorded| {
+        let Body::Event(event) = &recorded.body else { return None };
+        let Event::CommandRefused(refused) = &**event else { return None };
+        (refused.command.revision == revision).then(|| refused.reasons.clone())
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use esdb_rollout_rig::{Rig, quick_world};
+    use serde_json::json;
+    use tokio::sync::watch;
+
+    use super::*;
+    use crate::domain::ids::ClusterName;
+    use crate::ports::{Expected, NewEvent};
+    use crate::update::task::Run;
+    use crate::worker::{Commands, Job, RunResult, StartPoint, Stop, Terms};
+
+    /// Every command runs for a minute and succeeds.
+    struct SlowCommands;
+
+    #[async_trait::async_trait]
+    impl Commands for SlowCommands {
+        fn terms(&self, _: &ClusterName, _: &Run) -> Result<Terms, Reason> {
+            Ok(Terms::new(Duration::from_secs(600), false))
+        }
+
+        async fn run(&self, _: Job) -> RunResult {
+            tokio::time::sleep(Duration::from_secs(60)).await;
+            RunResult::default()
+        }
+    }
+
+    #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+    async fn rollback_during_a_command_reports_a_cancellation() {
+        let rig = Rig::new(quick_world(406));
+        let data = json!({ "cluster": "prod", "strategy": "Command", "run": { "command": "upgrade" } });
+        let request = NewEvent { id: rig.update.0, event_type: "UpdateRequested".into(), data, metadata: json!({}) };
+        while rig.log.append(&rig.update.stream(), Expected::NoStream, vec![request.clone()]).await.is_err() {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        let (_stop, stopped) = watch::channel(Stop::No);
+        let commands = std::sync::Arc::new(SlowCommands);
+        tokio::spawn(rig.worker(0).run_with(commands, StartPoint::CheckpointOrBeginning, stopped));
+        rig.until("TaskStarted", 1).await;
+        tokio::time::sleep(Duration::from_secs(10)).await;
+        let rollback = Event::from(RollbackRequested::default());
+        rig.append(rollback.clone(), 2).await;
+
+        let tracked = Tracked::read(&*rig.log, &*rig.clock, rig.update).await.unwrap();
+        let message = confirmation(rig.update, tracked.history.update(), &rollback);
+        let expected = "to be cancelled instead, once command `upgrade` has finished on esdb-4";
+        assert!(message.contains(expected), "{message}");
+        let (_, state) = rig.ended(Duration::from_secs(3600)).await;
+        assert_eq!(crate::update::react::verdict_word(&state), "cancelled");
+    }
+}

@@ -1,0 +1,230 @@
+//! The control commands at a keyboard. Each stores its command as it does for a script, and offers to run the update if
+//! no other process would. None asks more than one question.
+
+use crate::aggregate::Operation;
+use crate::app::admissions::recent_admissions;
+use crate::app::append::append_command;
+use crate::app::follow_up::rollback_request;
+use crate::app::start::submit;
+use crate::app::steer::SteeringCommand;
+use crate::app::tracked::Tracked;
+use crate::app::unfinished::only_needs_to_end;
+use crate::cli::args::by_and_why::ByAndWhy;
+use crate::cli::command_line::CliCommand;
+use crate::cli::commands::apply::notice;
+use crate::cli::commands::command::{self, AgainArgs, ApproveArgs, CancelArgs, ResumeArgs};
+use crate::cli::failure::Failure;
+use crate::cli::named::{ShortId, default_updates};
+use crate::cli::output::display::approval_text;
+use crate::cli::output::keyboard::Keyboard;
+use crate::cli::queries::cluster_polls::ClusterPolls;
+use crate::cli::queries::heard::of_worker;
+use crate::config::Settings;
+use crate::domain::ids::{ClusterName, NodeName, Revision, UpdateId};
+use crate::exit::Exit;
+use crate::foreground::is_paused_by_an_operator;
+use crate::ports::{Clock, EventLog};
+use crate::update::event::{ApprovalGranted, Gate};
+use crate::views::trouble::Heard;
+use crate::views::{columns, plain};
+use crate::worker::session::Heartbeats;
+
+/// An update that the user has agreed to run in this process. The command for it is stored.
+pub(crate) struct Accepted {
+    pub update: UpdateId,
+    pub cluster: ClusterName,
+    pub asked: ByAndWhy,
+}
+
+/// Whether [`Control::execute`] handles a command.
+pub(crate) fn is_control(command: &CliCommand) -> bool {
+    match command {
+        CliCommand::Resume(args) => !args.after_failures,
+        CliCommand::Cancel(_) | CliCommand::Retry(_) | CliCommand::Rollback { .. } | CliCommand::Approve(_) => true,
+        _ => false,
+    }
+}
+
+pub(crate) struct Control<'a> {
+    pub keyboard: &'a Keyboard,
+    pub settings: &'a Settings,
+    pub log: &'a dyn EventLog,
+    pub clock: &'a dyn Clock,
+}
+
+impl Control<'_> {
+    pub async fn execute(&self, mut line: CliCommand, short_id: Option<ShortId>) -> Result<Option<Accepted>, Failure> {
+        let Self { log, clock, .. } = *self;
+        if let Some(short_id) = short_id {
+            match (short_id.find(&self.settings.config, log, clock).await, &line) {
+                (Err(failure), CliCommand::Rollback { args, when })
+                    if short_id == ShortId::TheOnly && failure.exit() == Exit::Usage && !when.in_window =>
+                {
+                    return self.undo_latest(args.asked.clone(), failure).await;
+                }
+                (found, _) => crate::cli::named::resolve(&mut line, found?),
+            }
+        }
+        let (id, steering, answers, asked) = match line {
+            CliCommand::Approve(ApproveArgs { id, answers: None, asked }) => return self.approve(id, asked).await,
+            CliCommand::Approve(ApproveArgs { id, answers, asked }) => (id, SteeringCommand::Approve, answers, asked),
+            CliCommand::Resume(ResumeArgs { id: Some(id), asked, .. }) => (id, SteeringCommand::Resume, None, asked),
+            CliCommand::Cancel(CancelArgs { id, asked }) => (id, SteeringCommand::Cancel, None, asked),
+            CliCommand::Retry(AgainArgs { id, asked }) => {
+                let update = command::store_retry(id, asked.clone(), log, clock).await?;
+                return Ok(self.offer(update, asked).await);
+            }
+            CliCommand::Rollback { args: AgainArgs { id, asked }, when } => {
+                let update = command::store_rollback(id, asked.clone(), when, log, clock).await?;
+                return Ok(self.offer(update, asked).await);
+            }
+            _ => unreachable!("the caller checks `is_control`"),
+        };
+        command::store(id, steering, answers.map(Revision), asked.clone(), log, clock).await?;
+        Ok(self.offer(id, asked).await)
+    }
+
+    /// Offers to run an update whose command is stored, if that is the only step left.
+    async fn offer(&self, update: UpdateId, asked: ByAndWhy) -> Option<Accepted> {
+        let tracked = or_no_offer(Tracked::read(self.log, self.clock, update).await)?;
+        let state = tracked.state();
+        let cluster = self.cluster_without_a_worker(&tracked).await.filter(|_| state.end.is_none())?;
+        let is_next = match state.holder {
+            Some(_) => tracked.account(&self.after_its_apply(&tracked).await?, self.clock).only_needs_apply(),
+            None => self.can_start(&tracked, &cluster).await?,
+        };
+        let is_accepted = is_next && self.keyboard.offer(&risk(&tracked), "Run the update here?").await;
+        is_accepted.then_some(Accepted { update, cluster, asked })
+    }
+
+    /// Whether a request that no worker has picked up would start now.
+    async fn can_start(&self, tracked: &Tracked, cluster: &ClusterName) -> Option<bool> {
+        let state = tracked.state();
+        if let Some(active) = or_no_offer(recent_admissions(self.log, cluster, 1).await)?.active {
+            let active = or_no_offer(Tracked::read(self.log, self.clock, active).await)?;
+            if active.state().end.is_none() {
+                state.request.as_ref()?.supersedes.filter(|old| *old == active.update)?;
+                self.after_its_apply(&active).await?;
+            }
+        }
+        Some(state.cancelled.is_none() && !is_paused_by_an_operator(state))
+    }
+
+    /// The update's cluster, if it is configured here, and no standing worker is configured or was heard recently.
+    async fn cluster_without_a_worker(&self, tracked: &Tracked) -> Option<ClusterName> {
+        let cluster = &tracked.state().request.as_ref()?.cluster;
+        let has_none = !self.settings.standing_worker
+            && self.settings.config.clusters.contains_key(cluster)
+            && Heartbeats::new(Some(cluster.clone()), self.clock.now()).finds_none_recently(self.log).await;
+        has_none.then(|| cluster.clone())
+    }
+
+    /// The state of the lease holder, if it was an `apply` that has exited or is dead.
+    async fn after_its_apply(&self, tracked: &Tracked) -> Option<Heard> {
+        let heard = of_worker(self.log, self.clock, tracked.state()).await;
+        (heard.is_foreground() && heard.silent.is_some()).then_some(heard)
+    }
+
+    /// Asks whether to do `action`, and in the same question whether to run the update.
+    async fn confirm(&self, action: &str, shown: &str, tracked: &Tracked, runs_here: bool) -> bool {
+        match runs_here {
+            true => {
+                let question = format!("{action}, and run the update here?");
+                self.keyboard.offer(&format!("{shown}\n{}", risk(tracked)), &question).await
+            }
+            false => self.keyboard.offer(shown, &format!("{action}?")).await,
+        }
+    }
+
+    /// `approve` without `--answers`: shows the pending approval, and grants exactly that one.
+    async fn approve(&self, update: UpdateId, asked: ByAndWhy) -> Result<Option<Accepted>, Failure> {
+        let Self { log, clock, settings, .. } = *self;
+        let mut tracked = Tracked::read(log, clock, update).await?;
+        let (state, mut confirmed, mut cluster) = (tracked.state(), None, None);
+        if let Some(awaited) = state.awaited.as_ref().filter(|awaited| awaited.gate != Gate::DataUnknown)
+            && state.end.is_none()
+            && state.cancelled.is_none()
+        {
+            let is_last_step = state.parked.is_none() && !is_paused_by_an_operator(state);
+            cluster = self.cluster_without_a_worker(&tracked).await.filter(|_| is_last_step);
+            if cluster.is_some() && self.after_its_apply(&tracked).await.is_none() {
+                cluster = None;
+            }
+            let poll = ClusterPolls { config: &settings.config, clients: Some(settings), clock }.during(&tracked).await;
+            let account = tracked.account_with(&Heard::default(), poll.as_ref(), clock);
+            let shown = approval_text(&tracked, &account, clock.wall());
+            confirmed = self.confirm("Approve", &shown, &tracked, cluster.is_some()).await.then_some(awaited.revision);
+        }
+        // Any new event may have changed who runs the update, or what it waits for.
+        if let Some((answers, cluster)) = confirmed.zip(cluster)
+            && tracked.catch_up(log, clock).await? == 0
+        {
+            let ByAndWhy { by, why } = asked.clone();
+            let granted = ApprovalGranted { answers, check: None, node: None, until: None, by, why };
+            append_command(log, clock, update, &granted.into()).await?;
+            return Ok(Some(Accepted { update, cluster, asked }));
+        }
+        command::store(update, SteeringCommand::Approve, confirmed, asked, log, clock).await.map(|_| None)
+    }
+
+    /// `rollback` without an id, while no update is in progress. Unless it is confirmed, it fails with `needs_id`.
+    async fn undo_latest(&self, asked: ByAndWhy, needs_id: Failure) -> Result<Option<Accepted>, Failure> {
+        let Self { log, clock, .. } = *self;
+        let Some(resize) = self.finished_resize().await else { return Err(needs_id) };
+        let ByAndWhy { by, why } = asked.clone();
+        let rollback = rollback_request(resize.history.update(), resize.update, by, why)?;
+        let cluster = self.cluster_without_a_worker(&resize).await;
+        if !self.confirm("Roll back", &rollback_text(&resize, clock), &resize, cluster.is_some()).await {
+            return Err(needs_id.during("nothing was rolled back"));
+        }
+        let Some(cluster) = cluster else {
+            return command::start_follow_up(&resize, rollback, log, clock).await.map(|_| None);
+        };
+        let (submission, spec) = rollback.into_parts(&resize, log, clock).await?;
+        Ok(Some(Accepted { update: submit(&submission, &spec, log, clock).await?, cluster, asked }))
+    }
+
+    /// The only cluster's latest update, if it has resized a node and has ended. A rollback does not count, because
+    /// repeating the command would undo it.
+    async fn finished_resize(&self) -> Option<Tracked> {
+        let clusters = Some(Vec::from_iter(self.settings.config.clusters.keys().cloned())).filter(|c| c.len() == 1)?;
+        let latest = or_no_offer(default_updates(&clusters, self.log, self.clock).await)?.pop()?;
+        let tracked = or_no_offer(Tracked::read(self.log, self.clock, latest).await)?;
+        let (state, spec) = (tracked.state(), tracked.history.update().spec());
+        let is_resize = spec.operation == Operation::Resize && spec.rolls_back.is_none() && state.rollback.is_none();
+        let can_be_undone = is_resize && state.end.is_some() && state.left_changed().next().is_some();
+        can_be_undone.then_some(tracked)
+    }
+}
+
+/// A read that only an offer needs does not change the command's result.
+fn or_no_offer<T>(read: Result<T, Failure>) -> Option<T> {
+    read.inspect_err(|error| tracing::debug!(%error, "cannot prepare the question")).ok()
+}
+
+fn risk(tracked: &Tracked) -> String {
+    if tracked.state().end.is_none() && only_needs_to_end(tracked) {
+        return "This process can finish the cancellation.".into();
+    }
+    let risk = notice::if_killed(&tracked.history.update().spec().operation, "`esdb-rollout apply --recover`");
+    format!("This process can run the update. {risk}")
+}
+
+/// What the rollback of a finished resize would do.
+fn rollback_text(resize: &Tracked, clock: &dyn Clock) -> String {
+    let state = resize.state();
+    let row = |node: &NodeName| {
+        let types = format!("{} → {}", state.types.get(node)?, state.member(node)?.old_type);
+        Some(vec![plain(node.as_str()), plain(&types)])
+    };
+    let rows = [vec!["NODE".into(), "ROLLBACK".into()]].into_iter().chain(state.left_changed().filter_map(row));
+    let when = state.requested_at.map(|at| format!(", requested {}", at.strftime("%Y-%m-%d %H:%M UTC")));
+    format!(
+        "The latest is update {}{}\n{}\n\n{}\n\
+         The rollback stops one node at a time, starting now. It ignores maintenance windows and change freezes.",
+        resize.update,
+        when.unwrap_or_default(),
+        plain(&resize.account(&Heard::default(), clock).progress.headline()),
+        columns(&Vec::from_iter(rows))
+    )
+}

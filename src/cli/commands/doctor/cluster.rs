@@ -1,0 +1,167 @@
+//! Checks a cluster's nodes: connections, certificates, server versions and the user's permissions.
+
+use std::collections::BTreeSet;
+
+use futures::future::{join_all, select_ok};
+use jiff::Timestamp;
+
+use super::certificates::{CLUSTER_REMEDIES, TlsSettings, check_nodes};
+use super::ec2;
+use super::file::without_remedy;
+use super::findings::{Findings, list};
+use super::machine::{Reported, load_credentials};
+use crate::cli::queries::membership::{Members, NodeAccess, access};
+use crate::config::{Cluster, Settings};
+use crate::domain::environment::{ClockOffset, SET_THE_CLOCK};
+use crate::domain::ids::{Address, ClusterName};
+use crate::esdb::{AdminConfig, HttpAdmin};
+use crate::ports::{Clock, ClusterAdmin, Fleet, NodeError};
+
+/// Checks a configured cluster in the database and in AWS.
+pub(super) async fn check(name: &ClusterName, settings: &Settings, clock: &dyn Clock) -> Findings {
+    let mut findings = Findings::of(format!("clusters.{name}"));
+    let cluster = &settings.config.clusters[name];
+    let database = check_database(cluster, settings.cluster_dns(name), clock.wall(), &mut findings).await;
+    let (responsive, admin) = database.ok().unzip();
+    let fleet = ec2::connect(cluster, settings, &mut findings).await;
+    if let Some(fleet) = fleet.clone() {
+        ec2::check(name, settings, fleet, responsive, &mut findings).await;
+    }
+    match ClockOffset::of(clock.wall(), fleet.and_then(|f| f.aws_time()), admin.and_then(|a| a.node_time())) {
+        Some(offset) if offset.is_excessive() => {
+            findings.warn("clock", format!("this machine's clock is {offset}"), SET_THE_CLOCK);
+        }
+        Some(offset) => findings.ok("clock", offset),
+        None => {
+            findings.warn("clock", "not compared, because no response had a Date header", "check it with `date -u`")
+        }
+    }
+    findings
+}
+
+/// Returns the nodes that respond and their client, or an error if the user cannot list or manage them.
+async fn check_database(
+    cluster: &Cluster,
+    cluster_dns: Option<&str>,
+    now: Timestamp,
+    findings: &mut Findings,
+) -> Result<(Vec<Address>, HttpAdmin), Reported> {
+    let credentials = load_credentials(cluster.login.as_ref(), findings);
+    let config = AdminConfig {
+        tls: cluster.tls,
+        ca_file: cluster.ca_file.clone(),
+        credentials: credentials.as_ref().ok().cloned().flatten(),
+    };
+    let user = config.credentials.as_ref().map(|credentials| credentials.user.clone());
+    let admin = HttpAdmin::with_cluster_dns(config, cluster_dns).map_err(|error| {
+        findings.fail("certificates", without_remedy(&error), error.remedy);
+        Reported
+    })?;
+    let members = read_members(&admin, cluster).await;
+    let nodes: BTreeSet<Address> =
+        members.iter().flat_map(Members::certain_addresses).chain(cluster.seeds.iter().cloned()).collect();
+    let tls = TlsSettings {
+        enabled: cluster.tls,
+        verified: true,
+        ca_file: cluster.ca_file.as_deref(),
+        cluster_dns,
+        remedies: CLUSTER_REMEDIES,
+    };
+    let responsive = check_nodes(&Vec::from_iter(nodes), &tls, now, findings).await?;
+    credentials?;
+    let allowed = check_user(&admin, &responsive, user.as_deref(), findings).await;
+    match members {
+        Ok(members) => {
+            check_members(&members, cluster.voters, findings);
+            note_stale_seeds(&members, cluster, findings);
+            match members.version_warning() {
+                Some((problem, fix)) => findings.warn("versions", problem, fix),
+                None => findings.ok("versions", list(members.versions())),
+            }
+            allowed.map(|()| (responsive, admin))
+        }
+        // Gossip can require authentication, and the problem with the user has already been reported.
+        Err(NodeError::Status { status: 401 | 403, .. }) if allowed.is_err() => Err(Reported),
+        Err(error) => {
+            findings.fail("members", error, "check that `seeds` lists nodes, and that gossip over HTTP is enabled");
+            Err(Reported)
+        }
+    }
+}
+
+/// Reads the members from the first seed that responds.
+async fn read_members(admin: &HttpAdmin, cluster: &Cluster) -> Result<Members, NodeError> {
+    let attempts = cluster.seeds.iter().map(|seed| Box::pin(async move { admin.gossip(seed).await.map(|_| seed) }));
+    // The configuration has at least one seed.
+    let (seed, _) = select_ok(attempts).await?;
+    let mut members = Members::read(admin, seed).await?;
+    // A failure of this request is reported by the checks of the user and the instances.
+    if let Some(voters) = admin.cluster_size(seed).await.ok().flatten().or(cluster.voters) {
+        members.leave_out_replaced_voters(voters);
+    }
+    Ok(members)
+}
+
+async fn check_user(
+    admin: &HttpAdmin,
+    nodes: &[Address],
+    user: Option<&str>,
+    findings: &mut Findings,
+) -> Result<(), Reported> {
+    let responses = join_all(nodes.iter().map(|node| access(admin, node))).await;
+    let any = |access: NodeAccess| responses.contains(&Ok(access));
+    let who = user.map_or("an anonymous user".to_owned(), |user| format!("user `{user}`"));
+    if any(NodeAccess::WrongPassword) {
+        findings.fail("user", format!("the name or password of {who} is wrong"), "correct the `credentials_file`");
+        return Err(Reported);
+    }
+    if any(NodeAccess::Denied) {
+        let fix = "set `credentials_file` to a user in $ops or $admins";
+        findings.fail("user", format!("{who} cannot manage nodes"), fix);
+        return Err(Reported);
+    }
+    if any(NodeAccess::Operator) {
+        findings.ok("user", format!("{who} can manage nodes"));
+    } else {
+        let error = responses.iter().find_map(|response| response.as_ref().err());
+        let cause = error.map_or("/info/options and /admin are disabled".to_owned(), ToString::to_string);
+        findings.warn("user", format!("cannot test {who}: {cause}"), "verify that the user is in $ops or $admins");
+    }
+    Ok(())
+}
+
+fn check_members(members: &Members, configured: Option<u32>, findings: &mut Findings) {
+    let voters = members.voters();
+    let down: Vec<_> = members.all().filter(|member| !member.is_alive).collect();
+    if !down.is_empty() {
+        for member in down {
+            findings.warn(
+                "members",
+                format!("gossip reports {} as down", member.address),
+                "start the server there, or remove it from the configuration if it was retired",
+            );
+            findings.mark_unresponsive(&member.address);
+        }
+    } else if let Some(configured) = configured.filter(|configured| *configured != voters) {
+        let detail = format!("`voters` is {configured}, but gossip lists {voters}");
+        findings.fail("members", detail, "start the missing nodes; `voters` must equal the servers' ClusterSize");
+    } else {
+        findings.ok("members", format!("{} alive, of which {voters} voting", members.all().count()));
+    }
+}
+
+/// Notes the seeds that are not members. While a member is missing or down, such a seed may be another name of it.
+fn note_stale_seeds(members: &Members, cluster: &Cluster, findings: &mut Findings) {
+    if members.certain().any(|member| !member.is_alive) || cluster.voters > Some(members.voters()) {
+        return;
+    }
+    let addresses = members.certain_addresses();
+    let others = match list(addresses.iter().filter(|address| !cluster.seeds.contains(address))) {
+        none if none.is_empty() => none,
+        unlisted => format!(", but lists {unlisted}, which `seeds` lacks"),
+    };
+    for seed in cluster.seeds.iter().filter(|seed| !members.addresses().contains(seed)) {
+        let fix = "if that node was replaced or retired, correct `seeds` and the event store's `connection`";
+        findings.note_cause(seed, format!("gossip does not list it as a member{others}"), fix);
+    }
+}

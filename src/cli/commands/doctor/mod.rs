@@ -1,0 +1,90 @@
+//! `doctor`: checks the configuration and everything that it refers to, and names the fix for each problem. It changes
+//! nothing.
+
+mod certificates;
+mod cluster;
+mod ec2;
+mod file;
+mod findings;
+mod machine;
+mod stopped;
+mod store;
+
+use clap::Args;
+use futures::{StreamExt, stream};
+
+use self::findings::{FindingStatus, Findings};
+use crate::cli::commands::projections::OutputArgs;
+use crate::cli::failure::{Failure, ignore_broken_pipe};
+use crate::cli::{Global, Output, note, print};
+use crate::config::Settings;
+use crate::domain::words::count;
+use crate::exit::Exit;
+use crate::ports::Clock;
+
+/// How many clusters are checked at once. More could exceed the EC2 request rate of a shared account.
+const CONCURRENT_CLUSTERS: usize = 4;
+
+/// Options of `doctor`.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Checks the configuration, the files and programs that it names, the event store, and for each cluster: its nodes, server
+versions, certificates, database user, instances, AWS account and permissions, and this machine's clock. Prints one line
+per check, with the fix for each problem. Nothing is changed: AWS permissions are tested with dry runs.
+
+Run it on the machine, and as the user, that runs updates. `plan` checks whether a particular update can start.
+
+--output json prints one check per line: status (ok, warning, failed), subject, check, detail and fix.
+
+Exit codes:
+  0 no check failed                 2 the configuration cannot be loaded
+  1 a check failed
+
+Examples:
+  esdb-rollout doctor
+  esdb-rollout doctor --offline --config staging.toml")]
+#[command(mut_arg("output", |output| output.help("Output format")))]
+pub(crate) struct DoctorArgs {
+    /// Check only the configuration file, without reading other files or using the network
+    #[arg(long)]
+    offline: bool,
+    #[command(flatten)]
+    format: OutputArgs,
+}
+
+/// Runs the checks and prints their results.
+pub(crate) async fn run(args: &DoctorArgs, global: &Global, clock: &dyn Clock) -> Result<Exit, Failure> {
+    let (mut findings, settings) = file::check(global);
+    if let Some(settings) = settings.as_ref().filter(|_| !args.offline) {
+        findings.extend(check_environment(settings, clock).await);
+    }
+    let text = match args.format.output {
+        Output::Table => {
+            // The event store is often one of the clusters. Scripts select by subject, so JSON keeps both findings.
+            findings.merge_repetitions_of(store::SUBJECT);
+            findings.table()
+        }
+        Output::Json => findings.json_lines().map_err(Failure::other)?,
+    };
+    ignore_broken_pipe(print(&text))?;
+    let (failed, warnings) = (findings.count(FindingStatus::Failed), findings.count(FindingStatus::Warning));
+    note(&format!("\n{} failed, {}.", count(failed, "check"), count(warnings, "warning")));
+    Ok(match settings {
+        None => Exit::Usage,
+        Some(_) if failed > 0 => Exit::Other,
+        Some(_) => Exit::Completed,
+    })
+}
+
+/// Runs the checks that need more than the configuration file.
+async fn check_environment(settings: &Settings, clock: &dyn Clock) -> Findings {
+    let config = &settings.config;
+    let clusters = stream::iter(config.clusters.keys()).map(|name| cluster::check(name, settings, clock));
+    let (store, clusters) =
+        tokio::join!(store::check(settings, clock), clusters.buffered(CONCURRENT_CLUSTERS).collect::<Vec<_>>());
+    let mut findings = machine::check(settings);
+    [store].into_iter().chain(clusters).for_each(|more| findings.extend(more));
+    findings.explain_causes();
+    stopped::explain(config, clock, &mut findings).await;
+    findings
+}

@@ -1,0 +1,92 @@
+//! Checks the event store: its nodes, the user's permissions and its initialisation.
+
+use super::certificates::{STORE_REMEDIES, TlsSettings, check_nodes, check_store_voters};
+use super::findings::Findings;
+use super::machine::{Reported, load_credentials};
+use crate::app::waiting_requests::queued_requests;
+use crate::cli::queries::first_write;
+use crate::cli::queries::read_all::{Access, WRONG_CREDENTIALS, access};
+use crate::cli::{note, wire};
+use crate::config::{Config, Settings};
+use crate::esdb::{ConnectionString, EventStoreLog};
+use crate::ports::{Clock, ReadError};
+use crate::worker::checkpoint;
+
+pub(super) const SUBJECT: &str = "store";
+
+/// Runs the checks in order, and stops at a failure that makes the later ones impossible.
+pub(super) async fn check(settings: &Settings, clock: &dyn Clock) -> Findings {
+    let mut findings = Findings::of(SUBJECT);
+    let (Ok(()) | Err(Reported)) = run_checks(settings, clock, &mut findings).await;
+    findings
+}
+
+async fn run_checks(settings: &Settings, clock: &dyn Clock, findings: &mut Findings) -> Result<(), Reported> {
+    // If the connection string is missing or invalid, the configuration checks have already reported it.
+    let store = settings.config.store.as_ref().ok_or(Reported)?;
+    let connection = ConnectionString::parse(&store.connection).map_err(|_| Reported)?;
+    let credentials = load_credentials(store.login.as_ref(), findings);
+    let tls = TlsSettings {
+        enabled: connection.tls(),
+        verified: connection.verifies_certificates(),
+        ca_file: store.ca_file.as_deref().or(connection.ca_file()),
+        cluster_dns: None,
+        remedies: STORE_REMEDIES,
+    };
+    check_nodes(connection.hosts(), &tls, clock.wall(), findings).await?;
+    let credentials = credentials?;
+    let user = credentials.as_ref().or(connection.credentials()).map(|credentials| credentials.user.as_str());
+    let mut invalid = |error| {
+        findings.fail("connection", error, "correct the [store] section");
+        Reported
+    };
+    let log = wire::store(&settings.config, "esdb-rollout doctor").map_err(&mut invalid)?;
+    check_store_voters(&wire::store_config(&settings.config, "").map_err(invalid)?, findings).await?;
+
+    if let Some(text) = first_write::text(settings, &log).await {
+        findings.note("first write", text);
+    }
+    let position = match checkpoint(&log).await {
+        Ok((_, position)) => position,
+        Err(ReadError::Denied { .. }) => {
+            check_permissions(&settings.config, user, &log, findings).await;
+            findings.warn("initialisation", "not checked: the checkpoint is unreadable", "fix the permissions first");
+            return Err(Reported);
+        }
+        Err(error) => {
+            findings.fail("connection", error, "check the network, and that the event store has a leader");
+            return Err(Reported);
+        }
+    };
+    check_permissions(&settings.config, user, &log, findings).await;
+    match (position, settings.standing_worker) {
+        (Some(_), _) => findings.ok("initialisation", "the event store is initialised"),
+        (None, false) => findings.ok("initialisation", "not needed yet: the first `apply` initialises the event store"),
+        (None, true) => findings.fail("initialisation", "the event store is not initialised", "esdb-rollout init"),
+    }
+    for cluster in settings.config.clusters.keys() {
+        for notice in queued_requests(&log, clock, cluster, note).await {
+            findings.warn(
+                "queued request",
+                format!("{cluster}: {}", notice.message),
+                notice.remedy.unwrap_or_default(),
+            );
+        }
+    }
+    Ok(())
+}
+
+/// Checks that the user has every permission that running an update requires.
+async fn check_permissions(config: &Config, user: Option<&str>, log: &EventStoreLog, findings: &mut Findings) {
+    const CHECK: &str = "permissions";
+    match access(config, user, log).await {
+        Ok(Access::Allowed) => findings.ok(CHECK, "can read $all, and read and write the streams of updates"),
+        Ok(Access::Denied(denial)) if denial.blocks_updates() => {
+            findings.fail(CHECK, denial.summary(), denial.command(config));
+        }
+        Ok(Access::Denied(denial)) => findings.warn(CHECK, denial.summary(), denial.command(config)),
+        Ok(Access::NeedsUser) => findings.fail(CHECK, "an anonymous user cannot run updates", "set `credentials_file`"),
+        Ok(Access::WrongCredentials) => findings.fail(CHECK, WRONG_CREDENTIALS, "correct `credentials_file`"),
+        Err(failure) => findings.fail(CHECK, failure, "correct that, and run `doctor` again"),
+    }
+}

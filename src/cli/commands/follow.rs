@@ -1,0 +1,352 @@
+//! Follows an update until it ends or needs attention. `watch`, `start --wait` and `apply` share this display.
+
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::watch;
+
+use crate::app::admissions::{SupersedeStatus, supersede_status};
+use crate::app::holder_monitor::HolderMonitor;
+use crate::app::tracked::Tracked;
+use crate::cli::commands::start::without_a_worker;
+pub use crate::cli::compat::entry_points::show;
+use crate::cli::failure::{Failure, ignore_broken_pipe};
+use crate::cli::output::display::UpdateDisplay;
+use crate::cli::queries::cluster_polls::ClusterPolls;
+use crate::cli::{Output, note, print};
+use crate::config::Config;
+use crate::domain::availability::ClusterPoll;
+use crate::domain::ids::{Incarnation, UpdateId};
+use crate::domain::time::Moment;
+use crate::exit::Exit;
+use crate::foreground::{Ending, Goal};
+use crate::lease::HEARTBEAT_EVERY;
+use crate::ports::{Clock, EventLog, ReadError};
+use crate::update::state::Holder;
+use crate::views::plain;
+use crate::views::timeline::Line;
+use crate::views::trouble::{Account, Heard, STORE_AWAY, is_observed};
+use crate::views::why::{NO_WORKER, Why};
+use crate::worker::read_without_leader;
+use crate::worker::session::{Heartbeats, Options, Session, View};
+
+/// How long to wait for a worker to pick up the update before printing a warning.
+const NO_WORKER_WARNING_DELAY: Duration = Duration::from_secs(10);
+
+/// The options of [`follow`].
+#[derive(Clone, Copy, Debug)]
+pub struct Follow {
+    /// The update to follow.
+    pub update: UpdateId,
+    /// The maximum time to follow it.
+    pub timeout: Option<Duration>,
+    /// Whether to keep following while the update needs attention.
+    pub stay: bool,
+    /// The format of the final status.
+    pub output: Output,
+    /// Whether events are printed to stdout as the command's output, instead of to stderr as progress.
+    pub events_are_data: bool,
+}
+
+/// Follows an update until it ends or needs attention, prints its final status, and returns its exit code.
+pub async fn follow(log: &dyn EventLog, clock: &dyn Clock, how: Follow) -> Result<Exit, Failure> {
+    follow_with(&ClusterPolls { config: &Config::default(), clients: None, clock }, log, how).await
+}
+
+/// Like [`follow`]. The final status of an unfinished update includes a poll of its cluster.
+pub(crate) async fn follow_with(polls: &ClusterPolls<'_>, log: &dyn EventLog, how: Follow) -> Result<Exit, Failure> {
+    let clock = polls.clock;
+    let mut interrupt = signal(SignalKind::interrupt())
+        .map_err(|e| Failure::other(anyhow::Error::new(e).context("cannot listen for signals")))?;
+    let tracked = Tracked::read(log, clock, how.update).await?;
+    let (heartbeats, interrupted) = (Heartbeats::new(None, clock.now()), OnceLock::new());
+    let mut session = Session::new((how.update, tracked.history.clone()), (log, clock), &heartbeats, None);
+    let (mut follower, view) = (Follower::new(how, tracked), session.view());
+    let deadline = how.timeout.map(|limit| clock.now().after(limit));
+    let listen = async {
+        interrupt.recv().await;
+        interrupted.get_or_init(|| "Ctrl-C");
+        std::future::pending().await
+    };
+    let ending = tokio::select! {
+        biased;
+        never = listen => never,
+        ending = session.run(Options { goal: Goal::Watch, stays: how.stay, deadline }, || interrupted.get().copied()) => ending,
+        never = heartbeats.monitor(log, clock) => match never {},
+        failure = follower.show_changes(view.clone(), log, clock) => return Err(failure),
+    };
+    let view = view.borrow().clone();
+    follower.show_events(&view)?;
+    if ending == Ending::StoreLost {
+        return Err(store_lost(&view, clock));
+    }
+    if ending == Ending::NeedsOperator {
+        follower.monitor.settle(log, clock, follower.tracked.state()).await;
+    }
+    let poll = polls.during(&follower.tracked).await;
+    follower.finish(poll.as_ref(), false, log, clock).await?;
+    let unfinished = format!("the update has not ended; to watch it again: esdb-rollout watch {}", how.update);
+    match ending {
+        Ending::Interrupted => note(&unfinished),
+        Ending::TimedOut => note(&format!("--timeout expired, and {unfinished}")),
+        Ending::Unreadable => note(UNREADABLE),
+        _ => {}
+    }
+    Ok(Exit::of_ending(ending))
+}
+
+/// The explanation of [`Ending::Unreadable`].
+pub(crate) const UNREADABLE: &str =
+    "cannot read the rest of the update's history; if a newer version of esdb-rollout wrote it, use that version";
+
+/// The error for [`Ending::StoreLost`].
+pub(crate) fn store_lost(view: &View, clock: &dyn Clock) -> Failure {
+    match view.outage.clone() {
+        Some((since, error @ ReadError::Unavailable { .. })) => Failure::from(error).during(format!(
+            "this machine has been unable to read the update for {} s",
+            clock.now().since(since).as_secs()
+        )),
+        Some((_, error)) => Failure::from(error),
+        None => Failure::unreachable("this machine was unable to read the update for too long"),
+    }
+}
+
+/// Displays what a session reads.
+pub(crate) struct Follower {
+    pub tracked: Tracked,
+    pub display: UpdateDisplay,
+    output: Output,
+    /// The number of events that have been displayed.
+    shown: usize,
+    /// Whether an outage of the event store has been reported, and its end has not.
+    has_outage: bool,
+    supersede: SupersedeWait,
+    monitor: HolderMonitor,
+    problems: HolderProblems,
+    /// Whether this process is ready to run the update. A missing worker then needs no operator.
+    is_standby: bool,
+}
+
+impl Follower {
+    pub fn new(how: Follow, tracked: Tracked) -> Self {
+        let (supersede, monitor, problems) = Default::default();
+        let (output, display) = (how.output, UpdateDisplay::new(how.output, how.events_are_data));
+        Self { tracked, display, output, shown: 0, has_outage: false, supersede, monitor, problems, is_standby: false }
+    }
+
+    /// A follower for `apply`, which shows only the events that come after `tracked`.
+    pub fn standby(how: Follow, tracked: Tracked) -> Self {
+        let mut follower = Self::new(how, tracked);
+        (follower.shown, follower.is_standby) = (follower.tracked.history.recorded().len(), true);
+        follower
+    }
+
+    /// Displays each change of `view`. Returns only if stdout fails.
+    pub async fn show_changes(
+        &mut self,
+        mut view: watch::Receiver<View>,
+        log: &dyn EventLog,
+        clock: &dyn Clock,
+    ) -> Failure {
+        let mut no_worker = NoWorkerWarning { since: clock.now(), reported: self.is_standby };
+        view.mark_unchanged();
+        while view.changed().await.is_ok() {
+            let latest = view.borrow_and_update().clone();
+            if let Err(failure) = self.show_events(&latest) {
+                return failure;
+            }
+            self.show_state(&latest, log, clock).await;
+            let Self { tracked, supersede, .. } = &*self;
+            let has_worker = tracked.state().holder.is_some() || supersede.waits() || supersede.is_unknown;
+            if no_worker.should_report(has_worker || latest.outage.is_some(), clock.now()) {
+                note(&format!(
+                    "no worker has picked up the update after {} s; check that a worker is configured for this event \
+                     store and cluster, or start one: esdb-rollout worker\n{}",
+                    NO_WORKER_WARNING_DELAY.as_secs(),
+                    without_a_worker(tracked.update)
+                ));
+            }
+        }
+        std::future::pending().await
+    }
+
+    /// Displays the new events.
+    pub fn show_events(&mut self, view: &View) -> Result<(), Failure> {
+        if view.history.next_revision() != self.tracked.history.next_revision() {
+            self.tracked.history.clone_from(&view.history);
+        }
+        let history = &self.tracked.history;
+        for recorded in history.recorded().iter().skip(self.shown) {
+            self.display.event(&Line::in_history(recorded, history))?;
+        }
+        self.shown = history.recorded().len();
+        Ok(())
+    }
+
+    async fn show_state(&mut self, view: &View, log: &dyn EventLog, clock: &dyn Clock) {
+        match (std::mem::replace(&mut self.has_outage, view.outage.is_some()), &view.outage) {
+            (false, Some((_, error))) => note(&format!("{error}; retrying")),
+            (true, None) => note("the event store is available again"),
+            _ => {}
+        }
+        if let Some((since, _)) = view.outage {
+            // Without a leader, the nodes that still respond can report which nodes are down.
+            let read = read_without_leader(log, clock, self.tracked.update, clock.now().since(since)).await;
+            return read.iter().for_each(|(_, observed)| self.show_status(observed, clock));
+        }
+        let mut observed = self.observe(log, clock).await;
+        if self.is_standby {
+            observed.silent = None;
+        }
+        if let Some(why) = observed.held_back.as_ref().filter(|_| self.supersede.should_report()) {
+            note(&plain(&why.line()));
+        }
+        self.show_status(&observed, clock);
+    }
+
+    /// Removes the live display, and prints and returns the final status. With a `poll`, it starts with the cluster.
+    pub async fn finish(
+        &mut self,
+        poll: Option<&ClusterPoll>,
+        is_left_unattended: bool,
+        log: &dyn EventLog,
+        clock: &dyn Clock,
+    ) -> Result<Account, Failure> {
+        self.display.close();
+        // The exit does not wait for an event store that is unavailable.
+        let observed = if self.has_outage { Heard::default() } else { self.observe(log, clock).await };
+        let observed = if is_left_unattended { observed.after_exit() } else { observed };
+        let account = self.tracked.account_with(&observed, poll, clock);
+        ignore_broken_pipe(show_account(&account, self.output))?;
+        Ok(account)
+    }
+
+    /// Collects what the update's own stream does not show.
+    async fn observe(&mut self, log: &dyn EventLog, clock: &dyn Clock) -> Heard {
+        let held_back = self.supersede.held_back(log, clock, &self.tracked).await;
+        let mut observed = self.monitor.poll(log, clock, self.tracked.state(), HEARTBEAT_EVERY).await;
+        observed.held_back = held_back;
+        observed
+    }
+
+    fn show_status(&mut self, observed: &Heard, clock: &dyn Clock) {
+        let mut account = self.tracked.account(observed, clock);
+        account.progress.waiting.take_if(|why| self.is_standby && why.code == NO_WORKER);
+        if let Some(message) = self.problems.status_change(&account, self.tracked.state().holder.as_ref(), clock.wall())
+        {
+            note(&message);
+        }
+        self.display.account(&account, clock.wall());
+    }
+}
+
+impl Drop for Follower {
+    fn drop(&mut self) {
+        self.display.close();
+    }
+}
+
+/// Prints an update's status, including any problem that needs attention.
+pub fn show_account(account: &Account, output: Output) -> Result<(), Failure> {
+    match output {
+        Output::Table => print(&account.to_string()),
+        Output::Json => print(&serde_json::to_string(account).map_err(Failure::other)?),
+    }
+}
+
+/// The problems of the lease holder that have been printed.
+#[derive(Default)]
+struct HolderProblems {
+    /// The code of the last one, and the lease holder at that time.
+    reported: Option<(String, Option<Incarnation>)>,
+}
+
+impl HolderProblems {
+    /// Returns a message for a problem that no event records, such as an unresponsive worker. There is one message when
+    /// the problem appears, and one when the worker responds again or another worker takes over.
+    fn status_change(&mut self, account: &Account, holder: Option<&Holder>, now: jiff::Timestamp) -> Option<String> {
+        let problem = account.problem().filter(|problem| is_observed(&problem.code));
+        let incarnation = holder.map(|holder| holder.incarnation);
+        let was = std::mem::replace(&mut self.reported, problem.map(|problem| (problem.code.clone(), incarnation)));
+        match (problem, was) {
+            (Some(problem), was) if was.as_ref().is_none_or(|(code, _)| *code != problem.code) => {
+                Some(problem.advice(now))
+            }
+            (None, Some((code, previous))) if code != STORE_AWAY && account.progress.verdict == "running" => {
+                Some(match holder.filter(|_| incarnation != previous) {
+                    Some(holder) => plain(&format!("worker {} took over the update", holder.worker)),
+                    None => "the worker is responding again".to_owned(),
+                })
+            }
+            (_, _) => None,
+        }
+    }
+}
+
+/// Tracks how long the update has had no worker. If it supersedes another update, the time spent waiting for that
+/// update to end does not count.
+struct NoWorkerWarning {
+    since: Moment,
+    reported: bool,
+}
+
+impl NoWorkerWarning {
+    /// Returns `true` once, when the warning is due.
+    fn should_report(&mut self, has_worker: bool, now: Moment) -> bool {
+        if has_worker {
+            self.since = now;
+        }
+        let is_due = !self.reported && now.since(self.since) >= NO_WORKER_WARNING_DELAY;
+        self.reported |= is_due;
+        is_due
+    }
+}
+
+/// Tracks what a superseding request is waiting for.
+#[derive(Default)]
+struct SupersedeWait {
+    seen: Option<SupersedeStatus>,
+    /// Whether the last read failed.
+    is_unknown: bool,
+    /// The status of the predecessor when the last message was printed.
+    reported: Option<(bool, Option<String>)>,
+}
+
+impl SupersedeWait {
+    async fn held_back(&mut self, log: &dyn EventLog, clock: &dyn Clock, tracked: &Tracked) -> Option<Why> {
+        let polled = supersede_status(log, clock, tracked.update, tracked.state()).await;
+        self.is_unknown = polled.is_err();
+        match polled {
+            Ok(status) => self.seen = status,
+            // The main loop reads the update's own stream, and reports the outage from there.
+            Err(error) => tracing::debug!(%error, "cannot read what the update is waiting for"),
+        }
+        self.seen.as_ref().map(|status| status.why.clone())
+    }
+
+    fn waits(&self) -> bool {
+        self.seen.as_ref().is_some_and(|status| status.why.code != NO_WORKER)
+    }
+
+    fn should_report(&mut self) -> bool {
+        let predecessor = self.seen.as_ref().filter(|_| self.waits()).and_then(|status| status.predecessor.clone());
+        predecessor.is_some() && std::mem::replace(&mut self.reported, predecessor) != self.reported
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_no_worker_warning_waits_for_the_superseded_update_to_end() {
+        let at = |seconds| Moment(Duration::from_secs(seconds));
+        let mut no_worker = NoWorkerWarning { since: at(0), reported: false };
+        // The superseded update takes ten minutes to end. Only then does the timeout start.
+        assert!((1..600).all(|second| !no_worker.should_report(true, at(second))));
+        assert!((600..609).all(|second| !no_worker.should_report(false, at(second))));
+        let reported: Vec<u64> = (609..700).filter(|second| no_worker.should_report(false, at(*second))).collect();
+        assert_eq!(reported, [609], "once");
+    }
+}

@@ -1,0 +1,169 @@
+//! `freeze` and `thaw`: set and end a change freeze, which blocks every update of a cluster before its next node.
+
+#[cfg(all(feature = "esdb", feature = "ec2"))]
+pub(crate) mod clock;
+
+use std::collections::BTreeMap;
+
+use clap::Args;
+use jiff::Timestamp;
+use serde::Serialize;
+
+use crate::app::freeze::{lift_freeze, replace_freeze};
+use crate::app::tracked::concurrently;
+use crate::cli::args::by_and_why::ByAndWhy;
+use crate::cli::args::request::moment;
+use crate::cli::failure::Failure;
+use crate::cli::{cluster_or_only, note, span};
+use crate::config::Config;
+use crate::domain::ids::ClusterName;
+use crate::exit::Exit;
+use crate::ports::{Clock, EventLog, ReadError, SystemClock};
+use crate::views::trouble::Account;
+use crate::views::{plain, quoted};
+use crate::worker::{Freeze, Thaw, frozen};
+
+/// Options of `freeze`.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+The current node finishes first. After that, running and new updates wait, and continue automatically when the freeze
+ends. `cancel` and `rollback` are not blocked.
+
+To change the end time, run `freeze` again. It replaces the active freeze, and warns if that shortens it.
+
+Examples:
+  esdb-rollout freeze --until 2026-12-28T08:00:00Z --why 'Christmas sales'
+  esdb-rollout freeze --until 2h --why 'incident 4711'
+  esdb-rollout thaw --cluster prod")]
+#[command(mut_arg("why", |why| why.help("Reason for the freeze, shown with every update that it blocks")))]
+pub struct FreezeArgs {
+    /// Cluster to freeze [default: the only configured cluster]
+    #[arg(long, value_name = "NAME")]
+    pub cluster: Option<String>,
+    /// End of the freeze: a time such as 2026-12-28T08:00:00Z, or a duration from now such as 90m, 2h or 3d
+    #[arg(long, value_name = "TIME", value_parser = |text: &str| end_time(text, SystemClock::start().wall()))]
+    pub until: Timestamp,
+    /// The author and reason to record.
+    #[command(flatten)]
+    pub asked: ByAndWhy,
+}
+
+/// Options of `thaw`.
+#[derive(Args, Debug)]
+#[command(mut_arg("why", |why| why.help("Reason to record for ending the freeze")))]
+pub struct ThawArgs {
+    /// Cluster to thaw [default: the only configured cluster]
+    #[arg(long, value_name = "NAME")]
+    pub cluster: Option<String>,
+    /// The author and reason to record.
+    #[command(flatten)]
+    pub asked: ByAndWhy,
+}
+
+/// Parses `--until`. A duration needs a unit, because a bare number could be an incomplete date.
+fn end_time(text: &str, now: Timestamp) -> Result<Timestamp, String> {
+    let text = text.trim();
+    match span(text).and_then(|span| Timestamp::from_second(now.checked_add(span).ok()?.as_second()).ok()) {
+        Some(end) => Ok(end),
+        None => moment(text).map_err(|error| format!("{error}; or a duration, such as 90m, 2h or 3d")),
+    }
+}
+
+/// Sets a change freeze on a cluster, replacing any active one.
+pub async fn freeze(args: FreezeArgs, config: &Config, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
+    let cluster = cluster_or_only(args.cluster.as_deref(), config)?;
+    if args.until <= clock.wall() {
+        return Err(Failure::usage(format!("--until {} is in the past; specify a future time", args.until)));
+    }
+    let freeze = Freeze::until(args.until, args.asked.by, args.asked.why);
+    let shortened = replace_freeze(log, clock, &cluster, &freeze, |error| warn_unreadable(&cluster, error)).await?;
+    if let Some(Freeze { until, by, why, .. }) = &shortened {
+        let by = by.as_ref().map(|by| format!(" by {by}")).unwrap_or_default();
+        let why = why.as_ref().map(|why| format!(" ({why})")).unwrap_or_default();
+        note(&plain(&format!(
+            "warning: this shortens the freeze set{by} until {until}{why}; to restore its end time: \
+             esdb-rollout freeze --cluster {} --until {until}",
+            quoted(cluster.as_str())
+        )));
+    }
+    note(&plain(&freeze.told(&cluster, clock.wall())));
+    Ok(Exit::Completed)
+}
+
+fn warn_unreadable(cluster: &ClusterName, error: &ReadError) {
+    note(&plain(&format!("warning: cannot check whether {cluster} is frozen: {error}")));
+}
+
+/// Ends a cluster's change freeze early.
+pub async fn thaw(args: ThawArgs, config: &Config, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
+    let cluster = cluster_or_only(args.cluster.as_deref(), config)?;
+    if frozen(log, &cluster, clock.wall()).await?.is_none() {
+        note(&format!("{cluster} is not frozen"));
+        return Ok(Exit::Completed);
+    }
+    let thaw = Thaw::new(args.asked.by, args.asked.why);
+    lift_freeze(log, clock, &cluster, &thaw).await?;
+    note(&format!("{cluster} is no longer frozen; its updates continue automatically"));
+    Ok(Exit::Completed)
+}
+
+/// The change freezes that are in effect, by cluster.
+#[derive(Default)]
+pub(crate) struct ActiveFreezes(BTreeMap<ClusterName, Freeze>);
+
+/// The JSON form of an update's status, with the freeze of its cluster.
+#[derive(Serialize)]
+struct StatusJson<'a> {
+    #[serde(flatten)]
+    account: &'a Account,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    frozen: Option<&'a Freeze>,
+}
+
+impl ActiveFreezes {
+    /// Reads the freezes of `clusters`. A read error is only a warning, because no caller depends on the result.
+    pub async fn read(clusters: impl IntoIterator<Item = &ClusterName>, log: &dyn EventLog, clock: &dyn Clock) -> Self {
+        let mut freezes = BTreeMap::new();
+        let read = |cluster| async move { (cluster, frozen(log, cluster, clock.wall()).await) };
+        let reads = clusters.into_iter().map(read).collect();
+        for (cluster, freeze) in concurrently(reads).await {
+            match freeze {
+                Ok(freeze) => freezes.extend(freeze.map(|freeze| (cluster.clone(), freeze))),
+                Err(error) => warn_unreadable(cluster, &error),
+            }
+        }
+        Self(freezes)
+    }
+
+    /// Formats one line per frozen cluster.
+    pub fn lines(&self, now: Timestamp) -> impl Iterator<Item = String> {
+        self.0.iter().map(move |(cluster, freeze)| plain(&format!("FROZEN: {}", freeze.told(cluster, now))))
+    }
+
+    /// Formats an update's status as one line of JSON, with a `frozen` field if its cluster is frozen.
+    pub fn status_json(&self, account: &Account) -> Result<String, Failure> {
+        let frozen = account.progress.cluster.as_ref().and_then(|cluster| self.0.get(cluster));
+        serde_json::to_string(&StatusJson { account, frozen }).map_err(Failure::other)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn until_is_a_time_or_a_duration_with_a_unit() {
+        let end = |text| end_time(text, "2026-01-01T00:00:00.4Z".parse().unwrap()).map(|end| end.to_string());
+        for (text, expected) in [
+            ("2h", "2026-01-01T02:00:00Z"),
+            ("1h30m", "2026-01-01T01:30:00Z"),
+            ("3d", "2026-01-04T00:00:00Z"),
+            ("2026-12-28T09:00:00+01:00", "2026-12-28T08:00:00Z"),
+        ] {
+            assert_eq!(end(text).as_deref(), Ok(expected));
+        }
+        for text in ["2026", "2026-12-28", "1mo", "7000000d", "soon"] {
+            assert!(end(text).unwrap_err().ends_with("such as 90m, 2h or 3d"), "{text}");
+        }
+    }
+}

@@ -1,0 +1,218 @@
+//! `init`: initialises an event store by writing the checkpoint after which workers process requests.
+
+use std::path::PathBuf;
+
+use clap::Args;
+
+use crate::app::tracked::Tracked;
+pub use crate::cli::compat::entry_points::run_init as run;
+use crate::cli::failure::Failure;
+use crate::cli::output::advice::init_command;
+use crate::cli::{fresh_id, note, print};
+use crate::codec::{CHECKPOINT, CheckpointMoved, Writer, encode_record};
+use crate::config::{Config, default_worker_name};
+use crate::domain::ids::{CHECKPOINT_STREAM, Incarnation, StreamName, UPDATE_PREFIX, UpdateId};
+use crate::domain::words::count;
+use crate::exit::Exit;
+use crate::ports::{AppendError, Clock, EventLog, Expected, Position, ReadError};
+use crate::views::columns;
+use crate::views::trouble::Heard;
+use crate::worker::checkpoint;
+
+/// How many write conflicts `init` retries. A conflict means that another `init` or a worker wrote a checkpoint.
+const MAX_CONFLICTS: u32 = 5;
+
+/// The default number of recent events that are searched for unprocessed requests.
+const DEFAULT_LOOK_BACK: usize = 50_000;
+
+/// Options of `init`.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Workers process only the requests that are made after `init`. Earlier requests are ignored and listed, so that you can
+`start` again the ones that you still want. Running `init` again is safe.
+
+If the event store requires authentication, the worker's user needs permission to read $all, which by default only
+$admins have. --worker-user grants it, and extends the stream policies if the server uses them. That requires admin
+credentials (--credentials-file) for this command only; the configuration does not need them.
+
+This command never changes the default ACL. If that denies the user, it exits with code 3 and names the `grant` command.
+
+Examples:
+  esdb-rollout init --dry-run
+  esdb-rollout init
+  esdb-rollout init --worker-user rollout --credentials-file admin.cred")]
+pub struct InitArgs {
+    /// Show the changes without making them
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Number of recent events to search for unprocessed requests
+    #[arg(long, value_name = "EVENTS", default_value_t = DEFAULT_LOOK_BACK)]
+    pub look_back: usize,
+    /// Allow this event store user to run updates: add it to the ACL of $all, or to the stream policies
+    #[arg(long, value_name = "USER")]
+    pub worker_user: Option<String>,
+    /// File with `user:password` to use for this command instead of the configured credentials
+    #[arg(long, value_name = "FILE")]
+    pub credentials_file: Option<PathBuf>,
+}
+
+/// Initialises the event store, unless it already has a checkpoint. Does not handle `--worker-user`.
+pub(crate) async fn execute(args: &InitArgs, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
+    set_checkpoint(args.dry_run, args.look_back, print, log, clock).await?;
+    Ok(Exit::Completed)
+}
+
+/// Initialises the event store for `apply`, which reports on stderr and never grants a permission.
+pub(crate) async fn initialise(log: &dyn EventLog, clock: &dyn Clock) -> Result<(), Failure> {
+    let report = |text: &str| {
+        note(text);
+        Ok(())
+    };
+    set_checkpoint(false, DEFAULT_LOOK_BACK, report, log, clock).await.map_err(|failure| match failure.exit() {
+        Exit::Unreachable => failure,
+        _ => Failure::other(anyhow::anyhow!(
+            "{failure}; an admin can initialise the event store instead: \
+             `esdb-rollout init --worker-user USER --credentials-file ADMIN.cred`"
+        )),
+    })
+}
+
+/// Prints one line of a command's result.
+type Report = fn(&str) -> Result<(), Failure>;
+
+/// Sets the checkpoint unless there is one, and lists the requests that precede a new checkpoint.
+async fn set_checkpoint(
+    dry_run: bool,
+    look_back: usize,
+    report: Report,
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+) -> Result<(), Failure> {
+    let stream = StreamName::from(CHECKPOINT_STREAM);
+    let mut conflicts = 0;
+    let fresh = loop {
+        let (revision, existing) = checkpoint(log).await?;
+        if existing.is_some() {
+            report("The event store is already initialised.")?;
+            break false;
+        }
+        let position = log.end_of_log().await.map_err(may_not_read_all)?.unwrap_or(Position { commit: 0, prepare: 0 });
+        if dry_run {
+            report("Would initialise the event store. Workers would process later requests.")?;
+            break true;
+        }
+        let writer = Writer { worker: default_worker_name(), incarnation: Incarnation(fresh_id()) };
+        let record = CheckpointMoved::from(position);
+        let event =
+            encode_record(&stream, CHECKPOINT, &record, revision, &writer, clock.wall()).map_err(Failure::other)?;
+        match log.append(&stream, Expected::after(revision), vec![event]).await {
+            Ok(_) => {
+                report("Initialised the event store. Workers process requests from now on.")?;
+                break true;
+            }
+            Err(AppendError::Conflict { .. }) if conflicts < MAX_CONFLICTS => conflicts += 1,
+            Err(error) => return Err(Failure::from(error).during("setting the checkpoint")),
+        }
+    };
+    // The limit is part of an initialisation, and is worth a line only if it is added later.
+    limit_checkpoint_stream(dry_run, &stream, if fresh { |_| Ok(()) } else { report }, log).await?;
+    if fresh {
+        list_unprocessed(look_back, report, log, clock).await?;
+    }
+    Ok(())
+}
+
+/// Converts an error from reading `$all`. If access was denied, adds the command that grants it to the worker's user.
+pub(crate) fn may_not_read_all(error: ReadError) -> Failure {
+    match error {
+        ReadError::Denied { .. } => Failure::other(anyhow::anyhow!(
+            "{error}; an admin must grant the worker's user permission to read $all: `{}`",
+            init_command("USER", &Config::default())
+        )),
+        ReadError::Unavailable { .. } | ReadError::Refused { .. } => Failure::from(error),
+    }
+}
+
+/// Limits the checkpoint stream to one event, because only the latest checkpoint is used.
+async fn limit_checkpoint_stream(
+    dry_run: bool,
+    stream: &StreamName,
+    report: Report,
+    log: &dyn EventLog,
+) -> Result<(), Failure> {
+    if dry_run {
+        return report(&format!("Would make sure that the stream {stream} keeps only its latest event."));
+    }
+    match log.set_max_count(stream, 1).await {
+        Ok(true) => report(&format!("The stream {stream} now keeps only its latest event.")),
+        Ok(false) => Ok(()),
+        // Updates do not depend on this limit.
+        Err(AppendError::Denied { .. }) => {
+            note(&format!(
+                "warning: this user cannot set $maxCount on {stream}, so old checkpoints accumulate; an admin can run \
+                 `esdb-rollout init --credentials-file ADMIN.cred`"
+            ));
+            Ok(())
+        }
+        Err(error) => Err(Failure::from(error).during(format!("setting $maxCount of {stream}"))),
+    }
+}
+
+/// Lists the requests that no worker will process because they precede the checkpoint.
+///
+/// This is best effort: a read error is printed, but does not fail `init`.
+async fn list_unprocessed(
+    look_back: usize,
+    report: Report,
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+) -> Result<(), Failure> {
+    let (events, searched) = match log.read_back(&[UPDATE_PREFIX], look_back, look_back).await {
+        Ok(found) => found,
+        Err(error) => {
+            note(&format!(
+                "cannot list unprocessed requests: {error}; resubmit any that you still want with `esdb-rollout start`"
+            ));
+            return Ok(());
+        }
+    };
+    let mut updates: Vec<UpdateId> = Vec::new();
+    for update in events.iter().filter_map(|e| UpdateId::from_stream(&e.stream)) {
+        if !updates.contains(&update) {
+            updates.push(update);
+        }
+    }
+    let mut rows = Vec::new();
+    for update in updates {
+        let tracked = match Tracked::read_if_any(log, clock, update).await {
+            Ok(tracked) => tracked,
+            Err(failure) => {
+                note(&failure.to_string());
+                continue;
+            }
+        };
+        let state = tracked.state();
+        if state.holder.is_some() || state.end.is_some() || state.last.is_none() {
+            continue;
+        }
+        let request = state.request.as_ref();
+        rows.push(vec![
+            update.to_string(),
+            state.requested_at.map(|at| at.strftime("%Y-%m-%d %H:%M:%SZ").to_string()).unwrap_or_default(),
+            request.map_or("unreadable".into(), |r| r.cluster.to_string()),
+            tracked.account(&Heard::default(), clock).progress.what(),
+            request.and_then(|r| r.by.clone()).unwrap_or_default(),
+        ]);
+    }
+    if rows.is_empty() {
+        if searched >= look_back {
+            note(&format!("No unprocessed requests in the last {}.", count(searched, "event")));
+        }
+        return Ok(());
+    }
+    note(&format!("Found {} in the last {}:", count(rows.len(), "unprocessed request"), count(searched, "event")));
+    rows.insert(0, ["UNPROCESSED", "REQUESTED", "CLUSTER", "OPERATION", "BY"].map(String::from).to_vec());
+    report(&columns(&rows))?;
+    note("Workers ignore these requests. Resubmit any that you still want with `esdb-rollout start`.");
+    Ok(())
+}

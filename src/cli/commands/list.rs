@@ -1,0 +1,262 @@
+//! `list`: prints the updates of the configured clusters, newest first.
+
+use std::collections::BTreeMap;
+use std::io::IsTerminal;
+
+use clap::Args;
+use futures::StreamExt;
+
+use crate::app::admissions::supersede_wait;
+use crate::app::tracked::{Tracked, concurrently, read_many, skip_unreadable};
+use crate::app::waiting_requests::{rejected_requests, unassigned_requests};
+use crate::cli::commands::freeze::ActiveFreezes;
+pub use crate::cli::compat::entry_points::{UpdateStates, run_list as run};
+use crate::cli::failure::{Failure, ignore_broken_pipe};
+use crate::cli::queries::cluster_polls::{ClusterClients, ClusterPolls};
+use crate::cli::queries::heard::{of_workers, scheduled_events};
+use crate::cli::{Output, cluster_named, note, print};
+use crate::codec::Admissions;
+use crate::config::Config;
+use crate::domain::ids::ClusterName;
+use crate::domain::words::count;
+use crate::exit::Exit;
+use crate::ports::{Clock, EventLog, ReadError};
+use crate::update::state::State;
+use crate::views::overview::Overview;
+use crate::views::trouble::{Account, Heard};
+use crate::views::update_state::UpdateState;
+use crate::views::{columns, plain, short_seconds};
+use crate::worker::heir;
+use crate::worker::read_recent_admissions;
+
+/// How many clusters are read at a time. Each also reads several of its updates at a time.
+const CONCURRENT_CLUSTERS: usize = 6;
+
+/// Options of `list`.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Updates that need attention are listed below the table, with the reason. So are active change freezes.
+
+If the user can read $all, the list includes requests that no worker has picked up yet. It also includes requests that
+were rejected because another update was active, if they are among the event store's last 10000 events. Use `status ID`
+for older ones.
+
+--output json prints one update per line, in the format of `status --output json`.
+
+Examples:
+  esdb-rollout list
+  esdb-rollout list --cluster prod --limit 3 --output json")]
+pub struct ListArgs {
+    /// Cluster to list [default: all configured clusters]
+    #[arg(long, value_name = "NAME")]
+    pub cluster: Option<String>,
+    /// Maximum number of updates per cluster
+    #[arg(long, value_name = "N", default_value_t = 20)]
+    pub limit: usize,
+    /// No effect; the update streams are always read directly
+    #[arg(long, hide = true)]
+    pub no_projections: bool,
+    /// Output format
+    #[arg(long, value_enum, default_value_t)]
+    pub output: Output,
+}
+
+/// Prints the updates of the clusters, newest first.
+pub(crate) async fn execute(
+    args: ListArgs,
+    config: &Config,
+    clients: Option<&dyn ClusterClients>,
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+) -> Result<Exit, Failure> {
+    let clusters: Vec<ClusterName> = match &args.cluster {
+        Some(name) => vec![cluster_named(name, config)],
+        None if config.clusters.is_empty() => {
+            return Err(Failure::usage(
+                "no cluster is configured; add --cluster NAME, or specify a configuration file with --config",
+            ));
+        }
+        None => config.clusters.keys().cloned().collect(),
+    };
+    let total_limit = args.limit.saturating_mul(clusters.len());
+    let (unassigned, rejected) = tokio::try_join!(
+        unassigned_requests(log, clock, &clusters, note),
+        rejected_requests(log, clock, &clusters, total_limit, note)
+    )?;
+    let mut listed = UpdateList::default();
+    let (unassigned, limit) = (&unassigned, args.limit);
+    let of_cluster = |cluster| async move {
+        let mut part = UpdateList::default();
+        part.add(cluster, unassigned, limit, log, clock).await.map(|()| part)
+    };
+    let mut parts =
+        futures::stream::iter(Vec::from_iter(clusters.iter().map(of_cluster))).buffered(CONCURRENT_CLUSTERS);
+    while let Some(part) = parts.next().await.transpose()? {
+        listed.updates.extend(part.updates);
+        listed.is_incomplete |= part.is_incomplete;
+    }
+    let mut accounts = listed.accounts(&ClusterPolls { config, clients, clock }, log).await?;
+    for tracked in rejected {
+        if accounts.iter().all(|known| known.progress.update != tracked.update) {
+            insert(tracked.account(&Heard::default(), clock), &mut accounts);
+        }
+    }
+    let freezes = ActiveFreezes::read(&clusters, log, clock).await;
+    match args.output {
+        Output::Json if accounts.is_empty() => freezes.lines(clock.wall()).for_each(|line| note(&line)),
+        Output::Json => {
+            for account in &accounts {
+                ignore_broken_pipe(print(&freezes.status_json(account)?))?;
+            }
+        }
+        Output::Table if accounts.is_empty() && !listed.is_incomplete => {
+            note("no updates");
+            freezes.lines(clock.wall()).for_each(|line| note(&line));
+            scheduled_events(log, clock, &clusters).await.iter().for_each(|line| note(line));
+        }
+        Output::Table => {
+            let mut text = columns(&rows(&accounts));
+            for account in &accounts {
+                let problem = account.problem();
+                let Account { progress, status, .. } = account;
+                let failure = progress.task_failure.as_ref().map(|failure| failure.message.clone());
+                for (n, line) in problem.and(failure).into_iter().chain(status.attention_lines(problem)).enumerate() {
+                    // A pipe gets the id on every line, for `grep`.
+                    let label = if n > 0 && std::io::stdout().is_terminal() {
+                        " ".to_owned()
+                    } else {
+                        format!("{}:", progress.update)
+                    };
+                    text.push_str(&format!("{label} {}\n", plain(&line)));
+                }
+            }
+            text.extend(freezes.lines(clock.wall()).map(|line| line + "\n"));
+            ignore_broken_pipe(print(&text))?;
+            scheduled_events(log, clock, &clusters).await.iter().for_each(|line| note(line));
+        }
+    }
+    Ok(if listed.is_incomplete { Exit::Other } else { Exit::Completed })
+}
+
+/// The updates that have been read for the list.
+#[derive(Default)]
+struct UpdateList {
+    updates: Vec<Tracked>,
+    /// Whether the event store denied or refused any read.
+    is_incomplete: bool,
+}
+
+impl UpdateList {
+    /// Adds a cluster's updates, newest first: unassigned requests, then the request that supersedes the active update,
+    /// then the admitted updates.
+    async fn add(
+        &mut self,
+        cluster: &ClusterName,
+        unassigned: &[Tracked],
+        limit: usize,
+        log: &dyn EventLog,
+        clock: &dyn Clock,
+    ) -> Result<(), Failure> {
+        let Admissions { active, ever, .. } =
+            match read_recent_admissions(log, cluster, limit).await.map(|events| Admissions::fold(&events)) {
+                Ok(admissions) => admissions,
+                Err(error) => return self.skip(error, format!("the updates of {cluster}")),
+            };
+        let superseding = match active {
+            Some(active) => heir(log, clock, active, cluster)
+                .await
+                .map_err(|e| Failure::from(e).during(format!("reading update {active}")))?,
+            None => None,
+        };
+        let is_unassigned =
+            |f: &&Tracked| f.is_for(cluster) && superseding != Some(f.update) && !ever.contains(&f.update);
+        self.updates.extend(unassigned.iter().rev().filter(is_unassigned).take(limit).cloned());
+        let admitted = ever.into_iter().rev().filter(|update| superseding != Some(*update));
+        let mut reads = read_many(log, clock, superseding.into_iter().chain(admitted).take(limit).collect());
+        while let Some((update, read)) = reads.next().await {
+            match read {
+                Ok(tracked) => self.updates.push(tracked),
+                Err(error) => {
+                    let is_active = if active == Some(update) { " (active)" } else { "" };
+                    self.skip(error, format!("update {update} of {cluster}{is_active}"))?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn skip(&mut self, error: ReadError, what: String) -> Result<(), Failure> {
+        self.is_incomplete = true;
+        skip_unreadable(error, what, note)
+    }
+
+    /// Returns the status of each update, including the health of its lease holder. A cluster is polled only if one of
+    /// its updates has a problem.
+    async fn accounts(&self, polls: &ClusterPolls<'_>, log: &dyn EventLog) -> Result<Vec<Account>, Failure> {
+        let clock = polls.clock;
+        let states: Vec<&State> = self.updates.iter().map(|tracked| tracked.state()).collect();
+        let mut liveness = of_workers(log, clock, &states).await;
+        let (mut accounts, mut to_poll) = (Vec::new(), BTreeMap::new());
+        for (tracked, heard) in self.updates.iter().zip(&mut liveness) {
+            heard.held_back = supersede_wait(log, clock, tracked.update, tracked.state()).await?;
+            let account = tracked.account(heard, clock);
+            if account.problem().is_some()
+                && let Some(cluster) = &account.progress.cluster
+            {
+                to_poll.entry(cluster.clone()).or_insert(tracked.members());
+            }
+            accounts.push(account);
+        }
+        let polled =
+            concurrently(to_poll.iter().map(|(cluster, planned)| polls.poll(cluster, planned)).collect()).await;
+        let polled = BTreeMap::from_iter(to_poll.keys().zip(polled));
+        for ((account, tracked), heard) in accounts.iter_mut().zip(&self.updates).zip(&liveness) {
+            if account.problem().is_some()
+                && let Some(poll) = account.progress.cluster.as_ref().and_then(|name| polled.get(name))
+            {
+                *account = tracked.account_checked_by(heard, poll.as_ref(), clock);
+            }
+        }
+        Ok(accounts)
+    }
+}
+
+/// Inserts an update among those of its cluster, keeping them ordered newest first.
+fn insert(update: Account, found: &mut Vec<Account>) {
+    let same_cluster = |other: &Account| other.progress.cluster == update.progress.cluster;
+    let is_earlier = |other: &Account| other.progress.requested_at < update.progress.requested_at;
+    let earlier = found.iter().position(|other| same_cluster(other) && is_earlier(other));
+    let after_all = || found.iter().rposition(same_cluster).map_or(found.len(), |last| last + 1);
+    let index = earlier.unwrap_or_else(after_all);
+    found.insert(index, update);
+}
+
+/// Formats the state column, which also shows an unfinished rollback or cancellation, and the number of warnings.
+fn state(update: &Overview) -> String {
+    let ending = match update.state() {
+        UpdateState::Cancelled => None,
+        _ if update.waiting.is_none() => None,
+        _ if update.cancelling => Some("cancelling".to_owned()),
+        _ => update.rollback.as_ref().map(|_| "rolling back".to_owned()),
+    };
+    let warnings = (!update.warnings.is_empty()).then(|| count(update.warnings.len(), "warning"));
+    [update.state().word().to_owned()].into_iter().chain(ending).chain(warnings).collect::<Vec<_>>().join(", ")
+}
+
+fn rows(found: &[Account]) -> Vec<Vec<String>> {
+    let titles =
+        ["ID", "CLUSTER", "STATE", "REQUESTED", "DURATION", "BY", "OPERATION", "WHY"].map(String::from).to_vec();
+    let row = |Account { progress: p, .. }: &Account| {
+        vec![
+            p.update.to_string(),
+            p.cluster.as_ref().map(ToString::to_string).unwrap_or_default(),
+            state(p),
+            p.requested_at.map(|at| at.strftime("%Y-%m-%d %H:%M:%SZ").to_string()).unwrap_or_default(),
+            short_seconds(p.seconds),
+            p.by.clone().unwrap_or_default(),
+            p.what(),
+            p.why.clone().unwrap_or_default(),
+        ]
+    };
+    std::iter::once(titles).chain(found.iter().map(row)).collect()
+}

@@ -1,0 +1,264 @@
+//! `plan`: runs the preflight checks and shows what an update would do, without changing anything.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use clap::Args;
+use futures::FutureExt;
+use serde::Serialize;
+
+use crate::aggregate::Spec;
+use crate::app::admissions::updates_ahead;
+use crate::app::failure::Failure;
+use crate::app::plan::make_plan;
+use crate::app::request::Submission;
+use crate::app::sizes;
+use crate::app::validation::KnownCommands;
+use crate::app::waiting_requests::queued_requests;
+use crate::cli::args::request::{FROM_HELP, RequestArgs};
+pub use crate::cli::compat::entry_points::{run_plan as run, run_plan_among as run_among};
+use crate::cli::failure::ignore_broken_pipe;
+use crate::cli::queries::waiting_requests::unattended;
+use crate::cli::{Output, note, print};
+use crate::config::{Config, without_password};
+use crate::domain::ids::ClusterName;
+use crate::exit::Exit;
+use crate::ports::{Clock, EventLog};
+use crate::update::event::Reason;
+use crate::update::limits::SURVEY_TIMEOUT;
+use crate::views::plan::OperationPlan;
+use crate::views::quoted;
+use crate::worker::{ClusterHandle, Neighbours};
+
+/// Interval between progress messages. Observing a responsive cluster takes less time than this.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Options of `plan`.
+#[derive(Args, Debug)]
+#[command(after_help = format!("\
+Run this command where the update will run, because it inspects the cluster and EC2 with the local configuration and
+credentials. It changes nothing.
+
+The output shows whether the update can start, then any errors and warnings with their remedies. It lists the steps in
+order, with expected leader elections and the time out of service estimated from past updates. For a smaller type, it
+compares each node's reported resource usage with that type. --verbose always does, and also shows the options that are
+off, the checks that passed, and the two that cannot be evaluated (restartPolicy, vcpuQuota). docs/checks.md lists
+all checks.
+
+If some nodes do not respond, the command retries for up to 60 s. The plan is refused during a change freeze. Unless the
+configuration has `standing_worker = false`, it is also refused, but still shown, if no worker is running or `init` has
+not been run. A --run command and its arguments are validated against [commands] in this configuration. If that section
+is missing, the plan warns that they were not validated.
+
+The last line is the command that starts exactly this plan. Its --plan-digest makes `start` fail if the operation or
+its arguments differ, or if members, roles, instance types or check findings have changed.
+
+{FROM_HELP}
+
+--output json prints one object: verdict (ready, readyWithWarnings, refused), cluster, strategy, targetInstanceType,
+digest, voters, spec (operation, holdCapacity, probe, canary), nodeSteps[], hooks (beforeNode, afterNode, whileOut),
+freeze (until, message), serverVersions (by node), erases (the cut-off of a scavenge, as text), notes[],
+steps[] (node, role, instance, address, zone, fromType, toType, elections, outOfServiceSeconds, already),
+elections, exposureSeconds, reasons[] (code, found, wanted, remedy), checks[] (code, found, outcome: passed,
+failed or unknown, severity: refuse, warn or info, node, message: the finding with its node, wanted, remedy, waivedBy,
+why, until) and sizes[] (node, load, memoryBytes, diskFreeBytes, diskBytes, and the current and target types as now and
+then: type, vcpus, memoryBytes, burstable). Unknown values are null or absent.
+
+Exit codes:
+  0  ready, with or without warnings
+  1  other error
+  2  invalid usage or configuration
+  3  refused, or warnings with --strict
+
+Examples:
+  esdb-rollout plan --cluster prod --target-type m6i.xlarge
+  esdb-rollout plan --strategy scavenge
+  esdb-rollout plan --target-type m6i.xlarge --output json | jq -r .digest
+  esdb-rollout plan --target-type m6i.xlarge \\
+    --waive stopProtection@esdb-2 --why 'lifted at noon'"))]
+pub struct PlanArgs {
+    /// The request to plan.
+    #[command(flatten)]
+    pub request: RequestArgs,
+    /// Exit with code 3 if any warning is not waived
+    #[arg(long)]
+    pub strict: bool,
+    /// Output format
+    #[arg(long, value_enum, default_value_t)]
+    pub output: Output,
+}
+
+/// Options that control how much of a plan is shown.
+#[derive(Args, Debug, Default)]
+pub struct AddedArgs {
+    /// Show every check, option and resource figure in the plan
+    #[arg(long)]
+    pub verbose: bool,
+}
+
+/// The JSON output.
+#[derive(Serialize)]
+struct JsonPlan<'a> {
+    #[serde(flatten)]
+    plan: &'a OperationPlan,
+    sizes: Vec<sizes::Size>,
+}
+
+/// The inputs of `plan` that the released [`PlanArgs`] cannot hold.
+pub(crate) struct PlanContext<'a> {
+    pub verbose: bool,
+    /// The process arguments, from which the matching `start` command is built.
+    pub typed: &'a [String],
+    pub spec: Spec,
+    pub commands: KnownCommands,
+    /// Whether a standing worker is expected to run the update. Otherwise `apply` will.
+    pub standing_worker: bool,
+}
+
+/// Prints a plan. `permissions` tests the event store's user, and may refuse the plan.
+pub(crate) async fn show(
+    args: &PlanArgs,
+    PlanContext { verbose, typed, spec, commands, standing_worker }: PlanContext<'_>,
+    mut submission: Submission,
+    (cluster, neighbours): (&ClusterHandle, &Neighbours),
+    (log, permissions): (&dyn EventLog, impl Future<Output = Option<Reason>>),
+    clock: Arc<dyn Clock>,
+) -> Result<Exit, Failure> {
+    commands.narrow_waivers(&mut submission);
+    let request = &submission.request;
+    let no_worker = async { if standing_worker { unattended(log, &*clock, &request.cluster).await } else { None } };
+    let refusal = futures::future::join(no_worker, permissions).map(|(no_worker, denial)| no_worker.or(denial));
+    let planning =
+        std::pin::pin!(make_plan(&submission, &spec, &commands, (cluster, neighbours), log, &clock, refusal));
+    let ((mut plan, sizes), ()) = tokio::join!(
+        with_progress(planning, &request.cluster, PROGRESS_INTERVAL, standing_worker),
+        note_queued(&request.cluster, log, &*clock)
+    );
+    commands.local_warning(&spec, &request.cluster).iter().for_each(|warning| note(warning));
+    plan.is_strict = args.strict;
+    let view = plan.view();
+    let is_ready = view.verdict == "ready" || view.verdict == "readyWithWarnings" && !args.strict;
+    let text = match args.output {
+        Output::Table => {
+            let mut text = text(&plan, &sizes, verbose);
+            let digest = view.digest.as_ref().filter(|_| is_ready && view.has_work());
+            let next = if standing_worker { "start" } else { "apply" };
+            if let Some(line) = digest.and_then(|digest| start_line(typed, next, digest)) {
+                text.push_str(&format!("\nTo start exactly this plan:\n  {line}\n"));
+            }
+            text
+        }
+        Output::Json => serde_json::to_string(&JsonPlan { plan: &plan, sizes }).map_err(Failure::other)?,
+    };
+    ignore_broken_pipe(print(&text))?;
+    Ok(if is_ready { Exit::Completed } else { Exit::Refused })
+}
+
+/// Warns of the cluster's waiting requests, which would run besides the planned update.
+pub(crate) async fn note_queued(cluster: &ClusterName, log: &dyn EventLog, clock: &dyn Clock) {
+    queued_requests(log, clock, cluster, note).await.iter().for_each(|notice| note(&notice.advice(clock.wall())));
+}
+
+/// Warns of the other clusters' updates that the planned one would wait for.
+pub(crate) async fn note_ahead(cluster: &ClusterName, config: &Config, log: &dyn EventLog, clock: &dyn Clock) {
+    updates_ahead(log, clock, config, cluster).await.iter().for_each(|notice| note(&notice.advice(clock.wall())));
+}
+
+/// Formats a plan with the nodes' sizes.
+pub(crate) fn text(plan: &OperationPlan, sizes: &[sizes::Size], verbose: bool) -> String {
+    let (view, mut text) = (plan.view(), plan.text(verbose));
+    let is_viable = view.verdict != "refused" || view.only_lacks_a_worker();
+    if verbose || is_viable && sizes::scales_down(sizes) {
+        text.push_str(&sizes::text(sizes));
+    }
+    text
+}
+
+/// Turns the arguments of `plan` into the `start` or `apply` command that runs exactly that plan.
+fn start_line(typed: &[String], next: &str, digest: &str) -> Option<String> {
+    let takes_value = |word: &String| ["--config", "--store"].contains(&word.as_str());
+    let subcommand =
+        typed.iter().enumerate().position(|(at, word)| at > 0 && word == "plan" && !takes_value(&typed[at - 1]))?;
+    let mut line: Vec<String> = Vec::new();
+    let mut words = typed.iter().enumerate();
+    while let Some((at, word)) = words.next() {
+        match word.split_once('=').map_or(word.as_str(), |(option, _)| option) {
+            _ if at == subcommand => line.push(next.into()),
+            "--strict" | "--verbose" => {}
+            "--output" | "--plan-digest" => {
+                if !word.contains('=') {
+                    words.next();
+                }
+            }
+            // The connection string can contain a password.
+            "--store" => match word.split_once('=') {
+                Some((_, store)) => line.push(format!("--store={}", without_password(store))),
+                None => {
+                    line.push(word.clone());
+                    line.extend(words.next().map(|(_, store)| without_password(store)));
+                }
+            },
+            _ => line.push(word.clone()),
+        }
+    }
+    line.extend(["--plan-digest".into(), digest.into()]);
+    Some(line.iter().map(|word| quoted(word)).collect::<Vec<_>>().join(" "))
+}
+
+/// Awaits `planning`, and prints a progress message on stderr after `first`, and then at regular intervals.
+pub(crate) async fn with_progress<T>(
+    mut planning: impl Future<Output = T> + Unpin,
+    cluster: &ClusterName,
+    mut first: Duration,
+    needs_a_worker: bool,
+) -> T {
+    let or_worker = if needs_a_worker { " or for a worker" } else { "" };
+    loop {
+        match tokio::time::timeout(std::mem::replace(&mut first, PROGRESS_INTERVAL), &mut planning).await {
+            Ok(found) => return found,
+            Err(_) => note(&format!(
+                "still waiting for the nodes of {cluster}{or_worker} (timeout: {} s)",
+                SURVEY_TIMEOUT.as_secs()
+            )),
+        }
+    }
+}
+
+/// Returns the configuration of the cluster that a request names.
+pub fn cluster_of<'a>(submission: &Submission, config: &'a Config) -> Result<&'a crate::config::Cluster, Failure> {
+    let name = &submission.request.cluster;
+    config.clusters.get(name).ok_or_else(|| {
+        Failure::usage(format!(
+            "cluster {name} is not in this configuration; run `plan` on the worker's host, or add [clusters.{name}]"
+        ))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_start_command_repeats_the_options_of_plan() {
+        let line =
+            |typed: &[&str]| start_line(&typed.iter().map(|w| (*w).to_owned()).collect::<Vec<_>>(), "start", "9f86");
+        let typed = [
+            "./x",
+            "--config",
+            "plan",
+            "plan",
+            "--strict",
+            "--output",
+            "table",
+            "--plan-digest=1",
+            "--why",
+            "it's",
+            "--verbose",
+        ];
+        assert_eq!(line(&typed).unwrap(), r"./x --config plan start --why 'it'\''s' --plan-digest 9f86");
+        let secret = line(&["x", "plan", "--store", "esdb://a:secret@b:1"]).unwrap();
+        assert_eq!(secret, "x start --store 'esdb://…@b:1' --plan-digest 9f86");
+        assert!(!line(&["x", "plan", "--store=esdb://a:secret@b:1"]).unwrap().contains("secret"));
+        assert_eq!(line(&["another-program"]), None);
+    }
+}

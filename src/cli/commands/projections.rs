@@ -1,0 +1,224 @@
+//! `projections`: deploys the JavaScript files in `projections/` to the event store, and shows their status.
+
+use clap::{Args, Subcommand};
+use serde_json::json;
+
+use crate::cli::failure::{Failure, ignore_broken_pipe};
+use crate::cli::{Output, note, print};
+use crate::esdb::{ProjectionStatus, Projections, ProjectionsError, ProjectionsLeader};
+use crate::exit::Exit;
+use crate::views::{columns, plain};
+
+/// A projection that is bundled with this program.
+struct BundledProjection {
+    name: &'static str,
+    text: &'static str,
+    emit: bool,
+}
+
+/// The name of the projection that keeps the state of every update.
+pub const UPDATE_STATE: &str = "esdb-rollout-update-state";
+
+const BUNDLED: [BundledProjection; 2] = [
+    BundledProjection { name: UPDATE_STATE, text: include_str!("../../../projections/update-state.js"), emit: false },
+    BundledProjection {
+        name: "esdb-rollout-cluster-updates",
+        text: include_str!("../../../projections/cluster-updates.js"),
+        emit: true,
+    },
+];
+
+/// The system projection whose streams the bundled projections read.
+const BY_CATEGORY: &str = "$by_category";
+
+/// Options of `projections`.
+#[derive(Args, Debug)]
+pub struct ProjectionsArgs {
+    /// The subcommand.
+    #[command(subcommand)]
+    pub command: ProjectionsCommand,
+}
+
+/// The subcommands of `projections`.
+#[derive(Debug, Subcommand)]
+pub enum ProjectionsCommand {
+    /// Create or update the projections in the event store
+    #[command(after_help = "\
+The projections are for your own tools; esdb-rollout needs neither of them. esdb-rollout-update-state keeps the state of
+every update. esdb-rollout-cluster-updates keeps each cluster's active update and last result, and links its request,
+acceptance and end events into the stream clusterUpdates-CLUSTER.
+
+An up-to-date projection is left unchanged. An older one is updated and reset, which duplicates the links that it had
+already written.
+
+Both need the system projection $by_category. This command warns if that is not running, but does not start it, because
+doing so puts heavy load on a large event store. The user must be in $admins or $ops.")]
+    Deploy(OutputArgs),
+    /// Show the status of the projections; exits with 1 if one is faulted or missing
+    Status(OutputArgs),
+}
+
+/// The output options of the `projections` subcommands.
+#[derive(Args, Debug)]
+pub struct OutputArgs {
+    /// Output format; json prints one projection per line
+    #[arg(long, value_enum, default_value_t)]
+    pub output: Output,
+}
+
+impl From<ProjectionsError> for Failure {
+    fn from(error: ProjectionsError) -> Self {
+        match error {
+            ProjectionsError::NoLeader { .. } | ProjectionsError::Node(_) => Self::unreachable(error),
+            ProjectionsError::Off => Self::refused(error),
+            ProjectionsError::Refused { .. } => Self::other(anyhow::anyhow!("{error}")),
+        }
+    }
+}
+
+/// One projection in the output.
+struct Row {
+    name: &'static str,
+    action: Option<&'static str>,
+    status: Option<ProjectionStatus>,
+}
+
+/// Runs `projections deploy` or `projections status`.
+pub async fn run(args: &ProjectionsArgs, projections: &Projections) -> Result<Exit, Failure> {
+    let leader = projections.leader().await?;
+    match &args.command {
+        ProjectionsCommand::Deploy(args) => {
+            let mut rows = Vec::new();
+            for projection in &BUNDLED {
+                let action = deploy(&leader, projection)
+                    .await
+                    .map_err(|e| e.during(format!("deploying {}", projection.name)))?;
+                rows.push(Row {
+                    name: projection.name,
+                    action: Some(action),
+                    status: leader.status(projection.name).await?,
+                });
+            }
+            ignore_broken_pipe(show(&rows, args.output))?;
+            let healthy = rows.iter().all(Row::is_healthy);
+            let categories = leader.status(BY_CATEGORY).await?;
+            warn_unless_categories_run(categories.as_ref());
+            Ok(if healthy { Exit::Completed } else { Exit::Other })
+        }
+        ProjectionsCommand::Status(args) => {
+            let mut rows = Vec::new();
+            for name in BUNDLED.iter().map(|projection| projection.name).chain([BY_CATEGORY]) {
+                rows.push(Row { name, action: None, status: leader.status(name).await? });
+            }
+            ignore_broken_pipe(show(&rows, args.output))?;
+            warn_unless_categories_run(rows.last().and_then(|row| row.status.as_ref()));
+            let healthy = rows.iter().all(Row::is_healthy);
+            Ok(if healthy { Exit::Completed } else { Exit::Other })
+        }
+    }
+}
+
+/// Brings one projection up to date, and returns the action that this required.
+async fn deploy(leader: &ProjectionsLeader, projection: &BundledProjection) -> Result<&'static str, Failure> {
+    let BundledProjection { name, text, emit } = *projection;
+    let Some(found) = leader.text(name).await? else {
+        leader.create(name, text).await?;
+        if emit {
+            // A new projection has emitting disabled, and would fault the first time it tried to emit.
+            leader.update(name, text, true).await?;
+            leader.enable(name).await?;
+        }
+        return Ok("created");
+    };
+    if found.text != text {
+        leader.disable(name).await?;
+        // Reset before the update as well as after it. Otherwise, if this command is interrupted, state from the old
+        // code could be mistaken for state from the new code. Skip this first reset for a faulted projection: if its
+        // code cannot be loaded, it has no state.
+        if leader.status(name).await?.is_some_and(|status| !status.is_faulted()) {
+            leader.reset(name).await?;
+        }
+        leader.update(name, text, emit).await?;
+        leader.reset(name).await?;
+        leader.enable(name).await?;
+        return Ok("changed");
+    }
+    if found.emit != emit {
+        leader.update(name, text, emit).await?;
+        leader.enable(name).await?;
+        return Ok("allowed to emit");
+    }
+    match leader.status(name).await? {
+        Some(status) if status.is_stopped() || status.is_faulted() => {
+            // Either an operator stopped it, or a deployment was interrupted between updating the code and resetting
+            // the state. A projection that emits nothing can safely be reset to cover the second case.
+            if status.is_stopped() && !emit {
+                leader.reset(name).await?;
+            }
+            leader.enable(name).await?;
+            Ok("started")
+        }
+        Some(_) | None => Ok("unchanged"),
+    }
+}
+
+fn warn_unless_categories_run(status: Option<&ProjectionStatus>) {
+    if status.is_some_and(ProjectionStatus::is_running) {
+        return;
+    }
+    let found = status.map_or("missing", |s| s.status.as_str());
+    note(&format!(
+        "{BY_CATEGORY} is {}, so the projections receive no new events; start it in the server's admin UI, or start \
+         the nodes with StartStandardProjections=true",
+        plain(found)
+    ));
+}
+
+impl Row {
+    fn is_healthy(&self) -> bool {
+        self.name == BY_CATEGORY || self.status.as_ref().is_some_and(|s| !s.is_faulted())
+    }
+}
+
+fn show(rows: &[Row], output: Output) -> Result<(), Failure> {
+    let status_text = |row: &Row| row.status.as_ref().map_or("missing", |s| s.status.as_str()).to_owned();
+    if output == Output::Json {
+        for row in rows {
+            let status = row.status.as_ref();
+            let mut line = json!({
+                "name": row.name,
+                "status": status_text(row),
+                "position": status.map(|s| &s.position),
+                "progress": status.map(|s| s.progress),
+                "reason": status.map(|s| &s.reason).filter(|r| !r.is_empty()),
+            });
+            if let Some(action) = row.action {
+                line["action"] = action.into();
+            }
+            print(&line.to_string())?;
+        }
+        return Ok(());
+    }
+    let acted = rows.iter().any(|row| row.action.is_some());
+    let cells = |name: &str, action: &str, others: [String; 3]| {
+        let mut cells = vec![name.to_owned()];
+        cells.extend(acted.then(|| action.to_owned()));
+        cells.extend(others);
+        cells
+    };
+    let mut table = vec![cells("NAME", "DEPLOYED", ["STATUS", "PROGRESS", "POSITION"].map(String::from))];
+    for row in rows {
+        let progress = row.status.as_ref().map(|s| s.progress).filter(|p| *p >= 0.0);
+        let position = row.status.as_ref().map(|s| s.position.clone()).unwrap_or_default();
+        let progress = progress.map(|p| format!("{p:.0}%")).unwrap_or_default();
+        table.push(cells(row.name, row.action.unwrap_or_default(), [status_text(row), progress, position]));
+    }
+    print(&columns(&table))?;
+    for row in rows {
+        if let Some(status) = row.status.as_ref().filter(|s| !s.reason.is_empty()) {
+            let reason: Vec<&str> = status.reason.split_whitespace().collect();
+            print(&format!("{}: {}", row.name, plain(&reason.join(" "))))?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,55 @@
+//! `report`: writes an update as a self-contained HTML file, for example to attach to a ticket.
+
+use std::io::IsTerminal;
+
+use clap::Args;
+use jiff::tz::TimeZone;
+
+use crate::cli::failure::{Failure, ignore_broken_pipe};
+use crate::cli::queries::cluster_polls::ClusterPolls;
+use crate::cli::queries::heard::observe;
+use crate::cli::{print, update_id};
+use crate::config::Config;
+use crate::domain::ids::UpdateId;
+use crate::exit::Exit;
+use crate::ports::{Clock, EventLog};
+use crate::report::render;
+
+/// Options of `report`.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+The report shows what was changed, by whom and why, the outcome, and any remaining actions. It then lists the nodes,
+decisions, checks and events. It loads no external resources, so it can be emailed, attached to a ticket or printed.
+
+Times are in UTC. The start and end are also shown in this machine's time zone, or the one set in TZ.
+
+Example:
+  esdb-rollout report ID > update.html")]
+pub struct ReportArgs {
+    /// Update id
+    #[arg(value_name = "ID", value_parser = update_id)]
+    pub id: UpdateId,
+}
+
+/// Prints the report of an update.
+pub async fn run(args: ReportArgs, config: &Config, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
+    execute(args, &ClusterPolls { config, clients: None, clock }, log).await
+}
+
+pub(crate) async fn execute(args: ReportArgs, polls: &ClusterPolls<'_>, log: &dyn EventLog) -> Result<Exit, Failure> {
+    let ClusterPolls { config, clock, .. } = *polls;
+    if std::io::stdout().is_terminal() {
+        let text = format!("the report is an HTML file; redirect it: esdb-rollout report {} > update.html", args.id);
+        return Err(Failure::usage(text));
+    }
+    let observed = observe(log, clock, config, args.id).await?;
+    let poll = polls.during(&observed.tracked).await;
+    ignore_broken_pipe(print(&render(
+        &observed.tracked.account_with(&observed.heard, poll.as_ref(), clock),
+        &observed.tracked.history,
+        clock.wall(),
+        Some(&TimeZone::system()),
+    )))?;
+    observed.require_leader()?;
+    Ok(Exit::Completed)
+}

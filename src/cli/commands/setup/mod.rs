@@ -1,0 +1,168 @@
+//! `setup`: discovers a cluster from one address and writes its configuration. It only reads from the cluster and EC2.
+
+mod files;
+mod instances;
+mod nodes;
+mod prompt;
+mod store;
+mod target;
+mod voters;
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+use clap::{Args, ValueHint};
+
+use self::files::Destination;
+use self::instances::Instances;
+use self::nodes::Nodes;
+use self::store::GivenStore;
+use self::target::GivenCluster;
+use crate::cli::failure::{Failure, ignore_broken_pipe};
+use crate::cli::queries::{first_write, read_all};
+use crate::cli::{Global, note, print, wire};
+use crate::config::{DEFAULT_FILE, Overrides, Settings};
+use crate::domain::ids::ClusterName;
+use crate::exit::Exit;
+use crate::views::{columns, plain, quoted};
+
+/// The cluster's name if its instances suggest none.
+const DEFAULT_NAME: &str = "main";
+
+/// Options of `setup`.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Finds the cluster's members, voters, TLS setting and server versions, and matches each node to its EC2 instance. AWS
+credentials come from the usual places: environment variables, AWS_PROFILE, SSO or an instance role. Nothing is changed
+in the cluster or in AWS.
+
+Writes ./esdb-rollout.toml, or the file named by --config, and never overwrites a file. A password is saved next to it,
+in a file of mode 0600.
+
+Asks for a CA, a user, the number of voters or a region if it needs one. Without a terminal, it exits and names the
+option to add. A password is sent only over TLS. A certificate must cover the node's address, or the name in ADDRESS if
+that has only one host.
+
+The cluster becomes its own event store, unless --store names another. tlsVerifyCert=false never applies to anything but
+the event store.
+
+Exit codes:
+  0 written                         2 invalid or missing input, or file exists
+  1 other error                     9 cluster or AWS unreachable
+
+Examples:
+  esdb-rollout setup node1.example.com:2113
+  esdb-rollout setup 'esdb+discover://db.example.com:2113?tls=true'
+  esdb-rollout setup 10.0.1.11 --ca-file ca.pem --credentials-file ops.cred \\
+      --region eu-west-1 --cluster prod")]
+pub(crate) struct SetupArgs {
+    /// Address of a node (HOST or HOST:PORT), or the connection string that your applications use
+    #[arg(value_name = "ADDRESS", value_hint = ValueHint::Hostname)]
+    address: String,
+    /// Name for the cluster. If a worker already manages it, use the same name [default: from the instances' tags]
+    #[arg(long, value_name = "NAME", value_parser = cluster_name)]
+    cluster: Option<ClusterName>,
+    /// PEM file of the CA that signed the nodes' certificates [default: the system's CAs]
+    #[arg(long, value_name = "FILE")]
+    ca_file: Option<PathBuf>,
+    /// File with `user:password` of a user in $ops or $admins
+    #[arg(long, value_name = "FILE")]
+    credentials_file: Option<PathBuf>,
+    /// The servers' ClusterSize, if they do not report it
+    #[arg(long, value_name = "N")]
+    voters: Option<u32>,
+    /// AWS region of the instances [default: from the nodes' host names, AWS_REGION or the profile]
+    #[arg(long, value_name = "REGION")]
+    region: Option<String>,
+    /// AWS profile to use, and to record in the configuration
+    #[arg(long, value_name = "NAME")]
+    profile: Option<String>,
+    /// IAM role to assume, for a cluster in another account
+    #[arg(long, value_name = "ARN")]
+    role_arn: Option<String>,
+}
+
+fn cluster_name(text: &str) -> Result<ClusterName, String> {
+    let name = text.trim();
+    let is_valid = !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c));
+    is_valid.then(|| name.into()).ok_or_else(|| "expected letters, digits, - and _, such as prod".to_owned())
+}
+
+/// Discovers the cluster and writes its configuration.
+pub(crate) async fn run(args: &SetupArgs, global: &Global) -> Result<Exit, Failure> {
+    let file = global.config.clone().unwrap_or_else(|| DEFAULT_FILE.into());
+    let destination = Destination::new(file.clone())?;
+    let (cluster, given_store) = (GivenCluster::of(args)?, GivenStore::of(global)?);
+    let mut nodes = nodes::discover(&cluster, args.voters).await?;
+    let store = store::choose(given_store, &cluster, &nodes).await?;
+    let instances = instances::discover(args, &nodes).await?;
+    nodes.members.leave_out(&instances.stale);
+    let name = args.cluster.clone().unwrap_or_else(|| suggested_name(&instances));
+    let written = destination.write(&name, &nodes, &store, &instances)?;
+
+    let tls = if nodes.tls { "TLS" } else { "no TLS" };
+    let account = instances.account.as_ref().map(|id| format!(", AWS account {id}")).unwrap_or_default();
+    let heading = format!("Cluster {name} in {} (voters: {}, {tls}){account}", instances.region, nodes.voters);
+    ignore_broken_pipe(print(&format!("{}\n\n{}", plain(&heading), table(&nodes, &instances))))?;
+    for warning in nodes.warnings.iter().chain(&store.warnings).chain(&instances.warnings) {
+        note(&plain(&format!("warning: {warning}")));
+    }
+    for entry in &instances.stale {
+        note(&plain(&format!("note: {}", entry.note())));
+    }
+    for group in instances.groups() {
+        note(&plain(&format!(
+            "warning: updates are refused for members of Auto Scaling group {group}; to allow them, uncomment \
+             `auto_scaling_groups` in the configuration (docs/aws.md)"
+        )));
+    }
+    check_store(file, store.tls).await;
+    let written: Vec<String> = written.iter().map(|path| path.display().to_string()).collect();
+    let option = |path: &PathBuf| format!(" --config {}", quoted(&path.to_string_lossy()));
+    let config = global.config.as_ref().map(option).unwrap_or_default();
+    note(&format!(
+        "\nWrote {}. Next, check your permissions and preview an update:\n  esdb-rollout{config} doctor\n  \
+         esdb-rollout{config} plan --target-type TYPE",
+        written.join(" and ")
+    ));
+    Ok(Exit::Completed)
+}
+
+/// Reports what to settle before the first write, with the written configuration. Any other problem is left to `doctor`.
+async fn check_store(file: PathBuf, has_tls: bool) {
+    let Ok(settings) = Settings::load(&Overrides { file: Some(file), ..Overrides::default() }) else { return };
+    let Ok(log) = wire::store(&settings.config, "esdb-rollout setup") else { return };
+    // An event store without TLS has no users, and therefore no permissions.
+    if has_tls {
+        read_all::warning(&settings.config, &log).await.iter().for_each(|warning| note(warning));
+    }
+    first_write::announce(&settings, &log).await;
+}
+
+/// Derives a name that is the same for everyone who sets up this cluster, because its updates are stored by name.
+fn suggested_name(instances: &Instances) -> ClusterName {
+    let shared_tag = |key: &str, shorten: fn(&str) -> &str| {
+        let tags = instances.matched.values().map(|member| member.instance.details.tags.get(key));
+        let values: BTreeSet<Option<&str>> = tags.map(|value| value.map(|value| shorten(value))).collect();
+        values.first().copied().flatten().filter(|_| values.len() == 1).and_then(|value| cluster_name(value).ok())
+    };
+    let from_names = || shared_tag("Name", |name| name.trim_end_matches(|c: char| !c.is_ascii_alphabetic()));
+    shared_tag("Cluster", str::trim).or_else(from_names).unwrap_or_else(|| DEFAULT_NAME.into())
+}
+
+fn table(nodes: &Nodes, instances: &Instances) -> String {
+    let mut rows = vec![["NODE", "ADDRESS", "STATE", "VERSION", "INSTANCE", "TYPE"].map(String::from).to_vec()];
+    for member in nodes.members.all() {
+        let matched = instances.matched.iter().find(|(_, matched)| matched.address == member.address);
+        let or_dash = |cell: Option<String>| cell.unwrap_or_else(|| "-".to_owned());
+        rows.push(vec![
+            or_dash(matched.map(|(name, _)| name.to_string())),
+            member.address.to_string(),
+            if member.is_alive { member.state.to_string() } else { "down".to_owned() },
+            or_dash(member.version.clone()),
+            or_dash(matched.map(|(_, matched)| matched.instance.id.to_string())),
+            or_dash(matched.map(|(_, matched)| matched.instance.instance_type.to_string())),
+        ]);
+    }
+    columns(&rows)
+}

@@ -1,0 +1,294 @@
+//! `sim`: serves a simulated cluster and EC2 until it is interrupted.
+
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+use tokio::signal::unix::{SignalKind, signal};
+
+use crate::cli::commands::rehearse::{GroupArgs, current_fault_names, fault_names, faults, fresh_seed};
+pub use crate::cli::compat::entry_points::{run_sim as run, run_sim_with as run_with};
+use crate::cli::failure::Failure;
+use crate::cli::{note, print};
+use crate::domain::ids::{Address, InstanceType};
+use crate::domain::inspection::ScheduledEvent;
+use crate::ec2::{AwsConfig, Ec2Fleet};
+use crate::exit::Exit;
+use crate::ports::{Clock, SystemClock};
+use crate::rehearsal::{
+    CLUSTER, Ec2Of, Folder, NODE_PORT, REGION, Secrets, Stage, StageError, VERSION, WORKER, Wishes,
+};
+use crate::sim::wire::Hardening;
+use crate::views::quoted;
+
+// The released name.
+#[doc(hidden)]
+pub use self::AddedSimArgs as AddedArgs;
+
+/// How far ahead a simulated instance retirement is scheduled.
+const RETIREMENT_NOTICE: Duration = Duration::from_secs(7 * 24 * 3600);
+
+/// Options of `sim`.
+#[derive(Args, Debug)]
+#[command(after_help = after_help())]
+pub struct SimArgs {
+    /// Seed for the simulator [default: random, and printed]
+    #[arg(long)]
+    pub seed: Option<u64>,
+    /// Speed-up of EC2 transitions, boot and catch-up relative to real time
+    #[arg(long, default_value_t = 10.0)]
+    pub speed: f64,
+    /// Number of voting nodes
+    #[arg(long, default_value_t = 3)]
+    pub nodes: usize,
+    /// Number of read-only replicas
+    #[arg(long, default_value_t = 1)]
+    pub replicas: usize,
+    /// EventStoreDB version to simulate
+    #[arg(long, default_value = VERSION)]
+    pub server_version: String,
+    /// IP address of the first node; the other nodes use the following addresses
+    #[arg(long, default_value_t = Ipv4Addr::new(127, 0, 10, 1))]
+    pub base_ip: Ipv4Addr,
+    /// Port of the nodes
+    #[arg(long, default_value_t = NODE_PORT)]
+    pub port: u16,
+    /// IP address of the simulated EC2 endpoint
+    #[arg(long, default_value_t = Ipv4Addr::new(127, 0, 10, 100))]
+    pub ec2_ip: Ipv4Addr,
+    /// Port of the simulated EC2 endpoint
+    #[arg(long, default_value_t = 4566)]
+    pub ec2_port: u16,
+    /// Use an external EC2 emulator (moto, LocalStack); nodes are matched to its instances by IP address
+    #[arg(long, value_name = "URL", conflicts_with_all = ["ec2_ip", "ec2_port"])]
+    pub ec2_endpoint: Option<String>,
+    /// Region of the instances at --ec2-endpoint
+    #[arg(long, value_name = "REGION", default_value = REGION, requires = "ec2_endpoint")]
+    pub ec2_region: String,
+    /// Fault to inject, or `list` to describe them all; repeatable
+    #[arg(long, value_name = "NAME")]
+    pub fault: Vec<String>,
+    /// Instance type that fails to start, for faults that do not specify one
+    #[arg(long, default_value = "m6i.xlarge")]
+    pub target_type: String,
+    /// Also serve streams as JSON over HTTP at /streams/NAME, for curl
+    #[arg(long)]
+    pub enable_atom_pub_over_http: bool,
+    /// Enable TLS with a temporary CA, and create the users admin, ops, worker (in $ops) and app (no groups)
+    #[arg(long)]
+    pub tls: bool,
+    /// Directory for the CA certificate and credentials files [default: temporary, removed on exit]
+    #[arg(long, value_name = "FOLDER", requires = "tls")]
+    pub tls_folder: Option<PathBuf>,
+    /// User in the generated configuration: admin, ops, worker or app
+    #[arg(long, value_name = "USER", default_value = WORKER, requires = "tls", value_parser = tls_user)]
+    pub tls_user: String,
+    /// Also write the generated configuration to this file
+    #[arg(long, value_name = "FILE")]
+    pub write_config: Option<PathBuf>,
+}
+
+/// The node hardening options of `sim`.
+#[derive(Args, Clone, Copy, Debug, Default)]
+pub struct AddedSimArgs {
+    /// Harden the nodes: require authentication for gossip, and disable the admin UI
+    #[arg(long, requires = "tls")]
+    pub hardened: bool,
+}
+
+/// The options of `sim` for the initial state of the instances.
+#[derive(Args, Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct AwsArgs {
+    /// Schedule an EC2 instance retirement, one week ahead, for the node with this number (from 1)
+    #[arg(long, value_name = "NUMBER", conflicts_with = "ec2_endpoint")]
+    pub retire: Option<usize>,
+    /// Simulate a cluster that has just been started [default: the nodes have been up for a month]
+    #[arg(long)]
+    pub just_started: bool,
+    #[command(flatten)]
+    group: GroupArgs,
+}
+
+fn after_help() -> String {
+    format!(
+        "\
+Once the cluster is up, prints a configuration file and environment variables for the other commands, then runs until
+Ctrl-C or SIGTERM. A node refuses connections while its instance is stopped, and keeps its data across restarts. All
+data is discarded on exit.
+
+With --tls, the nodes enforce the permissions of a secure 23.10.5 server: priorities, resignations and statistics need
+$ops or $admins, and reading $all needs $admins unless it is granted to another user. Private keys never leave the
+process, and passwords are generated for each run.
+
+Faults (see `--fault list`): {}.
+
+Examples:
+  esdb-rollout sim --write-config sim.toml
+then, in another terminal:
+  export AWS_ACCESS_KEY_ID=simulated AWS_SECRET_ACCESS_KEY=simulated
+  esdb-rollout --config sim.toml init
+  esdb-rollout --config sim.toml worker
+and in a third:
+  esdb-rollout --config sim.toml start --target-type m6i.xlarge --wait
+With TLS, and a worker with minimal permissions:
+  esdb-rollout sim --tls --tls-folder sim-tls --write-config sim.toml
+  esdb-rollout --config sim.toml init --worker-user worker \\
+    --credentials-file sim-tls/sim-admin.cred",
+        fault_names()
+    )
+}
+
+/// Serves a simulated cluster until SIGTERM or SIGINT.
+pub(crate) async fn execute(args: &SimArgs, added: AddedSimArgs, aws: AwsArgs) -> Result<Exit, Failure> {
+    if args.fault.iter().any(|name| name == "list") {
+        print(&faults())?;
+        return Ok(Exit::Completed);
+    }
+    if aws.group.auto_scaling_group && args.ec2_endpoint.is_some() {
+        let remedy = "create the group in the emulator at --ec2-endpoint instead";
+        return Err(Failure::usage(format!("--auto-scaling-group needs the built-in EC2; {remedy}")));
+    }
+    let listen =
+        |kind| signal(kind).map_err(|e| Failure::other(anyhow::Error::new(e).context("cannot listen for signals")));
+    let (mut interrupt, mut terminate) = (listen(SignalKind::interrupt())?, listen(SignalKind::terminate())?);
+    let wishes = Wishes {
+        seed: args.seed.unwrap_or_else(fresh_seed),
+        speed: args.speed,
+        voters: args.nodes,
+        replicas: args.replicas,
+        version: args.server_version.clone(),
+        target_type: InstanceType::from(args.target_type.trim().to_lowercase().as_str()),
+        fallback_types: Vec::new(),
+        faults: current_fault_names(&args.fault),
+        tls: args.tls.then(|| args.tls_folder.clone().map_or(Folder::Temporary, Folder::Named)),
+        atom_pub: args.enable_atom_pub_over_http,
+    };
+    let addresses = addresses(args.base_ip, args.port, args.nodes.saturating_add(args.replicas))?;
+    let ec2 = match &args.ec2_endpoint {
+        None => Ec2Of::World(Some(SocketAddr::from((args.ec2_ip, args.ec2_port)))),
+        Some(url) => external_ec2(url, &args.ec2_region).await?,
+    };
+    let hardening =
+        Hardening { gossip_for_users_alone: added.hardened, no_admin_page: added.hardened, no_gossip_on_http: false };
+    let stage = Stage::open_hardened_at(&wishes, addresses, ec2, hardening).await.map_err(|error| match error {
+        StageError::Wish(error) => Failure::usage(error),
+        StageError::Instances(text) => Failure::usage(text),
+        StageError::Ec2(error) => Failure::unreachable(error).during("describing the instances at --ec2-endpoint"),
+        other @ StageError::Serve(_) => Failure::other(other),
+    })?;
+    if aws.just_started {
+        stage.world.with(|world| world.has_run_for(Duration::ZERO));
+    }
+    if aws.group.auto_scaling_group {
+        stage.add_auto_scaling_group();
+    }
+    if let Some(number) = aws.retire {
+        retire(&stage, number)?;
+    }
+    let config = stage.config_file(&args.tls_user);
+    if let Some(path) = &args.write_config {
+        std::fs::write(path, &config).map_err(|e| {
+            Failure::other(
+                anyhow::Error::new(e).context(format!("cannot write the configuration to {}", path.display())),
+            )
+        })?;
+    }
+    print(&startup_message(&stage, &wishes, &config))?;
+    tokio::select! {
+        _ = interrupt.recv() => {}
+        _ = terminate.recv() => {}
+    }
+    note("stopping the simulated cluster");
+    stage.close().await;
+    Ok(Exit::Completed)
+}
+
+/// Schedules an instance retirement for the node with this one-based number.
+fn retire(stage: &Stage, number: usize) -> Result<(), Failure> {
+    let event = ScheduledEvent {
+        code: "instance-retirement".to_owned(),
+        description: "The instance is running on degraded hardware".to_owned(),
+        not_before: Some(SystemClock::start().wall() + RETIREMENT_NOTICE),
+    };
+    stage.world.with(|world| {
+        let count = world.node_count();
+        let instance = number.checked_sub(1).and_then(|n| world.facts_mut().instances.get_mut(n));
+        let instance = instance.ok_or_else(|| {
+            Failure::usage(format!("--retire: there is no node {number}; specify a number from 1 to {count}"))
+        })?;
+        instance.events.push(event);
+        Ok(())
+    })
+}
+
+/// Connects to an external EC2 emulator.
+async fn external_ec2(url: &str, region: &str) -> Result<Ec2Of, Failure> {
+    let config = AwsConfig { region: Some(region.to_owned()), endpoint: Some(url.to_owned()), ..AwsConfig::default() };
+    let fleet = Ec2Fleet::connect(config).await.map_err(Failure::usage)?;
+    Ok(Ec2Of::Foreign { fleet: Box::new(fleet), region: region.to_owned(), url: url.to_owned() })
+}
+
+/// Validates the value of `--tls-user`.
+fn tls_user(name: &str) -> Result<String, String> {
+    if Secrets::has_user(name) {
+        Ok(name.to_owned())
+    } else {
+        Err("expected one of admin, ops, worker, app".to_owned())
+    }
+}
+
+/// Returns `count` consecutive addresses, starting at `first`.
+fn addresses(first: Ipv4Addr, port: u16, count: usize) -> Result<Vec<Address>, Failure> {
+    let nth = |n: usize| {
+        let ip = u32::try_from(n).ok().and_then(|n| first.to_bits().checked_add(n)).map(Ipv4Addr::from_bits)?;
+        Some(Address::new(ip.to_string(), port))
+    };
+    let too_many =
+        || Failure::usage(format!("--base-ip: fewer than {count} addresses follow {first}; choose a lower one"));
+    (0..count).map(nth).collect::<Option<Vec<_>>>().ok_or_else(too_many)
+}
+
+fn startup_message(stage: &Stage, wishes: &Wishes, config: &str) -> String {
+    let Wishes { seed, speed, voters, replicas, .. } = wishes;
+    let environment: Vec<String> =
+        stage.environment().iter().map(|(name, value)| format!("# export {name}={}", quoted(value))).collect();
+    let secure = stage.secrets().map_or_else(String::new, |secrets| {
+        let users: Vec<&str> = secrets.users().collect();
+        let folder = secrets.folder().display();
+        let lifetime = if secrets.is_temporary() { " (removed on exit)" } else { "" };
+        format!(
+            "# TLS is enabled, with the users {}. Their files are in {folder}{lifetime}. Run once, as admin:\n\
+             #   esdb-rollout init --worker-user {WORKER} --credentials-file {}\n",
+            users.join(", "),
+            quoted(&secrets.credentials_file("admin").to_string_lossy())
+        )
+    });
+    format!(
+        "# A simulated cluster `{CLUSTER}`: {voters} voting and {replicas} read-only nodes, seed {seed}, speed {speed}.\n# EC2{}:\n{}\n\
+         {secure}\n{config}",
+        if stage.ec2_is_ours() {
+            format!(
+                " runs them on {} and accepts any access key",
+                stage.world.with(|w| w.config().instance_type.clone())
+            )
+        } else {
+            String::new()
+        },
+        environment.join("\n")
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nodes_get_consecutive_addresses() {
+        let found = addresses(Ipv4Addr::new(127, 0, 10, 254), 2113, 3).unwrap();
+        let found: Vec<String> = found.iter().map(ToString::to_string).collect();
+        assert_eq!(found, ["127.0.10.254:2113", "127.0.10.255:2113", "127.0.11.0:2113"]);
+        assert!(addresses(Ipv4Addr::BROADCAST, 2113, 2).is_err());
+    }
+}

@@ -1,0 +1,246 @@
+//! `start`: submits an update request, and reports the worker's response.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use clap::Args;
+
+use crate::aggregate::Spec;
+use crate::app::admissions::{queue_wait, supersede_wait};
+use crate::app::failure::Failure;
+use crate::app::request::Submission;
+use crate::app::start::{await_response, rejection, submit};
+use crate::app::supersede::{is_planned_later, lasting_refusals};
+use crate::app::tracked::Tracked;
+use crate::app::validation::{KnownCommands, validate};
+use crate::app::waiting_requests::is_initialized;
+pub use crate::cli::args::operation::TaskArgs;
+use crate::cli::args::request::{FROM_HELP, RequestArgs};
+use crate::cli::commands::follow::{Follow, follow, show_account};
+use crate::cli::commands::watch::JSON_HELP;
+pub use crate::cli::compat::entry_points::{run_start as run, run_start_with as run_with};
+use crate::cli::failure::ignore_broken_pipe;
+use crate::cli::queries::waiting_requests::unattended;
+use crate::cli::{Output, duration, note, print};
+use crate::config::{Config, Settings};
+use crate::domain::ids::{ClusterName, UpdateId};
+use crate::exit::{self, Exit};
+use crate::ports::{Clock, EventLog};
+use crate::update::event::Reason;
+use crate::views::plain;
+use crate::views::plan::{not_yet, past_start};
+use crate::views::trouble::Heard;
+use crate::views::why::NO_WORKER;
+use crate::worker::{ClusterHandle, frozen};
+
+/// Time to wait for a worker's response. A worker rejects a request immediately if another update is active, but the
+/// preflight checks take a few seconds.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Time to wait for a response before checking whether the request is queued.
+const QUEUE_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Options of `start`.
+#[derive(Args, Debug)]
+#[command(after_help = format!("\
+Run `esdb-rollout plan` with the same options first, to preview the update and run the preflight checks.
+
+This command submits a request and prints the update's id. A worker that has the cluster in its configuration carries
+out the update. Follow it with `watch ID` or --wait. Ctrl-C stops following, but does not stop the update.
+
+Without --wait, the command waits up to 10 s for the worker's response. It exits with code 3 if the worker rejects the
+request, for example because the cluster has another active update.
+
+A cluster runs one update at a time. To replace the active update, use --supersede ID. That update ends first, as with
+`cancel`, and then the new one starts.
+
+With --supersede or --not-before, an unsuitable type or instance is refused at once, if this machine can reach the
+nodes and EC2.
+
+{FROM_HELP}
+
+{JSON_HELP}
+
+{}
+
+Examples:
+  esdb-rollout start --target-type m6i.xlarge --why 'more memory' --wait
+  esdb-rollout start --target-type m7i.large --gates beforeLeader
+  esdb-rollout start --strategy reboot --nodes esdb-2,esdb-3
+  esdb-rollout start --run upgrade --argument version=24.10.14
+  esdb-rollout start --strategy scavenge --throttle 50
+  esdb-rollout start --target-type m7i.large --max-write-gap 5s
+  esdb-rollout start --target-type m7i.large --supersede ID
+  esdb-rollout start --from input.json --wait --timeout 3h --output json", exit::HELP))]
+pub struct StartArgs {
+    /// The request to submit.
+    #[command(flatten)]
+    pub request: RequestArgs,
+    /// Follow the update until it ends, and exit with its exit code
+    #[arg(long)]
+    pub wait: bool,
+    /// With --wait, stop waiting after this duration, such as 90, 15m or 2h
+    #[arg(long, value_name = "DURATION", requires = "wait", value_parser = duration)]
+    pub timeout: Option<Duration>,
+    /// With --wait, keep waiting when the update needs attention, instead of exiting with code 7
+    #[arg(long, requires = "wait")]
+    pub stay: bool,
+    /// Output format: `table` prints the id, and `json` prints the update's status
+    #[arg(long, value_enum, default_value_t)]
+    pub output: Output,
+}
+
+/// Validates and submits the request, then follows it or reports the worker's response. `connect` gives access to
+/// the cluster, which only a superseding or scheduled request needs.
+pub(crate) async fn execute<Access: Future<Output = Result<(ClusterHandle, Arc<dyn Clock>), String>>>(
+    args: StartArgs,
+    operation: &TaskArgs,
+    settings: &Settings,
+    connect: impl FnOnce(ClusterName) -> Access,
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+) -> Result<Exit, Failure> {
+    let config = &settings.config;
+    let (mut submission, spec) = operation.request(&args.request, config)?;
+    let commands = KnownCommands::of_client(settings);
+    commands.narrow_waivers(&mut submission);
+    refuse_if_invalid(&submission, &spec, &commands, log, clock).await?;
+    let cluster = submission.request.cluster.clone();
+    if is_planned_later(&submission.request, clock) {
+        let risk = match submission.request.supersedes {
+            Some(old) => format!("update {old} ends even if it is rejected"),
+            None => "it may be rejected at its start time, so run `plan` with the same options".to_owned(),
+        };
+        let checked = match connect(cluster.clone()).await {
+            Ok((handle, clock)) => lasting_refusals(&submission, &spec, &commands, &handle, log, &clock).await,
+            Err(error) => Err(error),
+        };
+        match checked {
+            Ok(reasons) => refuse(&reasons)?,
+            Err(error) => note(&plain(&format!("the request was not checked against the cluster ({error}); {risk}"))),
+        }
+    }
+    if !config.clusters.is_empty() && !config.clusters.contains_key(&cluster) {
+        let known: Vec<&str> = config.clusters.keys().map(ClusterName::as_str).collect();
+        note(&format!(
+            "cluster {cluster} is not in this configuration (configured: {}); the update starts only if a worker has \
+             that cluster in its configuration",
+            known.join(", ")
+        ));
+        if let Some(reason) = unattended(log, clock, &cluster).await {
+            note(&format!("{}; {}", reason.found, reason.remedy));
+        }
+    }
+    let initialized = is_initialized(log, note).await;
+    past_start(&submission.request, clock.wall()).iter().for_each(|check| note(&format!("warning: {}", check.found)));
+    let later = not_yet(&submission.request, clock.wall());
+    let update = submit(&submission, &spec, log, clock).await?;
+    if args.output == Output::Table {
+        ignore_broken_pipe(print(&update.to_string()))?;
+    }
+    if let Some(when) = later {
+        note(&when);
+    }
+    if let Ok(Some(freeze)) = frozen(log, &cluster, clock.wall()).await {
+        note(&plain(&format!("no node will be updated yet: {}", freeze.told(&cluster, clock.wall()))));
+    }
+    if args.wait {
+        let StartArgs { timeout, stay, output, .. } = args;
+        return follow(log, clock, Follow { update, timeout, stay, output, events_are_data: false }).await;
+    }
+    let response = if initialized {
+        report_response(log, clock, config, update).await
+    } else {
+        note(&format!("update requested. Follow it with: esdb-rollout watch {update}"));
+        Ok(())
+    };
+    if args.output == Output::Json {
+        let account = Tracked::read(log, clock, update).await?.account(&Heard::default(), clock);
+        ignore_broken_pipe(show_account(&account, Output::Json))?;
+    }
+    response.map(|()| Exit::Completed)
+}
+
+/// The hint to show when no worker has responded to a request or command.
+pub(crate) fn without_a_worker(update: UpdateId) -> String {
+    format!("Without a standing worker, run it with: esdb-rollout apply --update {update}")
+}
+
+/// Fails if a worker would reject the request. Only the checks that need no observation of the cluster are run.
+pub(crate) async fn refuse_if_invalid(
+    submission: &Submission,
+    spec: &Spec,
+    commands: &KnownCommands,
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+) -> Result<(), Failure> {
+    refuse(&validate(submission, spec, commands, log, clock).await)
+}
+
+fn refuse(reasons: &[Reason]) -> Result<(), Failure> {
+    let reasons: Vec<String> = reasons.iter().map(ToString::to_string).collect();
+    if reasons.is_empty() { Ok(()) } else { Err(Failure::refused(reasons.join("\n")).during("nothing was started")) }
+}
+
+/// Waits for the worker's response to a request, and prints it with the command to run next.
+///
+/// # Errors
+/// The request was rejected.
+pub(crate) async fn report_response(
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+    config: &Config,
+    update: UpdateId,
+) -> Result<(), Failure> {
+    let follow = format!("Follow it with: esdb-rollout watch {update}");
+    let mut remaining = RESPONSE_TIMEOUT;
+    let (tracked, wait_reason) = loop {
+        // A queued request gets no response. The reason for the wait is in other streams.
+        let timeout = remaining.min(QUEUE_CHECK_INTERVAL);
+        remaining -= timeout;
+        let tracked = match await_response(log, clock, update, timeout).await {
+            Ok(tracked) => tracked,
+            Err(_) if !remaining.is_zero() => continue,
+            Err(error) => {
+                note(&format!("update requested, but cannot check whether a worker picked it up: {error}. {follow}"));
+                return Ok(());
+            }
+        };
+        let wait_reason = async {
+            match queue_wait(log, clock, config, update, tracked.state(), note).await? {
+                None => supersede_wait(log, clock, update, tracked.state()).await,
+                found => Ok(found),
+            }
+        };
+        // The request is stored, so a failure to read other streams is not an error.
+        let wait_reason = wait_reason.await.unwrap_or_else(|error| {
+            tracing::debug!(%error, "cannot determine what the update is waiting for");
+            None
+        });
+        let wait_reason = wait_reason.filter(|why| why.code != NO_WORKER);
+        if remaining.is_zero()
+            || wait_reason.is_some()
+            || tracked.state().plan.is_some()
+            || tracked.state().end.is_some()
+        {
+            break (tracked, wait_reason);
+        }
+    };
+    if let Some(reasons) = rejection(tracked.state()) {
+        let reasons: Vec<String> = reasons.iter().map(ToString::to_string).collect();
+        return Err(Failure::refused(reasons.join("\n")).during(format!("update {update} was rejected")));
+    }
+    let started = tracked.state().plan.is_some();
+    let overview = tracked.account(&Default::default(), clock).progress;
+    let state = overview.state().word();
+    let wait_reason = wait_reason.or(overview.progress.waiting).filter(|_| !started).map(|why| plain(&why.progress()));
+    note(&match (&tracked.state().holder, wait_reason) {
+        (Some(holder), None) => format!("worker {} picked up the update. {follow}", holder.worker),
+        (Some(holder), Some(wait_reason)) => {
+            format!("worker {} picked up the update, which is {state}: {wait_reason}. {follow}", holder.worker)
+        }
+        (None, Some(wait_reason)) => format!("update requested and {state}: {wait_reason}. {follow}"),
+        (None, None) => format!("update requested. {follow}\n{}", without_a_worker(update)),
+    });
+    Ok(())
+}

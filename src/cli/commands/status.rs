@@ -1,0 +1,307 @@
+//! `status`: prints the state of a cluster as it is now, and then the status of an update.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use clap::{Args, ValueEnum};
+
+use crate::aggregate::History;
+use crate::app::admissions::{admissions_without_leader, recent_admissions};
+use crate::app::tracked::Tracked;
+use crate::app::unfinished::latest_planned_update;
+use crate::app::waiting_requests::{queued_notices, unassigned_requests};
+use crate::cli::commands::follow::show_account;
+use crate::cli::commands::freeze::ActiveFreezes;
+use crate::cli::commands::watch::JSON_HELP;
+use crate::cli::failure::{Failure, ignore_broken_pipe};
+use crate::cli::named::default_update;
+use crate::cli::queries::cluster_polls::{ClusterClients, ClusterPolls};
+use crate::cli::queries::heard::{ObservedUpdate, observe, of_worker, scheduled_events};
+use crate::cli::{Output, cluster_or_only, note, print, update_id};
+use crate::config::Config;
+use crate::domain::ids::{ClusterName, UpdateId};
+use crate::exit::{self, Exit};
+use crate::ports::{Clock, EventLog};
+use crate::update::state::FROZEN;
+use crate::views::article::status_document;
+use crate::views::notice::Notice;
+use crate::views::status::Status;
+use crate::views::trouble::Account;
+
+/// If the event store has not responded by then, the cluster's state is shown in advance.
+const SLOW_STORE: Duration = Duration::from_secs(1);
+
+/// The output format of `status`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
+pub enum StatusOutput {
+    /// Human-readable text.
+    #[default]
+    Table,
+    /// JSON, one object on one line.
+    Json,
+    /// The status document from the article named below.
+    Article,
+}
+
+/// Options of `status`.
+#[derive(Args, Debug)]
+#[command(after_help = format!("\
+The first lines show the cluster as it is now, and the next command. They come from the nodes, and from EC2 if a node is
+silent or has no name yet. Requests that wait for a worker are listed unless you give an ID.
+
+{JSON_HELP}
+While the cluster is frozen, the object also has frozen {{until, by, why}}.
+
+--output article prints the status document from the article \"Scaling up/down EventStoreDB without downtime\", with the
+same fields. UpdateStrategy names the actual operation. Run, Scavenge, HoldCapacity and Probe are added if the update
+uses them, so that `start --from` continues the same operation.
+
+With --exit-code, the exit code is 1 while the update is running, and otherwise the update's own code.
+
+{}
+
+Examples:
+  esdb-rollout status ID
+  esdb-rollout status --cluster prod --output json", exit::HELP))]
+pub struct StatusArgs {
+    /// Update id [default: the cluster's active or latest update]
+    #[arg(value_name = "ID", value_parser = update_id, conflicts_with = "cluster")]
+    pub id: Option<UpdateId>,
+    /// Cluster to show [default: the only configured cluster]
+    #[arg(long, value_name = "NAME")]
+    pub cluster: Option<String>,
+    /// Output format
+    #[arg(long, value_enum, default_value_t)]
+    pub output: StatusOutput,
+    /// Exit with the update's exit code
+    #[arg(long)]
+    pub exit_code: bool,
+}
+
+/// Prints the status of an update, from the event store alone.
+pub async fn run(args: StatusArgs, config: &Config, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
+    execute(args, config, None, log, clock).await
+}
+
+pub(crate) async fn execute(
+    args: StatusArgs,
+    config: &Config,
+    clients: Option<&dyn ClusterClients>,
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+) -> Result<Exit, Failure> {
+    let clients = if args.output == StatusOutput::Article { None } else { clients };
+    let polls = ClusterPolls { config, clients, clock };
+    let sources = Sources { config, polls, log, clock, output: args.output, has_an_update: AtomicBool::default() };
+    let named = cluster_or_only(args.cluster.as_deref(), config);
+    let (named, selection) = match args.id {
+        Some(id) => (named.ok(), Selection::Id(id)),
+        None => named.map(|name| (Some(name.clone()), Selection::DefaultOf(name)))?,
+    };
+    let mut queued = Vec::new();
+    let read = tokio::select! {
+        read = sources.read(&selection, &mut queued) => read,
+        never = sources.show_in_advance(named.as_ref()) => match never {},
+    };
+    let Shown { observed, mut account, freezes, scheduled } = match read {
+        Ok(Found::Update(shown)) => *shown,
+        Ok(Found::Nothing(cluster)) => return sources.show_without_update(cluster, args.output).await,
+        Err(failure) => {
+            // An unknown id says nothing about which cluster was meant.
+            let name = named.filter(|_| args.id.is_none() || failure.exit() == Exit::Unreachable);
+            if let Some(text) = sources.cluster_text(name.as_ref(), args.output).await? {
+                // With an id, stdout has that update or nothing.
+                if args.id.is_none() { ignore_broken_pipe(print(&text))? } else { note(text.trim_end()) }
+            }
+            return Err(failure);
+        }
+    };
+    let state = observed.tracked.state();
+    account.status.add(queued);
+    match args.output {
+        StatusOutput::Table => {
+            ignore_broken_pipe(show_account(&account, Output::Table))?;
+            // If the freeze is blocking the update, the status already shows the freeze as the reason for waiting.
+            if account.progress.waiting.as_ref().is_none_or(|why| why.code != FROZEN) {
+                for line in freezes.lines(clock.wall()) {
+                    ignore_broken_pipe(print(&line))?;
+                }
+            }
+            scheduled.iter().for_each(|line| note(line));
+        }
+        StatusOutput::Json => ignore_broken_pipe(print(&freezes.status_json(&account)?))?,
+        StatusOutput::Article => {
+            let document = status_document(&observed.tracked.history, clock.wall());
+            ignore_broken_pipe(print(&serde_json::to_string_pretty(&document).map_err(Failure::other)?))?;
+        }
+    }
+    observed.require_leader()?;
+    Ok(if args.exit_code { Exit::of(state).unwrap_or(Exit::Other) } else { Exit::Completed })
+}
+
+/// Which update to show.
+enum Selection {
+    Id(UpdateId),
+    DefaultOf(ClusterName),
+}
+
+enum Found<'a> {
+    Update(Box<Shown>),
+    /// This cluster has no update.
+    Nothing(&'a ClusterName),
+}
+
+/// An update, and everything that is shown with it.
+struct Shown {
+    observed: ObservedUpdate,
+    account: Account,
+    freezes: ActiveFreezes,
+    scheduled: Vec<String>,
+}
+
+struct Sources<'a> {
+    config: &'a Config,
+    polls: ClusterPolls<'a>,
+    log: &'a dyn EventLog,
+    clock: &'a dyn Clock,
+    output: StatusOutput,
+    /// Whether the event store has returned an update.
+    has_an_update: AtomicBool,
+}
+
+impl Sources<'_> {
+    /// Reads the update, and adds the notices about the cluster's waiting requests to `queued`.
+    async fn read<'s>(&self, selection: &'s Selection, queued: &mut Vec<Notice>) -> Result<Found<'s>, Failure> {
+        let Self { log, clock, .. } = *self;
+        let cluster = match selection {
+            Selection::Id(id) => return self.read_update(*id, false).await.map(Found::Update),
+            Selection::DefaultOf(cluster) => cluster,
+        };
+        // The search needs a second connection, so the likely update is read meanwhile.
+        let likely = async {
+            let admitted = recent_admissions(log, cluster, 1).await.ok()?;
+            let update = admitted.active.or(admitted.ever.last().copied())?;
+            Some((self.read_update(update, true).await.ok()?, admitted))
+        };
+        let waiting = async {
+            let unassigned = unassigned_requests(log, clock, std::slice::from_ref(cluster), note).await;
+            // A worker may have admitted a request during the search.
+            let last = if unassigned.is_ok() { log.read_last(&cluster.admission_stream()).await.ok() } else { None };
+            (unassigned, last.flatten().map(|event| event.revision))
+        };
+        let ((unassigned, last_admission), likely) = tokio::join!(waiting, likely);
+        queued.extend(unassigned.iter().flat_map(|unassigned| queued_notices(unassigned, clock)));
+        if let Some((shown, admitted)) = likely.filter(|_| unassigned.is_ok())
+            && (admitted.active.is_some() || queued.is_empty() && last_admission == admitted.last)
+        {
+            return Ok(Found::Update(shown));
+        }
+        let search = async { default_update(cluster, &unassigned?, log).await };
+        let update = match search.await {
+            Err(failure) if failure.exit() == Exit::Unreachable => {
+                let admissions = admissions_without_leader(log, cluster).await;
+                Some(admissions.active.or(admissions.ever.last().copied()).ok_or(failure)?)
+            }
+            result => result?,
+        };
+        let Some(update) = update else { return Ok(Found::Nothing(cluster)) };
+        self.read_update(update, false).await.map(Found::Update)
+    }
+
+    async fn read_update(&self, update: UpdateId, is_latest: bool) -> Result<Box<Shown>, Failure> {
+        let Self { config, log, clock, output, .. } = *self;
+        let observed = ObservedUpdate { is_latest, ..observe(log, clock, config, update).await? };
+        self.has_an_update.store(true, Ordering::Relaxed);
+        // The cluster's other streams can be read only from a leader.
+        let request = observed.tracked.state().request.as_ref().filter(|_| observed.is_led());
+        let cluster = request.map(|request| &request.cluster);
+        let (account, freezes, scheduled) = tokio::join!(
+            self.account(&observed),
+            ActiveFreezes::read(cluster.filter(|_| output != StatusOutput::Article), log, clock),
+            scheduled_events(log, clock, cluster.filter(|_| output == StatusOutput::Table))
+        );
+        Ok(Box::new(Shown { observed, account, freezes, scheduled }))
+    }
+
+    /// Having no update is an error only for a cluster that cannot be shown, whose name may be wrong.
+    async fn show_without_update(&self, cluster: &ClusterName, output: StatusOutput) -> Result<Exit, Failure> {
+        const START: &str = "`esdb-rollout apply` (or `start`, if a standing worker runs)";
+        ActiveFreezes::read([cluster], self.log, self.clock)
+            .await
+            .lines(self.clock.wall())
+            .for_each(|line| note(&line));
+        let Some(text) = self.cluster_text(Some(cluster), output).await? else {
+            return Err(Failure::other(anyhow::anyhow!(
+                "cluster {cluster} has no updates in this event store; check the cluster name and the event store, or \
+                 start an update with {START}"
+            )));
+        };
+        ignore_broken_pipe(print(&text))?;
+        note(&format!("{cluster} has no updates yet; start one with {START}"));
+        Ok(Exit::Other)
+    }
+
+    /// Prints the cluster's headline if it has no leader, because the event store may then take long to respond.
+    async fn show_in_advance(&self, cluster: Option<&ClusterName>) -> std::convert::Infallible {
+        tokio::time::sleep(SLOW_STORE).await;
+        if let Some((name, Ok(mut poller))) = cluster.and_then(|name| Some((name, self.polls.poller(name)?))) {
+            let status =
+                Status::of(name, Some(poller.poll(&[], self.clock).await), &History::default(), self.clock.wall());
+            let is_waiting = !self.has_an_update.load(Ordering::Relaxed);
+            if let Some(headline) = status.headline.filter(|_| is_waiting && status.leader.is_none()) {
+                note(&format!("{headline}; waiting for the event store"));
+            }
+        }
+        std::future::pending().await
+    }
+
+    /// The state of a cluster for which no update can be shown.
+    async fn cluster_text(&self, name: Option<&ClusterName>, output: StatusOutput) -> Result<Option<String>, Failure> {
+        let Some(name) = name else { return Ok(None) };
+        let Some(poll) = self.polls.poll(name, &[]).await else { return Ok(None) };
+        let mut status = Status::of(name, Some(&poll), &History::default(), self.clock.wall());
+        // The seeds alone do not show who the members are.
+        status.members.retain(|_| poll.has_a_response());
+        Ok(Some(match output {
+            StatusOutput::Json => {
+                serde_json::to_string(&ClusterOnly { cluster: name, status }).map_err(Failure::other)?
+            }
+            _ if poll.has_a_response() => format!("{status}{}", status.table()),
+            _ => status.to_string(),
+        }))
+    }
+
+    /// The update's status, after the state of its cluster. Only the cluster's latest plan explains that state.
+    async fn account(&self, observed: &ObservedUpdate) -> Account {
+        let (ObservedUpdate { tracked, heard, .. }, clock) = (observed, self.clock);
+        let request = tracked.state().request.as_ref().filter(|_| self.polls.clients.is_some());
+        let Some(cluster) = request.map(|request| &request.cluster) else { return observed.account(clock) };
+        let Some(latest) = self.other_latest_plan(cluster, observed).await else {
+            return tracked.account_with(heard, self.polls.poll(cluster, tracked.members()).await.as_ref(), clock);
+        };
+        let (poll, heard) =
+            tokio::join!(self.polls.poll(cluster, latest.members()), of_worker(self.log, clock, latest.state()));
+        let mut account = tracked.account_checked_by(&observed.heard, poll.as_ref(), clock);
+        account.set_cluster(latest.account_with(&heard, poll.as_ref(), clock).status);
+        account
+    }
+
+    /// The cluster's latest planned update, unless it is the one that is shown or cannot be read.
+    async fn other_latest_plan(&self, cluster: &ClusterName, shown: &ObservedUpdate) -> Option<Tracked> {
+        let state = shown.tracked.state();
+        if !shown.is_led() || state.plan.is_some() && (state.end.is_none() || shown.is_latest) {
+            return None;
+        }
+        let latest = latest_planned_update(self.log, self.clock, cluster, Some(&shown.tracked)).await;
+        let latest = latest.inspect_err(|error| tracing::debug!(%error, "cannot read the cluster's latest update"));
+        latest.ok()?.filter(|latest| latest.update != shown.tracked.update)
+    }
+}
+
+/// The JSON output if no update can be shown.
+#[derive(serde::Serialize)]
+pub(crate) struct ClusterOnly<'a> {
+    pub cluster: &'a ClusterName,
+    #[serde(flatten)]
+    pub status: Status,
+}

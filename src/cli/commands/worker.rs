@@ -1,0 +1,260 @@
+//! `worker`: runs a worker process, and shuts it down safely on a signal.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use clap::Args;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::watch;
+
+use crate::aggregate::Activity;
+use crate::app::admissions::admissions;
+use crate::cli::commands::init::may_not_read_all;
+pub use crate::cli::compat::entry_points::{run_worker as run, run_worker_with as run_with};
+use crate::cli::failure::Failure;
+use crate::cli::note;
+pub use crate::cli::output::log_format::LogFormat;
+use crate::config::{Config, DEFAULT_MAX_CONCURRENT, default_worker_name};
+use crate::domain::ids::{ClusterName, InstanceId, NodeName, WorkerName};
+use crate::exit::Exit;
+use crate::ports::{Clock, EventLog};
+use crate::update::state::NODE_NOT_REACHED;
+use crate::worker::{Commands, Limits, StartPoint, Stop, Worker, WorkerError, read_history};
+
+/// Options of `worker`.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+The worker executes the updates of every cluster in its configuration until it is stopped. Run two workers, on separate
+machines outside the cluster: if one dies, the other takes over after 20 s.
+
+To stop a worker, send SIGTERM or press Ctrl-C once. It first returns any stopped node to service, and another worker
+then takes over immediately. A second signal exits at once, and leaves that node down until a worker runs again. The
+same happens if the machine shuts down first, so stop the worker before you reboot its machine.
+
+By default, one update runs at a time across all clusters, and the others are queued, oldest first. Raise the overall
+limit with `[store] max_concurrent_updates`, and this worker's limit with --max-concurrent-updates. With
+--stop-after-failures N, no new update starts after N consecutive failures until an update completes or you run
+`esdb-rollout resume --after-failures`. An update that has started always runs to its end.
+
+Logs go to stderr. Use RUST_LOG to filter them.
+
+Examples:
+  esdb-rollout worker --log-format json
+  RUST_LOG=info,esdb_rollout=debug esdb-rollout worker --name blue")]
+pub struct WorkerArgs {
+    /// Unique name of this worker [default: the host name]
+    #[arg(long, env = "ESDB_ROLLOUT_WORKER_NAME")]
+    pub name: Option<String>,
+    /// Maximum number of updates that this worker runs at once
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = at_least_one, env = "ESDB_ROLLOUT_MAX_CONCURRENT_UPDATES")]
+    pub max_concurrent_updates: usize,
+    /// Start no new update after N consecutive failures (1 to 20) [default: no limit]
+    #[arg(long, value_name = "N", value_parser = up_to_twenty)]
+    pub stop_after_failures: Option<usize>,
+    /// EC2 instance that this worker runs on and must never stop; required in a container [default: detected]
+    #[arg(long, value_name = "ID", value_parser = instance_id, env = "ESDB_ROLLOUT_OWN_INSTANCE")]
+    pub own_instance: Option<InstanceId>,
+    /// Run without `init`, and process every request that was ever made in this event store
+    #[arg(long)]
+    pub from_beginning: bool,
+    /// Log format
+    #[arg(long, value_enum, default_value_t)]
+    pub log_format: LogFormat,
+}
+
+impl WorkerArgs {
+    /// Returns the value of `--name`, or else the host name.
+    pub fn worker_name(&self) -> WorkerName {
+        self.name.as_deref().map_or_else(default_worker_name, WorkerName::from)
+    }
+
+    /// Returns the worker's concurrency and failure limits.
+    pub fn limits(&self, config: &Config) -> Limits {
+        Limits {
+            own: self.max_concurrent_updates,
+            fleet: config.store.as_ref().map_or(DEFAULT_MAX_CONCURRENT, |s| s.max_concurrent_updates),
+            failures: self.stop_after_failures,
+        }
+    }
+}
+
+/// The value of `--own-instance` from the environment, for `plan`, which does not have that option.
+#[cfg(all(feature = "esdb", feature = "ec2"))]
+pub(crate) fn own_instance_from_environment() -> Result<Option<InstanceId>, Failure> {
+    let value = std::env::var("ESDB_ROLLOUT_OWN_INSTANCE").unwrap_or_default();
+    let id = Some(crate::config::text::unquoted(&value)).filter(|id| !id.is_empty()).map(instance_id);
+    id.transpose().map_err(|problem| Failure::usage(format!("ESDB_ROLLOUT_OWN_INSTANCE: {problem}")))
+}
+
+/// EC2's ids are lower case. An id in another case would match no node, which would disable the check.
+fn instance_id(text: &str) -> Result<InstanceId, String> {
+    let id = Some(text.trim().to_ascii_lowercase()).filter(|id| id.len() > 2 && id.starts_with("i-"));
+    id.as_deref().map(InstanceId::from).ok_or_else(|| "expected an instance id, such as i-0123456789abcdef0".to_owned())
+}
+
+fn at_least_one(text: &str) -> Result<usize, String> {
+    text.parse().ok().filter(|n| *n > 0).ok_or_else(|| "expected a positive integer".to_owned())
+}
+
+fn up_to_twenty(text: &str) -> Result<usize, String> {
+    at_least_one(text).ok().filter(|n| *n <= 20).ok_or_else(|| "expected an integer from 1 to 20".to_owned())
+}
+
+/// Runs a worker. The first SIGTERM or SIGINT stops it at a safe point, and the second stops it immediately.
+pub(crate) async fn execute(args: &WorkerArgs, worker: Worker, commands: Arc<dyn Commands>) -> Result<Exit, Failure> {
+    let start = if args.from_beginning { StartPoint::CheckpointOrBeginning } else { StartPoint::Checkpoint };
+    let listen =
+        |kind| signal(kind).map_err(|e| Failure::other(anyhow::Error::new(e).context("cannot listen for signals")));
+    let mut terminate = listen(SignalKind::terminate())?;
+    let mut interrupt = listen(SignalKind::interrupt())?;
+    let (stop, stopped) = watch::channel(Stop::No);
+    let shutdown = ShutdownReporter {
+        worker: worker.writer.worker.clone(),
+        clusters: worker.clusters.keys().cloned().collect(),
+        log: worker.log.clone(),
+        clock: worker.clock.clone(),
+    };
+    let mut running = tokio::spawn(worker.run_with(commands, start, stopped));
+    let mut stopping = false;
+    loop {
+        let signalled = tokio::select! {
+            ended = &mut running => {
+                let exit = result(ended)?;
+                tokio::select! {
+                    () = shutdown.warn_of_busy_nodes() => {}
+                    _ = terminate.recv() => {}
+                    _ = interrupt.recv() => {}
+                }
+                return Ok(exit);
+            }
+            _ = terminate.recv() => "SIGTERM",
+            _ = interrupt.recv() => "SIGINT",
+        };
+        if stopping {
+            tracing::warn!(
+                signal = signalled,
+                "second signal received, exiting immediately; a stopped node stays down until a worker runs again"
+            );
+            running.abort();
+            return Ok(Exit::Other);
+        }
+        stopping = true;
+        note(
+            "stopping once every node that this worker stopped is back in service; a second signal exits immediately \
+             and leaves such a node down",
+        );
+        stop.send_replace(Stop::AtSafePoint);
+        tokio::spawn(shutdown.clone().report_own_nodes());
+    }
+}
+
+/// The remedy for an internal error.
+const RESTART_REMEDY: &str = "the worker crashed with an internal error; restart it, and it continues where it stopped";
+
+fn result(ended: Result<Result<(), WorkerError>, tokio::task::JoinError>) -> Result<Exit, Failure> {
+    match ended {
+        Ok(Ok(())) => {
+            tracing::info!("stopped; this worker left no node down");
+            Ok(Exit::Completed)
+        }
+        Ok(Err(error)) => Err(worker_failure(error)),
+        Err(panic) => Err(Failure::other(anyhow::Error::new(panic).context(RESTART_REMEDY))),
+    }
+}
+
+/// Converts the reason why a worker stopped into an exit code and a remedy.
+pub(crate) fn worker_failure(error: WorkerError) -> Failure {
+    match error {
+        WorkerError::Store(_) => {
+            Failure::unreachable(format!("{error}; check the event store and its user's permissions"))
+        }
+        WorkerError::MayNotReadAll(error) => may_not_read_all(error),
+        WorkerError::NoHeartbeat(_) => Failure::unreachable(error),
+        WorkerError::NotInitialised | WorkerError::NamesakeAlive(_) => Failure::usage(error),
+        WorkerError::Died(_) => Failure::other(anyhow::Error::new(error).context(RESTART_REMEDY)),
+    }
+}
+
+/// The timeout for finding busy nodes during shutdown. It allows two event store calls at their slowest.
+const BUSY_NODES_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Finds the nodes that are out of service, for the messages that a worker prints during shutdown.
+#[derive(Clone)]
+struct ShutdownReporter {
+    worker: WorkerName,
+    clusters: Vec<ClusterName>,
+    log: Arc<dyn EventLog>,
+    clock: Arc<dyn Clock>,
+}
+
+/// The current node of an update, while it is out of service or has a task.
+struct BusyNode {
+    cluster: ClusterName,
+    holder: WorkerName,
+    node: NodeName,
+    /// The node's current step, worded to follow "which is" in a message.
+    step: String,
+    /// Whether the node is in service, and continues its task without a worker.
+    in_service: bool,
+}
+
+impl ShutdownReporter {
+    /// Prints the nodes that this worker must return to service before it stops.
+    async fn report_own_nodes(self) {
+        for BusyNode { cluster, holder, node, step, in_service } in self.busy_nodes().await {
+            if holder == self.worker && !in_service {
+                note(&format!(
+                    "waiting for {node} of cluster {cluster}, which is {step}; if this machine shuts down first, the \
+                     next worker must recover the node"
+                ));
+            }
+        }
+    }
+
+    /// Warns about the nodes that are still busy in other workers' updates. If such a worker has died, no worker may be
+    /// left to recover its node once this process exits.
+    async fn warn_of_busy_nodes(&self) {
+        for BusyNode { cluster, holder, node, step, in_service } in self.busy_nodes().await {
+            if in_service {
+                tracing::warn!(%cluster, %node, "the scavenge continues on this node; without a running worker, a pause, cancel or closed maintenance window cannot stop it");
+                continue;
+            }
+            tracing::warn!(
+                %cluster, %node, %step, %holder,
+                "a node is down in another worker's update, and stays down unless a worker is running; check that one is, or start one"
+            );
+        }
+    }
+
+    /// Returns the busy nodes of all clusters. Logs a warning and returns none if the event store fails or times out.
+    async fn busy_nodes(&self) -> Vec<BusyNode> {
+        let lookup = async {
+            let mut found = Vec::new();
+            for cluster in &self.clusters {
+                let Some(id) = admissions(&*self.log, cluster).await?.active else { continue };
+                let history = read_history(&*self.log, id, self.clock.now()).await?;
+                let (update, state) = (history.update(), history.state());
+                let is_only_unreached = state.parked.as_ref().is_some_and(|parked| parked.code == NODE_NOT_REACHED);
+                if let (Some(holder), Some(current)) = (&state.holder, &state.in_hand)
+                    && (Activity::of(current).is_under_way() || update.awaited_restart().is_some())
+                    && !is_only_unreached
+                {
+                    let step = match update.spec().operation.task_name() {
+                        Some(task) if update.task_is_running() => format!("running {task}"),
+                        Some(_) if update.awaited_restart().is_some() => "expected to restart".to_owned(),
+                        _ => current.step.to_string(),
+                    };
+                    let (cluster, holder, node) = (cluster.clone(), holder.worker.clone(), current.node.clone());
+                    found.push(BusyNode { cluster, holder, node, step, in_service: !update.node_is_out_of_service() });
+                }
+            }
+            Ok::<_, Failure>(found)
+        };
+        match tokio::time::timeout(BUSY_NODES_TIMEOUT, lookup).await {
+            Ok(Ok(found)) => return found,
+            Ok(Err(error)) => tracing::warn!(%error, "cannot determine which nodes are down"),
+            Err(_) => tracing::warn!("cannot determine which nodes are down: the event store timed out"),
+        }
+        Vec::new()
+    }
+}

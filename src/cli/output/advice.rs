@@ -1,0 +1,90 @@
+//! Explains why the event store denies a user, and names the command with which an admin fixes it.
+
+use std::path::Path;
+
+use crate::app::access::{Need, Streams, describe};
+use crate::config::{Config, DEFAULT_FILE, Overrides, Settings, without_password};
+use crate::views::{plain, quoted};
+
+/// The permissions that a user lacks.
+pub(crate) struct Denial<'a> {
+    pub user: &'a str,
+    pub needs: Vec<Need>,
+    /// False if the server is known to be older than stream policies.
+    pub supports_policies: bool,
+}
+
+impl Denial<'_> {
+    /// Whether updates cannot run.
+    pub fn blocks_updates(&self) -> bool {
+        self.needs.iter().any(Need::is_essential)
+    }
+
+    /// The needs to report. Metadata is left out while something else blocks updates.
+    fn most_serious(&self) -> Vec<Need> {
+        self.needs.iter().filter(|need| need.is_essential() == self.blocks_updates()).cloned().collect()
+    }
+
+    /// Whether new streams are denied. They have no ACL of their own, so only a default can deny them.
+    fn includes_new_streams(&self) -> bool {
+        self.most_serious().iter().any(|need| matches!(need.streams, Streams::Prefixed(_)))
+    }
+
+    /// Describes what is denied and why. Only admins can read the rules, so both possible causes are named.
+    pub fn cause(&self) -> String {
+        let acl = if self.includes_new_streams() { "the default ACL in $settings" } else { "an ACL" };
+        let policy = if self.supports_policies { " or a stream policy" } else { "" };
+        let effect = if self.blocks_updates() { "updates cannot run" } else { "old heartbeats accumulate" };
+        let denied = describe(&self.most_serious());
+        plain(&format!("user `{}` cannot {denied}, so {effect}: {acl}{policy} denies it", self.user))
+    }
+
+    /// The cause, and how far the command reaches if that can go beyond this program's streams.
+    pub fn summary(&self) -> String {
+        let caveat = " (the default ACL also governs application streams, so preview the fix with --dry-run)";
+        self.cause() + if self.includes_new_streams() { caveat } else { "" }
+    }
+
+    /// The admin's command.
+    pub fn command(&self, config: &Config) -> String {
+        if self.includes_new_streams() { grant_command(self.user, config) } else { init_command(self.user, config) }
+    }
+
+    pub fn remedy(&self, config: &Config) -> String {
+        format!("an admin must run once: {}", self.command(config))
+    }
+
+    /// The summary, followed by the remedy.
+    pub fn explain(&self, config: &Config) -> String {
+        format!("{}; {}", self.summary(), self.remedy(config))
+    }
+}
+
+/// The command that adds a user to the ACLs of single streams, or to the stream policies.
+pub(crate) fn init_command(user: &str, config: &Config) -> String {
+    let separator = if user.starts_with('-') { '=' } else { ' ' };
+    plain(&format!("esdb-rollout init --worker-user{separator}{} {}", quoted(user), options(config)))
+}
+
+/// The command that also adds a user to the default ACL.
+pub(crate) fn grant_command(user: &str, config: &Config) -> String {
+    let (name, options) = (quoted(user), options(config));
+    let arguments = if user.starts_with('-') { format!("{options} -- {name}") } else { format!("{name} {options}") };
+    plain(&format!("esdb-rollout grant {arguments}"))
+}
+
+/// The options with which an admin reaches the same event store as this process.
+fn options(config: &Config) -> String {
+    let mut options = "--credentials-file ADMIN.cred".to_owned();
+    if let Some(file) = config.file.as_deref().filter(|file| *file != Path::new(DEFAULT_FILE)) {
+        options.push_str(&format!(" --config {}", quoted(&file.to_string_lossy())));
+    }
+    let of_file =
+        || Settings::load(&Overrides { file: config.file.clone(), ..Overrides::default() }).ok()?.config.store;
+    if let Some(store) = &config.store
+        && of_file().is_none_or(|of_file| of_file.connection != store.connection)
+    {
+        options.push_str(&format!(" --store {}", quoted(&without_password(&store.connection).replace("…@", ""))));
+    }
+    options
+}

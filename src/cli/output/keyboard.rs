@@ -1,0 +1,105 @@
+//! Questions that only a person at a terminal gets. A script never sees them, and its input never answers them.
+
+use std::fs::File;
+use std::io::{self, ErrorKind, IsTerminal, Read};
+use std::os::unix::fs::OpenOptionsExt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rustix::io::ioctl_fionread;
+use rustix::termios::{LocalModes, OptionalActions, QueueSelector, tcflush, tcgetattr, tcgetpgrp, tcsetattr};
+use tokio::sync::oneshot;
+
+use crate::cli::note;
+use crate::cli::output::console;
+
+/// The time limit of an offer. A shell may hold the rest of a pasted block, which this process cannot detect.
+const OFFER_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The terminal is polled, because a blocking read would outlive its question and consume the next line.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// The longest line that a terminal delivers.
+const MAX_LINE: usize = 4096;
+
+/// The controlling terminal of a command that a person has typed.
+#[derive(Clone)]
+pub(crate) struct Keyboard(Arc<File>);
+
+impl Keyboard {
+    /// Returns `None` in a script, a pipeline, a background job or CI.
+    #[cfg_attr(not(all(feature = "esdb", feature = "ec2")), allow(dead_code, reason = "only the full program asks"))]
+    pub fn detect() -> Option<Self> {
+        let has_terminals = io::stdin().is_terminal() && io::stdout().is_terminal() && io::stderr().is_terminal();
+        if !has_terminals || std::env::var_os("CI").is_some() || !leads_the_foreground() {
+            return None;
+        }
+        // Stdin must stay blocking, because the shell shares it.
+        let opened = File::options().read(true).custom_flags(libc::O_NONBLOCK).open("/dev/tty");
+        opened.inspect_err(|error| tracing::debug!(%error, "cannot open the terminal")).ok().map(Arc::new).map(Self)
+    }
+
+    /// Whether nothing has been typed ahead or pasted. Such input is left for the shell.
+    pub fn is_idle(&self) -> bool {
+        let pending = || {
+            // In canonical mode, an incomplete line is not counted.
+            let original = tcgetattr(&self.0)?;
+            let mut unbuffered = original.clone();
+            unbuffered.local_modes.remove(LocalModes::ICANON);
+            tcsetattr(&self.0, OptionalActions::Now, &unbuffered)?;
+            let bytes = ioctl_fionread(&self.0);
+            tcsetattr(&self.0, OptionalActions::Now, &original).and(bytes)
+        };
+        leads_the_foreground() && ioctl_fionread(&self.0) == Ok(0) && pending() == Ok(0)
+    }
+
+    /// Prints `context` and asks, with a time limit. Prints nothing if input is pending.
+    pub async fn offer(&self, context: &str, question: &str) -> bool {
+        if !self.is_idle() {
+            return false;
+        }
+        note(context);
+        tokio::time::timeout(OFFER_TIMEOUT, self.ask(question)).await.unwrap_or_else(|_| {
+            note(&format!("no answer within {} s", OFFER_TIMEOUT.as_secs()));
+            false
+        })
+    }
+
+    /// Whether the answer is `yes`. Earlier input is discarded. Dropping the future withdraws the question.
+    pub async fn ask(&self, question: &str) -> bool {
+        if !leads_the_foreground() {
+            return false;
+        }
+        let ((discarded, is_shown), terminal) = (oneshot::channel(), self.0.clone());
+        let discard_input = move || _ = discarded.send(tcflush(terminal, QueueSelector::IFlush));
+        let mut prompt = console::Prompt::show(format!("{question} Type `yes` to confirm: "), discard_input);
+        let answer = async {
+            is_shown.await.map_err(io::Error::other)??;
+            self.read_line().await
+        };
+        let line = answer.await.unwrap_or_else(|error| {
+            note(&format!("cannot read the answer: {error}"));
+            String::new()
+        });
+        prompt.is_answered = line.ends_with('\n');
+        prompt.is_answered && line.trim().eq_ignore_ascii_case("yes")
+    }
+
+    /// Returns an empty line at the end of the input, or once the process is in the background.
+    async fn read_line(&self) -> io::Result<String> {
+        let mut line = vec![0; MAX_LINE];
+        while leads_the_foreground() {
+            match (&*self.0).read(&mut line) {
+                Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => {}
+                length => return Ok(String::from_utf8_lossy(&line[..length?]).into_owned()),
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        Ok(String::new())
+    }
+}
+
+/// An interactive shell gives each command its own process group. The commands of a script share the script's.
+fn leads_the_foreground() -> bool {
+    tcgetpgrp(io::stdin()).is_ok_and(|group| u32::try_from(group.as_raw_nonzero().get()) == Ok(std::process::id()))
+}

@@ -1,0 +1,11 @@
+//! The terminal and the log: layout, live progress and questions. Nothing here imports a subcommand.
+
+pub(super) mod advice;
+pub(super) mod console;
+pub(super) mod display;
+pub(super) mod keyboard;
+pub(super) mod log_format;
+#[cfg(feature = "store")]
+pub mod log_lines;
+pub(super) mod printed_commands;
+pub(super) mod terminal;

@@ -1,0 +1,35 @@
+//! The note that precedes this program's first event in a cluster that is its own event store.
+
+use crate::app::first_write::{consequences, untouched_cluster};
+use crate::cli::command_line::CliCommand;
+use crate::cli::note;
+use crate::cli::queries::cluster_polls::ClusterClients;
+use crate::config::Settings;
+use crate::ports::EventLog;
+
+/// Whether a command can append to an event store that has no update yet. `apply` has the note above its question.
+pub(crate) fn may_write_first(command: &CliCommand) -> bool {
+    match command {
+        CliCommand::Init(_)
+        | CliCommand::Start { .. }
+        | CliCommand::Freeze(_)
+        | CliCommand::Notify(_)
+        | CliCommand::Probe(_) => true,
+        CliCommand::Resume(args) => args.after_failures,
+        CliCommand::Worker { args, .. } => args.from_beginning,
+        _ => false,
+    }
+}
+
+/// The note's text, if it applies. A cluster with invalid settings is left to the commands that need it.
+pub(crate) async fn text(settings: &Settings, log: &dyn EventLog) -> Option<String> {
+    let clusters = settings.config.clusters.iter();
+    let clusters =
+        clusters.filter_map(|(name, cluster)| Some((name, &*cluster.seeds, settings.admin(name, cluster).ok()?)));
+    untouched_cluster(log, clusters).await.map(consequences)
+}
+
+/// Prints the note, if it applies.
+pub(crate) async fn announce(settings: &Settings, log: &dyn EventLog) {
+    text(settings, log).await.iter().for_each(|text| note(&format!("note: {text}")));
+}

@@ -1,0 +1,14 @@
+//! What several subcommands read from the event store and the nodes.
+
+#[cfg(all(feature = "esdb", feature = "ec2"))]
+pub(super) mod certificate;
+pub(super) mod cluster_polls;
+#[cfg(all(feature = "esdb", feature = "ec2"))]
+pub(super) mod first_write;
+pub mod heard;
+#[cfg(all(feature = "esdb", feature = "ec2"))]
+pub(super) mod membership;
+#[cfg(all(feature = "esdb", feature = "ec2"))]
+pub(super) mod read_all;
+pub mod store;
+pub mod waiting_requests;

@@ -1,0 +1,103 @@
+//! Tells users early that their database user cannot read `$all` or use the streams that running an update requires.
+
+use std::time::Duration;
+
+use crate::app::access::{Need, check};
+use crate::cli::failure::Failure;
+use crate::cli::note;
+use crate::cli::output::advice::Denial;
+use crate::cli::wire::credentials;
+use crate::config::{Config, Settings};
+use crate::domain::reason::Code;
+use crate::esdb::{ConnectionString, EventStoreLog};
+use crate::update::event::Reason;
+
+/// The time limit of the check. It must not hold up its command.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+pub(crate) const WRONG_CREDENTIALS: &str = "the event store rejected the configured user name or password";
+
+/// The name of the event store's user, if one is configured and its credentials are readable.
+pub(crate) fn store_user(config: &Config) -> Option<String> {
+    let store = config.store.as_ref()?;
+    match credentials(store.login.as_ref()).ok()? {
+        Some(credentials) => Some(credentials.user.clone()),
+        None => Some(ConnectionString::parse(&store.connection).ok()?.credentials()?.user.clone()),
+    }
+}
+
+/// The result of testing the permissions of the configured user.
+pub(crate) enum Access<'a> {
+    Allowed,
+    Denied(Denial<'a>),
+    /// No user is configured, and the event store requires one.
+    NeedsUser,
+    WrongCredentials,
+}
+
+/// Tests whether `user`, as which `log` connects, can run updates.
+pub(crate) async fn access<'a>(
+    config: &Config,
+    user: Option<&'a str>,
+    log: &EventStoreLog,
+) -> Result<Access<'a>, Failure> {
+    let needs = check::denied(log, config).await?;
+    Ok(match user {
+        _ if needs.is_empty() => Access::Allowed,
+        None => Access::NeedsUser,
+        Some(_) if log.rejects_credentials().await => Access::WrongCredentials,
+        Some(user) => Access::Denied(Denial { user, needs, supports_policies: log.supports_policies().await }),
+    })
+}
+
+/// Returns a warning with the fix if the configured user lacks a permission, or if that cannot be determined.
+pub(crate) async fn warning(config: &Config, log: &EventStoreLog) -> Option<String> {
+    Some(format!("warning: {}", problem(config, log, |_| true).await?.text()))
+}
+
+/// Refuses a plan that `apply` could not run, and prints any lesser problem as a warning. A standing worker may have
+/// another user, so with one only the denials that affect `plan` count, and none refuses.
+pub(crate) async fn check_for_plan(settings: &Settings, log: &EventStoreLog) -> Option<Reason> {
+    let problem = problem(&settings.config, log, |need| !settings.standing_worker || need.is_used_by_plan()).await?;
+    if problem.blocks_updates && !settings.standing_worker {
+        let wanted = "an event store user that may run updates".to_owned();
+        return Some(Reason::of(Code::STORE_USER_DENIED, problem.found, wanted, problem.remedy));
+    }
+    note(&format!("warning: {}", problem.text()));
+    None
+}
+
+struct Problem {
+    found: String,
+    remedy: String,
+    blocks_updates: bool,
+}
+
+impl Problem {
+    fn text(&self) -> String {
+        format!("{}; {}", self.found, self.remedy)
+    }
+}
+
+async fn problem(config: &Config, log: &EventStoreLog, counts: impl Fn(&Need) -> bool) -> Option<Problem> {
+    // Without TLS, a server has no users and therefore no permissions.
+    if !ConnectionString::parse(&config.store.as_ref()?.connection).ok()?.tls() {
+        return None;
+    }
+    let user = store_user(config);
+    let problem = |found: &str, remedy: &str, blocks_updates| {
+        Some(Problem { found: found.into(), remedy: remedy.into(), blocks_updates })
+    };
+    match tokio::time::timeout(TIMEOUT, access(config, user.as_deref(), log)).await {
+        Ok(Ok(Access::Allowed)) => None,
+        Ok(Ok(Access::Denied(denial))) if !denial.needs.iter().any(counts) => None,
+        Ok(Ok(Access::Denied(denial))) => problem(&denial.summary(), &denial.remedy(config), denial.blocks_updates()),
+        Ok(Ok(Access::NeedsUser)) => problem("an anonymous user cannot run updates", "set `credentials_file`", true),
+        Ok(Ok(Access::WrongCredentials)) => problem(WRONG_CREDENTIALS, "correct `credentials_file`", true),
+        Ok(Err(_)) | Err(_) => problem(
+            "the permissions of the event store user could not be tested",
+            "for the cause, run `esdb-rollout doctor`",
+            false,
+        ),
+    }
+}
