@@ -6,7 +6,6 @@ use jiff::Timestamp;
 use serde::Serialize;
 
 use super::absence::{self, Absence};
-use super::notice::{Notice, Severity};
 use super::operation::noun;
 use super::operator_actions::{self, OperatorAction};
 use super::overview::Overview;
@@ -15,12 +14,14 @@ use super::status::{Status, is_of_the_cluster};
 use super::steps::{self, Situation};
 use super::trouble::{Heard, Trouble};
 use super::unattended::{waits_for_an_operator, with_pending_pauses};
-use super::update_notices::{self, REQUEST_QUEUED};
 use super::why::Why;
-use super::{canary, events, plain, problem, seconds_between, workloads};
+use super::{canary, events, plain, seconds_between};
 use crate::aggregate::{Activity, CurrentNode, History};
 use crate::domain::ids::{ClusterName, UpdateId};
 use crate::domain::reason::{self, Code};
+use crate::notices::notice::{Notice, Severity};
+use crate::notices::update_notices::{self, REQUEST_QUEUED};
+use crate::notices::{problem, workloads};
 use crate::update::event::Event;
 use crate::update::measurement::Measurement;
 use crate::update::state::State;
@@ -118,7 +119,7 @@ impl Account {
         let mut progress = Overview::in_history(progress, state, history);
         progress.warnings.extend(workloads::warnings(history, heard.poll.as_ref().map(|poll| poll.uses_tls)));
         let id = progress.update;
-        progress.warnings.extend(super::changed_types::warnings(id, history.update()));
+        progress.warnings.extend(crate::notices::changed_types::warnings(id, history.update()));
         let with_canary = |left: f64| left + canary::seconds_left(history, now).ceil();
         progress.seconds_left = progress.seconds_left.filter(|_| !heard.is_overdue).map(with_canary);
         // A missing worker is the most urgent problem, unless its `apply` has exited and left no node out of service.

@@ -2,7 +2,6 @@
 
 use jiff::Timestamp;
 
-use super::notice::{Notice, Severity};
 use super::why::Why;
 use super::{events, names, seconds_between, short_seconds};
 use crate::aggregate::{Canary, CanarySpec, ElectionPurpose, History, LeaderMeasured, Update, resign_by_hand};
@@ -10,6 +9,7 @@ use crate::domain::disk::gigabytes;
 use crate::domain::ids::UpdateId;
 use crate::domain::reason::Code;
 use crate::domain::writes::milliseconds;
+use crate::notices::notice::{Notice, Severity};
 use crate::update::event::Event;
 use crate::update::limits::CANARY_RESIGNATIONS_MAX;
 use crate::update::measurement::Measurement;

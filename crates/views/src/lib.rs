@@ -12,7 +12,6 @@ mod ansi;
 pub mod article;
 #[doc(hidden)]
 pub mod canary;
-mod changed_types;
 #[doc(hidden)]
 pub mod compat;
 pub mod current_node;
@@ -23,18 +22,15 @@ pub mod gate;
 pub mod hearing;
 #[doc(hidden)]
 pub mod members;
-#[doc(hidden)]
-pub mod notice;
+mod notices;
 pub mod old_streams;
 pub mod operation;
 #[doc(hidden)]
 pub mod operator_actions;
 pub mod overview;
 pub mod plan;
-mod problem;
 pub mod progress;
 mod reclaimed;
-mod request_notices;
 mod server_versions;
 mod start_error;
 #[doc(hidden)]
@@ -49,17 +45,16 @@ pub mod trouble;
 mod unattended;
 pub mod unfinished;
 #[doc(hidden)]
-pub mod update_notices;
-#[doc(hidden)]
 pub mod update_state;
 pub mod why;
-mod workloads;
 
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
 
 pub use self::compat::projected;
+#[doc(hidden)]
+pub use self::notices::{notice, update_notices};
 use crate::domain::ids::NodeName;
 use crate::update::event::{Event, PlannedMember};
 use crate::update::state::{Body, Recorded, State, node_of};

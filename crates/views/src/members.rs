@@ -5,13 +5,13 @@ use serde::Serialize;
 
 use super::current_node::down_since;
 use super::length;
-use super::update_notices::began_unwatched;
 use crate::aggregate::{History, Service};
 use crate::domain::availability::{Availability, ClusterPoll, PolledNode};
 use crate::domain::cluster::NodeState;
 use crate::domain::ids::{Address, InstanceId, NodeName};
 use crate::domain::instance::InstanceState;
 use crate::domain::verdict::MemberVerdict;
+use crate::notices::update_notices::began_unwatched;
 use crate::update::event::{PlannedMember, Role};
 
 /// A member as it is now.

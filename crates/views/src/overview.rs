@@ -18,11 +18,12 @@ use super::task_failure::TaskFailure;
 use super::trouble::WORKER_KEEPS_ENDING;
 use super::update_state::UpdateState;
 use super::why::NO_WORKER;
-use super::{events, plain, reclaimed, short_seconds, update_notices};
+use super::{events, plain, reclaimed, short_seconds};
 use crate::aggregate::{History, Operation, Spec, Warning};
 use crate::domain::ids::{InstanceType, NodeName};
 use crate::domain::time::lasting;
 use crate::domain::writes::ProbedWrites;
+use crate::notices::update_notices;
 use crate::update::event::{Event, NodeResult, WritesProbed};
 use crate::update::state::{End, Recorded, State};
 

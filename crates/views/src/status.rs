@@ -9,9 +9,7 @@ use jiff::Timestamp;
 use serde::Serialize;
 
 use super::members::{self, Member};
-use super::notice::{Notice, Severity};
 use super::steps::{self, Step};
-use super::update_notices::began_unwatched;
 use super::{columns, names, plain, seconds_between, short_seconds};
 use crate::aggregate::History;
 use crate::domain::availability::{Availability, ClusterPoll};
@@ -20,6 +18,8 @@ use crate::domain::ids::{ClusterName, InstanceId, NodeName};
 use crate::domain::instance::InstanceState;
 use crate::domain::reason::{self, Code};
 use crate::domain::words::count;
+use crate::notices::notice::{Notice, Severity};
+use crate::notices::update_notices::began_unwatched;
 use crate::update::state::State;
 
 pub const QUORUM_LOST: &str = reason::QUORUM_LOST;

@@ -5,7 +5,6 @@ use serde::Serialize;
 
 use super::canary::unproven_leader;
 use super::gate::Override;
-use super::notice::{Notice, Severity};
 use super::status::{QUORUM_LOST, Status, VOTER_DOWN, is_of_the_cluster, start_command};
 use super::trouble::{Heard, STORE_AWAY};
 use super::{plain, quoted};
@@ -14,6 +13,7 @@ use crate::domain::ids::{Revision, UpdateId};
 use crate::domain::instance::InstanceState;
 use crate::domain::reason;
 use crate::foreground::is_paused_by_an_operator;
+use crate::notices::notice::{Notice, Severity};
 use crate::update::event::Gate;
 use crate::update::state::{AwaitedApproval, FOREIGN_STOP, OTHER_OFF, State};
 

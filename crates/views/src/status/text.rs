@@ -4,8 +4,8 @@ use std::fmt;
 
 use super::{Status, is_of_the_cluster};
 use crate::domain::reason;
-use crate::notice::Notice;
-use crate::problem::{AWAITS_APPROVAL, IS_PAUSED, is_covered};
+use crate::notices::notice::Notice;
+use crate::notices::problem::{AWAITS_APPROVAL, IS_PAUSED, is_covered};
 use crate::{plain, steps};
 
 impl fmt::Display for Status {

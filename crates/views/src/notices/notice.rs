@@ -5,11 +5,11 @@ use std::time::Duration;
 use jiff::Timestamp;
 use serde::Serialize;
 
-use super::why::Why;
-use super::{length, plain};
 use crate::domain::ids::NodeName;
 use crate::domain::reason::Code;
 use crate::update::event::Number;
+use crate::why::Why;
+use crate::{length, plain};
 
 /// A problem that clears within this time raises no alert.
 pub const ALERT_DELAY: Duration = Duration::from_secs(10);

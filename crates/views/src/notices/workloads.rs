@@ -5,12 +5,12 @@ use std::collections::BTreeSet;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::notice::{Notice, Severity};
-use super::{events, quoted};
 use crate::aggregate::{History, InterruptedWorkloads, Update, Warning, WorkloadKind, WorkloadState};
 use crate::domain::reason::Code;
 use crate::domain::words::{comma_list, without_code};
 use crate::update::event::{Event, PlannedMember};
 use crate::update::state::PROJECTIONS_STOPPED;
+use crate::{events, quoted};
 
 const PATH_SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
 

@@ -4,26 +4,26 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 
-use super::absence::Absence;
-use super::canary::unproven_leader;
-use super::current_node;
-use super::gate::gate_name;
 use super::notice::{ALERT_DELAY, Notice, Severity};
-use super::progress::Progress;
-use super::status::{QUORUM_LOST, Status, VOTER_DOWN};
-use super::trouble::{Heard, Restarts, STORE_AWAY, STORE_AWAY_AFTER, WORKER_KEEPS_ENDING};
-use super::why::{NO_WORKER, Why, held_by_a_person};
-use super::{events, names, short_seconds};
+use crate::absence::Absence;
 use crate::aggregate::codes::{GROUP_NOT_RESUMED, GROUP_NOT_SUSPENDED, GROUP_SUSPENSION_LIFTED};
 use crate::aggregate::codes::{HOOK_FAILED, HOOKS_MISSING, REPLICA_FAILED, RESTART_NOT_SEEN};
 use crate::aggregate::{Activity, CanarySelected, CurrentNode, History, Service, resign_by_hand};
+use crate::canary::unproven_leader;
+use crate::current_node;
 use crate::domain::ids::NodeName;
 use crate::domain::instance::InstanceState;
 use crate::domain::reason::{self, Code};
+use crate::gate::gate_name;
+use crate::progress::Progress;
+use crate::status::{QUORUM_LOST, Status, VOTER_DOWN};
+use crate::trouble::{Heard, Restarts, STORE_AWAY, STORE_AWAY_AFTER, WORKER_KEEPS_ENDING};
 use crate::update::event::{Event, UpdateParked};
 use crate::update::plan::LEAVING_CHECK;
 use crate::update::react::{describe_change, next_start_after};
 use crate::update::state::{FOREIGN_STOP, OTHER_OFF, Recorded, State, Step, TLS_FAILED};
+use crate::why::{NO_WORKER, Why, held_by_a_person};
+use crate::{events, names, short_seconds};
 
 // These two titles say no more than their codes do.
 pub(crate) const IS_PAUSED: &str = "the update is paused";
@@ -133,7 +133,7 @@ fn is_stopped(current: &CurrentNode<'_>) -> bool {
 }
 
 fn start_command(current: &CurrentNode<'_>, state: &State, heard: &Heard) -> String {
-    super::status::start_command(heard.poll.as_ref(), state, &[current.instance.as_str()])
+    crate::status::start_command(heard.poll.as_ref(), state, &[current.instance.as_str()])
 }
 
 /// A problem with the lease holder, and its duration in seconds.
@@ -246,7 +246,7 @@ fn last_park<'a>(state: &State, history: &'a [Recorded]) -> Option<(&'a UpdatePa
 }
 
 /// The last park, if its cause still keeps the current node down.
-pub(super) fn ongoing_park<'a>(state: &State, history: &'a History) -> Option<&'a UpdateParked> {
+pub(crate) fn ongoing_park<'a>(state: &State, history: &'a History) -> Option<&'a UpdateParked> {
     let (parked, is_resolved) = last_park(state, history.recorded())?;
     (!is_resolved).then_some(parked)
 }

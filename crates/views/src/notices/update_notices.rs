@@ -3,17 +3,17 @@
 use jiff::Timestamp;
 
 use super::notice::{Notice, Severity};
-use super::operation::planned_erasure;
-use super::overview::Overview;
-use super::steps::{apply_command, approve_command, resume_command};
-use super::why::awaited;
-use super::{canary, events, length, names, seconds_between, short_seconds};
 use crate::aggregate::{Activity, History, Outage, Update, Warning};
 use crate::domain::ids::UpdateId;
 use crate::domain::reason::{self, Code};
+use crate::operation::planned_erasure;
+use crate::overview::Overview;
+use crate::steps::{apply_command, approve_command, resume_command};
 use crate::update::event::{Event, Gate, NodeResult};
 use crate::update::plan::INDEXES_CHECK;
 use crate::update::state::{AwaitedApproval, End, State};
+use crate::why::awaited;
+use crate::{canary, events, length, names, seconds_between, short_seconds};
 
 /// The code of a request that no worker has picked up.
 pub const REQUEST_QUEUED: &str = reason::REQUEST_QUEUED;
