@@ -19,7 +19,7 @@ impl Checker {
     pub(super) fn check_result(&mut self, w: &World, update: Uuid, entry: &Entry) {
         let events = &self.histories[&update];
         let Some(&(sent, _)) = self.sent.get(&entry.id).filter(|_| entry.kind == "UpdateCompleted") else { return };
-        if operation(events) != "Ec2InstanceTypeUpdate" || events[0].data.get("rollsBack").is_some() {
+        if operation(events) != "Ec2InstanceTypeUpdate" || events[0].data.get("rollbackOf").is_some() {
             return;
         }
         let untrue = |outcome: &Value| {
