@@ -234,11 +234,14 @@ impl fmt::Display for Account {
         let (mut progress, status) = (self.progress.clone(), &self.status);
         // The reason for a wait that needs an operator precedes the steps to take.
         let leads = progress.waiting.is_some() && self.own_problem().is_some();
+        // A task's failure is the root cause, so only the state of the cluster precedes it.
+        let mut failure = self.progress.task_failure.as_ref();
+        failure.take_if(|_| status.headline.is_none()).iter().try_for_each(|failure| write!(f, "{failure}"))?;
         status.write_with(f, if leads { self.own_problem() } else { None })?;
         if status.headline.is_some() || !status.steps.is_empty() {
             writeln!(f)?;
         }
-        progress.task_failure.iter().try_for_each(|failure| write!(f, "{failure}"))?;
+        failure.iter().try_for_each(|failure| write!(f, "{failure}"))?;
         if let Some(problem) = self.own_problem().filter(|problem| !leads && !status.has_title_of(problem)) {
             writeln!(f, "{}", problem.headline(status.at))?;
         }
