@@ -6,7 +6,7 @@ use super::nodes::result;
 use crate::aggregate::History;
 use crate::domain::ids::NodeName;
 use crate::update::event::{Event, NodeResult};
-use crate::update::state::{Body, Step};
+use crate::update::state::{Body, DATA_LOST, Step};
 use crate::views::overview::Overview;
 use crate::views::progress::NodeProgress;
 use crate::views::unfinished::Unfinished;
@@ -31,6 +31,7 @@ impl NodeStatus {
                 (node.phase.as_str(), if is_held_up { UpdateState::Waiting } else { progress.state() })
             }
             _ if progress.not_running.contains(&node.name) => ("not running", UpdateState::Failed),
+            (_, NodeResult::Failed) if lost_its_data(&node.name, history) => ("data lost", UpdateState::Failed),
             (_, NodeResult::Failed) => (outcome, UpdateState::Failed),
             (_, NodeResult::RolledBack) if failed_the_update(&node.name, history) => (outcome, UpdateState::Failed),
             _ if is_unfinished || node.is_changed_externally() => (outcome, UpdateState::Waiting),
@@ -41,6 +42,11 @@ impl NodeStatus {
         };
         Self { label: label.to_owned(), state }
     }
+}
+
+fn lost_its_data(node: &NodeName, history: &History) -> bool {
+    let is_the_loss = |event: &Event| matches!(event, Event::NodeFailed(e) if e.node == *node && e.code == DATA_LOST);
+    history.recorded().iter().any(|recorded| matches!(&recorded.body, Body::Event(event) if is_the_loss(event)))
 }
 
 /// Whether the node was rolled back for its own failure, and not on request or for another node's.

@@ -219,6 +219,10 @@ impl Progress {
         }
     }
 
+    fn is_unfinished(&self) -> bool {
+        matches!(self.verdict, "running" | "parked")
+    }
+
     /// The state, duration and node counts. Unless `reversible`, a `rolledBack` node is shown as not completed.
     pub(super) fn status_text(&self, state: &str, reversible: bool) -> String {
         let mut text = state.to_owned();
@@ -228,7 +232,8 @@ impl Progress {
         if !self.nodes.is_empty() {
             text.push_str(&format!(", {}", self.node_counts(reversible)));
         }
-        text.extend(self.other_types().iter().map(|(t, count)| format!(", {count} running as {t}")));
+        let verb = if self.is_unfinished() { "running" } else { "left" };
+        text.extend(self.other_types().iter().map(|(t, count)| format!(", {count} {verb} as {t}")));
         text
     }
 
@@ -492,7 +497,7 @@ impl Progress {
         }
         if !self.nodes.is_empty() {
             let role = if members.is_empty() { "ROLE BEFORE" } else { "NOW" };
-            let recorded_type = if matches!(self.verdict, "running" | "parked") { "CURRENT" } else { "LEFT AS" };
+            let recorded_type = if self.is_unfinished() { "CURRENT" } else { "LEFT AS" };
             let mut rows = vec![["NODE", role, "TYPE", recorded_type, "PHASE", "TIME"].map(String::from).to_vec()];
             for node in &self.nodes {
                 rows.push(vec![
@@ -586,10 +591,7 @@ esdb-1  Leader           m6i.large → m6i.xlarge  m6i.xlarge  updated  1m24s
         let mut state = fold(&builder.history);
         state.types.insert("esdb-1".into(), "m6a.xlarge".into());
         let progress = Progress::of(test_history::UPDATE, &state, &builder.history, builder.now());
-        assert!(
-            progress.headline().ends_with(", 2 of 4 nodes updated, 2 skipped, 1 running as m6a.xlarge"),
-            "{progress}"
-        );
+        assert!(progress.headline().ends_with(", 2 of 4 nodes updated, 2 skipped, 1 left as m6a.xlarge"), "{progress}");
         assert!(
             progress.nodes.iter().any(|node| node.left_in.as_ref().is_some_and(|left| left.contains("m6a.xlarge")))
         );

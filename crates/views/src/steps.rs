@@ -351,7 +351,7 @@ impl Situation<'_> {
             Runner::Nobody => Some(step),
             // It is about to exit, unless it has `--stay` or asks at the gate.
             Runner::Apply => ((is_paused || state.needs_a_person()) && !self.is_node_out())
-                .then(|| step.with_text("once `apply` has exited, only this continues the update")),
+                .then(|| step.with_text("once `apply` has exited, continue the update")),
             Runner::Worker | Runner::DeadWorker => (is_paused && !is_paused_by_an_operator(state)).then_some(step),
         }
     }

@@ -307,6 +307,10 @@ pub fn awaiting_predecessor(
     };
     let cancellation = if old_state.cancelled.is_some() { "is being cancelled" } else { "has not been cancelled yet" };
     let (activity, remedy) = match why_in(old, old_state, history, now) {
+        // A pause does not delay a cancellation, so its advice does not apply.
+        Some(why) if why.code == Code::PAUSED.as_str() && old_state.in_hand.is_none() => {
+            ("it is paused".to_owned(), None)
+        }
         Some(why) => (format!("{}: {}", why.code, why.detail), why.remedy),
         None => ("it has ended, and this update starts shortly".to_owned(), None),
     };

@@ -291,7 +291,8 @@ impl Deciding<'_> {
 
     /// Whether the update has the pause of an earlier `apply`, which this one lifts.
     fn may_resume(&self) -> bool {
-        self.signals.goal == Goal::Finish && is_paused_by_apply(self.state) && !self.signals.was_unpaused
+        let continues = self.signals.goal == Goal::Finish && self.state.cancelled.is_none();
+        continues && is_paused_by_apply(self.state) && !self.signals.was_unpaused
     }
 
     /// Whether this process must run a worker. An unreadable heartbeat counts as a missing one, because a second worker

@@ -127,8 +127,7 @@ fn approval_after_a_pause(id: UpdateId, state: &State) -> Option<Notice> {
 
 /// The notice for an update that waits for an operator after its `apply` has exited.
 pub(crate) fn unwatched(id: UpdateId) -> Notice {
-    let message =
-        "its `apply` has exited, so nothing watches the cluster, and only the next `apply` continues the update";
+    let message = "its `apply` has exited, so nothing watches the cluster or continues the update";
     let command = apply_command(id);
     Notice {
         remedy: Some(format!("run it last: `{command}`")),
