@@ -435,7 +435,8 @@ impl Case {
         }
         if self.setup.reverted {
             s.set_size(3, 1);
-            crate::reverted::add(&mut s, Duration::ZERO);
+            // During the second node's update, or during the last one's.
+            crate::reverted::add(&mut s, Duration::from_secs(if self.setup.apply.is_some() { 0 } else { 58 }));
             s.cued.push((Cue::SecondNode, Duration::from_secs(360), Act::Command(Command::Resume)));
         }
         if let Some(fault) = self.setup.misleading {

@@ -65,6 +65,18 @@ async fn a_finished_node_with_another_type_pauses_once_and_is_named_in_the_resul
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn no_further_node_is_selected_after_a_finished_one_was_set_back() {
+    let rig = Rig::new(quick_world(3));
+    let _worker = rig.spawn(0);
+    rig.append(request(TARGET).into(), 1).await;
+    rig.until("InstanceStopRequested", 2).await;
+    set_replica_to(&rig, OLD).await;
+    rig.until("UpdatePaused", 1).await;
+    let events = lines(&rig.history().await);
+    assert_eq!(events.matches("NodeSelected").count(), 2, "{events}");
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_check_delays_no_cancellation_or_rollback() {
     let commands: [(Event, _, _); 2] = [
         (CancelRequested::default().into(), "UpdateCancelled", 1),

@@ -43,7 +43,10 @@ impl UpdateContext<'_> {
             return record(UpdatePaused { by: None, why: Some(self.why_paused(change)) });
         }
         let waits = self.approval_awaited().or_else(|| self.takeover_quiet_period()).or_else(|| self.window_closed());
-        waits.or_else(|| self.delay_between_nodes()).unwrap_or_else(|| self.select())
+        waits
+            .or_else(|| self.delay_between_nodes())
+            .or_else(|| self.check_finished_nodes())
+            .unwrap_or_else(|| self.select())
     }
 
     /// Waits for the requested delay between nodes. The delay follows every node update, even if that node's result has

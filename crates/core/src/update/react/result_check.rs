@@ -1,4 +1,4 @@
-//! Compares each finished node's type with EC2's description before a resize completes.
+//! Compares each finished node's type with EC2's description, before a resize selects a node or completes.
 
 use std::time::Duration;
 
@@ -16,27 +16,34 @@ const DESCRIPTION_MAX_AGE: Duration = Duration::from_secs(20);
 impl UpdateContext<'_> {
     /// The step that must precede the completion, unless every finished node has its recorded type.
     pub(super) fn check_result(&self) -> Option<Proposal> {
-        if *self.operation != Operation::Resize || self.is_rollback {
-            return None;
+        let is_fresh = |seen: &InstanceSeen| self.now.since(seen.at) <= DESCRIPTION_MAX_AGE;
+        match self.checked_members().find(|m| !self.observed.instances.get(&m.instance).is_some_and(is_fresh)) {
+            Some(member) => Some(self.await_description(member)),
+            None => self.check_finished_nodes(),
         }
-        let mut changed = Vec::new();
-        // The final event lists a member whose instance is gone as not running.
-        for member in self.cluster.plan.members.iter().filter(|m| self.is_finished(m) && !self.observed.is_gone(m)) {
-            let seen = self.observed.instances.get(&member.instance);
-            let Some(seen) = seen.filter(|seen| self.now.since(seen.at) <= DESCRIPTION_MAX_AGE) else {
-                return Some(self.await_description(member));
-            };
-            if seen.instance.instance_type != *self.recorded_type(member) {
-                changed.push((member, seen));
-            }
-        }
+    }
+
+    /// Waits while EC2 reports another type for a finished node, and records a difference that lasts.
+    pub(super) fn check_finished_nodes(&self) -> Option<Proposal> {
+        let described = self.checked_members().filter_map(|m| Some((m, self.observed.instances.get(&m.instance)?)));
+        let changed =
+            Vec::from_iter(described.filter(|(m, seen)| seen.instance.instance_type != *self.recorded_type(m)));
         if let Some((member, seen)) = changed.iter().find(|(_, seen)| !self.is_settled(seen)) {
+            if self.now.since(seen.at) > DESCRIPTION_MAX_AGE {
+                return Some(self.await_description(member));
+            }
             let (node, found, expected) = (&member.node, &seen.instance.instance_type, self.recorded_type(member));
             let limit = SETTLE_AFTER.as_secs();
             let detail = format!("EC2 reports {node} as {found} instead of {expected}; reading it again in {limit} s");
             return Some(self.delayed(Code::INSTANCE_TYPE, detail, vec![]));
         }
         (!changed.is_empty()).then(|| self.record_changed_types(changed))
+    }
+
+    /// The finished nodes of a resize. The final event lists a member whose instance is gone as not running.
+    fn checked_members(&self) -> impl Iterator<Item = &PlannedMember> {
+        let resizes = *self.operation == Operation::Resize && !self.is_rollback;
+        self.cluster.plan.members.iter().filter(move |m| resizes && self.is_finished(m) && !self.observed.is_gone(m))
     }
 
     /// Whether the member is updated, or had its target type already. It is then not selected again.
