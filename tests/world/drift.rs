@@ -82,7 +82,8 @@ async fn resize(rig: &Rig, request: UpdateRequested, command: Option<Event>) -> 
     let instances: Vec<(String, String)> = rig
         .world
         .with(|w| (0..w.node_count()).map(|n| (w.instance_of(n).to_string(), w.instance_type(n).to_owned())).collect());
-    let last_lines: Vec<&str> = text.lines().skip_while(|line| !line.starts_with("DRIFT: ")).collect();
+    let last_lines: Vec<&str> =
+        text.lines().skip_while(|line| !line.starts_with("DRIFT: ")).take_while(|line| !line.is_empty()).collect();
     assert_eq!(last_lines.len(), 1 + instances.len(), "{text}");
     for output in [&last_lines.join("\n"), &report, &message.text] {
         assert!(output.contains("Terraform manages these instances. Before the next apply"), "{output}");
