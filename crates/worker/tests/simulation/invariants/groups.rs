@@ -126,7 +126,9 @@ impl Checker {
         let judged = std::mem::replace(&mut self.groups.terminated, w.terminated_by_groups().len());
         for &n in &w.terminated_by_groups()[judged..] {
             self.note(w.now(), format!("its group terminates {}", self.names[n]));
-            if !self.groups.exposed.contains(&n) && !self.is_rightly_terminated(w, n) {
+            let was_leaving =
+                self.groups.leaving.contains_key(&n) && !self.nodes[n].ours && self.current_node().is_none();
+            if !was_leaving && !self.groups.exposed.contains(&n) && !self.is_rightly_terminated(w, n) {
                 self.violation("terminated", w.now(), format!("{} was terminated by its group", self.names[n]));
             }
         }
