@@ -148,6 +148,12 @@ impl Checker {
         {
             return None;
         }
+        // No node is stopped beside a member that has joined since the plan.
+        let is_planned = |n: usize| history.iter().flat_map(|e| e.list("members")).any(|m| m["node"] == self.names[n]);
+        let has_joined = |n: usize| self.nodes[n].replacement.is_some() && !is_planned(n) && super::responds(w, n);
+        if entry.text("code") == "unexpectedMember" && (self.voters..self.nodes.len()).any(has_joined) {
+            return None;
+        }
         // The rule `data` forbids a further stop after a node has lost its data.
         let lost_data = |e: &Entry| e.kind == "NodeFailed" && e.text("code") == "dataLost";
         let mut since_rollback = history[command.filter(|_| !is_follow_up).unwrap_or(0)..].iter();
