@@ -254,7 +254,7 @@ const mayNotApprove = 'you do not have permission to approve this update; ask an
  * The remedy of a notice or a wait, unless a button or the next steps replace it.
  * @param {{ code: string, remedy?: string, inSteps?: boolean }} reason
  * @param {string[]} offered The commands that have a button.
- * @param {string} [you] Whoever is signed in.
+ * @param {string} [you] The signed-in user.
  * @returns {string | undefined}
  */
 function remedyOf({ code, remedy: fix, inSteps }, offered, you) {
@@ -266,7 +266,7 @@ function remedyOf({ code, remedy: fix, inSteps }, offered, you) {
  * Renders the next steps, in order. A button takes the place of its command.
  * @param {{ action: string, text?: string, command?: string, alternative?: boolean }[]} steps
  * @param {Record<string, string>} buttons The label of each command that has a button.
- * @param {string} [you] Whoever is signed in.
+ * @param {string} [you] The signed-in user.
  * @returns {HTMLElement[]}
  */
 function renderSteps(steps, buttons, you) {
