@@ -137,8 +137,8 @@ impl Account {
         let only_needs_apply = situation.only_needs_apply(&status.steps);
         let operator_actions = operator_actions::latest(history.recorded());
         let trouble = problem.as_ref().map(|problem| Trouble::of(problem, now));
-        let is_at_a_requested_gate = update_notices::requested_approval(state).is_some()
-            && state.paused.as_ref().and(state.foreign.as_ref()).is_none();
+        let is_at_a_requested_gate =
+            state.requested_approval().is_some() && state.paused.as_ref().and(state.foreign.as_ref()).is_none();
         Self {
             progress,
             trouble,

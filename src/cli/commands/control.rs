@@ -24,7 +24,7 @@ use crate::domain::ids::{ClusterName, NodeName, Revision, UpdateId};
 use crate::exit::Exit;
 use crate::foreground::is_paused_by_an_operator;
 use crate::ports::{Clock, EventLog};
-use crate::update::event::{ApprovalGranted, Gate};
+use crate::update::event::ApprovalGranted;
 use crate::views::trouble::Heard;
 use crate::views::{columns, plain};
 use crate::worker::session::Heartbeats;
@@ -141,9 +141,8 @@ impl Control<'_> {
         let Self { log, clock, settings, .. } = *self;
         let mut tracked = Tracked::read(log, clock, update).await?;
         let (state, mut confirmed, mut cluster) = (tracked.state(), None, None);
-        if let Some(awaited) = state.awaited.as_ref().filter(|awaited| awaited.gate != Gate::DataUnknown)
+        if let Some(awaited) = state.requested_approval()
             && state.end.is_none()
-            && state.cancelled.is_none()
         {
             let is_last_step = state.parked.is_none() && !is_paused_by_an_operator(state);
             cluster = self.cluster_without_a_worker(&tracked).await.filter(|_| is_last_step);

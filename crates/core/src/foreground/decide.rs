@@ -13,7 +13,7 @@ use crate::aggregate::Update;
 use crate::domain::ids::Revision;
 use crate::domain::time::Moment;
 use crate::lease::LEASE;
-use crate::update::event::{AssignedBecause, Event, Gate};
+use crate::update::event::{AssignedBecause, Event};
 use crate::update::limits::{EC2_CALL_TIMEOUT, TAKE_OVER_QUIET, TICKET_AFTER};
 use crate::update::react::answer_command;
 use crate::update::state::{State, UnansweredCommand};
@@ -193,10 +193,10 @@ impl Deciding<'_> {
     /// The pending approval, if the user can give it here and the update needs nothing else. Unverified data needs a
     /// check first, so it is never approved at a prompt.
     fn answerable_gate(&self) -> Option<Revision> {
-        let State { awaited, parked, foreign, cancelled, broken, .. } = self.state;
-        let needs_nothing_else = parked.is_none() && foreign.is_none() && cancelled.is_none() && broken.is_none();
+        let State { parked, foreign, broken, .. } = self.state;
+        let needs_nothing_else = parked.is_none() && foreign.is_none() && broken.is_none();
         let asks = self.signals.asks_at_gates && self.signals.goal == Goal::Finish && self.is_unfinished();
-        let awaited = awaited.as_ref().filter(|awaited| awaited.gate != Gate::DataUnknown)?;
+        let awaited = self.state.requested_approval()?;
         (asks && needs_nothing_else).then_some(awaited.revision)
     }
 

@@ -3,7 +3,6 @@
 use crate::aggregate::{Operation, Update, Warning};
 use crate::domain::ids::UpdateId;
 use crate::domain::reason::Code;
-use crate::update::event::NodeResult;
 use crate::update::state::End;
 
 pub(crate) fn warnings(id: UpdateId, update: &Update) -> impl Iterator<Item = Warning> {
@@ -18,9 +17,8 @@ pub(crate) fn warnings(id: UpdateId, update: &Update) -> impl Iterator<Item = Wa
             Some(_) | None => return None,
         };
         let (request, has, target) = (state.request.as_ref()?, state.types.get(node)?, &state.member(node)?.new_type);
-        let is_finished = matches!(state.results.get(node)?.result, NodeResult::Updated | NodeResult::Skipped);
         let is_requested = has == target || request.fallback_types.iter().flatten().any(|fallback| fallback == has);
-        (is_finished && !is_requested).then(|| {
+        (state.is_finished(node) && !is_requested).then(|| {
             let apply = request.apply_command() + &supersede;
             let message = format!("{node} was changed to {has} outside this update; to restore {target}: `{apply}`");
             Warning::new(Code::INSTANCE_TYPE, node.clone(), message)

@@ -9,9 +9,9 @@ use crate::domain::reason::{self, Code};
 use crate::operation::planned_erasure;
 use crate::overview::Overview;
 use crate::steps::{apply_command, approve_command, resume_command};
-use crate::update::event::{Event, Gate, NodeResult};
+use crate::update::event::{Event, NodeResult};
 use crate::update::plan::INDEXES_CHECK;
-use crate::update::state::{AwaitedApproval, End, State};
+use crate::update::state::{End, State};
 use crate::why::awaited;
 use crate::{canary, events, length, names, seconds_between, short_seconds};
 
@@ -109,17 +109,12 @@ fn paused(id: UpdateId, state: &State) -> Option<Notice> {
     Some(Notice { command: Some(resume_command(id, state)), ..info(Code::PAUSED, "the update is paused".to_owned()) })
 }
 
-/// The pending approval, if the request asked for it. One of unverified data needs a check first.
-pub(crate) fn requested_approval(state: &State) -> Option<&AwaitedApproval> {
-    state.awaited.as_ref().filter(|awaited| awaited.gate != Gate::DataUnknown && state.cancelled.is_none())
-}
-
 /// The approval that a paused update also needs.
 fn approval_after_a_pause(id: UpdateId, state: &State) -> Option<Notice> {
     state.paused.as_ref().filter(|_| state.end.is_none() && state.cancelled.is_none())?;
     let why = awaited(id, state)?;
     Some(Notice {
-        command: requested_approval(state).map(|awaited| approve_command(id, awaited)),
+        command: state.requested_approval().map(|awaited| approve_command(id, awaited)),
         remedy: why.remedy,
         ..info(Code::APPROVAL_AWAITED, why.detail)
     })

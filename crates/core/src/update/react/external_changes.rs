@@ -7,11 +7,10 @@ use super::super::observed::InstanceSeen;
 use super::super::state::{FOREIGN_START, FOREIGN_STOP, FOREIGN_TYPE, ForeignChange, SERVER_VERSION, State};
 use super::{Proposal, UpdateContext};
 use crate::domain::ec2::attributed;
-use crate::domain::ids::{InstanceType, NodeName};
+use crate::domain::ids::NodeName;
 use crate::domain::instance::InstanceState;
 use crate::domain::reason::{self, Code};
 use crate::update::event::Role;
-use crate::update::spec::Operation;
 
 /// Describes the external change that has this `what` and `found`.
 pub fn describe_change(what: &str, found: &str) -> String {
@@ -84,13 +83,8 @@ impl<'a> UpdateContext<'a> {
     fn restore_advice(&self, member: &PlannedMember, found: &str) -> Option<String> {
         let (id, target, apply) =
             (self.observed.update, &member.new_type, self.state.request.as_ref()?.apply_command());
-        let resizes = *self.operation == Operation::Resize && !self.is_rollback;
-        (resizes && self.is_finished(member) && target.as_str() != found)
+        (self.expects_target_type(member) && target.as_str() != found)
             .then(|| format!("; resuming accepts that; to restore {target} instead: `{apply} --supersede {id}`"))
-    }
-
-    pub(super) fn recorded_type(&self, member: &'a PlannedMember) -> &'a InstanceType {
-        self.state.types.get(&member.node).unwrap_or(&member.old_type)
     }
 
     /// Whether the description is too late to show the state from before this update's last change.
@@ -110,7 +104,7 @@ impl<'a> UpdateContext<'a> {
         let (state, request) = (self.state, self.state.request.as_ref()?);
         self.cluster.plan.members.iter().find_map(|m| {
             let seen = self.observed.instances.get(&m.instance)?;
-            let (found, had, settled) = (&seen.instance.instance_type, self.recorded_type(m), self.is_settled(seen));
+            let (found, had, settled) = (&seen.instance.instance_type, state.recorded_type(m), self.is_settled(seen));
             let tried = request.fallback_types.iter().flatten().filter(|_| state.order.contains(&m.node));
             let mut ours = [&m.old_type, &m.new_type].into_iter().chain(tried);
             let (what, found, expected, observed) = if found != had && (settled || !ours.any(|t| t == found)) {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{Proposal, UpdateContext, record_all};
 use crate::domain::reason::Code;
-use crate::update::event::{Event, ForeignChangeSeen, NodeResult, PlannedMember, UpdatePaused};
+use crate::update::event::{Event, ForeignChangeSeen, PlannedMember, UpdatePaused};
 use crate::update::limits::{PERSON_AFTER, SETTLE_AFTER};
 use crate::update::observed::InstanceSeen;
 use crate::update::spec::Operation;
@@ -27,12 +27,13 @@ impl UpdateContext<'_> {
     pub(super) fn check_finished_nodes(&self) -> Option<Proposal> {
         let described = self.checked_members().filter_map(|m| Some((m, self.observed.instances.get(&m.instance)?)));
         let changed =
-            Vec::from_iter(described.filter(|(m, seen)| seen.instance.instance_type != *self.recorded_type(m)));
+            Vec::from_iter(described.filter(|(m, seen)| seen.instance.instance_type != *self.state.recorded_type(m)));
         if let Some((member, seen)) = changed.iter().find(|(_, seen)| !self.is_settled(seen)) {
             if self.now.since(seen.at) > DESCRIPTION_MAX_AGE {
                 return Some(self.await_description(member));
             }
-            let (node, found, expected) = (&member.node, &seen.instance.instance_type, self.recorded_type(member));
+            let (node, found, expected) =
+                (&member.node, &seen.instance.instance_type, self.state.recorded_type(member));
             let limit = SETTLE_AFTER.as_secs();
             let detail = format!("EC2 reports {node} as {found} instead of {expected}; reading it again in {limit} s");
             return Some(self.delayed(Code::INSTANCE_TYPE, detail, vec![]));
@@ -42,14 +43,12 @@ impl UpdateContext<'_> {
 
     /// The finished nodes of a resize. The final event lists a member whose instance is gone as not running.
     fn checked_members(&self) -> impl Iterator<Item = &PlannedMember> {
-        let resizes = *self.operation == Operation::Resize && !self.is_rollback;
-        self.cluster.plan.members.iter().filter(move |m| resizes && self.is_finished(m) && !self.observed.is_gone(m))
+        self.cluster.plan.members.iter().filter(|m| self.expects_target_type(m) && !self.observed.is_gone(m))
     }
 
-    /// Whether the member is updated, or had its target type already. It is then not selected again.
-    pub(super) fn is_finished(&self, member: &PlannedMember) -> bool {
-        let result = self.state.results.get(&member.node).map(|outcome| outcome.result);
-        matches!(result, Some(NodeResult::Updated | NodeResult::Skipped))
+    /// Whether the member is a finished node of a resize that is no rollback.
+    pub(super) fn expects_target_type(&self, member: &PlannedMember) -> bool {
+        *self.operation == Operation::Resize && !self.is_rollback && self.state.is_finished(&member.node)
     }
 
     /// Records all changes with one pause, which names the last. A return to the target type needs no pause.
@@ -62,7 +61,7 @@ impl UpdateContext<'_> {
             attempt: 1,
             what: FOREIGN_TYPE.into(),
             found: seen.instance.instance_type.to_string(),
-            expected: self.recorded_type(member).to_string(),
+            expected: self.state.recorded_type(member).to_string(),
             observed: self.type_evidence(seen),
         }));
         let why = changes.last().filter(|_| pauses).map(|change| self.why_paused(&ForeignChange::of(change)));

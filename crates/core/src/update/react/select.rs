@@ -90,7 +90,7 @@ impl UpdateContext<'_> {
         if is_unrecorded_external_stop(state, next.member, next.seen) {
             return self.wait(Code::FOREIGN_STOP_SETTLING, format!("EC2 reports that {node} is {is}"), vec![]);
         }
-        let has = state.types.get(node).unwrap_or(&next.member.old_type);
+        let has = state.recorded_type(next.member);
         let change = change(state, self.operation, request, node, next.seen, has, rolling_back);
         let change = with_scarce_types_last(change, state, node, self.now);
         if let Some(already) = change.already.as_ref().filter(|_| is == InstanceState::Running) {
@@ -214,7 +214,7 @@ pub(crate) fn start_types(
 ) -> Option<Vec<InstanceType>> {
     let (member, request) = (state.member(node)?, state.request.as_ref()?);
     let seen = observed.instances.get(&member.instance)?;
-    let has = state.types.get(node).unwrap_or(&member.old_type);
+    let has = state.recorded_type(member);
     let change = change(state, operation, request, node, seen, has, state.goes_back());
     Some(with_scarce_types_last(change, state, node, now).return_types)
 }

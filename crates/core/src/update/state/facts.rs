@@ -62,7 +62,7 @@ impl State {
         }
         self.note_selection(&e.node, e.role);
         let rolling_back = self.results.contains_key(&e.node);
-        let has = self.types.get(&e.node).unwrap_or(&member.old_type).clone();
+        let has = self.recorded_type(&member).clone();
         self.in_hand = Some(InHand::new(&member, has, rolling_back, e.role, recorded));
         Ok(())
     }

@@ -1,7 +1,9 @@
 //! Values derived from the state of an update.
 
 use super::super::event::*;
-use super::{DATA_LOST, FOREIGN_TYPE, INSTANCE_TERMINATED, InHand, OTHER_TERMINATED, State, Step, WINDOW_CLOSED};
+use super::{
+    AwaitedApproval, DATA_LOST, FOREIGN_TYPE, INSTANCE_TERMINATED, InHand, OTHER_TERMINATED, State, Step, WINDOW_CLOSED,
+};
 use crate::domain::ids::{InstanceType, NodeName, Revision};
 use crate::domain::instance::FenceValue;
 use crate::domain::reason;
@@ -15,6 +17,25 @@ impl State {
 
     pub fn member(&self, node: &NodeName) -> Option<&PlannedMember> {
         self.plan.as_ref().and_then(|p| p.members.iter().find(|m| &m.node == node))
+    }
+
+    /// The member's last recorded instance type.
+    pub(crate) fn recorded_type<'a>(&'a self, member: &'a PlannedMember) -> &'a InstanceType {
+        self.types.get(&member.node).unwrap_or(&member.old_type)
+    }
+
+    /// Whether the node is updated, or had its target type already. Only a rollback selects it again.
+    #[doc(hidden)]
+    pub fn is_finished(&self, node: &NodeName) -> bool {
+        self.results
+            .get(node)
+            .is_some_and(|outcome| matches!(outcome.result, NodeResult::Updated | NodeResult::Skipped))
+    }
+
+    /// The pending approval, if the request asked for it. One of unverified data needs a check first.
+    #[doc(hidden)]
+    pub fn requested_approval(&self) -> Option<&AwaitedApproval> {
+        self.awaited.as_ref().filter(|awaited| awaited.gate != Gate::DataUnknown && self.cancelled.is_none())
     }
 
     pub fn on_failure(&self) -> OnFailure {
@@ -182,9 +203,7 @@ impl State {
     /// Whether a node may be selected: it has no result yet, or it is finished and must be rolled back.
     pub(super) fn may_select(&self, node: &NodeName) -> bool {
         // Broader than `to_roll_back`, because older histories also roll back nodes whose type was changed externally.
-        let done = self.results.get(node).map(|r| r.result);
         let changed = self.member(node).zip(self.types.get(node)).is_some_and(|(m, has)| *has != m.old_type);
-        done.is_none()
-            || self.rolls_back() && changed && matches!(done, Some(NodeResult::Updated | NodeResult::Skipped))
+        !self.results.contains_key(node) || self.rolls_back() && changed && self.is_finished(node)
     }
 }
