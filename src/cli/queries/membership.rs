@@ -51,7 +51,7 @@ impl Members {
 
     /// The members without dead read-only replicas, which may have been removed. Only EC2 can tell.
     pub fn certain(&self) -> impl Iterator<Item = &MemberEntry> {
-        self.all().filter(|member| !(member.is_read_only_replica && self.membership.is_dead(member)))
+        self.all().filter(|member| !(member.is_read_only_replica && self.membership.verdict(member).is_down()))
     }
 
     pub fn addresses(&self) -> Vec<Address> {

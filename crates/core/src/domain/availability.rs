@@ -2,7 +2,6 @@
 
 use serde::Serialize;
 
-use super::catch_up::NotCaughtUp;
 use super::cluster::{NodeState, View};
 use super::ids::{Address, InstanceId, NodeName};
 use super::instance::InstanceState;
@@ -106,8 +105,7 @@ impl PolledNode {
     /// One poll measures no lag, so a node that has its role counts as serving.
     pub fn verdict(&self) -> MemberVerdict {
         match self.state {
-            Some(NodeState::Leader | NodeState::Follower | NodeState::ReadOnlyReplica) => MemberVerdict::Serving,
-            Some(state) => MemberVerdict::Lagging(NotCaughtUp::State(state)),
+            Some(state) => MemberVerdict::of_responding(state),
             None => MemberVerdict::of_silent(self.by_peers, self.instance_state),
         }
     }

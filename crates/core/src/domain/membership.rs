@@ -10,6 +10,7 @@ use super::cluster::{MemberEntry, NodeState, View};
 use super::ids::{Address, NodeName};
 use super::instance::Instance;
 use super::quorum::Voters;
+use super::verdict::MemberVerdict;
 
 /// One node's gossip, separated into members and placeholders.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -88,18 +89,21 @@ impl Membership {
         &self.placeholders
     }
 
-    /// Whether a member does not respond, and no node reports it as alive.
-    pub fn is_dead(&self, member: &MemberEntry) -> bool {
-        !member.is_alive && !self.own.contains_key(&member.address)
+    /// The verdict on a member, from this one round of responses.
+    pub fn verdict(&self, member: &MemberEntry) -> MemberVerdict {
+        match self.own.get(&member.address) {
+            Some(own) => MemberVerdict::of_responding(own.state),
+            None => MemberVerdict::of_silent(Some(member.is_alive), None),
+        }
     }
 
     #[doc(hidden)]
     pub fn is_dead_replica(&self, address: &Address) -> bool {
-        self.member(address).is_some_and(|member| member.is_read_only_replica && self.is_dead(member))
+        self.member(address).is_some_and(|member| member.is_read_only_replica && self.verdict(member).is_down())
     }
 
     pub fn dead_voters(&self) -> impl Iterator<Item = &Address> {
-        self.members().filter(|m| !m.is_read_only_replica && self.is_dead(m)).map(|member| &member.address)
+        self.members().filter(|m| !m.is_read_only_replica && self.verdict(m).is_down()).map(|member| &member.address)
     }
 
     /// Whether gossip lists all but one of the `voters`, dead or alive.

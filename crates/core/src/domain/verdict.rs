@@ -2,6 +2,7 @@
 //! match on it. Only the audit has rules of its own.
 
 use super::catch_up::NotCaughtUp;
+use super::cluster::NodeState;
 use super::instance::InstanceState;
 
 /// What is known about a member. A response outweighs EC2, because another instance may have taken over the address.
@@ -33,6 +34,12 @@ pub enum Uncertainty {
 }
 
 impl MemberVerdict {
+    /// The verdict of a single poll on a member that responded. One poll cannot measure its lag.
+    pub(crate) fn of_responding(state: NodeState) -> Self {
+        let serves = matches!(state, NodeState::Leader | NodeState::Follower | NodeState::ReadOnlyReplica);
+        if serves { Self::Serving } else { Self::Lagging(NotCaughtUp::State(state)) }
+    }
+
     /// The verdict of a single poll on a member that did not respond. `by_peers` is whether a peer reports it alive, or
     /// `None` if no peer responds. A decision needs a verdict that has lasted: see `ClusterWatch::verdict`.
     pub fn of_silent(by_peers: Option<bool>, instance: Option<InstanceState>) -> Self {

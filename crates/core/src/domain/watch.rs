@@ -13,6 +13,7 @@ use std::time::Duration;
 
 pub use self::compat::Named;
 use self::license::LicensePoll;
+pub(crate) use self::verdicts::Threshold;
 use super::catch_up::{Delay, LeaderSamples};
 use super::cluster::{MemberEntry, NodeState, ReplicaSubscription, View};
 use super::disk::Disk;
@@ -20,6 +21,9 @@ use super::ids::{Address, NodeName, ProcessId};
 use super::membership::Gossip;
 use super::survey_details::SurveyDetails;
 use super::time::Moment;
+
+/// The timeout for one request to a node.
+pub(crate) const POLL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The age at which a response is stale: the polling interval plus the call timeout (3 s), with a margin.
 pub const ANSWER_MAX_AGE: Duration = Duration::from_secs(4);

@@ -20,7 +20,7 @@ pub const ACT_WINDOW: Duration = Duration::from_secs(5);
 pub const EC2_CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The timeout of a call to a node. A frozen process accepts the connection and never responds.
-pub const NODE_CALL_TIMEOUT: Duration = Duration::from_secs(3);
+pub const NODE_CALL_TIMEOUT: Duration = crate::domain::watch::POLL_TIMEOUT;
 
 /// How long a lost call may still take to show its effects once [`ACT_WINDOW`] and the call timeout have passed. EC2 is
 /// eventually consistent, usually within seconds.

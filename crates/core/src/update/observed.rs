@@ -5,13 +5,13 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use super::action::CallOutcome;
-use super::limits::SILENT_FOR;
 use crate::domain::ids::{Incarnation, InstanceId, InstanceType, NodeName, Revision, UpdateId};
 use crate::domain::inspection::{Asked, Ec2Answer, Inspection, Unanswered};
 use crate::domain::instance::{Instance, InstanceState, TypeInfo};
 use crate::domain::quorum::Voters;
 use crate::domain::time::Moment;
-use crate::domain::watch::ClusterWatch;
+use crate::domain::verdict::MemberVerdict;
+use crate::domain::watch::{ClusterWatch, Threshold};
 use crate::update::event::{PlannedMember, Reason};
 
 /// EC2's latest description of an instance.
@@ -190,6 +190,12 @@ pub struct Observed<'a> {
 }
 
 impl Observed<'_> {
+    /// The verdict on a planned member, from the nodes' responses alone.
+    pub(crate) fn verdict(&self, member: &PlannedMember, now: Moment) -> MemberVerdict {
+        let max_delay = self.policy.max_replication_delay;
+        self.watch.verdict((&member.node, &member.address), None, Threshold::Lasting, max_delay, now)
+    }
+
     /// Whether the member's planned instance is terminated, or EC2 no longer knows it.
     pub(crate) fn is_gone(&self, member: &PlannedMember) -> bool {
         self.instances.get(&member.instance).is_some_and(InstanceSeen::is_gone)
@@ -201,8 +207,7 @@ impl Observed<'_> {
         let terminated = self.instances.get(&member.instance).filter(|seen| seen.is_gone());
         let gone_since =
             terminated.map(|seen| seen.state_since).or_else(|| self.watch.instance_forgotten_since(&member.node));
-        let track = self.watch.node(&member.node).filter(|track| track.view_requested_at > gone_since);
-        gone_since.is_some()
-            && track.is_some_and(|track| track.silent_since.is_none_or(|at| now.since(at) < SILENT_FOR))
+        let has_responded = self.watch.node(&member.node).is_some_and(|track| track.view_requested_at > gone_since);
+        gone_since.is_some() && has_responded && !self.verdict(member, now).is_unresponsive()
     }
 }

@@ -21,7 +21,7 @@ use crate::domain::quorum::Voters;
 use crate::domain::reason::Code;
 use crate::domain::time::Moment;
 use crate::domain::verdict::{MemberVerdict, Uncertainty};
-use crate::domain::watch::{ClusterWatch, NodeTrack};
+use crate::domain::watch::{ClusterWatch, NodeTrack, Threshold};
 use crate::domain::words::count;
 
 /// A reason why a node must not be stopped, or made to resign, now.
@@ -182,8 +182,12 @@ impl<'a> Scene<'a> {
 
     /// The verdict on a planned member, from the nodes' responses alone.
     pub(crate) fn verdict(&self, node: &NodeName) -> MemberVerdict {
+        self.verdict_after(Threshold::Lasting, node)
+    }
+
+    pub(crate) fn verdict_after(&self, threshold: Threshold, node: &NodeName) -> MemberVerdict {
         match self.state.member(node) {
-            Some(member) => self.watch.verdict((node, &member.address), None, self.max_delay, self.now),
+            Some(member) => self.watch.verdict((node, &member.address), None, threshold, self.max_delay, self.now),
             None => MemberVerdict::Unknown(Uncertainty::TooEarly),
         }
     }
@@ -191,11 +195,6 @@ impl<'a> Scene<'a> {
     /// The verdict on a read-only replica that is down or unreachable. No other node waits for it.
     pub(crate) fn absent_replica(&self, member: &PlannedMember) -> Option<MemberVerdict> {
         member.as_absent_replica(&self.plan.members, self.plan.voters, self.watch, self.now)
-    }
-
-    /// Whether a node is responding.
-    pub fn answers(&self, node: &NodeName) -> bool {
-        self.watch.node(node).and_then(|t| t.own(self.now)).is_some()
     }
 
     /// Whether a node reports itself as the leader.

@@ -227,7 +227,7 @@ fn wrong_region_or_account(cluster: &ClusterHandle, nodes: usize) -> Reason {
 
 fn without_instance(membership: &Membership, member: &MemberEntry, of_peers: Option<InstanceId>) -> Reason {
     let (address, peers) = (&member.address, &member.replication.host);
-    if membership.is_dead(member) {
+    if membership.verdict(member).is_down() {
         let retire = match member.is_read_only_replica {
             true => RETIRE_REPLICA,
             false => {

@@ -31,7 +31,8 @@ pub(super) fn determine(
         warnings.push(warning.to_owned());
         return Ok(members.voters());
     }
-    let alive = members.all().filter(|member| !member.is_read_only_replica && !membership.is_dead(member)).count();
+    let alive =
+        members.all().filter(|member| !member.is_read_only_replica && !membership.verdict(member).is_down()).count();
     let mut problem = format!(
         "the nodes do not report their ClusterSize (GET /info/options), and besides {alive} live voters, gossip lists \
          entries that may be voters that are down: {}",

@@ -4,9 +4,8 @@ use super::Deciding;
 use crate::aggregate::{Decision, DelayedFields, Extension, NewEntry, Operation, UnresponsiveNodes, Update};
 use crate::domain::ids::NodeName;
 use crate::domain::reason::Code;
-use crate::domain::watch::ClusterWatch;
+use crate::domain::watch::{ClusterWatch, Threshold};
 use crate::update::event::Event;
-use crate::update::limits::SILENT_FOR;
 use crate::update::react::Waiting;
 use crate::update::state::Step;
 
@@ -17,7 +16,7 @@ impl Deciding<'_> {
         let (Some(current), Operation::Run(run)) = (&self.state.in_hand, &self.update.spec.operation) else {
             return None;
         };
-        if self.observed.watch.silent_for(&current.node, self.now) <= SILENT_FOR {
+        if !self.lifecycle()?.cluster.verdict_after(Threshold::LastingBesidePeers, &current.node).is_unresponsive() {
             return None;
         }
         let when = if current.has_a_task() { "during" } else { "after" };

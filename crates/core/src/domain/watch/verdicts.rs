@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{ClusterWatch, DOWN_AFTER};
+use super::{ClusterWatch, DOWN_AFTER, POLL_TIMEOUT};
 use crate::domain::availability::peers_report_alive;
 use crate::domain::catch_up::level;
 use crate::domain::cluster::View;
@@ -34,32 +34,53 @@ pub(super) struct Omissions {
     count: u32,
 }
 
+/// How long a member must have been unresponsive before there is a verdict on it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Threshold {
+    /// Its last poll has failed. This may hold a step back, but permits none.
+    OnePoll,
+    /// Its polls have failed for the timeout of one request, so more than one was lost.
+    OneTimeout,
+    /// Its polls have failed for [`DOWN_AFTER`].
+    Lasting,
+    /// The same, and other nodes have responded for that whole time, unless its instance is off.
+    LastingBesidePeers,
+}
+
 impl ClusterWatch {
     /// The verdict on a member. `instance` is the state of its instance, if the caller knows it.
     pub(crate) fn verdict(
         &self,
         member @ (node, _): (&NodeName, &Address),
         instance: Option<InstanceState>,
+        threshold: Threshold,
         max_delay: Duration,
         now: Moment,
     ) -> MemberVerdict {
         match self.node(node).filter(|track| track.own(now).is_some()) {
             Some(track) => level(track, &self.samples, max_delay, now)
                 .map_or_else(MemberVerdict::Lagging, |()| MemberVerdict::Serving),
-            None => self.verdict_on_silence(member, instance, now),
+            None => self.verdict_on_silence(member, instance, threshold, now),
         }
     }
 
-    fn verdict_on_silence(
+    /// The same for a caller that does not measure the lag. It has no verdict on a member that responds.
+    pub(crate) fn verdict_on_silence(
         &self,
         (node, address): (&NodeName, &Address),
         instance: Option<InstanceState>,
+        threshold: Threshold,
         now: Moment,
     ) -> MemberVerdict {
-        let by_peers = self.peers_report_alive(address, now);
+        let (by_peers, is_off) = (self.peers_report_alive(address, now), instance.is_some_and(InstanceState::is_off));
+        let has_lasted = match threshold {
+            Threshold::OnePoll => self.node(node).is_some_and(|track| track.silent_since.is_some()),
+            Threshold::OneTimeout => self.polls_failed_for(node, now) >= POLL_TIMEOUT,
+            Threshold::LastingBesidePeers if !is_off => self.silent_for(node, now) > DOWN_AFTER,
+            Threshold::Lasting | Threshold::LastingBesidePeers => self.polls_failed_for(node, now) >= DOWN_AFTER,
+        };
         // If EC2 and the peers agree, there is no need to wait for a response.
-        let is_certain = instance.is_some_and(InstanceState::is_off) && by_peers == Some(false);
-        if !is_certain && self.polls_failed_for(node, now) < DOWN_AFTER {
+        if !(has_lasted || is_off && by_peers == Some(false)) {
             return MemberVerdict::Unknown(Uncertainty::TooEarly);
         }
         let verdict = MemberVerdict::of_silent(by_peers, instance);
@@ -87,7 +108,7 @@ impl ClusterWatch {
         // These views have no placeholders.
         let views = self.nodes.values().filter_map(|track| track.last_view.as_ref());
         let mut entries = views.flat_map(|(_, view)| &view.members).filter(|entry| entry.address == *address);
-        Some(self.verdict_on_silence(member, None, now))
+        Some(self.verdict_on_silence(member, None, Threshold::Lasting, now))
             .filter(|verdict| !matches!(verdict, MemberVerdict::Unknown(_)))
             .filter(|_| other_voters == voters && entries.all(|entry| entry.is_read_only_replica))
     }

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::catalogue::{self, CATALOGUE, failed_check};
 use super::check::{Check, CheckInput, Evaluation, NodeInput};
-use super::cluster::verdict;
 use super::digest::{DigestTexts, digest};
 use super::estimate::exposure;
 use super::finding::{CheckVerdict, Finding};
@@ -17,6 +16,7 @@ use crate::domain::instance::InstanceState;
 use crate::domain::reason::{self, Code};
 use crate::domain::time::Moment;
 use crate::domain::verdict::MemberVerdict;
+use crate::domain::watch::Threshold;
 use crate::update::event::*;
 use crate::update::observed::{Observed, Survey};
 use crate::update::spec::{Operation, Spec};
@@ -245,7 +245,9 @@ fn members(
         let entry = own.or_else(|| views.find_map(|v| v.member(&m.address))).or(absences.unresponsive.get(&m.address));
         // A member that is down is described by its peers, or else it is the voter that they have dropped.
         let is_described = entry.is_some() || absences.dropped_voter.as_ref() == Some(&m.address);
-        if !is_described || matches!(verdict(survey, observed, node, now), MemberVerdict::Unknown(_)) {
+        let (instance, max_delay) = (Some(m.instance.state), observed.policy.max_replication_delay);
+        let verdict = observed.watch.verdict((node, &m.address), instance, Threshold::Lasting, max_delay, now);
+        if !is_described || matches!(verdict, MemberVerdict::Unknown(_)) {
             missing.push(format!("{node} has not responded"));
             continue;
         }

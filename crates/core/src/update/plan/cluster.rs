@@ -12,9 +12,10 @@ use crate::domain::disk::{Disk, gigabytes};
 use crate::domain::ids::NodeName;
 use crate::domain::time::Moment;
 use crate::domain::verdict::{MemberVerdict, Uncertainty};
+use crate::domain::watch::Threshold;
 use crate::domain::words::count;
 use crate::update::event::Role;
-use crate::update::limits::{RESTART_REST, SILENT_FOR};
+use crate::update::limits::RESTART_REST;
 use crate::update::observed::{Observed, Survey};
 use crate::update::safety::recent_external_restart;
 
@@ -27,11 +28,10 @@ pub(super) const DISK_NOT_REPORTED: &str = "the server does not report its datab
 pub(super) fn verdict(survey: &Survey, observed: &Observed<'_>, node: &NodeName, now: Moment) -> MemberVerdict {
     let Some(member) = survey.members.get(node) else { return MemberVerdict::Unknown(Uncertainty::TooEarly) };
     let (instance, max_delay) = (Some(member.instance.state), observed.policy.max_replication_delay);
-    let verdict = observed.watch.verdict((node, &member.address), instance, max_delay, now);
-    // Polling has only just begun, so without EC2's word the peers must have responded for the whole time.
-    if verdict.is_down() && !member.instance.state.is_off() && observed.watch.silent_for(node, now) <= SILENT_FOR {
-        return MemberVerdict::Unknown(Uncertainty::TooEarly);
-    }
+    let after = |threshold| observed.watch.verdict((node, &member.address), instance, threshold, max_delay, now);
+    // Polling has only just begun, so it takes more to call a member down.
+    let verdict = after(Threshold::Lasting);
+    let verdict = if verdict.is_down() { after(Threshold::LastingBesidePeers) } else { verdict };
     // One gossip refresh within the lag limit is enough for planning. The pre-stop checks require three.
     let is_confirmed = matches!(verdict, MemberVerdict::Lagging(NotCaughtUp::Confirming { refreshes: 1.., .. }));
     if is_confirmed { MemberVerdict::Serving } else { verdict }

@@ -6,7 +6,7 @@ use crate::domain::catch_up::NotCaughtUp;
 use crate::domain::ids::NodeName;
 use crate::domain::time::Moment;
 use crate::domain::verdict::MemberVerdict;
-use crate::domain::watch::ClusterWatch;
+use crate::domain::watch::{ClusterWatch, Threshold};
 use crate::update::event::{PlannedMember, Role, UpdateRequested};
 use crate::update::observed::Observed;
 use crate::update::safety::recent_external_restart;
@@ -34,7 +34,7 @@ impl Standing {
         let restart = watch.node(&member.node).and_then(|track| recent_external_restart(track, now));
         Self {
             role,
-            verdict: watch.verdict((&member.node, &member.address), None, max_delay, now),
+            verdict: watch.verdict((&member.node, &member.address), None, Threshold::Lasting, max_delay, now),
             // The leader does not move up in the order after a restart, because updating it still costs an election.
             restarted: role == Role::Follower && restart.is_some(),
         }

@@ -25,7 +25,10 @@ pub(super) fn disk_space(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Findin
     let needed = (u64::from(options.threads_used()) + SPARE_CHUNKS) * CHUNK_BYTES;
     let track = input.observed.watch.node(node.name);
     match track.and_then(|track| track.disk()) {
-        None if input.verdict(node.name).is_unresponsive() => Finding::unknown(DISK_NOT_REPORTED.into()),
+        // A node that gossip does not describe gets the grace period to join.
+        None if input.verdict(node.name).is_unresponsive() && input.planned(node.name).is_some() => {
+            Finding::unknown(DISK_NOT_REPORTED.into())
+        }
         None if track.is_none_or(|track| track.own(input.now).is_none()) => {
             let pending = format!("{} has not reported its database disk", node.name);
             input.after_grace_period(pending, |_| Finding::unknown(DISK_NOT_REPORTED.into()))

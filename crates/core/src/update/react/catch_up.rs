@@ -94,7 +94,7 @@ impl NodeContext<'_> {
         }
         if let Err(why) = level(track, self.observed.watch.samples(), self.cluster.max_delay, self.now) {
             return match self.catch_up_problem(track, &why, since) {
-                None => self.await_catch_up(seen, track, &why, since),
+                None => self.await_catch_up(seen, &why, since),
                 Some(_) if self.needs_rollback_restart(seen) => self.stop_for_rollback(seen),
                 Some((code, found, remedy)) => {
                     let or_back = self.rollback_hint(seen).map(|back| format!("; or {back}")).unwrap_or_default();
@@ -193,9 +193,9 @@ impl NodeContext<'_> {
     }
 
     /// Waits for a node that has not caught up yet.
-    fn await_catch_up(&self, seen: &InstanceSeen, track: &NodeTrack, why: &NotCaughtUp, since: Duration) -> Proposal {
+    fn await_catch_up(&self, seen: &InstanceSeen, why: &NotCaughtUp, since: Duration) -> Proposal {
         if *why == NotCaughtUp::Silent {
-            let silent = track.silent_since.map_or(Duration::ZERO, |at| self.now.since(at));
+            let silent = self.observed.watch.polls_failed_for(&self.current.node, self.now);
             let is_long = silent > self.observed.policy.first_answer_timeout;
             return self.unreachable().or_else(|| self.tls_failed(seen)).unwrap_or_else(|| match is_long {
                 true => self.handle_unresponsive(seen, silent),

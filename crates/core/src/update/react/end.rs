@@ -14,6 +14,7 @@ use crate::domain::instance::InstanceState;
 use crate::domain::reason::{self, Code};
 use crate::domain::time::Moment;
 use crate::domain::verdict::{MemberVerdict, Uncertainty};
+use crate::domain::watch::Threshold;
 
 fn outcomes(state: &State) -> Vec<NodeOutcome> {
     let Some(plan) = &state.plan else { return Vec::new() };
@@ -39,7 +40,7 @@ pub(super) fn not_running(state: &State, observed: &Observed<'_>, now: Moment) -
     let runs = |m: &&PlannedMember| {
         let described = observed.instances.get(&m.instance).filter(|s| now.since(s.at) <= FENCE_UNSEEN_MAX);
         let state = described.filter(|_| !observed.is_replaced(m, now)).map(|seen| seen.instance.state);
-        match observed.watch.verdict((&m.node, &m.address), None, observed.policy.max_replication_delay, now) {
+        match observed.verdict(m, now) {
             // A server still responds while its instance begins to stop.
             MemberVerdict::Serving | MemberVerdict::Lagging(_) | MemberVerdict::Unreachable => {
                 state.is_none_or(|state| state == InstanceState::Running)
@@ -127,7 +128,7 @@ fn await_members(at: &UpdateContext<'_>) -> Option<Proposal> {
     let is_in_doubt = |m: &&PlannedMember| {
         let state = at.observed.instances.get(&m.instance).map(|seen| seen.instance.state);
         if state == Some(InstanceState::Terminated) || at.observed.is_gone(m) {
-            let may_respond = at.observed.watch.node(&m.node).is_none_or(|track| track.silent_since.is_none());
+            let may_respond = !at.cluster.verdict_after(Threshold::OnePoll, &m.node).is_unresponsive();
             return may_respond && !at.observed.is_replaced(m, at.now);
         }
         state == Some(InstanceState::Running)

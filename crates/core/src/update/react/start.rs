@@ -4,9 +4,8 @@
 use super::super::action::{Action, Call, Warrant};
 use super::super::event::*;
 use super::super::limits::{
-    ACT_WINDOW, CALL_TRIES_MAX, CAPACITY_TRIES_MAX, EC2_CALL_TIMEOUT, FENCE_FRESH, HELD_MAX, NODE_CALL_TIMEOUT,
-    PERSON_AFTER, SETTLE_AFTER, START_REFUSALS_MAX, START_TIMEOUT, STOP_TIMEOUT, TICKET_AFTER,
-    TICKET_AFTER_APPENDS_FAIL,
+    ACT_WINDOW, CALL_TRIES_MAX, CAPACITY_TRIES_MAX, EC2_CALL_TIMEOUT, FENCE_FRESH, HELD_MAX, PERSON_AFTER,
+    SETTLE_AFTER, START_REFUSALS_MAX, START_TIMEOUT, STOP_TIMEOUT, TICKET_AFTER, TICKET_AFTER_APPENDS_FAIL,
 };
 use super::super::measurement::Measurement;
 use super::super::observed::InstanceSeen;
@@ -22,6 +21,7 @@ use crate::domain::ids::InstanceType;
 use crate::domain::instance::{HOLD_TAG, InstanceState};
 use crate::domain::reason::{self, Code};
 use crate::domain::time::{Moment, lasting};
+use crate::domain::watch::Threshold;
 
 impl NodeContext<'_> {
     /// The type for the next start.
@@ -85,10 +85,11 @@ impl NodeContext<'_> {
 
     /// Whether every other voter is responding.
     pub(super) fn other_voters_respond(&self) -> bool {
-        let answers =
-            |silent_since: Option<Moment>| silent_since.is_none_or(|since| self.now.since(since) < NODE_CALL_TIMEOUT);
         let mut others = self.cluster.other_voters(&self.current.node);
-        others.all(|n| self.observed.watch.node(n).is_some_and(|track| answers(track.silent_since)))
+        others.all(|node| {
+            self.observed.watch.node(node).is_some()
+                && !self.cluster.verdict_after(Threshold::OneTimeout, node).is_unresponsive()
+        })
     }
 
     /// Whether this worker took over after the stop. If so, another worker may have made a recovery start.

@@ -19,12 +19,12 @@ use super::super::state::{
 use super::intent::IntentStatus;
 use super::{NodeContext, Proposal, record};
 use crate::domain::catch_up::level;
-use crate::domain::cluster::NodeState;
 use crate::domain::ids::NodeName;
 use crate::domain::instance::InstanceState;
 use crate::domain::reason::Code;
 use crate::domain::time::{Moment, lasting};
-use crate::domain::watch::{ClusterWatch, FirstSeen};
+use crate::domain::verdict::{MemberVerdict, Uncertainty};
+use crate::domain::watch::{ClusterWatch, FirstSeen, Threshold};
 
 /// The wait detail for a node that may still be starting.
 pub(super) const BOOTING: &str = "the instance is running, but the node is not responding yet";
@@ -40,10 +40,10 @@ pub fn serves_unheard(state: &State, watch: &ClusterWatch, now: Moment) -> bool 
 fn reported_in_service_by<'a>(state: &State, watch: &'a ClusterWatch, now: Moment) -> Option<&'a NodeName> {
     let current = state.in_hand.as_ref().filter(|h| matches!(h.step, Step::Started | Step::Rejoined))?;
     let address = &state.member(&current.node)?.address;
-    if watch.node(&current.node).is_some_and(|track| track.silent_since.is_none()) {
+    if !watch.verdict_on_silence((&current.node, address), None, Threshold::OnePoll, now).is_unresponsive() {
         return None;
     }
-    let serves = |state| matches!(state, NodeState::Leader | NodeState::Follower | NodeState::ReadOnlyReplica);
+    let serves = |state| MemberVerdict::of_responding(state) == MemberVerdict::Serving;
     watch.nodes().filter(|(name, _)| **name != current.node).find_map(|(name, track)| {
         let seen = track.fresh_view(now)?.member(address)?;
         // Gossip keeps a member's entry from before its stop for a while, so the process must differ.
@@ -126,7 +126,8 @@ impl NodeContext<'_> {
     /// is down.
     fn restart_blocker(&self, since: Duration) -> Option<Proposal> {
         let (node, silence) = (&self.current.node, lasting(since));
-        if !self.reaches_others() {
+        let verdict = self.cluster.verdict_after(Threshold::OnePoll, node);
+        if verdict == MemberVerdict::Unknown(Uncertainty::NoPeer) && self.cluster.plan.members.len() > 1 {
             let detail = "this worker cannot reach any other node either, so the node is not restarted";
             return Some(self.delayed(Code::NODE_SILENT, detail, vec![]));
         }
@@ -139,33 +140,34 @@ impl NodeContext<'_> {
                 all other voters respond";
             return Some(self.parked(Code::NODE_SILENT, found, remedy));
         }
-        // The node is in service, and the quorum may depend on it. Only this worker's connection to it is broken.
-        if let Some(who) = self.cluster.seen_alive_by(node) {
-            let why = self.last_poll_error();
-            let found = format!(
-                "{who} reports the node as alive, but {node} has not responded to this worker for {silence}{why}"
-            );
-            let remedy = "check the node's log, and do not restart it yet: it may be unreachable only from the worker \
-                 (certificate, address, security group)";
-            return Some(self.parked(Code::NODE_SILENT, found, remedy));
-        }
-        // This worker must itself have observed the node as unresponsive for the whole timeout.
         let watched = self.observed.watch.silent_for(node, self.now);
-        let numbers = || vec![Measurement::Seconds.of(watched.as_secs_f64())];
-        (watched < self.observed.policy.first_answer_timeout).then(|| self.wait(Code::NODE_BOOTING, BOOTING, numbers()))
+        let wait = || self.wait(Code::NODE_BOOTING, BOOTING, vec![Measurement::Seconds.of(watched.as_secs_f64())]);
+        match verdict {
+            // This worker must itself have observed the node as unresponsive for the whole timeout.
+            MemberVerdict::Down | MemberVerdict::Gone | MemberVerdict::Unknown(Uncertainty::NoPeer) => {
+                (watched < self.observed.policy.first_answer_timeout).then(wait)
+            }
+            // The node may be in service, and the quorum may depend on it.
+            MemberVerdict::Serving
+            | MemberVerdict::Lagging(_)
+            | MemberVerdict::Unreachable
+            | MemberVerdict::Unknown(Uncertainty::TooEarly | Uncertainty::StillListed) => {
+                let Some(who) = self.cluster.seen_alive_by(node) else { return Some(wait()) };
+                let why = self.last_poll_error();
+                let found = format!(
+                    "{who} reports the node as alive, but {node} has not responded to this worker for {silence}{why}"
+                );
+                let remedy = "check the node's log, and do not restart it yet: it may be unreachable only from the \
+                    worker (certificate, address, security group)";
+                Some(self.parked(Code::NODE_SILENT, found, remedy))
+            }
+        }
     }
 
     fn request_reboot(&self, seen: &InstanceSeen) -> Proposal {
         let ((node, _, instance), instance_type) = (self.event_fields(), seen.instance.instance_type.clone());
         let (attempt, observed) = (self.current.next_attempt(Step::Rebooting), self.ec2_evidence(seen));
         record(InstanceRebootRequested { node, attempt, instance, instance_type, observed })
-    }
-
-    /// Whether any other node responds. Always true in a single-node cluster.
-    fn reaches_others(&self) -> bool {
-        let mut others =
-            self.cluster.plan.members.iter().map(|m| &m.node).filter(|n| **n != self.current.node).peekable();
-        others.peek().is_none() || others.any(|n| self.cluster.answers(n))
     }
 
     /// Records the outcome of the reboot. The call is made only once, and the node's return shows whether it worked. A

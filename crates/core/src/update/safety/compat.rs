@@ -11,6 +11,11 @@ pub fn restarted_beside(cluster: &Scene<'_>, node: &NodeName) -> Option<Restarte
 }
 
 impl Scene<'_> {
+    /// Whether a node is responding.
+    pub fn answers(&self, node: &NodeName) -> bool {
+        self.watch.node(node).and_then(|t| t.own(self.now)).is_some()
+    }
+
     /// Whether a node has been unresponsive for ten seconds. A single lost response does not count.
     pub fn is_down(&self, node: &NodeName) -> bool {
         self.verdict(node).is_unresponsive()
