@@ -11,7 +11,7 @@ use serde::Serialize;
 use super::members::{self, Member};
 use super::steps::{self, Step};
 use super::{columns, names, plain, seconds_between, short_seconds};
-use crate::aggregate::History;
+use crate::aggregate::{Activity, History};
 use crate::domain::availability::{Availability, ClusterPoll};
 use crate::domain::cluster::NodeState;
 use crate::domain::ids::{ClusterName, InstanceId, NodeName};
@@ -292,14 +292,21 @@ impl Facts<'_> {
         let (severity, code) =
             if member.voter { (Severity::Alert, Code::VOTER_DOWN) } else { (Severity::Warning, Code::REPLICA_DOWN) };
         let (remedy, command) = self.repair(&[member]);
+        // A start from outside would interfere with the change of its type.
+        let is_advised = command.is_none() || !self.is_restarting(node);
         let since = flapping.map(|outage| outage.since).or(member.since);
         Some(Notice {
             title: Some(format!("{node} {}", if is_down { "is DOWN" } else { "keeps going DOWN" })),
-            remedy: Some(remedy),
-            command,
+            remedy: is_advised.then_some(remedy),
+            command: command.filter(|_| is_advised),
             or_earlier: member.or_earlier,
             ..Notice::new(severity, code, Some(node), format!("{cause}{by}")).since(since, self.now)
         })
+    }
+
+    fn is_restarting(&self, node: &NodeName) -> bool {
+        let current = self.history.update().current_node().filter(|_| self.is_unfinished());
+        current.is_some_and(|current| current.node == node && current.activity == Activity::Restarting)
     }
 
     /// Whether the update stopped a node that is down, to follow the cause. The stream may be older than the poll: by a
@@ -312,6 +319,8 @@ impl Facts<'_> {
         let may_be_unread = (is_about_to_stop || !self.has_a_response()) && update.open_outage(Some(node)).is_none();
         if !self.is_unfinished() {
             ""
+        } else if self.is_restarting(node) {
+            "; it was down before this update began to restart it"
         } else if may_be_unread && !update.spec().operation.leaves_the_node_serving() {
             "; it is unknown whether this update stopped it"
         } else {
