@@ -7,10 +7,10 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::final_incident::FinalIncident;
 use super::snapshot::{Snapshot, WorkerProcess};
 use crate::config::notify::Occasion;
 use crate::domain::ids::{Incarnation, NodeName, Revision, UpdateId, WorkerName};
+use crate::views::final_incident::FinalIncident;
 use crate::views::status::is_of_the_cluster;
 
 /// An update must run for this long without a problem before it is reported as recovered.
@@ -194,7 +194,7 @@ impl Checkpoint {
 
     /// The incidents of earlier updates that this one shows to be over.
     pub fn repaired<'a>(&'a self, snapshot: &'a Snapshot) -> impl Iterator<Item = &'a FinalIncident> {
-        self.inherited.iter().filter(|incident| incident.after(snapshot).is_none())
+        self.inherited.iter().filter(|incident| incident.after(&snapshot.findings).is_none())
     }
 
     /// The checkpoint to write before sending, which claims the message for `by`.
@@ -252,8 +252,9 @@ impl Checkpoint {
             Due::Ended => (next.ended, next.trouble) = (true, None),
         }
         if matches!(what, Due::GoesOn | Due::Ended) {
-            let open = self.inherited.iter().filter_map(|incident| incident.after(snapshot));
-            next.inherited = open.chain(FinalIncident::of(snapshot)).collect();
+            let open = self.inherited.iter().filter_map(|incident| incident.after(&snapshot.findings));
+            next.inherited =
+                open.chain(FinalIncident::of(&snapshot.findings, |key| incident(snapshot.update, key))).collect();
             next.inherited.drain(..next.inherited.len().saturating_sub(INHERITED_MAX));
         }
         next

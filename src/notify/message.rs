@@ -4,7 +4,6 @@ use serde::Serialize;
 use uuid::Uuid;
 
 use super::checkpoint::{Checkpoint, Due, incident};
-use super::final_incident::FinalIncident;
 use super::snapshot::{Down, Snapshot};
 use crate::aggregate::{Operation, Warning};
 use crate::domain::ids::{ClusterName, NodeName, UpdateId, WorkerName};
@@ -12,6 +11,7 @@ use crate::domain::reason;
 use crate::domain::words::count;
 use crate::update::state::round_ms;
 use crate::views::drift::Drift;
+use crate::views::final_incident::FinalIncident;
 use crate::views::notice::{Notice, Severity};
 use crate::views::status::is_of_the_cluster;
 use crate::views::steps::{self, Step};
@@ -291,7 +291,7 @@ fn incidents(due: Due, snapshot: &Snapshot, checkpoint: &Checkpoint) -> (Option<
     let (opens, mut closes) = match due {
         Due::NeedsPerson => (snapshot.problem.as_ref().map(|problem| of(&problem.key)), Vec::new()),
         // Ending with an unresolved problem opens a new incident, because no worker is handling it any more.
-        Due::Ended => (snapshot.final_alert_key().map(of), over()),
+        Due::Ended => (snapshot.findings.alert_key.map(of), over()),
         Due::GoesOn if checkpoint.is_all_clear(snapshot) => (None, over()),
         Due::GoesOn => (None, checkpoint.ended_outages(snapshot).map(of).collect()),
         Due::Started | Due::TookOver => (None, Vec::new()),

@@ -12,7 +12,6 @@ mod channel_test;
 mod checkpoint;
 mod checkpoint_store;
 mod command;
-mod final_incident;
 mod heartbeat;
 mod http;
 mod liveness;

@@ -222,7 +222,7 @@ impl ChannelSender {
             let is_last = admitted.last() == Some(&update);
             let is_reportable = |seen: &UpdateView| {
                 let age = seen.snapshot.ended.map(|at| self.clock.wall().duration_since(at).as_secs_f64());
-                let raises_alert = is_last && seen.snapshot.final_alert_key().is_some();
+                let raises_alert = is_last && seen.snapshot.findings.alert_key.is_some();
                 age.is_some_and(|age| raises_alert || age < MAX_REPORT_AGE.as_secs_f64())
             };
             if let Some(seen) = past.as_ref().filter(|seen| is_reportable(seen)) {
@@ -263,7 +263,7 @@ impl ChannelSender {
     /// Makes a delivery attempt if one is due. Returns whether the message is finished: sent, skipped or dropped.
     async fn deliver(&mut self, delivery: &mut Delivery, snapshot: &Snapshot) -> bool {
         let due = delivery.due;
-        let raises_alert = due == Due::Ended && snapshot.final_alert_key().is_some();
+        let raises_alert = due == Due::Ended && snapshot.findings.alert_key.is_some();
         if !(self.on.contains(&due.occasion()) || raises_alert && self.on.contains(&Occasion::NeedsPerson)) {
             self.skip(due, snapshot).await;
             return true;

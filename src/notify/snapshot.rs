@@ -2,12 +2,11 @@
 
 use serde::Serialize;
 
-use super::final_incident::Findings;
 use crate::aggregate::{History, Operation};
 use crate::domain::ids::{ClusterName, Incarnation, InstanceId, NodeName, Revision, UpdateId, WorkerName};
 use crate::update::event::{AssignedBecause, Event, NodeResult};
 use crate::update::state::{Body, Recorded};
-use crate::views::final_alerts::final_alerts;
+use crate::views::final_incident::Findings;
 use crate::views::notice::{Notice, Severity};
 use crate::views::operation::with_arguments;
 use crate::views::overview::Overview;
@@ -70,7 +69,6 @@ pub(super) struct Snapshot {
     pub down: Vec<Down>,
     /// When the update ended.
     pub ended: Option<jiff::Timestamp>,
-    pub final_alerts: [(&'static str, bool); 3],
     /// The nodes that lost their data in this update, unless an operator has continued it since.
     pub lost_data: Vec<NodeName>,
     pub findings: Findings,
@@ -85,17 +83,11 @@ impl Snapshot {
         self.notices.iter().filter(|notice| notice.severity == Severity::Alert && self.ended.is_none())
     }
 
-    /// The incident key if the update ended with a node down, with data lost, or with a group suspended. Ending
-    /// this way raises a separate alert, because the update may have raised none while it was running.
-    pub fn final_alert_key(&self) -> Option<&'static str> {
-        self.final_alerts.into_iter().find_map(|(key, applies)| applies.then_some(key))
-    }
-
     /// Builds the snapshot at `now` from the update's history and live observations.
     pub fn of(update: UpdateId, cluster: &ClusterName, history: &History, heard: &Heard, now: jiff::Timestamp) -> Self {
         let state = history.state();
         let account = Account::in_history(update, history, heard, now);
-        let final_alerts = final_alerts(history, &account);
+        let findings = Findings::of(history, &account);
         let losses = history.update().unreviewed_data_losses(update).losses;
         let Account { progress, status, absences, .. } = account;
         let down = absences.into_iter().filter(|absence| absence.is_down).map(|absence| Down {
@@ -122,9 +114,8 @@ impl Snapshot {
             took_over: took_over(history.recorded()),
             down,
             ended: state.end.as_ref().and(state.last_at),
-            final_alerts,
             lost_data: losses.into_iter().filter(|loss| loss.update == update).map(|loss| loss.node).collect(),
-            findings: Findings::of(history, &status),
+            findings,
             what,
             progress,
             notices: status.notices,

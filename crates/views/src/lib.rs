@@ -18,6 +18,8 @@ pub mod current_node;
 pub mod drift;
 #[doc(hidden)]
 pub mod final_alerts;
+#[doc(hidden)]
+pub mod final_incident;
 pub mod gate;
 pub mod hearing;
 #[doc(hidden)]
