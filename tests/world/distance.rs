@@ -22,6 +22,7 @@ struct Network {
     round_trip: Duration,
     /// The host of a node whose responses never arrive.
     lost_host: Option<String>,
+    created: Instant,
 }
 
 #[async_trait]
@@ -32,6 +33,9 @@ impl Tap for Network {
         0
     }
     async fn after(&self, _: usize) {}
+    fn connect_time(&self) -> Option<Duration> {
+        Some(2 * self.round_trip).filter(|time| self.created.elapsed() >= *time)
+    }
     fn has_no_way_to_the_leader(&self) -> bool {
         self.lost_host.is_some()
     }
@@ -41,7 +45,10 @@ const HOUR: Duration = Duration::from_secs(3600);
 
 fn far(rig: &Rig, milliseconds: u64, lost_node: Option<usize>) -> Rig {
     let lost_host = lost_node.map(|n| rig.world.with(|w| w.config().addresses[n].host.clone()));
-    tapped(rig, Arc::new(Network { round_trip: Duration::from_millis(milliseconds), lost_host }))
+    tapped(
+        rig,
+        Arc::new(Network { round_trip: Duration::from_millis(milliseconds), lost_host, created: Instant::now() }),
+    )
 }
 
 fn handle(rig: &Rig) -> ClusterHandle {
@@ -63,6 +70,10 @@ async fn a_poll_waits_for_distant_nodes_but_not_for_a_frozen_one() {
     let started = Instant::now();
     let frozen = status(&far(&rig, 1, Some(3))).await;
     assert!(frozen.notices.len() == 1 && started.elapsed() < Duration::from_millis(1250), "{frozen}");
+    rig.world.with(|w| (0..w.node_count()).for_each(|n| w.freeze(n)));
+    let started = Instant::now();
+    let all = status(&far(&rig, 1, None)).await.to_string();
+    assert!(all.contains("timed out") && started.elapsed() < Duration::from_millis(1250), "{:?}", started.elapsed());
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]

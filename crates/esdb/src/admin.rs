@@ -86,7 +86,7 @@ impl NodeOwner {
 /// connections, because a stale connection would hide the fact that a stopped node refuses new ones.
 #[derive(Clone, Debug)]
 pub struct HttpAdmin {
-    clients: Arc<StoreClients>,
+    pub(super) clients: Arc<StoreClients>,
     pub(super) owner: NodeOwner,
     pub(super) tls: bool,
     pub(super) credentials: Option<Credentials>,

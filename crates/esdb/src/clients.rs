@@ -10,6 +10,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::config::ClientConfigError;
+use super::connect_time::ConnectTime;
 use super::tls;
 use super::verifier::{Verification, invalid_settings};
 use esdb_rollout_core::domain::ids::Address;
@@ -49,6 +50,7 @@ struct InUse {
 pub(super) struct StoreClients {
     settings: HttpSettings,
     current: Mutex<InUse>,
+    pub(super) connect_time: ConnectTime,
 }
 
 impl StoreClients {
@@ -57,8 +59,9 @@ impl StoreClients {
     /// # Errors
     /// Fails if the CA file is unusable.
     pub(super) fn new(settings: HttpSettings) -> Result<Self, ClientConfigError> {
-        let pair = settings.make(1)?;
-        Ok(Self { settings, current: Mutex::new(InUse { pair, renewed: None }) })
+        let connect_time = ConnectTime::default();
+        let pair = settings.make(1, &connect_time)?;
+        Ok(Self { settings, current: Mutex::new(InUse { pair, renewed: None }), connect_time })
     }
 
     fn current(&self) -> MutexGuard<'_, InUse> {
@@ -82,7 +85,7 @@ impl StoreClients {
                 return None;
             }
             current.renewed = Some(Instant::now());
-            match self.settings.make(outdated.number + 1) {
+            match self.settings.make(outdated.number + 1, &self.connect_time) {
                 Ok(pair) => current.pair = pair,
                 Err(error) => {
                     tracing::warn!(%error, "a node's certificate was rejected, and the CA certificates cannot be reloaded");
@@ -121,8 +124,9 @@ impl HttpSettings {
         }
     }
 
-    fn make(&self, number: u64) -> Result<ClientPair, ClientConfigError> {
-        let builder = || self.builder(self.time_out).https_only(self.tls).tls_built_in_root_certs(false);
+    fn make(&self, number: u64, connect_time: &ConnectTime) -> Result<ClientPair, ClientConfigError> {
+        let builder =
+            || connect_time.measure(self.builder(self.time_out)).https_only(self.tls).tls_built_in_root_certs(false);
         let (http, grpc) = match (self.tls, self.verify) {
             (true, true) => {
                 let verification =

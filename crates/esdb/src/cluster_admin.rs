@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use reqwest::{Method, StatusCode};
@@ -46,6 +47,10 @@ impl ClusterAdmin for HttpAdmin {
 
     fn node_time(&self) -> Option<jiff::Timestamp> {
         self.clock.now()
+    }
+
+    fn connect_time(&self) -> Option<Duration> {
+        self.clients.connect_time.latest()
     }
 
     async fn gossip_with_placeholders(&self, node: &Address) -> Result<Gossip, NodeError> {

@@ -12,6 +12,7 @@ mod clients;
 mod cluster_admin;
 mod compat;
 mod config;
+mod connect_time;
 mod connection;
 mod connection_string;
 mod diagnosis;

@@ -131,8 +131,9 @@ impl RenewableClient {
             if let Some(at) = not_before {
                 sleep_until(at).await;
             }
-            let (generation, ()) = tokio::try_join!(Generation::connect(number, &seeds), seeds.check_redirect())?;
-            Ok(Arc::new(generation))
+            // The check runs to its end, because the next client needs its measurement if this one times out.
+            let (generation, checked) = tokio::join!(Generation::connect(number, &seeds), seeds.check_redirect());
+            checked.and(generation).map(Arc::new)
         });
         async move { task.join_next().await.and_then(Result::ok).unwrap_or(Err(Fault::Panicked)) }.boxed().shared()
     }

@@ -29,18 +29,18 @@ pub(super) const NODE_TIMEOUT: Duration = Duration::from_millis(1500);
 const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long to wait for the leader's own response after another node's. They are about equally far away.
 const LEADER_GRACE: Duration = Duration::from_millis(200);
-/// The time for connecting to a nearby node that has not reported itself as the leader. Gossip may name a frozen one.
+/// How long the first client of a direct host waits to learn that this host is nearby.
+const NEARBY: Duration = Duration::from_millis(200);
+/// The time for connecting to a nearby node. Gossip or a redirect may name a frozen one.
 const CONNECT_TIMEOUT_MIN: Duration = Duration::from_secs(1);
-/// The time for any other connection. With TLS, it takes up to five round trips.
+/// The time for a connection over a long or unknown distance. With TLS, it takes up to five round trips.
 pub(super) const CONNECT_TIMEOUT_MAX: Duration = Duration::from_secs(4);
 
 /// Where a new client starts.
 #[derive(Debug, PartialEq)]
 enum Route {
-    /// The direct host, or a node that has just reported itself as the leader.
-    Certain(Address),
-    /// The leader according to its peers, or else a node that can redirect to the next one.
-    Tentative(Address),
+    /// The leader, or a node that can redirect to it.
+    Node(Address),
     /// The client library's own discovery, because a proxy may pass only gRPC.
     Library,
 }
@@ -59,8 +59,6 @@ struct Discovered {
     members: BTreeSet<Address>,
     /// How long the first response took, which is at least two round trips.
     response_time: Option<Duration>,
-    /// Whether gossip has shown that no member advertises an IPv6 address.
-    is_free_of_ipv6: bool,
 }
 
 impl Seeds {
@@ -93,8 +91,10 @@ impl Seeds {
 
     /// The time that a client gets to connect to a node that may be frozen, given the measured distance.
     pub(super) fn connect_timeout(&self) -> Duration {
-        let measured = self.discovered().response_time.map(|time| CONNECT_TIMEOUT_MIN + 3 * time);
-        measured.unwrap_or(CONNECT_TIMEOUT_MAX).min(CONNECT_TIMEOUT_MAX)
+        // A connection may show that the distance has grown, although no response has arrived in time.
+        let measured =
+            self.discovered().response_time.map(|time| time.max(self.nodes.connect_time().unwrap_or_default()));
+        measured.map_or(CONNECT_TIMEOUT_MAX, |time| CONNECT_TIMEOUT_MAX.min(CONNECT_TIMEOUT_MIN + 3 * time))
     }
 
     /// The only host, if it is called without a discovery.
@@ -105,22 +105,29 @@ impl Seeds {
     /// The settings for a new client of the leader.
     pub(super) async fn settings(&self) -> Result<ClientSettings, Fault> {
         let route = match self.direct_host() {
-            Some(host) => Route::Certain(host.clone()),
+            Some(host) => {
+                if self.discovered().response_time.is_none() {
+                    timeout(NEARBY, self.check_redirect()).await.unwrap_or(Ok(()))?;
+                }
+                Route::Node(host.clone())
+            }
             None => self.discover().await?,
         };
         let settings = match &route {
-            Route::Certain(node) => self.target.settings(ConnectTo::Known(node), CONNECT_TIMEOUT_MAX),
-            Route::Tentative(node) => self.target.settings(ConnectTo::Known(node), self.connect_timeout()),
+            Route::Node(node) => self.target.settings(ConnectTo::Known(node), self.connect_timeout()),
             Route::Library => self.target.settings(ConnectTo::Leader(&self.target.hosts), NODE_TIMEOUT),
         };
         settings.map_err(|error| Fault::NoClient(error.to_string()))
     }
 
-    /// Checks that a client could follow the redirect of a direct host. If that is silent, the client reports it.
+    /// Checks that a client could follow the redirect of a direct host, and measures the distance. If that host is silent,
+    /// the client reports it.
     pub(super) async fn check_redirect(&self) -> Result<(), Fault> {
-        let Some(host) = self.direct_host().filter(|_| !self.discovered().is_free_of_ipv6) else { return Ok(()) };
-        let Ok(Ok(view)) = timeout(NODE_TIMEOUT, self.nodes.gossip(host)).await else { return Ok(()) };
-        self.discovered().is_free_of_ipv6 = view.members.iter().all(|member| followable(&member.address).is_ok());
+        let (Some(host), started) = (self.direct_host(), Instant::now()) else { return Ok(()) };
+        let response = timeout(NODE_TIMEOUT, self.nodes.gossip(host)).await;
+        let Ok(response @ (Ok(_) | Err(NodeError::Status { .. }))) = response else { return Ok(()) };
+        self.discovered().response_time = Some(started.elapsed());
+        let Ok(view) = response else { return Ok(()) };
         leaders(&view).filter(|leader| leader.address != view.server).try_for_each(|leader| followable(&leader.address))
     }
 
@@ -135,7 +142,7 @@ impl Seeds {
             }
             if leaders(&view).any(|leader| leader.address == view.server) {
                 self.discovered().members = live_members(&view).collect();
-                return followable(&view.server).map(|()| Route::Certain(view.server));
+                return followable(&view.server).map(|()| Route::Node(view.server));
             }
             views.push(view);
         }
@@ -146,7 +153,7 @@ impl Seeds {
         self.discovered().members.extend(views.iter().flat_map(live_members));
         let leader = views.iter().flat_map(leaders).max_by_key(|leader| leader.epoch);
         let node = leader.map_or(&best_connected.server, |leader| &leader.address);
-        followable(node).map(|()| Route::Tentative(node.clone()))
+        followable(node).map(|()| Route::Node(node.clone()))
     }
 
     /// Reads the gossip of the configured hosts and the known members, each with its own timeout.
@@ -294,7 +301,7 @@ mod tests {
                 Seeds::new(Target::parse(&format!("esdb+discover://127.0.0.1:{a}?tls=false")).unwrap()).unwrap();
             seeds.discovered().members.insert(Address::new("127.0.0.1", b));
             let route = seeds.discover().await.unwrap();
-            assert!(matches!(&route, Route::Certain(node) | Route::Tentative(node) if node.port == b), "{route:?}");
+            assert_eq!(route, Route::Node(Address::new("127.0.0.1", b)));
             let found = ports(seeds.members());
             let wanted = if leader == "Leader" { BTreeSet::from([b, 3]) } else { BTreeSet::from([a, b, 3]) };
             assert_eq!(found, wanted, "{leader}");
@@ -309,8 +316,23 @@ mod tests {
             serve(listener, Turn::Second(responded), &[(a, "Follower"), (b, state), (3, "(Leader)")]).await;
             let target = Target::parse(&format!("esdb://127.0.0.1:{a},127.0.0.1:{b}?tls=false")).unwrap();
             let found = Seeds::new(target).unwrap().discover().await.unwrap();
-            let at = |port| Address::new("127.0.0.1", port);
-            assert_eq!(found, if state == "Leader" { Route::Certain(at(b)) } else { Route::Tentative(at(3)) });
+            assert_eq!(found, Route::Node(Address::new("127.0.0.1", if state == "Leader" { b } else { 3 })));
+        }
+    }
+
+    /// The client library applies that timeout to a redirect, which may name a frozen leader.
+    #[tokio::test]
+    async fn the_connect_timeout_of_every_client_follows_the_distance() {
+        let (listener, port) = listen().await;
+        serve(listener, Turn::First(Arc::default()), &[(port, "Leader")]).await;
+        for scheme in ["esdb", "esdb+discover"] {
+            let seeds = Seeds::new(Target::parse(&format!("{scheme}://127.0.0.1:{port}?tls=false")).unwrap()).unwrap();
+            let started = Instant::now();
+            let found = seeds.settings().await.unwrap().gossip_timeout();
+            let took = started.elapsed();
+            assert!(took >= NEARBY || found <= CONNECT_TIMEOUT_MIN + 3 * took, "{scheme}: {found:?} after {took:?}");
+            seeds.check_redirect().await.unwrap();
+            assert!(seeds.nodes().connect_time().is_some_and(|time| time <= started.elapsed()), "{scheme}");
         }
     }
 

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use async_trait::async_trait;
 use esdb_rollout_core::domain::ids::{Address, InstanceId, Revision, StreamName};
@@ -38,6 +39,10 @@ pub trait Tap: Send + Sync {
     /// Whether an append to this stream succeeds but its response is lost.
     fn loses_answers(&self, _stream: &str) -> bool {
         false
+    }
+    /// How long the latest connection to a node took.
+    fn connect_time(&self) -> Option<Duration> {
+        None
     }
     /// Whether the nodes omit their process start time.
     fn hides_processes(&self) -> bool {
@@ -138,6 +143,9 @@ impl AdminWrapper for Tapped<dyn ClusterAdmin> {
     }
     async fn around<R: Response>(&self, call: Call<'_>, response: impl Future<Output = R> + Send) -> R {
         self.intercept(call.kind, call.target, response).await
+    }
+    fn connect_time(&self) -> Option<Duration> {
+        self.tap.connect_time()
     }
     async fn process_start(&self, n: &Address) -> Result<Option<jiff::Timestamp>, NodeError> {
         let reported = self.intercept(Kind::Node, &n.host, self.inner.process_start(n)).await?;

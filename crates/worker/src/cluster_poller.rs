@@ -28,6 +28,10 @@ const TIMEOUT: Duration = Duration::from_millis(1200);
 /// has responded. A voter that is cut off from its peers lists them all as dead.
 const DEAD_TIMEOUT: Duration = Duration::from_millis(250);
 
+/// Until a node has responded, the fastest is expected to take this multiple of a connection's time. A node that requires
+/// credentials takes two connections and two requests.
+const CONNECTIONS_PER_RESPONSE: u32 = 3;
+
 /// A previous poll that is older than this says nothing about when a node fell silent.
 const CONTINUOUS_WITHIN: Duration = Duration::from_secs(10);
 
@@ -43,8 +47,6 @@ pub struct ClusterPoller {
     admin: Arc<dyn ClusterAdmin>,
     latest: ClusterPoll,
     polled_at: Option<Moment>,
-    /// How long the first response to the last poll took.
-    fastest: Option<Duration>,
 }
 
 impl ClusterPoller {
@@ -69,7 +71,7 @@ impl ClusterPoller {
             nodes.into_iter().filter_map(|(name, at, instance)| Some((at.clone()?, (name.clone(), instance.clone()))));
         let mut latest = ClusterPoll::default();
         (latest.voters, latest.region, latest.uses_tls) = (voters, region, admin.uses_tls());
-        Self { seeds, configured: configured.collect(), names, admin, latest, polled_at: None, fastest: None }
+        Self { seeds, configured: configured.collect(), names, admin, latest, polled_at: None }
     }
 
     /// Replaces the configured number of voters.
@@ -90,8 +92,8 @@ impl ClusterPoller {
         let first = self.seeds.iter().chain(planned.iter().map(|member| &member.address)).chain(known.clone());
         let planned_voters = planned.iter().filter(|member| member.role != Role::ReadOnlyReplica).count();
         let voters = self.latest.voters.map_or(planned_voters, |voters| voters as usize);
-        let Responses { views, responded, tls_errors, timed_out, fastest } =
-            ask(&*self.admin, first.cloned().collect(), voters, self.fastest, clock).await;
+        let Responses { views, responded, tls_errors, timed_out, .. } =
+            ask(&*self.admin, first.cloned().collect(), voters, clock).await;
         let entries = || views.iter().flat_map(|view| &view.members);
         let mut addresses: BTreeSet<&Address> = entries().map(|entry| &entry.address).collect();
         if views.is_empty() {
@@ -123,7 +125,7 @@ impl ClusterPoller {
         let absent = expected.filter(|at| lacks_voters && !addresses.contains(at) && !responded.contains(at));
         let absent = BTreeSet::from_iter(absent).into_iter().map(node).collect();
         (self.latest.nodes, self.latest.absent) = (nodes, absent);
-        (self.polled_at, self.fastest) = (Some(started), fastest);
+        self.polled_at = Some(started);
         &self.latest
     }
 
@@ -178,15 +180,8 @@ impl Responses {
     }
 }
 
-/// Asks each address for its gossip, and then each further member that a response lists. Until a node has
-/// responded, `fastest_before` stands for the distance.
-async fn ask(
-    admin: &dyn ClusterAdmin,
-    mut asked: BTreeSet<Address>,
-    voters: usize,
-    fastest_before: Option<Duration>,
-    clock: &dyn Clock,
-) -> Responses {
+/// Asks each address for its gossip, and then each further member that a response lists.
+async fn ask(admin: &dyn ClusterAdmin, mut asked: BTreeSet<Address>, voters: usize, clock: &dyn Clock) -> Responses {
     let gossip = |address: Address| async move { (admin.gossip(&address).await, address) };
     let mut calls: FuturesUnordered<_> = asked.iter().cloned().map(gossip).collect();
     let (mut responses, started) = (Responses::default(), clock.now());
@@ -196,12 +191,24 @@ async fn ask(
         let limit = |address: &Address| {
             let is_dead = has_a_majority && peers_report_alive(address, &responses.views) == Some(false);
             let margin = if is_dead { DEAD_TIMEOUT } else { TIMEOUT };
-            responses.fastest.or(fastest_before).map_or(NODE_CALL_TIMEOUT, |fastest| fastest + margin)
+            let expected = admin.connect_time().unwrap_or_default() * CONNECTIONS_PER_RESPONSE;
+            responses.fastest.map_or((expected + margin).min(NODE_CALL_TIMEOUT), |fastest| fastest + margin)
         };
-        let deadline = pending.iter().map(|(address, sent)| sent.after(limit(address))).max().unwrap_or(started);
-        let Ok(Some((response, address))) = timeout(deadline.since(clock.now()), calls.next()).await else {
-            responses.timed_out.extend(pending.into_keys());
-            return responses;
+        let left = || {
+            pending
+                .iter()
+                .map(|(address, sent)| sent.after(limit(address)).since(clock.now()))
+                .max()
+                .unwrap_or_default()
+        };
+        let (response, address) = match timeout(left(), calls.next()).await {
+            Ok(Some(next)) => next,
+            // A connection has shown the distance meanwhile.
+            Err(_) if !left().is_zero() => continue,
+            Ok(None) | Err(_) => {
+                responses.timed_out.extend(pending.into_keys());
+                return responses;
+            }
         };
         pending.remove(&address);
         match response {

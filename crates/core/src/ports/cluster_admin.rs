@@ -59,6 +59,11 @@ pub trait ClusterAdmin: Send + Sync {
     fn node_time(&self) -> Option<jiff::Timestamp> {
         None
     }
+    /// How long the latest connection to any node took, including its TLS handshake, if one has been made.
+    #[doc(hidden)]
+    fn connect_time(&self) -> Option<std::time::Duration> {
+        None
+    }
     /// `GET /health/live`: whether the node reports that it is ready. Once true, the result stays true, so it does not
     /// prove that the node has caught up.
     async fn live(&self, node: &Address) -> Result<bool, NodeError>;

@@ -161,6 +161,7 @@ wrapper! {
     AdminWrapper for ClusterAdmin;
     fn uses_tls() -> bool;
     fn node_time() -> Option<jiff::Timestamp>;
+    fn connect_time() -> Option<std::time::Duration>;
     async fn gossip(n: &Address) -> Node<View> = Node(&n.host);
     async fn gossip_with_placeholders(n: &Address) -> Node<Gossip> = Node(&n.host);
     async fn live(n: &Address) -> Node<bool> = Node(&n.host);
