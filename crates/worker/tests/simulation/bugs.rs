@@ -155,6 +155,12 @@ pub enum Bug {
     OverlooksTheClientToken,
     /// Takes the type of a finished node from the stream.
     TrustsTheRecordedType,
+    /// Resolves the incident of an ended update at the next update, whatever that shows.
+    ResolvesEveryIncident,
+    /// Never resolves it.
+    ResolvesNoIncident,
+    /// Ends without naming the voter for which the plan took a replica.
+    OverlooksAnUnplannedVoter,
     /// Leaves the commands in a remedy unmarked.
     OmitsBackticks,
     /// Treats a command as finished as soon as it has started.
@@ -290,6 +296,9 @@ impl Bug {
         (Bug::OverlooksALostLicense, "license"),
         (Bug::OverlooksTheClientToken, "drift"),
         (Bug::TrustsTheRecordedType, "result"),
+        (Bug::ResolvesEveryIncident, "incident"),
+        (Bug::ResolvesNoIncident, "incident"),
+        (Bug::OverlooksAnUnplannedVoter, "members"),
         (Bug::OmitsBackticks, "remedy"),
         (Bug::DoesNotWaitForTheCommand, "overlap"),
         (Bug::ChangesTheRunId, "run id"),
@@ -343,11 +352,16 @@ impl Bug {
                 heal_at: Duration::from_secs(300),
                 ..Scenario::calm(seed)
             },
-            Bug::WaitsForTheStore | Bug::AdoptsNoGroup => {
+            Bug::OverlooksAnUnplannedVoter => {
+                let mut s = Scenario { heal_at: Duration::from_secs(300), ..Scenario::calm(seed) };
+                crate::shapes::mistake_a_replica_for_a_voter(&mut s, 1, Some(Duration::from_secs(10)));
+                s
+            }
+            Bug::WaitsForTheStore | Bug::AdoptsNoGroup | Bug::ResolvesEveryIncident | Bug::ResolvesNoIncident => {
                 let mut s =
                     Scenario { groups: Some(Groups::ONE), heal_at: Duration::from_secs(120), ..Scenario::calm(seed) };
                 let incident =
-                    if self == Bug::AdoptsNoGroup { Incident::Superseded } else { Incident::LiftedWithoutStore };
+                    if self == Bug::WaitsForTheStore { Incident::LiftedWithoutStore } else { Incident::Superseded };
                 incident.add_to(&mut s, Duration::from_secs(2));
                 s
             }
@@ -747,6 +761,9 @@ impl Bug {
                     let of = event.id.as_u128().rotate_left(7) ^ i as u128;
                     event.id = Uuid::new_v5(&Uuid::NAMESPACE_URL, &of.to_be_bytes());
                 }
+            }
+            Bug::OverlooksAnUnplannedVoter => {
+                v.iter_mut().filter_map(|event| event.data.get_mut("notRunning")).for_each(|nodes| *nodes = json!([]));
             }
             Bug::OmitsBackticks => {
                 for remedy in v.iter_mut().filter_map(|event| event.data.get_mut("remedy")) {

@@ -335,6 +335,8 @@ pub struct Checker {
     pub command_leaves_nodes_serving: bool,
     /// Whether the configuration has the instance and address of every node.
     pub maps_nodes: bool,
+    /// The replica that is configured in place of a missing voter.
+    pub mistaken_replica: Option<usize>,
     /// Whether the scenario has no fault of the cluster.
     pub is_undisturbed: bool,
     /// The workers whose configuration lacks the hooks.
@@ -431,6 +433,7 @@ impl Checker {
             acknowledged_scavenges: BTreeSet::new(),
             command_leaves_nodes_serving: false,
             maps_nodes: false,
+            mistaken_replica: None,
             is_undisturbed: false,
             without_hooks: BTreeSet::new(),
             skipped: BTreeSet::new(),

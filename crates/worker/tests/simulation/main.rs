@@ -8,6 +8,7 @@ mod canary;
 mod commands;
 mod exhaustive;
 mod groups;
+mod incidents;
 mod invariants;
 mod lasting;
 mod maintenance;

@@ -24,6 +24,7 @@ use uuid::Uuid;
 
 use crate::apply::{self, Launch};
 use crate::bugs::Bug;
+use crate::incidents::IncidentCheck;
 use crate::invariants::{Checker, Entry, FREEZES, HolderAccess, SEEDS, START, Violation, who};
 use crate::lasting;
 use crate::maintenance::{Declared, Hooks};
@@ -159,7 +160,7 @@ impl Play {
         };
         scenario.groups.iter().for_each(|groups| cluster.with(|w| groups.create(w)));
         let mut checker = cluster.with(|w| Checker::new(w));
-        checker.maps_nodes = scenario.maps_nodes;
+        (checker.maps_nodes, checker.mistaken_replica) = (scenario.maps_nodes, scenario.mistaken_replica);
         checker.command_leaves_nodes_serving =
             scenario.script.declared == Declared::Nothing && scenario.request.get("run").is_some();
         if scenario.world.faults.iter().any(|f| matches!(f, Fault::SomebodyChangesType { .. })) {
@@ -236,6 +237,7 @@ impl Play {
         let mut quorum_healed = false;
         let mut tick = self.began;
         let mut status = StatusCheck::new(self.scenario.checks_progress);
+        let mut incidents = IncidentCheck::default();
         let mut on_call = OnCall::of(&self.scenario);
         loop {
             while let Some((_, act)) = acts.get(next).filter(|(at, _)| self.began + *at <= tick) {
@@ -269,6 +271,7 @@ impl Play {
                 let (holder, has_hooks) = (self.holder_access(), self.a_live_process_has_the_hooks());
                 self.shared.observe(|c, w| {
                     status.compare(c, w);
+                    incidents.compare(c, w, &status, self.shared.bug);
                     c.check_outages_recorded(w, holder);
                     let Wire { ec2_refused, ec2_late, .. } = self.scenario.wire;
                     c.check_suspended_again(w, holder.observes && ec2_refused + ec2_late == 0);
@@ -308,6 +311,9 @@ impl Play {
             }
             tick += OBSERVE_EVERY;
             sleep_until(tick).await;
+        }
+        if self.ended() {
+            self.shared.observe(|c, w| incidents.compare(c, w, &status, self.shared.bug));
         }
         // Let requests that are still in flight arrive.
         sleep(Duration::from_secs(15)).await;

@@ -3,6 +3,9 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use esdb_rollout_sim::world::Shape;
+use esdb_rollout_sim::world::Spelling::{Private, Public};
+
 use crate::bugs::Bug;
 use crate::parallel::on_all_processors;
 use crate::play::play;
@@ -15,6 +18,16 @@ fn a_cluster_with_every_kind_of_stale_gossip_entry_is_updated() {
         let played = play(&Scenario { shape: shapes::hardest(), ..Scenario::calm(seed) }, None);
         assert!(played.violations.is_empty(), "{}", played.excerpt());
     });
+}
+
+/// EC2 finds no instance by a public address, so the first update knows the voter only by that address.
+#[test]
+fn the_incident_of_an_unplanned_voter_is_resolved_under_any_name() {
+    let mut s = Scenario { shape: Shape::addressed(Private, Private, Some(Public)), ..Scenario::calm(7) };
+    (s.heal_at, s.on_call_after) = (Duration::from_secs(300), Some(Duration::from_secs(30)));
+    shapes::mistake_a_replica_for_a_voter(&mut s, 1, Some(Duration::from_secs(10)));
+    let played = play(&s, None);
+    assert!(played.violations.is_empty() && played.trace.contains(" is resolved"), "{}", played.trace);
 }
 
 #[test]

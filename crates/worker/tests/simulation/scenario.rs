@@ -294,6 +294,8 @@ pub struct Scenario {
     pub configured_voters: Option<usize>,
     /// Whether the configuration has the instance and address of every node.
     pub maps_nodes: bool,
+    /// The only node in the configuration, if that is a replica which gossip has dropped together with a voter.
+    pub mistaken_replica: Option<usize>,
     pub request: serde_json::Value,
     /// The checks that are waived in the same append as the request.
     pub waivers: Vec<&'static str>,
@@ -386,6 +388,7 @@ impl Scenario {
             ask_voters: false,
             configured_voters: None,
             maps_nodes: false,
+            mistaken_replica: None,
             request: serde_json::json!({ "cluster": "prod", "targetInstanceType": TARGET, "by": "ann" }),
             waivers: vec![],
             successor_waives: None,
@@ -502,6 +505,7 @@ impl Scenario {
         lasting::draw(&mut s);
         crate::misleading::draw(&mut s);
         crate::reverted::draw(&mut s);
+        shapes::draw_mistaken_replica(&mut s);
         s
     }
 

@@ -9,7 +9,7 @@ use esdb_rollout_sim::world::Spelling::{AbsoluteName, Name, Private, Public, Upp
 use esdb_rollout_sim::world::{Random, Shape, World};
 use esdb_rollout_worker::NodeMapping;
 
-use crate::scenario::{Act, Scenario};
+use crate::scenario::{Act, Command, Cue, Scenario};
 
 /// Placeholders with the members' own addresses, every kind of former member, and priorities.
 pub fn hardest() -> Shape {
@@ -55,13 +55,33 @@ pub fn drop_from_gossip(s: &mut Scenario, n: usize) {
     s.maps_nodes = true;
 }
 
+/// Gossip has dropped a voter and the first replica, and only the replica is configured. The update may be superseded
+/// some time after that replica has returned.
+pub fn mistake_a_replica_for_a_voter(s: &mut Scenario, voter: usize, superseded_after: Option<Duration>) {
+    s.set_size(s.world.voters, s.world.replicas.max(1));
+    s.acts.splice(..0, [voter, s.world.voters].map(|n| (Duration::ZERO, Act::NeverJoined(n))));
+    s.cued.extend(superseded_after.map(|after| (Cue::DataDoubt, after, Act::Command(Command::Supersede))));
+    (s.mistaken_replica, s.steered) = (Some(s.world.voters), true);
+}
+
+/// Adds that to some seeds, or with `ESDB_ROLLOUT_MISTAKEN` to all that support it. Must be called last.
+pub fn draw_mistaken_replica(s: &mut Scenario) {
+    let mut r = Random::named(s.seed, "mistaken replica");
+    let is_drawn = r.percent(8) || std::env::var_os("ESDB_ROLLOUT_MISTAKEN").is_some();
+    let has_every_member = !s.maps_nodes && s.on_call_after.is_none();
+    if is_drawn && s.world.voters == 3 && s.world.replicas > 0 && s.groups.is_none() && has_every_member {
+        let superseded_after = (r.percent(60) && s.applies == 0).then(|| r.millis(0, 30_000));
+        mistake_a_replica_for_a_voter(s, r.below(3) as usize, superseded_after);
+    }
+}
+
 /// The `nodes` in the configuration.
 pub fn configured_nodes(s: &Scenario, w: &World) -> BTreeMap<NodeName, NodeMapping> {
     let node = |n: usize| {
         let (instance, address) = (w.instance_of(n).clone(), Some(w.address(n).clone()));
         (NodeName(s.world.names[n].clone()), NodeMapping { instance, address, address_translated: false })
     };
-    (0..w.node_count()).filter(|_| s.maps_nodes).map(node).collect()
+    (0..w.node_count()).filter(|n| s.maps_nodes || s.mistaken_replica == Some(*n)).map(node).collect()
 }
 
 /// Two voters are down from the start, as dead members or only as placeholders. The operator may have counted three.

@@ -89,7 +89,9 @@ impl StatusCheck {
             *self = Self { update, earlier_stops: checker.stops(), ..Self::new(self.checks_progress) };
         }
         let (Some(events), mut poll) = (checker.histories.get(&update), poll(w)) else { return };
-        for (node, name) in poll.nodes.iter_mut().zip(&w.config().names).filter(|_| checker.maps_nodes) {
+        // `status` takes the name of a node that no plan has from the configuration, or from its instance's tag.
+        let has_names = checker.maps_nodes || checker.mistaken_replica.is_some();
+        for (node, name) in poll.nodes.iter_mut().zip(&w.config().names).filter(|_| has_names) {
             node.name = Some(name.as_str().into());
         }
         let is_timed = self.checks_progress && (0..w.node_count()).any(|n| !responds(w, n));
@@ -185,6 +187,8 @@ fn untrue_of_members(checker: &Checker, w: &World, account: &Account) -> Option<
             of_node(&mut account.status.notices.iter())
         };
         let is_listed = account.progress.not_running.contains(&member.name);
+        let mut notices = account.status.notices.iter().filter(|notice| notice.node.as_ref() == Some(&member.name));
+        let denies_the_stop = notices.any(|notice| notice.code == code && notice.message.contains("did not stop it"));
         let untrue = match (responds(w, n), is_down(w, n)) {
             (true, _) if member.availability != Availability::Up => "responds, and is not shown as up",
             (true, _) if is_reported && !checker.has_flapped(n) => "responds, and is reported as down",
@@ -194,6 +198,7 @@ fn untrue_of_members(checker: &Checker, w: &World, account: &Account) -> Option<
             (_, true) if is_reported && checker.is_down_only_by_update(n) => {
                 "was stopped by the update, and is reported"
             }
+            (_, true) if denies_the_stop && checker.is_stopping(w, n) => "is stopped by the update, which denies that",
             _ => return None,
         };
         Some(format!("{name} {untrue}"))

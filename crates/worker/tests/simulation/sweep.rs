@@ -92,6 +92,8 @@ struct Setup {
     shaped: bool,
     /// Whether a voter is down, and gossip has dropped it.
     dropped: bool,
+    /// Whether gossip has also dropped a replica, which is taken for that voter. The update is then superseded.
+    mistaken: bool,
     /// Whether a voter loses its data, and a second update follows.
     lost: bool,
     /// Whether a voter is down at first, so that its data is in doubt, and a second update follows.
@@ -198,6 +200,7 @@ fn setups() -> Vec<Setup> {
             apply: None,
             shaped: false,
             dropped: false,
+            mistaken: false,
             lost: false,
             doubted: false,
             closed: false,
@@ -265,6 +268,7 @@ fn setups() -> Vec<Setup> {
     all.push(Setup { group: true, apply: Some(Apply::Repeated), ..workloads });
     all.extend([Setup { canary: Some(Canary::Passes), ..workloads }, Setup { operation: Scavenge, ..workloads }]);
     all.extend([None, Some(Apply::Repeated)].map(|apply| Setup { reverted: true, apply, ..resize }));
+    all.push(Setup { mistaken: true, ..resize });
     all
 }
 
@@ -304,6 +308,7 @@ impl Case {
             apply,
             shaped,
             dropped,
+            mistaken,
             lost,
             doubted,
             closed,
@@ -326,6 +331,7 @@ impl Case {
             (group, "+group"),
             (shaped, "+shaped"),
             (dropped, "+dropped"),
+            (mistaken, "+mistaken"),
             (lost, "+lost"),
             (doubted, "+doubted"),
             (closed, "+closed"),
@@ -394,6 +400,9 @@ impl Case {
             shapes::drop_from_gossip(&mut s, 1);
             // The data of a node that was down cannot be verified, which needs an approval.
             s.operator = Some(Operator { after: (5_000, 10_000), twice: 0, old: 0, silent: 0 });
+        }
+        if self.setup.mistaken {
+            shapes::mistake_a_replica_for_a_voter(&mut s, 1, Some(Duration::from_secs(10)));
         }
         if self.setup.denied {
             (s.workers, s.worker_starts, s.may_not_start) = (2, vec![Duration::ZERO, Duration::from_secs(5)], Some(0));
@@ -476,6 +485,10 @@ impl Case {
             // A lift needs an operator.
             (s.heal_at, s.ends_within) = (Duration::from_secs(150), ENDS_WITHIN);
         }
+        if self.setup.mistaken {
+            // The superseding request may follow a cancellation, just before the repair.
+            s.ends_within = Duration::from_secs(60);
+        }
         (s.planned, s.steered, s.checks_progress) = (self.crash, true, !self.setup.starting && !self.setup.reverted);
         s
     }
@@ -493,6 +506,11 @@ impl Case {
             let is_right = played.verdict == "UpdateFailed dataLost" && was_parked && played.stops == [1, 1, 1];
             let found = format!("ended as {}, with {:?} stops", played.verdict, played.stops);
             return (command.is_none() && !is_right).then_some(found);
+        }
+        if self.setup.mistaken {
+            let is_open = played.trace.contains("is opened for [Down(1)]") && !played.trace.contains(" is resolved");
+            let is_right = played.stops[..3] == [0; 3] && (is_open || command.is_some());
+            return (!is_right).then(|| format!("the voter has no open incident, or the stops are {:?}", played.stops));
         }
         if let Some(incident) = self.setup.incident {
             // The invariants judge the group. A crash or a command may avoid the incident, or lose the race.

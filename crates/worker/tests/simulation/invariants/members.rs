@@ -2,7 +2,7 @@
 
 use esdb_rollout_sim::world::World;
 
-use super::{Checker, Entry, responds};
+use super::{Checker, Entry, NOTICED_WITHIN, responds};
 
 impl Checker {
     pub(super) fn check_members(&mut self, w: &World, entry: &Entry) {
@@ -29,6 +29,9 @@ impl Checker {
                 }
             }
         }
+        if let Some(voter) = self.unreported_voter(entry) {
+            self.violation("members", w.now(), format!("the voter {voter} is missing, and the result does not say so"));
+        }
         if entry.kind == "UpdateRejected" && self.maps_nodes {
             let lacks_one = format!("{} voting members, {} configured", self.voters - 1, self.voters);
             let down: Vec<usize> = (0..w.node_count()).filter(|n| !responds(w, *n)).collect();
@@ -48,6 +51,19 @@ impl Checker {
                 self.violation("members", w.now(), format!("an entry that is no member was refused: {reason}"));
             }
         }
+    }
+
+    /// A voter that the plan lacks, that has been down ever since, and for which the final event lists no node. The
+    /// replica that was taken for it may stand in for it until it has returned.
+    fn unreported_voter(&self, end: &Entry) -> Option<&String> {
+        let history = self.histories.values().find(|history| end.is_end() && history.iter().any(|e| e.id == end.id))?;
+        let (plan, replica) = (history.iter().find(|e| e.kind == "UpdatePlanned")?, self.mistaken_replica?);
+        let is_listed = |name: &str| end.list("notRunning").any(|node| node == name);
+        let is_back = self.nodes[replica].responsive_since.is_some_and(|since| since + NOTICED_WITHIN < end.at);
+        let is_reported = is_listed("an unidentified voter") || !is_back && is_listed(&self.names[replica]);
+        let down = (0..self.voters).filter(|n| self.nodes[*n].unresponsive_since.is_some_and(|since| since < plan.at));
+        let mut unlisted = down.filter(|n| !is_reported && !is_listed(&self.addresses[*n])).map(|n| &self.names[n]);
+        unlisted.find(|name| plan.planned().all(|node| node != *name) && !is_listed(name))
     }
 
     /// Checks the final event of an update after which the leader has not changed.

@@ -71,6 +71,14 @@ impl Checker {
         history.iter().flat_map(Entry::planned).any(|node| node == self.names[n]) && !history.iter().any(Entry::is_end)
     }
 
+    /// Whether the instance of node `n` is stopping, and the last intent of the update is that stop.
+    pub fn is_stopping(&self, w: &World, n: usize) -> bool {
+        let intent = self.history().iter().rfind(|e| e.is_intent());
+        self.is_ours(n)
+            && w.instance_state(n) == InstanceState::Stopping
+            && intent.is_some_and(|e| e.kind == "InstanceStopRequested")
+    }
+
     /// Whether node `n` is the current node, and the update has asked for something that may restart it.
     pub fn may_be_restarted(&self, n: usize) -> bool {
         let is_scavenge = operation(self.history()) == "Scavenge";
