@@ -1094,7 +1094,7 @@ impl Checker {
         let passed_over = (0..self.voters).find(|m| {
             let name = self.names[*m].as_str();
             let is_due = named.as_ref().is_none_or(|named| named.iter().any(|n| n.as_str() == Some(name)));
-            *m != n && is_due && !results.contains_key(name) && lost(*m)
+            *m != n && is_due && !results.contains_key(name) && lost(*m) && !self.is_mistaken_for(n, *m, said)
         });
         if let Some(m) = passed_over {
             let what = format!("{} is selected before {}, a voter that is down", self.names[n], self.names[m]);
@@ -1469,7 +1469,7 @@ impl Checker {
         {
             // Stopping a voter has stricter requirements on the other voters, which are checked below. An unresponsive
             // replica blocks no stop.
-            let beside = (0..self.voters).filter(|_| n >= self.voters);
+            let beside = (0..self.voters).filter(|m| n >= self.voters && !self.is_mistaken_for(n, *m, now));
             let silent = |m: &usize| {
                 self.nodes[*m]
                     .unresponsive_since

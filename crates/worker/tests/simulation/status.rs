@@ -120,7 +120,13 @@ impl StatusCheck {
         }
         let (names, end) = (&w.config().names, events.iter().find(|e| e.is_end()));
         let is_listed = |n: usize| status["notRunning"].as_array().is_some_and(|down| down.contains(&json!(names[n])));
-        let unshown = (0..names.len()).find(|n| is_down(w, *n) && !is_listed(*n) && end.is_none());
+        // A voter for which the plan took a replica has no name to list.
+        let is_counted = |n: usize| {
+            let mut notices = status["notices"].as_array().into_iter().flatten();
+            let is_unplanned = checker.mistaken_replica.is_some() && n < w.config().voters && !checker.is_watched(n);
+            is_unplanned && notices.any(|notice| notice["code"] == "voterDown" && notice["node"].is_null())
+        };
+        let unshown = (0..names.len()).find(|n| is_down(w, *n) && !is_listed(*n) && !is_counted(*n) && end.is_none());
         self.unshown = unshown.map_or(0, |_| self.unshown + 1);
         if let Some(n) = unshown.filter(|_| self.unshown > SHOWN_WITHIN) {
             return Some(format!("{} is down, but not shown as down", names[n]));

@@ -11,7 +11,11 @@ impl Checker {
                 format!("{}:{}", member["address"]["host"].as_str().unwrap_or_default(), member["address"]["port"])
             };
             let planned: Vec<String> = entry.list("members").map(address).collect();
-            let has_every_voter = self.addresses[..self.voters].iter().all(|voter| planned.contains(voter));
+            // While both are down and gossip lists neither, nothing tells the configured replica from the missing voter.
+            let is_new = |n: usize| self.nodes[n].responsive_since.is_none_or(|at| at + NOTICED_WITHIN > entry.at);
+            let omitted = Vec::from_iter((0..self.voters).filter(|n| !planned.contains(&self.addresses[*n])));
+            let mistaken = self.mistaken_replica.filter(|n| is_new(*n) && matches!(omitted[..], [v] if is_new(v)));
+            let has_every_voter = omitted.is_empty() || mistaken.is_some();
             let are_real = planned.iter().all(|member| self.addresses.contains(member));
             if !has_every_voter || !are_real || entry.data["voters"] != self.voters {
                 let what = format!("the plan has {} voters, and the members {planned:?}", entry.data["voters"]);
@@ -20,7 +24,7 @@ impl Checker {
             for n in 0..w.node_count() {
                 let names_it = |c: &serde_json::Value| c["code"] == "missingMember" && c["node"] == self.names[n];
                 let is_right = match entry.list("members").find(|member| address(member) == self.addresses[n]) {
-                    Some(member) => (member["role"] == "ReadOnlyReplica") == (n >= self.voters),
+                    Some(member) => (member["role"] == "ReadOnlyReplica") == (n >= self.voters && mistaken != Some(n)),
                     None => !self.maps_nodes || entry.list("checks").any(names_it),
                 };
                 if !is_right {
@@ -51,6 +55,13 @@ impl Checker {
                 self.violation("members", w.now(), format!("an entry that is no member was refused: {reason}"));
             }
         }
+    }
+
+    /// Whether node `n` is the configured replica and is still down, so that nothing tells it from the unplanned `voter`.
+    pub(super) fn is_mistaken_for(&self, n: usize, voter: usize, at: std::time::Duration) -> bool {
+        self.mistaken_replica == Some(n)
+            && self.nodes[n].responsive_since.is_none_or(|since| since + NOTICED_WITHIN > at)
+            && self.history().iter().flat_map(Entry::planned).all(|node| node != self.names[voter])
     }
 
     /// A voter that the plan lacks, that has been down ever since, and for which the final event lists no node. The
