@@ -10,7 +10,7 @@ use crate::aggregate::{CurrentNode, History, Service};
 use crate::domain::ids::NodeName;
 use crate::domain::instance::InstanceState;
 use crate::update::event::NodeResult;
-use crate::update::state::{End, InHand, OTHER_OFF, State};
+use crate::update::state::{End, InHand, OTHER_OFF, State, Step};
 
 /// A node that is down, or that the update has out of service.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -62,7 +62,9 @@ pub(crate) fn of_update(state: &State, history: &History, heard: &Heard, now: Ti
     let mut absences = Vec::new();
     if let Some(current) = CurrentNode::of(state, history.update()) {
         let mut absence = down(current.node);
-        absence.is_down = current.service == Service::Down || is_found_down(&current, heard);
+        // A requested stop may be held back for any length of time.
+        let still_serves = absence.serves && state.in_hand.as_ref().is_some_and(|node| node.step == Step::Stopping);
+        absence.is_down = current.service == Service::Down && !still_serves || is_found_down(&current, heard);
         absence.is_out_of_service = current.activity.is_under_way() || current.is_restart_expected;
         // During a command or scavenge, a node is out only while the poll shows that it does not serve.
         let has_served = current.service == Service::Up && state.in_hand.as_ref().is_some_and(InHand::ran_on);

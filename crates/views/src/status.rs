@@ -292,8 +292,8 @@ impl Facts<'_> {
         let (severity, code) =
             if member.voter { (Severity::Alert, Code::VOTER_DOWN) } else { (Severity::Warning, Code::REPLICA_DOWN) };
         let (remedy, command) = self.repair(&[member]);
-        // A start from outside would interfere with the change of its type.
-        let is_advised = command.is_none() || !self.is_restarting(node);
+        // The update is the repair, and a start from outside would interfere with it.
+        let is_advised = !self.is_restarting(node);
         let since = flapping.map(|outage| outage.since).or(member.since);
         Some(Notice {
             title: Some(format!("{node} {}", if is_down { "is DOWN" } else { "keeps going DOWN" })),

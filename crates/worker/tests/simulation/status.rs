@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use esdb_rollout_core::aggregate::{History, Service};
 use esdb_rollout_core::domain::availability::{Availability, ClusterPoll, PolledNode};
+use esdb_rollout_core::domain::cluster::NodeState;
 use esdb_rollout_core::domain::ids::UpdateId;
+use esdb_rollout_core::domain::instance::InstanceState;
 use esdb_rollout_sim::world::World;
 use esdb_rollout_views::notice::Notice;
 use esdb_rollout_views::trouble::{Account, Heard};
@@ -195,9 +197,16 @@ fn untrue_of_members(checker: &Checker, w: &World, account: &Account) -> Option<
         let is_listed = account.progress.not_running.contains(&member.name);
         let mut notices = account.status.notices.iter().filter(|notice| notice.node.as_ref() == Some(&member.name));
         let denies_the_stop = notices.any(|notice| notice.code == code && notice.message.contains("did not stop it"));
+        let is_never_stopped = || checker.stops()[n] == 0 && w.instance_state(n) == InstanceState::Running;
+        let awaits_its_stop = checker.history().last().is_some_and(|e| e.kind == "InstanceStopRequested");
         let untrue = match (responds(w, n), is_down(w, n)) {
             (true, _) if member.availability != Availability::Up => "responds, and is not shown as up",
             (true, _) if is_reported && !checker.has_flapped(n) => "responds, and is reported as down",
+            (true, _)
+                if is_listed && awaits_its_stop && w.own_state(n) == NodeState::Follower && is_never_stopped() =>
+            {
+                "serves before its stop, and is listed as not running"
+            }
             (false, _) if member.availability == Availability::Up => "is silent, and is shown as up",
             (_, true) if member.availability != Availability::Down => "is down, and is not shown as down",
             (_, true) if !(checker.may_be_restarted(n) || is_reported && is_listed) => "is down, and is not reported",

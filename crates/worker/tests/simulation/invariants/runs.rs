@@ -37,7 +37,7 @@ impl Run {
 
 impl Checker {
     /// The history of the active update.
-    pub(super) fn history(&self) -> &[Entry] {
+    pub fn history(&self) -> &[Entry] {
         self.active.and_then(|update| self.histories.get(&update)).map_or(&[], Vec::as_slice)
     }
 
