@@ -37,7 +37,7 @@ pub(super) struct Omissions {
 /// How long a member must have been unresponsive before there is a verdict on it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Threshold {
-    /// Its last poll has failed. This may hold a step back, but permits none.
+    /// Its last poll has failed. That alone permits no restart.
     OnePoll,
     /// Its polls have failed for the timeout of one request, so more than one was lost.
     OneTimeout,
