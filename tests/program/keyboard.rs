@@ -3,7 +3,6 @@
 use std::io::Write;
 use std::process::Stdio;
 
-use esdb_rollout::sim::model::WorldConfig;
 use serde_json::Value;
 
 use crate::fixture::process::{Process, send_signal};
@@ -26,7 +25,7 @@ struct Terminal {
 
 impl Terminal {
     fn open() -> Self {
-        let fixture = Fixture::with_cluster(WorldConfig { initial_log_bytes: 10_000_000, ..config(VERSION) });
+        let fixture = Fixture::with_cluster(config(VERSION));
         fixture.write(FILE, format!("standing_worker = false\n{}", fixture.read(FILE)));
         let line = format!("stty cols 80 rows 40; exec env --default-signal PS1='exit $?{READY}' bash --norc -i");
         let script = fixture.program("script", &["-qec", &line, "/dev/null"]).env("TERM", "xterm").env("NO_COLOR", "1");

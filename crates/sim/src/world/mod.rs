@@ -63,7 +63,7 @@ use types::{Election, Event, Machine, Volume};
 
 /// The default start time of a simulation, in Unix seconds: 2026-01-01T00:00:00Z.
 pub const EPOCH_SECONDS: i64 = 1_767_225_600;
-/// Port of the replication endpoints.
+/// Port of the replication endpoint of the first node on each host.
 pub const REPLICATION_PORT: u16 = 1112;
 
 impl World {
@@ -127,7 +127,9 @@ impl World {
         };
         for n in 0..count {
             let address = world.config.addresses[n].clone();
-            let replication = Address::new(address.host.clone(), REPLICATION_PORT);
+            // The leader's statistics identify a node by this endpoint.
+            let on_its_host = world.nodes.iter().filter(|node| node.address.host == address.host).count();
+            let replication = Address::new(address.host.clone(), REPLICATION_PORT + 10 * on_its_host as u16);
             let machine = Machine::new(n, &world.config);
             world.nodes.push(Node {
                 peer_address: address.clone(),

@@ -4,7 +4,6 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
-use super::REPLICATION_PORT;
 use super::node::Entry;
 use super::state::World;
 use crate::model::{NodeIx, WorldConfig};
@@ -98,7 +97,7 @@ impl World {
         for n in 0..count {
             let peer_address = world.spelt(n, shape.peers);
             world.nodes[n].address = world.spelt(n, clients);
-            world.nodes[n].replication = Address::new(peer_address.host.clone(), REPLICATION_PORT);
+            world.nodes[n].replication.host.clone_from(&peer_address.host);
             world.nodes[n].peer_address = peer_address;
             if clients == Spelling::Public {
                 let details = &mut world.facts.instances[n].details;
