@@ -24,7 +24,7 @@ fn commands_work_with_tls_from_another_continent() {
          aws = {{ region = 'eu-west-1', endpoint = '{ec2}' }}\n"
     );
     fixture.write(FILE, config);
-    cluster.wire.set_round_trip(Duration::from_millis(300));
+    cluster.wire.set_round_trip(Duration::from_millis(350));
     let direct = format!("esdb://admin:changeit@{seed}?tlsCaFile=ca.pem");
     let lines: [&[&str]; 3] = [&["list"], &["list", "--store", &direct], &["status"]];
     let fixture = &fixture;
