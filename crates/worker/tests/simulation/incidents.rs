@@ -73,7 +73,7 @@ impl Cause {
 }
 
 fn plans(events: &[Entry], name: &str) -> bool {
-    events.iter().flat_map(|e| e.list("members")).any(|member| member["node"] == name)
+    events.iter().flat_map(Entry::planned).any(|node| node == name)
 }
 
 struct Open {

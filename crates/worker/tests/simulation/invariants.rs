@@ -192,7 +192,7 @@ impl Entry {
     }
 
     /// The planned members, if this is an `UpdatePlanned` event.
-    fn planned(&self) -> impl Iterator<Item = &str> {
+    pub fn planned(&self) -> impl Iterator<Item = &str> {
         let members = self.list("members").filter(|_| self.kind == "UpdatePlanned");
         members.filter_map(|member| member.get("node").and_then(Value::as_str))
     }

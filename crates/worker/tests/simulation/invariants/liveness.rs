@@ -149,7 +149,7 @@ impl Checker {
             return None;
         }
         // No node is stopped beside a member that has joined since the plan.
-        let is_planned = |n: usize| history.iter().flat_map(|e| e.list("members")).any(|m| m["node"] == self.names[n]);
+        let is_planned = |n: usize| history.iter().flat_map(Entry::planned).any(|node| node == self.names[n]);
         let has_joined = |n: usize| self.nodes[n].replacement.is_some() && !is_planned(n) && super::responds(w, n);
         if entry.text("code") == "unexpectedMember" && (self.voters..self.nodes.len()).any(has_joined) {
             return None;
