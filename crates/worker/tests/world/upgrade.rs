@@ -31,12 +31,17 @@ use replay::{Scripts, recorded_world, replay};
 
 const LIMIT: Duration = Duration::from_secs(3600);
 
-const RELEASES: [&str; 4] = ["725c8da", "bd844a1f", "87b04854", "e44472f4"];
+const RELEASES: [&str; 5] = ["725c8da", "bd844a1f", "87b04854", "e44472f4", "4c36f8f3"];
 
 /// The streams of the releases that support Auto Scaling groups.
-const IN_GROUP: [&str; 3] = ["bd844a1f/resize-in-group", "87b04854/resize-in-group", "e44472f4/resize-in-group"];
+const IN_GROUP: [&str; 4] =
+    ["bd844a1f/resize-in-group", "87b04854/resize-in-group", "e44472f4/resize-in-group", "4c36f8f3/resize-in-group"];
 
-const WITH_CANARY: [&str; 2] = ["87b04854/resize-with-canary", "e44472f4/resize-with-canary"];
+const WITH_CANARY: [&str; 3] =
+    ["87b04854/resize-with-canary", "e44472f4/resize-with-canary", "4c36f8f3/resize-with-canary"];
+
+const WITH_OUTAGE: [&str; 3] =
+    ["87b04854/resize-with-outage", "e44472f4/resize-with-outage", "4c36f8f3/resize-with-outage"];
 
 /// Each stream that every release has, with its spec.
 fn streams() -> [(&'static str, Value); 10] {
@@ -101,7 +106,7 @@ fn summary(state: &State) -> String {
 #[test]
 fn every_prefix_folds_as_it_did_in_its_release() {
     let of = |release| streams().map(|(name, spec)| (format!("{release}/{name}"), spec));
-    let resizes = IN_GROUP.into_iter().chain(["87b04854/resize-with-outage", "e44472f4/resize-with-outage"]);
+    let resizes = IN_GROUP.into_iter().chain(WITH_OUTAGE);
     let resizes = resizes.map(|name| (name.to_owned(), json!({ "operation": { "name": "resize" } })));
     for (name, spec) in RELEASES.into_iter().flat_map(of).chain(resizes) {
         let (events, folded) = recorded(&name);
