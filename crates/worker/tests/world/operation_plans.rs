@@ -220,7 +220,8 @@ async fn the_worker_runs_and_repeats_only_the_checks_of_the_operation() {
         w.facts_mut().instances[3].auto_scaling_group = None;
         w.facts_mut().denied.remove("RebootInstances");
     });
-    let update = submit(&rig, 3, &Spec::new(Operation::Reboot), json!({})).await;
+    // The checks may use EC2's responses of the last minute, so only a later selection must see the denial.
+    let update = submit(&rig, 3, &Spec::new(Operation::Reboot), json!({ "dwellSeconds": 61 })).await;
     update.until("TaskEnded", 1).await;
     rig.world.with(|w| w.facts_mut().denied.insert("RebootInstances".into()));
     update.until("UpdateParked", 1).await;
