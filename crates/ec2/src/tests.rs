@@ -710,23 +710,32 @@ async fn metadata(id: &'static str) -> String {
     endpoint
 }
 
-#[tokio::test]
+/// The clock is virtual, so that a busy machine causes no timeout.
+#[tokio::test(start_paused = true)]
 async fn metadata_service_identifies_the_instance_or_times_out_quickly() {
     use super::instance_identity::{ask, with_timeouts};
     use aws_config::imds::Client;
+    let client = |endpoint: &str| with_timeouts(Client::builder().endpoint(endpoint).unwrap()).build();
+
+    // Tokio does not advance the clock while a blocking task runs.
+    let (finished, unfinished) = std::sync::mpsc::channel::<()>();
+    let stopped_clock = tokio::task::spawn_blocking(move || unfinished.recv());
+    assert_eq!(ask(&client(&metadata("i-0abc").await)).await, Some(id("i-0abc")));
+    assert_eq!(ask(&client(&metadata("no id").await)).await, None);
+    finished.send(()).unwrap();
+    stopped_clock.await.unwrap().unwrap();
+
     let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let closed = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
-    let table = [
-        (metadata("i-0abc").await, Some(id("i-0abc"))),
-        (metadata("no id").await, None),
-        (format!("http://{}", silent.local_addr().unwrap()), None),
-        (format!("http://{closed}"), None),
-    ];
-    for (endpoint, instance_id) in table {
-        let client = with_timeouts(Client::builder().endpoint(&endpoint).unwrap()).build();
+    for address in [silent.local_addr().unwrap(), closed] {
+        let client = client(&format!("http://{address}"));
         let found = tokio::time::timeout(std::time::Duration::from_secs(3), ask(&client)).await;
-        assert_eq!(found, Ok(instance_id), "{endpoint}");
+        assert_eq!(found, Ok(None), "{address}");
     }
+}
+
+#[tokio::test]
+async fn a_worker_runs_on_no_instance_of_a_simulated_endpoint() {
     let simulated_fleet = fleet("http://127.0.0.1:1").await;
     for simulated in [
         "http://127.0.0.1:1",

@@ -235,10 +235,12 @@ mod tests {
             Generation::start(1, target.settings(ConnectTo::Leader(&target.hosts), CONNECT_TIMEOUT_MAX).unwrap())
                 .map_err(|f| f.verdict().text)
                 .unwrap();
-        let until = || Instant::now() + Duration::from_millis(50);
-        let hung = generation.run(until(), |_| std::future::pending::<eventstore::Result<()>>()).await;
+        let soon = Instant::now() + Duration::from_millis(50);
+        let hung = generation.run(soon, |_| std::future::pending::<eventstore::Result<()>>()).await;
         assert!(matches!(hung, Err(Fault::TimedOut)));
-        let panicked = generation.run(until(), |_| async { std::panic::resume_unwind(Box::new("as the crate does")) });
+        // The panic ends the call, however long a busy machine takes to start it.
+        let never = Instant::now() + Duration::from_secs(3600);
+        let panicked = generation.run(never, |_| async { std::panic::resume_unwind(Box::new("as the crate does")) });
         let panicked: Result<(), Fault> = panicked.await;
         assert!(matches!(panicked, Err(Fault::Panicked)));
     }
