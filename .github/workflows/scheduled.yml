@@ -31,7 +31,7 @@ jobs:
           cargo simulate --locked
 
   properties:
-    name: Property tests with a new seed
+    name: Property tests and tests in virtual time, with a new seed
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     steps:
@@ -41,9 +41,9 @@ jobs:
       - run: rustup toolchain install 1.95.0 --profile minimal && rustup default 1.95.0
       - name: Test
         run: |
-          export PROPTEST_RNG_SEED="$GITHUB_RUN_NUMBER"
-          echo "PROPTEST_RNG_SEED=$PROPTEST_RNG_SEED"
-          cargo most --locked --no-fail-fast --test world -- --include-ignored hostile:: projections::
+          export PROPTEST_RNG_SEED="$GITHUB_RUN_NUMBER" ESDB_ROLLOUT_TOKIO_SEED="$GITHUB_RUN_NUMBER"
+          echo "PROPTEST_RNG_SEED=$PROPTEST_RNG_SEED ESDB_ROLLOUT_TOKIO_SEED=$ESDB_ROLLOUT_TOKIO_SEED"
+          cargo most --locked --no-fail-fast --test world -- --include-ignored
 
   dependencies:
     name: Advisories, licenses and sources of the dependencies

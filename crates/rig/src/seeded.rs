@@ -1,5 +1,6 @@
 //! Seeds tokio's random choices, such as the branch that `select!` polls first, so that a test in virtual time always
-//! runs the same way. That needs `--cfg tokio_unstable`, which CI sets.
+//! runs the same way. That needs `--cfg tokio_unstable`, which `.cargo/config.toml` sets. The variable
+//! `ESDB_ROLLOUT_TOKIO_SEED` selects another seed than 0.
 //!
 //! `#[tokio::test]` has no option for a seed, but its `crate` option accepts this module in place of `tokio`.
 
@@ -10,7 +11,8 @@ pub mod runtime {
 
     impl Builder {
         pub fn new_current_thread() -> tokio::runtime::Builder {
-            Self::with_seed(0)
+            let Some(seed) = std::env::var_os("ESDB_ROLLOUT_TOKIO_SEED") else { return Self::with_seed(0) };
+            Self::with_seed(seed.to_string_lossy().parse().expect("ESDB_ROLLOUT_TOKIO_SEED must be a whole number"))
         }
 
         #[cfg_attr(not(tokio_unstable), expect(unused, reason = "tokio accepts no seed"))]

@@ -103,7 +103,7 @@ fn one_seed() {
     assert!(played.violations.is_empty(), "{}", report(seed, &played));
 }
 
-/// Tokio's random choices are seeded only with `tokio_unstable`, which `cargo simulate` sets.
+/// Tokio's random choices are seeded only with `tokio_unstable`, which `.cargo/config.toml` sets.
 #[cfg(tokio_unstable)]
 #[test]
 #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
