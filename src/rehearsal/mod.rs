@@ -432,7 +432,7 @@ impl RunningWorker {
         let handle = ClusterHandle {
             seeds: stage.addresses.clone(),
             voters: u32::try_from(voters).ok().map(Voters),
-            nodes: BTreeMap::new(),
+            nodes: stage.nodes.clone(),
             policy: Policy {
                 allowed_types: Vec::new(),
                 max_replication_delay: DEFAULT_MAX_REPLICATION_DELAY,

@@ -10,13 +10,14 @@ use tokio::task::JoinSet;
 
 use super::credentials::{Folder, Secrets};
 use super::external_ec2;
-use crate::domain::ids::{Address, ClusterName, InstanceType};
+use crate::domain::ids::{Address, ClusterName, InstanceType, NodeName};
 use crate::esdb::{AdminConfig, StoreConfig};
 use crate::ports::{Clock, Fleet, FleetError, SystemClock};
 use crate::sim::model::{Fault, WorldConfig};
 use crate::sim::wire::{Hardening, Options, WireCluster, serve_nodes, serve_with};
 use crate::sim::world::{SimWorld, World};
 use crate::update::strategy::wanted_types;
+use crate::worker::NodeMapping;
 
 /// The name of the simulated cluster.
 pub const CLUSTER: &str = "sim";
@@ -210,6 +211,15 @@ fn architecture(instance_type: &str) -> &'static str {
     if after_generation.contains('g') { "arm64" } else { "x86_64" }
 }
 
+fn own_address(block: u8, node: u8) -> SocketAddr {
+    (Ipv4Addr::new(127, 0, block, node), NODE_PORT).into()
+}
+
+/// The ports are below those that Linux and macOS give to outgoing connections, which could take a stopped node's port.
+fn own_port(block: u8, node: u8) -> SocketAddr {
+    (Ipv4Addr::LOCALHOST, 30_000 + 10 * u16::from(block) + u16::from(node)).into()
+}
+
 /// A running simulated cluster with its network servers.
 #[derive(Debug)]
 pub struct Stage {
@@ -217,6 +227,8 @@ pub struct Stage {
     pub world: SimWorld,
     /// The nodes' addresses, voters first.
     pub addresses: Vec<Address>,
+    /// The explicit mappings, if the nodes share one IP address.
+    pub(super) nodes: BTreeMap<NodeName, NodeMapping>,
     /// The region of the instances.
     region: String,
     /// The EC2 endpoint.
@@ -244,23 +256,36 @@ pub enum Ec2Of {
 
 impl Stage {
     /// Starts a simulated cluster on free loopback addresses, so that several can run at once. Each node gets its own
-    /// address, because instances are matched to nodes by address.
+    /// address, because instances are matched to nodes by address. If the machine has only 127.0.0.1, as a Mac does,
+    /// each node gets its own port instead, and the configuration maps it to its instance.
     ///
     /// # Errors
     /// Fails if a parameter is invalid or no addresses are free.
     pub async fn open(wishes: &Wishes) -> Result<Stage, StageError> {
+        match Stage::open_in_a_free_block(wishes, own_address).await {
+            Err(StageError::Serve(error)) if error.kind() == io::ErrorKind::AddrNotAvailable => {
+                let mut stage = Stage::open_in_a_free_block(wishes, own_port).await?;
+                stage.map_nodes();
+                Ok(stage)
+            }
+            opened => opened,
+        }
+    }
+
+    /// `socket_of` gives the socket address of a block's node.
+    async fn open_in_a_free_block(wishes: &Wishes, socket_of: fn(u8, u8) -> SocketAddr) -> Result<Stage, StageError> {
         let count = wishes.voters + wishes.replicas;
         let blocks = 20..=250_u8;
         // Each process tries a different block first, so that concurrent processes rarely collide.
         let offset = std::process::id() as usize % blocks.len();
         let mut last = None;
         for block in blocks.clone().cycle().skip(offset).take(blocks.len()) {
-            let host = |n: usize| u8::try_from(n + 1).map(|n| Ipv4Addr::new(127, 0, block, n));
-            let Ok(hosts) = (0..count).map(host).collect::<Result<Vec<_>, _>>() else { break };
-            let free = hosts.iter().try_for_each(|h| TcpListener::bind((*h, NODE_PORT)).map(drop));
+            let socket = |n: usize| u8::try_from(n + 1).map(|n| socket_of(block, n));
+            let Ok(sockets) = (0..count).map(socket).collect::<Result<Vec<_>, _>>() else { break };
+            let free = sockets.iter().try_for_each(|at| TcpListener::bind(at).map(drop));
             let opened = match free {
                 Ok(()) => {
-                    let addresses = hosts.iter().map(|h| Address::new(h.to_string(), NODE_PORT)).collect();
+                    let addresses = sockets.iter().map(|at| Address::new(at.ip().to_string(), at.port())).collect();
                     Stage::open_at(wishes, addresses, Ec2Of::World(None)).await
                 }
                 Err(error) => Err(StageError::Serve(error)),
@@ -272,6 +297,16 @@ impl Stage {
             }
         }
         Err(StageError::Serve(last.unwrap_or_else(|| io::Error::other("no block of loopback addresses is free"))))
+    }
+
+    /// Maps each node to its instance explicitly.
+    fn map_nodes(&mut self) {
+        for (n, address) in self.addresses.iter().enumerate() {
+            let name = self.world.with(|w| NodeName::from(w.config().names[n].as_str()));
+            let instance = self.world.with(|w| w.instance_of(n).clone());
+            self.nodes
+                .insert(name, NodeMapping { instance, address: Some(address.clone()), address_translated: false });
+        }
     }
 
     /// Starts a simulated cluster at the given addresses, with the given EC2.
@@ -321,7 +356,7 @@ impl Stage {
                 (wire, region, url)
             }
         };
-        Ok(Stage { world, addresses, region, ec2_url, wire, secrets, follower })
+        Ok(Stage { world, addresses, nodes: BTreeMap::new(), region, ec2_url, wire, secrets, follower })
     }
 
     /// Whether EC2 is the built-in simulator.
@@ -383,9 +418,16 @@ impl Stage {
         };
         let has_group = self.world.with(|w| !w.groups().is_empty());
         let group = if has_group { "auto_scaling_groups = \"suspend\"\n" } else { "" };
+        let mut nodes = String::new();
+        for (name, NodeMapping { instance, address, .. }) in &self.nodes {
+            nodes += &format!("\n[clusters.{CLUSTER}.nodes.{name}]\ninstance_id = \"{instance}\"\n");
+            if let Some(address) = address {
+                nodes += &format!("address = \"{address}\"\n");
+            }
+        }
         format!(
             "[store]\nconnection = \"{}\"\n{files}\n[clusters.{CLUSTER}]\nseeds = [{}]\nvoters = {voters}\ntls = {tls}\n{files}\
-             {group}aws = {{ region = \"{}\", endpoint = \"{}\" }}\n",
+             {group}aws = {{ region = \"{}\", endpoint = \"{}\" }}\n{nodes}",
             self.connection(),
             quoted.join(", "),
             self.region,

@@ -1,6 +1,7 @@
 //! `sim`: serves a simulated cluster and EC2 until it is interrupted.
 
-use std::net::{Ipv4Addr, SocketAddr};
+use std::io::ErrorKind;
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -172,12 +173,16 @@ pub(crate) async fn execute(args: &SimArgs, added: AddedSimArgs, aws: AwsArgs) -
     };
     let hardening =
         Hardening { gossip_for_users_alone: added.hardened, no_admin_page: added.hardened, no_gossip_on_http: false };
-    let stage = Stage::open_hardened_at(&wishes, addresses, ec2, hardening).await.map_err(|error| match error {
-        StageError::Wish(error) => Failure::usage(error),
-        StageError::Instances(text) => Failure::usage(text),
-        StageError::Ec2(error) => Failure::unreachable(error).during("describing the instances at --ec2-endpoint"),
-        other @ StageError::Serve(_) => Failure::other(other),
-    })?;
+    let stage =
+        Stage::open_hardened_at(&wishes, addresses.clone(), ec2, hardening).await.map_err(|error| match error {
+            StageError::Wish(error) => Failure::usage(error),
+            StageError::Instances(text) => Failure::usage(text),
+            StageError::Ec2(error) => Failure::unreachable(error).during("describing the instances at --ec2-endpoint"),
+            StageError::Serve(error) if error.kind() == ErrorKind::AddrNotAvailable => {
+                missing_addresses(args, &addresses)
+            }
+            other @ StageError::Serve(_) => Failure::other(other),
+        })?;
     if aws.just_started {
         stage.world.with(|world| world.has_run_for(Duration::ZERO));
     }
@@ -203,6 +208,25 @@ pub(crate) async fn execute(args: &SimArgs, added: AddedSimArgs, aws: AwsArgs) -
     note("stopping the simulated cluster");
     stage.close().await;
     Ok(Exit::Completed)
+}
+
+/// The error for addresses that this machine lacks. Of the loopback addresses, a Mac has only 127.0.0.1.
+fn missing_addresses(args: &SimArgs, nodes: &[Address]) -> Failure {
+    let mut missing: Vec<Ipv4Addr> = nodes.iter().filter_map(|node| node.host.parse().ok()).collect();
+    if args.ec2_endpoint.is_none() && !missing.contains(&args.ec2_ip) {
+        missing.push(args.ec2_ip);
+    }
+    missing.retain(|ip| TcpListener::bind((*ip, 0)).is_err());
+    let list = missing.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ");
+    let remedy = if missing.iter().all(Ipv4Addr::is_loopback) {
+        format!(
+            "on a Mac, add them until its next restart: `for ip in {list}; do sudo ifconfig lo0 alias $ip up; done`"
+        )
+    } else {
+        "choose loopback addresses with --base-ip and --ec2-ip, or omit those options".to_owned()
+    };
+    Failure::other(anyhow::anyhow!("this machine lacks addresses that the simulator needs ({list})"))
+        .with_remedy(remedy)
 }
 
 /// Schedules an instance retirement for the node with this one-based number.
