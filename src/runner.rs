@@ -5,6 +5,7 @@
 mod aws;
 mod hooks;
 mod process;
+mod programs;
 mod ssm;
 
 use std::collections::BTreeMap;
@@ -14,8 +15,8 @@ use async_trait::async_trait;
 
 use self::aws::AwsEnvironment;
 #[cfg(all(feature = "esdb", feature = "ec2"))]
-pub(crate) use self::process::find_program;
-pub(crate) use self::process::is_executable;
+pub(crate) use self::programs::find_program;
+pub(crate) use self::programs::{Launcher, is_executable};
 pub(crate) use self::ssm::WithheldSecret;
 use crate::config::Settings;
 use crate::config::commands::{ConfiguredCommand, Hooks, RestartPolicy};
@@ -274,6 +275,21 @@ arguments = { version = '.*' }
         assert_eq!((done.failed.as_deref(), &*done.said), (Some("timed out after 1 s"), &["begun".to_owned()][..]));
         let left = std::process::Command::new("pgrep").args(["-f", &format!("^sleep {mark}$")]).output();
         assert!(left.map_or(true, |left| left.stdout.is_empty()), "a child process survived");
+    }
+
+    #[tokio::test]
+    async fn timeout_is_found_as_gtimeout_or_else_in_the_default_path() {
+        let directory = tempfile::tempdir().unwrap();
+        let with_own_path = || {
+            let mut configured = configured("", 60);
+            let command = configured.commands.get_mut("upgrade").unwrap();
+            command.line = vec!["/bin/echo".into(), "ran".into()];
+            command.environment.insert("PATH".into(), directory.path().display().to_string());
+            run_configured(configured)
+        };
+        assert_eq!(with_own_path().await.said, ["ran"]);
+        std::os::unix::fs::symlink("/bin/echo", directory.path().join("gtimeout")).unwrap();
+        assert_eq!(with_own_path().await.said, ["-k 10 60 /bin/echo ran"]);
     }
 
     #[tokio::test]

@@ -10,12 +10,12 @@ use crate::config::Settings;
 use crate::domain::auto_scaling::GroupAccess;
 use crate::domain::ids::ClusterName;
 use crate::ports::{Clock, EventLog};
-use crate::runner::{Configured, WithheldSecret, is_executable};
+use crate::runner::{Configured, Launcher, WithheldSecret, is_executable};
 use crate::update::event::Reason;
 use crate::update::plan::waiver_refusal;
 use crate::update::plan::{GROUP_CHECK, VOLUME_CHECK};
 use crate::update::task::Run;
-use crate::worker::{Commands, configured_hooks, resolve_spec, rollback_dropped};
+use crate::worker::{AroundNode, Commands, configured_hooks, resolve_spec, rollback_dropped};
 
 /// The worker's commands and hooks, as far as this process knows them.
 #[derive(Clone)]
@@ -23,8 +23,8 @@ pub(crate) struct KnownCommands {
     commands: Arc<Configured>,
     /// The clusters for which commands can be validated.
     clusters: BTreeSet<ClusterName>,
-    /// The commands that would run on this machine, which lacks their programs.
-    not_installed: BTreeSet<String>,
+    /// The setting `standing_worker`.
+    expects_a_worker: bool,
 }
 
 /// Knows no commands, and therefore validates none.
@@ -45,35 +45,61 @@ impl KnownCommands {
     /// unknown.
     pub fn of_client(settings: &Settings) -> Self {
         let clusters = settings.config.clusters.keys().filter(|_| !settings.commands.is_empty());
-        let missing =
-            settings.commands.iter().filter(|(_, command)| !settings.standing_worker && !is_executable(command));
-        let not_installed = missing.map(|(name, _)| name.clone()).collect();
-        Self { commands: Arc::new(Configured::of(settings)), clusters: clusters.cloned().collect(), not_installed }
+        Self {
+            commands: Arc::new(Configured::of(settings)),
+            clusters: clusters.cloned().collect(),
+            expects_a_worker: settings.standing_worker,
+        }
     }
 
-    /// A warning if the spec's command would fail on this machine. It is no refusal, because a worker elsewhere may
-    /// run it.
-    pub fn local_warning(&self, spec: &Spec, cluster: &ClusterName) -> Option<String> {
-        let Operation::Run(Run { command, .. }) = &spec.operation else { return None };
-        if let Some(secret) = self.commands.withheld_aws_secret(cluster, command) {
-            let why = match secret {
-                WithheldSecret::AccessKeys => {
-                    "unless this machine has an instance role, because access keys in the environment are not passed \
-                     on; put them into a profile with `aws configure`"
-                }
-                WithheldSecret::ContainerToken => {
-                    "because AWS_CONTAINER_AUTHORIZATION_TOKEN is not passed on; save it without a newline in a \
-                     private file and set AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE to its path"
-                }
-            };
-            return Some(format!(
-                "warning: command `{command}` would have no AWS credentials here, {why}, or set the cluster's \
-                 `aws.profile`"
-            ));
+    /// Warnings if the spec's command or the cluster's hooks would fail on this machine. They are no refusal, because a
+    /// worker elsewhere may run them.
+    pub fn local_warnings(&self, spec: &Spec, cluster: &ClusterName) -> Vec<String> {
+        let mut warnings = Vec::from_iter(self.credentials_warning(spec, cluster));
+        if !self.expects_a_worker {
+            warnings.extend(self.missing_programs(spec, cluster));
         }
-        self.not_installed.contains(command).then(|| {
-            format!("warning: `apply` cannot run the program of command `{command}`; for the fix: esdb-rollout doctor")
-        })
+        warnings
+    }
+
+    /// A warning for the spec's command and for each hook, if this machine lacks a program that it needs.
+    pub fn missing_programs(&self, spec: &Spec, cluster: &ClusterName) -> Vec<String> {
+        let mut used = BTreeSet::new();
+        if let Operation::Run(run) = &spec.operation {
+            used.insert(("command", run.command.clone()));
+        }
+        for when in [AroundNode::BeforeNode, AroundNode::AfterNode, AroundNode::WhileOut] {
+            used.extend(self.commands.around(cluster, when).map(|run| ("hook", run.command)));
+        }
+        let mut warnings = Vec::new();
+        for (kind, name) in used {
+            // A hook may be a URL.
+            let Some(command) = self.commands.commands.get(&name) else { continue };
+            let why = match Launcher::find(command) {
+                Err(missing) => missing.to_string(),
+                Ok(_) if is_executable(command) => continue,
+                Ok(_) => "its program is missing or not executable; for the fix: esdb-rollout doctor".to_owned(),
+            };
+            warnings.push(format!("warning: `apply` cannot run the {kind} `{name}` on this machine: {why}"));
+        }
+        warnings
+    }
+
+    fn credentials_warning(&self, spec: &Spec, cluster: &ClusterName) -> Option<String> {
+        let Operation::Run(Run { command, .. }) = &spec.operation else { return None };
+        let why = match self.commands.withheld_aws_secret(cluster, command)? {
+            WithheldSecret::AccessKeys => {
+                "unless this machine has an instance role, because access keys in the environment are not passed \
+                 on; put them into a profile with `aws configure`"
+            }
+            WithheldSecret::ContainerToken => {
+                "because AWS_CONTAINER_AUTHORIZATION_TOKEN is not passed on; save it without a newline in a \
+                 private file and set AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE to its path"
+            }
+        };
+        Some(format!(
+            "warning: command `{command}` would have no AWS credentials here, {why}, or set the cluster's `aws.profile`"
+        ))
     }
 
     /// Resolves the spec's command, if the cluster's commands are known.
@@ -137,7 +163,7 @@ mod tests {
             let commands = KnownCommands::of_client(&Settings::parse("x.toml".as_ref(), &text).unwrap());
             let mut spec = Spec::default();
             spec.operation = Operation::Run(Run::of("patch"));
-            assert_eq!(commands.local_warning(&spec, &"prod".into()).is_some(), warns, "{text}");
+            assert_eq!(commands.local_warnings(&spec, &"prod".into()).len(), usize::from(warns), "{text}");
         }
     }
 

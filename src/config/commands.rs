@@ -12,8 +12,12 @@ use super::{ConfigReader, Section, non_empty_string, seconds};
 use crate::domain::ids::ClusterName;
 
 /// The default `PATH` of a command. The AWS CLI's installer puts `aws` in `/usr/local/bin`, and the snap package puts
-/// it in `/snap/bin`.
-const DEFAULT_PATH: &str = "/usr/local/bin:/usr/bin:/bin:/usr/sbin:/sbin:/snap/bin";
+/// it in `/snap/bin`. Homebrew uses `/opt/homebrew/bin` on Apple silicon.
+pub(crate) const DEFAULT_PATH: &str = if cfg!(target_os = "macos") {
+    "/opt/homebrew/bin:/usr/local/bin:/usr/bin:/bin:/usr/sbin:/sbin"
+} else {
+    "/usr/local/bin:/usr/bin:/bin:/usr/sbin:/sbin:/snap/bin"
+};
 
 /// The default timeout of a command.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(1800);

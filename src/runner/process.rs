@@ -3,7 +3,6 @@
 //! The command does not inherit the worker's environment. It runs under `timeout`, so the command and its children are
 //! terminated on time even if the worker dies.
 
-use std::ffi::OsStr;
 use std::fs::Permissions;
 use std::io;
 use std::os::fd::OwnedFd;
@@ -19,6 +18,7 @@ use tokio::net::unix::pipe;
 use tokio::process::Child;
 use tokio::time::Instant;
 
+use super::programs::{Launcher, SHELL, is_executable};
 use crate::config::commands::ConfiguredCommand;
 use crate::views::plain;
 use crate::worker::{Job, RunResult};
@@ -95,47 +95,21 @@ pub(super) fn not_started(reason: String) -> RunResult {
     RunResult::new(Some(reason), vec![]).without_effect()
 }
 
-/// Whether the program exists and is executable.
-///
-/// Exit codes 126 and 127 alone do not show that the program never ran: a script may return them after it has
-/// scheduled a reboot.
-pub(crate) fn is_executable(command: &ConfiguredCommand) -> bool {
-    command.line.first().is_some_and(|program| find_program(program, search_path(command)).is_some())
-}
-
-fn search_path(command: &ConfiguredCommand) -> &OsStr {
-    command.environment.get("PATH").map(OsStr::new).unwrap_or_default()
-}
-
-/// Finds an executable as `execvp` does: a name without a slash is searched for in `path`.
-pub(crate) fn find_program(program: &str, path: &OsStr) -> Option<PathBuf> {
-    let is_executable =
-        |file: &PathBuf| file.metadata().is_ok_and(|found| found.is_file() && found.permissions().mode() & 0o111 != 0);
-    if program.contains('/') {
-        return Some(PathBuf::from(program)).filter(is_executable);
-    }
-    std::env::split_paths(path).map(|directory| directory.join(program)).find(is_executable)
-}
-
 /// Prepares `timeout` in a new session, which has no terminal. A program that prompts, such as `ssh`, then fails at once.
 /// On the terminal of `apply` it would be suspended until its timeout, as it is on a system without `setsid`.
-fn timeout_program(command: &ConfiguredCommand) -> io::Result<tokio::process::Command> {
-    let timeout = find_program("timeout", search_path(command)).ok_or(io::ErrorKind::NotFound)?;
-    let paths = [search_path(command), OsStr::new("/usr/bin:/bin")];
-    let Some(setsid) = paths.into_iter().find_map(|path| find_program("setsid", path)) else {
-        return Ok(tokio::process::Command::new(timeout));
-    };
+fn timeout_program(Launcher { timeout, setsid }: Launcher) -> tokio::process::Command {
+    let Some(setsid) = setsid else { return tokio::process::Command::new(timeout) };
     // `setsid` forks only if it leads a process group, so the exit status is that of `timeout`.
     let mut program = tokio::process::Command::new(setsid);
     program.arg(timeout);
-    Ok(program)
+    program
 }
 
 /// Starts a process that relays a command's output to the worker, and discards it once the worker has exited. Without
 /// it, the command would get SIGPIPE. Returns the end for the command and the end for the worker.
 fn relay() -> io::Result<(OwnedFd, pipe::Receiver)> {
     let ((from_command, writer), (to_worker, output)) = (io::pipe()?, pipe::pipe()?);
-    let mut relay = tokio::process::Command::new("/bin/sh");
+    let mut relay = tokio::process::Command::new(SHELL);
     // Like the command, it is in a process group of its own, so a Ctrl-C does not reach it.
     relay.args(["-c", "cat; exec cat >/dev/null"]).env_clear().process_group(0);
     relay.stdin(from_command).stdout(to_worker.into_blocking_fd()?).stderr(Stdio::null()).spawn()?;
@@ -143,9 +117,14 @@ fn relay() -> io::Result<(OwnedFd, pipe::Receiver)> {
 }
 
 /// Starts a command with one pipe for stdout and stderr, which keeps their lines in order.
-fn spawn(command: &ConfiguredCommand, job: &Job, signal: Option<&SignalFiles>) -> io::Result<(Child, pipe::Receiver)> {
+fn spawn(
+    launcher: Launcher,
+    command: &ConfiguredCommand,
+    job: &Job,
+    signal: Option<&SignalFiles>,
+) -> io::Result<(Child, pipe::Receiver)> {
     let (writer, output) = relay()?;
-    let mut program = timeout_program(command)?;
+    let mut program = timeout_program(launcher);
     program.args(["-k", KILL_GRACE_SECONDS, &limit(command).as_secs().to_string()]).args(&command.line);
     program.env_clear().envs(&command.environment).envs(variables(job));
     program.env("ESDB_ROLLOUT_TIMEOUT_SECONDS", limit(command).as_secs().to_string());
@@ -183,8 +162,12 @@ fn last_lines(output: &[u8]) -> Vec<String> {
 }
 
 pub(super) async fn run(command: &ConfiguredCommand, job: &Job) -> RunResult {
+    let launcher = match Launcher::find(command) {
+        Ok(launcher) => launcher,
+        Err(missing) => return not_started(missing.to_string()),
+    };
     let (signal, was_executable, started) = (SignalFiles::new(), is_executable(command), Instant::now());
-    let (mut child, output) = match spawn(command, job, signal.as_ref()) {
+    let (mut child, output) = match spawn(launcher, command, job, signal.as_ref()) {
         Ok(spawned) => spawned,
         Err(error) => return not_started(format!("cannot start `timeout` or `/bin/sh`: {error}")),
     };

@@ -134,7 +134,7 @@ pub(crate) async fn show(
         with_progress(planning, &request.cluster, PROGRESS_INTERVAL, standing_worker),
         note_queued(&request.cluster, log, &*clock)
     );
-    commands.local_warning(&spec, &request.cluster).iter().for_each(|warning| note(warning));
+    commands.local_warnings(&spec, &request.cluster).iter().for_each(|warning| note(warning));
     plan.is_strict = args.strict;
     let view = plan.view();
     let is_ready = view.verdict == "ready" || view.verdict == "readyWithWarnings" && !args.strict;

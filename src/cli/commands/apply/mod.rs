@@ -249,7 +249,7 @@ impl Apply<'_> {
             }
             return Ok(if plan.verdict == "refused" { Confirmation::Refused } else { Confirmation::NothingToDo });
         }
-        known_commands.local_warning(spec, &self.cluster).iter().for_each(|warning| note(warning));
+        known_commands.local_warnings(spec, &self.cluster).iter().for_each(|warning| note(warning));
         if let Some(warning) = self.foreground.probe_warnings.get(&self.cluster).filter(|_| spec.probe.is_some()) {
             note(warning);
         }
@@ -418,7 +418,15 @@ impl Apply<'_> {
                 "Worker {worker} serves this cluster and runs the update. This command only follows it, so Ctrl-C does \
                  not pause the update."
             ))),
-            None => note(notice::if_interrupted(&spec.operation)),
+            None => {
+                // Otherwise these warnings came with the plan.
+                if self.foreground.expects_a_worker {
+                    for warning in self.foreground.known_commands.missing_programs(spec, &self.cluster) {
+                        note(&warning);
+                    }
+                }
+                note(notice::if_interrupted(&spec.operation));
+            }
         }
     }
 

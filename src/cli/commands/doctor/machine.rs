@@ -8,7 +8,7 @@ use super::findings::Findings;
 use crate::config::notify::Way;
 use crate::config::{LoginSource, Settings, text};
 use crate::esdb::Credentials;
-use crate::runner::find_program;
+use crate::runner::{Launcher, find_program};
 use crate::views::quoted;
 
 /// Checks the commands and notification channels.
@@ -20,9 +20,8 @@ pub(super) fn check(settings: &Settings) -> Findings {
         if let Some(program) = command.line.first() {
             check_program(program, path, &mut findings);
         }
-        if find_program("timeout", path).is_none() {
-            let fix = "install coreutils, or add its directory to `environment.PATH`";
-            findings.fail("program", "`timeout`, which limits every command, is not in the command's PATH", fix);
+        if let Err(missing) = Launcher::find(command) {
+            findings.fail("program", missing.problem, missing.fix);
         }
         all.extend(findings);
     }

@@ -1,0 +1,69 @@
+//! Finds a command's program, and the system's programs that run it.
+
+use std::ffi::OsStr;
+use std::os::unix::fs::PermissionsExt;
+use std::path::PathBuf;
+
+use crate::config::commands::{ConfiguredCommand, DEFAULT_PATH};
+
+/// The shell that relays a command's output.
+pub(super) const SHELL: &str = "/bin/sh";
+
+/// A program that every command needs, and this machine lacks.
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+#[error("{problem}; {fix}")]
+pub(crate) struct MissingProgram {
+    pub problem: &'static str,
+    pub fix: &'static str,
+}
+
+const NO_SHELL: MissingProgram = MissingProgram {
+    problem: "/bin/sh, which relays every command's output, is missing",
+    fix: "copy the esdb-rollout binary into an image that has a shell and coreutils (docs/install.md#run-the-image)",
+};
+
+const NO_TIMEOUT: MissingProgram = MissingProgram {
+    problem: "neither `timeout` nor `gtimeout`, which limit every command, is in the command's PATH or the default one",
+    fix: "install coreutils (on a Mac: `brew install coreutils`), or add its directory to `environment.PATH`",
+};
+
+/// The system's programs that start a command.
+pub(crate) struct Launcher {
+    pub(super) timeout: PathBuf,
+    /// macOS has none.
+    pub(super) setsid: Option<PathBuf>,
+}
+
+impl Launcher {
+    /// Searches the command's `PATH`, and then the default one. Homebrew installs `timeout` as `gtimeout`.
+    pub fn find(command: &ConfiguredCommand) -> Result<Self, MissingProgram> {
+        let find = |names: &[&str]| {
+            let paths = [search_path(command), OsStr::new(DEFAULT_PATH)];
+            paths.into_iter().find_map(|path| names.iter().find_map(|name| find_program(name, path)))
+        };
+        find(&[SHELL]).ok_or(NO_SHELL)?;
+        Ok(Self { timeout: find(&["timeout", "gtimeout"]).ok_or(NO_TIMEOUT)?, setsid: find(&["setsid"]) })
+    }
+}
+
+/// Whether the program exists and is executable.
+///
+/// Exit codes 126 and 127 alone do not show that the program never ran: a script may return them after it has
+/// scheduled a reboot.
+pub(crate) fn is_executable(command: &ConfiguredCommand) -> bool {
+    command.line.first().is_some_and(|program| find_program(program, search_path(command)).is_some())
+}
+
+fn search_path(command: &ConfiguredCommand) -> &OsStr {
+    command.environment.get("PATH").map(OsStr::new).unwrap_or_default()
+}
+
+/// Finds an executable as `execvp` does: a name without a slash is searched for in `path`.
+pub(crate) fn find_program(program: &str, path: &OsStr) -> Option<PathBuf> {
+    let is_executable =
+        |file: &PathBuf| file.metadata().is_ok_and(|found| found.is_file() && found.permissions().mode() & 0o111 != 0);
+    if program.contains('/') {
+        return Some(PathBuf::from(program)).filter(is_executable);
+    }
+    std::env::split_paths(path).map(|directory| directory.join(program)).find(is_executable)
+}
