@@ -645,8 +645,9 @@ pub fn default_worker_name() -> WorkerName {
 }
 
 pub(crate) fn host_name() -> Option<String> {
-    let name = std::env::var("HOSTNAME").ok().or_else(|| std::fs::read_to_string("/etc/hostname").ok());
-    name.map(|n| n.trim().to_owned()).filter(|n| !n.is_empty())
+    let variable = std::env::var("HOSTNAME").unwrap_or_default();
+    let kernel = rustix::system::uname().nodename().to_string_lossy().into_owned();
+    [variable.trim(), kernel.trim()].into_iter().find(|name| !name.is_empty()).map(str::to_owned)
 }
 
 #[cfg(test)]

@@ -16,6 +16,8 @@ mod fleet;
 #[cfg(target_os = "linux")]
 mod keyboard;
 mod long_history;
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+mod mac;
 mod moto;
 mod notify;
 mod open_pages;
