@@ -63,6 +63,11 @@
 //! The rules ([`domain`], [`update`], [`lease`]) are pure functions. All I/O goes through the traits in [`ports`].
 //! `ARCHITECTURE.md` describes each module, and `tests/world/architecture.rs` checks their dependencies.
 
+#[cfg(not(unix))]
+compile_error!(
+    "esdb-rollout runs on Linux and macOS. On Windows, install it in WSL: https://learn.microsoft.com/windows/wsl/install"
+);
+
 use esdb_rollout_core::{aggregate, foreground};
 pub use esdb_rollout_core::{codec, domain, lease, ports, update};
 #[cfg(feature = "ec2")]

@@ -1,4 +1,4 @@
-# On a tag vX.Y.Z, publishes static Linux binaries (x86_64, aarch64) with checksums and provenance, and a multi-arch image.
+# On a tag vX.Y.Z, publishes archives for Linux and macOS, Debian packages and a multi-arch image, each for x86_64 and aarch64.
 name: release
 on:
   push:
@@ -14,8 +14,8 @@ env:
   IMAGE: ghcr.io/${{ github.repository }}
 
 jobs:
-  build:
-    name: Build for ${{ matrix.arch }}
+  linux:
+    name: Build for Linux on ${{ matrix.arch }}
     strategy:
       matrix:
         include:
@@ -39,18 +39,26 @@ jobs:
         run: grep -qxF "version = \"${VERSION#v}\"" Cargo.toml
       - name: Build the image
         run: docker build --tag "${IMAGE,,}:${VERSION#v}-$ARCH" .
-      - name: Build the archive with the image's binary
+      - name: Rehearse with the image's binary
         run: |
           container=$(docker create "${IMAGE,,}:${VERSION#v}-$ARCH")
           docker cp "$container:/usr/local/bin/esdb-rollout" .
           docker rm "$container"
           ./esdb-rollout --version | grep -qxF "esdb-rollout ${VERSION#v}"
           file esdb-rollout | tee /dev/stderr | grep -qE 'static(ally|-pie) linked'
+          ./esdb-rollout rehearse
+      - name: Build the archive and the Debian package
+        run: |
           packaging/archive esdb-rollout "esdb-rollout-$VERSION-$ARCH-unknown-linux-musl"
+          package=$(packaging/debian/build esdb-rollout)
+          sudo packaging/debian/check "$package"
+          mv "$package" .
       - uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
         with:
-          name: ${{ matrix.arch }}
-          path: "*.tar.gz"
+          name: linux-${{ matrix.arch }}
+          path: |
+            *.tar.gz
+            *.deb
           if-no-files-found: error
       - name: Push the image
         env:
@@ -61,9 +69,41 @@ jobs:
           docker push "${IMAGE,,}:${VERSION#v}-$ARCH"
           docker logout ghcr.io
 
+  macos:
+    name: Build for macOS on ${{ matrix.arch }}
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - arch: x86_64
+            runner: macos-15-intel
+          - arch: aarch64
+            runner: macos-15
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 120
+    permissions:
+      contents: read
+    env:
+      ARCH: ${{ matrix.arch }}
+    steps:
+      - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install 1.95.0 --profile minimal && rustup default 1.95.0
+      - run: cargo build --locked --release --package esdb-rollout
+      - run: target/release/esdb-rollout rehearse
+      - run: mv target/release/esdb-rollout "$ARCH-apple-darwin"
+      - uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
+        with:
+          name: macos-${{ matrix.arch }}
+          path: "*-apple-darwin"
+          if-no-files-found: error
+
   publish:
     name: Publish
-    needs: build
+    needs: [linux, macos]
+    # A failed macOS build only leaves out its archive.
+    if: ${{ !cancelled() && needs.linux.result == 'success' }}
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     permissions:
@@ -77,12 +117,24 @@ jobs:
       GH_REPO: ${{ github.repository }}
       ACTOR: ${{ github.actor }}
     steps:
+      - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
+        with:
+          persist-credentials: false
       - uses: actions/download-artifact@d3f86a106a0bac45b974a628896c90dbdf5c8093 # v4.3.0
         with:
           merge-multiple: true
+      # packaging/archive needs GNU's tools.
+      - name: Pack the macOS binaries
+        run: |
+          shopt -s nullglob
+          for target in *-apple-darwin; do
+            packaging/archive "$target" "esdb-rollout-$VERSION-$target"
+          done
       - name: Checksums
-        run: sha256sum -- *.tar.gz | tee SHA256SUMS && sha256sum --check SHA256SUMS
+        run: sha256sum -- *.tar.gz *.deb | tee SHA256SUMS && sha256sum --check SHA256SUMS
       - uses: actions/attest-build-provenance@a2bbfa25375fe432b6a289bc6b6cd05ecd0c4c32 # v4.1.0
+        # A private repository can attest only with GitHub Enterprise Cloud.
+        if: ${{ !github.event.repository.private }}
         with:
           subject-checksums: SHA256SUMS
       - name: Create the multi-arch image
@@ -91,4 +143,4 @@ jobs:
           docker buildx imagetools create --tag "${IMAGE,,}:${VERSION#v}" "${IMAGE,,}:${VERSION#v}-x86_64" "${IMAGE,,}:${VERSION#v}-aarch64"
           docker logout ghcr.io
       - name: Release
-        run: gh release create "$VERSION" --verify-tag --generate-notes -- *.tar.gz SHA256SUMS
+        run: gh release create "$VERSION" --verify-tag --generate-notes -- *.tar.gz *.deb SHA256SUMS

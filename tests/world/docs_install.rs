@@ -373,12 +373,13 @@ fn the_unit_matches_the_exit_codes_and_timeouts_in_the_source() {
 #[test]
 fn the_manual_installation_matches_the_package() {
     let scripts = blocks(WORKERS, "sh");
-    let script = scripts.iter().find(|script| script.contains("dnf install")).expect("the commands for Amazon Linux");
+    let script = scripts.iter().find(|script| script.contains("useradd")).expect("the commands for Amazon Linux");
+    assert!(!WORKERS.contains("cargo "), "a worker's machine is too small to compile");
     let mut installed = BTreeSet::new();
     for line in script.lines().filter(|line| line.starts_with("sudo install -m")) {
         let [.., from, to] = line.split(' ').collect::<Vec<_>>()[..] else { panic!("{line}") };
         let is_there = Path::new(env!("CARGO_MANIFEST_DIR")).join(from).is_file();
-        assert!(from == "target/release/esdb-rollout" || is_there, "{line}");
+        assert!(from == "esdb-rollout" || is_there, "{line}");
         installed.insert(to);
     }
     let started = UNIT.lines().find_map(|line| line.strip_prefix("ExecStart=")).expect("a command");
