@@ -1,4 +1,4 @@
-# A minimal image: the static esdb-rollout binary and the CA certificates for calls to AWS.
+# A minimal image: the static esdb-rollout binary, the CA certificates for calls to AWS, and an empty /tmp.
 #
 # Dependencies are built in a separate layer, which is rebuilt only when a manifest or Cargo.lock changes.
 FROM rust:1.95.0-alpine3.22 AS manifests
@@ -21,13 +21,15 @@ COPY projections projections
 COPY crates crates
 COPY src src
 # Cargo detects changes by modification time, and COPY preserves the checkout's older times.
-RUN find src crates -name '*.rs' -exec touch {} + && cargo build --locked --release --package esdb-rollout
+RUN find src crates -name '*.rs' -exec touch {} + && cargo build --locked --release --package esdb-rollout && \
+    mkdir -p image/tmp && chmod 1777 image/tmp
 
 FROM scratch
+COPY --from=build /src/image/ /
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/ca-certificates.crt
 COPY --from=build /src/target/release/esdb-rollout /usr/local/bin/esdb-rollout
 ENV PATH=/usr/local/bin
-# A numeric user lets an orchestrator verify that it is not root. The program needs no home directory and writes no files.
+# A numeric user lets an orchestrator verify that it is not root. A worker needs no home directory.
 USER 65532:65532
 ENTRYPOINT ["esdb-rollout"]
 CMD ["--help"]

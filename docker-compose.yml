@@ -155,25 +155,30 @@ services:
     command: [init]
     environment: &client
       ESDB_ROLLOUT_CONFIG: /etc/esdb-rollout.toml
-    volumes: &configuration
-      - ./compose/esdb-rollout.toml:/etc/esdb-rollout.toml:ro
-    # Writes fail until the event store has elected a leader.
+    volumes:
+      - &configuration ./compose/esdb-rollout.toml:/etc/esdb-rollout.toml:ro
+    # Writes fail until the nodes have started and elected a leader.
     restart: on-failure:10
+    # Waiting for the nodes' health would keep the worker from starting while an update has stopped one of them.
     depends_on:
-      esdb-1: {condition: service_healthy}
-      esdb-2: {condition: service_healthy}
-      esdb-3: {condition: service_healthy}
-      esdb-4: {condition: service_healthy}
+      esdb-1: {condition: service_started}
+      esdb-2: {condition: service_started}
+      esdb-3: {condition: service_started}
+      esdb-4: {condition: service_started}
     networks: [cluster]
 
   worker:
     image: esdb-rollout
     # `init` builds it.
     pull_policy: never
-    command: [worker, --name, w1]
+    command: [worker, --name, w1, --listen, "0.0.0.0:2120", --tokens, /etc/tokens]
     environment:
       <<: [*client, *ec2]
-    volumes: *configuration
+    volumes:
+      - *configuration
+      - ./compose/tokens:/etc/tokens:ro
+    ports:
+      - 127.0.0.1:2120:2120
     restart: unless-stopped
     # On SIGTERM the worker first returns its current node to service.
     stop_grace_period: 45m
@@ -190,6 +195,21 @@ services:
       timeout: 10s
       retries: 4
       start_period: 10s
+    networks: [cluster]
+
+  # Runs one command: docker compose run --rm cli list
+  # In the worker's service, `docker compose kill worker` would end that command too.
+  cli:
+    image: esdb-rollout
+    pull_policy: never
+    profiles: [cli]
+    # Process 1 would ignore Ctrl-C.
+    init: true
+    environment:
+      <<: [*client, *ec2]
+      USER: ${USER:-demo}
+    volumes:
+      - *configuration
     networks: [cluster]
 
 networks:

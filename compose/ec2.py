@@ -4,6 +4,7 @@ It also serves GetEbsDefaultKmsKeyId, which the Terraform examples call.
     ec2.py -H HOST -p PORT
 """
 
+import logging
 import sys
 
 from moto.core.responses import ActionResult
@@ -22,4 +23,6 @@ def get_ebs_default_kms_key_id(self: ElasticBlockStore) -> ActionResult:
 ElasticBlockStore.get_ebs_default_kms_key_id = get_ebs_default_kms_key_id
 
 if __name__ == "__main__":
+    # Each node polls five times a second, so an access log would drown the other containers' logs.
+    logging.getLogger("werkzeug").setLevel(logging.WARNING)
     main(sys.argv[1:])

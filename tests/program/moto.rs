@@ -35,6 +35,7 @@ fn start_moto() -> Option<Fixture> {
     wait_until("moto responds", 60, || std::net::TcpStream::connect((&*ip, EC2_PORT)).is_ok());
     // Warm up, because moto's first response can take longer than the product's timeout.
     boto(&fixture, "ec2.describe_instances()");
+    assert!(!fixture.servers[0].log().contains("POST /"), "an access log would drown the other containers' logs");
     Some(fixture)
 }
 

@@ -4,6 +4,7 @@
 mod apply;
 mod architecture;
 mod as_typed;
+mod containers;
 mod distance;
 mod docs_install;
 mod drift;
