@@ -1,5 +1,5 @@
 #!/bin/sh
-# Starts, pauses and audits an update with nothing but curl. NODE is the address of any node, such as http://127.0.10.1:2113
+# Starts, pauses and audits an update with nothing but curl. NODE is the address of any voter, such as http://127.0.10.1:2113
 #
 #   update.sh NODE start CLUSTER TYPE   appends UpdateRequested to a fresh stream, prints the update's id
 #   update.sh NODE pause ID             appends PauseRequested
