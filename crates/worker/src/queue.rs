@@ -1,5 +1,6 @@
 //! Decides which admitted updates may start: oldest first, up to the concurrency limit across all clusters, and none
-//! after too many consecutive failures. The queue is derived entirely from the streams.
+//! after too many consecutive failures. The queue is derived entirely from the streams. An undo without a window does
+//! not wait in it, but later updates wait behind that undo.
 //!
 //! Updates are ordered by the position of their admission in `$all`, which is committed in order. A worker that sees
 //! an admission and *then* reads the other admission streams therefore sees every earlier admission. As a result, two
@@ -14,7 +15,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use serde::{Deserialize, Serialize};
 
-use super::store::{fold_update, read_all, read_recent_admissions};
+use super::store::{fold_aggregate, read_all, read_recent_admissions};
 use crate::codec::decode_admission;
 use crate::domain::ids::{ClusterName, Revision, StreamName, UpdateId};
 use crate::ports::{Clock, EventLog, Position, ReadError, StoredEvent};
@@ -289,10 +290,14 @@ impl Queue {
     }
 }
 
-/// The update's result, or `None` if it is unfinished or its stream was deleted.
+/// The update's result, or `None` if it is unfinished or its stream was deleted. A completed undo that was exempt from
+/// the limits has none either, or it would let the queued updates start without a review of the failures.
 async fn end_of(log: &dyn EventLog, clock: &dyn Clock, update: UpdateId) -> Result<Option<End>, ReadError> {
-    match fold_update(log, update, clock.now()).await {
-        Ok(state) => Ok(state.end),
+    match fold_aggregate(log, update, clock.now()).await {
+        Ok(folded) => Ok(match &folded.state().end {
+            Some(End::Completed(_)) if folded.is_exempt_from_limits() => None,
+            end => end.clone(),
+        }),
         Err(ReadError::Refused { .. }) => Ok(None),
         Err(error @ (ReadError::Denied { .. } | ReadError::Unavailable { .. })) => Err(error),
     }

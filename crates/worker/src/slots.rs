@@ -15,6 +15,8 @@ const MAX_INHERITED_OFFERS: usize = 100;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct SlotState {
     pub in_hand: BTreeSet<UpdateId>,
+    /// Those of them that do not count towards the limit.
+    exempt: BTreeSet<UpdateId>,
     pub handed_over: Vec<HandedOver>,
 }
 
@@ -44,20 +46,28 @@ impl WorkerSlots {
     pub fn reserve(&self, update: UpdateId) -> bool {
         let mut taken = false;
         self.state.send_if_modified(|state| {
-            taken = state.in_hand.contains(&update) || state.in_hand.len() < self.limit;
+            taken = state.in_hand.contains(&update) || state.in_hand.len() - state.exempt.len() < self.limit;
             taken && state.in_hand.insert(update)
         });
         taken
     }
 
     /// Occupies a slot regardless of the limit, because an update that has already started is never refused.
-    pub fn hold(&self, update: UpdateId) {
-        self.state.send_if_modified(|state| state.in_hand.insert(update));
+    pub fn hold(&self, update: UpdateId, is_exempt: bool) {
+        self.state.send_if_modified(|state| {
+            if is_exempt {
+                state.exempt.insert(update);
+            }
+            state.in_hand.insert(update)
+        });
     }
 
     /// Frees the update's slot.
     pub fn free(&self, update: UpdateId) {
-        self.state.send_if_modified(|state| state.in_hand.remove(&update));
+        self.state.send_if_modified(|state| {
+            state.exempt.remove(&update);
+            state.in_hand.remove(&update)
+        });
     }
 
     /// Offers an update for handover, so that another worker can take over immediately, or withdraws the offer.
@@ -92,7 +102,7 @@ mod tests {
         let update = |n| UpdateId(Uuid::from_u128(n));
         assert!(slots.reserve(update(1)) && slots.reserve(update(1)), "reserving is idempotent");
         assert!(!slots.reserve(update(2)));
-        slots.hold(update(3));
+        slots.hold(update(3), false);
         slots.free(update(1));
         assert!(!slots.reserve(update(2)), "a resumed update also occupies a slot");
         slots.free(update(3));

@@ -21,6 +21,9 @@ use crate::ports::{Clock, EventLog};
 use crate::update::state::NODE_NOT_REACHED;
 use crate::worker::{Commands, Limits, StartPoint, Stop, Worker, WorkerError, read_history};
 
+/// The value of an omitted `--max-concurrent-updates`. The released field cannot become an `Option`.
+const NO_OWN_LIMIT: usize = usize::MAX;
+
 /// Options of `worker`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
@@ -31,10 +34,11 @@ To stop a worker, send SIGTERM or press Ctrl-C once. It first returns any stoppe
 then takes over immediately. A second signal exits at once, and leaves that node down until a worker runs again. The
 same happens if the machine shuts down first, so stop the worker before you reboot its machine.
 
-By default, one update runs at a time across all clusters, and the others are queued, oldest first. Raise the overall
-limit with `[store] max_concurrent_updates`, and this worker's limit with --max-concurrent-updates. With
---stop-after-failures N, no new update starts after N consecutive failures until an update completes or you run
-`esdb-rollout resume --after-failures`. An update that has started always runs to its end.
+By default, one update runs at a time across all clusters, and the others are queued, oldest first. To raise that limit,
+set `[store] max_concurrent_updates`, and restart the workers. --max-concurrent-updates gives one worker a lower limit.
+With --stop-after-failures N, no new update starts after N consecutive failures until an update completes or you run
+`esdb-rollout resume --after-failures`. An update that has started always runs to its end. A rollback without a window
+is exempt from these limits, and does not reset the number of failures.
 
 Logs go to stderr. Use RUST_LOG to filter them.
 
@@ -45,8 +49,9 @@ pub struct WorkerArgs {
     /// Unique name of this worker [default: the host name]
     #[arg(long, env = "ESDB_ROLLOUT_WORKER_NAME")]
     pub name: Option<String>,
-    /// Maximum number of updates that this worker runs at once
-    #[arg(long, value_name = "N", default_value_t = 1, value_parser = at_least_one, env = "ESDB_ROLLOUT_MAX_CONCURRENT_UPDATES")]
+    /// Maximum number of updates that this worker runs at once [default: the store's max_concurrent_updates]
+    #[arg(default_value_t = NO_OWN_LIMIT, hide_default_value = true)]
+    #[arg(long, value_name = "N", value_parser = at_least_one, env = "ESDB_ROLLOUT_MAX_CONCURRENT_UPDATES")]
     pub max_concurrent_updates: usize,
     /// Start no new update after N consecutive failures (1 to 20) [default: no limit]
     #[arg(long, value_name = "N", value_parser = up_to_twenty)]
@@ -70,11 +75,9 @@ impl WorkerArgs {
 
     /// Returns the worker's concurrency and failure limits.
     pub fn limits(&self, config: &Config) -> Limits {
-        Limits {
-            own: self.max_concurrent_updates,
-            fleet: config.store.as_ref().map_or(DEFAULT_MAX_CONCURRENT, |s| s.max_concurrent_updates),
-            failures: self.stop_after_failures,
-        }
+        let fleet = config.store.as_ref().map_or(DEFAULT_MAX_CONCURRENT, |s| s.max_concurrent_updates);
+        let own = if self.max_concurrent_updates == NO_OWN_LIMIT { fleet } else { self.max_concurrent_updates };
+        Limits { own, fleet, failures: self.stop_after_failures }
     }
 }
 

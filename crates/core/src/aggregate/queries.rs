@@ -93,6 +93,13 @@ impl Update {
         self.seconds_per_node
     }
 
+    /// Whether the update starts regardless of the limits on concurrent updates and consecutive failures. An undo
+    /// without a window does, because it is urgent.
+    #[doc(hidden)]
+    pub fn is_exempt_from_limits(&self) -> bool {
+        self.spec.rolls_back.is_some() && self.state.request.as_ref().is_some_and(|request| request.window.is_none())
+    }
+
     /// The members whose instance type is also defined by infrastructure code or by a launch template.
     pub fn managed_nodes(&self) -> &[ManagedNode] {
         &self.managed

@@ -188,6 +188,8 @@ pub fn behind(ahead: &[Overview], limit: usize) -> Option<Notice> {
     let reason = first.waiting.as_ref().map(|why| format!("; {}", why.detail)).unwrap_or_default();
     let more = if ahead.len() > 1 { format!(" and {} more", ahead.len() - 1) } else { String::new() };
     let message = format!("this update would wait for update {} ({}{reason}){more}", first.update, first.headline());
-    let remedy = format!("to start sooner, cancel what is ahead, or raise `max_concurrent_updates`, which is {limit}");
+    let remedy = format!(
+        "to start sooner, cancel what is ahead, or raise `max_concurrent_updates`, which is {limit}, and restart any workers"
+    );
     Some(Notice { remedy: Some(remedy), ..Notice::new(Severity::Warning, Code::WAITS_FOR_ROOM, None, message) })
 }

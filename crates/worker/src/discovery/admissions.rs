@@ -1,5 +1,6 @@
 //! Polls the admission streams of the configured clusters for unfinished updates that can start or resume.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tokio::sync::mpsc;
@@ -8,9 +9,8 @@ use super::ADMISSION_POLL_INTERVAL;
 use super::store_failure::StoreFailure;
 use crate::codec::encode_admission;
 use crate::domain::ids::{ClusterName, UpdateId};
-use crate::domain::time::Moment;
-use crate::ports::Expected;
-use crate::store::{fold_update, recent_admissions};
+use crate::ports::{Expected, ReadError};
+use crate::store::{fold_aggregate, recent_admissions};
 use crate::update::event::{self, AdmissionEvent};
 use crate::{Shared, WakeUp, Worker, WorkerError};
 
@@ -22,13 +22,15 @@ const QUEUED_POLL_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Wakes a driver for each admitted update within the concurrency limit. The driver starts or resumes the update. If
 /// the update has finished, the driver releases its cluster instead. An update beyond the limit gets a driver only if
-/// it has already started or finished.
+/// it is exempt, or has already started or finished.
 pub(crate) async fn poll_admissions(
     worker: Worker,
     shared: Shared,
     wake: mpsc::Sender<WakeUp>,
 ) -> Result<(), WorkerError> {
-    let mut checked_all_at: Option<Moment> = None;
+    // The updates beyond the limit whose streams have been read since `checked_since`.
+    let mut checked: BTreeSet<UpdateId> = BTreeSet::new();
+    let mut checked_since = worker.clock.now();
     loop {
         let queued = {
             let mut queue = shared.queue.lock().await;
@@ -38,12 +40,22 @@ pub(crate) async fn poll_admissions(
             queue.queued()
         };
         let now = worker.clock.now();
-        let checks_all = checked_all_at.is_none_or(|at| now.since(at) >= QUEUED_POLL_INTERVAL);
-        if checks_all {
-            checked_all_at = Some(now);
+        if now.since(checked_since) >= QUEUED_POLL_INTERVAL {
+            checked.clear();
+            checked_since = now;
         }
         for (ahead, (update, cluster)) in queued.into_iter().enumerate() {
-            let is_due = ahead < worker.limits.fleet || checks_all && has_started_or_finished(&worker, update).await;
+            let mut is_due = ahead < worker.limits.fleet;
+            if !is_due && !checked.contains(&update) {
+                let read = needs_no_room(&worker, update).await;
+                if !matches!(read, Err(ReadError::Unavailable { .. })) {
+                    checked.insert(update);
+                }
+                is_due = read.unwrap_or_else(|error| {
+                    tracing::debug!(%update, %error, "cannot check whether the update has to wait");
+                    false
+                });
+            }
             if is_due && shared.scope.includes(&worker, update, &cluster).await {
                 let _ = wake.send(WakeUp { update, cluster: Some(cluster) }).await;
             }
@@ -66,15 +78,10 @@ pub(crate) fn admission_poll_interval(worker: &Worker) -> Duration {
     ADMISSION_POLL_INTERVAL.max(PAUSE_PER_CLUSTER * cluster_count(worker) * 10)
 }
 
-/// Whether an update has started or finished. Returns `false` if its stream cannot be read.
-async fn has_started_or_finished(worker: &Worker, update: UpdateId) -> bool {
-    match fold_update(&*worker.log, update, worker.clock.now()).await {
-        Ok(state) => state.holder.is_some() || state.end.is_some(),
-        Err(error) => {
-            tracing::debug!(%update, %error, "cannot check whether the update has started");
-            false
-        }
-    }
+/// Whether an update is exempt from the limits, or has started or finished.
+async fn needs_no_room(worker: &Worker, update: UpdateId) -> Result<bool, ReadError> {
+    let folded = fold_aggregate(&*worker.log, update, worker.clock.now()).await?;
+    Ok(folded.is_exempt_from_limits() || folded.state().holder.is_some() || folded.state().end.is_some())
 }
 
 /// Releases the cluster of a finished update. Returns whether the update was still the active one.

@@ -74,7 +74,7 @@ impl Driver {
     pub(super) fn note_holder(&mut self) {
         let me = self.worker.writer.incarnation;
         if self.holds_lease() {
-            self.shared.slots.hold(self.update);
+            self.shared.slots.hold(self.update, self.aggregate.is_exempt_from_limits());
         } else {
             self.shared.slots.free(self.update);
             self.shared.slots.offer(self.update, me, false);
@@ -87,18 +87,23 @@ impl Driver {
         if *self.stop.borrow() != Stop::No || self.aggregate.state().end.is_some() {
             return self.acquire_lease(AssignedBecause::Admitted).await;
         }
-        if !self.shared.slots.reserve(self.update) {
+        let mut limits = self.worker.limits;
+        if self.aggregate.is_exempt_from_limits() {
+            limits.fleet = usize::MAX;
+            limits.failures = None;
+            self.shared.slots.hold(self.update, true);
+        } else if !self.shared.slots.reserve(self.update) {
             self.wait_log.log_once(reason::NO_FREE_HAND, "this worker is running its maximum number of updates");
             return NextIteration::Sleep(SLOT_POLL_INTERVAL);
         }
         let reads_before = self.shared.reads.load(Ordering::SeqCst);
-        let crate::Worker { log, clock, clusters, limits, .. } = &self.worker;
+        let crate::Worker { log, clock, clusters, .. } = &self.worker;
         let permission = self
             .shared
             .queue
             .lock()
             .await
-            .may_begin(&**log, &**clock, clusters.keys(), *limits, self.update, reads_before)
+            .may_begin(&**log, &**clock, clusters.keys(), limits, self.update, reads_before)
             .await;
         let why = match permission {
             Ok(Ok(())) => {

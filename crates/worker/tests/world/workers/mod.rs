@@ -2,6 +2,7 @@
 
 mod heartbeats;
 mod leases;
+mod limits;
 mod members;
 
 use std::collections::BTreeMap;

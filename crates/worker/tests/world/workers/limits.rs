@@ -1,0 +1,84 @@
+//! An undo without a window is exempt from the limits on concurrent updates and on failures.
+
+use serde_json::Value;
+
+use super::*;
+
+impl Fleet {
+    /// Submits a request with these fields for cluster `n`.
+    async fn submit(&self, n: usize, number: u128, mut data: Value) -> Rig {
+        let rig = Rig { update: UpdateId(Uuid::from_u128(number)), ..self.rigs[n].share() };
+        data["cluster"] = format!("c{n}").into();
+        let event = NewEvent { id: rig.update.0, event_type: "UpdateRequested".into(), data, metadata: json!({}) };
+        rig.log.append(&rig.update.stream(), Expected::NoStream, vec![event]).await.unwrap();
+        rig
+    }
+
+    /// Resizes cluster `n`, and returns the request that undoes it.
+    async fn resize(&self, n: usize) -> Value {
+        self.request(n).await;
+        let (history, end) = self.ended(n).await;
+        assert!(matches!(end, End::Completed(_)), "{}", lines(&history));
+        json!({ "targetInstanceType": "m6i.large", "rollbackOf": self.rigs[n].update })
+    }
+}
+
+fn scheduled_restart() -> Value {
+    json!({ "strategy": "Ec2InstanceRestart", "notBefore": "2026-01-03T00:00:00Z" })
+}
+
+async fn has_started(rig: &Rig) -> bool {
+    tokio::time::sleep(Duration::from_secs(10)).await;
+    !assigned(&rig.history().await).is_empty()
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn an_undo_passes_the_queue_and_the_other_requests_keep_their_order() {
+    let fleet = Fleet::new(21, 4, vec![]);
+    let _worker = fleet.spawn("w0", 0, Limits::default());
+    let mut request = fleet.resize(0).await;
+    let first = fleet.submit(1, 0x81, scheduled_restart()).await;
+    let second = fleet.submit(2, 0x82, scheduled_restart()).await;
+    assert!(has_started(&first).await && !has_started(&second).await);
+
+    request["gates"] = json!(["afterFirst"]);
+    let undo = fleet.submit(0, 0x80, request).await;
+    assert!(has_started(&undo).await, "the undo is queued");
+    let third = fleet.submit(3, 0x83, scheduled_restart()).await;
+    undo.until("ApprovalAwaited", 1).await;
+    assert_eq!(undo.world.with(|w| w.instance_type(3).to_owned()), "m6i.large");
+
+    first.append(CancelRequested::default().into(), 0x91).await;
+    assert!(has_started(&second).await, "the undo has taken the slot of an earlier request");
+    assert!(!has_started(&third).await);
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn an_undo_with_a_window_is_queued() {
+    let fleet = Fleet::new(22, 2, vec![]);
+    let _worker = fleet.spawn("w0", 0, Limits::default());
+    let mut request = fleet.resize(0).await;
+    let restart = fleet.submit(1, 0x81, scheduled_restart()).await;
+    request["window"] = json!({ "cron": "0 2 * * *", "minutes": 180, "timeZone": "UTC" });
+    let undo = fleet.submit(0, 0x80, request).await;
+    tokio::time::sleep(Duration::from_secs(120)).await;
+    assert_eq!(undo.history().await.len(), 1, "{}", lines(&undo.history().await));
+    restart.append(CancelRequested::default().into(), 0x91).await;
+    assert!(has_started(&undo).await);
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn an_undo_runs_after_consecutive_failures_and_does_not_replace_their_review() {
+    let fails = Fault::StartFails { instance_type: "m6i.xlarge".into(), code: "Unsupported".into(), times: u32::MAX };
+    let fleet = Fleet::new(23, 3, vec![fails]);
+    let _worker = fleet.spawn("w0", 0, Limits { failures: Some(1), ..MANY });
+    let request = fleet.resize(1).await;
+    fleet.request(0).await;
+    assert!(matches!(fleet.ended(0).await.1, End::Failed(_)));
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    fleet.request(2).await;
+
+    let (history, state) = fleet.submit(1, 0x80, request).await.ended(LIMIT).await;
+    assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
+    assert!(!has_started(&fleet.rigs[2]).await, "nobody has reviewed the failure");
+}
