@@ -1,20 +1,13 @@
-//! Reads a cluster's admission stream, and explains why a requested update has not started.
+//! Reads a cluster's admission stream, and explains why a superseding request has not started.
 
-use crate::app::Warn;
 use crate::app::failure::Failure;
 use crate::app::tracked::Tracked;
 use crate::codec::Admissions;
-use crate::config::{Config, DEFAULT_MAX_CONCURRENT};
 use crate::domain::ids::{ClusterName, Revision, UpdateId};
-use crate::domain::reason::Code;
-use crate::ports::{Clock, EventLog, ReadError};
-use crate::update::event::Number;
+use crate::ports::{Clock, EventLog};
 use crate::update::state::State;
-use crate::views::notice::Notice;
-use crate::views::trouble::Heard;
-use crate::views::update_notices::behind;
 use crate::views::why::{Why, awaiting_predecessor, why_in};
-use crate::worker::{Queue, read_all, read_recent_admissions};
+use crate::worker::{read_all, read_recent_admissions};
 
 /// Reads a cluster's admission stream, which lists its past updates and the active one.
 pub async fn admissions(log: &dyn EventLog, cluster: &ClusterName) -> Result<Admissions, Failure> {
@@ -39,86 +32,6 @@ pub(crate) async fn admissions_without_leader(log: &dyn EventLog, cluster: &Clus
     let copies = log.read_everywhere(&cluster.admission_stream()).await;
     let longest = copies.into_iter().map(|copy| copy.events).max_by_key(Vec::len);
     longest.map(|events| Admissions::fold(&events)).unwrap_or_default()
-}
-
-/// Maximum number of consecutive failures that are counted for the status message.
-const MAX_FAILURES_COUNTED: usize = 20;
-
-/// Returns the reason why an admitted update has no worker yet: the concurrency limit, or consecutive failures.
-pub(crate) async fn queue_wait(
-    log: &dyn EventLog,
-    clock: &dyn Clock,
-    config: &Config,
-    update: UpdateId,
-    state: &State,
-    warn: Warn,
-) -> Result<Option<Why>, Failure> {
-    if state.holder.is_some() || state.end.is_some() {
-        return Ok(None);
-    }
-    let mut queue = Queue::default();
-    match queue.read(log, config.clusters.keys()).await {
-        Ok(()) => {}
-        Err(error @ (ReadError::Denied { .. } | ReadError::Refused { .. })) => {
-            warn(&format!("cannot determine what the update is waiting for: {error}"));
-            return Ok(None);
-        }
-        Err(error @ ReadError::Unavailable { .. }) => {
-            return Err(Failure::from(error).during("reading the admissions".to_owned()));
-        }
-    }
-    queue_wait_in(&mut queue, log, clock, config, update).await
-}
-
-/// Returns the reason why `update` waits for a worker, according to a `queue` that has already been read.
-pub async fn queue_wait_in(
-    queue: &mut Queue,
-    log: &dyn EventLog,
-    clock: &dyn Clock,
-    config: &Config,
-    update: UpdateId,
-) -> Result<Option<Why>, Failure> {
-    let Some(ahead) = queue.ahead_of(update) else { return Ok(None) };
-    let limit = concurrency_limit(config);
-    let number = |name: &str, n: usize| Number { name: name.into(), value: n as f64 };
-    if ahead >= limit {
-        let detail = "queued behind other updates, because the concurrency limit (max_concurrent_updates) is reached";
-        let numbers = vec![number("updates ahead", ahead), number("may run", limit)];
-        return Ok(Some(Why { numbers, ..Why::of(Code::WAITS_FOR_ROOM, detail) }));
-    }
-    let failed = queue.failures_in_a_row(log, clock, MAX_FAILURES_COUNTED).await;
-    let failed = failed.map_err(|e| Failure::from(e).during("reading the previous updates".to_owned()))?;
-    let detail = "no worker has picked up the update; the previous updates failed, and workers that run with \
-                  --stop-after-failures start no new ones";
-    let remedy = "review the failures with `list`, then run: `esdb-rollout resume --after-failures`";
-    let why = Why::of(Code::FAILURES_IN_A_ROW, detail).remedy(remedy);
-    Ok((failed > 0).then(|| Why { numbers: vec![number("failed", failed)], ..why }))
-}
-
-fn concurrency_limit(config: &Config) -> usize {
-    config.store.as_ref().map_or(DEFAULT_MAX_CONCURRENT, |store| store.max_concurrent_updates)
-}
-
-/// The notice that a new update of `cluster` would be queued behind those of other clusters. It accompanies a plan,
-/// which reports an unreadable event store itself.
-pub(crate) async fn updates_ahead(
-    log: &dyn EventLog,
-    clock: &dyn Clock,
-    config: &Config,
-    cluster: &ClusterName,
-) -> Option<Notice> {
-    let others = Vec::from_iter(config.clusters.keys().filter(|other| *other != cluster).cloned());
-    let read = async {
-        let mut queue = Queue::default();
-        queue.read(log, &others).await?;
-        let unfinished = queue.unfinished().into_iter().map(|(update, _)| Tracked::read_if_any(log, clock, update));
-        futures::future::try_join_all(unfinished).await
-    };
-    let mut ahead =
-        read.await.inspect_err(|error| tracing::warn!(%error, "cannot read the other clusters' updates")).ok()?;
-    ahead.retain(|other| other.state().request.is_some() && other.state().end.is_none());
-    let ahead = Vec::from_iter(ahead.iter().map(|other| other.account(&Heard::default(), clock).progress));
-    behind(&ahead, concurrency_limit(config))
 }
 
 /// For a request that supersedes another update, returns the reason why it cannot start yet.

@@ -61,7 +61,10 @@ async fn exists(log: &dyn EventLog, stream: StreamName) -> bool {
 }
 
 /// Compares gossip, because the connection string may name the nodes differently than the seeds do.
-async fn cluster_of<'a>(store: &View, clusters: impl Iterator<Item = Candidate<'a>>) -> Option<&'a ClusterName> {
+pub(crate) async fn cluster_of<'a>(
+    store: &View,
+    clusters: impl Iterator<Item = Candidate<'a>>,
+) -> Option<&'a ClusterName> {
     let mut answers = FuturesUnordered::new();
     for (name, seeds, admin) in clusters.filter(|(_, seeds, _)| !seeds.is_empty()) {
         answers.push(async move {

@@ -1,10 +1,58 @@
 //! Sets and lifts the change freeze of a cluster.
 
+use crate::app::Warn;
 use crate::app::append::append_event;
 use crate::app::failure::Failure;
+use crate::app::names::configured_clusters;
+use crate::app::standing_workers::was_served;
+use crate::app::waiting_requests::{Workers, listen_for_workers};
+use crate::config::Config;
 use crate::domain::ids::ClusterName;
 use crate::ports::{Clock, EventLog, ReadError};
 use crate::worker::{CLUSTER_FROZEN, CLUSTER_THAWED, Freeze, Thaw, freeze_stream, frozen};
+
+/// Refuses a cluster that neither the configuration nor the event store knows, because its freeze would block nothing.
+/// A freeze is urgent, so a failure to find that out is only a warning.
+pub(crate) async fn require_known_cluster(
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+    config: &Config,
+    cluster: &ClusterName,
+    warn: Warn,
+) -> Result<(), Failure> {
+    if config.clusters.is_empty() || config.clusters.contains_key(cluster) {
+        return Ok(());
+    }
+    match is_in_store(log, clock, cluster).await {
+        Ok(true) => Ok(()),
+        Ok(false) => Err(Failure::usage(format!(
+            "nothing was frozen: cluster {cluster} is not configured, and has no update or worker in this event store"
+        ))
+        .with_remedy(format!(
+            "use --cluster with one of {}, or name the configuration of {cluster} with --config",
+            configured_clusters(config)
+        ))),
+        Err(error) => {
+            warn(&format!(
+                "warning: cluster {cluster} is not configured, and this may not be its event store, so the freeze may \
+                 block nothing: {error}"
+            ));
+            Ok(())
+        }
+    }
+}
+
+/// Whether an admission or a heartbeat has the cluster's name.
+async fn is_in_store(log: &dyn EventLog, clock: &dyn Clock, cluster: &ClusterName) -> Result<bool, String> {
+    if log.read_last(&cluster.admission_stream()).await.map_err(|error| error.to_string())?.is_some() {
+        return Ok(true);
+    }
+    match was_served(log, cluster).await.map_err(|error| error.to_string())? {
+        Some(is_named) => Ok(is_named),
+        // In a busy event store, the recent events may cover less than the time between two heartbeats.
+        None => Ok(matches!(listen_for_workers(log, clock, cluster).await?, Workers::Serving)),
+    }
+}
 
 /// Records a change freeze. It replaces any freeze that is in effect.
 pub(crate) async fn set_freeze(

@@ -33,12 +33,14 @@ pub fn cluster_or_only(named: Option<&str>, config: &Config) -> Result<ClusterNa
     match (names.next(), names.next()) {
         (Some(only), None) => Ok(only.clone()),
         (None, _) => Err(Failure::usage("no cluster specified").with_remedy("add --cluster NAME")),
-        (Some(_), Some(_)) => {
-            let names: Vec<&str> = config.clusters.keys().map(ClusterName::as_str).collect();
-            Err(Failure::usage("several clusters are configured")
-                .with_remedy(format!("add --cluster with one of {}", names.join(", "))))
-        }
+        (Some(_), Some(_)) => Err(Failure::usage("several clusters are configured")
+            .with_remedy(format!("add --cluster with one of {}", configured_clusters(config)))),
     }
+}
+
+/// The names of the configured clusters, for a message.
+pub(crate) fn configured_clusters(config: &Config) -> String {
+    Vec::from_iter(config.clusters.keys().map(ClusterName::as_str)).join(", ")
 }
 
 /// Generates a random id. Two operators can send identical requests, so the id cannot be derived from the content.

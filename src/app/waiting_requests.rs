@@ -124,7 +124,7 @@ pub(crate) async fn rejected_among(
 const OR_APPLY: &str = "or use `esdb-rollout apply`, and set `standing_worker = false` in the configuration";
 
 /// The result of listening for heartbeats.
-enum Workers {
+pub(super) enum Workers {
     /// A worker accepts requests for the cluster.
     Serving,
     /// No worker accepts requests for the cluster. These are the workers that serve other clusters.
@@ -132,7 +132,11 @@ enum Workers {
 }
 
 /// Listens until a worker that serves `cluster` sends a heartbeat, or until every running worker would have sent one.
-async fn listen_for_workers(log: &dyn EventLog, clock: &dyn Clock, cluster: &ClusterName) -> Result<Workers, String> {
+pub(super) async fn listen_for_workers(
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+    cluster: &ClusterName,
+) -> Result<Workers, String> {
     let end = log.end_of_log().await.map_err(|error| error.to_string())?;
     let mut feed = log.subscribe(end.map_or(StartFrom::Beginning, StartFrom::After), &[WORKER_PREFIX]).await;
     let until = clock.now().after(LISTEN_FOR);

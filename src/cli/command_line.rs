@@ -7,7 +7,7 @@ use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
 use crate::cli::Global;
 use crate::cli::args::{help, operation, parsing};
 #[cfg(all(feature = "esdb", feature = "ec2"))]
-use crate::cli::commands::{apply, completions, doctor, policy, projections, setup, sim};
+use crate::cli::commands::{apply, completions, doctor, nodes, policy, projections, setup, sim};
 use crate::cli::commands::{command, freeze, history, init, list, plan, start, status, watch, worker};
 #[cfg(feature = "store")]
 use crate::cli::commands::{notify, probe, rehearse, report};
@@ -71,6 +71,9 @@ pub(crate) enum CliCommand {
         #[command(flatten)]
         operation: start::TaskArgs,
     },
+    /// List each cluster's nodes, with their roles, types and versions
+    #[cfg(all(feature = "esdb", feature = "ec2"))]
+    Nodes(nodes::NodesArgs),
     /// Show the status of an update
     Status(status::StatusArgs),
     /// Watch an update until it ends

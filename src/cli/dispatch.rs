@@ -12,7 +12,7 @@ use crate::cli::command_line::{CliCommand, CommandLine};
 use crate::cli::commands::apply::notice::Expiry;
 use crate::cli::commands::control::{Accepted, Control, is_control};
 use crate::cli::commands::{
-    admin_commands, apply, command, completions, doctor, freeze, history, list, notify, plan, policy, probe,
+    admin_commands, apply, command, completions, doctor, freeze, history, list, nodes, notify, plan, policy, probe,
     projections, rehearse, report, setup, sim, start, status, watch, worker,
 };
 use crate::cli::failure::Failure;
@@ -90,6 +90,13 @@ pub(super) async fn execute(
             None => Ok(Exit::Completed),
         };
     }
+    let polls = ClusterPolls { config, clients: Some(&settings), clock: &clock };
+    if let CliCommand::Status(args) = &command
+        && args.output == status::StatusOutput::Table
+        && named::spans_clusters(args, config)
+    {
+        Box::pin(status::clusters::show(&polls, log().await?)).await?;
+    }
     if let Some(short_id) = short_id.or_else(|| named::implied(&command, config)) {
         named::resolve(&mut command, short_id.find(config, log().await?, &clock).await?);
     }
@@ -99,7 +106,6 @@ pub(super) async fn execute(
     {
         first_write::announce(&settings, log).await;
     }
-    let polls = ClusterPolls { config, clients: Some(&settings), clock: &clock };
     match command {
         CliCommand::Setup(args) => setup::run(&args, &global).await,
         CliCommand::Doctor(args) => doctor::run(&args, &global, &clock).await,
@@ -115,6 +121,7 @@ pub(super) async fn execute(
             let adapters = foreground_worker(&args, &settings, clock).await?;
             detached(run_apply(&args, &settings, keyboard, adapters)).await
         }
+        CliCommand::Nodes(args) => nodes::run(&args, &settings, &clock).await,
         CliCommand::Status(args) => status::execute(args, config, Some(&settings), log().await?, &clock).await,
         CliCommand::Watch(args) => watch::execute(args, &polls, log().await?).await,
         CliCommand::History(args) => history::run(args, log().await?, &clock).await,

@@ -13,8 +13,9 @@ use serde::Serialize;
 
 use super::on_demand::{OnDemand, Publisher, on_demand};
 use crate::aggregate::{Operation, Warning};
-use crate::app::admissions::{admissions_without_leader, queue_wait_in};
+use crate::app::admissions::admissions_without_leader;
 use crate::app::holder_monitor::HolderMonitor;
+use crate::app::queue::queue_wait_in;
 use crate::app::tracked::{Tracked, read_many};
 use crate::codec::{Admissions, written_at};
 use crate::config::Config;

@@ -11,6 +11,7 @@ mod compat;
 mod effects;
 mod events;
 mod freeze;
+mod instance_types;
 mod links;
 mod listen;
 mod metrics;
@@ -39,6 +40,7 @@ pub use compat::beside;
 
 use self::cache::{LoadedUpdate, Summary, UpdateCache};
 use self::call_metrics::CallMetrics;
+use self::instance_types::InstanceTypes;
 use self::on_demand::OnDemand;
 use self::problem::ApiProblem;
 use crate::app::poll::poller;
@@ -152,6 +154,8 @@ struct ServerState {
     rejected: OnDemand<Option<Vec<Summary>>>,
     /// The latest poll of each cluster's nodes.
     clusters: BTreeMap<ClusterName, OnDemand<ClusterPoll>>,
+    /// The instance types of each cluster that has an entry in `handles`.
+    instance_types: BTreeMap<ClusterName, OnDemand<InstanceTypes>>,
     /// Clients for each cluster's nodes and EC2. Empty if this server cannot make plans.
     handles: Arc<BTreeMap<ClusterName, ClusterHandle>>,
     commands: KnownCommands,
@@ -170,7 +174,12 @@ impl ServerState {
             let poller = poller(configured, admins.get(name)?.clone());
             Some((name.clone(), nodes::watch(poller, clock.clone())))
         });
-        let clusters = clusters.collect();
+        let clusters: BTreeMap<ClusterName, OnDemand<ClusterPoll>> = clusters.collect();
+        let instance_types = handles.iter().filter_map(|(name, handle)| {
+            let nodes = clusters.get(name)?.clone();
+            Some((name.clone(), instance_types::watch(name.clone(), handle.clone(), nodes, clock.clone())))
+        });
+        let instance_types = instance_types.collect();
         let cache = cache::spawn(config.clone(), me.clone(), log.clone(), clock.clone());
         let rejected = rejected::watch(config.clusters.keys().cloned().collect(), log.clone(), clock.clone());
         Arc::new(Self {
@@ -183,6 +192,7 @@ impl ServerState {
             cache,
             rejected,
             clusters,
+            instance_types,
             handles,
             commands,
         })

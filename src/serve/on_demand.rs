@@ -30,6 +30,12 @@ pub(super) struct OnDemand<T> {
     max_age: Duration,
 }
 
+impl<T> Clone for OnDemand<T> {
+    fn clone(&self) -> Self {
+        Self { last: self.last.clone(), demand: self.demand.clone(), clock: self.clock.clone(), ..*self }
+    }
+}
+
 /// The background task's side, which publishes snapshots.
 pub(super) struct Publisher<T> {
     last: watch::Sender<Option<Snapshot<T>>>,

@@ -40,6 +40,9 @@ const DEFAULT_LIMIT: usize = 100;
 /// Maximum time that a list request waits for every update to be read. After that it returns a partial list.
 const LIST_TIMEOUT: Duration = Duration::from_millis(1400);
 
+/// Maximum time that a request waits for EC2. The instance types are then left to a later request.
+const TYPES_TIMEOUT: Duration = Duration::from_millis(500);
+
 /// Headers of every response. They disable caching, content from other origins, and framing.
 const HEADERS: [(HeaderName, &str); 4] = [
     (CACHE_CONTROL, "no-store"),
@@ -143,11 +146,15 @@ async fn poll_all_nodes(server: &ServerState, max_wait: Duration) -> Vec<(&Clust
 }
 
 async fn clusters(State(server): State<Arc<ServerState>>, Extension(caller): Extension<Caller>) -> Json<Value> {
-    let ((cache, read), seen) = tokio::join!(server.cache(), poll_all_nodes(&server, nodes::MAX_WAIT));
+    let types =
+        server.instance_types.iter().map(|(name, types)| async move { (name, types.get_fresh(TYPES_TIMEOUT).await) });
+    let ((cache, read), seen, types) =
+        tokio::join!(server.cache(), poll_all_nodes(&server, nodes::MAX_WAIT), join_all(types));
     let unread = ClusterUpdates::default();
     let views = seen.iter().map(|(name, nodes)| {
         let updates = cache.clusters.get(name).unwrap_or(&unread);
-        ClusterView::of(name, updates, nodes.as_deref(), &caller, &*server.clock)
+        let types = types.iter().find(|(of, _)| of == name).and_then(|(_, types)| types.as_deref());
+        ClusterView::of(name, updates, nodes.as_deref(), types, &caller, &*server.clock)
     });
     Json(json!({
         "at": server.clock.wall(),

@@ -6,12 +6,13 @@ use serde::Serialize;
 
 use super::cache::{ClusterUpdates, LoadedUpdate};
 use super::effects::{EffectContext, describe_effect};
+use super::instance_types::InstanceTypes;
 use super::permissions::Caller;
 use super::steer::{SteeringCommand, awaited, offered};
 use crate::aggregate::{History, NewEntry};
 use crate::domain::availability::{Availability, ClusterPoll};
 use crate::domain::cluster::NodeState;
-use crate::domain::ids::{ClusterName, NodeName, Revision};
+use crate::domain::ids::{ClusterName, InstanceType, NodeName, Revision};
 use crate::ports::Clock;
 use crate::report::NodeStatus;
 use crate::update::event::Gate;
@@ -183,6 +184,10 @@ pub(super) struct NodeView {
     serves: bool,
     availability: Availability,
     needs_attention: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    instance_type: Option<InstanceType>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    version: Option<String>,
     /// The TLS error, if that is why the poll failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     tls_error: Option<String>,
@@ -236,6 +241,7 @@ impl ClusterView {
         name: &ClusterName,
         updates: &ClusterUpdates,
         nodes: Option<&ClusterPoll>,
+        types: Option<&InstanceTypes>,
         caller: &Caller,
         clock: &dyn Clock,
     ) -> Self {
@@ -254,7 +260,17 @@ impl ClusterView {
             account.zip(loaded).map(|(account, loaded)| out_of_service(account, &loaded.tracked.history));
         let out_of_service = out_of_service.unwrap_or_default();
         let Status { headline, members, notices, steps, .. } = status;
+        let instance_type = |member: &Member| {
+            let types = types?;
+            // The update may have changed the type since EC2 was read.
+            let is_outdated = loaded.map(|loaded| loaded.tracked.state()).is_some_and(|state| {
+                state.order.contains(&member.name) && state.last_at.is_some_and(|at| at >= types.read_at)
+            });
+            if is_outdated { None } else { types.by_node.get(&member.address).cloned() }
+        };
         let node = |member: Member| NodeView {
+            instance_type: instance_type(&member),
+            version: nodes.and_then(|poll| poll.node(&member.address)?.version.clone()),
             needs_attention: member.needs_attention()
                 || out_of_service.iter().any(|out| out.node == member.name && !out.comes_back),
             availability: member.availability,

@@ -153,7 +153,8 @@ async function assertActions(/** @type {Page} */ page, /** @type {Cluster} */ cl
   await cluster.until('the rollback to finish', async () => (await cluster.update(id)).verdict === 'cancelled');
   assert.deepEqual(await types(), [OLD_TYPE, OLD_TYPE, OLD_TYPE]);
   await page.getByRole('heading', { level: 1, name: 'rolled back' }).waitFor();
-  assert.equal(await page.locator('#nodes li', { hasText: `this update left it as ${OLD_TYPE}` }).count(), 3);
+  assert.equal(await page.locator('#nodes li', { hasText: OLD_TYPE }).count(), 3);
+  assert.equal(await page.locator('#nodes li', { hasText: / · \d+\.\d+/ }).count(), 3, 'the server versions');
 
   const history = await cluster.history(id);
   const commands = history.filter((event) => event.data.by === 'ada' && event.type.endsWith('Requested'));

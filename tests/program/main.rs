@@ -9,6 +9,7 @@ mod cli_plan;
 mod cli_secure;
 mod cli_store;
 mod cluster_name;
+mod clusters;
 mod distance;
 mod ec2_api;
 mod fixture;

@@ -1,7 +1,9 @@
 //! Change freezes: a frozen cluster blocks updates before their next node, and reports why.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use async_trait::async_trait;
 use esdb_rollout::cli::capture_output;
 use esdb_rollout::cli::command::ByAndWhy;
 use esdb_rollout::cli::freeze::{FreezeArgs, ThawArgs, freeze, thaw};
@@ -11,6 +13,7 @@ use esdb_rollout::ports::{Expected, NewEvent};
 use esdb_rollout::update::event::{Event, RollbackRequested};
 use esdb_rollout::update::state::{Body, End, Recorded};
 use esdb_rollout::worker::{CLUSTER_FROZEN, Stop, freeze_stream, frozen};
+use esdb_rollout_rig::tap::{Kind, Tap, tapped};
 use esdb_rollout_rig::{Rig, lines, outline, quick_world, request};
 use serde_json::{Value, json};
 use uuid::Uuid;
@@ -112,4 +115,51 @@ async fn an_unreadable_freeze_lasts_until_it_is_thawed() {
     assert_eq!(frozen(&*rig.log, &prod, now).await.unwrap(), None);
     let (history, state) = rig.run(request(TARGET), LIMIT).await;
     assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
+}
+
+/// Denies reads of the streams that have this prefix.
+struct Unreadable(&'static str);
+
+#[async_trait]
+impl Tap for Unreadable {
+    async fn before(&self, _: Kind, _: &str) -> usize {
+        0
+    }
+    async fn after(&self, _: usize) {}
+    fn denies(&self, kind: Kind, stream: &str) -> bool {
+        kind == Kind::Read && stream.starts_with(self.0)
+    }
+}
+
+/// Freezes `prod` with this configuration, and thaws it again. Returns the refusal, if there is one.
+async fn refusal(rig: &Rig, config: &Config) -> Option<String> {
+    capture_output();
+    let (log, clock) = (&*rig.log, &*rig.clock);
+    let until = "2026-02-01T00:00:00Z".parse().unwrap();
+    let result = freeze(FreezeArgs { cluster: Some("prod".into()), until, asked: ann("x") }, config, log, clock).await;
+    assert_eq!(frozen(log, &"prod".into(), clock.wall()).await.unwrap().is_some(), result.is_ok());
+    thaw(ThawArgs { cluster: Some("prod".into()), asked: ann("x") }, config, log, clock).await.unwrap();
+    result.err().map(|failure| failure.to_string())
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_freeze_is_refused_only_if_nothing_knows_the_cluster() {
+    let staging = parse("x.toml".as_ref(), "[clusters.staging]\nseeds = [\"10.0.1.1:2113\"]\n").unwrap();
+    let rig = Rig::new(quick_world(54));
+    let refused = refusal(&rig, &staging).await.expect("a refusal");
+    assert!(refused.contains("staging") && refused.contains("--config"), "{refused}");
+    assert_eq!(refusal(&rig, &Config::default()).await, None, "no cluster is configured");
+    for prefix in ["$all", "updatedCluster-"] {
+        assert_eq!(refusal(&tapped(&rig, Arc::new(Unreadable(prefix))), &staging).await, None, "{prefix}");
+    }
+
+    let _worker = rig.spawn(0);
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    assert_eq!(refusal(&rig, &staging).await, None, "a heartbeat has the name");
+
+    let rig = Rig::new(quick_world(55));
+    let data = json!({ "update": rig.update });
+    let admitted = NewEvent { id: rig.update.0, event_type: "UpdateAdmitted".into(), data, metadata: Value::Null };
+    rig.log.append(&"updatedCluster-prod".into(), Expected::NoStream, vec![admitted]).await.unwrap();
+    assert_eq!(refusal(&rig, &staging).await, None, "an admission has the name");
 }

@@ -23,6 +23,8 @@ pub mod final_incident;
 pub mod gate;
 pub mod hearing;
 #[doc(hidden)]
+pub mod inventory;
+#[doc(hidden)]
 pub mod members;
 mod notices;
 pub mod old_streams;

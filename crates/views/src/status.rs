@@ -53,6 +53,9 @@ pub struct Status {
     /// The members that are down, although no update has taken them out of service.
     #[serde(skip)]
     pub(crate) down: Vec<Member>,
+    /// The number of nodes in service and of all nodes, if any node responds.
+    #[serde(skip)]
+    in_service: Option<(usize, usize)>,
     #[serde(skip)]
     pub(crate) at: Timestamp,
 }
@@ -67,6 +70,7 @@ impl Status {
             headline: poll.map(|_| plain(&format!("{cluster}: {}", facts.summary(leader)))),
             leader: leader.map(|leader| leader.name.clone()),
             down: facts.unexpectedly_down().cloned().collect(),
+            in_service: facts.has_a_response().then(|| facts.in_service()),
             at: now,
             ..Self::default()
         };
@@ -111,6 +115,23 @@ impl Status {
     /// The one command to run next.
     pub fn next_command(&self) -> Option<&str> {
         steps::next_command(&self.steps)
+    }
+
+    /// The cluster's health in a few words, with its most urgent problem. `None` if its nodes were not polled.
+    pub fn brief(&self) -> Option<String> {
+        self.headline.as_ref()?;
+        let problem = self.notices.iter().find(|notice| is_of_the_cluster(&notice.code)).map(|notice| {
+            match (&notice.title, &notice.node) {
+                (Some(title), _) => title.clone(),
+                (None, Some(node)) => format!("{node} is unreachable"),
+                (None, None) => "NO LEADER".to_owned(),
+            }
+        });
+        Some(match (self.in_service, problem) {
+            (Some((serving, all)), Some(problem)) => format!("{serving} of {all} in service; {problem}"),
+            (Some((serving, all)), None) => format!("{serving} of {all} in service"),
+            (None, problem) => problem.unwrap_or_else(|| "no node responds".to_owned()),
+        })
     }
 
     /// A table of the members.
@@ -168,14 +189,17 @@ impl Facts<'_> {
         if self.has_a_response() { self.voters().saturating_sub(self.listed_voters()) } else { 0 }
     }
 
+    fn in_service(&self) -> (usize, usize) {
+        (self.members.iter().filter(|m| m.serves).count(), self.members.len() + self.unlisted_voters())
+    }
+
     fn summary(&self, leader: Option<&Member>) -> String {
         if !self.has_a_response() {
             let age = self.history.state().last_at.map(|at| short_seconds(seconds_between(at, self.now)));
             let recorded = age.map(|age| format!("; the last recorded state is {age} old")).unwrap_or_default();
             return format!("this machine cannot reach any node{recorded}");
         }
-        let (serving, all) =
-            (self.members.iter().filter(|m| m.serves).count(), self.members.len() + self.unlisted_voters());
+        let (serving, all) = self.in_service();
         if leader.is_none() && self.is_leader_unreachable() {
             return format!("{serving} of {} in service, and this machine cannot reach the leader", count(all, "node"));
         }

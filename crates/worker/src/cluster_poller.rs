@@ -111,6 +111,7 @@ impl ClusterPoller {
             let entry = own.or_else(|| entries().find(|entry| entry.address == *address));
             node.is_voter = entry.map(|entry| !entry.is_read_only_replica).or(before.and_then(|node| node.is_voter));
             node.state = own.map(|own| own.state);
+            node.version = entry.and_then(|entry| entry.version.clone());
             node.by_peers = peers_report_alive(address, &views);
             node.tls_error = tls_errors.get(address).cloned().filter(|_| own.is_none());
             node.has_timed_out = own.is_none() && timed_out.contains(address);

@@ -20,6 +20,7 @@ mod freeze;
 mod guard;
 mod heartbeat;
 mod inspect;
+mod inventory;
 mod liveness;
 mod observer;
 mod own_instance;
@@ -62,6 +63,8 @@ pub use compat::{hear_without_leader, preview, preview_among, survey, survey_amo
 pub use discovery::{StartPoint, advance_checkpoint, checkpoint};
 pub use freeze::{CLUSTER_FROZEN, CLUSTER_THAWED, Freeze, Thaw, freeze_stream, frozen};
 pub use heartbeat::beat_of;
+#[doc(hidden)]
+pub use inventory::read_inventory;
 pub use liveness::{listen, read_without_leader};
 pub use preview::{Preview, preview_for, preview_within};
 pub use probe::Probe;

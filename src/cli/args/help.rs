@@ -7,7 +7,7 @@ use clap::{Arg, Command};
 /// The commands by purpose.
 const GROUPS: [(&str, &[&str]); 5] = [
     ("Run an update", &["plan", "apply", "start", "worker"]),
-    ("Inspect", &["status", "watch", "list", "history", "report"]),
+    ("Inspect", &["nodes", "status", "watch", "list", "history", "report"]),
     ("Control", &["pause", "resume", "approve", "retry", "cancel", "rollback", "freeze", "thaw"]),
     ("Set up", &["setup", "doctor", "policy", "init", "grant", "projections", "completions"]),
     ("Test", &["rehearse", "sim", "probe", "notify"]),

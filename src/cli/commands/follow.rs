@@ -8,6 +8,7 @@ use tokio::sync::watch;
 
 use crate::app::admissions::{SupersedeStatus, supersede_status};
 use crate::app::holder_monitor::HolderMonitor;
+use crate::app::queue::QueueMonitor;
 use crate::app::tracked::Tracked;
 use crate::cli::commands::start::without_a_worker;
 pub use crate::cli::compat::entry_points::show;
@@ -18,6 +19,7 @@ use crate::cli::{Output, note, print};
 use crate::config::Config;
 use crate::domain::availability::ClusterPoll;
 use crate::domain::ids::{Incarnation, UpdateId};
+use crate::domain::reason::NOT_BEGUN;
 use crate::domain::time::Moment;
 use crate::exit::Exit;
 use crate::foreground::{Ending, Goal};
@@ -63,6 +65,7 @@ pub(crate) async fn follow_with(polls: &ClusterPolls<'_>, log: &dyn EventLog, ho
     let (heartbeats, interrupted) = (Heartbeats::new(None, clock.now()), OnceLock::new());
     let mut session = Session::new((how.update, tracked.history.clone()), (log, clock), &heartbeats, None);
     let (mut follower, view) = (Follower::new(how, tracked), session.view());
+    follower.queue = Some(QueueMonitor::new(polls.config));
     let deadline = how.timeout.map(|limit| clock.now().after(limit));
     let listen = async {
         interrupt.recv().await;
@@ -122,6 +125,8 @@ pub(crate) struct Follower {
     /// Whether an outage of the event store has been reported, and its end has not.
     has_outage: bool,
     supersede: SupersedeWait,
+    /// `None` for `apply`, which reports the queue itself.
+    queue: Option<QueueMonitor>,
     monitor: HolderMonitor,
     problems: HolderProblems,
     /// Whether this process is ready to run the update. A missing worker then needs no operator.
@@ -132,7 +137,18 @@ impl Follower {
     pub fn new(how: Follow, tracked: Tracked) -> Self {
         let (supersede, monitor, problems) = Default::default();
         let (output, display) = (how.output, UpdateDisplay::new(how.output, how.events_are_data));
-        Self { tracked, display, output, shown: 0, has_outage: false, supersede, monitor, problems, is_standby: false }
+        Self {
+            tracked,
+            display,
+            output,
+            shown: 0,
+            has_outage: false,
+            supersede,
+            queue: None,
+            monitor,
+            problems,
+            is_standby: false,
+        }
     }
 
     /// A follower for `apply`, which shows only the events that come after `tracked`.
@@ -157,9 +173,10 @@ impl Follower {
                 return failure;
             }
             self.show_state(&latest, log, clock).await;
-            let Self { tracked, supersede, .. } = &*self;
+            let Self { tracked, supersede, queue, .. } = &*self;
             let has_worker = tracked.state().holder.is_some() || supersede.waits() || supersede.is_unknown;
-            if no_worker.should_report(has_worker || latest.outage.is_some(), clock.now()) {
+            let is_queued = queue.as_ref().is_some_and(|queue| queue.why.is_some());
+            if no_worker.should_report(has_worker || is_queued || latest.outage.is_some(), clock.now()) {
                 note(&format!(
                     "no worker has picked up the update after {} s; check that a worker is configured for this event \
                      store and cluster, or start one: esdb-rollout worker\n{}",
@@ -224,7 +241,15 @@ impl Follower {
 
     /// Collects what the update's own stream does not show.
     async fn observe(&mut self, log: &dyn EventLog, clock: &dyn Clock) -> Heard {
-        let held_back = self.supersede.held_back(log, clock, &self.tracked).await;
+        let mut held_back = self.supersede.held_back(log, clock, &self.tracked).await;
+        if let Some(queue) = &mut self.queue {
+            if let Some(why) = queue.poll(log, clock, &self.tracked).await
+                && why.code != NOT_BEGUN
+            {
+                note(&plain(&why.line()));
+            }
+            held_back = queue.why.clone().or(held_back);
+        }
         let mut observed = self.monitor.poll(log, clock, self.tracked.state(), HEARTBEAT_EVERY).await;
         observed.held_back = held_back;
         observed

@@ -9,7 +9,7 @@ use clap::Args;
 use jiff::Timestamp;
 use serde::Serialize;
 
-use crate::app::freeze::{lift_freeze, replace_freeze};
+use crate::app::freeze::{lift_freeze, replace_freeze, require_known_cluster};
 use crate::app::tracked::concurrently;
 use crate::cli::args::by_and_why::ByAndWhy;
 use crate::cli::args::request::moment;
@@ -28,6 +28,9 @@ use crate::worker::{Freeze, Thaw, frozen};
 #[command(after_help = "\
 The current node finishes first. After that, running and new updates wait, and continue automatically when the freeze
 ends. `cancel` and `rollback` are not blocked.
+
+A freeze applies only in its event store. It is refused for a cluster that is not among the configured ones, unless that
+store has an update or a worker for it.
 
 To change the end time, run `freeze` again. It replaces the active freeze, and warns if that shortens it.
 
@@ -75,6 +78,7 @@ pub async fn freeze(args: FreezeArgs, config: &Config, log: &dyn EventLog, clock
     if args.until <= clock.wall() {
         return Err(Failure::usage(format!("--until {} is in the past; specify a future time", args.until)));
     }
+    require_known_cluster(log, clock, config, &cluster, |warning| note(&plain(warning))).await?;
     let freeze = Freeze::until(args.until, args.asked.by, args.asked.why);
     let shortened = replace_freeze(log, clock, &cluster, &freeze, |error| warn_unreadable(&cluster, error)).await?;
     if let Some(Freeze { until, by, why, .. }) = &shortened {

@@ -7,6 +7,7 @@ use clap::Args;
 use futures::StreamExt;
 
 use crate::app::admissions::supersede_wait;
+use crate::app::queue::queue_waits;
 use crate::app::tracked::{Tracked, concurrently, read_many, skip_unreadable};
 use crate::app::waiting_requests::{rejected_requests, unassigned_requests};
 use crate::cli::commands::freeze::ActiveFreezes;
@@ -26,8 +27,7 @@ use crate::views::overview::Overview;
 use crate::views::trouble::{Account, Heard};
 use crate::views::update_state::UpdateState;
 use crate::views::{columns, plain, short_seconds};
-use crate::worker::heir;
-use crate::worker::read_recent_admissions;
+use crate::worker::{heir, read_recent_admissions};
 
 /// How many clusters are read at a time. Each also reads several of its updates at a time.
 const CONCURRENT_CLUSTERS: usize = 6;
@@ -196,9 +196,16 @@ impl UpdateList {
         let clock = polls.clock;
         let states: Vec<&State> = self.updates.iter().map(|tracked| tracked.state()).collect();
         let mut liveness = of_workers(log, clock, &states).await;
+        let mut queued = queue_waits(log, clock, polls.config, &self.updates).await.unwrap_or_else(|error| {
+            note(&plain(&format!("cannot determine what the queued updates are waiting for: {error}")));
+            BTreeMap::new()
+        });
         let (mut accounts, mut to_poll) = (Vec::new(), BTreeMap::new());
         for (tracked, heard) in self.updates.iter().zip(&mut liveness) {
-            heard.held_back = supersede_wait(log, clock, tracked.update, tracked.state()).await?;
+            heard.held_back = match queued.remove(&tracked.update) {
+                None => supersede_wait(log, clock, tracked.update, tracked.state()).await?,
+                queued => queued,
+            };
             let account = tracked.account(heard, clock);
             if account.problem().is_some()
                 && let Some(cluster) = &account.progress.cluster

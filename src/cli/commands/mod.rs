@@ -16,6 +16,8 @@ pub(super) mod grant;
 pub mod history;
 pub mod init;
 pub mod list;
+#[cfg(all(feature = "esdb", feature = "ec2"))]
+pub(super) mod nodes;
 #[cfg(feature = "store")]
 pub mod notify;
 pub mod plan;

@@ -8,9 +8,9 @@ use futures::FutureExt;
 use serde::Serialize;
 
 use crate::aggregate::Spec;
-use crate::app::admissions::updates_ahead;
 use crate::app::failure::Failure;
 use crate::app::plan::make_plan;
+use crate::app::queue::updates_ahead;
 use crate::app::request::Submission;
 use crate::app::sizes;
 use crate::app::validation::KnownCommands;

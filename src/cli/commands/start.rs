@@ -6,8 +6,9 @@ use std::time::Duration;
 use clap::Args;
 
 use crate::aggregate::Spec;
-use crate::app::admissions::{queue_wait, supersede_wait};
+use crate::app::admissions::supersede_wait;
 use crate::app::failure::Failure;
+use crate::app::queue::queue_wait;
 use crate::app::request::Submission;
 use crate::app::start::{await_response, rejection, submit};
 use crate::app::supersede::{is_planned_later, lasting_refusals};
@@ -16,14 +17,16 @@ use crate::app::validation::{KnownCommands, validate};
 use crate::app::waiting_requests::is_initialized;
 pub use crate::cli::args::operation::TaskArgs;
 use crate::cli::args::request::{FROM_HELP, RequestArgs};
-use crate::cli::commands::follow::{Follow, follow, show_account};
+use crate::cli::commands::follow::{Follow, follow_with, show_account};
 use crate::cli::commands::watch::JSON_HELP;
 pub use crate::cli::compat::entry_points::{run_start as run, run_start_with as run_with};
 use crate::cli::failure::ignore_broken_pipe;
+use crate::cli::queries::cluster_polls::ClusterPolls;
 use crate::cli::queries::waiting_requests::unattended;
 use crate::cli::{Output, duration, note, print};
 use crate::config::{Config, Settings};
 use crate::domain::ids::{ClusterName, UpdateId};
+use crate::domain::reason::NOT_BEGUN;
 use crate::exit::{self, Exit};
 use crate::ports::{Clock, EventLog};
 use crate::update::event::Reason;
@@ -146,7 +149,8 @@ pub(crate) async fn execute<Access: Future<Output = Result<(ClusterHandle, Arc<d
     }
     if args.wait {
         let StartArgs { timeout, stay, output, .. } = args;
-        return follow(log, clock, Follow { update, timeout, stay, output, events_are_data: false }).await;
+        let polls = ClusterPolls { config, clients: None, clock };
+        return follow_with(&polls, log, Follow { update, timeout, stay, output, events_are_data: false }).await;
     }
     let response = if initialized {
         report_response(log, clock, config, update).await
@@ -207,7 +211,7 @@ pub(crate) async fn report_response(
             }
         };
         let wait_reason = async {
-            match queue_wait(log, clock, config, update, tracked.state(), note).await? {
+            match queue_wait(log, clock, config, update, tracked.state()).await? {
                 None => supersede_wait(log, clock, update, tracked.state()).await,
                 found => Ok(found),
             }
@@ -217,7 +221,7 @@ pub(crate) async fn report_response(
             tracing::debug!(%error, "cannot determine what the update is waiting for");
             None
         });
-        let wait_reason = wait_reason.filter(|why| why.code != NO_WORKER);
+        let wait_reason = wait_reason.filter(|why| why.code != NO_WORKER && why.code != NOT_BEGUN);
         if remaining.is_zero()
             || wait_reason.is_some()
             || tracked.state().plan.is_some()

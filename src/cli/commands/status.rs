@@ -1,5 +1,8 @@
 //! `status`: prints the state of a cluster as it is now, and then the status of an update.
 
+#[cfg(all(feature = "esdb", feature = "ec2"))]
+pub(crate) mod clusters;
+
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -48,6 +51,9 @@ pub enum StatusOutput {
 #[command(after_help = format!("\
 The first lines show the cluster as it is now, and the next command. They come from the nodes, and from EC2 if a node is
 silent or has no name yet. Requests that wait for a worker are listed unless you give an ID.
+
+With several clusters, and neither an ID nor --cluster, the text starts with one line for each: its health, its freeze,
+and its active or latest update.
 
 {JSON_HELP}
 While the cluster is frozen, the object also has frozen {{until, by, why}}.

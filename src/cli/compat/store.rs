@@ -1,8 +1,8 @@
 //! Released functions that read and write the event store. Each delegates to the application layer.
 
-use crate::app::admissions::queue_wait;
 use crate::app::append::{append_request, encode};
 use crate::app::failure::Failure;
+use crate::app::queue::queue_wait;
 use crate::app::tracked::skip_unreadable;
 use crate::app::waiting_requests::{is_initialized, rejected_requests, unassigned_requests, why_ignored};
 use crate::cli::note;
@@ -41,7 +41,7 @@ pub async fn held_back(
     config: &Config,
     followed: &Followed,
 ) -> Result<Option<Why>, Failure> {
-    queue_wait(log, clock, config, followed.update, &followed.state, note).await
+    queue_wait(log, clock, config, followed.update, &followed.state).await
 }
 
 /// Returns up to `most` recent requests that were rejected or cancelled before a worker was assigned, newest first.

@@ -158,6 +158,7 @@ impl Today {
             | CliCommand::Apply(_)
             | CliCommand::Doctor(_)
             | CliCommand::Grant(_)
+            | CliCommand::Nodes(_)
             | CliCommand::Policy(_)
             | CliCommand::Completions(_) => {
                 let message = "this subcommand is available only through `cli::wire::program`";

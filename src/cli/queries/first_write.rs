@@ -1,6 +1,6 @@
 //! The note that precedes this program's first event in a cluster that is its own event store.
 
-use crate::app::first_write::{consequences, untouched_cluster};
+use crate::app::first_write::{Candidate, consequences, untouched_cluster};
 use crate::cli::command_line::CliCommand;
 use crate::cli::note;
 use crate::cli::queries::cluster_polls::ClusterClients;
@@ -21,12 +21,15 @@ pub(crate) fn may_write_first(command: &CliCommand) -> bool {
     }
 }
 
-/// The note's text, if it applies. A cluster with invalid settings is left to the commands that need it.
-pub(crate) async fn text(settings: &Settings, log: &dyn EventLog) -> Option<String> {
+/// The clusters that may be the event store. One with invalid settings is left to the commands that need it.
+pub(crate) fn candidates(settings: &Settings) -> impl Iterator<Item = Candidate<'_>> {
     let clusters = settings.config.clusters.iter();
-    let clusters =
-        clusters.filter_map(|(name, cluster)| Some((name, &*cluster.seeds, settings.admin(name, cluster).ok()?)));
-    untouched_cluster(log, clusters).await.map(consequences)
+    clusters.filter_map(|(name, cluster)| Some((name, &*cluster.seeds, settings.admin(name, cluster).ok()?)))
+}
+
+/// The note's text, if it applies.
+pub(crate) async fn text(settings: &Settings, log: &dyn EventLog) -> Option<String> {
+    untouched_cluster(log, candidates(settings)).await.map(consequences)
 }
 
 /// Prints the note, if it applies.

@@ -6,12 +6,12 @@ mod compat;
 use std::time::Duration;
 
 pub use self::compat::{Pulse, silences};
-use crate::app::admissions::{queue_wait, supersede_wait};
+use crate::app::admissions::supersede_wait;
+use crate::app::queue::queue_wait;
 use crate::app::tracked::{Tracked, concurrently};
 use crate::app::waiting_requests::why_ignored;
 pub use crate::cli::compat::followed::{HeardUpdate, told};
 use crate::cli::failure::Failure;
-use crate::cli::note;
 use crate::config::Config;
 use crate::domain::ids::{ClusterName, UpdateId};
 use crate::exit::Exit;
@@ -118,7 +118,7 @@ async fn read_from_leader(
     update: UpdateId,
 ) -> Result<ObservedUpdate, Failure> {
     let tracked = Tracked::read(log, clock, update).await?;
-    let mut blocked = queue_wait(log, clock, config, update, tracked.state(), note).await?;
+    let mut blocked = queue_wait(log, clock, config, update, tracked.state()).await?;
     if blocked.is_none() {
         blocked = why_ignored(log, update, tracked.state()).await?;
     }

@@ -333,15 +333,17 @@ const startUpdate = starter({ ask, post, el, remedy, sentence, showError, took, 
 // The parts of the page -------------------------------------------------------------------------------------------------------------------
 
 /**
- * A node's instance type. It was recorded by the update, so after the update's end it may be out of date.
+ * A node's instance type. Without one from EC2, it is the update's record, which may be out of date after its end.
  * @param {{ type?: string, toType?: string, result?: string }} node
+ * @param {string | undefined} current The type that EC2 reports.
  * @param {{ verdict: string, rollback?: object, cancelling: boolean }} [update]
- * @returns {string | undefined}
+ * @returns {string}
  */
-function typeOf({ type, toType, result }, update) {
-  if (!type) return undefined;
-  if (ended.includes(update.verdict)) return `this update left it as ${type}`;
-  return result === 'pending' && type !== toType && !update.rollback && !update.cancelling ? `${type} → ${toType}` : type;
+function typeOf({ type, toType, result }, current, update) {
+  if (!type) return current ?? 'type unknown';
+  if (ended.includes(update.verdict)) return current ?? `this update left it as ${type}`;
+  const now = current ?? type;
+  return result === 'pending' && type !== toType && !update.rollback && !update.cancelling ? `${now} → ${toType}` : now;
 }
 
 function nodeTile({ name, live, status, type }) {
@@ -350,8 +352,8 @@ function nodeTile({ name, live, status, type }) {
   const alarm = live?.needsAttention;
   return el('li', { 'data-state': alarm ? 'failed' : status?.state },
     el('div', { class: 'heading' }, el('strong', {}, name), status && badge(status.state, status.label)),
-    el('p', { class: alarm ? 'alarm' : state === 'Leader' && 'leads' }, role),
-    type && el('p', {}, type));
+    el('p', { class: alarm ? 'alarm' : state === 'Leader' && 'leads' }, live?.version ? `${role} · ${live.version}` : role),
+    el('p', {}, type));
 }
 
 function showNodes(cluster, update, isPast) {
@@ -360,7 +362,10 @@ function showNodes(cluster, update, isPast) {
   const others = live.filter(node => !planned.some(known => known.name === node.name));
   const rows = [...planned, ...others.toSorted((a, b) => a.name.localeCompare(b.name, 'en', { numeric: true }))];
   $('nodes-section').hidden = rows.length === 0 || isPast;
-  const tile = node => ({ name: node.name, live: live.find(n => n.name === node.name), status: update?.nodeStatus[node.name], type: typeOf(node, update) });
+  const tile = node => {
+    const polled = live.find(n => n.name === node.name);
+    return { name: node.name, live: polled, status: update?.nodeStatus[node.name], type: typeOf(node, polled?.instanceType, update) };
+  };
   show('nodes', rows.map(tile), tiles => tiles.map(nodeTile));
   show('cluster', update && cluster.headline || 'Nodes', text => [text]);
   const next = (cluster.attention === 'alert' ? [] : update?.next ?? []).map(name => planned.find(node => node.name === name) ?? { name });

@@ -72,6 +72,9 @@ pub struct PolledNode {
     pub is_voter: Option<bool>,
     /// The state that it reports, or `None` if it does not respond.
     pub state: Option<NodeState>,
+    /// Its server version in gossip. If it does not respond, the one that its peers last saw.
+    #[doc(hidden)]
+    pub version: Option<String>,
     /// The result of [`peers_report_alive`].
     pub by_peers: Option<bool>,
     /// The state of its instance, if EC2 was asked.
@@ -94,6 +97,7 @@ impl PolledNode {
             instance: None,
             is_voter: None,
             state: None,
+            version: None,
             by_peers: None,
             instance_state: None,
             tls_error: None,

@@ -46,6 +46,22 @@ pub async fn survey_with_stale_entries(cluster: &ClusterHandle, neighbours: &Nei
     (survey, stale)
 }
 
+/// Surveys only the instances at these addresses. Unlike a whole survey, it continues past a node that cannot be read.
+pub(crate) async fn survey_instances(
+    cluster: &ClusterHandle,
+    membership: &Membership,
+    addresses: Vec<&Address>,
+) -> Survey {
+    let mut survey = empty_survey(cluster, BTreeMap::new());
+    let members = resolve_each(cluster, addresses).await;
+    let earlier = EarlierPlans::default();
+    match match_instances(cluster, (membership, &members), (None, &earlier), &mut survey).await {
+        Ok(retired) => survey.missing.extend(retired.iter().map(|replica| format!("no instance for {replica}"))),
+        Err(error) => survey.missing.push(error.to_string()),
+    }
+    survey
+}
+
 /// A request, its spec, and the event store that holds the cluster's past updates.
 pub(super) type SurveyRequest<'a> = (&'a UpdateRequested, &'a Spec, &'a dyn EventLog);
 
@@ -95,8 +111,7 @@ async fn find_members(
     let addresses = membership.members().map(|member| &member.address).filter(|address| !is_former(&stale, address));
     let addresses: Vec<&Address> = addresses.chain(&absences.dropped_voter).collect();
     // A name that does not resolve here may still match an instance's private DNS name or `Name` tag.
-    let resolved = read_each(addresses, |address| resolve(cluster, address)).await;
-    let members: Resolved = resolved.into_iter().map(|(address, ips)| (address.clone(), ips)).collect();
+    let members = resolve_each(cluster, addresses).await;
     // A member cannot be queried if its host name does not resolve on this machine.
     let is_unknown = |(address, ips): &(&Address, &Vec<IpAddr>)| {
         ips.is_empty() && unresponsive.contains_key(address) && !membership.is_dead_replica(address)
@@ -212,6 +227,11 @@ fn list(what: impl Iterator<Item = impl ToString>) -> String {
 
 /// The members' addresses, and the IP addresses that each resolves to on this machine.
 type Resolved = BTreeMap<Address, Vec<IpAddr>>;
+
+async fn resolve_each(cluster: &ClusterHandle, addresses: Vec<&Address>) -> Resolved {
+    let resolved = read_each(addresses, |address| resolve(cluster, address)).await;
+    resolved.into_iter().map(|(address, ips)| (address.clone(), ips)).collect()
+}
 
 /// The IP addresses of a host. Empty if its name does not resolve on this machine.
 async fn resolve(cluster: &ClusterHandle, address: &Address) -> Vec<IpAddr> {

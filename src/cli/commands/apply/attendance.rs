@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use super::interrupts::{self, Interrupt};
 use super::waits::WaitReporter;
 use super::{Apply, CHECKING_MEMBERS, explained, members_unknown, prompt};
-use crate::app::admissions::queue_wait;
+use crate::app::queue::queue_wait;
 use crate::app::tracked::Tracked;
 use crate::app::unfinished::recover_command;
 use crate::cli::Output;
@@ -227,7 +227,7 @@ async fn report_queue(apply: &Apply<'_>, update: UpdateId, view: &watch::Receive
     loop {
         tokio::time::sleep(QUEUE_CHECK_INTERVAL).await;
         let history = view.borrow().history.clone();
-        let wait = queue_wait(log, clock, apply.config, update, history.state(), note).await;
+        let wait = queue_wait(log, clock, apply.config, update, history.state()).await;
         let line = wait.ok().flatten().filter(|why| why.code == reason::WAITS_FOR_ROOM).map(|why| plain(&why.line()));
         if let Some(line) = line.filter(|line| reported.as_ref() != Some(line)) {
             note(&format!("{line}; to see those updates: esdb-rollout list"));

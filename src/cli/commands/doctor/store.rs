@@ -3,13 +3,14 @@
 use super::certificates::{STORE_REMEDIES, TlsSettings, check_nodes, check_store_voters};
 use super::findings::Findings;
 use super::machine::{Reported, load_credentials};
+use crate::app::first_write::cluster_of;
 use crate::app::waiting_requests::queued_requests;
 use crate::cli::queries::first_write;
 use crate::cli::queries::read_all::{Access, WRONG_CREDENTIALS, access};
 use crate::cli::{note, wire};
 use crate::config::{Config, Settings};
 use crate::esdb::{ConnectionString, EventStoreLog};
-use crate::ports::{Clock, ReadError};
+use crate::ports::{Clock, EventLog, ReadError};
 use crate::worker::checkpoint;
 
 pub(super) const SUBJECT: &str = "store";
@@ -46,6 +47,7 @@ async fn run_checks(settings: &Settings, clock: &dyn Clock, findings: &mut Findi
     if let Some(text) = first_write::text(settings, &log).await {
         findings.note("first write", text);
     }
+    note_shared_store(settings, &log, findings).await;
     let position = match checkpoint(&log).await {
         Ok((_, position)) => position,
         Err(ReadError::Denied { .. }) => {
@@ -74,6 +76,20 @@ async fn run_checks(settings: &Settings, clock: &dyn Clock, findings: &mut Findi
         }
     }
     Ok(())
+}
+
+/// Notes an event store that is one of several clusters, as it is after two files from `setup` have been merged.
+async fn note_shared_store(settings: &Settings, log: &EventStoreLog, findings: &mut Findings) {
+    if settings.config.clusters.len() > 1
+        && let Some(members) = log.membership().await
+        && let Some(cluster) = cluster_of(&members, first_write::candidates(settings)).await
+    {
+        let detail = format!(
+            "the event store is cluster {cluster}, so the updates of the other clusters depend on it. A freeze or an \
+             update in another event store, such as a cluster's own, does not apply here (docs/guide.md#several-clusters)"
+        );
+        findings.note("shared store", detail);
+    }
 }
 
 /// Checks that the user has every permission that running an update requires.

@@ -26,7 +26,10 @@ impl Destination {
     /// Checks that `config` can be created, so that the user answers no questions in vain.
     pub fn new(config: PathBuf) -> Result<Self, Failure> {
         if config.symlink_metadata().is_ok() {
-            return Err(write_failure(&config, &ErrorKind::AlreadyExists.into()));
+            return Err(write_failure(&config, &ErrorKind::AlreadyExists.into()).with_remedy(
+                "for a second cluster, keep the files separate, because each cluster's freeze and history stay in its \
+                 own event store (docs/guide.md#several-clusters)",
+            ));
         }
         let parent = config.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
         let directory = parent.canonicalize().map_err(|error| write_failure(&config, &error))?;

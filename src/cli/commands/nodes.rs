@@ -1,0 +1,97 @@
+//! `nodes`: prints the members of the configured clusters, from the nodes and EC2 alone.
+
+use clap::Args;
+use tokio::sync::Mutex;
+
+use crate::app::names::configured_clusters;
+use crate::app::poll::poller;
+use crate::app::tracked::concurrently;
+use crate::cli::failure::{Failure, ignore_broken_pipe};
+use crate::cli::queries::cluster_polls::ClusterClients;
+use crate::cli::wire::{aws_settings, fleet, handle, load_credentials};
+use crate::cli::{Output, cluster_named, print, service};
+use crate::config::{Cluster, Settings};
+use crate::domain::ids::ClusterName;
+use crate::ec2::may_prompt;
+use crate::exit::Exit;
+use crate::ports::Clock;
+use crate::views::inventory::Inventory;
+use crate::worker::read_inventory;
+
+/// Options of `nodes`.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Asks the nodes and EC2, and needs no event store. What cannot be read is unknown, with its cause below the table.
+
+UP is the uptime of the server process. MEMORY is that process's share of the instance's memory, or its size if EC2
+cannot be read. DISK is the used share of the database's volume.
+
+--output json prints one cluster per line: cluster, headline, problems[] and nodes[] {name, address, role, state,
+availability, instance, instanceType, zone, version, uptimeSeconds, memoryUsedBytes, memoryTotalBytes, diskUsedBytes,
+diskTotalBytes}. An unknown value is null.
+
+The exit code is 9 if a cluster has no node that responds.
+
+Examples:
+  esdb-rollout nodes
+  esdb-rollout nodes --cluster prod --output json")]
+pub(crate) struct NodesArgs {
+    /// Cluster to show [default: all configured clusters]
+    #[arg(long, value_name = "NAME")]
+    cluster: Option<String>,
+    /// Output format
+    #[arg(long, value_enum, default_value_t)]
+    output: Output,
+}
+
+pub(crate) async fn run(args: &NodesArgs, settings: &Settings, clock: &dyn Clock) -> Result<Exit, Failure> {
+    let config = &settings.config;
+    if config.clusters.is_empty() {
+        return Err(service::unconfigured(config, "cluster", "[clusters.NAME] with `seeds`"));
+    }
+    let mut clusters = Vec::from_iter(&config.clusters);
+    if let Some(typed) = &args.cluster {
+        let wanted = cluster_named(typed, config);
+        clusters.retain(|(name, _)| **name == wanted);
+        if clusters.is_empty() {
+            return Err(Failure::usage(format!("cluster {wanted} is not configured"))
+                .with_remedy(format!("use --cluster with one of {}", configured_clusters(config))));
+        }
+    }
+    let prompt = Mutex::new(());
+    let reads = clusters.into_iter().map(|(name, cluster)| read(name, cluster, settings, &prompt, clock));
+    let inventories = concurrently(reads.collect()).await;
+    let parts: Vec<String> = match args.output {
+        Output::Table => inventories.iter().map(Inventory::to_string).collect(),
+        Output::Json => {
+            inventories.iter().map(serde_json::to_string).collect::<Result<_, _>>().map_err(Failure::other)?
+        }
+    };
+    ignore_broken_pipe(print(&parts.join("\n")))?;
+    Ok(if inventories.iter().all(Inventory::has_a_response) { Exit::Completed } else { Exit::Unreachable })
+}
+
+/// `prompt` lets only one credentials helper at a time use the terminal.
+async fn read(
+    name: &ClusterName,
+    cluster: &Cluster,
+    settings: &Settings,
+    prompt: &Mutex<()>,
+    clock: &dyn Clock,
+) -> Inventory {
+    let ec2 = match fleet(cluster, settings).await {
+        Ok(fleet) => {
+            if may_prompt(&aws_settings(cluster)).await {
+                let _turn = prompt.lock().await;
+                load_credentials(&fleet).await;
+            }
+            handle(cluster, settings.cluster_dns(name), fleet).map_err(|failure| failure.to_string())
+        }
+        Err(error) => Err(error.message),
+    };
+    let admin = match ec2.as_ref().map(|handle| handle.admin.clone()).or_else(|_| settings.admin(name, cluster)) {
+        Ok(admin) => admin,
+        Err(failure) => return Inventory::unreadable(name, failure.to_string()),
+    };
+    read_inventory(name, poller(cluster, admin.clone()), &*admin, ec2.as_ref().map_err(String::clone), clock).await
+}

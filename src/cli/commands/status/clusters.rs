@@ -1,0 +1,123 @@
+//! The first lines of a bare `status` with several clusters: each one's health, freeze and update.
+
+use std::collections::BTreeSet;
+
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
+
+use crate::aggregate::History;
+use crate::app::tracked::{Tracked, concurrently};
+use crate::app::unfinished::latest_planned_update;
+use crate::app::waiting_requests::unassigned_requests;
+use crate::cli::failure::{Failure, ignore_broken_pipe};
+use crate::cli::named::default_update;
+use crate::cli::queries::cluster_polls::ClusterPolls;
+use crate::cli::queries::heard::of_worker;
+use crate::cli::{note, print};
+use crate::domain::ids::ClusterName;
+use crate::ports::EventLog;
+use crate::update::window::date;
+use crate::views::status::Status;
+use crate::views::trouble::Account;
+use crate::views::{columns, plain};
+use crate::worker::{Freeze, frozen};
+
+const UNKNOWN: &str = "unknown";
+
+/// A cluster. An error is the reason why that value is unknown.
+struct ClusterRow<'a> {
+    name: &'a ClusterName,
+    status: Status,
+    freeze: Result<Option<Freeze>, String>,
+    /// The active update, or else the latest.
+    update: Result<Option<Account>, String>,
+}
+
+impl ClusterRow<'_> {
+    fn cells(&self, now: Timestamp) -> Vec<String> {
+        let freeze = match &self.freeze {
+            Ok(Some(freeze)) => format!("until {}", date(&freeze.until.to_zoned(TimeZone::UTC), now)),
+            Ok(None) => "no".to_owned(),
+            Err(_) => UNKNOWN.to_owned(),
+        };
+        let update = match &self.update {
+            Ok(Some(account)) => {
+                let overview = &account.progress;
+                let state = overview.state().word();
+                let problem = match account.own_problem() {
+                    Some(problem) if problem.code != state => format!(" [{}]", problem.code),
+                    _ => String::new(),
+                };
+                format!("{}: {state}{problem}, update {}", overview.what(), overview.update)
+            }
+            Ok(None) => "none".to_owned(),
+            Err(_) => UNKNOWN.to_owned(),
+        };
+        vec![self.name.to_string(), self.status.brief().unwrap_or_else(|| UNKNOWN.to_owned()), freeze, update]
+    }
+}
+
+/// Prints one line for each configured cluster. What cannot be read is unknown, and hides nothing else.
+///
+/// # Errors
+/// The event store is unavailable. The lines are printed first.
+pub(crate) async fn show(polls: &ClusterPolls<'_>, log: &dyn EventLog) -> Result<(), Failure> {
+    let names = Vec::from_iter(polls.config.clusters.keys().cloned());
+    // The search for the update to show in full repeats this read, and reports its problems.
+    let unassigned = unassigned_requests(log, polls.clock, &names, |warning| tracing::debug!(warning)).await;
+    let reads = names.iter().map(|name| read(name, unassigned.as_deref().map_err(Failure::to_string), polls, log));
+    let rows = concurrently(reads.collect()).await;
+
+    let titles = ["CLUSTER", "NODES", "FROZEN", "UPDATE"].map(String::from).to_vec();
+    let cells = rows.iter().map(|row| row.cells(polls.clock.wall()));
+    ignore_broken_pipe(print(&columns(&Vec::from_iter(std::iter::once(titles).chain(cells)))))?;
+    unassigned?;
+    let errors = rows.iter().flat_map(|row| [row.freeze.as_ref().err(), row.update.as_ref().err()]).flatten();
+    for error in BTreeSet::from_iter(errors) {
+        note(&plain(&format!("warning: {error}")));
+    }
+    ignore_broken_pipe(print(""))
+}
+
+async fn read<'a>(
+    name: &'a ClusterName,
+    unassigned: Result<&[Tracked], String>,
+    polls: &ClusterPolls<'_>,
+    log: &dyn EventLog,
+) -> ClusterRow<'a> {
+    let clock = polls.clock;
+    let (freeze, updates) = match unassigned {
+        Ok(unassigned) => {
+            let (freeze, updates) =
+                tokio::join!(frozen(log, name, clock.wall()), updates(name, unassigned, polls, log));
+            (freeze.map_err(|error| error.to_string()), updates.map_err(|failure| failure.to_string()))
+        }
+        Err(outage) => (Err(outage.clone()), Err(outage)),
+    };
+    let Updates { shown, planned } = updates.clone().unwrap_or_default();
+    let heard = async { Some(of_worker(log, clock, shown.as_ref()?.state()).await) };
+    let (poll, heard) = tokio::join!(polls.poll(name, planned.as_ref().map_or(&[], Tracked::members)), heard);
+    let history = planned.map_or_else(History::default, |planned| planned.history);
+    let account = shown.zip(heard).map(|(shown, heard)| shown.account_checked_by(&heard, poll.as_ref(), clock));
+    let status = Status::of(name, poll.as_ref(), &history, clock.wall());
+    ClusterRow { name, status, freeze, update: updates.map(|_| account) }
+}
+
+#[derive(Clone, Default)]
+struct Updates {
+    shown: Option<Tracked>,
+    /// The latest update with a plan, which names the nodes and explains their state.
+    planned: Option<Tracked>,
+}
+
+async fn updates(
+    name: &ClusterName,
+    unassigned: &[Tracked],
+    polls: &ClusterPolls<'_>,
+    log: &dyn EventLog,
+) -> Result<Updates, Failure> {
+    let Some(update) = default_update(name, unassigned, log).await? else { return Ok(Updates::default()) };
+    let shown = Tracked::read(log, polls.clock, update).await?;
+    let planned = latest_planned_update(log, polls.clock, name, Some(&shown)).await?;
+    Ok(Updates { shown: Some(shown), planned })
+}

@@ -1,0 +1,89 @@
+//! Reads the instance types of a cluster's nodes while clients request them, with at most one EC2 call a minute.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt;
+use futures::future::join_all;
+use jiff::Timestamp;
+
+use super::nodes::MAX_WAIT;
+use super::on_demand::{OnDemand, on_demand};
+use crate::domain::availability::{ClusterPoll, PolledNode};
+use crate::domain::ids::{Address, ClusterName, InstanceType};
+use crate::domain::instance::Instance;
+use crate::ports::{Clock, FleetError, Wanted};
+use crate::worker::ClusterHandle;
+
+const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
+
+/// A client that keeps polling never gets to this age, and so never waits.
+const MAX_AGE: Duration = Duration::from_secs(90);
+
+/// The types that EC2 reported.
+pub(super) struct InstanceTypes {
+    pub read_at: Timestamp,
+    pub by_node: BTreeMap<Address, InstanceType>,
+}
+
+/// Starts the task that reads the types of the nodes that `nodes` finds.
+pub(super) fn watch(
+    name: ClusterName,
+    cluster: ClusterHandle,
+    nodes: OnDemand<ClusterPoll>,
+    clock: Arc<dyn Clock>,
+) -> OnDemand<InstanceTypes> {
+    let (publisher, types) = on_demand(REFRESH_INTERVAL, MAX_AGE, clock.clone());
+    tokio::spawn(async move {
+        loop {
+            publisher.requested().await;
+            let Some(poll) = nodes.get_fresh(MAX_WAIT).await else { continue };
+            let (started, read_at) = (clock.now(), clock.wall());
+            let by_node = read(&cluster, &poll).await.unwrap_or_else(|error| {
+                tracing::warn!(cluster = %name, %error, "cannot read the instance types for the page");
+                BTreeMap::new()
+            });
+            publisher.publish(started, InstanceTypes { read_at, by_node });
+            // This result also serves the requests that arrived during the read.
+            publisher.requested().now_or_never();
+        }
+    });
+    types
+}
+
+/// Makes one call: by ID if the configuration maps every node, and otherwise by private address.
+async fn read(cluster: &ClusterHandle, poll: &ClusterPoll) -> Result<BTreeMap<Address, InstanceType>, FleetError> {
+    let resolve = |node: &PolledNode| {
+        let host = node.address.host.clone();
+        async move {
+            cluster.admin.resolve(&host).await.unwrap_or_else(|error| {
+                tracing::debug!(%error, "cannot resolve the host name");
+                Vec::new()
+            })
+        }
+    };
+    let addresses: Vec<Vec<IpAddr>> = join_all(Vec::from_iter(poll.nodes.iter().map(resolve))).await;
+    let all = BTreeSet::from_iter(addresses.iter().flatten().copied());
+    let instances = if !cluster.nodes.is_empty() && cluster.nodes.len() >= poll.nodes.len() {
+        let ids = Vec::from_iter(cluster.nodes.values().map(|node| node.instance.clone()));
+        cluster.fleet.describe(&ids).await?
+    } else if all.is_empty() {
+        Vec::new()
+    } else {
+        cluster.fleet.find(&Wanted::PrivateIps(all.into_iter().collect())).await?
+    };
+    let mut types = BTreeMap::new();
+    for (node, ips) in poll.nodes.iter().zip(&addresses) {
+        let is_its = |instance: &&Instance| match &node.instance {
+            Some(id) => instance.id == *id,
+            None => ips.iter().any(|ip| instance.has_address(*ip) || instance.details.public_ip == Some(*ip)),
+        };
+        // Several networks can have the same address.
+        if let [only] = Vec::from_iter(instances.iter().filter(is_its))[..] {
+            types.insert(node.address.clone(), only.instance_type.clone());
+        }
+    }
+    Ok(types)
+}

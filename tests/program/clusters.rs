@@ -1,0 +1,228 @@
+//! Several clusters in one configuration: `nodes`, a bare `status`, the queue, and the advice on event stores.
+
+use std::time::Duration;
+
+use esdb_rollout::sim::model::WorldConfig;
+use esdb_rollout::sim::world::{Shape, World};
+use serde_json::{Value, json};
+
+use crate::fixture::process::assert_outcome;
+use crate::fixture::{FILE, Fixture, now, wait_for, wait_until};
+use crate::support::{self, VERSION, free_addresses};
+
+/// Serves another cluster, and adds it to the fixture's configuration without mapping its nodes to instances.
+fn add_cluster(fixture: &Fixture, name: &str, seed: u64) -> Fixture {
+    let mut other = Fixture::new();
+    let seeds = [1, 2, 3, 4].map(|number| other.node(number));
+    let addresses = seeds.iter().map(|seed| seed.parse().unwrap()).collect();
+    let config = WorldConfig { seed, addresses, instance_type: "m6i.xlarge".into(), ..support::config(VERSION) };
+    other.serve(World::new(config), None);
+    let aws = format!("{{ region = 'eu-west-1', endpoint = '{}' }}", other.ec2());
+    fixture.extend_config(&format!("[clusters.{name}]\nseeds = {seeds:?}\nvoters = 3\ntls = false\naws = {aws}\n"));
+    other
+}
+
+/// The cluster `prod`, which is the event store and has the configuration, and the cluster `staging`.
+fn two_clusters() -> (Fixture, Fixture) {
+    let prod = Fixture::with_cluster(support::config(VERSION));
+    let staging = add_cluster(&prod, "staging", 8);
+    (prod, staging)
+}
+
+/// Stops a follower's instance, and returns the node's name.
+fn stop_a_follower(fixture: &Fixture) -> String {
+    let (world, n) = (fixture.world(), fixture.cluster().follower());
+    world.with(|w| w.stop_instances(&[w.instance_of(n).clone()])).unwrap();
+    wait_until("a stopped instance", 60, || world.with(|w| w.instance_state(n).to_string()) == "stopped");
+    format!("node-{}", n + 1)
+}
+
+/// Requests a reboot in the far future, and returns its ID.
+fn schedule(fixture: &Fixture, cluster: &str) -> String {
+    let start = ["start", "--cluster", cluster, "--strategy", "reboot", "--not-before", "2099-01-03T00:00:00Z"];
+    fixture.run_ok(&start).trim().to_owned()
+}
+
+fn allow_two_updates(fixture: &Fixture) {
+    fixture.write(FILE, fixture.read(FILE).replace("[store]\n", "[store]\nmax_concurrent_updates = 2\n"));
+}
+
+fn json_lines(text: &str) -> Vec<Value> {
+    text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+}
+
+#[track_caller]
+fn line<'a>(text: &'a str, start: &str) -> &'a str {
+    text.lines().find(|line| line.starts_with(start)).unwrap_or_else(|| panic!("no line starts with {start}: {text}"))
+}
+
+#[test]
+fn nodes_shows_each_cluster_without_an_event_store() {
+    let (prod, staging) = two_clusters();
+    let config = prod.read(FILE);
+    prod.write(FILE, &config[config.find("[clusters.").unwrap()..]);
+    let stopped = stop_a_follower(&staging);
+
+    let text = prod.run_ok(&["nodes"]);
+    let (healthy, impaired) = text.split_once("\n\n").unwrap();
+    assert!(healthy.starts_with("prod: 4 of 4 nodes in service") && !healthy.contains("unknown"), "{text}");
+    let zone =
+        prod.world().with(|w| w.describe_instances(&[w.instance_of(3).clone()])).unwrap()[0].zone.clone().unwrap();
+    let replica = Vec::from_iter(line(healthy, "esdb-4").split_whitespace());
+    assert_eq!(replica[1..4], ["replica", "m6i.large", &zone], "{text}");
+    assert!(replica[4].starts_with(VERSION) && replica[5..7] == ["30d", "33%"], "{text}");
+    let down = Vec::from_iter(line(impaired, &format!("{stopped}  ")).split_whitespace());
+    assert!(down[1..3] == ["DOWN", "m6i.xlarge"] && down[5..] == ["unknown"; 3], "{text}");
+    assert!(line(impaired, &format!("{stopped} is DOWN")).contains("its instance is stopped"), "{text}");
+
+    let [shown] = &json_lines(&prod.run_ok(&["nodes", "--cluster", "PROD", "--output", "json"]))[..] else { panic!() };
+    let n = prod.world().with(|w| w.leader()).unwrap();
+    let (leader, disk) = (&shown["nodes"][n], prod.world().with(|w| w.disk(n)).unwrap());
+    assert_eq!([&shown["cluster"], &leader["role"], &leader["instanceType"]], ["prod", "leader", "m6i.large"]);
+    assert_eq!([&leader["memoryTotalBytes"], &leader["diskTotalBytes"]], [8 << 30, disk.total]);
+    assert_eq!(shown["problems"], json!([]));
+    assert_outcome(prod.outcome(&["nodes", "--cluster", "production"]), 2, &["prod, staging"]);
+}
+
+#[test]
+fn what_nodes_cannot_read_hides_nothing_else() {
+    let (prod, staging) = two_clusters();
+    let closed = &free_addresses(1)[0];
+    prod.write(FILE, prod.read(FILE).replace(&staging.ec2(), &format!("http://{closed}")));
+    let aws = format!("aws = {{ region = 'eu-west-1', endpoint = '{}' }}", prod.ec2());
+    prod.extend_config(&format!("[clusters.absent]\nseeds = ['{closed}']\ntls = false\n{aws}\n"));
+    prod.extend_config(&format!("[clusters.broken]\nseeds = ['{closed}']\nca_file = 'missing.pem'\n{aws}\n"));
+
+    let (code, stdout, _) = prod.run(&["nodes", "--output", "json"]);
+    let [absent, broken, whole, without_ec2] = &json_lines(&stdout)[..] else { panic!("{stdout}") };
+    let problems = |cluster: &Value| cluster["problems"].as_array().unwrap().len();
+    assert_eq!((code, [absent, broken, whole, without_ec2].map(problems)), (9, [1, 1, 0, 1]), "{stdout}");
+    assert!(broken["problems"][0].to_string().contains("missing.pem"), "{broken}");
+    let node = &without_ec2["nodes"][3];
+    assert!(node["instanceType"].is_null() && node["name"] == staging.node(4) && node["role"] == "replica", "{node}");
+    assert!(["uptimeSeconds", "memoryUsedBytes", "diskUsedBytes"].iter().all(|key| node[key].is_u64()), "{node}");
+}
+
+#[test]
+fn nodes_and_the_page_find_the_instances_of_unmapped_nodes() {
+    let fixture = Fixture::with_shape(Shape::default(), None);
+    assert_outcome(fixture.setup(&[&fixture.node(1), "--cluster", "prod"]), 0, &[]);
+    assert_outcome(fixture.outcome(&["init"]), 0, &[]);
+    let address = fixture.node(9);
+    let _worker = fixture.command(&["worker", "--listen", &address]).spawn("worker");
+    let get = |path: &str| fixture.send(fixture.http.get(format!("http://{address}{path}"))).ok();
+    let ec2_reads = |metrics: String| -> u32 {
+        let counts = metrics.lines().filter(|line| line.contains("ec2_call") && line.contains("_count{"));
+        counts.map(|line| line.rsplit(' ').next().unwrap().parse::<u32>().unwrap()).sum()
+    };
+    assert_eq!(ec2_reads(wait_for("the server", 60, || get("/metrics"))), 0, "nobody views the page");
+    let nodes = || json_lines(&get("/api/clusters").unwrap())[0]["clusters"][0]["nodes"].clone();
+    wait_until("every type", 20, || (0..4).all(|n| nodes()[n]["instanceType"] == "m6i.large"));
+    assert!(nodes()[0]["version"].as_str().unwrap().starts_with(VERSION));
+    assert_eq!(ec2_reads(get("/metrics").unwrap()), 1);
+
+    assert!(line(&fixture.run_ok(&["nodes"]), "node-4").contains("m6i.large"));
+}
+
+#[test]
+fn a_bare_status_starts_with_every_cluster() {
+    let (prod, staging) = two_clusters();
+    allow_two_updates(&prod);
+    let stopped = stop_a_follower(&staging);
+    prod.run_ok(&["init"]);
+    prod.run_ok(&["freeze", "--cluster", "staging", "--until", "2098-01-01T00:00:00Z"]);
+    let status = |expected: i32| {
+        let (code, stdout, stderr) = prod.run(&["status"]);
+        let lines = Vec::from_iter(stdout.lines().skip(1).take(2).map(str::to_owned));
+        let [first, second] = &lines[..] else { panic!("{stdout}{stderr}") };
+        assert!(code == expected && first.starts_with("prod") && second.starts_with("staging"), "{stdout}{stderr}");
+        assert!(first.contains("4 of 4") && !first.contains("2098"), "{stdout}");
+        assert!(second.contains(&format!("{stopped} is DOWN")) && second.contains("2098"), "{stdout}");
+        lines
+    };
+    status(2);
+
+    let _worker = prod.command(&["worker", "--max-concurrent-updates", "2"]).spawn("worker");
+    let first = schedule(&prod, "prod");
+    assert!(status(0)[0].contains(&first));
+    let json = json_lines(&prod.run_ok(&["status", "--output", "json"]));
+    assert!(json.len() == 1 && json[0]["update"] == first, "{json:?}");
+
+    let second = schedule(&prod, "staging");
+    let lines = status(2);
+    assert!(lines[0].contains(&first) && lines[1].contains(&second) && lines[1].contains("scheduled"), "{lines:?}");
+}
+
+#[test]
+fn a_worker_runs_as_many_updates_as_the_store_allows() {
+    let (prod, _staging) = two_clusters();
+    allow_two_updates(&prod);
+    prod.run_ok(&["init"]);
+    let _worker = prod.worker();
+    for update in ["prod", "staging"].map(|cluster| schedule(&prod, cluster)) {
+        wait_until("the lease", 20, || prod.run_ok(&["history", &update]).contains("WorkerAssigned"));
+    }
+}
+
+#[test]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
+fn a_queued_update_names_the_update_ahead_and_does_not_blame_a_live_worker() {
+    let (prod, _staging) = two_clusters();
+    prod.write("only-prod.toml", prod.configuration());
+    prod.write("one-update.toml", prod.read(FILE));
+    allow_two_updates(&prod);
+    prod.run_ok(&["init"]);
+    let _worker = prod.command(&["worker", "--name", "w1", "--max-concurrent-updates", "1"]).spawn("worker");
+    let (ahead, queued) = (schedule(&prod, "staging"), schedule(&prod, "prod"));
+    let cases: [&[&str]; 5] = [
+        &["status", &queued],
+        &["status", &queued, "--config", "one-update.toml"],
+        &["status", &queued, "--config", "only-prod.toml"],
+        &["list", "--cluster", "prod", "--output", "json"],
+        &["watch", &queued, "--timeout", "11"],
+    ];
+    let mut wrong = String::new();
+    for command in cases {
+        let (_, output) = prod.outcome(command);
+        let blames = ["noWorker", "no worker", "apply --update"].iter().any(|text| output.contains(text));
+        if blames || !output.contains("waitsForRoom") || !output.contains(&ahead) {
+            wrong += &format!("{command:?}: {output}\n");
+        }
+    }
+    assert!(wrong.is_empty(), "{wrong}");
+}
+
+#[test]
+fn setup_and_doctor_explain_that_a_freeze_stays_in_its_event_store() {
+    const GUIDE: &str = "docs/guide.md#several-clusters";
+    let prod = Fixture::with_cluster(support::config(VERSION));
+    assert!(!prod.outcome(&["doctor"]).1.contains(GUIDE));
+    let staging = add_cluster(&prod, "staging", 8);
+    let (_, doctor) = prod.outcome(&["doctor"]);
+    let note = doctor.lines().find(|line| line.contains(GUIDE)).unwrap_or_else(|| panic!("{doctor}"));
+    assert!(note.starts_with("note") && note.contains("is cluster prod") && note.contains("freeze"), "{note}");
+    assert_outcome(prod.setup(&[&staging.cluster().addresses[0].to_string()]), 2, &[GUIDE, "freeze"]);
+    assert!(include_str!("../../docs/guide.md").contains("\n## Several clusters\n"));
+}
+
+#[test]
+#[ignore = "a benchmark"]
+fn nodes_of_twelve_clusters() {
+    let first = Fixture::with_cluster(support::config(VERSION));
+    let others = Vec::from_iter((1..12).map(|n| add_cluster(&first, &format!("c{n}"), 100 + n)));
+    for fixture in others.iter().chain([&first]) {
+        fixture.cluster().wire.set_round_trip(Duration::from_millis(150));
+    }
+    let median = |command: &[&str], clusters: usize| {
+        let mut times = [(); 5].map(|()| {
+            let started = now();
+            let text = first.run_ok(command);
+            assert!(text.matches("4 of 4").count() == clusters && !text.contains("unknown"), "{text}");
+            started.elapsed()
+        });
+        times.sort();
+        times[2].as_secs_f64()
+    };
+    let (one, twelve) = (median(&["nodes", "--cluster", "c1"], 1), median(&["nodes"], 12));
+    println!("nodes: {one:.2} s for one cluster, {twelve:.2} s for twelve, ratio {:.2}", twelve / one);
+}
