@@ -1,5 +1,7 @@
 //! `nodes`: prints the members of the configured clusters, from the nodes and EC2 alone.
 
+use std::sync::Arc;
+
 use clap::Args;
 use tokio::sync::Mutex;
 
@@ -14,7 +16,7 @@ use crate::config::{Cluster, Settings};
 use crate::domain::ids::ClusterName;
 use crate::ec2::may_prompt;
 use crate::exit::Exit;
-use crate::ports::Clock;
+use crate::ports::{Clock, SystemClock};
 use crate::views::inventory::Inventory;
 use crate::worker::read_inventory;
 
@@ -44,7 +46,7 @@ pub(crate) struct NodesArgs {
     output: Output,
 }
 
-pub(crate) async fn run(args: &NodesArgs, settings: &Settings, clock: &dyn Clock) -> Result<Exit, Failure> {
+pub(crate) async fn run(args: &NodesArgs, settings: &Settings, clock: &SystemClock) -> Result<Exit, Failure> {
     let config = &settings.config;
     if config.clusters.is_empty() {
         return Err(service::unconfigured(config, "cluster", "[clusters.NAME] with `seeds`"));
@@ -58,9 +60,18 @@ pub(crate) async fn run(args: &NodesArgs, settings: &Settings, clock: &dyn Clock
                 .with_remedy(format!("use --cluster with one of {}", configured_clusters(config))));
         }
     }
-    let prompt = Mutex::new(());
-    let reads = clusters.into_iter().map(|(name, cluster)| read(name, cluster, settings, &prompt, clock));
-    let inventories = concurrently(reads.collect()).await;
+    let shared = Arc::new((settings.clone(), Mutex::new(()), clock.clone()));
+    // The clients of each cluster cost CPU time, so each has its own task.
+    let reads = clusters.into_iter().map(|(name, cluster)| {
+        let (name, cluster, shared) = (name.clone(), cluster.clone(), shared.clone());
+        let task = async move {
+            let (settings, prompt, clock) = &*shared;
+            read(&name, &cluster, settings, prompt, clock).await
+        };
+        async { tokio::spawn(task).await }
+    });
+    let inventories: Result<Vec<Inventory>, _> = concurrently(reads.collect()).await.into_iter().collect();
+    let inventories = inventories.map_err(Failure::other)?;
     let parts: Vec<String> = match args.output {
         Output::Table => inventories.iter().map(Inventory::to_string).collect(),
         Output::Json => {
