@@ -12,6 +12,7 @@ mod channel_test;
 mod checkpoint;
 mod checkpoint_store;
 mod command;
+mod denial;
 mod heartbeat;
 mod http;
 mod liveness;

@@ -8,6 +8,7 @@ use std::time::Duration;
 use tokio::sync::{broadcast, watch};
 
 use super::change_feed::{Change, wait_for_change};
+use super::denial::DenialWatch;
 use super::publisher::{Publisher, ReadUpdate};
 use super::snapshot::WorkerProcess;
 use crate::app::holder_monitor::HolderMonitor;
@@ -52,11 +53,12 @@ struct AdmittedUpdates {
 struct FollowedUpdate {
     tracked: Tracked,
     monitor: HolderMonitor,
+    denials: DenialWatch,
 }
 
 impl FollowedUpdate {
     fn new(update: UpdateId) -> Self {
-        Self { tracked: Tracked::empty(update), monitor: HolderMonitor::default() }
+        Self { tracked: Tracked::empty(update), monitor: HolderMonitor::default(), denials: DenialWatch::default() }
     }
 }
 
@@ -105,8 +107,9 @@ impl Watcher {
                 }
             }
             if let Some(followed) = followed.as_mut().filter(|_| responded) {
-                let read = followed.tracked.catch_up(&*self.log, &*self.clock).await;
-                responded = read.err().is_none_or(|error| self.is_response(&error));
+                let error = followed.tracked.catch_up(&*self.log, &*self.clock).await.err();
+                followed.denials.note_read(error.as_ref(), &followed.tracked, &*self.log, &*self.clock).await;
+                responded = error.is_none_or(|error| self.is_response(&error));
             }
             unavailable_since = if responded { None } else { unavailable_since.or(Some(started)) };
             let outage = unavailable_since
@@ -177,13 +180,16 @@ impl Watcher {
                 let heard = read_without_leader(&*self.log, &*self.clock, followed.tracked.update, outage).await;
                 heard.map_or_else(|| Heard::with_store_away(outage), |(.., heard)| heard)
             }
-            None => self.listen(followed).await,
+            None => match followed.denials.heard(self.clock.now()) {
+                Some(denied) => denied,
+                None => self.listen(followed).await,
+            },
         };
         ReadUpdate {
             update: followed.tracked.update,
             history: followed.tracked.history.clone(),
             heard,
-            may_be_stale: !responded && !self.holds(followed),
+            may_be_stale: (!responded || followed.denials.is_denied()) && !self.holds(followed),
         }
     }
 

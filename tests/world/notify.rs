@@ -2,6 +2,7 @@
 //! around each delivery.
 #![cfg(feature = "esdb")]
 
+mod denials;
 mod outages;
 mod successors;
 

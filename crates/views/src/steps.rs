@@ -308,7 +308,7 @@ impl Situation<'_> {
                         Step::run(Action::StartInstances, start_command(heard.poll.as_ref(), state, &instances))
                     }),
                     None => unproven_leader(history.update())
-                        .filter(|_| heard.mute.is_empty())
+                        .filter(|_| heard.mute.is_empty() && heard.denial.is_none())
                         .map(|canary| Step::run(Action::Resign, resign_by_hand(&canary.selected.resign_url).1)),
                 };
                 let text = problem.remedy.as_ref()?;

@@ -47,6 +47,8 @@ pub struct Heard {
     pub mute: Vec<NodeName>,
     /// Whether the caller has just polled the current node and got no response.
     pub current_node_unresponsive: bool,
+    /// The event store's error, if it responds during `store_away` and denies access.
+    pub(crate) denial: Option<String>,
     pub(crate) poll: Option<ClusterPoll>,
     /// The nodes that a poll found in service.
     pub(crate) serving: Vec<Address>,
@@ -60,6 +62,12 @@ impl Heard {
     /// The observations when the event store has been unavailable for this long and nothing else is known.
     pub fn with_store_away(duration: Duration) -> Self {
         Self { store_away: Some(duration.as_secs_f64()), ..Self::default() }
+    }
+
+    /// The observations when the event store has denied access to the update for this long.
+    #[doc(hidden)]
+    pub fn with_denial(duration: Duration, error: String) -> Self {
+        Self { denial: Some(error), ..Self::with_store_away(duration) }
     }
 
     /// Whether the lease holder is an `apply`.

@@ -18,7 +18,7 @@ pub(crate) const APPEND_RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// The delay after the event store refuses an append. Only an operator can fix that, but the delay is short because a
 /// node may be down.
-pub(crate) const REFUSED_RETRY_DELAY: Duration = Duration::from_secs(5);
+pub(crate) const REFUSED_RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// The delay before a failed audit is repeated with new observations. The delay matches the node polling interval of
 /// `Cadence::BUSY`.

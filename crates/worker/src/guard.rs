@@ -45,8 +45,7 @@ pub(super) async fn run(
     let mut stopped = StoppedInstances::default();
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
-        // If no event store node responds, this worker may just be cut off from a healthy event store.
-        if writes_fail_for(&worker, &beats) < TICKET_AFTER || worker.log.probe().await.answered == 0 {
+        if writes_fail_for(&worker, &beats) < TICKET_AFTER || may_serve_others(&worker, &beats).await {
             stopped = StoppedInstances::default();
             continue;
         }
@@ -58,6 +57,12 @@ pub(super) async fn run(
             }
         }
     }
+}
+
+/// Whether the event store may be healthy, and only this worker is cut off from it or denied.
+async fn may_serve_others(worker: &Worker, beats: &watch::Receiver<HeartbeatStatus>) -> bool {
+    let store = worker.log.probe().await;
+    store.answered == 0 || store.leader_reported && beats.borrow().is_denied
 }
 
 /// How long this worker's heartbeats have been failing or late.

@@ -168,6 +168,7 @@ impl OwnHeartbeats {
         self.acknowledged.send_modify(|a| {
             let since = a.failing_since.or((!in_time).then_some(sent));
             a.failing_since = since.filter(|_| !is_healthy);
+            a.is_denied = false;
             if let Some(from) = since.filter(|from| is_healthy && now.since(*from) >= OUTAGE_AFTER) {
                 a.outage = Some((from, now));
             }
@@ -287,6 +288,9 @@ impl OwnHeartbeats {
     /// Handles a failed heartbeat. A worker that is not allowed to write heartbeats must exit, because the other
     /// workers consider it dead and take over its updates.
     fn failed(&mut self, failure: StoreFailure, sent: Moment) -> Result<(), WorkerError> {
+        if matches!(failure, StoreFailure::Transient(_)) {
+            self.acknowledged.send_modify(|a| a.is_denied = true);
+        }
         match failure {
             StoreFailure::Unavailable(why) => {
                 tracing::warn!(why, "heartbeat failed");

@@ -278,7 +278,7 @@ struct Drivers {
     shared: Shared,
     /// Wakes an update's driver when its stream has new events.
     wakers: BTreeMap<UpdateId, mpsc::Sender<()>>,
-    running: JoinSet<UpdateId>,
+    running: JoinSet<(UpdateId, Result<(), WorkerError>)>,
     /// Asks all drivers to stop.
     halt: watch::Sender<Stop>,
 }
@@ -299,7 +299,12 @@ impl Drivers {
         while *self.halt.borrow() == Stop::No || !self.running.is_empty() {
             tokio::select! {
                 Some(found) = woken.recv() => self.wake(found),
-                Some(ended) = self.running.join_next() => self.ended(ended),
+                Some(ended) = self.running.join_next() => {
+                    if let Err(error) = self.ended(ended) {
+                        result = result.and(Err(error));
+                        self.halt.send_replace(Stop::AtSafePoint);
+                    }
+                }
                 Some(ended) = services.join_next() => {
                     let error = match ended {
                         Ok(Err(error)) => error,
@@ -336,24 +341,23 @@ impl Drivers {
             self.wakers.insert(update, waker);
             let (worker, stop, shared) = (self.worker.clone(), self.halt.subscribe(), self.shared.clone());
             let driver = driver::Driver::new(worker, update, cluster, handle, stop, shared, wake_ups);
-            self.running.spawn(async move {
-                driver.run().await;
-                update
-            });
+            self.running.spawn(async move { (update, driver.run().await) });
         }
     }
 
-    /// Cleans up after a driver that has ended.
-    fn ended(&mut self, ended: Result<UpdateId, JoinError>) {
+    /// Cleans up after a driver that has ended. Returns its error, if the worker cannot continue.
+    fn ended(&mut self, ended: Result<(UpdateId, Result<(), WorkerError>), JoinError>) -> Result<(), WorkerError> {
         match ended {
-            Ok(update) => {
+            Ok((update, result)) => {
                 self.wakers.remove(&update);
                 // A queued update may be able to start now.
                 self.shared.admission_signal.notify_one();
+                result
             }
             Err(panic) => {
                 tracing::error!(error = %panic, "an update's driver panicked; the update will resume from its stream");
                 self.wakers.retain(|_, waker| !waker.is_closed());
+                Ok(())
             }
         }
     }
@@ -382,6 +386,8 @@ struct HeartbeatStatus {
     beats: u64,
     published: slots::SlotState,
     failing_since: Option<Moment>,
+    /// Whether the event store denied the last one.
+    is_denied: bool,
     /// The start and end of the last event store outage.
     outage: Option<(Moment, Moment)>,
     /// How long each previous incarnation of this worker has been unresponsive.

@@ -36,17 +36,23 @@ async fn is_allowed(log: &dyn EventLog, need: &Need) -> Result<bool, Failure> {
     let stream = StreamName(if need.is_essential() { stream } else { format!("$${stream}") });
     match need.permission {
         Permission::Read | Permission::ReadMetadata => read_outcome(log.read_last(&stream).await),
-        Permission::Write | Permission::WriteMetadata => {
-            let event_type = "PermissionTest".to_owned();
-            let event = NewEvent { id: fresh_id(), event_type, data: json!({}), metadata: Value::Null };
-            match log.append(&stream, Expected::Exact(UNREACHABLE_REVISION), vec![event]).await {
-                Ok(_) | Err(AppendError::Conflict { .. }) => Ok(true),
-                Err(AppendError::Denied { .. }) => Ok(false),
-                // This append cannot have been stored, so its outcome is not in doubt.
-                Err(AppendError::Unknown { stream, found }) => Err(AppendError::Unavailable { stream, found }.into()),
-                Err(error) => Err(error.into()),
-            }
-        }
+        Permission::Write | Permission::WriteMetadata => match test_append(log, &stream).await {
+            Ok(()) => Ok(true),
+            Err(AppendError::Denied { .. }) => Ok(false),
+            Err(error) => Err(error.into()),
+        },
+    }
+}
+
+/// Tests the permission to append to a stream.
+pub(crate) async fn test_append(log: &dyn EventLog, stream: &StreamName) -> Result<(), AppendError> {
+    let event_type = "PermissionTest".to_owned();
+    let event = NewEvent { id: fresh_id(), event_type, data: json!({}), metadata: Value::Null };
+    match log.append(stream, Expected::Exact(UNREACHABLE_REVISION), vec![event]).await {
+        Ok(_) | Err(AppendError::Conflict { .. }) => Ok(()),
+        // This append cannot have been stored, so its outcome is not in doubt.
+        Err(AppendError::Unknown { stream, found }) => Err(AppendError::Unavailable { stream, found }),
+        Err(error) => Err(error),
     }
 }
 

@@ -39,7 +39,7 @@ pub struct Inputs<'a> {
     pub survey: Option<(Moment, &'a Survey)>,
     /// How long EC2 has failed to respond to part of the survey.
     pub survey_unanswered_for: Duration,
-    /// Since when this worker's heartbeats have been failing or late.
+    /// Since when this worker's heartbeats have been failing or late, or the event store has refused the update's calls.
     pub heartbeats_fail_since: Option<Moment>,
     /// The start and end of the last outage of the event store, if it ended while this worker was following the update.
     pub store_outage: Option<(Moment, Moment)>,
@@ -166,6 +166,11 @@ impl Attempts {
     /// Notes that the intent's effect has started.
     pub fn executing(&mut self, intent: Revision) {
         self.0.entry(intent).and_modify(|attempt| attempt.executed = true);
+    }
+
+    /// Whether an effect has started, and has no result yet.
+    pub(super) fn is_any_running(&self) -> bool {
+        self.0.values().any(|attempt| attempt.executed && attempt.report.is_none())
     }
 
     /// Notes the result of the intent's effect.

@@ -142,8 +142,8 @@ pub const TICKET_AFTER: Duration = Duration::from_secs(10);
 pub const TICKET_AFTER_REPLACEMENT: Duration = Duration::from_secs(60);
 
 /// How long appends must have failed before a recovery start is made while the event store still has a leader. This
-/// covers a hung volume on a node whose sockets still work. Leader changes do not reset the timer. This case has never
-/// been observed: the longest measured write outage was an election.
+/// covers a denied user, and a hung volume on a node whose sockets still work. Leader changes do not reset the timer.
+/// The longest measured write outage was an election.
 pub const TICKET_AFTER_APPENDS_FAIL: Duration = Duration::from_secs(60);
 
 /// How long the nodes and EC2 have to respond to the preflight inspection before the request is rejected.

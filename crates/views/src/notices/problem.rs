@@ -154,8 +154,8 @@ fn worker_problem(progress: &Progress, state: &State, heard: &Heard) -> Option<(
     Some((Why::of(Code::NO_WORKER, found), silent))
 }
 
-/// An outage of the event store, and its duration in seconds. It is reported only while the operation is under way on
-/// the current node, a canary may lead, or other voters are unresponsive.
+/// A denial by the event store or its outage, and the duration in seconds. An outage is reported only while the
+/// operation is under way on the current node, a canary may lead, or other voters are unresponsive.
 fn store_problem(
     history: &History,
     state: &State,
@@ -166,6 +166,20 @@ fn store_problem(
     let current = current.filter(|current| current.activity.is_under_way() || current.is_restart_expected);
     if state.end.is_some() {
         return None;
+    }
+    if let Some(error) = &heard.denial {
+        let found = format!("the worker has had no access to the update for {}: {error}", short_seconds(outage));
+        let mut remedy = "correct the worker's credentials or permissions, which `esdb-rollout doctor` checks, and \
+            restart the worker or repeat the `apply` command"
+            .to_owned();
+        if let Some(current) = current.filter(is_stopped) {
+            let (node, start) = (current.node, start_command(&current, state, heard));
+            remedy += &format!(
+                ". The worker starts {node} automatically after a minute; if it is still not running, start it \
+                 manually: `{start}`"
+            );
+        }
+        return Some((Why::of(Code::STORE_AWAY, found).remedy(remedy), outage));
     }
     if current.is_none() && heard.mute.is_empty() {
         let CanarySelected { node, resign_url, .. } = &unproven_leader(history.update())?.selected;

@@ -24,11 +24,12 @@ use tokio::sync::{mpsc, watch};
 
 pub(super) use self::observations::Observations;
 use super::observer::PollResult;
-use super::{ClusterHandle, Shared, Stop, Worker, neighbours, stop_changed};
+use super::{ClusterHandle, Shared, Stop, Worker, WorkerError, neighbours, stop_changed};
 use crate::aggregate::{Decision, Inputs, Signals, Update};
 use crate::data_losses::load_data_losses;
 use crate::domain::ids::{ClusterName, Revision, UpdateId};
 use crate::domain::time::Moment;
+use crate::scope::Scope;
 use crate::survey::environment;
 use crate::update::observed::Observed;
 use crate::update::react::{Verdict, Waiting};
@@ -122,7 +123,7 @@ impl Driver {
     }
 
     #[tracing::instrument(name = "update", skip_all, fields(update = %self.update, cluster = %self.cluster))]
-    pub async fn run(mut self) {
+    pub async fn run(mut self) -> Result<(), WorkerError> {
         loop {
             self.drain_observations();
             let after = self.advance().await;
@@ -130,20 +131,30 @@ impl Driver {
                 // Release the cluster of a finished update even when stopping, because no other worker may be running.
                 NextIteration::Again if self.aggregate.state().end.is_some() => continue,
                 NextIteration::Again => {}
-                NextIteration::Exit => return,
+                NextIteration::Exit => return Ok(()),
                 NextIteration::Sleep(delay) => self.sleep(delay).await,
             }
-            // Only the lease holder must bring the update to a safe point before it stops.
-            let may_stop = || !self.holds_lease() || self.aggregate.is_at_safe_point(&self.inputs(), self.now());
-            let is_stopping = *self.stop.borrow() == Stop::AtSafePoint;
-            if is_stopping && may_stop() {
+            let failure = self.failure();
+            let is_stopping = *self.stop.borrow() == Stop::AtSafePoint || failure.is_some();
+            if is_stopping && self.may_stop() {
                 if self.holds_lease() && self.aggregate.state().end.is_none() {
                     tracing::info!("handed over at a safe point: no node is out of service");
                     self.shared.slots.offer(self.update, self.worker.writer.incarnation, true);
                 }
-                return;
+                return failure.map_or(Ok(()), Err);
             }
         }
+    }
+
+    /// Only the lease holder must bring the update to a safe point before it stops.
+    fn may_stop(&self) -> bool {
+        !self.holds_lease() || self.aggregate.is_at_safe_point(&self.inputs(), self.now())
+    }
+
+    /// The error that ends a worker for this one update. A standing worker has others, and keeps retrying.
+    fn failure(&self) -> Option<WorkerError> {
+        let cause = self.store_health.lasting_refusal(self.now())?;
+        matches!(self.shared.scope, Scope::Update { .. }).then(|| WorkerError::Store(cause.to_owned()))
     }
 
     /// Waits for an observation, a wake-up or a stop request, for at most `delay`.
@@ -276,16 +287,20 @@ impl Driver {
         let mut inputs = Inputs::new(self.observed(), &self.signals);
         inputs.survey = self.observations.dated_survey();
         inputs.survey_unanswered_for = self.observations.unanswered_for(self.now());
-        let beats = self.shared.beats.borrow();
-        inputs.heartbeats_fail_since = beats.failing_since;
-        inputs.store_outage = beats.outage.filter(|(_, to)| *to > self.started);
+        inputs.heartbeats_fail_since = self.writes_fail_since();
+        inputs.store_outage = self.shared.beats.borrow().outage.filter(|(_, to)| *to > self.started);
         inputs.nodes_use_tls = self.handle.admin.uses_tls();
         inputs
     }
 
+    /// Since when this worker's heartbeats have been failing or late, or this update's calls have been refused.
+    fn writes_fail_since(&self) -> Option<Moment> {
+        let heartbeats = self.shared.beats.borrow().failing_since;
+        heartbeats.into_iter().chain(self.store_health.refused_since(self.now())).min()
+    }
+
     fn observed(&self) -> Observed<'_> {
         let ticket = self.signals.recovery_start.for_current_node(self.aggregate.state());
-        let failing_since = self.shared.beats.borrow().failing_since;
         Observed {
             me: self.worker.writer.incarnation,
             update: self.update,
@@ -296,7 +311,7 @@ impl Driver {
             ticket_called: ticket.and_then(|t| t.called),
             ticket_type: self.superseding_type(),
             store: &self.store_health.seen,
-            appends_fail_since: failing_since.map(|since| since.max(self.store_health.served_at)),
+            appends_fail_since: self.writes_fail_since().map(|since| since.max(self.store_health.served_at)),
             survey: self.observations.survey(),
             policy: &self.handle.policy,
             own_instance: self.observations.own_instance.as_ref(),

@@ -12,11 +12,12 @@ use crate::store::{Page, read_page};
 /// The driver's progress in reading the stream.
 #[derive(Debug, Default)]
 pub(super) struct ReadProgress {
-    /// When the stream was last read to its end.
+    /// When the stream was last read to its end, or the read was refused.
     at: Option<Moment>,
     /// The last folded revision at the time of an append conflict.
     conflicted_at: Option<Option<Revision>>,
-    /// Appends are delayed until this time, because the conflicting event is not readable yet.
+    /// Appends are delayed until this time, because the last one was refused, or the conflicting event is not readable
+    /// yet.
     pub append_from: Moment,
     /// The grace period for an empty stream. A node that has just lost leadership returns stale reads for seconds.
     empty: GracePeriod,
@@ -75,13 +76,25 @@ impl Driver {
                 // The event store responded, so this is not an outage, and the permission may be restored.
                 Err(error @ ReadError::Denied { .. }) => {
                     tracing::error!(%error, "cannot read the update's stream");
-                    self.store_health.note_refusal(&*self.worker.log).await;
+                    self.note_refused_read(error).await;
                 }
-                Err(error @ ReadError::Refused { .. }) => return Some(self.set_aside(&error.to_string()).await),
+                Err(error @ ReadError::Refused { .. }) if self.may_stop() => {
+                    return Some(self.set_aside(&error.to_string()).await);
+                }
+                Err(error @ ReadError::Refused { .. }) => {
+                    tracing::error!(%error, "cannot read the update's stream; starting its node first");
+                    self.note_refused_read(error).await;
+                }
             }
         }
         // Never start an update whose stream is empty.
         self.aggregate.state().last.is_none().then_some(NextIteration::Sleep(READ_INTERVAL))
+    }
+
+    async fn note_refused_read(&mut self, error: ReadError) {
+        let now = self.now();
+        self.reading.at = Some(now);
+        self.store_health.note_refusal(error, now, &*self.worker.log).await;
     }
 
     /// Reads and folds all events after the last known one.

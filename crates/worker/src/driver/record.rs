@@ -2,7 +2,7 @@
 
 use uuid::Uuid;
 
-use super::{Driver, NextIteration, READ_INTERVAL};
+use super::{Driver, NextIteration};
 use crate::aggregate::{Entry, NewEntry};
 use crate::backoff::{APPEND_RETRY_DELAY, REFUSED_RETRY_DELAY};
 use crate::domain::ids::Revision;
@@ -31,7 +31,7 @@ impl Driver {
             Ok(events) => events,
             Err(error) => {
                 tracing::error!(%error, "cannot encode events");
-                return NextIteration::Sleep(READ_INTERVAL);
+                return self.retry_after_refusal(error.to_string()).await;
             }
         };
         let ids: Vec<Uuid> = events.iter().map(|e| e.id).collect();
@@ -40,7 +40,7 @@ impl Driver {
         let expected = Expected::after(self.aggregate.state().last_revision());
         match self.worker.log.append(&self.update.stream(), expected, events).await {
             Ok(_) => {
-                self.store_health.note_success();
+                self.store_health.note_append();
                 self.reading.note_at_end(self.now());
                 self.wait_log.log_recorded_events(&facts);
                 let first = last.map_or(Revision(0), |(r, _)| r.next());
@@ -74,11 +74,18 @@ impl Driver {
             }
             Err(error @ (AppendError::Denied { .. } | AppendError::Refused { .. })) => {
                 tracing::error!(%error, "the event store refused this update's events");
-                self.store_health.note_refusal(&*self.worker.log).await;
                 // A read shows whether the stream was deleted.
                 self.reading.invalidate();
-                NextIteration::Sleep(REFUSED_RETRY_DELAY)
+                self.retry_after_refusal(error.to_string()).await
             }
         }
+    }
+
+    async fn retry_after_refusal(&mut self, cause: String) -> NextIteration {
+        let now = self.now();
+        self.store_health.note_refusal(cause, now, &*self.worker.log).await;
+        // Every observation ends the sleep.
+        self.reading.append_from = now.after(REFUSED_RETRY_DELAY);
+        NextIteration::Sleep(REFUSED_RETRY_DELAY)
     }
 }

@@ -1,8 +1,23 @@
 //! Tracks whether the event store is reachable and accepts writes.
 
+use std::fmt::Display;
+use std::time::Duration;
+
 use crate::domain::time::Moment;
 use crate::ports::EventLog;
+use crate::update::limits::TICKET_AFTER_APPENDS_FAIL;
 use crate::update::observed::StoreSeen;
+
+/// Refusals that are further apart do not form a series. A refused call is repeated within seconds while it is needed.
+const REFUSALS_APART_MAX: Duration = Duration::from_secs(20);
+
+/// A series of calls that the event store denied or refused, with no acknowledged append in between.
+#[derive(Debug)]
+struct Refusals {
+    first: Moment,
+    last: Moment,
+    cause: String,
+}
 
 /// The event store's health, as observed through this driver's calls.
 #[derive(Debug, Default)]
@@ -12,12 +27,19 @@ pub(super) struct StoreHealth {
     /// When the node was last started, or when the event store last acknowledged one of this update's appends in time
     /// for a call, whichever is later. Write failures before this time do not count towards a recovery start.
     pub served_at: Moment,
+    refusals: Option<Refusals>,
 }
 
 impl StoreHealth {
     /// Notes a successful call.
     pub fn note_success(&mut self) {
         self.seen = StoreSeen::default();
+    }
+
+    /// Notes an acknowledged append.
+    pub fn note_append(&mut self) {
+        self.note_success();
+        self.refusals = None;
     }
 
     /// Notes a failed call that started at `since`, and checks whether any event store node reports a leader.
@@ -32,9 +54,23 @@ impl StoreHealth {
 
     /// Notes a denied or refused call. Such a response ends an outage only if there is a leader, because a node that is
     /// still starting also denies calls.
-    pub async fn note_refusal(&mut self, log: &dyn EventLog) {
+    pub async fn note_refusal(&mut self, cause: impl Display, now: Moment, log: &dyn EventLog) {
+        let first = self.refused_since(now).unwrap_or(now);
+        self.refusals = Some(Refusals { first, last: now, cause: cause.to_string() });
         if self.seen.away_since.is_some() && log.probe().await.leader_reported {
             self.note_success();
         }
+    }
+
+    /// Since when the event store has been refusing this update's calls, if it still does.
+    pub fn refused_since(&self, now: Moment) -> Option<Moment> {
+        let refusals = self.refusals.as_ref()?;
+        (now.since(refusals.last) <= REFUSALS_APART_MAX).then_some(refusals.first)
+    }
+
+    /// The cause of refusals that have lasted too long to come from a node that is starting.
+    pub fn lasting_refusal(&self, now: Moment) -> Option<&str> {
+        let (since, refusals) = self.refused_since(now).zip(self.refusals.as_ref())?;
+        (refusals.last.since(since) > TICKET_AFTER_APPENDS_FAIL).then_some(&refusals.cause)
     }
 }

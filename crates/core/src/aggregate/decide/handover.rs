@@ -1,6 +1,7 @@
 //! Decides when a worker may stop running an update that has not ended.
 
 use crate::aggregate::{Inputs, Update};
+use crate::domain::instance::InstanceState;
 use crate::domain::time::Moment;
 use crate::update::limits::LASTING;
 use crate::update::react::serves_unheard;
@@ -15,11 +16,24 @@ impl Update {
     /// knows.
     pub fn is_at_safe_point(&self, inputs: &Inputs<'_>, now: Moment) -> bool {
         // The worker does not wait for failing appends to succeed, because the event store may have been replaced.
-        let is_back_unrecorded = inputs.observed.ticket_spent && inputs.heartbeats_fail_since.is_some();
+        let is_back_unrecorded =
+            inputs.observed.ticket_spent && inputs.heartbeats_fail_since.is_some() || self.needs_no_start(inputs);
         let can_record = inputs.heartbeats_fail_since.is_none_or(|since| now.since(since) < LASTING);
         let is_down = self.node_is_out_of_service()
             && !is_back_unrecorded
             && !serves_unheard(&self.state, inputs.observed.watch, now);
         !(is_down || can_record && self.awaits_own_record(inputs.signals, now))
+    }
+
+    /// Whether EC2 shows that the current node needs no start, so long after the last recorded intent that no stop can
+    /// still take effect.
+    fn needs_no_start(&self, inputs: &Inputs<'_>) -> bool {
+        let Inputs { observed, signals, .. } = inputs;
+        let seen = self.state.in_hand.as_ref().and_then(|current| observed.instances.get(&current.instance));
+        let Some((seen, failing_since)) = seen.zip(observed.appends_fail_since) else { return false };
+        let is_settled = seen.times >= 2 && seen.at.since(failing_since) >= LASTING;
+        is_settled
+            && matches!(seen.instance.state, InstanceState::Running | InstanceState::Terminated)
+            && !signals.attempts.is_any_running()
     }
 }

@@ -3,6 +3,7 @@
 
 mod canary;
 mod data_loss;
+mod denials;
 mod failover;
 mod hooks;
 mod lasting_faults;
