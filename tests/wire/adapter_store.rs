@@ -136,6 +136,8 @@ async fn appends_and_reads() {
     let mut large = event(9);
     large.data = Value::String("x".repeat(2_000_000));
     assert!(matches!(log.append(&s, after(2), vec![large]).await, Err(AppendError::Refused { .. })));
+    let unreadable = NewEvent { data: json!(vec![0; 10_001]), ..event(9) };
+    assert!(matches!(log.append(&s, after(2), vec![unreadable]).await, Err(AppendError::Refused { .. })));
 
     let all = log.read(&s, Revision(0), 100).await.unwrap();
     let seen: Vec<(u64, Uuid)> = all.iter().map(|e| (e.revision.0, e.id)).collect();
@@ -368,4 +370,25 @@ async fn without_a_quorum_appends_fail_and_local_reads_work() {
     assert_eq!(reads[0].events.iter().map(|e| e.id).collect::<Vec<_>>(), [event(0).id, event(1).id]);
     let missing = store.log.read_everywhere(&stream("missing")).await;
     assert_eq!((missing.len(), missing[0].events.len()), (1, 0), "an empty result counts as a response");
+}
+
+/// An earlier release listed up to 96 KiB of names for each kind of workload, which it could not read itself.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_largest_event_of_an_earlier_worker_is_read() {
+    use esdb_rollout::sim::model::{ExpectedRevision, ProposedEvent, Write};
+
+    let Store { log, world, _wire } = store().await;
+    let names: Value = (0..5_000).map(|n| (format!("{n:x}::g"), json!("awaited"))).collect();
+    let data = json!({ "workloads": { "projections": { "names": names }, "subscriptions": { "names": names } } });
+    let event = ProposedEvent {
+        id: Uuid::from_u128(1),
+        event_type: "ResignationRequested".into(),
+        is_json: true,
+        data: data.to_string().into_bytes(),
+        metadata: json!({ "incarnation": Uuid::from_u128(2) }).to_string().into_bytes(),
+    };
+    let leader = world.until(|w| w.leader()).await;
+    world.write(leader, true, "s", ExpectedRevision::Any, Write::Append(vec![event])).await;
+    let read = log.read_last(&"s".into()).await.unwrap().unwrap();
+    assert!(read.is_json && read.data == data);
 }

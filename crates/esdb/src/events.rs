@@ -7,6 +7,7 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use super::config::Credentials;
+use esdb_rollout_core::codec::{parse_data, parse_metadata};
 use esdb_rollout_core::domain::ids::{Revision, StreamName};
 use esdb_rollout_core::ports::{NewEvent, Position, StoredEvent};
 
@@ -63,17 +64,6 @@ pub(super) async fn drain(
     Ok(events)
 }
 
-/// JSON is parsed only if it has at most this many opening brackets, colons and commas. Each of them can cost 200 bytes
-/// of memory, so a page of maximum-size events could otherwise take 10 GB. The plan for a four-node cluster has about
-/// 700.
-const JSON_PARTS_MAX: usize = 10_000;
-
-/// Parses JSON. Returns `None` if it is invalid or has too many parts.
-fn json(bytes: &[u8]) -> Option<Value> {
-    let parts = bytes.iter().filter(|b| matches!(b, b'{' | b'[' | b':' | b',')).count();
-    (parts <= JSON_PARTS_MAX).then(|| serde_json::from_slice(bytes).ok()).flatten()
-}
-
 /// Converts an event, without resolving links. Returns `None` if the server sent neither an event nor a link. Data that
 /// cannot be parsed becomes `null`.
 pub(super) fn stored(event: ResolvedEvent) -> Option<StoredEvent> {
@@ -89,8 +79,9 @@ pub(super) fn stored(event: ResolvedEvent) -> Option<StoredEvent> {
         position,
         created,
     } = event.link.or(event.event)?;
+    let custom_metadata = parse_metadata(&custom_metadata).unwrap_or(Value::Null);
     // The server parses its settings, policies and stream metadata as JSON, whatever their content type.
-    let value = if is_json || stream_id.starts_with('$') { json(&data) } else { None };
+    let value = if is_json || stream_id.starts_with('$') { parse_data(&data, &custom_metadata) } else { None };
     // The `eventstore` crate drops fractional seconds, so use the server's 100 ns ticks.
     let ticks = metadata.get("created").and_then(|ticks| ticks.parse::<i128>().ok());
     let created = ticks
@@ -107,7 +98,7 @@ pub(super) fn stored(event: ResolvedEvent) -> Option<StoredEvent> {
         event_type,
         is_json: value.is_some(),
         data: value.unwrap_or(Value::Null),
-        metadata: json(&custom_metadata).unwrap_or(Value::Null),
+        metadata: custom_metadata,
         created,
     })
 }
@@ -115,19 +106,4 @@ pub(super) fn stored(event: ResolvedEvent) -> Option<StoredEvent> {
 pub(super) fn proposed(event: &NewEvent) -> Result<EventData, serde_json::Error> {
     let data = EventData::json(&event.event_type, &event.data)?.id(event.id);
     if event.metadata.is_null() { Ok(data) } else { data.metadata_as_json(&event.metadata) }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn json_of_many_parts_is_not_read() {
-        let of = |n: usize| format!("[{}]", vec!["{}"; n].join(","));
-        assert!(json(of(JSON_PARTS_MAX / 2).as_bytes()).is_some_and(|v| v.is_array()));
-        assert_eq!(json(of(JSON_PARTS_MAX / 2 + 1).as_bytes()), None);
-        let long = format!("{{\"why\":\"{}\"}}", "x".repeat(1 << 20));
-        assert!(json(long.as_bytes()).is_some(), "it is long, and has three parts");
-        assert_eq!(json(b"{"), None);
-    }
 }

@@ -288,6 +288,7 @@ impl LeaderCalls {
         if events.is_empty() {
             return Err(refused("an append must contain at least one event".to_owned()));
         }
+        events.iter().try_for_each(esdb_rollout_core::codec::check_readable).map_err(refused)?;
         let proposals = events
             .iter()
             .map(proposed)

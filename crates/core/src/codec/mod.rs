@@ -3,9 +3,11 @@
 mod compat;
 mod entry;
 mod lenient;
+mod limits;
 mod request;
 #[cfg(test)]
 mod schema;
+mod shorten;
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -22,6 +24,8 @@ use crate::update::state::{Body, Recorded};
 
 pub use compat::task_of;
 pub use lenient::read_meant;
+#[doc(hidden)]
+pub use limits::{check_readable, parse_data, parse_metadata};
 #[doc(hidden)]
 pub use request::ParsedRequest;
 

@@ -25,6 +25,7 @@ impl Driver {
         if sent < self.reading.append_from {
             return NextIteration::Sleep(self.reading.append_from.since(sent));
         }
+        let facts: Vec<NewEntry> = facts.into_iter().map(NewEntry::within_limits).collect();
         let wall = self.worker.clock.wall();
         let last = self.aggregate.state().last;
         let events = match NewEntry::encode_all(self.update, &facts, last, &self.worker.writer, wall) {

@@ -6,6 +6,7 @@ mod data_loss;
 mod denials;
 mod failover;
 mod hooks;
+mod large_events;
 mod lasting_faults;
 mod missing_nodes;
 mod outages;

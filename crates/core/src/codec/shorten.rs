@@ -1,0 +1,108 @@
+//! Drops optional detail from an event that would be too large to read.
+
+use serde_json::Value;
+
+use super::limits::is_readable;
+use super::{FREE_TEXT_MAX, truncate};
+use crate::aggregate::{Extension, NewEntry, WorkloadFields};
+use crate::update::event::Event;
+
+/// The fields that hold messages for people.
+const MESSAGES: [&str; 7] = ["detail", "found", "leftIn", "output", "reason", "remedy", "wanted"];
+
+/// The ways to shorten an event's data, in the order in which they are used. Each returns whether it dropped anything.
+const STEPS: [fn(&mut Value) -> bool; 3] = [drop_passed_checks, cut_messages, drop_workloads];
+
+impl NewEntry {
+    /// The entry with as much of its optional detail as every release can read.
+    #[doc(hidden)]
+    pub fn within_limits(self) -> Self {
+        self.shortened().unwrap_or(self)
+    }
+
+    /// `None` if the entry fits as it is, or cannot be shortened.
+    fn shortened(&self) -> Option<Self> {
+        let mut data = self.data().ok().filter(|data| !is_readable(data))?;
+        while !is_readable(&data) {
+            STEPS.iter().find(|step| step(&mut data))?;
+        }
+        let type_name = self.type_name();
+        let workloads = WorkloadFields::read(type_name, &data).ok()?;
+        let extension = Extension::read(type_name, &data).ok()?;
+        let entry = match self.event() {
+            Some(_) => Self::Released(Box::new(Event::read(type_name, data).ok()?), extension),
+            None => Self::Added(extension?),
+        };
+        Some(entry.with_workloads(workloads))
+    }
+}
+
+fn drop_passed_checks(data: &mut Value) -> bool {
+    let Some(Value::Array(checks)) = data.get_mut("checks") else { return false };
+    let before = checks.len();
+    checks.retain(|check| check["outcome"] != "passed");
+    checks.len() < before
+}
+
+fn cut_messages(data: &mut Value) -> bool {
+    cut_if_message(data, false)
+}
+
+fn cut_if_message(value: &mut Value, is_message: bool) -> bool {
+    match value {
+        // The ellipsis adds one character.
+        Value::String(text) if is_message && text.chars().count() > FREE_TEXT_MAX + 1 => {
+            *text = truncate(text, FREE_TEXT_MAX);
+            true
+        }
+        Value::Array(items) => items.iter_mut().any(|item| cut_if_message(item, is_message)),
+        Value::Object(fields) => {
+            fields.iter_mut().any(|(key, field)| cut_if_message(field, MESSAGES.contains(&key.as_str())))
+        }
+        _ => false,
+    }
+}
+
+/// Drops a tenth of the longer list of names.
+fn drop_workloads(data: &mut Value) -> bool {
+    let count = |kind: &str| data["workloads"][kind]["names"].as_object().map_or(0, |names| names.len());
+    let (count, kind) = (count("projections"), "projections").max((count("subscriptions"), "subscriptions"));
+    if count == 0 {
+        return false;
+    }
+    let list = &mut data["workloads"][kind];
+    let kept = list["names"].as_object().into_iter().flatten().take(count * 9 / 10);
+    list["names"] = kept.map(|(name, state)| (name.clone(), state.clone())).collect();
+    list["unverified"] = "there were too many to record, so some were not checked".into();
+    true
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn within_limits(type_name: &str, data: Value) -> Value {
+        let data = NewEntry::from(Event::read(type_name, data).unwrap()).within_limits().data().unwrap();
+        assert!(is_readable(&data));
+        data
+    }
+
+    #[test]
+    fn only_a_plan_that_is_too_large_loses_its_passed_checks() {
+        for (passed, kept) in [(100, 101), (2_000, 1)] {
+            let mut checks = vec![json!({ "code": "a", "found": "b", "outcome": "passed" }); passed];
+            checks.push(json!({ "code": "c", "found": "d", "outcome": "failed" }));
+            let plan = json!({ "voters": 3, "members": [], "order": [], "checks": checks, "digest": "e" });
+            let checks = within_limits("UpdatePlanned", plan)["checks"].take();
+            assert_eq!((checks.as_array().unwrap().len(), &checks[kept - 1]["code"]), (kept, &json!("c")));
+        }
+    }
+
+    #[test]
+    fn a_long_message_is_cut() {
+        let parked = within_limits("UpdateParked", json!({ "code": "a", "found": ":,".repeat(9_000), "remedy": "b" }));
+        assert_eq!(parked, json!({ "code": "a", "found": ":,".repeat(1_000) + "…", "remedy": "b" }));
+    }
+}
