@@ -19,6 +19,7 @@ use tokio::sync::watch;
 
 use super::perform::perform;
 use super::scope::Scope;
+use super::sleep_watch::SleepWatch;
 use super::slots::WorkerSlots;
 use super::store::read_longest_copy;
 use super::{ClusterHandle, HeartbeatStatus, Worker, WorkerError};
@@ -43,9 +44,11 @@ pub(super) async fn run(
     beats: watch::Receiver<HeartbeatStatus>,
 ) -> Result<(), WorkerError> {
     let mut stopped = StoppedInstances::default();
+    let mut sleep_watch = SleepWatch::start(&*worker.clock);
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
-        if writes_fail_for(&worker, &beats) < TICKET_AFTER || may_serve_others(&worker, &beats).await {
+        let has_slept = sleep_watch.check(&*worker.clock).is_some();
+        if has_slept || writes_fail_for(&worker, &beats) < TICKET_AFTER || may_serve_others(&worker, &beats).await {
             stopped = StoppedInstances::default();
             continue;
         }
@@ -80,6 +83,7 @@ async fn start_stopped_nodes(
     stopped: &mut StoppedInstances,
 ) -> Result<(), FleetError> {
     let requested_at = worker.clock.now();
+    let mut sleep_watch = SleepWatch::start(&*worker.clock);
     let tagged = cluster.fleet.find(&Wanted::Tag { key: FENCE_TAG.into(), values: vec!["*".into()] }).await?;
     for instance in tagged.into_iter().filter(|instance| belongs_to_cluster(instance, name, cluster)) {
         let is_ours = fence_value(&instance).update.is_some_and(|update| slots.contains(update));
@@ -87,6 +91,9 @@ async fn start_stopped_nodes(
             if is_finished_with(worker, &instance).await {
                 tracing::warn!(cluster = %name, instance = %instance.id, "not starting a tagged node, because its update did not stop it");
                 continue;
+            }
+            if sleep_watch.check(&*worker.clock).is_some() {
+                break;
             }
             tracing::warn!(cluster = %name, instance = %instance.id, "starting a node that an update left stopped, because the event store is not accepting writes");
             let start = Call::StartInstance { instance: instance.id.clone() };

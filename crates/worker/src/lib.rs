@@ -35,6 +35,7 @@ mod scope;
 #[doc(hidden)]
 pub mod session;
 mod shared_instances;
+mod sleep_watch;
 mod slots;
 mod store;
 mod supersede;

@@ -58,6 +58,12 @@ impl GroupWatch {
         reads.unrecorded = Some(UnrecordedSuspension::after(reads.unrecorded.take(), call));
     }
 
+    pub(super) fn forget_reads(&mut self) {
+        for reads in self.0.values_mut() {
+            *reads = GroupReads { unrecorded: reads.unrecorded.take(), ..GroupReads::default() };
+        }
+    }
+
     /// Forgets the recovery suspensions that are in the stream.
     pub(super) fn prune(&mut self, update: &Update) {
         for (name, reads) in &mut self.0 {

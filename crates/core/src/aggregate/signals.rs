@@ -16,6 +16,7 @@ use crate::domain::scavenge::Scavenged;
 use crate::domain::time::Moment;
 use crate::update::action::CallOutcome;
 use crate::update::event::{Reason, WritesProbed};
+use crate::update::limits::backdated;
 use crate::update::observed::{Observed, Survey};
 use crate::update::task::Run;
 
@@ -108,6 +109,20 @@ pub struct Signals {
 }
 
 impl Signals {
+    /// Drops the observations that a decision takes for the present state.
+    #[doc(hidden)]
+    pub fn forget_observations(&mut self) {
+        self.health = HealthWatch::default();
+        self.reservations.listed = None;
+        self.reservations.polled = None;
+        self.groups.forget_reads();
+        self.canary = CanaryWatch::default();
+        self.cluster_sizes = ClusterSizes::default();
+        self.workloads.forget_lists();
+        self.scavenge = None;
+        self.next_node_ready_at = None;
+    }
+
     /// Drops inputs that the update no longer needs.
     pub fn prune(&mut self, update: &Update) {
         self.attempts.0.retain(|revision, _| update.open_intents().any(|open| open == *revision));
@@ -166,6 +181,14 @@ impl Attempts {
     /// Notes that the intent's effect has started.
     pub fn executing(&mut self, intent: Revision) {
         self.0.entry(intent).and_modify(|attempt| attempt.executed = true);
+    }
+
+    /// Ends the time for every effect that has not started.
+    #[doc(hidden)]
+    pub fn expire(&mut self) {
+        for attempt in self.0.values_mut().filter(|attempt| !attempt.executed) {
+            attempt.first_sent = backdated(attempt.first_sent);
+        }
     }
 
     /// Whether an effect has started, and has no result yet.

@@ -60,6 +60,12 @@ impl WorkloadWatch {
         reads.listed = Some(WorkloadRead { sent, epoch, found });
     }
 
+    pub(super) fn forget_lists(&mut self) {
+        for reads in &mut self.0 {
+            reads.listed = None;
+        }
+    }
+
     pub(super) fn of(&self, kind: WorkloadKind) -> &WorkloadReads {
         &self.0[kind as usize]
     }

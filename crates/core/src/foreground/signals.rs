@@ -96,6 +96,15 @@ impl Signals {
         *self = Self { goal, worker, outage, started: now, ..Self::default() };
     }
 
+    /// Drops the observations on which an exit could rest.
+    pub fn forget_observations(&mut self) {
+        self.read_at = None;
+        self.outage = None;
+        self.stopped_node = None;
+        self.members = MemberChecks::default();
+        self.voters = MemberChecks::default();
+    }
+
     /// Notes a successful read that was sent at `asked`. `superseded` is the update that must end before this one.
     pub fn note_read(&mut self, update: &Update, superseded: Option<&Update>, asked: Moment) {
         let state = update.state();

@@ -10,10 +10,17 @@ pub use self::compat::{RESTART_COUNTS_FOR, RESTARTS_CALL, STARTED_TOGETHER, TICK
 use sha2::{Digest, Sha256};
 
 use crate::domain::ids::InstanceId;
+use crate::domain::time::Moment;
 
 /// The maximum time from first sending an intent to making its call. An append takes milliseconds, and an election up
 /// to 2 s. A worker that waited longer for the acknowledgement may have been replaced.
 pub const ACT_WINDOW: Duration = Duration::from_secs(5);
+
+/// Moves the time of an intent back so far that its [`ACT_WINDOW`] has ended.
+#[doc(hidden)]
+pub fn backdated(sent: Moment) -> Moment {
+    Moment(sent.0.saturating_sub(ACT_WINDOW + Duration::from_millis(1)))
+}
 
 /// The timeout of an EC2 call. The control plane responds in well under a second, so a timeout means that the response
 /// was lost. The call may still have taken effect.

@@ -14,6 +14,9 @@ impl Driver {
         self.drain_observations();
         let now = self.now();
         let audited = self.aggregate.audit(&decision, &self.inputs(), now);
+        if self.has_woken() {
+            return NextIteration::Again;
+        }
         match (decision, audited) {
             (Decision::Call(action), Ok(())) => self.call(action, now).await,
             (Decision::Execute(execution), Ok(())) => self.execute(execution).await,

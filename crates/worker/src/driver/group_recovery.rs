@@ -15,6 +15,7 @@ use crate::aggregate::{RecoverySuspension, SuspensionPermit};
 use crate::auto_scaling::describe;
 use crate::perform::ec2;
 use crate::ports::Fleet;
+use crate::sleep_watch::SleepWatch;
 use crate::update::limits::ACT_WINDOW;
 
 /// The shortest interval between two checks of a group.
@@ -81,8 +82,11 @@ impl GroupRecovery {
                 continue;
             }
             let interval = sleep(CHECK_INTERVAL);
+            let mut sleep_watch = SleepWatch::start(&*self.worker.clock);
             // A check that takes longer is too old to act on.
-            if let Ok(Some(mut call)) = timeout(ACT_WINDOW, self.due_call(&permit)).await {
+            if let Ok(Some(mut call)) = timeout(ACT_WINDOW, self.due_call(&permit)).await
+                && sleep_watch.check(&*self.worker.clock).is_none()
+            {
                 // A send fails only if the driver has ended, which aborts this task.
                 _ = self.calls.send(call.clone());
                 let (group, processes) = (&self.name, &call.processes);

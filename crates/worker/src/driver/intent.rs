@@ -9,6 +9,7 @@ use uuid::Uuid;
 use crate::domain::ids::Revision;
 use crate::domain::time::Moment;
 use crate::update::action::CallOutcome;
+use crate::update::limits::backdated;
 use crate::update::observed::IntentInHand;
 use crate::update::state::{Recorded, State};
 
@@ -55,6 +56,17 @@ impl Intent {
         self.sent.clear();
         if let Some(intent) = self.own.as_mut().filter(|i| i.revision >= first) {
             intent.acknowledged = Some(at);
+        }
+    }
+
+    /// Ends the time for the call of every intent that has been sent.
+    pub fn expire(&mut self) {
+        for first_sent in self.sent.values_mut() {
+            *first_sent = backdated(*first_sent);
+        }
+        if let Some(intent) = self.own.as_mut().filter(|intent| intent.called.is_none()) {
+            intent.first_sent = backdated(intent.first_sent);
+            intent.acknowledged = intent.acknowledged.map(backdated);
         }
     }
 

@@ -17,6 +17,7 @@ mod record;
 mod release;
 mod store_health;
 mod superseding;
+mod waking;
 
 use std::time::Duration;
 
@@ -30,6 +31,7 @@ use crate::data_losses::load_data_losses;
 use crate::domain::ids::{ClusterName, Revision, UpdateId};
 use crate::domain::time::Moment;
 use crate::scope::Scope;
+use crate::sleep_watch::SleepWatch;
 use crate::survey::environment;
 use crate::update::observed::Observed;
 use crate::update::react::{Verdict, Waiting};
@@ -58,6 +60,7 @@ pub(super) struct Driver {
     store_health: store_health::StoreHealth,
     /// When this driver was created.
     started: Moment,
+    sleep_watch: SleepWatch,
     observations: Observations,
     intent: intent::Intent,
     lease: lease::LeaseState,
@@ -93,6 +96,7 @@ impl Driver {
     ) -> Self {
         let started = worker.clock.now();
         Self {
+            sleep_watch: SleepWatch::start(&*worker.clock),
             worker,
             update,
             cluster,
@@ -133,6 +137,9 @@ impl Driver {
                 NextIteration::Again => {}
                 NextIteration::Exit => return Ok(()),
                 NextIteration::Sleep(delay) => self.sleep(delay).await,
+            }
+            if self.has_woken() {
+                continue;
             }
             let failure = self.failure();
             let is_stopping = *self.stop.borrow() == Stop::AtSafePoint || failure.is_some();
@@ -246,7 +253,11 @@ impl Driver {
             self.load_known_restarts().await;
         }
         self.load_superseding_request().await;
-        match self.decide().await {
+        let decision = self.decide().await;
+        if self.has_woken() {
+            return NextIteration::Again;
+        }
+        match decision {
             Decision::Record(entries) => self.record_entries(entries).await,
             decision @ (Decision::Call(_) | Decision::Execute(_)) => self.act(decision).await,
             Decision::Wait(waiting) => self.wait(&waiting),

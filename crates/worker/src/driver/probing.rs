@@ -63,6 +63,15 @@ impl Driver {
         }
     }
 
+    /// Replaces this worker's probe, so that the time in which it did not run counts neither as a gap nor as measured.
+    pub(super) fn restart_probe(&mut self) {
+        let Some(RunningProbe { remote, .. }) = self.probes.running.take() else { return };
+        self.start_probe();
+        if let Some(running) = &mut self.probes.running {
+            running.remote = remote;
+        }
+    }
+
     fn start_probe(&mut self) {
         let (worker, now, wall) = (&self.worker, self.now(), self.worker.clock.wall());
         let cluster: Arc<dyn EventLog> =

@@ -41,6 +41,8 @@ struct Workers {
     holder: Option<WorkerName>,
     /// Whether no standing worker is expected, and the recent events have no heartbeat of one.
     none_is_known: bool,
+    /// When the machine last woke up.
+    woke_at: Option<Moment>,
 }
 
 pub struct Heartbeats {
@@ -80,7 +82,8 @@ impl Heartbeats {
 
     /// Whether a standing worker may be running that has not been heard yet.
     pub fn is_listening(&self, now: Moment) -> bool {
-        self.standing_worker().is_none() && !self.workers().none_is_known && now.since(self.since) < LISTEN_FOR
+        let is_early = now.since(self.listening_since()) < LISTEN_FOR;
+        is_early && self.standing_worker().is_none() && !self.workers().none_is_known
     }
 
     pub async fn monitor(&self, log: &dyn EventLog, clock: &dyn Clock) -> Infallible {
@@ -165,8 +168,22 @@ impl Heartbeats {
         }
     }
 
+    /// Forgets which workers were alive, because this machine has slept.
+    pub(super) fn listen_again(&self, now: Moment) {
+        let mut workers = self.workers();
+        for worker in workers.by_name.values_mut() {
+            *worker = Monitored { heartbeat: worker.heartbeat.take(), ..Monitored::default() };
+        }
+        workers.woke_at = Some(now);
+    }
+
+    fn listening_since(&self) -> Moment {
+        self.workers().woke_at.unwrap_or(self.since)
+    }
+
     pub(super) fn report(&self, signals: &mut Signals, update: UpdateId, holder: Option<&Holder>) {
-        (signals.listening_since, signals.standing_worker_at) = (self.since, self.standing_worker().map(|(at, _)| at));
+        signals.listening_since = self.listening_since();
+        signals.standing_worker_at = self.standing_worker().map(|(at, _)| at);
         signals.knows_no_standing_worker = self.workers().none_is_known;
         signals.holder = holder.and_then(|holder| {
             let (workers, offer) = (self.workers(), HandedOver { update, incarnation: holder.incarnation });

@@ -22,6 +22,7 @@ use crate::domain::instance::{FENCE_TAG, InstanceState, is_fence_of};
 use crate::domain::time::Moment;
 use crate::foreground::{BY_APPLY, Decision, Directive, Ending, Goal, Reason, Signals, Wait, WorkerFailure, decide};
 use crate::ports::{Clock, EventLog, Expected, FleetError, ReadError, Wanted};
+use crate::sleep_watch::SleepWatch;
 use crate::store::{fold_aggregate, read_entries};
 use crate::update::event::{Event, PauseRequested, ResumeRequested};
 use crate::update::limits::EC2_CALL_TIMEOUT;
@@ -83,6 +84,7 @@ pub struct Session<'a> {
     heartbeats: &'a Heartbeats,
     runner: Option<Runner<'a>>,
     signals: Signals,
+    sleep_watch: SleepWatch,
     worker: Option<RunningWorker>,
     members: Option<MemberCheck<'a>>,
     read_error: Option<ReadError>,
@@ -114,6 +116,7 @@ impl<'a> Session<'a> {
             heartbeats,
             runner,
             signals: Signals::default(),
+            sleep_watch: SleepWatch::start(clock),
             worker: None,
             read_error: None,
             worker_error: None,
@@ -166,6 +169,11 @@ impl<'a> Session<'a> {
             // Check the worker before the read, so that the state includes everything that the worker wrote.
             self.collect_worker();
             self.read().await;
+            if self.sleep_watch.check(self.clock).is_some() {
+                self.signals.forget_observations();
+                self.heartbeats.listen_again(self.clock.now());
+                continue;
+            }
             let now = self.clock.now();
             self.signals.interrupt = self.signals.interrupt.or(interrupt().map(|cause| (now, cause)));
             self.heartbeats.report(&mut self.signals, self.update, self.history.state().holder.as_ref());

@@ -1,0 +1,62 @@
+//! A worker whose machine sleeps. To its process, the wall clock and the cluster change in no time.
+
+use std::sync::OnceLock;
+
+use esdb_rollout_core::domain::ids::StreamName;
+use esdb_rollout_core::ports::wrapper::LogWrapper;
+use esdb_rollout_core::ports::{AppendError, Appended, Clock, EventLog};
+use esdb_rollout_rig::quick_world;
+
+use super::*;
+
+/// Sleeps for ten minutes after a voter's first event of one type. The other follower hangs meanwhile.
+struct Laptop {
+    rig: Rig,
+    after: &'static str,
+    hung: OnceLock<usize>,
+}
+
+impl Clock for Laptop {
+    fn now(&self) -> Moment {
+        self.rig.clock.now()
+    }
+
+    fn wall(&self) -> jiff::Timestamp {
+        self.rig.clock.wall() + seconds(if self.hung.get().is_some() { 600 } else { 0 })
+    }
+}
+
+impl LogWrapper for Laptop {
+    fn inner(&self) -> &dyn EventLog {
+        &*self.rig.log
+    }
+
+    async fn append(&self, s: &StreamName, e: Expected, events: Vec<NewEvent>) -> Result<Appended, AppendError> {
+        let event = events.iter().find(|event| event.event_type == self.after);
+        let voter = event.and_then(|event| (0..3).find(|n| event.data["node"] == format!("esdb-{}", n + 1)));
+        let appended = self.rig.log.append(s, e, events).await;
+        if let (Some(voter), None) = (voter, self.hung.get()) {
+            self.rig.world.with(|w| {
+                let other = (0..3).find(|n| *n != voter && Some(*n) != w.leader()).unwrap();
+                w.freeze(*self.hung.get_or_init(|| other));
+            });
+        }
+        appended
+    }
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_woken_worker_stops_no_voter_beside_one_that_failed_during_its_sleep() {
+    for after in ["TagRequested", "InstanceStopRequested"] {
+        let rig = Rig::new(quick_world(3));
+        let truth = rig.watch_truth();
+        let laptop = Arc::new(Laptop { rig: rig.share(), after, hung: OnceLock::new() });
+        start(&rig, &Spec::new(Operation::Resize)).await;
+        let _worker = Rig { log: laptop.clone(), clock: laptop.clone(), ..rig.share() }.spawn(0);
+        sleep(seconds(180)).await;
+        assert_eq!(truth.stops(), [0, 0, 0, 1], "after {after}\n{}", Stream::read(&rig).await);
+        rig.world.with(|w| w.unfreeze(*laptop.hung.get().unwrap()));
+        let stream = Stream::ended(&rig).await;
+        assert_eq!((stream.verdict(), truth.check()), ("completed", vec![1; 4]), "{stream}");
+    }
+}
