@@ -61,7 +61,7 @@ pub(super) enum PollResult {
     /// A poll of a node failed in the TLS handshake.
     TlsError(NodeName, Moment, String),
     /// The instances (possibly only the current node's), or the reason why EC2 did not describe them.
-    Instances(Moment, Result<Vec<Instance>, String>),
+    Instances(Moment, Result<Vec<Instance>, (CallClass, String)>),
     /// The leader's replication statistics.
     Replication(Moment, Vec<ReplicaSubscription>),
     /// The status of the projections, which run only on the leader.
@@ -373,7 +373,7 @@ async fn watch_instances(
             Err((CallClass::Retry | CallClass::Unknown | CallClass::Denied | CallClass::Unauthenticated, _))
         );
         failures = if slow_down { (failures + 1).min(backoff::MAX_DESCRIBE_FAILURES) } else { 0 };
-        _ = out.send(PollResult::Instances(clock.now(), found.map_err(|(_, why)| why))).await;
+        _ = out.send(PollResult::Instances(clock.now(), found)).await;
         let delay = match ids.all.first() {
             Some(id) if failures > 0 => backoff::describe_delay(now.instances, id, failures),
             Some(_) | None => now.instances,

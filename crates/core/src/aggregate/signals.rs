@@ -44,6 +44,9 @@ pub struct Inputs<'a> {
     pub heartbeats_fail_since: Option<Moment>,
     /// The start and end of the last outage of the event store, if it ended while this worker was following the update.
     pub store_outage: Option<(Moment, Moment)>,
+    /// When EC2 first rejected the credentials, unless it has described the instances since.
+    #[doc(hidden)]
+    pub credentials_rejected_since: Option<Moment>,
     /// Whether the nodes use TLS, for URLs in recorded advice.
     #[doc(hidden)]
     pub nodes_use_tls: bool,
@@ -59,6 +62,7 @@ impl<'a> Inputs<'a> {
             survey_unanswered_for: Duration::ZERO,
             heartbeats_fail_since: None,
             store_outage: None,
+            credentials_rejected_since: None,
             nodes_use_tls: false,
         }
     }

@@ -300,6 +300,7 @@ impl Driver {
         inputs.survey_unanswered_for = self.observations.unanswered_for(self.now());
         inputs.heartbeats_fail_since = self.writes_fail_since();
         inputs.store_outage = self.shared.beats.borrow().outage.filter(|(_, to)| *to > self.started);
+        inputs.credentials_rejected_since = self.observations.credentials_rejected_since;
         inputs.nodes_use_tls = self.handle.admin.uses_tls();
         inputs
     }

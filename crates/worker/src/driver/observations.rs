@@ -20,7 +20,7 @@ use crate::domain::watch::ClusterWatch;
 use crate::inspect::has_license;
 use crate::observer::{Cadence, Observer, PollResult};
 use crate::own_instance::is_own_instance;
-use crate::ports::{Clock, Fleet};
+use crate::ports::{CallClass, Clock, Fleet};
 use crate::survey::{SurveyRequest, survey_for, survey_planned};
 use crate::survey_details::survey_details;
 use crate::update::action::Call;
@@ -41,6 +41,8 @@ pub(crate) struct Observations {
     pub watch: ClusterWatch,
     pub instances: BTreeMap<InstanceId, InstanceSeen>,
     pub fleet_trouble: Option<FleetTrouble>,
+    /// When EC2 first rejected the credentials, unless it has described the instances since.
+    pub credentials_rejected_since: Option<Moment>,
     /// The instance that this worker runs on, if it is one of the cluster's.
     pub own_instance: Option<InstanceId>,
     /// The node processes that earlier updates started, once loaded.
@@ -82,6 +84,7 @@ impl Observations {
         self.watch = ClusterWatch::default();
         self.instances.clear();
         self.fleet_trouble = None;
+        self.credentials_rejected_since = None;
         (self.survey, self.unanswered_since, self.running_survey) = Default::default();
     }
 
@@ -128,6 +131,7 @@ impl Observations {
                 self.watch.absorb_age(&node, process, at, ran_for, is_ours);
             }
             PollResult::Instances(at, Ok(found)) => {
+                self.credentials_rejected_since = None;
                 self.note_omissions(at, &found, update);
                 // An instance that EC2 has only begun to omit may still exist, so it counts as unobserved.
                 let needed = state.plan.iter().flat_map(|plan| plan.members.iter().map(move |member| (plan, member)));
@@ -144,7 +148,12 @@ impl Observations {
                 self.set_describe_error(at, error);
                 found.into_iter().for_each(|instance| self.absorb_instance(at, instance, fleet));
             }
-            PollResult::Instances(at, Err(why)) => self.set_describe_error(at, Some(why)),
+            PollResult::Instances(at, Err((class, why))) => {
+                self.set_describe_error(at, Some(why));
+                if class == CallClass::Unauthenticated {
+                    self.credentials_rejected_since.get_or_insert(at);
+                }
+            }
         }
     }
 

@@ -11,6 +11,7 @@ use crate::domain::instance::InstanceState;
 use crate::domain::reason::{self, Code};
 use crate::domain::time::lasting;
 use crate::update::event::Role;
+use crate::update::limits::PERSON_AFTER;
 use crate::update::plan::{expected_node_seconds, is_scheduled};
 use crate::update::state::Step;
 
@@ -121,10 +122,23 @@ impl Deciding<'_> {
             CredentialsState::RenewalFails { cause, remedy } if failing_for >= REPLACED_WITHIN => {
                 (format!("the AWS credentials cannot be renewed: {cause}"), remedy)
             }
-            _ => return None,
+            _ => return self.rejected_credentials(),
         };
         let remedy = format!("{remedy}; the update then continues automatically");
         Some(self.park(None, Code::CREDENTIALS_EXPIRING, found, remedy))
+    }
+
+    /// The park for credentials that EC2 keeps rejecting, although nothing announced their end.
+    fn rejected_credentials(&self) -> Option<Decision> {
+        let rejected_for = self.now.since(self.inputs.credentials_rejected_since?);
+        if rejected_for < PERSON_AFTER {
+            return None;
+        }
+        let why = &self.observed.fleet_trouble?.why;
+        let found = format!("EC2 has rejected the worker's AWS credentials for {}: {why}", lasting(rejected_for));
+        let remedy = "renew the credentials in the worker's profile or role, and the update continues automatically; \
+            if they are set in the worker's environment, change them there and restart the worker";
+        Some(self.park(None, Code::CREDENTIALS_REFUSED, found, remedy.into()))
     }
 
     fn expected_time(&self, node: &NodeName) -> Duration {

@@ -9,7 +9,7 @@ use esdb_rollout_core::domain::instance::Instance;
 use esdb_rollout_core::domain::time::Moment;
 use esdb_rollout_core::ports::wrapper::{AdminWrapper, FleetWrapper};
 use esdb_rollout_core::ports::{CallClass, Clock, ClusterAdmin, Expected, Fleet, FleetError, NodeError, Wanted};
-use esdb_rollout_core::update::event::{CancelRequested, RetryRequested, RollbackRequested};
+use esdb_rollout_core::update::event::{ApprovalGranted, CancelRequested, RetryRequested, RollbackRequested};
 use esdb_rollout_rig::{Rig, quick_world};
 use esdb_rollout_sim::model::WorldConfig;
 use esdb_rollout_worker::{StartPoint, Stop};
@@ -312,6 +312,30 @@ async fn cached_credentials_park_only_if_they_are_not_replaced_within_a_minute_o
             let stream = ends_as(&rig, "completed").await;
             assert_eq!(stream.count("UpdateParked"), parks, "{stream}");
         }
+    }
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn credentials_that_expire_unannounced_park_after_two_minutes_while_no_node_is_out() {
+    for (from, times) in [("ApprovalAwaited", 1), ("NodeSelected", 2)] {
+        let (rig, machine) = Machine::new(773);
+        let (shell, _worker) = start(&rig, json!({ "nodes": ["esdb-4", "esdb-1"], "gates": ["eachNode"] })).await;
+        rig.until("ApprovalAwaited", 1).await;
+        machine.set(|f| f.have_expired = from == "ApprovalAwaited");
+        let awaited = Stream::read(&rig).await.0.state().awaited.as_ref().unwrap().revision;
+        let approval: ApprovalGranted = serde_json::from_value(json!({ "answers": awaited, "by": "ann" })).unwrap();
+        rig.append(approval.into(), 9).await;
+        rig.until(from, times).await;
+        machine.set(|f| f.have_expired = true);
+        sleep(seconds(110)).await;
+        assert_eq!(Stream::read(&rig).await.count("UpdateParked"), 0);
+        sleep(seconds(50)).await;
+        let stream = Stream::read(&rig).await;
+        let parked = stream.0.state().parked.as_ref().unwrap_or_else(|| panic!("not parked\n{stream}"));
+        assert!(parked.code == "credentialsRefused" && parked.found.contains("RequestExpired"), "{stream}");
+        assert!(shell.drained().is_empty(), "{stream}");
+        machine.set(|f| *f = Faults::default());
+        assert_eq!(ends_as(&rig, "completed").await.count("UpdateParked"), 1);
     }
 }
 
