@@ -16,6 +16,7 @@ use crate::domain::ids::{NodeName, UpdateId};
 use crate::domain::reason::{self, Code};
 use crate::notices::problem::ongoing_park;
 use crate::update::event::{Gate, Number, StepDelayed, UpdateParked};
+use crate::update::limits::PERSON_AFTER;
 use crate::update::measurement::Measurement;
 use crate::update::state::{HISTORY_ILLEGAL_REMEDY, InHand, State, Step, WINDOW_CLOSED};
 use crate::update::window;
@@ -356,11 +357,14 @@ fn in_task(state: &State, history: &History, now: jiff::Timestamp) -> Option<Why
         }
         (Service::Down, _) if *operation == Operation::Reboot => {
             let code = if is_running { Code::TASK_RUNS } else { Code::ANSWER_AWAITED };
-            (code, format!("{node} is rebooting ({})", since(down_since(history, node))))
+            let down_for = down_since(history, node).map_or(0.0, |at| seconds_between(at, now));
+            (code, format!("{node} is rebooting ({}){}", short_seconds(down_for), boot_hint(down_for)))
         }
         (Service::Down, _) => {
             let (code, when) = if is_running { (Code::NODE_SILENT, "during") } else { (Code::ANSWER_AWAITED, "after") };
-            (code, format!("{node} is not responding {when} {task} ({})", since(down_since(history, node))))
+            let down_for = down_since(history, node).map_or(0.0, |at| seconds_between(at, now));
+            let hint = if is_running { "" } else { boot_hint(down_for) };
+            (code, format!("{node} is not responding {when} {task} ({}){hint}", short_seconds(down_for)))
         }
         _ => return None,
     };
@@ -396,7 +400,18 @@ fn current_step(state: &State, now: jiff::Timestamp) -> Option<Why> {
         Step::RestoringPriority => (Code::PRIORITY_AWAITED, format!("restoring the priority of {node}")),
         Step::Untagging => (Code::TAG_AWAITED, format!("removing the update's tag from {node}")),
     };
-    Some(Why::of(code, format!("{what} ({})", short_seconds(since))))
+    let hint = if current.step == Step::Started { boot_hint(since) } else { "" };
+    Some(Why::of(code, format!("{what} ({}){hint}", short_seconds(since))))
+}
+
+/// The note for a node that has been silent for this many seconds since its machine was started. The server's packages
+/// do not enable its service.
+fn boot_hint(seconds: f64) -> &'static str {
+    if seconds < PERSON_AFTER.as_secs_f64() {
+        return "";
+    }
+    "; a large database can take longer, but check that the server starts at boot: `systemctl is-enabled kurrentdb` \
+     (before version 25: `eventstore`)"
 }
 
 /// The pause or pending approval that blocks the update, either between nodes or before the current node is stopped.

@@ -14,6 +14,7 @@ mod preconditions;
 mod recovery;
 mod restarts;
 mod scavenges;
+mod silent_boot;
 mod sleeps;
 mod slow_store;
 mod verdicts;
