@@ -24,6 +24,10 @@ use crate::{Commands, Worker, resolve_spec};
 /// outlasts an election, so that they stay in order. A longer failure may be specific to this command's stream.
 const MAX_BLOCKING_TIME: Duration = Duration::from_secs(10);
 
+/// How long a command is retried while its stream is denied. That allows for an operator to restore the permission. The
+/// checkpoint cannot pass the command meanwhile, so the time is limited.
+const DENIAL_RETRIED_FOR: Duration = Duration::from_secs(60 * 60);
+
 /// The outcome of one attempt to process a command.
 enum CommandProgress {
     /// Nothing is left to do: the update is admitted or has a lease holder, or the command has a response.
@@ -73,6 +77,10 @@ impl PendingCommand {
                     tracing::debug!(%update, why, "cannot process the command yet; retrying");
                     (true, STORE_RETRY_DELAY)
                 }
+                Err(StoreFailure::Transient(why)) if self.grace_period.elapsed(now) < DENIAL_RETRIED_FOR => {
+                    tracing::warn!(%update, why, "cannot process the command; retrying");
+                    (true, ADMISSION_POLL_INTERVAL)
+                }
                 Err(StoreFailure::Transient(why) | StoreFailure::Permanent(why)) => {
                     tracing::error!(%update, revision = %self.at, why, "skipping the command");
                     return true;
@@ -91,9 +99,9 @@ impl PendingCommand {
         let state = folded.state();
         self.seen = state.last_revision();
         if self.seen < Some(self.at) {
-            return Err(StoreFailure::Transient(
-                "the command is not in its stream; the stream may have been deleted".into(),
-            ));
+            let why = "the command is not in its stream; the stream may have been deleted".into();
+            let may_appear = self.grace_period.is_running(worker.clock.now());
+            return Err(if may_appear { StoreFailure::Transient(why) } else { StoreFailure::Permanent(why) });
         }
         let is_ours = |request: &&UpdateRequested| worker.clusters.contains_key(&request.cluster);
         if state.end.is_some() {

@@ -56,6 +56,11 @@ pub(crate) struct GracePeriod(Option<Moment>);
 impl GracePeriod {
     /// Whether the grace period is still running. The first call starts it.
     pub fn is_running(&mut self, now: Moment) -> bool {
-        now.since(*self.0.get_or_insert(now)) <= GRACE_PERIOD
+        self.elapsed(now) <= GRACE_PERIOD
+    }
+
+    /// The time since the first failure.
+    pub fn elapsed(&mut self, now: Moment) -> Duration {
+        now.since(*self.0.get_or_insert(now))
     }
 }

@@ -91,6 +91,18 @@ async fn the_lease_holder_starts_its_node_when_the_stream_is_deleted() {
     assert!(all_run(&rig));
 }
 
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_request_that_was_denied_for_minutes_runs_once_the_permission_is_back() {
+    let (rig, denied, denies) = rigs(&[(Kind::Read, "clusterUpdate-")]);
+    denies.on.store(true, Ordering::SeqCst);
+    let _worker = denied.spawn(0);
+    start(&rig, &Spec::new(Operation::Resize)).await;
+    sleep(seconds(180)).await;
+    denies.on.store(false, Ordering::SeqCst);
+    sleep(seconds(20)).await;
+    assert_eq!(Stream::read(&rig).await.count("UpdatePlanned"), 1);
+}
+
 /// The denial comes when the guard is about to act on an outage of the worker's connection to the leader.
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_denied_guard_starts_nothing_while_the_event_store_has_a_leader() {
