@@ -106,7 +106,11 @@ impl Checker {
     pub fn check_outages_recorded(&mut self, w: &World, holder: HolderAccess) {
         let (now, second) = (w.now(), Duration::from_secs(1));
         self.outages.misrecorded.resize(self.nodes.len(), Duration::ZERO);
-        let down: Vec<usize> = (0..self.nodes.len()).filter(|n| is_down(w, *n) && self.is_watched(*n)).collect();
+        // A worker that gets no response at all may be cut off, so only EC2 can then confirm an outage.
+        let has_witness = (0..self.nodes.len()).any(|n| responds(w, n) && !self.is_unreachable_at(w.address(n)));
+        let is_confirmed = |n: usize| has_witness || w.instance_state(n) != InstanceState::Running;
+        let down: Vec<usize> =
+            (0..self.nodes.len()).filter(|n| is_down(w, *n) && is_confirmed(*n) && self.is_watched(*n)).collect();
         let is_unplanned = |n: &usize| !self.may_be_restarted(*n);
         let voters: Vec<usize> = down.iter().copied().filter(|n| *n < self.voters).collect();
         let lacks_quorum = holder.observes && 2 * voters.len() >= self.voters && voters.iter().any(is_unplanned);
