@@ -419,8 +419,12 @@ impl Play {
             let holder = c.holder();
             let holder = lives().find(|r| holder.is_some() && r.worker() == holder);
             let free = free && holder.map_or(store_answers, |r| !r.life.is_cut(Side::Ec2));
+            // A denied worker cannot take over, so only the lease holder can start the node.
+            let is_denied = c.denial(now).is_some();
+            let free = free && (!is_denied || holder.is_some_and(|r| is_awake(&r)));
             c.set_worker_availability(free, holder.is_some());
-            c.may_take_over(now, lives().filter(is_awake).filter_map(Running::worker), OBSERVE_EVERY);
+            let served_for = if is_denied { Duration::ZERO } else { OBSERVE_EVERY };
+            c.may_take_over(now, lives().filter(is_awake).filter_map(Running::worker), served_for);
             lives().for_each(|r| c.is_alive(r.life.slot(), r.apply.is_none(), now));
         });
     }
@@ -443,7 +447,7 @@ impl Play {
             && is_reliable(&[append_lost, append_response_lost, append_late, read_lost, ec2_refused, ec2_late])
             && (self.healed || self.shared.appends_take.lock().unwrap().is_none())
             && !life.is_cut(Side::Store)
-            && self.shared.checker(|c| c.serves(holder));
+            && self.shared.observe(|c, w| c.serves(holder) && c.denial(w.now()).is_none());
         HolderAccess { observes, records }
     }
 
@@ -588,7 +592,7 @@ impl Play {
                 writer: Writer { worker: WorkerName(name), incarnation: life.incarnation },
                 clusters: Arc::new(BTreeMap::from([(ClusterName::from("prod"), handle)])),
                 log: ports.clone(),
-                clock: Arc::new(SteppedClock { shared: shared.clone(), inner }),
+                clock: Arc::new(SteppedClock { shared: shared.clone(), life, inner }),
                 limits: Limits::default(),
             };
             (worker, ports)

@@ -38,6 +38,9 @@ use crate::scenario::{EC2_CODES, FaultKind, Planned, Side, Site, UNKNOWN_OUTCOME
 /// The event store client's timeout for one request.
 const CALL_BUDGET: Duration = Duration::from_secs(5);
 
+/// How long the client repeats a request that is denied.
+const DENIED_AFTER: Duration = Duration::from_millis(700);
+
 /// The longest delay of a late append.
 const APPENDS_LATE: Duration = Duration::from_secs(12);
 
@@ -146,6 +149,7 @@ impl WorkerProcess {
             dead: AtomicBool::new(false),
             died: Notify::new(),
             paused_until: Mutex::new(now),
+            sleeps: Mutex::default(),
             cut_until: Default::default(),
             silent_until: Mutex::new(now),
             healed: Notify::new(),
@@ -183,6 +187,7 @@ pub struct ProcessFaults {
     dead: AtomicBool,
     pub died: Notify,
     paused_until: Mutex<Instant>,
+    pub sleeps: Mutex<crate::sleeps::Sleeps>,
     cut_until: [Mutex<Option<Instant>>; 3],
     silent_until: Mutex<Instant>,
     healed: Notify,
@@ -222,6 +227,7 @@ impl ProcessFaults {
             let mut until = until.lock().unwrap();
             *until = Some(now).min(*until);
         }
+        self.sleeps.lock().unwrap().wake();
         self.healed.notify_waiters();
     }
 
@@ -355,6 +361,10 @@ impl FaultyPorts {
     async fn read_fails<T>(&self, what: &str) -> Result<(), Result<T, ReadError>> {
         if self.life.is_cut(Side::Store) {
             sleep(Duration::from_secs(5)).await;
+        } else if self.shared.denies_reads() {
+            self.served(StoreRequest::Read, false);
+            sleep(DENIED_AFTER).await;
+            return Err(Err(ReadError::Denied { what: what.to_owned(), found: "access denied".into() }));
         } else if self.chance(|w| w.read_lost) {
             self.served(StoreRequest::Read, false);
             let now = self.shared.cluster.with(|w| w.now());
@@ -379,6 +389,10 @@ impl FaultyPorts {
         if self.life.is_cut(Side::Store) {
             sleep(Duration::from_secs(5)).await;
             return Err(AppendError::Unavailable { stream: stream.clone(), found: "no response".into() });
+        }
+        if self.shared.denies_append(stream) {
+            sleep(DENIED_AFTER).await;
+            return Err(AppendError::Denied { stream: stream.clone(), found: "access denied".into() });
         }
         let planned = if Self::counted(stream) { self.shared.plan(Site::Append) } else { None };
         match planned {
@@ -842,6 +856,7 @@ impl wrapper::LogWrapper for FaultyPorts {
             }
             self.may_die(&format!("after {}", kinds.join("+"))).await;
         }
+        self.sleep_after(kinds.join("+"));
         let answer = self.deliver(answer).await;
         // The cancellation that a superseding request appends does not come from the update's driver.
         if kinds != ["CancelRequested"] {
@@ -891,6 +906,9 @@ impl wrapper::LogWrapper for FaultyPorts {
     }
 
     async fn end_of_log(&self) -> Result<Option<Position>, ReadError> {
+        if self.shared.denies_reads() {
+            return Err(ReadError::Denied { what: "$all".into(), found: "access denied".into() });
+        }
         let answer = self.log.end_of_log().await;
         self.served(StoreRequest::Read, answer.is_ok());
         answer
@@ -934,7 +952,7 @@ impl wrapper::LogWrapper for FaultyPorts {
     }
 
     async fn read_everywhere(&self, s: &StreamName) -> Vec<LocalRead> {
-        if self.life.is_cut(Side::Store) {
+        if self.life.is_cut(Side::Store) || self.shared.denies_reads() {
             return self.deliver(Vec::new()).await;
         }
         let answer = self.log.read_everywhere(s).await;
@@ -1377,19 +1395,22 @@ impl FaultyPorts {
     }
 }
 
-/// The worker's clock: normal monotonic time, and a wall clock that can be stepped.
+/// The worker's clock: monotonic time that excludes its machine's sleeps, and a wall clock that can be stepped.
 pub struct SteppedClock {
     pub shared: Arc<Shared>,
+    pub life: Arc<WorkerProcess>,
     pub inner: SystemClock,
 }
 
 impl Clock for SteppedClock {
     fn now(&self) -> Moment {
-        self.inner.now()
+        let elapsed = self.inner.now().0;
+        Moment(elapsed.saturating_sub(self.life.sleeps.lock().unwrap().total_since(Instant::now() - elapsed)))
     }
 
     fn wall(&self) -> jiff::Timestamp {
         let off = jiff::SignedDuration::from_secs(*self.shared.clock_offset.lock().unwrap());
-        self.inner.wall() + off
+        // A timer that fires during a sleep must not reveal it.
+        self.inner.wall() + off - self.life.sleeps.lock().unwrap().current().unwrap_or_default()
     }
 }

@@ -23,6 +23,9 @@ pub enum Hazard {
     WrongAccount(usize),
     /// No worker can reach this node, although its peers can.
     Unreachable(usize),
+    Denied(crate::denials::Denial),
+    /// The workers' machines sleep for this long, again and again.
+    Sleeps(Duration),
 }
 
 impl Hazard {

@@ -425,7 +425,9 @@ impl Scenario {
     /// Whether nothing disturbs the workers' polling of the nodes.
     pub fn reliable_polling(&self) -> bool {
         let Wire { node_lost, node_slow, view_contradicts, slow_ms, .. } = self.wire;
-        let deaf = |act: &Act| matches!(act, Act::PauseWorker(..) | Act::CutOff(_, Side::Nodes, _));
+        let deaf = |act: &Act| {
+            matches!(act, Act::PauseWorker(..) | Act::Hazard(Hazard::Sleeps(_), _) | Act::CutOff(_, Side::Nodes, _))
+        };
         (node_lost, node_slow, view_contradicts, slow_ms) == (0, 0, 0, 0) && !self.acts.iter().any(|(_, act)| deaf(act))
     }
 
@@ -506,6 +508,8 @@ impl Scenario {
         crate::misleading::draw(&mut s);
         crate::reverted::draw(&mut s);
         shapes::draw_mistaken_replica(&mut s);
+        crate::denials::draw(&mut s);
+        crate::sleeps::draw(&mut s);
         s
     }
 

@@ -13,6 +13,7 @@ use esdb_rollout_sim::world::Random;
 use serde_json::json;
 
 use crate::apply::Launch;
+use crate::denials::Denial;
 use crate::groups::{Groups, Incident};
 use crate::maintenance::{Hooks, Script, add_option};
 use crate::operator::Operator;
@@ -118,6 +119,10 @@ struct Setup {
     reverted: bool,
     /// Whether the first of two workers is in another account, and each precondition in turn blocks the last node.
     hazards: bool,
+    /// What the event store denies for four minutes, from the second node's update on.
+    denial: Option<Denial>,
+    /// Whether each process sleeps for 30 s after its first event of each type.
+    sleeps: bool,
     canary: Option<Canary>,
 }
 
@@ -213,6 +218,8 @@ fn setups() -> Vec<Setup> {
             starting: false,
             reverted: false,
             hazards: false,
+            denial: None,
+            sleeps: false,
             canary: None,
         };
         all.extend((0..combinations).map(setup));
@@ -269,6 +276,13 @@ fn setups() -> Vec<Setup> {
     all.extend([Setup { canary: Some(Canary::Passes), ..workloads }, Setup { operation: Scavenge, ..workloads }]);
     all.extend([None, Some(Apply::Repeated)].map(|apply| Setup { reverted: true, apply, ..resize }));
     all.push(Setup { mistaken: true, ..resize });
+    for (denial, apply) in [(Denial::Everything, None), (Denial::UpdateAppends, Some(Apply::Repeated))] {
+        all.push(Setup { denial: Some(denial), apply, ..resize });
+    }
+    let sleeps = Setup { sleeps: true, ..resize };
+    all.push(Setup { hooks: true, probe: true, capacity: true, group: true, ..sleeps });
+    all.push(Setup { canary: Some(Canary::Passes), apply: Some(Apply::Repeated), ..sleeps });
+    all.extend([Scavenge, Patch].map(|operation| Setup { operation, ..sleeps }));
     all
 }
 
@@ -321,6 +335,8 @@ impl Case {
             starting,
             reverted,
             hazards,
+            denial,
+            sleeps,
             canary,
         } = self.setup;
         let options = [
@@ -342,11 +358,13 @@ impl Case {
             (starting, "+starting"),
             (reverted, "+reverted"),
             (hazards, "+hazards"),
+            (sleeps, "+sleeps"),
         ];
         let options: String = options.iter().filter(|(is_on, _)| *is_on).map(|(_, name)| *name).collect();
         let options = options + &incident.map(|incident| format!("{incident:?}")).unwrap_or_default();
         let options = options + &replica.map(|damage| format!("+replica{damage:?}")).unwrap_or_default();
         let options = options + &misleading.map(|fault| format!("+replica{fault:?}")).unwrap_or_default();
+        let options = options + &denial.map(|denial| format!("+denies{denial:?}")).unwrap_or_default();
         let steering = self.steering.map_or("alone".into(), |(command, cue)| format!("{command:?}@{cue:?}"));
         let crash = self.crash.map_or("none".into(), |p| format!("{:?}-{}-{:?}", p.site, p.at, p.wrong));
         let apply = apply.map(|apply| format!("+apply{apply:?}")).unwrap_or_default();
@@ -414,6 +432,12 @@ impl Case {
             preconditions::add(&mut s, Hazard::RenewalFails, Duration::from_secs(100));
             s.acts.insert(0, (Duration::ZERO, Act::Hazard(Hazard::CredentialsCached, Duration::from_secs(80))));
             (0..3).for_each(|n| preconditions::add(&mut s, Hazard::ClusterSize(n), Duration::from_secs(130)));
+        }
+        if let Some(denial) = self.setup.denial {
+            preconditions::add(&mut s, Hazard::Denied(denial), Duration::from_secs(240));
+        }
+        if self.setup.sleeps {
+            s.acts.insert(0, (Duration::ZERO, Act::Hazard(Hazard::Sleeps(Duration::from_secs(30)), Duration::MAX)));
         }
         if self.setup.lost {
             s = s.with_update_after_data_loss();
@@ -506,6 +530,10 @@ impl Case {
             let is_right = played.verdict == "UpdateFailed dataLost" && was_parked && played.stops == [1, 1, 1];
             let found = format!("ended as {}, with {:?} stops", played.verdict, played.stops);
             return (command.is_none() && !is_right).then_some(found);
+        }
+        // The node is started with its previous type, unless a crash keeps it stopped until the denial ends.
+        if self.setup.denial.is_some() && played.verdict == "UpdateFailed storeLost" {
+            return None;
         }
         if self.setup.mistaken {
             let is_open = played.trace.contains("is opened for [Down(1)]") && !played.trace.contains(" is resolved");
