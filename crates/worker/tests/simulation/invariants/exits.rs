@@ -156,7 +156,11 @@ impl Judged<'_> {
                 None => Some("its time has not run out".into()),
             },
             Ending::StoreLost => unless(!self.reads_the_store(), "the event store responds to it"),
-            Ending::Unreadable | Ending::WorkerFailed => Some("no scenario gives it a cause".into()),
+            Ending::WorkerFailed => {
+                let started = self.checker.came_up[&self.exited.session];
+                unless(self.checker.was_denied_for_long(started, self.now), "the event store has not denied it")
+            }
+            Ending::Unreadable => Some("no scenario gives it a cause".into()),
         }
     }
 
