@@ -19,6 +19,7 @@ mod diagnosis;
 mod error;
 mod events;
 mod gossip;
+mod leader_search;
 mod login;
 mod node_reads;
 mod probe_result;

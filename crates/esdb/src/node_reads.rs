@@ -81,6 +81,7 @@ impl NodeReader {
             }));
             for (node, view, size) in responses.await {
                 match view {
+                    Ok(view) if self.seeds.is_detached(&node, &view) => continue,
                     Ok(view) => {
                         known.learn(&view);
                         views.push((node.clone(), view));

@@ -18,7 +18,8 @@ use super::clients::HttpSettings;
 use super::config::ClientConfigError;
 use super::connection::{ConnectTo, Target};
 use super::error::Fault;
-use esdb_rollout_core::domain::cluster::{MemberEntry, NodeState, View};
+use super::leader_search::{LeaderSearch, leaders, names_as_leader};
+use esdb_rollout_core::domain::cluster::View;
 use esdb_rollout_core::domain::ids::Address;
 use esdb_rollout_core::ports::{ClusterAdmin, NodeError};
 
@@ -57,6 +58,7 @@ pub(super) struct Seeds {
 struct Discovered {
     /// The members that were alive.
     members: BTreeSet<Address>,
+    voters: BTreeSet<Address>,
     /// How long the first response took, which is at least two round trips.
     response_time: Option<Duration>,
 }
@@ -132,40 +134,62 @@ impl Seeds {
     }
 
     async fn discover(&self) -> Result<Route, Fault> {
-        let (started, mut views, mut errors) = (Instant::now(), Vec::new(), Vec::new());
-        let (mut responses, mut limit) = (std::pin::pin!(self.ask_all()), Duration::MAX);
-        while let Ok(Some(response)) = timeout(limit.saturating_sub(started.elapsed()), responses.next()).await {
-            let Ok(view) = response.map_err(|error| errors.push(error)) else { continue };
-            if views.is_empty() {
-                self.discovered().response_time = Some(started.elapsed());
-                limit = started.elapsed() + LEADER_GRACE;
-            }
-            if leaders(&view).any(|leader| leader.address == view.server) {
-                self.discovered().members = live_members(&view).collect();
-                return followable(&view.server).map(|()| Route::Node(view.server));
-            }
-            views.push(view);
-        }
-        let Some(best_connected) = views.iter().max_by_key(|view| live_members(view).count()) else {
-            return unreachable(&errors).map_or(Ok(Route::Library), Err);
+        let search = match self.search().await {
+            Ok(search) => search,
+            Err(errors) => return unreachable(&errors).map_or(Ok(Route::Library), Err),
         };
+        let mut discovered = self.discovered();
+        if let Some(view) = search.certain_leader() {
+            (discovered.members, discovered.voters) = (live_members(view).collect(), voters(view).collect());
+            return followable(&view.server).map(|()| Route::Node(view.server.clone()));
+        }
         // The known members are kept, because an isolated node reports only itself.
-        self.discovered().members.extend(views.iter().flat_map(live_members));
-        let leader = views.iter().flat_map(leaders).max_by_key(|leader| leader.epoch);
-        let node = leader.map_or(&best_connected.server, |leader| &leader.address);
+        discovered.members.extend(search.trusted_views().flat_map(live_members));
+        discovered.voters.extend(search.trusted_views().flat_map(voters));
+        let best_connected = search.of_hosts.iter().max_by_key(|view| live_members(view).count());
+        let node = search.reported_leader().or(best_connected.map(|view| &view.server)).ok_or_else(|| {
+            Fault::NotConnected("no configured host responds, and no majority of the voters reports a leader".into())
+        })?;
         followable(node).map(|()| Route::Node(node.clone()))
     }
 
-    /// Reads the gossip of the configured hosts and the known members, each with its own timeout.
-    fn ask_all(&self) -> impl Stream<Item = Result<View, NodeError>> {
-        let gossip = |mut nodes: HttpAdmin, node: Address| async move {
+    /// Collects gossip until the leader is certain, or further responses are overdue. `Err`: no node has responded.
+    async fn search(&self) -> Result<LeaderSearch, Vec<NodeError>> {
+        let mut search = LeaderSearch { voters: self.discovered().voters.clone(), ..LeaderSearch::default() };
+        let started = Instant::now();
+        let mut errors = Vec::new();
+        let mut limit = Duration::MAX;
+        let mut responses = std::pin::pin!(self.ask_all());
+        while let Ok(Some((is_host, response))) =
+            timeout(limit.saturating_sub(started.elapsed()), responses.next()).await
+        {
+            let Ok(view) = response.map_err(|error| errors.push(error)) else { continue };
+            let views = if is_host { &mut search.of_hosts } else { &mut search.of_members };
+            views.push(view);
+            if limit == Duration::MAX && search.has_enough_responses() {
+                self.discovered().response_time = Some(started.elapsed());
+                limit = started.elapsed() + LEADER_GRACE;
+            }
+            if search.certain_leader().is_some() {
+                break;
+            }
+        }
+        if search.of_hosts.is_empty() && search.of_members.is_empty() { Err(errors) } else { Ok(search) }
+    }
+
+    /// Reads the gossip of the configured hosts and the known members, each with its own timeout. The flag marks the
+    /// response of a configured host.
+    fn ask_all(&self) -> impl Stream<Item = (bool, Result<View, NodeError>)> {
+        let hosts = &self.target.hosts;
+        let gossip = move |mut nodes: HttpAdmin, node: Address| async move {
             nodes.time_out = DISCOVERY_TIMEOUT;
-            nodes.gossip(&node).await
+            (hosts.contains(&node), nodes.gossip(&node).await)
         };
         let mut nodes = self.members();
-        // While no member is known, query every address that the name resolves to.
-        let name = self.target.hosts.first().filter(|_| self.target.discover && nodes.is_empty());
-        nodes.extend(self.target.hosts.iter().filter(|_| name.is_none()).cloned());
+        nodes.extend(self.discovered().voters.iter().chain(hosts).cloned());
+        // Query every address that the name resolves to.
+        let name = hosts.first().filter(|_| self.target.discover);
+        nodes.retain(|node| Some(node) != name);
         let of_name = async move {
             let Some(name) = name else { return FuturesUnordered::new() };
             let each = self.clients_per_address(name).await;
@@ -174,6 +198,17 @@ impl Seeds {
         };
         let of_nodes: FuturesUnordered<_> = nodes.into_iter().map(|node| gossip(self.nodes.clone(), node)).collect();
         stream::select(of_nodes, of_name.flatten_stream())
+    }
+
+    /// The view of a node, unless it is detached.
+    pub(super) async fn view_of(&self, node: &Address) -> Result<View, String> {
+        let view = self.nodes.gossip(node).await.map_err(|error| error.to_string())?;
+        if self.is_detached(node, &view) { Err(format!("{node} has left the event store")) } else { Ok(view) }
+    }
+
+    /// Whether the node that gave this view is not configured, and has left the event store to run as a single node.
+    pub(super) fn is_detached(&self, node: &Address, view: &View) -> bool {
+        !self.target.hosts.contains(node) && view.members.len() == 1 && names_as_leader(view, &view.server)
     }
 
     /// Creates a client for each address of a name that resolves to several, because the first address may accept
@@ -211,8 +246,9 @@ fn live_members(view: &View) -> impl Iterator<Item = Address> {
     view.members.iter().filter(|member| member.is_alive).map(|member| member.address.clone())
 }
 
-fn leaders(view: &View) -> impl Iterator<Item = &MemberEntry> {
-    view.members.iter().filter(|member| member.is_alive && member.state == NodeState::Leader)
+/// The voters, including those that are down, because they may be back at the next discovery.
+fn voters(view: &View) -> impl Iterator<Item = Address> {
+    view.members.iter().filter(|member| !member.is_read_only_replica).map(|member| member.address.clone())
 }
 
 /// Refuses an IPv6 address. It has no brackets in a redirect, and the `eventstore` crate then panics.
@@ -262,7 +298,7 @@ mod tests {
                 "instanceId": Uuid::from_u128(if state.contains("Manager") { 0 } else { u128::from(*port) }),
                 "timeStamp": "now", "state": state.trim_matches(['(', ')']),
                 "isAlive": !state.starts_with('('), "httpEndPointIp": "127.0.0.1", "httpEndPointPort": port,
-                "nodePriority": 0, "isReadOnlyReplica": false
+                "nodePriority": 0, "isReadOnlyReplica": state.contains("ReadOnly")
             })
         };
         let (members, port) = (Vec::from_iter(members.iter().map(of)), listener.local_addr().unwrap().port());
@@ -291,21 +327,16 @@ mod tests {
     /// The node restarted and its peers reject its certificate, so its gossip names no other live member.
     #[tokio::test]
     async fn isolated_node_does_not_hide_the_other_members() {
-        for leader in ["Leader", "Unknown"] {
-            let ((alone, a), (listener, b)) = (listen().await, listen().await);
-            let responded = Arc::new(Notify::new());
-            serve(alone, Turn::First(responded.clone()), &[(a, "DiscoverLeader"), (b, "Manager"), (3, "(Manager)")])
-                .await;
-            serve(listener, Turn::Second(responded), &[(a, "(Unknown)"), (b, leader), (3, "Follower")]).await;
-            let seeds =
-                Seeds::new(Target::parse(&format!("esdb+discover://127.0.0.1:{a}?tls=false")).unwrap()).unwrap();
-            seeds.discovered().members.insert(Address::new("127.0.0.1", b));
-            let route = seeds.discover().await.unwrap();
-            assert_eq!(route, Route::Node(Address::new("127.0.0.1", b)));
-            let found = ports(seeds.members());
-            let wanted = if leader == "Leader" { BTreeSet::from([b, 3]) } else { BTreeSet::from([a, b, 3]) };
-            assert_eq!(found, wanted, "{leader}");
-        }
+        let ((alone, a), (leader, b), (follower, c)) = (listen().await, listen().await, listen().await);
+        let responded = Arc::new(Notify::new());
+        serve(alone, Turn::First(responded.clone()), &[(a, "DiscoverLeader"), (b, "Manager"), (c, "(Manager)")]).await;
+        let members = [(a, "(Unknown)"), (b, "Leader"), (c, "Follower")];
+        serve(leader, Turn::Second(responded), &members).await;
+        serve(follower, Turn::First(Arc::default()), &members).await;
+        let seeds = Seeds::new(Target::parse(&format!("esdb+discover://127.0.0.1:{a}?tls=false")).unwrap()).unwrap();
+        seeds.discovered().voters.extend([a, b, c].map(|port| Address::new("127.0.0.1", port)));
+        assert_eq!(seeds.discover().await.unwrap(), Route::Node(Address::new("127.0.0.1", b)));
+        assert_eq!(ports(seeds.members()), BTreeSet::from([a, b, c]));
     }
 
     #[tokio::test]
@@ -317,6 +348,44 @@ mod tests {
             let target = Target::parse(&format!("esdb://127.0.0.1:{a},127.0.0.1:{b}?tls=false")).unwrap();
             let found = Seeds::new(target).unwrap().discover().await.unwrap();
             assert_eq!(found, Route::Node(Address::new("127.0.0.1", if state == "Leader" { b } else { 3 })));
+        }
+    }
+
+    /// Seeds that have discovered the leader `a` with the voters `b` and `c` and the replica `d`, and name only `host`.
+    async fn after_a_discovery(host: u16, [a, b, c, d]: [u16; 4]) -> Seeds {
+        let (listener, port) = listen().await;
+        let members = [(a, "Leader"), (b, "Follower"), (c, "Follower"), (d, "ReadOnlyReplica")];
+        serve(listener, Turn::First(Arc::default()), &members).await;
+        let naming = |port| Seeds::new(Target::parse(&format!("esdb+discover://127.0.0.1:{port}?tls=false")).unwrap());
+        let earlier = naming(port).unwrap();
+        earlier.discover().await.unwrap();
+        Seeds { discovered: earlier.discovered, ..naming(host).unwrap() }
+    }
+
+    /// The former replica runs as a single node, and responds first. The old leader is down.
+    #[tokio::test]
+    async fn a_detached_member_that_leads_itself_is_not_the_event_store() {
+        for (is_host_up, state) in [(true, "Leader"), (true, "Unknown"), (false, "Leader"), (false, "Unknown")] {
+            let ((voter, b), (other, c), (detached, d)) = (listen().await, listen().await, listen().await);
+            let down = tokio::net::TcpSocket::new_v4().unwrap();
+            down.bind(([127, 0, 0, 1], 0).into()).unwrap();
+            let a = down.local_addr().unwrap().port();
+            let responded = Arc::new(Notify::new());
+            serve(detached, Turn::First(responded.clone()), &[(d, "Leader")]).await;
+            let members = [(a, "(Leader)"), (b, "Follower"), (c, state), (d, "(ReadOnlyReplica)")];
+            serve(voter, Turn::Second(responded.clone()), &members).await;
+            serve(other, Turn::First(Arc::default()), &members).await;
+            let seeds = Arc::new(after_a_discovery(if is_host_up { b } else { a }, [a, b, c, d]).await);
+            let probe = crate::node_reads::NodeReader::new(seeds.clone()).probe().await.probe;
+
+            let expected = match (state, is_host_up) {
+                ("Leader", _) => Some(c),
+                (_, true) => Some(b),
+                (_, false) => None,
+            };
+            let expected = expected.map(|port| Route::Node(Address::new("127.0.0.1", port)));
+            assert_eq!(seeds.discover().await.ok(), expected, "{is_host_up} {state}");
+            assert_eq!((probe.answered, probe.leader_reported), (2, state == "Leader"), "{is_host_up} {state}");
         }
     }
 
