@@ -6,7 +6,7 @@ use std::time::Duration;
 use esdb_rollout::domain::ids::{Revision, StreamName};
 use esdb_rollout::esdb::{EventStoreLog, StoreConfig};
 use esdb_rollout::ports::{AppendError, EventLog, Expected, Feed, NewEvent, ReadError, StartFrom};
-use esdb_rollout::sim::model::{NodeIx, WorldConfig};
+use esdb_rollout::sim::model::{ExpectedRevision, NodeIx, WorldConfig, Write};
 use esdb_rollout::sim::wire::{WireCluster, serve};
 use esdb_rollout::sim::world::{SimWorld, World};
 use serde_json::{Value, json};
@@ -375,7 +375,7 @@ async fn without_a_quorum_appends_fail_and_local_reads_work() {
 /// An earlier release listed up to 96 KiB of names for each kind of workload, which it could not read itself.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_largest_event_of_an_earlier_worker_is_read() {
-    use esdb_rollout::sim::model::{ExpectedRevision, ProposedEvent, Write};
+    use esdb_rollout::sim::model::ProposedEvent;
 
     let Store { log, world, _wire } = store().await;
     let names: Value = (0..5_000).map(|n| (format!("{n:x}::g"), json!("awaited"))).collect();
@@ -391,4 +391,25 @@ async fn the_largest_event_of_an_earlier_worker_is_read() {
     world.write(leader, true, "s", ExpectedRevision::Any, Write::Append(vec![event])).await;
     let read = log.read_last(&"s".into()).await.unwrap().unwrap();
     assert!(read.is_json && read.data == data);
+}
+
+#[tokio::test]
+async fn a_stream_whose_metadata_hides_all_its_events_counts_as_absent() {
+    let store = store().await;
+    let (deleted, expired) = (stream("deleted"), stream("expired"));
+    let max_age = NewEvent { event_type: "$metadata".into(), data: json!({ "$maxAge": 3 }), ..event(9) };
+    store.persist(&stream("$$expired"), Expected::NoStream, max_age).await;
+    store.persist(&expired, Expected::NoStream, event(1)).await;
+    store.persist(&deleted, Expected::NoStream, event(2)).await;
+    store.world.write(store.leader(), true, deleted.as_str(), ExpectedRevision::Any, Write::Delete).await;
+    store.log.set_max_count(&deleted, 10).await.unwrap();
+    while store.log.read_last(&expired).await.unwrap().is_some() {
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    for (name, id) in [(&deleted, 3), (&expired, 4)] {
+        assert_eq!(store.log.read_last(name).await, Ok(None));
+        assert_eq!(store.persist(name, Expected::NoStream, event(id)).await, Revision(1));
+    }
+    let refused = store.log.append(&deleted, Expected::NoStream, vec![event(5)]).await;
+    assert_eq!(refused, Err(AppendError::Conflict { stream: deleted }));
 }

@@ -3,7 +3,8 @@
 //! The classification is based on errors recorded from servers 23.10.5 and 26.1.0. It often matches on message text,
 //! because that text is often all that the client library keeps of an error.
 
-use eventstore::{Error, GrpcConnectionError};
+use esdb_rollout_core::domain::ids::Revision;
+use eventstore::{CurrentRevision, Error, GrpcConnectionError};
 
 /// The reason why one attempt failed.
 #[derive(Clone, Debug)]
@@ -42,6 +43,8 @@ pub(super) struct Failed {
     /// Whether the client is dead or stuck, and must be replaced.
     pub(super) renew: bool,
     pub(super) text: String,
+    /// The stream's last revision, if a conflict names it.
+    pub(super) last: Option<Revision>,
 }
 
 impl Fault {
@@ -57,7 +60,11 @@ impl Fault {
             Fault::NoClient(found) => (Effect::NotDone, true, found.clone()),
             Fault::NotConnected(cause) => (Effect::NotDone, true, format!("cannot connect: {cause}")),
         };
-        Failed { effect, renew, text }
+        let mut last = None;
+        if let Fault::Client(Error::WrongExpectedVersion { current: CurrentRevision::Current(current), .. }) = self {
+            last = Some(Revision(*current));
+        }
+        Failed { effect, renew, text, last }
     }
 }
 
@@ -149,7 +156,7 @@ fn describe(error: &Error) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use eventstore::{CurrentRevision, Endpoint, ExpectedRevision};
+    use eventstore::{Endpoint, ExpectedRevision};
 
     #[test]
     fn table() {

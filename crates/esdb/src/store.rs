@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use eventstore::{AppendToStreamOptions, Client, ExpectedRevision, ReadAllOptions, StreamPosition};
+use eventstore::{AppendToStreamOptions, Client, EventData, ExpectedRevision, ReadAllOptions, StreamPosition};
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared, WeakShared, select_ok};
 use serde_json::{Map, Value};
@@ -27,7 +27,7 @@ use esdb_rollout_core::domain::cluster::View;
 use esdb_rollout_core::domain::ids::{Revision, StreamName};
 use esdb_rollout_core::ports::{
     AppendError, Appended, ClusterAdmin, EventLog, Expected, Feed, LocalRead, NewEvent, Position, ReadError, StartFrom,
-    StoreProbe, StoredEvent,
+    StoreProbe, StoredEvent, hides_last_event,
 };
 
 /// The timeout for one call, including retries. It outlasts an election (0.2 to 2.6 s) or a reconnect (0.1 to 1 s), and
@@ -280,7 +280,7 @@ impl LeaderCalls {
     async fn append(
         &self,
         stream: &StreamName,
-        expected: Expected,
+        mut expected: Expected,
         events: &[NewEvent],
         deadline: Instant,
     ) -> Result<Appended, AppendError> {
@@ -294,19 +294,16 @@ impl LeaderCalls {
             .map(proposed)
             .collect::<Result<Vec<_>, _>>()
             .map_err(|e| refused(format!("cannot encode JSON: {e}")))?;
-        let mut options = AppendToStreamOptions::default().expected_revision(match expected {
-            Expected::NoStream => ExpectedRevision::NoStream,
-            Expected::Exact(revision) => ExpectedRevision::Exact(revision.0),
-        });
-        if let Some(credentials) = self.credentials() {
-            options = options.authenticated(credentials);
+        let mut sent = self.send(stream, expected, &proposals, deadline).await;
+        if let Err(CallFailure { verdict: Failed { last: Some(last), .. }, unknown: None }) = sent
+            && expected == Expected::NoStream
+            && self.is_hidden(stream, last, deadline).await
+        {
+            expected = Expected::Exact(last);
+            sent = self.send(stream, expected, &proposals, deadline).await;
         }
-        let sent = self.with_retries(deadline, |client| {
-            let (options, stream, proposals) = (options.clone(), stream.0.clone(), proposals.clone());
-            async move { client.append_to_stream(stream, &options, proposals).await }
-        });
-        let failure = match sent.await {
-            Ok(written) => return Ok(Appended { last: Revision(written.next_expected_version) }),
+        let failure = match sent {
+            Ok(appended) => return Ok(appended),
             Err(failure) => failure,
         };
         let (stream, found) = (stream.clone(), failure.verdict.text);
@@ -331,6 +328,43 @@ impl LeaderCalls {
             (Effect::Denied, None) => Err(AppendError::Denied { stream, found }),
             (Effect::Refused, None) => Err(AppendError::Refused { stream, found }),
         }
+    }
+
+    async fn send(
+        &self,
+        stream: &StreamName,
+        expected: Expected,
+        proposals: &[EventData],
+        deadline: Instant,
+    ) -> Result<Appended, CallFailure> {
+        let mut options = AppendToStreamOptions::default().expected_revision(match expected {
+            Expected::NoStream => ExpectedRevision::NoStream,
+            Expected::Exact(revision) => ExpectedRevision::Exact(revision.0),
+        });
+        if let Some(credentials) = self.credentials() {
+            options = options.authenticated(credentials);
+        }
+        let sent = self.with_retries(deadline, |client| {
+            let (options, stream, proposals) = (options.clone(), stream.0.clone(), proposals.to_vec());
+            async move { client.append_to_stream(stream, &options, proposals).await }
+        });
+        Ok(Appended { last: Revision(sent.await?.next_expected_version) })
+    }
+
+    /// Whether a stream that ends at `last` reads as empty because of its metadata. False if that cannot be read.
+    async fn is_hidden(&self, stream: &StreamName, last: Revision, deadline: Instant) -> bool {
+        let reads = async {
+            if !self.read_stream(stream, StreamPosition::End, 1, deadline).await?.is_empty() {
+                return Ok(false);
+            }
+            let metadata =
+                self.read_stream(&StreamName(format!("$${stream}")), StreamPosition::End, 1, deadline).await?;
+            Ok(metadata.first().is_some_and(|metadata| hides_last_event(&metadata.data, last)))
+        };
+        reads.await.unwrap_or_else(|error: ReadError| {
+            tracing::debug!(%error, %stream, "cannot check whether the stream's events are hidden");
+            false
+        })
     }
 
     /// Edits a stream's metadata, preserving the other keys. `change` makes the edit and returns whether it changed
@@ -540,7 +574,7 @@ impl EventLog for EventStoreLog {
     async fn membership(&self) -> Option<View> {
         let seeds = self.calls.clients.seeds();
         let members = seeds.members();
-        let views = self.calls.target.hosts.iter().chain(&members).map(|node| seeds.nodes().gossip(node));
+        let views = self.calls.target.hosts.iter().chain(&members).map(|node| Box::pin(seeds.view_of(node)));
         let first = select_ok(views).await.map(|(view, _)| view);
         first.inspect_err(|error| tracing::debug!(%error, "cannot read the event store's gossip")).ok()
     }

@@ -6,6 +6,7 @@ mod cluster_admin;
 mod compat;
 mod event_log;
 mod fleet;
+mod retention;
 mod server_clock;
 #[doc(hidden)]
 pub mod wrapper;
@@ -17,5 +18,7 @@ pub use event_log::{
     StoredEvent,
 };
 pub use fleet::{CallClass, Done, Fleet, FleetError, Wanted};
+#[doc(hidden)]
+pub use retention::hides_last_event;
 #[doc(hidden)]
 pub use server_clock::ServerClock;

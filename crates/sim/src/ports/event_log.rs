@@ -21,7 +21,7 @@ use esdb_rollout_core::domain::instance::InstanceState;
 use esdb_rollout_core::domain::membership::Gossip;
 use esdb_rollout_core::ports::{
     AppendError, Appended, EventLog, Expected, Feed, LocalRead, NewEvent, Position, ReadError, StartFrom, StoreProbe,
-    StoredEvent,
+    StoredEvent, hides_last_event,
 };
 
 /// The gossip timeout during leader discovery, which tries one node after another.
@@ -148,7 +148,7 @@ impl SimPorts {
     async fn append_events(
         &self,
         stream: &StreamName,
-        expected: ExpectedRevision,
+        mut expected: ExpectedRevision,
         events: Vec<ProposedEvent>,
     ) -> Result<Appended, AppendError> {
         let until = Instant::now() + STORE_TIMEOUT;
@@ -188,6 +188,12 @@ impl SimPorts {
                             stream: stream.clone(),
                             found: "nothing was appended".to_owned(),
                         });
+                    }
+                    WriteOutcome::WrongExpectedVersion { current: Some(last) }
+                        if expected == ExpectedRevision::NoStream
+                            && self.world.with(|w| is_hidden(w, n, stream, Revision(last))) =>
+                    {
+                        (expected, sent, next) = (ExpectedRevision::Exact(last), before, Next::Node(n));
                     }
                     WriteOutcome::WrongExpectedVersion { .. } => {
                         return Err(AppendError::Conflict { stream: stream.clone() });
@@ -271,6 +277,16 @@ impl SimPorts {
         self.append_events(&metastream, expected, vec![event]).await?;
         Ok(true)
     }
+}
+
+/// Whether a stream that ends at `last` reads as empty because of its metadata.
+fn is_hidden(world: &World, n: NodeIx, stream: &StreamName, last: Revision) -> bool {
+    let read = |name: &str| match world.read_stream(n, true, name, StreamStart::End, Direction::Backwards, 1) {
+        ReadOutcome::Found(page) => page.records.first().map(stored),
+        ReadOutcome::NoStream | ReadOutcome::StreamDeleted | ReadOutcome::NotHandled(_) => None,
+    };
+    let metadata = read(&format!("$${stream}"));
+    metadata.is_some_and(|metadata| hides_last_event(&metadata.data, last)) && read(stream.as_str()).is_none()
 }
 
 fn describe_unreachable(why: &Unreachable) -> &'static str {

@@ -292,6 +292,7 @@ impl World {
         if undelete {
             self.write_metadata(n, stream, json!({ "$tb": next }));
         }
+        let undeleted = stream.strip_prefix("$$").filter(|original| self.nodes[n].log.is_soft_deleted(original));
         let mut position = 0;
         for (event, revision) in events.iter().zip(next..) {
             position = self.write_record(n, stream, revision, event, 0);
@@ -299,8 +300,19 @@ impl World {
                 p.ids.insert(event.id, stream, revision);
             }
         }
+        if let (Some(original), Some(metadata)) = (undeleted, events.last()) {
+            self.undelete_with(n, original, metadata);
+        }
         let last = next + events.len() as u64 - 1;
         Verdict::Written(self.nodes[n].log.len(), WriteOutcome::Done { last_revision: Some(last), position })
+    }
+
+    /// A write of its metadata undeletes a soft-deleted stream. It then reads as empty, and keeps its revision.
+    fn undelete_with(&mut self, n: NodeIx, stream: &str, metadata: &ProposedEvent) {
+        let mut content: Map<String, Value> = serde_json::from_slice(&metadata.data).unwrap_or_default();
+        let next = self.nodes[n].log.last_revision(stream).map_or(0, |last| last + 1);
+        content.insert("$tb".to_owned(), next.into());
+        self.write_metadata(n, stream, Value::Object(content));
     }
 
     /// Checks the expected revision of a stream (`IndexWriter.CheckCommit`).

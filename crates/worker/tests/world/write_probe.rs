@@ -10,8 +10,8 @@ use esdb_rollout_core::update::probing::Probing;
 use esdb_rollout_core::update::state::{Body, End, Recorded, WRITE_GAP, fold};
 use esdb_rollout_core::update::task::Task;
 use esdb_rollout_rig::{Rig, lines, outline, quick_world};
-use esdb_rollout_sim::model::{Fault, WorldConfig};
-use esdb_rollout_worker::{PROBE_REPORTED, ProbeReport, probe_stream};
+use esdb_rollout_sim::model::{Fault, WorldConfig, Write};
+use esdb_rollout_worker::{PROBE_REPORTED, Probe, ProbeReport, probe_stream};
 use serde_json::json;
 use tokio::time::sleep;
 use uuid::Uuid;
@@ -119,4 +119,26 @@ async fn an_external_probe_parks_the_update_if_it_reports_a_gap_or_stops_reporti
     let (history, state) = rig.ended(LIMIT).await;
     assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
     worker.abort();
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_probe_writes_again_after_its_stream_was_deleted_or_has_expired() {
+    let rig = Rig::new(quick_world(401));
+    let run = async |number| {
+        let probe = Probe::start(rig.log.clone(), rig.clock.clone(), "a", Uuid::from_u128(number));
+        sleep(Duration::from_secs(15)).await;
+        let seen = probe.seen();
+        assert!(seen.acknowledged > 50 && (seen.missing, seen.doubled) == (0, 0), "run {number}: {seen:?}");
+    };
+    run(1).await;
+    rig.delete("probeWrites-a", Write::Delete).await;
+    run(2).await;
+
+    let stream = "$$probeWrites-a".into();
+    let last = rig.log.read_last(&stream).await.unwrap().map(|event| event.revision);
+    let (id, data) = (Uuid::from_u128(9), json!({ "$maxAge": 60 }));
+    let metadata = NewEvent { id, event_type: "$metadata".into(), data, metadata: json!({}) };
+    rig.log.append(&stream, Expected::after(last), vec![metadata]).await.unwrap();
+    sleep(Duration::from_secs(61)).await;
+    run(3).await;
 }
