@@ -149,7 +149,7 @@
     }
     var interrupted = obj({
         names: def(function (v) { return texts(v) && Object.keys(v).every(function (key) { return one("awaited", "missing", "stopped")(v[key]); }); }),
-        unverified: opt(str)
+        unverified: opt(str), stuck: opt(bool)
     });
     var workloads = obj({ workloads: def(obj({ epoch: i32, leader: str, projections: interrupted, subscriptions: interrupted })) });
     var lowPriorityLeader = def(obj({ node: str, priority: i32, preferred: str, preferredPriority: i32, resignUrl: str }));

@@ -11,7 +11,7 @@ use tokio::time::timeout;
 
 use super::ClusterHandle;
 use super::perform::query_node;
-use crate::aggregate::{WorkloadKind, WorkloadList, WorkloadRead};
+use crate::aggregate::{WorkloadError, WorkloadKind, WorkloadList, WorkloadRead};
 use crate::backoff;
 use crate::domain::cluster::{MemberEntry, NodeState, ReplicaSubscription, View};
 use crate::domain::disk::Disk;
@@ -67,7 +67,7 @@ pub(super) enum PollResult {
     /// The status of the projections, which run only on the leader.
     Projections(ProcessId, BTreeMap<String, String>),
     /// The leader's active projections or subscription groups.
-    Workloads(WorkloadKind, WorkloadRead<Result<WorkloadList, String>>),
+    Workloads(WorkloadKind, WorkloadRead<Result<WorkloadList, WorkloadError>>),
     /// The uptime of a node's process at the given moment.
     Age(NodeName, ProcessId, Moment, Duration),
     /// The disk that holds the database of a node's process.
@@ -316,13 +316,23 @@ async fn watch_workloads(
             };
             let sent = clock.now();
             let found = match timeout(NODE_CALL_TIMEOUT, list).await {
-                Ok(found) => found.map_err(|error| excerpt(&error.to_string(), &[])),
-                Err(_) => Err(format!("no response from {address} within {} s", NODE_CALL_TIMEOUT.as_secs())),
+                Ok(Err(NodeError::TimedOut { .. })) | Err(_) => Err(WorkloadError {
+                    message: format!("no response from {address} within {} s", NODE_CALL_TIMEOUT.as_secs()),
+                    is_ignored: kind == WorkloadKind::Projections && still_leads(&*admin, address, *epoch).await,
+                }),
+                Ok(found) => found
+                    .map_err(|error| WorkloadError { message: excerpt(&error.to_string(), &[]), is_ignored: false }),
             };
             _ = out.send(PollResult::Workloads(kind, WorkloadRead { sent, epoch: *epoch, found })).await;
         }
         pause(leader.map_or(WORKLOADS_INTERVAL, |leader| leader.interval), &mut current_leader).await;
     }
+}
+
+/// Whether a node responds, and reports that it leads in this epoch. A follower ignores requests for projections too.
+async fn still_leads(admin: &dyn ClusterAdmin, node: &Address, epoch: i32) -> bool {
+    let Ok(Ok(view)) = timeout(NODE_CALL_TIMEOUT, admin.gossip(node)).await else { return false };
+    view.own().is_some_and(|own| own.state == NodeState::Leader && own.epoch == epoch)
 }
 
 /// The instances to poll.

@@ -68,7 +68,7 @@ pub use signals::{
 #[doc(hidden)]
 pub use workload_events::*;
 #[doc(hidden)]
-pub use workload_watch::{WorkloadList, WorkloadRead, WorkloadWatch};
+pub use workload_watch::{WorkloadError, WorkloadList, WorkloadRead, WorkloadWatch};
 
 use crate::domain::ids::UpdateId;
 #[doc(hidden)]

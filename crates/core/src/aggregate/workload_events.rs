@@ -27,6 +27,8 @@ stored! {
         names: BTreeMap<String, WorkloadState>,
         /// Why the list may be incomplete, or could not be checked.
         unverified?: String,
+        /// Whether the leader has ignored requests for its projections for 60 s. None of them runs then.
+        stuck?: bool,
     }
 
     /// What has not continued since the update's leader changes.

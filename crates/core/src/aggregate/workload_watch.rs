@@ -12,19 +12,22 @@ pub struct WorkloadList {
     /// The projections that run, or the groups that have a consumer.
     pub(super) active: BTreeSet<String>,
     pub(super) stopped: BTreeSet<String>,
+    /// Whether there are projections, and all of them run.
+    pub(super) all_run: bool,
 }
 
 impl WorkloadList {
     /// From the server's status of each projection.
     pub fn of_projections(status: &BTreeMap<String, String>) -> Self {
         let with = |is: fn(&str) -> bool| status.iter().filter(|(_, s)| is(s)).map(|(name, _)| name.clone()).collect();
-        Self { active: with(is_projection_running), stopped: with(is_projection_stopped) }
+        let all_run = !status.is_empty() && status.values().all(|status| is_projection_running(status));
+        Self { active: with(is_projection_running), stopped: with(is_projection_stopped), all_run }
     }
 
     /// From the number of connections of each group.
     pub fn of_subscriptions(connections: BTreeMap<String, u32>) -> Self {
         let active = connections.into_iter().filter(|(_, count)| *count > 0).map(|(name, _)| name).collect();
-        Self { active, stopped: BTreeSet::new() }
+        Self { active, ..Self::default() }
     }
 }
 
@@ -37,12 +40,22 @@ pub struct WorkloadRead<T> {
     pub found: T,
 }
 
+/// Why a leader has listed nothing.
+#[derive(Clone, Debug)]
+pub struct WorkloadError {
+    pub message: String,
+    /// Whether the request for projections timed out, although the node then reported that it leads.
+    pub is_ignored: bool,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct WorkloadReads {
     /// The last successful read.
     pub listed: Option<WorkloadRead<WorkloadList>>,
     /// The error of the last read, if it failed.
     pub error: Option<String>,
+    /// The first of the requests that the same leader has ignored since.
+    pub ignored: Option<WorkloadRead<()>>,
     /// The last epoch in which each workload of the update's record was active.
     pub active_in: BTreeMap<String, i32>,
 }
@@ -51,9 +64,18 @@ pub(super) struct WorkloadReads {
 pub struct WorkloadWatch([WorkloadReads; 2]);
 
 impl WorkloadWatch {
-    pub fn observe(&mut self, update: &Update, kind: WorkloadKind, read: WorkloadRead<Result<WorkloadList, String>>) {
+    pub fn observe(
+        &mut self,
+        update: &Update,
+        kind: WorkloadKind,
+        read: WorkloadRead<Result<WorkloadList, WorkloadError>>,
+    ) {
         let (reads, WorkloadRead { sent, epoch, found }) = (&mut self.0[kind as usize], read);
-        reads.error = found.as_ref().err().cloned();
+        reads.error = found.as_ref().err().map(|error| error.message.clone());
+        let first = reads.ignored.take().filter(|first| first.epoch == epoch);
+        if found.as_ref().is_err_and(|error| error.is_ignored) {
+            reads.ignored = first.or(Some(WorkloadRead { sent, epoch, found: () }));
+        }
         let Ok(found) = found else { return };
         let recorded = update.workloads().into_iter().flat_map(|workloads| workloads.of(kind).names.keys());
         reads.active_in.extend(recorded.filter(|name| found.active.contains(*name)).map(|name| (name.clone(), epoch)));

@@ -134,7 +134,12 @@ impl ClusterAdmin for SimPorts {
         if !self.world.with(|w| w.runs_projections()) {
             return Ok(BTreeMap::new());
         }
-        self.call_node(leader, "Statistics", |w, n| w.projections(n)).await
+        let listed = self.call_node(leader, "Statistics", |w, n| w.manages_projections(n).then(|| w.projections(n)));
+        if let Some(projections) = listed.await? {
+            return Ok(projections);
+        }
+        tokio::time::sleep(NODE_TIMEOUT).await;
+        Err(node_error(leader, &Unreachable::Silent))
     }
 
     async fn subscription_groups(&self, leader: &Address) -> Result<BTreeMap<String, u32>, NodeError> {

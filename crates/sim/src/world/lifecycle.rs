@@ -17,6 +17,7 @@ const DISCOVERY: Duration = Duration::from_secs(3);
 impl World {
     /// Creates a process in its initial state.
     pub(super) fn new_process(&mut self, n: NodeIx) -> Process {
+        self.workloads.stuck.remove(&n);
         let seeds = self.seeds.iter().filter(|key| **key != n).map(|key| (*key, Entry::seed(self.now)));
         let view: BTreeMap<NodeIx, Entry> = seeds.collect();
         Process {

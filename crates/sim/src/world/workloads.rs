@@ -27,6 +27,8 @@ pub(super) struct Workloads {
     stopping: BTreeSet<String>,
     /// Whether the next leader has no projections.
     are_projections_lost: bool,
+    /// The nodes whose projection subsystem is stuck until their next start.
+    pub stuck: BTreeSet<NodeIx>,
     /// Each group's consumer, and from when it is connected.
     groups: BTreeMap<String, (Consumer, Option<Duration>)>,
     are_groups_denied: bool,
@@ -47,14 +49,31 @@ impl World {
         self.workloads.are_projections_lost = true;
     }
 
+    /// Leaves a node's projections stuck until it restarts, as a resignation can. If it leads, none runs.
+    #[doc(hidden)]
+    pub fn stick_projections(&mut self, n: NodeIx) {
+        self.workloads.stuck.insert(n);
+    }
+
+    #[doc(hidden)]
+    pub fn has_stuck_projections(&self, n: NodeIx) -> bool {
+        self.workloads.stuck.contains(&n)
+    }
+
+    /// Whether a node responds to requests about projections. A follower never does, and neither does a stuck leader.
+    #[doc(hidden)]
+    pub fn manages_projections(&self, n: NodeIx) -> bool {
+        self.own_state(n) == NodeState::Leader && !self.has_stuck_projections(n)
+    }
+
     /// Whether there are any projections.
     pub fn runs_projections(&self) -> bool {
         !self.workloads.projections.is_empty()
     }
 
-    /// Returns the status of each continuous projection. The result is empty unless the node is the leader.
+    /// Returns the status of each continuous projection. The result is empty unless the node manages them.
     pub fn projections(&self, n: NodeIx) -> BTreeMap<String, String> {
-        let listed = self.workloads.projections.iter().filter(|_| self.own_state(n) == NodeState::Leader);
+        let listed = self.workloads.projections.iter().filter(|_| self.manages_projections(n));
         listed.map(|(name, runs)| (name.clone(), if *runs { "Running" } else { "Stopped" }.to_owned())).collect()
     }
 

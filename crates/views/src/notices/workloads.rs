@@ -40,7 +40,16 @@ pub(crate) fn warnings(history: &History, uses_tls: Option<bool>) -> Vec<Warning
     warnings.extend(leader.map(|leader| stopped_projections(&stopped, leader, uses_tls)));
     let restart = format!("esdb-rollout apply --cluster {} --strategy restart", quoted(request.cluster.as_str()));
     for kind in WorkloadKind::ALL {
+        let is_stuck = workloads.of(kind).stuck == Some(true);
         let (code, found, remedy) = match kind {
+            WorkloadKind::Projections if is_stuck => (
+                Code::PROJECTIONS_MISSING,
+                "projections have not run",
+                format!(
+                    "the leader ignores requests for them, which only its restart cures: `{restart}`. A \
+                     projection's maxAllowedWritesInFlight above 0 can cause this"
+                ),
+            ),
             WorkloadKind::Projections => (
                 Code::PROJECTIONS_MISSING,
                 "projections have not run",
@@ -53,8 +62,9 @@ pub(crate) fn warnings(history: &History, uses_tls: Option<bool>) -> Vec<Warning
             ),
         };
         let missing = in_state(workloads.of(kind), WorkloadState::Missing);
-        if !missing.is_empty() {
-            let message = format!("{found} since the leader changed: {}; {remedy}", listed(&missing));
+        if is_stuck || !missing.is_empty() {
+            let names = if missing.is_empty() { "all of them".to_owned() } else { listed(&missing) };
+            let message = format!("{found} since the leader changed: {names}; {remedy}");
             warnings.push(Warning::new(code, workloads.leader.clone(), message));
         }
     }
@@ -65,6 +75,9 @@ pub(crate) fn warnings(history: &History, uses_tls: Option<bool>) -> Vec<Warning
 pub(crate) fn notes(update: &Update) -> impl Iterator<Item = Notice> {
     WorkloadKind::ALL.into_iter().filter_map(|kind| {
         let open = update.workloads().filter(|_| update.state().end.is_some())?.of(kind);
+        if open.stuck == Some(true) {
+            return None;
+        }
         let awaited = in_state(open, WorkloadState::Awaited);
         let why = open.unverified.as_deref().or((!awaited.is_empty()).then_some("the update ended too soon"))?;
         let check = if awaited.is_empty() { "them".to_owned() } else { listed(&awaited) };

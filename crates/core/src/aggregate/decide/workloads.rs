@@ -51,11 +51,18 @@ impl Deciding<'_> {
         if is_over || !self.completes() {
             return None;
         }
-        let workloads = self.workloads(true)?;
-        let awaited = WorkloadKind::ALL
-            .into_iter()
-            .filter(|kind| !workloads.of(*kind).names.is_empty() && self.final_list(*kind, workloads.epoch).is_none());
-        let awaited: Vec<String> = awaited.map(|kind| count(workloads.of(kind).names.len(), kind.noun())).collect();
+        let mut awaited = Vec::new();
+        if let Some(workloads) = self.workloads(true) {
+            for kind in WorkloadKind::ALL {
+                let names = &workloads.of(kind).names;
+                if !names.is_empty() && !self.is_stuck(kind) && self.final_list(kind, workloads.epoch).is_none() {
+                    awaited.push(count(names.len(), kind.noun()));
+                }
+            }
+        }
+        if awaited.is_empty() && self.ignored_for(WorkloadKind::Projections).is_some_and(|time| time < RETURN_WITHIN) {
+            awaited.push("the projections".to_owned());
+        }
         (!awaited.is_empty()).then(|| {
             let (awaited, limit) = (awaited.join(" and "), RETURN_WITHIN.as_secs());
             let detail = format!("waiting up to {limit} s for {awaited} to continue on the new leader");
@@ -71,7 +78,10 @@ impl Deciding<'_> {
                 .in_hand
                 .as_ref()
                 .is_some_and(|c| (Step::LoweringPriority..=Step::Resigning).contains(&c.step));
-        let is_open = |recorded: &Workloads| WorkloadKind::ALL.iter().any(|kind| !recorded.of(*kind).names.is_empty());
+        let is_open = |recorded: &Workloads| {
+            recorded.projections.unverified.is_some()
+                || WorkloadKind::ALL.iter().any(|kind| !recorded.of(*kind).names.is_empty())
+        };
         let is_judged_soon = self.now <= self.workloads_due() || self.state.remaining().nth(1).is_none();
         !self.state.stands_still() && (resigns || self.update.workloads().is_some_and(is_open) && is_judged_soon)
     }
@@ -86,9 +96,33 @@ impl Deciding<'_> {
         (read.epoch > epoch && read.sent >= self.workloads_due()).then_some(&read.found)
     }
 
+    /// For how long a leader that followed this update's last resignation has ignored the requests for these workloads.
+    fn ignored_for(&self, kind: WorkloadKind) -> Option<Duration> {
+        let first = self.signals.workloads.of(kind).ignored.as_ref()?;
+        (first.epoch > self.update.workloads.resigned_epoch?).then(|| self.now.since(first.sent))
+    }
+
+    fn is_stuck(&self, kind: WorkloadKind) -> bool {
+        self.ignored_for(kind).is_some_and(|time| time >= RETURN_WITHIN)
+    }
+
+    /// The record of a resignation that interrupted nothing, which is stored only once the new leader is stuck.
+    fn empty_record(&self) -> Option<Workloads> {
+        if !self.is_stuck(WorkloadKind::Projections) {
+            return None;
+        }
+        Some(Workloads {
+            epoch: self.update.workloads.resigned_epoch?,
+            leader: self.leader()?.0.node.clone(),
+            projections: InterruptedWorkloads::default(),
+            subscriptions: InterruptedWorkloads::default(),
+        })
+    }
+
     /// The recorded workloads, updated with this process's reads.
     fn workloads(&self, is_final: bool) -> Option<Workloads> {
-        let (recorded, leader) = (self.update.workloads()?, self.leader());
+        let recorded = self.update.workloads().cloned().or_else(|| self.empty_record())?;
+        let leader = self.leader();
         let never_resigned = is_final && leader.is_some_and(|(_, own)| own.epoch == recorded.epoch);
         let [projections, subscriptions] = WorkloadKind::ALL.map(|kind| {
             let (reads, mut open) = (self.signals.workloads.of(kind), recorded.of(kind).clone());
@@ -97,7 +131,17 @@ impl Deciding<'_> {
                     || never_resigned && reads.listed.as_ref().is_some_and(|read| read.found.active.contains(name))
             };
             open.names.retain(|name, _| !has_returned(name));
-            if let Some(list) = self.final_list(kind, recorded.epoch) {
+            if let Some(read) = reads.listed.as_ref().filter(|read| read.epoch > recorded.epoch) {
+                open.stuck = None;
+                // It no longer matters what the old leader failed to list.
+                open.unverified.take_if(|_| read.found.all_run);
+            }
+            if self.is_stuck(kind) {
+                open.stuck = Some(true);
+                for state in open.names.values_mut() {
+                    *state = WorkloadState::Missing;
+                }
+            } else if let Some(list) = self.final_list(kind, recorded.epoch) {
                 for (name, state) in &mut open.names {
                     *state = if list.stopped.contains(name) { WorkloadState::Stopped } else { WorkloadState::Missing };
                 }

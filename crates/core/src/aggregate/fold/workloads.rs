@@ -10,6 +10,8 @@ pub(in crate::aggregate) struct RecordedWorkloads {
     latest: Option<Workloads>,
     /// When this process saw the last event of the last resignation.
     pub leader_changed: Moment,
+    /// The epoch of the last leader that was asked to resign.
+    pub resigned_epoch: Option<i32>,
 }
 
 impl RecordedWorkloads {
@@ -18,6 +20,11 @@ impl RecordedWorkloads {
             || matches!(folded.extension, Some(Extension::ElectionRequested(_) | Extension::ElectionEnded(_)))
         {
             self.leader_changed = folded.recorded.seen;
+        }
+        match (folded.event, folded.extension) {
+            (Some(Event::ResignationRequested(e)), _) => self.resigned_epoch = e.epoch,
+            (_, Some(Extension::ElectionRequested(e))) => self.resigned_epoch = Some(e.epoch),
+            _ => {}
         }
         if let Some(workloads) = workloads {
             self.latest = Some(workloads.clone());

@@ -20,6 +20,8 @@ const RETURN_WITHIN: Duration = Duration::from_secs(60);
 #[derive(Debug, Default)]
 pub(super) struct WorkloadTruth {
     active: BTreeMap<(&'static str, String), Vec<Range<Duration>>>,
+    /// Whether a node with stuck projections has led.
+    has_stuck_leader: bool,
     observed_at: Duration,
 }
 
@@ -35,6 +37,7 @@ impl WorkloadTruth {
                 None => periods.push(w.now()..w.now()),
             }
         }
+        self.has_stuck_leader |= w.leader().is_some_and(|n| w.has_stuck_projections(n));
         self.observed_at = w.now();
     }
 }
@@ -62,6 +65,9 @@ impl Checker {
                     problems.push(format!("{name} is called missing, but was never active, is back or still has time"));
                 }
             }
+        }
+        if record["projections"]["stuck"] == true && !self.workloads.has_stuck_leader {
+            problems.push("the projections are called stuck, but those of no leader were".to_owned());
         }
         let may_skip_the_wait = entry.kind != "UpdateCompleted" || history.iter().any(|e| e.kind == "UpdatePaused");
         for ((kind, name), periods) in self.workloads.active.iter().filter(|_| entry.is_end()) {

@@ -92,6 +92,29 @@ async fn the_leader_changes_of_a_canary_and_of_a_scavenge_are_checked() {
     }
 }
 
+/// A scavenge restarts no node, so stuck projections stay stuck.
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_new_leader_that_ignores_requests_for_projections_is_reported_whatever_the_old_one_listed() {
+    for (is_old_stuck, is_new_stuck, expected) in [
+        (false, true, &["completed", "projectionsMissing: by-day"][..]),
+        (true, true, &["completed", "projectionsMissing: all of them"]),
+        (true, false, &["completed"]),
+    ] {
+        let rig = cluster(Consumer::Absent);
+        let old = rig.world.until(|w| w.leader()).await;
+        for n in (0..3).filter(|n| if *n == old { is_old_stuck } else { is_new_stuck }) {
+            rig.world.with(|w| w.stick_projections(n));
+        }
+        let request = json!({ "cluster": "prod", "strategy": "Scavenge" });
+        append(&rig, rig.update.stream().as_str(), Expected::NoStream, "UpdateRequested", request).await;
+        let _worker = Shell::new(&rig).worker(&rig, 0, &[]);
+        rig.until("LeadershipTransferred", 1).await;
+        let changed = rig.clock.now();
+        assert_eq!(result(&rig).await, expected, "{is_old_stuck} {is_new_stuck}");
+        assert_eq!(rig.clock.now().since(changed) >= seconds(59), is_new_stuck);
+    }
+}
+
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_list_that_cannot_be_read_before_or_after_the_resignation_is_not_verified() {
     for from in ["UpdateRequested", "ResignationRequested"] {
