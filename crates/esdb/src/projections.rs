@@ -157,12 +157,10 @@ impl ProjectionsLeader {
         };
         let body: Value = serde_json::from_slice(&body)
             .map_err(|e| refused("GET the text of", name, &format!("invalid JSON: {e}")))?;
-        let (text, emit) =
-            (body.get("query").and_then(Value::as_str), body.get("emitEnabled").and_then(Value::as_bool));
-        match (text, emit) {
-            (Some(text), Some(emit)) => Ok(Some(ProjectionText { text: text.to_owned(), emit })),
-            _ => Err(refused("GET the text of", name, "the response lacks query or emitEnabled")),
-        }
+        let text =
+            body["query"].as_str().ok_or_else(|| refused("GET the text of", name, "the response lacks query"))?;
+        // The server omits this field if it is false.
+        Ok(Some(ProjectionText { text: text.to_owned(), emit: body["emitEnabled"] == true }))
     }
 
     /// Creates a continuous projection, which starts at once and may not emit.

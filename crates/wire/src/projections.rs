@@ -114,7 +114,10 @@ async fn query(State(node): State<Node>, Path(name): Path<String>) -> HttpRespon
     let Some((text, emit)) = catalog.query(&name) else {
         return (StatusCode::NOT_FOUND, "Not Found").into_response();
     };
-    let body = json!({ "name": name, "query": text, "emitEnabled": emit });
+    let mut body = json!({ "name": name, "query": text, "type": "Continuous" });
+    if emit {
+        body["emitEnabled"] = true.into();
+    }
     ([(CONTENT_TYPE, "application/json; charset=utf-8")], format!("{body:#}")).into_response()
 }
 
@@ -134,9 +137,9 @@ fn unexpected(node: &Node, name: &str, expected: &str, error: &CatalogError) -> 
 
 impl Node {
     /// Returns at once if this node is the leader, and never returns otherwise. Only the leader runs the projection
-    /// manager, so requests to other nodes hang.
+    /// manager, so requests to other nodes hang. So do those to a leader whose projections are stuck.
     async fn leads(&self) {
-        if self.world.with(|w| w.leader()) != Some(self.n) {
+        if !self.world.with(|w| w.leader() == Some(self.n) && w.manages_projections(self.n)) {
             std::future::pending::<()>().await;
         }
     }

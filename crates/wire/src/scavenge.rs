@@ -124,7 +124,12 @@ async fn auto_scavenge_status(State(node): State<Node>) -> Response {
     match node.world.with(|w| w.auto_scavenge(node.n)) {
         Some(status) => plugin_response(&node, StatusCode::OK, &json!(status)),
         None => {
-            let problem = json!({ "status": 503, "detail": "AutoScavenge is not enabled" });
+            let problem = json!({
+                "type": "https://tools.ietf.org/html/rfc9110#section-15.6.4",
+                "title": "Service Unavailable",
+                "status": 503,
+                "detail": "AutoScavenge is not enabled",
+            });
             plugin_response(&node, StatusCode::SERVICE_UNAVAILABLE, &problem)
         }
     }

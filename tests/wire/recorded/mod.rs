@@ -6,6 +6,7 @@
 mod batch;
 mod docs;
 mod http;
+mod parsed;
 mod services;
 mod streams;
 
