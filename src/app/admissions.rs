@@ -7,7 +7,7 @@ use crate::domain::ids::{ClusterName, Revision, UpdateId};
 use crate::ports::{Clock, EventLog};
 use crate::update::state::State;
 use crate::views::why::{Why, awaiting_predecessor, why_in};
-use crate::worker::{read_all, read_recent_admissions};
+use crate::worker::{is_deleted, read_all, read_recent_admissions};
 
 /// Reads a cluster's admission stream, which lists its past updates and the active one.
 pub async fn admissions(log: &dyn EventLog, cluster: &ClusterName) -> Result<Admissions, Failure> {
@@ -25,6 +25,19 @@ pub(crate) async fn recent_admissions(
 ) -> Result<Admissions, Failure> {
     let read = read_recent_admissions(log, cluster, updates).await.map(|events| Admissions::fold(&events));
     read.map_err(|e| Failure::from(e).during(format!("reading the updates of {cluster}")))
+}
+
+/// How many deleted updates are passed over in search of earlier ones.
+pub(crate) const DELETED_MAX: usize = 25;
+
+/// The cluster's last admitted update whose stream has not been deleted.
+pub(crate) async fn latest_kept(log: &dyn EventLog, cluster: &ClusterName) -> Result<Option<UpdateId>, Failure> {
+    for update in recent_admissions(log, cluster, DELETED_MAX + 1).await?.ever.into_iter().rev() {
+        if !is_deleted(log, update).await.map_err(|e| Failure::from(e).during(format!("reading update {update}")))? {
+            return Ok(Some(update));
+        }
+    }
+    Ok(None)
 }
 
 /// Reads a cluster's admissions while the event store has no leader, from the node with the longest copy.

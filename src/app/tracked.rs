@@ -12,7 +12,7 @@ use crate::update::event::PlannedMember;
 use crate::update::state::State;
 use crate::views::progress::Progress;
 use crate::views::trouble::{Account, Heard};
-use crate::worker::read_entries;
+use crate::worker::{is_deleted, read_entries};
 
 /// Maximum number of update streams that one caller reads at a time, because the event store has other clients.
 const CONCURRENT_READS: usize = 16;
@@ -33,10 +33,10 @@ impl Tracked {
     /// Reads an update that must exist.
     pub async fn read(log: &dyn EventLog, clock: &dyn Clock, update: UpdateId) -> Result<Self, Failure> {
         let tracked = Self::read_if_any(log, clock, update).await?;
-        if tracked.history.recorded().is_empty() { Err(no_such_update(update)) } else { Ok(tracked) }
+        if tracked.is_empty() { Err(no_such_update(update)) } else { Ok(tracked) }
     }
 
-    /// Reads an update whose stream may be empty.
+    /// Reads an update whose stream may be empty or deleted.
     pub async fn read_if_any(log: &dyn EventLog, clock: &dyn Clock, update: UpdateId) -> Result<Self, Failure> {
         let mut tracked = Self::empty(update);
         let read = tracked.catch_up(log, clock).await;
@@ -46,10 +46,19 @@ impl Tracked {
 
     /// Reads the events that have been appended since the last read, and returns their number.
     pub async fn catch_up(&mut self, log: &dyn EventLog, clock: &dyn Clock) -> Result<usize, ReadError> {
-        let entries = read_entries(log, self.update, self.history.next_revision(), clock.now()).await?;
+        let entries = match read_entries(log, self.update, self.history.next_revision(), clock.now()).await {
+            // A stream that was deleted permanently reads like one that was deleted softly.
+            Err(ReadError::Refused { .. }) if self.is_empty() && is_deleted(log, self.update).await? => Vec::new(),
+            entries => entries?,
+        };
         let count = entries.len();
         self.history.extend(entries);
         Ok(count)
+    }
+
+    /// Whether no event has been read. The stream of such an update was deleted, or never written.
+    pub fn is_empty(&self) -> bool {
+        self.history.recorded().is_empty()
     }
 
     pub fn state(&self) -> &State {

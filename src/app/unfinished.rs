@@ -81,7 +81,7 @@ pub(crate) async fn superseded_update(
 ) -> Result<Option<Tracked>, Failure> {
     let request = tracked.state().request.as_ref().filter(|_| tracked.state().holder.is_none());
     let Some(old) = request.and_then(|request| request.supersedes) else { return Ok(None) };
-    Ok(Some(Tracked::read(log, clock, old).await?).filter(|old| old.state().end.is_none()))
+    Ok(Some(Tracked::read_if_any(log, clock, old).await?).filter(|old| !old.is_empty() && old.state().end.is_none()))
 }
 
 /// The command that brings back the node of a cluster's unfinished update.

@@ -6,7 +6,7 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches};
 use uuid::Uuid;
 
-use crate::app::admissions::{admissions, recent_admissions};
+use crate::app::admissions::{admissions, latest_kept, recent_admissions};
 use crate::app::tracked::Tracked;
 use crate::app::waiting_requests::{recent_updates, unassigned_requests};
 #[cfg(any(test, all(feature = "esdb", feature = "ec2")))]
@@ -196,7 +196,12 @@ impl ShortId {
                     );
                 }
                 ids.retain(matches);
-                read_each(ids, log, clock).await
+                let mut found = Vec::new();
+                for update in ids {
+                    found.push(Tracked::read_if_any(log, clock, update).await?);
+                }
+                found.retain(|tracked| !tracked.is_empty());
+                Ok(found)
             }
             ShortId::TheOnly => {
                 for cluster in clusters {
@@ -254,7 +259,10 @@ pub(super) async fn default_update(
             |request: &&Tracked| request.is_for(cluster) && request.state().cancelled.is_some() == is_withdrawn;
         unassigned.iter().rfind(is_wanted).map(|request| request.update)
     };
-    Ok(admitted.active.or(request(false)).or(admitted.ever.last().copied()).or(request(true)))
+    match admitted.active.or(request(false)) {
+        None if !admitted.ever.is_empty() => Ok(latest_kept(log, cluster).await?.or(request(true))),
+        unfinished => Ok(unfinished.or(request(true))),
+    }
 }
 
 async fn read_each(

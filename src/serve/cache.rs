@@ -25,7 +25,7 @@ use crate::ports::{Clock, EventLog, ReadError};
 use crate::update::event::Reason;
 use crate::views::trouble::{Account, Heard};
 use crate::worker::{
-    AwsEvent, Freeze, Queue, events_of_aws, frozen, heir, read_all, read_entries, read_without_leader,
+    AwsEvent, Freeze, Queue, events_of_aws, frozen, heir, is_deleted, read_all, read_entries, read_without_leader,
 };
 
 /// Minimum interval between refreshes, regardless of the number of clients.
@@ -44,8 +44,10 @@ const QUEUE_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// Number of ended updates that are read before the running ones are refreshed again.
 const BATCH_SIZE: usize = 200;
 
-/// The verdict of an update whose stream the event store refuses to read.
+/// The verdict of a released update whose stream was deleted, or cannot be read.
 const UNREADABLE: &str = "unreadable";
+
+const DELETED: &str = "its stream was deleted";
 
 /// One entry in the list of updates.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -103,6 +105,18 @@ impl Summary {
             reasons: progress.reasons,
         }
     }
+
+    fn of_released(cluster: &ClusterName, tracked: &Tracked, clock: &dyn Clock) -> Self {
+        if tracked.is_empty() {
+            return Self::unreadable(cluster, tracked.update, DELETED.to_owned(), clock);
+        }
+        Self::of(cluster, tracked.account(&Heard::default(), clock))
+    }
+
+    fn unreadable(cluster: &ClusterName, update: UpdateId, why: String, clock: &dyn Clock) -> Self {
+        let empty = Self::of(cluster, Tracked::empty(update).account(&Heard::default(), clock));
+        Self { verdict: UNREADABLE, state: UNREADABLE, standing: UNREADABLE, why: Some(why), ..empty }
+    }
 }
 
 /// An update with its full history, and observations from other streams.
@@ -154,9 +168,12 @@ pub(super) struct ClusterUpdates {
 }
 
 impl ClusterUpdates {
-    /// Returns the active update, or else the latest.
+    /// Returns the active update, or else the latest that has a stream.
     pub fn active_or_latest(&self) -> Option<&LoadedUpdate> {
-        self.active.as_ref().or(self.order.last()).and_then(|id| self.loaded.get(id))
+        match self.active {
+            Some(active) => self.loaded.get(&active),
+            None => self.order.iter().rev().find_map(|id| self.loaded.get(id)),
+        }
     }
 
     /// Whether every update has been read.
@@ -368,6 +385,7 @@ impl ClusterReader {
             join4(read_all(&*context.log, &stream, next), self.catch_up(known, context), frozen, scheduled_events)
                 .await;
         self.admissions.read_on(&admitted?);
+        let latest = self.latest_kept(context).await?;
         read?;
         self.updates.frozen = frozen?;
         // A user who cannot read the AWS events can still see the updates.
@@ -383,18 +401,36 @@ impl ClusterReader {
         };
         self.updates.order = ever.iter().copied().chain(superseding).collect();
         self.updates.active = *active;
-        let kept: BTreeSet<UpdateId> = active.iter().chain(ever.last()).chain(&superseding).copied().collect();
+        let kept: BTreeSet<UpdateId> = active.iter().chain(&latest).chain(&superseding).copied().collect();
+        self.updates.ended.retain(|id, _| !kept.contains(id));
         let loaded = std::mem::take(&mut self.updates.loaded);
         let (loaded, evicted): (BTreeMap<_, _>, BTreeMap<_, _>) =
             loaded.into_iter().partition(|(id, _)| kept.contains(id));
         self.updates.loaded = loaded;
         for (id, loaded) in evicted.into_iter().filter(|(id, _)| ever.contains(id)) {
-            let summary = Summary::of(&self.name, loaded.tracked.account(&Heard::default(), &*context.clock));
+            let summary = Summary::of_released(&self.name, &loaded.tracked, &*context.clock);
             self.updates.ended.insert(id, Arc::new(summary));
         }
         let unread = |id: UpdateId| LoadedUpdate::of(Tracked::empty(id));
         let new = kept.into_iter().filter(|id| !self.updates.loaded.contains_key(id)).map(unread).collect();
         self.catch_up(new, context).await
+    }
+
+    /// The last admitted update that is active or has a stream. The deleted ones after it count as ended.
+    async fn latest_kept(&mut self, context: &ReadContext) -> Result<Option<UpdateId>, ReadError> {
+        let ClusterUpdates { loaded, ended, .. } = &mut self.updates;
+        for &id in self.admissions.ever.iter().rev() {
+            if ended.get(&id).is_some_and(|summary| summary.verdict == UNREADABLE) {
+                continue;
+            }
+            let has_ended = loaded.get(&id).is_some_and(|loaded| loaded.tracked.state().end.is_some());
+            if has_ended || self.admissions.active == Some(id) || !is_deleted(&*context.log, id).await? {
+                return Ok(Some(id));
+            }
+            loaded.remove(&id);
+            ended.insert(id, Arc::new(Summary::unreadable(&self.name, id, DELETED.to_owned(), &*context.clock)));
+        }
+        Ok(None)
     }
 
     /// Reads the running updates from individual nodes. `away` is how long the event store has had no leader.
@@ -435,19 +471,12 @@ impl ClusterReader {
         let ClusterUpdates { order, loaded, ended, ended_unreadable, .. } = &mut self.updates;
         let missing = order.iter().rev().filter(|id| !loaded.contains_key(id) && !ended.contains_key(id));
         let mut reads = read_many(&*context.log, &*context.clock, missing.copied().take(BATCH_SIZE).collect());
-        let summarize = |tracked: Tracked| Summary::of(&self.name, tracked.account(&Heard::default(), &*context.clock));
         *ended_unreadable = false;
         while let Some((id, read)) = reads.next().await {
             let summary = match read {
-                Ok(tracked) => summarize(tracked),
-                // The stream was deleted permanently, so it is not read again.
-                Err(ReadError::Refused { found, .. }) => Summary {
-                    verdict: UNREADABLE,
-                    state: UNREADABLE,
-                    standing: UNREADABLE,
-                    why: Some(found),
-                    ..summarize(Tracked::empty(id))
-                },
+                Ok(tracked) => Summary::of_released(&self.name, &tracked, &*context.clock),
+                // The refusal is permanent, so the stream is not read again.
+                Err(ReadError::Refused { found, .. }) => Summary::unreadable(&self.name, id, found, &*context.clock),
                 Err(error) => {
                     tracing::debug!(update = %id, %error, "cannot read an ended update");
                     *ended_unreadable = true;

@@ -163,15 +163,14 @@ fn an_update_runs_end_to_end_from_the_command_line() {
     let list = fixture.run_ok(&["list", "--output", "json"]);
     let ids: Vec<String> = list.lines().map(|l| json(l)["update"].as_str().expect("an id").to_owned()).collect();
     assert_eq!(ids, [third.as_str(), &second, &id], "newest first, without requests from before `init`");
-    // A deleted update is reported, and the others are still listed.
+    // An ended update that was deleted is left out.
     let leader = fixture.world().with(|w| w.leader()).expect("a leader");
     let stream = format!("clusterUpdate-{id}");
     let gone =
         fixture.runtime.block_on(fixture.world().write(leader, true, &stream, ExpectedRevision::Any, Write::Tombstone));
     assert!(matches!(gone, WriteOutcome::Done { .. }), "{gone:?}");
     let (code, stdout, stderr) = fixture.run(&["list"]);
-    assert_eq!((code, stdout.contains(&second)), (1, true), "{stdout}\n{stderr}");
-    assert!(stderr.contains(&format!("update {id} of prod: the event store rejected the read")), "{stderr}");
+    assert_eq!((code, stdout.contains(&second), stdout.contains(&id)), (0, true, false), "{stdout}\n{stderr}");
 
     let log = worker.log();
     assert!(!log.contains("tlsCAFile"), "a warning about a setting that was never set: {log}");

@@ -3,6 +3,7 @@
 //!
 //! Updates run in virtual time. Each test then resumes real time and sends requests over a socket.
 
+mod deleted_streams;
 mod operations;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -5,6 +5,7 @@ mod apply;
 mod architecture;
 mod as_typed;
 mod containers;
+mod deleted_streams;
 mod distance;
 mod docs_install;
 mod drift;

@@ -151,7 +151,11 @@ async fn changes_if_similar(
     operation: &Operation,
     log: &dyn EventLog,
 ) -> Result<Option<Vec<PastChange>>, ReadError> {
-    let first = log.read(&update.stream(), Revision(0), 1).await?;
+    let first = match log.read(&update.stream(), Revision(0), 1).await {
+        // Its stream was deleted.
+        Err(ReadError::Refused { .. }) => return Ok(None),
+        first => first?,
+    };
     let spec = first.first().and_then(|request| Entry::decode(request, Moment::default()).spec);
     if !spec.is_some_and(|spec| has_similar_duration(&spec.operation, operation)) {
         return Ok(None);

@@ -75,7 +75,7 @@ pub use resolve::{configured_hooks, resolve_spec};
 pub use scheduled_events::{AwsEvent, events_of_aws, look_for_events_of_aws};
 pub use shared_instances::{Neighbours, neighbours};
 #[doc(hidden)]
-pub use store::read_recent_admissions;
+pub use store::{is_deleted, read_recent_admissions};
 pub use store::{read_all, read_entries, read_history, read_update};
 pub use supersede::{heir, rollback_dropped};
 pub use survey::survey_members;

@@ -66,6 +66,15 @@ pub(crate) async fn recent_admissions(log: &dyn EventLog, cluster: &ClusterName)
     Ok(Admissions::fold(&read_recent_admissions(log, cluster, RECENT_UPDATES).await?))
 }
 
+/// Whether the stream of an admitted update has been deleted, softly or permanently.
+#[doc(hidden)]
+pub async fn is_deleted(log: &dyn EventLog, update: UpdateId) -> Result<bool, ReadError> {
+    match log.read_last(&update.stream()).await {
+        Err(ReadError::Refused { .. }) => Ok(true),
+        last => Ok(last?.is_none()),
+    }
+}
+
 /// Folds an update page by page with no size limit, so that a flood of commands in its stream cannot prevent a worker
 /// from bringing a node back.
 pub(super) async fn fold_update(log: &dyn EventLog, update: UpdateId, seen: Moment) -> Result<State, ReadError> {

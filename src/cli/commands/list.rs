@@ -6,7 +6,7 @@ use std::io::IsTerminal;
 use clap::Args;
 use futures::StreamExt;
 
-use crate::app::admissions::supersede_wait;
+use crate::app::admissions::{DELETED_MAX, supersede_wait};
 use crate::app::queue::queue_waits;
 use crate::app::tracked::{Tracked, concurrently, read_many, skip_unreadable};
 use crate::app::waiting_requests::{rejected_requests, unassigned_requests};
@@ -148,7 +148,7 @@ struct UpdateList {
 
 impl UpdateList {
     /// Adds a cluster's updates, newest first: unassigned requests, then the request that supersedes the active update,
-    /// then the admitted updates.
+    /// then the admitted updates. One that was released and then deleted is left out.
     async fn add(
         &mut self,
         cluster: &ClusterName,
@@ -158,8 +158,8 @@ impl UpdateList {
         clock: &dyn Clock,
     ) -> Result<(), Failure> {
         let Admissions { active, ever, .. } =
-            match read_recent_admissions(log, cluster, limit).await.map(|events| Admissions::fold(&events)) {
-                Ok(admissions) => admissions,
+            match read_recent_admissions(log, cluster, limit.saturating_add(DELETED_MAX)).await {
+                Ok(events) => Admissions::fold(&events),
                 Err(error) => return self.skip(error, format!("the updates of {cluster}")),
             };
         let superseding = match active {
@@ -172,13 +172,27 @@ impl UpdateList {
             |f: &&Tracked| f.is_for(cluster) && superseding != Some(f.update) && !ever.contains(&f.update);
         self.updates.extend(unassigned.iter().rev().filter(is_unassigned).take(limit).cloned());
         let admitted = ever.into_iter().rev().filter(|update| superseding != Some(*update));
-        let mut reads = read_many(log, clock, superseding.into_iter().chain(admitted).take(limit).collect());
-        while let Some((update, read)) = reads.next().await {
-            match read {
-                Ok(tracked) => self.updates.push(tracked),
-                Err(error) => {
-                    let is_active = if active == Some(update) { " (active)" } else { "" };
-                    self.skip(error, format!("update {update} of {cluster}{is_active}"))?;
+        let mut candidates = Vec::from_iter(superseding.into_iter().chain(admitted)).into_iter();
+        let mut wanted = limit;
+        while wanted > 0 {
+            let mut reads = read_many(log, clock, candidates.by_ref().take(wanted).collect());
+            wanted = 0;
+            while let Some((update, read)) = reads.next().await {
+                match read {
+                    Ok(tracked) if !tracked.is_empty() => self.updates.push(tracked),
+                    Ok(_) if active != Some(update) => wanted += 1,
+                    Ok(_) => {
+                        self.is_incomplete = true;
+                        note(&format!(
+                            "update {update} blocks {cluster}, and its stream was deleted; confirm that all instances \
+                             are running, then append UpdateReleased with {{\"update\": \"{update}\"}} to {}",
+                            cluster.admission_stream()
+                        ));
+                    }
+                    Err(error) => {
+                        let is_active = if active == Some(update) { " (active)" } else { "" };
+                        self.skip(error, format!("update {update} of {cluster}{is_active}"))?;
+                    }
                 }
             }
         }

@@ -51,7 +51,11 @@ async fn recently_started_processes(
     let mut found = BTreeSet::new();
     let reads = read_each(recent_updates(&admissions), |update| read_history(log, update, Moment::default()));
     for (_, history) in reads.await {
-        found.extend(history?.update().started_processes());
+        match history {
+            // Its stream was deleted.
+            Err(ReadError::Refused { .. }) => {}
+            history => found.extend(history?.update().started_processes()),
+        }
     }
     Ok(found)
 }

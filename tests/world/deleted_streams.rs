@@ -1,0 +1,74 @@
+//! The commands after an operator has deleted the streams of ended updates.
+#![cfg(feature = "esdb")]
+
+use std::time::Duration;
+
+use esdb_rollout::cli::list::{self, ListArgs};
+use esdb_rollout::cli::status::{self, StatusArgs, StatusOutput};
+use esdb_rollout::cli::{Output, capture_output};
+use esdb_rollout::config::{Config, parse};
+use esdb_rollout::domain::ids::UpdateId;
+use esdb_rollout::exit::Exit;
+use esdb_rollout::sim::model::Write;
+use esdb_rollout::update::event::{CancelRequested, UpdateRequested};
+use esdb_rollout_rig::{Rig, outline, quick_world, request};
+use tokio::time::sleep;
+use uuid::Uuid;
+
+const LIMIT: Duration = Duration::from_secs(3600);
+
+fn config() -> Config {
+    parse("x.toml".as_ref(), "[clusters.prod]\nseeds = [\"10.0.1.1:2113\"]\n").unwrap()
+}
+
+fn another(rig: &Rig, number: u128) -> Rig {
+    Rig { update: UpdateId(Uuid::from_u128(number)), ..rig.share() }
+}
+
+fn resize(node: &str) -> UpdateRequested {
+    UpdateRequested { nodes: Some(vec![node.into()]), ..request("m6i.xlarge") }
+}
+
+/// The exit codes of `list` and of `status --exit-code`.
+async fn exits(rig: &Rig) -> [Result<Exit, String>; 2] {
+    capture_output();
+    let (log, clock) = (&*rig.log, &*rig.clock);
+    let listed = ListArgs { cluster: None, limit: 20, no_projections: false, output: Output::Table };
+    let shown = StatusArgs { id: None, cluster: None, output: StatusOutput::Table, exit_code: true };
+    [list::run(listed, &config(), log, None, clock).await, status::run(shown, &config(), log, clock).await]
+        .map(|exit| exit.map_err(|failure| failure.to_string()))
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_released_update_without_a_stream_hides_nothing_and_an_unreleased_one_is_reported() {
+    for how in [Write::Delete, Write::Tombstone] {
+        let first = Rig::new(quick_world(3));
+        first.world.with(|w| w.has_run_for(Duration::from_secs(24 * 3600)));
+        let (worker, _stop) = first.spawn(0);
+        let [deleted, third, active] = [2, 3, 4].map(|number| another(&first, number));
+        for (rig, node) in [(&deleted, "esdb-4"), (&first, "esdb-1")] {
+            rig.append(resize(node).into(), rig.update.0.as_u128()).await;
+            rig.ended(LIMIT).await;
+        }
+        deleted.delete(deleted.update.stream().as_str(), how.clone()).await;
+
+        // The deleted update does not hide that the first one restarted a voter.
+        third.append(resize("esdb-2").into(), 3).await;
+        third.until("InstanceStopRequested", 1).await;
+        let history = third.history().await;
+        let waited = history.last().unwrap().at.duration_since(history[0].at);
+        assert!(waited.as_secs() < 120, "{how:?}: {waited:?}\n{}", outline(&history));
+        third.append(CancelRequested::default().into(), 30).await;
+        third.ended(LIMIT).await;
+        sleep(Duration::from_secs(10)).await;
+        third.delete(third.update.stream().as_str(), how.clone()).await;
+        assert_eq!(exits(&first).await, [Ok(Exit::Completed), Ok(Exit::Completed)], "{how:?}");
+
+        active.append(resize("esdb-3").into(), 4).await;
+        active.until("WorkerAssigned", 1).await;
+        worker.abort();
+        active.delete(active.update.stream().as_str(), how.clone()).await;
+        let [listed, shown] = exits(&first).await;
+        assert!(listed == Ok(Exit::Other) && shown.is_err(), "{how:?}: {listed:?}, {shown:?}");
+    }
+}
