@@ -24,7 +24,7 @@ use tokio::time::Instant;
 /// Maximum concurrent connections.
 const MAX_CONNECTIONS: usize = 200;
 
-/// How many of them may stay open. An open page uses one or two.
+/// How many of them may stay open. An open page uses up to three, and an event stream one.
 const MAX_PERSISTENT: usize = 100;
 
 /// How long any other connection may take to send its request.

@@ -57,6 +57,9 @@ pub(super) struct UpdateView {
     does: BTreeMap<SteeringCommand, String>,
     /// Revision of the event that `approve` or `retry` would respond to.
     awaits: Option<Revision>,
+    /// Revision of the update's last event.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    last_revision: Option<Revision>,
     /// The gate of the pending approval, if there is one.
     awaited_gate: Option<Gate>,
     /// The gate that `retry` would skip.
@@ -106,6 +109,7 @@ impl UpdateView {
             commands,
             awaited_gate: state.awaited.as_ref().filter(|_| state.end.is_none()).map(|awaited| awaited.gate),
             retry_skips: skipped.as_ref().map(|skipped| skipped.skips),
+            last_revision: state.last_revision(),
             awaits: awaited(state).filter(|_| state.end.is_none()),
         }
     }

@@ -67,7 +67,10 @@ class Refused extends Error {
   }
 }
 
-async function ask(path, options = {}) {
+/** The limit for a read. Without one, a request whose packets are dropped would stop the page for minutes. */
+const READ_TIMEOUT_MS = 10000;
+
+async function ask(path, options = { signal: AbortSignal.timeout(READ_TIMEOUT_MS) }) {
   const token = sessionStorage.getItem('token');
   const headers = token ? { ...options.headers, authorization: `Bearer ${token}` } : options.headers;
   const answer = await fetch(path, { ...options, headers });
@@ -81,33 +84,6 @@ const post = what => ({ method: 'POST', headers: { 'content-type': 'application/
 const withoutAnsi = (_key, value) => typeof value === 'string' ? value.replace(/\x1b\[[0-9;:?]*[A-Za-z]/g, '') : value;
 const read = async path => JSON.parse(await (await ask(path)).text(), withoutAnsi);
 const pause = ms => new Promise(resolve => setTimeout(resolve, ms));
-
-/** Gives each event of an update to `take` as it comes, until the update has ended or `signal` says to stop. */
-async function follow(update, take, signal) {
-  let last;
-  while (!signal.aborted) {
-    try {
-      const headers = last === undefined ? {} : { 'last-event-id': last };
-      const answer = await ask(`api/updates/${update}/events`, { headers, signal });
-      if (answer.status === 204) return;
-      const reader = answer.body.pipeThrough(new TextDecoderStream()).getReader();
-      let text = '';
-      for (let part = await reader.read(); !part.done; part = await reader.read()) {
-        const events = (text + part.value).split('\n\n');
-        text = events.pop();
-        const facts = events.flatMap(event => event.split('\n').filter(line => line.startsWith('data:')).map(line => JSON.parse(line.slice(5))));
-        if (facts.length > 0) {
-          last = facts.at(-1).revision;
-          take(facts);
-        }
-      }
-    } catch (error) {
-      // The connection was lost: it is made anew, from the last event on. Whatever else is wrong is told where the clusters are read.
-      if (signal.aborted) return;
-    }
-    await pause(1500);
-  }
-}
 
 // Words -----------------------------------------------------------------------------------------------------------------------------------
 
@@ -470,20 +446,25 @@ $('ask-form').addEventListener('submit', async event => {
 
 /** Events that are shown before somebody asks for all of them. */
 const few = 10;
-let facts = { update: undefined, all: [], isWhole: false, stop: new AbortController() };
+let facts = { update: undefined, all: [], isWhole: false };
 
-function followFacts(update) {
-  if (facts.update === update) return;
-  facts.stop.abort();
-  facts = { update, all: [], isWhole: false, stop: new AbortController() };
-  showFacts([]);
-  if (update) {
-    follow(update, news => {
-      const isFirst = facts.all.length === 0;
-      facts.all.push(...news);
-      showFacts(isFirst ? [] : news);
-    }, facts.stop.signal);
+/**
+ * Reads an update's events if it has new ones. An event stream would keep one of the browser's six connections to the
+ * worker for each tab.
+ * @param {{ update: string, lastRevision?: number }} [update]
+ * @returns {Promise<void>}
+ */
+async function refreshFacts(update) {
+  if (facts.update !== update?.update) {
+    facts = { update: update?.update, all: [], isWhole: false };
+    showFacts([]);
   }
+  if (update?.lastRevision === undefined || facts.all.at(-1)?.revision >= update.lastRevision) return;
+  const all = await read(`api/updates/${update.update}/history`);
+  const known = facts.all.length;
+  if (facts.update !== update.update || all.length <= known) return;
+  facts.all = all;
+  showFacts(known === 0 ? [] : all.slice(known));
 }
 
 function showFacts(news) {
@@ -543,6 +524,35 @@ function chosen(clusters) {
   return { cluster: named ?? foremost, update: named && update };
 }
 
+/**
+ * The sentence that names the nodes which an update may have out of service, or nothing.
+ * @param {{ update?: { verdict: string, inHand?: string, notRunning: string[], operation?: { name: string } } }} [cluster]
+ * @returns {string}
+ */
+function mayBeDown(cluster) {
+  const update = cluster?.update;
+  if (!update || ended.includes(update.verdict)) return '';
+  const current = update.inHand && update.operation?.name !== 'scavenge' ? [update.inHand] : [];
+  const names = [...new Set([...current, ...update.notRunning])];
+  return names.length > 0 ? ` ${names.join(' and ')} may be down.` : '';
+}
+
+/**
+ * A past time, and how long ago it was.
+ * @param {number | string} at By the worker's clock.
+ * @returns {string}
+ */
+const since = at => `${clock(new Date(at).toISOString()).textContent} (${took((now() - new Date(at)) / 1000)})`;
+
+/** The cluster that was shown last, and whether the worker has stopped responding. */
+const connection = { cluster: undefined, isLost: false };
+
+function showLostConnection() {
+  if (!connection.isLost) return;
+  stale(`The worker has not responded since ${since(heard + ahead)}, so this page is out of date.${mayBeDown(connection.cluster)} Check your network, and that the worker is running.`);
+  document.title = `▲ ${connection.cluster?.name ?? 'esdb-rollout'}: the worker is not responding`;
+}
+
 function stale(text) {
   $('stale').hidden = !text;
   if ($('stale').textContent !== text) $('stale').textContent = text;
@@ -563,6 +573,7 @@ async function refreshList(cluster, update) {
 async function look() {
   const seen = await read('api/clusters');
   heard = Date.now();
+  connection.isLost = false;
   ahead = new Date(seen.at) - heard;
   $('sign-in').hidden = true;
   for (const node of seen.clusters.flatMap(cluster => cluster.nodes)) nodeNames.add(node.name);
@@ -570,13 +581,14 @@ async function look() {
   const isLoading = !seen.readAt && !seen.clusters.some(cluster => cluster.trouble || cluster.update);
   for (const cluster of seen.clusters) cluster.isLoading = isLoading;
   const { cluster, update: wanted } = chosen(seen.clusters);
+  connection.cluster = cluster;
   const foremost = cluster.update?.update;
   if (past.cluster !== cluster.name) past = { ...past, cluster: cluster.name, updates: [], isComplete: false, isLoading: true };
   if (wanted && wanted !== foremost && past.old?.update !== wanted) past.old = await read(`api/updates/${encodeURIComponent(wanted)}`);
   const isPast = Boolean(wanted) && wanted !== foremost;
   const update = isPast ? past.old : cluster.update;
   render(seen, cluster, update, isPast);
-  await Promise.all([showTimeline(update), refreshList(cluster, update)]);
+  await Promise.all([showTimeline(update), refreshList(cluster, update), refreshFacts(update)]);
 }
 
 /** The update's state, request and progress. A cluster without an update shows its headline instead. */
@@ -618,8 +630,9 @@ function render(seen, cluster, update, isPast) {
   // What was refused may be asked for again, whatever is under way.
   const offered = isPast && update.verdict !== 'rejected' ? [] : update?.commands ?? [];
   const readAgo = seen.readAt ? (now() - new Date(seen.readAt)) / 1000 : Infinity;
-  stale(cluster.trouble ? `${sentence(cluster.trouble)} The update status may be out of date.`
-    : readAgo > 8 && (seen.readAt || performance.now() > 8000) ? `Waiting for the event store to respond. The update status is ${Number.isFinite(readAgo) ? `${took(readAgo)} old` : 'not available yet'}.` : '');
+  const age = seen.readAt ? `The update status is from ${since(seen.readAt)}.${mayBeDown(cluster)}` : 'The update status may be missing or out of date.';
+  stale(cluster.trouble ? `${sentence(cluster.trouble)} ${age}`
+    : readAgo > 8 && (seen.readAt || performance.now() > 8000) ? `Waiting for the event store to respond. ${age}` : '');
   const others = seen.clusters.map(other => ({
     name: other.name,
     short: shortStatus(other),
@@ -640,7 +653,6 @@ function render(seen, cluster, update, isPast) {
   show('announced', cluster.awsEvents ?? [], events => events.flatMap(({ what, command }) => [el('p', {}, `${sentence(what)} To do so at a time of your choice:`), copyable(command)]));
   show('refused', [past.updates[0], update?.update], ([last, current]) => refusal([last], current));
   showNodes(cluster, update, isPast);
-  followFacts(update?.update);
   showPast(cluster, past.updates, update?.update);
   document.title = `${mark}${cluster.name}: ${isPast ? `${update.what}, ${update.state}` : shortStatus(cluster)}`;
 }
@@ -653,6 +665,7 @@ $('sign-in-form').addEventListener('submit', event => {
 });
 
 function wrong(error) {
+  if (error instanceof Refused) connection.isLost = false;
   if (error instanceof Refused && error.status === 401) {
     const isNew = $('sign-in').hidden;
     $('loading').hidden = true;
@@ -664,7 +677,8 @@ function wrong(error) {
   } else if (error instanceof Refused) {
     stale(error.message);
   } else if (Date.now() - heard > 4000) {
-    stale(`The worker has not responded for ${took((Date.now() - heard) / 1000)}, so this page is out of date. Check that the worker is running.`);
+    connection.isLost = true;
+    showLostConnection();
   }
 }
 
@@ -675,6 +689,7 @@ if (brought) {
   history.replaceState(null, '', location.pathname);
 }
 addEventListener('hashchange', () => look().then(() => scrollTo(0, 0)).catch(wrong));
+setInterval(showLostConnection, 1000);
 
 for (;;) {
   if ($('sign-in').hidden || sessionStorage.getItem('token')) await look().catch(wrong);
