@@ -1,6 +1,7 @@
 //! Runs the parsed subcommand with the adapters that it needs.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -303,10 +304,12 @@ async fn run_apply(
     foreground.credentials_expiry = Box::new(move |name| credentials_expiry(fleets.get(&name).cloned()).boxed());
     let notifying = Arc::new(Mutex::new(None));
     let current = notifying.clone();
+    let is_exit_unattended = Arc::new(AtomicBool::new(false));
+    let successor = Successor::None { is_exit_unattended: is_exit_unattended.clone() };
     foreground.on_worker_start = Box::new(move |worker, cluster| {
         let notifier = Notifier { writer: worker.writer.clone(), clusters: vec![cluster.clone()], ..template.clone() };
         let ((end, ending), mut task) = (tokio::sync::watch::channel(false), tokio::task::JoinSet::new());
-        task.spawn(notifier.run_until(worker.clusters.clone(), ending, Successor::None));
+        task.spawn(notifier.run_until(worker.clusters.clone(), ending, successor.clone()));
         // This aborts the notifier of the previous worker.
         *current.lock().unwrap_or_else(PoisonError::into_inner) = Some((end, task));
         worker_starts.notify_one();
@@ -314,6 +317,7 @@ async fn run_apply(
     let ended = Box::pin(apply::run(args, config, &foreground)).await;
     let notifying = notifying.lock().unwrap_or_else(PoisonError::into_inner).take();
     if let Some((end, mut notifying)) = notifying {
+        is_exit_unattended.store(interrupts.borrow().is_unattended(), Ordering::Relaxed);
         end.send_replace(true);
         apply::await_notifications(notifying.join_next(), &interrupts).await;
     }

@@ -406,7 +406,13 @@ fn wording(due: Due, snapshot: &Snapshot, checkpoint: &Checkpoint, at: jiff::Tim
                 Some(problem) => {
                     Some(format!("The update still needs attention: {}: {}", problem.code, problem.message))
                 }
-                None => snapshot.steps.is_empty().then(|| "No further action is required.".to_owned()),
+                None if !snapshot.steps.is_empty() => None,
+                // Only a pause by `apply` has no step while the node is out of service.
+                None if snapshot.pause.is_some() => Some(format!(
+                    "Next: `apply` is bringing its node back, and then pauses the update. To continue it: {}",
+                    steps::apply_command(*update)
+                )),
+                None => Some("No further action is required.".to_owned()),
             };
             informational(
                 subject,

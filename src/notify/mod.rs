@@ -28,6 +28,7 @@ mod watcher;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -61,12 +62,21 @@ pub const HEARTBEAT: &str = "heartbeat";
 const RESTART_DELAY: Duration = Duration::from_secs(60);
 
 /// Whether another notifier continues after this one has stopped.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub(crate) enum Successor {
     Expected,
     /// An alert is then sent at the end without its usual delay, and retried until the caller stops waiting.
     #[cfg_attr(not(all(feature = "esdb", feature = "ec2")), allow(dead_code, reason = "only `apply` has none"))]
-    None,
+    None {
+        /// Set before the end if nobody may read the command's last output. An unfinished update is then a problem.
+        is_exit_unattended: Arc<AtomicBool>,
+    },
+}
+
+impl Successor {
+    fn is_exit_unattended(&self) -> bool {
+        matches!(self, Self::None { is_exit_unattended } if is_exit_unattended.load(Ordering::Relaxed))
+    }
 }
 
 /// A notification channel: a receiver and its filters.
@@ -149,9 +159,10 @@ impl Notifier {
         for position in 0..self.clusters.len() {
             let (notifier, ending, changes) = (self.clone(), ending.clone(), changes.clone());
             let handle = handles.get(&self.clusters[position]).cloned();
+            let successor = successor.clone();
             tasks.spawn(async move {
                 while let Err(panic) =
-                    notifier.run_cluster(position, handle.clone(), &changes, (ending.clone(), successor)).await
+                    notifier.run_cluster(position, handle.clone(), &changes, (ending.clone(), successor.clone())).await
                 {
                     let cluster = &notifier.clusters[position];
                     tracing::error!(%cluster, error = %panic, "the notification task panicked; restarting it");
@@ -228,7 +239,7 @@ impl Notifier {
                 clock,
                 store,
                 view: seen.clone(),
-                successor,
+                successor: successor.clone(),
             };
             tasks.spawn(sender.run());
         }
@@ -240,6 +251,7 @@ impl Notifier {
             position: (position, self.clusters.len()),
             changes: changes.subscribe(),
             ending,
+            successor,
         };
         let publisher = Publisher::new(cluster.clone(), self.clock.clone(), view);
         tasks.spawn(async move {

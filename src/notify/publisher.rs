@@ -52,6 +52,8 @@ pub(super) struct ReadUpdate {
     pub heard: Heard,
     /// Whether another worker may have continued the update since it was read.
     pub may_be_stale: bool,
+    /// Whether this process has run the update, and exits without anybody having asked for that at a keyboard.
+    pub is_abandoned: bool,
 }
 
 impl ReadUpdate {
@@ -131,13 +133,14 @@ impl Publisher {
 
     fn snapshot(&self) -> Option<Snapshot> {
         let Latest { read, poll } = &*self.latest();
-        let ReadUpdate { update, history, heard, may_be_stale } = &**read.as_ref()?;
+        let ReadUpdate { update, history, heard, may_be_stale, is_abandoned } = &**read.as_ref()?;
         let poll = poll.as_ref().filter(|_| history.state().end.is_none());
         // A node that another worker has stopped since would look like an outage, but only a leader lets it continue.
         let has_leader = |poll: &&ClusterPoll| poll.nodes.iter().any(|node| node.state == Some(NodeState::Leader));
         let poll = poll.filter(|poll| !(*may_be_stale && has_leader(poll)));
         let heard = heard.clone().with_poll(history.state(), poll);
-        Some(Snapshot::of(*update, &self.cluster, history, &heard, self.clock.wall()))
+        let snapshot = Snapshot::of(*update, &self.cluster, history, &heard, self.clock.wall());
+        Some(if *is_abandoned { snapshot.abandoned() } else { snapshot })
     }
 
     fn publish(&self, change: impl FnOnce(&mut ClusterView)) {

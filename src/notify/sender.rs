@@ -116,7 +116,7 @@ impl ChannelSender {
         loop {
             let view = self.view.borrow_and_update().clone();
             let is_last = self.view.has_changed().is_err();
-            let is_last_chance = is_last && self.successor == Successor::None;
+            let is_last_chance = is_last && matches!(self.successor, Successor::None { .. });
             let seen = self.next_update(&view, &mut past).await;
             // After a takeover, reload the checkpoint, which the previous lease holder may have advanced.
             let current_holder = seen.as_ref().and_then(|seen| seen.snapshot.holder.clone());

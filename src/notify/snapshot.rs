@@ -4,7 +4,8 @@ use serde::Serialize;
 
 use crate::aggregate::{History, Operation};
 use crate::domain::ids::{ClusterName, Incarnation, InstanceId, NodeName, Revision, UpdateId, WorkerName};
-use crate::update::event::{AssignedBecause, Event, NodeResult};
+use crate::domain::reason;
+use crate::update::event::{AssignedBecause, Event, NodeResult, UpdatePaused};
 use crate::update::state::{Body, Recorded};
 use crate::views::final_incident::Findings;
 use crate::views::notice::{Notice, Severity};
@@ -65,6 +66,8 @@ pub(super) struct Snapshot {
     pub steps: Vec<Step>,
     /// The one of [`Self::problems`] that the next alert is about.
     pub problem: Option<Notice>,
+    /// The pause that holds or is pending.
+    pub pause: Option<UpdatePaused>,
     pub took_over: Option<Takeover>,
     pub down: Vec<Down>,
     /// When the update ended.
@@ -111,6 +114,7 @@ impl Snapshot {
                 .map(|h| WorkerProcess { worker: h.worker.clone(), incarnation: h.incarnation }),
             begun: state.in_hand.is_some() || state.results.values().any(|of| of.result != NodeResult::Skipped),
             problem,
+            pause: state.expected_pause().filter(|_| state.cancelled.is_none()),
             took_over: took_over(history.recorded()),
             down,
             ended: state.end.as_ref().and(state.last_at),
@@ -121,6 +125,20 @@ impl Snapshot {
             notices: status.notices,
             steps: status.steps,
         }
+    }
+
+    /// Makes it a problem that the update waits for its next `apply`, unless another alert has the steps.
+    pub fn abandoned(mut self) -> Self {
+        if self.problem.is_none()
+            && let Some(notice) = self.notices.iter_mut().find(|notice| notice.code == reason::NOT_WATCHED)
+        {
+            notice.severity = Severity::Alert;
+            if let Some(why) = self.pause.as_ref().and_then(|pause| pause.why.as_ref()) {
+                notice.message = format!("{}; the update was paused: {why}", notice.message);
+            }
+            self.problem = Some(notice.clone());
+        }
+        self
     }
 }
 
@@ -145,14 +163,16 @@ mod tests {
     use super::*;
     use crate::aggregate::Entry;
     use crate::domain::time::Moment;
+    use crate::notify::Message;
+    use crate::notify::checkpoint::{Checkpoint, Due};
     use crate::ports::StoredEvent;
+    use crate::views::hearing::Hearing;
     use crate::views::timeline::Line;
 
     const UPDATE: UpdateId = UpdateId(Uuid::from_u128(0xabc));
 
-    /// Cuts off a recorded update after its first event of type `last`, and returns the command that an alert would
-    /// suggest.
-    fn command_after(fixture: &str, last: &str) -> String {
+    /// Cuts off a recorded update after its first event of type `last`.
+    fn history_until(fixture: &str, last: &str) -> History {
         let now = jiff::Timestamp::UNIX_EPOCH;
         let mut history = History::default();
         for (revision, line) in (0..).zip(fixture.lines()) {
@@ -178,8 +198,27 @@ mod tests {
             }
         }
         assert_eq!(Line::of(history.recorded().last().unwrap()).type_name, last);
-        let snapshot = Snapshot::of(UPDATE, &"prod".into(), &history, &Heard::default(), now);
+        history
+    }
+
+    /// The command that an alert would suggest after that event.
+    fn command_after(fixture: &str, last: &str) -> String {
+        let history = history_until(fixture, last);
+        let snapshot = Snapshot::of(UPDATE, &"prod".into(), &history, &Heard::default(), jiff::Timestamp::UNIX_EPOCH);
         snapshot.notices[0].command.clone().unwrap_or_else(|| format!("esdb-rollout status {UPDATE}"))
+    }
+
+    #[test]
+    fn the_end_of_a_problem_names_the_next_step_while_apply_is_pausing() {
+        let completed = include_str!("../../tests/fixtures/projections/completed.jsonl");
+        let mut lines = Vec::from_iter(completed.lines().take_while(|line| !line.contains("\"InstanceStopped\"")));
+        lines.push(r#"{"type": "PauseRequested", "data": {"by": "apply"}, "metadata": {}}"#);
+        let (history, now) = (history_until(&lines.join("\n"), "PauseRequested"), jiff::Timestamp::UNIX_EPOCH);
+        let mut hearing = Hearing::of(history.state().holder.as_ref().unwrap(), Moment::default());
+        hearing.set_foreground(true, false);
+        let snapshot = Snapshot::of(UPDATE, &"prod".into(), &history, &hearing.heard(Moment::default()), now);
+        let text = Message::of(Due::GoesOn, &snapshot, &Checkpoint::default(), now).text;
+        assert!(text.contains(&format!("apply --update {UPDATE}")) && !text.contains("No further action"), "{text}");
     }
 
     #[test]

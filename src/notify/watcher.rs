@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tokio::sync::{broadcast, watch};
 
+use super::Successor;
 use super::change_feed::{Change, wait_for_change};
 use super::denial::DenialWatch;
 use super::publisher::{Publisher, ReadUpdate};
@@ -74,6 +75,7 @@ pub(super) struct Watcher {
     pub changes: broadcast::Receiver<Change>,
     /// Becomes true when the worker stops.
     pub ending: watch::Receiver<bool>,
+    pub successor: Successor,
 }
 
 impl Watcher {
@@ -185,10 +187,12 @@ impl Watcher {
                 None => self.listen(followed).await,
             },
         };
+        let is_abandoned = self.successor.is_exit_unattended() && self.holds(followed);
         ReadUpdate {
             update: followed.tracked.update,
             history: followed.tracked.history.clone(),
-            heard,
+            heard: if is_abandoned { heard.after_exit() } else { heard },
+            is_abandoned,
             may_be_stale: (!responded || followed.denials.is_denied()) && !self.holds(followed),
         }
     }

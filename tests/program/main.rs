@@ -35,3 +35,5 @@ mod store_lost;
 #[path = "../support/mod.rs"]
 mod support;
 mod tutorial;
+#[cfg(target_os = "linux")]
+mod unattended;

@@ -123,7 +123,8 @@ pub fn next_command(steps: &[Step]) -> Option<&str> {
     steps.iter().filter(|step| !step.is_alternative).find_map(|step| step.command.as_deref())
 }
 
-pub(crate) fn apply_command(update: UpdateId) -> String {
+#[doc(hidden)]
+pub fn apply_command(update: UpdateId) -> String {
     format!("esdb-rollout apply --update {update}")
 }
 

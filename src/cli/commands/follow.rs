@@ -13,7 +13,7 @@ use crate::app::tracked::Tracked;
 use crate::cli::commands::start::without_a_worker;
 pub use crate::cli::compat::entry_points::show;
 use crate::cli::failure::{Failure, ignore_broken_pipe};
-use crate::cli::output::display::UpdateDisplay;
+use crate::cli::output::display::{UpdateDisplay, silence_line};
 use crate::cli::queries::cluster_polls::ClusterPolls;
 use crate::cli::{Output, note, print};
 use crate::config::Config;
@@ -35,6 +35,9 @@ use crate::worker::session::{Heartbeats, Options, Session, View};
 
 /// How long to wait for a worker to pick up the update before printing a warning.
 const NO_WORKER_WARNING_DELAY: Duration = Duration::from_secs(10);
+
+/// The interval at which the live display is redrawn while nothing new can be read.
+const REDRAW_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The options of [`follow`].
 #[derive(Clone, Copy, Debug)]
@@ -129,32 +132,66 @@ pub(crate) struct Follower {
     queue: Option<QueueMonitor>,
     monitor: HolderMonitor,
     problems: HolderProblems,
+    live: LiveStatus,
+}
+
+/// What the live display needs besides the update's events.
+#[derive(Default)]
+struct LiveStatus {
+    /// The latest observations.
+    heard: Heard,
     /// Whether this process is ready to run the update. A missing worker then needs no operator.
     is_standby: bool,
 }
 
+impl LiveStatus {
+    /// Draws the status as of now, and returns it.
+    fn draw(&mut self, display: UpdateDisplay, tracked: &Tracked, view: &View, clock: &dyn Clock) -> Account {
+        let silence = view.outage.as_ref().map(|(since, _)| clock.now().since(*since));
+        if let Some(silence) = silence {
+            self.heard.store_away = Some(silence.as_secs_f64().max(self.heard.store_away.unwrap_or_default()));
+        }
+        let mut account = tracked.account(&self.heard, clock);
+        account.progress.waiting.take_if(|why| self.is_standby && why.code == NO_WORKER);
+        display.account(&account, silence.map(|silence| silence_line(tracked, silence, clock.wall())), clock.wall());
+        account
+    }
+
+    /// Awaits `work`, and keeps the display's clocks running meanwhile.
+    async fn redrawing<T>(
+        &mut self,
+        (display, tracked): (UpdateDisplay, &Tracked),
+        view: &watch::Receiver<View>,
+        clock: &dyn Clock,
+        work: impl Future<Output = T>,
+    ) -> T {
+        if !matches!(display, UpdateDisplay::Live) {
+            return work.await;
+        }
+        let mut work = std::pin::pin!(work);
+        loop {
+            if let Ok(result) = tokio::time::timeout(REDRAW_INTERVAL, &mut work).await {
+                return result;
+            }
+            if !tracked.is_empty() {
+                let view = view.borrow().clone();
+                self.draw(display, tracked, &view, clock);
+            }
+        }
+    }
+}
+
 impl Follower {
     pub fn new(how: Follow, tracked: Tracked) -> Self {
-        let (supersede, monitor, problems) = Default::default();
+        let (supersede, monitor, problems, live) = Default::default();
         let (output, display) = (how.output, UpdateDisplay::new(how.output, how.events_are_data));
-        Self {
-            tracked,
-            display,
-            output,
-            shown: 0,
-            has_outage: false,
-            supersede,
-            queue: None,
-            monitor,
-            problems,
-            is_standby: false,
-        }
+        Self { tracked, display, output, shown: 0, has_outage: false, supersede, queue: None, monitor, problems, live }
     }
 
     /// A follower for `apply`, which shows only the events that come after `tracked`.
     pub fn standby(how: Follow, tracked: Tracked) -> Self {
         let mut follower = Self::new(how, tracked);
-        (follower.shown, follower.is_standby) = (follower.tracked.history.recorded().len(), true);
+        (follower.shown, follower.live.is_standby) = (follower.tracked.history.recorded().len(), true);
         follower
     }
 
@@ -165,14 +202,15 @@ impl Follower {
         log: &dyn EventLog,
         clock: &dyn Clock,
     ) -> Failure {
-        let mut no_worker = NoWorkerWarning { since: clock.now(), reported: self.is_standby };
+        let mut no_worker = NoWorkerWarning { since: clock.now(), reported: self.live.is_standby };
         view.mark_unchanged();
-        while view.changed().await.is_ok() {
+        let newest = view.clone();
+        while self.live.redrawing((self.display, &self.tracked), &newest, clock, view.changed()).await.is_ok() {
             let latest = view.borrow_and_update().clone();
             if let Err(failure) = self.show_events(&latest) {
                 return failure;
             }
-            self.show_state(&latest, log, clock).await;
+            self.show_state(&latest, &newest, log, clock).await;
             let Self { tracked, supersede, queue, .. } = &*self;
             let has_worker = tracked.state().holder.is_some() || supersede.waits() || supersede.is_unknown;
             let is_queued = queue.as_ref().is_some_and(|queue| queue.why.is_some());
@@ -201,25 +239,40 @@ impl Follower {
         Ok(())
     }
 
-    async fn show_state(&mut self, view: &View, log: &dyn EventLog, clock: &dyn Clock) {
+    async fn show_state(&mut self, view: &View, newest: &watch::Receiver<View>, log: &dyn EventLog, clock: &dyn Clock) {
         match (std::mem::replace(&mut self.has_outage, view.outage.is_some()), &view.outage) {
             (false, Some((_, error))) => note(&format!("{error}; retrying")),
-            (true, None) => note("the event store is available again"),
+            (true, None) => {
+                self.live.heard = Heard::default();
+                note("the event store is available again");
+            }
             _ => {}
         }
-        if let Some((since, _)) = view.outage {
+        let Self { tracked, display, supersede, queue, monitor, live, .. } = self;
+        let observing = async {
+            let Some((since, error)) = &view.outage else {
+                return observe(tracked, supersede, queue, monitor, log, clock).await;
+            };
+            let lasted = clock.now().since(*since);
+            if let ReadError::Denied { .. } = error {
+                return Heard::with_denial(lasted, error.to_string());
+            }
             // Without a leader, the nodes that still respond can report which nodes are down.
-            let read = read_without_leader(log, clock, self.tracked.update, clock.now().since(since)).await;
-            return read.iter().for_each(|(_, observed)| self.show_status(observed, clock));
+            let read = read_without_leader(log, clock, tracked.update, lasted).await;
+            read.map(|(_, observed)| observed).unwrap_or_default()
+        };
+        live.heard = live.redrawing((*display, tracked), newest, clock, Box::pin(observing)).await;
+        if live.is_standby {
+            live.heard.silent = None;
         }
-        let mut observed = self.observe(log, clock).await;
-        if self.is_standby {
-            observed.silent = None;
-        }
-        if let Some(why) = observed.held_back.as_ref().filter(|_| self.supersede.should_report()) {
+        if let Some(why) = live.heard.held_back.as_ref().filter(|_| supersede.should_report()) {
             note(&plain(&why.line()));
         }
-        self.show_status(&observed, clock);
+        let newest = newest.borrow().clone();
+        let account = live.draw(*display, tracked, &newest, clock);
+        if let Some(message) = self.problems.status_change(&account, tracked.state().holder.as_ref(), clock.wall()) {
+            note(&message);
+        }
     }
 
     /// Removes the live display, and prints and returns the final status. With a `poll`, it starts with the cluster.
@@ -232,38 +285,38 @@ impl Follower {
     ) -> Result<Account, Failure> {
         self.display.close();
         // The exit does not wait for an event store that is unavailable.
-        let observed = if self.has_outage { Heard::default() } else { self.observe(log, clock).await };
+        let observed = match self.has_outage {
+            true => Heard::default(),
+            false => observe(&self.tracked, &mut self.supersede, &mut self.queue, &mut self.monitor, log, clock).await,
+        };
         let observed = if is_left_unattended { observed.after_exit() } else { observed };
         let account = self.tracked.account_with(&observed, poll, clock);
         ignore_broken_pipe(show_account(&account, self.output))?;
         Ok(account)
     }
+}
 
-    /// Collects what the update's own stream does not show.
-    async fn observe(&mut self, log: &dyn EventLog, clock: &dyn Clock) -> Heard {
-        let mut held_back = self.supersede.held_back(log, clock, &self.tracked).await;
-        if let Some(queue) = &mut self.queue {
-            if let Some(why) = queue.poll(log, clock, &self.tracked).await
-                && why.code != NOT_BEGUN
-            {
-                note(&plain(&why.line()));
-            }
-            held_back = queue.why.clone().or(held_back);
-        }
-        let mut observed = self.monitor.poll(log, clock, self.tracked.state(), HEARTBEAT_EVERY).await;
-        observed.held_back = held_back;
-        observed
-    }
-
-    fn show_status(&mut self, observed: &Heard, clock: &dyn Clock) {
-        let mut account = self.tracked.account(observed, clock);
-        account.progress.waiting.take_if(|why| self.is_standby && why.code == NO_WORKER);
-        if let Some(message) = self.problems.status_change(&account, self.tracked.state().holder.as_ref(), clock.wall())
+/// Collects what the update's own stream does not show.
+async fn observe(
+    tracked: &Tracked,
+    supersede: &mut SupersedeWait,
+    queue: &mut Option<QueueMonitor>,
+    monitor: &mut HolderMonitor,
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+) -> Heard {
+    let mut held_back = supersede.held_back(log, clock, tracked).await;
+    if let Some(queue) = queue {
+        if let Some(why) = queue.poll(log, clock, tracked).await
+            && why.code != NOT_BEGUN
         {
-            note(&message);
+            note(&plain(&why.line()));
         }
-        self.display.account(&account, clock.wall());
+        held_back = queue.why.clone().or(held_back);
     }
+    let mut observed = monitor.poll(log, clock, tracked.state(), HEARTBEAT_EVERY).await;
+    observed.held_back = held_back;
+    observed
 }
 
 impl Drop for Follower {

@@ -1,6 +1,7 @@
 //! Shows an update's progress: live on a terminal, or else as one line per event.
 
 use std::io::IsTerminal;
+use std::time::Duration;
 
 use indicatif::ProgressDrawTarget;
 
@@ -12,11 +13,11 @@ use crate::domain::reason;
 use crate::update::event::NodeResult;
 use crate::update::state::State;
 use crate::views::notice::{Notice, Severity};
-use crate::views::plain;
 use crate::views::timeline::Line;
 use crate::views::trouble::Account;
 use crate::views::update_notices::OUTAGE;
 use crate::views::why::held_by_a_person;
+use crate::views::{plain, short_seconds};
 
 #[derive(Clone, Copy)]
 pub(crate) enum UpdateDisplay {
@@ -44,9 +45,9 @@ impl UpdateDisplay {
         Ok(())
     }
 
-    pub fn account(self, account: &Account, now: jiff::Timestamp) {
+    pub fn account(self, account: &Account, silence: Option<String>, now: jiff::Timestamp) {
         if let Self::Live = self {
-            console::draw_live(terminal::fit(&live_text(account, now), &std::io::stderr()));
+            console::draw_live(terminal::fit(&live_text(account, silence, now), &std::io::stderr()));
         }
     }
 
@@ -58,8 +59,22 @@ impl UpdateDisplay {
     }
 }
 
-/// A headline, the current step or problem, the notices, and one line per node.
-fn live_text(account: &Account, now: jiff::Timestamp) -> String {
+/// Says since when the event store has been unreadable, and which node may be down.
+pub(crate) fn silence_line(tracked: &Tracked, silence: Duration, now: jiff::Timestamp) -> String {
+    let since = now.checked_sub(silence).unwrap_or(now).strftime("%H:%M:%S UTC");
+    let lasted = short_seconds(silence.as_secs_f64().floor());
+    let line = format!("the event store has been unreadable since {since} ({lasted}), so this status is out of date");
+    let update = tracked.history.update();
+    match update.current_node() {
+        Some(current) if !update.spec().operation.leaves_the_node_serving() => {
+            format!("{line}; {} may be down", current.node)
+        }
+        Some(_) | None => line,
+    }
+}
+
+/// A headline, any `silence`, the current step or problem, the notices, and one line per node.
+fn live_text(account: &Account, silence: Option<String>, now: jiff::Timestamp) -> String {
     let (Account { progress, status, .. }, problem) = (account, account.problem());
     let failure = progress.task_failure.iter().map(|failure| failure.message.clone());
     let step = match (problem, &progress.waiting) {
@@ -69,7 +84,7 @@ fn live_text(account: &Account, now: jiff::Timestamp) -> String {
     };
     let is_repeated = |notice: &&Notice| problem.is_some() && notice.severity == Severity::Alert;
     let notices = status.notices.iter().filter(is_news).filter(|n| !is_repeated(n)).map(|notice| notice.advice(now));
-    progress_text(account, failure.chain(step).chain(notices))
+    progress_text(account, silence.into_iter().chain(failure).chain(step).chain(notices))
 }
 
 /// What a user should see before approving: the notices, the nodes and the gate.

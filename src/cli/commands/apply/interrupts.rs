@@ -15,6 +15,8 @@ use crate::cli::note;
 const DUPLICATE_WINDOW: Duration = Duration::from_secs(1);
 
 pub(super) const CTRL_Z: &str = "Ctrl-Z";
+const TERMINATED: &str = "SIGTERM";
+const CLOSED_TERMINAL: &str = "a closed terminal";
 
 /// Whether the user has asked `apply` to stop, and how urgently.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -30,6 +32,12 @@ pub enum Interrupt {
 }
 
 impl Interrupt {
+    /// Whether the signal did not come from a keyboard, so that nobody may read the last output.
+    #[cfg(all(feature = "esdb", feature = "ec2"))]
+    pub(crate) fn is_unattended(self) -> bool {
+        matches!(self, Self::Pause(TERMINATED | CLOSED_TERMINAL))
+    }
+
     /// The name of the signal that has arrived, if any.
     pub(super) fn cause(self) -> Option<&'static str> {
         match self {
@@ -75,8 +83,8 @@ pub(crate) fn listen_with_suspension(
     tokio::spawn(async move {
         let cause = tokio::select! {
             _ = interrupt.recv() => "Ctrl-C",
-            _ = terminate.recv() => "SIGTERM",
-            _ = hangup.recv(), if heeds_hangup => "a closed terminal",
+            _ = terminate.recv() => TERMINATED,
+            _ = hangup.recv(), if heeds_hangup => CLOSED_TERMINAL,
             Some(()) = suspended.recv() => CTRL_Z,
         };
         sender.send_replace(Interrupt::Pause(cause));
