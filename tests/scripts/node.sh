@@ -13,6 +13,7 @@
 #   loaded/    each unit with its drop-ins, as of the last daemon-reload
 #   running/   "START LIFETIME STATE" for each started server
 #   listening  "IP PORT" of the server's replication socket
+#   initializes  for how many seconds a server stays in that state after its start
 #   enabled/   a file for each enabled unit
 set -eu
 : "${SANDBOX:?}" "${DPKG_ROOT:?}"
@@ -225,7 +226,10 @@ http_get() {
     for unit in eventstore kurrentdb; do
         properties
         [ $ActiveState = active ] || continue
-        case $url in */health/live) printf 204 ;; */info) echo "{ \"state\": \"$node_state\" }" ;; esac
+        live=204
+        [ ! -e "$SANDBOX/initializes" ] || [ $((now - started)) -ge "$(cat "$SANDBOX/initializes")" ] ||
+            live=503 node_state=initializing
+        case $url in */health/live) printf %s "$live" ;; */info) echo "{ \"state\": \"$node_state\" }" ;; esac
         return
     done
     exit 7

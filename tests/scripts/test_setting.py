@@ -125,6 +125,16 @@ class ChangeSetting(unittest.TestCase):
             self.assertEqual((result.succeeded, result.signalled), (False, True))
             self.assertEqual((node.config().read_text(), node.serving()), (CONFIG, "24.10.13"))
 
+    def test_initializing_server_is_awaited_until_the_timeout_and_never_reverted(self) -> None:
+        limits = {"HEALTH_TIMEOUT_SECONDS": "30", "HEALTHY_SECONDS": "1", "ESDB_ROLLOUT_TIMEOUT_SECONDS": "180"}
+        for seconds, succeeds in [(60, True), (1000, False)]:
+            node = Node.running()
+            write(node.sandbox / "initializes", f"{seconds}\n")
+            result = node.run("change-setting.sh", setting="ChunkSize", value="5", env=limits)
+            self.assertEqual((result.succeeded, result.signalled), (succeeds, True), result.output)
+            self.assertEqual((node.config().read_text(), len(node.opened())), (CONFIG + "ChunkSize: 5\n", 2))
+        self.assertRegex(result.last_line, r"still initializing.*cp -p \S+conf.before \S+conf && systemctl restart")
+
 
 class WholeConfiguration(unittest.TestCase):
     """The script must not report a change that the server would ignore."""
@@ -221,6 +231,9 @@ class WholeConfiguration(unittest.TestCase):
         node = self.serving_with("IntIp: 10.0.1.11\nExtIp: 0.0.0.0\nHttpPortAdvertiseAs: 443\n")
         for setting, value, cause in [
             ("memdb", "True", "MemDb"),
+            ("Db", "/data/other", "Db from /data/db to /data/other"),
+            ("db", "/data/DB", "Db from /data/db to /data/DB"),
+            ("Db", "", "Db from /data/db to its default"),
             ("EventStore:MemDb", "true", "without a section"),
             ("ReadOnlyReplica", "true", "ReadOnlyReplica from false to true"),
             ("CLUSTERSIZE", "5", "ClusterSize from 3 to 5"),

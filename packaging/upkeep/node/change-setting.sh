@@ -86,6 +86,13 @@ prepare() {
     remember change success
 }
 
+# Fails without a second restart, which would only repeat the initialization. The setting may well be sound.
+leave_initializing() {
+    local undo=''
+    cmp -s "$job/old.conf" "$config" || undo=" To undo the change: cp -p $config.before $config && systemctl restart $unit"
+    finish failed "$problem, and keeps running with $change. Wait for it, raise timeout_seconds, and retry.$undo"
+}
+
 apply() {
     if [ "$(phase)" = prepared ]; then
         require_supervision
@@ -96,9 +103,11 @@ apply() {
         set_phase changing
     fi
     if [ "$(phase)" = changing ]; then
-        if problem=$("$BASH" "$job/run" install_file "$job/new.conf" "$config" 2>&1) &&
+        if problem=$("$BASH" "$job/run" install_file "$job/new.conf" "$config" 2>&1 || exit 1) &&
             restart_and_check && check_replication; then
             finish succeeded "$success"
+        elif (($? == 2)); then
+            leave_initializing
         fi
         note_cause "${problem//$'\n'/ }"
         set_phase reverting

@@ -4,7 +4,7 @@
 # not read gossip, which may need a user.
 
 # The options that these checks read, as a pattern for a name in lower case.
-membership_options='memdb|clustersize|readonlyreplica|(node|ext|replication|int)ip|(replication|int|node|ext)hostadvertiseas'
+membership_options='db|memdb|clustersize|readonlyreplica|(node|ext|replication|int)ip|(replication|int|node|ext)hostadvertiseas'
 membership_options+='|advertisehosttoclientas'
 membership_options+='|(node|http|replication|replicationtcp|inttcp)port(advertiseas)?|advertise(node|http)porttoclientas'
 
@@ -29,6 +29,8 @@ membership() {
     all_sources=$in_unit$in_json$(<"$config")
     all_sources=${all_sources,,}
     element() { printf '[%q]=%q ' "$1" "$2"; }
+    # A path is case-sensitive.
+    read_option '' Db && element Db "${found_value:-its default}"
     read_option false MemDb && element MemDb "$option"
     read_option 1 ClusterSize && element ClusterSize "$option"
     read_option false ReadOnlyReplica && element ReadOnlyReplica "$option"
@@ -76,7 +78,7 @@ check_membership() {
 
     [[ ${after[MemDb]} == false || ${after[MemDb]} == "${before[MemDb]}" ]] ||
         fail 'nothing was changed, because with MemDb the node would lose its data at every restart'
-    for name in ClusterSize ReadOnlyReplica 'the HTTP port' 'the advertised HTTP port' 'the HTTP port for clients'; do
+    for name in Db ClusterSize ReadOnlyReplica 'the HTTP port' 'the advertised HTTP port' 'the HTTP port for clients'; do
         [ "${after[$name]}" = "${before[$name]}" ] ||
             fail "nothing was changed, because a rolling update cannot change $name from ${before[$name]} to\
  ${after[$name]}; change it by hand, or to rename an option, set its new name first"

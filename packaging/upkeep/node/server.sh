@@ -54,15 +54,16 @@ what_if() {
     return 1
 }
 
-# Succeeds if the node is serving. Otherwise prints why it is not.
+# Succeeds if the node is serving. Otherwise prints why it is not, and returns 2 if it is still opening its database.
 probe() {
     local url code info request=(curl --silent --insecure --noproxy '*' --max-time 5)
     # The advertised address may be unreachable from the node itself. No credentials are sent.
     for url in {https,http}://"$address" {https,http}://127.0.0.1:"${address##*:}"; do
         code=$("${request[@]}" --output /dev/null --write-out '%{http_code}' "$url/health/live") || continue
+        info=$("${request[@]}" "$url/info") || { echo '/info does not respond' && return 1; }
+        [[ ! ${info,,} =~ \"state\":\ *\"initializing\" ]] || { echo 'its state is initializing' && return 2; }
         [[ $code == 2* ]] || { echo "/health/live returns $code" && return 1; }
         # Without projections, a node reports that it is live before it has joined the cluster.
-        info=$("${request[@]}" "$url/info") || { echo '/info does not respond' && return 1; }
         [[ ${info,,} =~ \"state\":\ *\"([a-z]+)\" ]] || return 0
         case ${BASH_REMATCH[1]} in leader | follower | readonlyreplica) return 0 ;; esac
         echo "its state is ${BASH_REMATCH[1]}"
@@ -87,10 +88,13 @@ last_error() {
     ' | awk '{ last = $0 } END { print substr(last, 1, 300) }'
 }
 
-# Restarts the server, and succeeds once one process has served for `healthy_seconds`. Otherwise sets `problem`.
+# Restarts the server, and succeeds once one process has served for `healthy_seconds`. Otherwise sets `problem`, and
+# returns 2 if the server is still initializing. That can take hours, so it is awaited until shortly before the worker's
+# timeout, and does not count towards `health_timeout`.
 restart_and_check() {
-    local started now properties pid healthy_pid='' healthy_since=0
+    local started now properties pid status healthy_pid='' healthy_since=0 waiting_since
     started=$(date +%s)
+    waiting_since=$started
     # systemd may have reached the unit's start limit, and would then refuse the restart.
     systemctl reset-failed "$unit" 2>/dev/null || true
     if ! problem=$(systemctl restart "$unit" 2>&1); then
@@ -107,14 +111,22 @@ restart_and_check() {
             return 1
         fi
         [[ $properties =~ MainPID=([0-9]+) ]] && pid=${BASH_REMATCH[1]} || pid=0
-        if ! problem=$(probe) || ((pid == 0)); then
+        problem=$(probe) && status=0 || status=$?
+        if ((status == 2)); then
+            waiting_since=$now
+            if ((now - started >= health_timeout && now >= stop_before - 60)); then
+                problem="the server is still initializing after $((now - started)) s"
+                return 2
+            fi
+        fi
+        if ((status != 0 || pid == 0)); then
             healthy_pid=''
         elif [ "$pid" != "$healthy_pid" ]; then
             healthy_pid=$pid healthy_since=$now
         elif ((now - healthy_since >= healthy_seconds)); then
             return 0
         fi
-        if [ -z "$healthy_pid" ] && ((now - started >= health_timeout)); then
+        if [ -z "$healthy_pid" ] && ((now - waiting_since >= health_timeout)); then
             problem="not healthy after $health_timeout s: ${problem:-the server is not running}"
             return 1
         fi
