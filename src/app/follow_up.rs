@@ -1,171 +1,170 @@
-//! Builds the request for a follow-up: a new update that retries or rolls back an earlier one.
+//! Resolves `rollback` and `retry` against the event store, and words their refusals.
 
-use std::collections::BTreeSet;
-
-use crate::aggregate::{Operation, Spec, Update};
+use crate::aggregate::Update;
+use crate::aggregate::follow_up::{
+    self, Candidates, FollowUp, Instruction, KeptNodes, Meaning, Recent, Refusal, Resolution, Verb,
+};
+use crate::app::append::append_command;
 use crate::app::failure::Failure;
-use crate::app::later_resizes::refuse_overwrite;
 use crate::app::request::Submission;
 use crate::app::tracked::Tracked;
-use crate::domain::ids::{InstanceType, NodeName, UpdateId};
+use crate::app::{Warn, recent_updates};
+use crate::domain::ids::{ClusterName, UpdateId};
+use crate::exit::Exit;
 use crate::ports::{Clock, EventLog};
-use crate::update::event::{NodeOutcome, NodeResult, ResumedNode, UpdateRequested};
-use crate::update::state::End;
-use crate::update::strategy::wanted_text;
+use crate::update::event::CancelRequested;
 use crate::views::operation::cannot_roll_back;
+use crate::views::why::when_it_ends;
 
-/// A request that retries or undoes an earlier update. It keeps that update's operation and options.
-pub(crate) struct FollowUp {
-    pub request: UpdateRequested,
-    pub spec: Spec,
+/// The meaning of an instruction, with the updates from which it follows.
+pub(crate) struct Resolved {
+    pub resolution: Resolution,
+    pub subject: Tracked,
+    /// Those of each cluster are ordered oldest first.
+    pub recent: Vec<Tracked>,
 }
 
-impl FollowUp {
-    /// Converts the request to the arguments that start an update. The earlier update's waivers do not carry over.
-    ///
-    /// # Errors
-    /// Refuses to overwrite a resize that came after `earlier`.
-    pub async fn into_parts(
-        self,
-        earlier: &Tracked,
+/// An instruction without an id could mean none of the recent updates, or these.
+pub(crate) struct Unresolved(pub Vec<Tracked>);
+
+impl Resolved {
+    /// Resolves an instruction that names `subject`.
+    pub async fn of_named(
+        instruction: &Instruction,
+        subject: Tracked,
         log: &dyn EventLog,
         clock: &dyn Clock,
-    ) -> Result<(Submission, Spec), Failure> {
-        refuse_overwrite(earlier, &self.request, log, clock).await?;
-        Ok((Submission { request: self.request, waivers: Vec::new() }, self.spec))
-    }
-}
-
-/// Builds the request that retries an ended update. The plan digest, start time and superseded update do not carry
-/// over.
-pub(crate) fn retry_request(
-    update: &Update,
-    of: UpdateId,
-    by: Option<String>,
-    why: Option<String>,
-) -> Result<FollowUp, Failure> {
-    let (state, spec) = (update.state(), update.spec());
-    let Some(request) = &state.request else {
-        return Err(Failure::refused(format!("cannot read the request of update {of}"))
-            .with_remedy("start a new update with `esdb-rollout start`"));
-    };
-    if let Some(mistake) = update.request_mistakes().into_iter().next() {
-        return Err(Failure::refused(format!("the request of update {of} is invalid: {}", mistake.found))
-            .with_remedy(mistake.remedy));
-    }
-    if matches!(state.end, Some(End::Completed(_))) {
-        return Err(Failure::refused(format!("update {of} has completed, so there is nothing to retry")));
-    }
-    let keeps_types = spec.operation != Operation::Resize;
-    let mut resumes = request.resumes.clone().unwrap_or_default();
-    // After a resize, a node's instance type shows that it is done. Other operations leave no visible trace, so the
-    // request lists the finished nodes.
-    let is_done = |outcome: &NodeOutcome| matches!(outcome.result, NodeResult::Updated | NodeResult::Skipped);
-    for (node, _) in state.results.iter().filter(|(_, outcome)| keeps_types && is_done(outcome)) {
-        match resumes.iter_mut().find(|resumed| resumed.node == *node) {
-            Some(resumed) => resumed.done = true,
-            None => resumes.push(ResumedNode {
-                node: node.clone(),
-                done: true,
-                original_priority: None,
-                spent_seconds: None,
-            }),
+        warn: Warn,
+    ) -> Result<Self, Failure> {
+        let clusters = Vec::from_iter(subject.cluster().cloned());
+        let alone =
+            Self::decide(instruction, vec![subject.clone()], clock).unwrap_or_else(|_| unreachable!("it is named"));
+        let is_final = match (instruction.verb, &alone.resolution.meaning) {
+            (Verb::Retry(_), meaning) => !matches!(meaning, Meaning::Submit(_)),
+            (Verb::Rollback { .. }, _) => !subject.history.update().spec().operation.is_reversible(),
+        };
+        if is_final {
+            return Ok(alone);
+        }
+        match (recent_updates::read(&clusters, Some(&subject), log, clock, warn).await, &alone.resolution.meaning) {
+            (Ok(recent), _) => Ok(Self::decide(instruction, recent, clock).unwrap_or(alone)),
+            (Err(failure), _) if failure.exit() == Exit::Unreachable => Err(failure),
+            (Err(failure), Meaning::Submit(new))
+                if subject.state().end.is_some() && new.spec.operation.is_reversible() =>
+            {
+                Err(Failure::refused(format!("cannot check whether this would overwrite a later resize: {failure}"))
+                    .with_remedy(format!("to do it on purpose: `{}`", new.spec.apply_command(&new.request))))
+            }
+            (Err(failure), _) => {
+                warn(&format!("cannot check whether another update does this already: {failure}"));
+                Ok(alone)
+            }
         }
     }
-    // A scavenge starts again with every node. An older worker would skip the listed ones.
-    if matches!(spec.operation, Operation::Scavenge(_)) {
-        resumes.clear();
+
+    /// Resolves a rollback that names no update, among the updates of `clusters`.
+    pub async fn among(
+        instruction: &Instruction,
+        clusters: &[ClusterName],
+        log: &dyn EventLog,
+        clock: &dyn Clock,
+        warn: Warn,
+    ) -> Result<Result<Self, Unresolved>, Failure> {
+        Ok(Self::decide(instruction, recent_updates::read(clusters, None, log, clock, warn).await?, clock))
     }
-    let request = UpdateRequested {
-        plan_digest: None,
-        not_before: None,
-        supersedes: None,
-        resumes: (!resumes.is_empty()).then_some(resumes),
-        // Older requests could list fallback types for operations that never use them.
-        fallback_types: request.fallback_types.clone().filter(|_| !keeps_types),
-        by,
-        why: Some(why.unwrap_or_else(|| format!("retry of {of}"))),
-        ..request.clone()
-    };
-    Ok(FollowUp { request, spec: spec.clone() })
+
+    fn decide(instruction: &Instruction, recent: Vec<Tracked>, clock: &dyn Clock) -> Result<Self, Unresolved> {
+        let find = |id: &UpdateId| recent.iter().find(|tracked| tracked.update == *id).cloned();
+        let updates = Vec::from_iter(recent.iter().map(Tracked::as_recent));
+        let resolution = follow_up::resolve(instruction, Recent(&updates), clock.wall())
+            .map_err(|Candidates(ids)| Unresolved(ids.iter().filter_map(find).collect()))?;
+        let subject = find(&resolution.subject).ok_or(Unresolved(Vec::new()))?;
+        Ok(Self { resolution, subject, recent })
+    }
+
+    /// One of the recent updates.
+    pub fn update(&self, id: UpdateId) -> &Tracked {
+        self.recent.iter().find(|tracked| tracked.update == id).unwrap_or(&self.subject)
+    }
+
+    #[cfg(all(feature = "esdb", feature = "ec2"))]
+    pub fn is_subject_rolled_back(&self) -> bool {
+        Recent(&Vec::from_iter(self.recent.iter().map(Tracked::as_recent))).is_rolled_back(self.subject.as_recent())
+    }
+
+    /// One sentence for each earlier attempt whose nodes a rollback of the subject does not restore.
+    pub fn kept_nodes(&self) -> Vec<String> {
+        let updates = Vec::from_iter(self.recent.iter().map(Tracked::as_recent));
+        let sentence = |KeptNodes { attempt, types }: KeptNodes| {
+            let nodes = Vec::from_iter(types.iter().map(|(node, kept)| format!("{node} keeps {kept}")));
+            format!(
+                "{}, from an earlier attempt. Afterwards, to roll that back{} as well: esdb-rollout rollback {attempt}",
+                nodes.join(", "),
+                self.update(attempt).state().rollback_target()
+            )
+        };
+        Recent(&updates).kept_nodes(self.subject.as_recent()).into_iter().map(sentence).collect()
+    }
+
+    /// The error for a refusal.
+    pub fn refuse(&self, refusal: &Refusal) -> Failure {
+        let Tracked { update: id, history } = &self.subject;
+        let state = history.state();
+        let check = |update: &UpdateId| format!("check its status: esdb-rollout status {update}");
+        let refused = |found: String| Failure::refused(format!("update {id} {found}"));
+        match refusal {
+            Refusal::UnreadableRequest => Failure::refused(format!("cannot read the request of update {id}"))
+                .with_remedy("start a new update with `esdb-rollout start`"),
+            Refusal::InvalidRequest(mistake) => {
+                Failure::refused(format!("the request of update {id} is invalid: {}", mistake.found))
+                    .with_remedy(&mistake.remedy)
+            }
+            Refusal::Completed => refused("has completed, so there is nothing to retry".into()),
+            Refusal::NotFailed => refused("has not failed, so there is nothing to retry".into()).with_remedy(check(id)),
+            Refusal::BeingCancelled => {
+                refused(format!("is being cancelled, and ends {}", when_it_ends(state))).with_remedy(check(id))
+            }
+            Refusal::Irreversible => {
+                let refusal = Failure::refused(format!("update {id}: {}", irreversibility_notice(history.update())));
+                match state.end {
+                    None => refusal.with_remedy(format!("to end it: `esdb-rollout cancel {id}`")),
+                    Some(_) => refusal,
+                }
+            }
+            Refusal::NothingChanged => {
+                refused("changed no node's instance type, so there is nothing to roll back".into())
+            }
+            Refusal::NoWindow => Failure::usage(format!("update {id} has no maintenance window"))
+                .with_remedy("omit --in-window to roll back immediately"),
+            Refusal::AlreadyRolledBack => {
+                let found = format!("update {id} is already rolled back{}", state.rollback_target());
+                Failure::usage(Vec::from_iter([found].into_iter().chain(self.kept_nodes())).join("\n"))
+            }
+            Refusal::UndoIsEnding(undo) => Failure::refused(format!(
+                "its rollback{}, update {undo}, is ending unfinished",
+                state.rollback_target()
+            ))
+            .with_remedy(format!("repeat this command once that has ended; {}", check(undo))),
+            Refusal::Overwrites(reason) => Failure::refused(&reason.found).with_remedy(&reason.remedy),
+        }
+    }
 }
 
-/// Builds the request that returns the nodes of an ended update to their previous instance types.
-pub(crate) fn rollback_request(
-    update: &Update,
-    of: UpdateId,
-    by: Option<String>,
-    why: Option<String>,
-) -> Result<FollowUp, Failure> {
-    rollback_request_for(update.state().left_changed().collect(), update, of, by, why)
+/// Cancels the request that a follow-up replaces, if there is one, and returns what to submit.
+pub(crate) async fn prepare(
+    follow_up: &FollowUp,
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+) -> Result<Submission, Failure> {
+    let request = follow_up.request.clone();
+    if let Some(waiting) = follow_up.withdraws {
+        let cancel = CancelRequested { superseded_by: None, by: request.by.clone(), why: request.why.clone() };
+        append_command(log, clock, waiting, &cancel.into()).await?;
+    }
+    Ok(Submission { request, waivers: Vec::new() })
 }
 
-fn rollback_request_for(
-    changed: BTreeSet<&NodeName>,
-    update: &Update,
-    of: UpdateId,
-    by: Option<String>,
-    why: Option<String>,
-) -> Result<FollowUp, Failure> {
-    let (state, mut spec) = (update.state(), update.spec().clone());
-    if let Some(text) = irreversibility_notice(update) {
-        let refusal = Failure::refused(format!("update {of}: {text}"));
-        return Err(match state.end {
-            None => refusal.with_remedy(format!("to end it: `esdb-rollout cancel {of}`")),
-            Some(_) => refusal,
-        });
-    }
-    (spec.rolls_back, spec.canary) = (Some(of), None);
-    let previous_type = |node| Some((NodeName::clone(node), state.member(node)?.old_type.clone()));
-    let types: Vec<(NodeName, InstanceType)> = changed.into_iter().filter_map(previous_type).collect();
-    let Some((request, old)) = state.request.as_ref().zip(wanted_text(&types)) else {
-        return Err(Failure::refused(format!(
-            "update {of} changed no node's instance type, so there is nothing to roll back"
-        )));
-    };
-    let request = UpdateRequested {
-        target_instance_type: Some(old),
-        nodes: Some(types.into_iter().map(|(node, _)| node).collect()),
-        fallback_types: None,
-        plan_digest: None,
-        not_before: None,
-        window: None,
-        supersedes: None,
-        resumes: None,
-        by,
-        why: Some(why.unwrap_or_else(|| format!("rollback of {of}"))),
-        ..request.clone()
-    };
-    Ok(FollowUp { request, spec })
-}
-
-/// Builds a rollback request that keeps the update's maintenance window, and supersedes the update if it is running.
-///
-/// This is an ordinary request, so older workers also accept it and respect the window.
-pub(crate) fn rollback_request_in_window(
-    update: &Update,
-    of: UpdateId,
-    by: Option<String>,
-    why: Option<String>,
-) -> Result<FollowUp, Failure> {
-    let state = update.state();
-    let window = state.request.as_ref().and_then(|request| request.window.clone());
-    if window.is_none() && update.spec().operation.is_reversible() {
-        return Err(Failure::usage(format!("update {of} has no maintenance window"))
-            .with_remedy("omit --in-window to roll back immediately"));
-    }
-    let is_running = state.end.is_none();
-    let current = state.in_hand.iter().filter(|_| is_running).map(|current| &current.node);
-    let mut changed: BTreeSet<&NodeName> = state.left_changed().chain(current).collect();
-    if is_running && !changed.is_empty() {
-        // More nodes may be resized before the update ends, so include them all. The rollback skips unchanged nodes.
-        changed.extend(state.remaining());
-    }
-    let FollowUp { request, spec } = rollback_request_for(changed, update, of, by, why)?;
-    Ok(FollowUp { request: UpdateRequested { window, supersedes: is_running.then_some(of), ..request }, spec })
-}
-
-/// Explains that a rollback undoes nothing, and which nodes stay changed. Returns `None` for a reversible operation.
-pub(crate) fn irreversibility_notice(update: &Update) -> Option<String> {
-    (!update.spec().operation.is_reversible()).then(|| format!("nothing is undone, since {}", cannot_roll_back(update)))
+/// Explains that a rollback of an irreversible operation undoes nothing, and which nodes stay changed.
+pub(crate) fn irreversibility_notice(update: &Update) -> String {
+    format!("nothing is undone, since {}", cannot_roll_back(update))
 }

@@ -6,7 +6,6 @@ use serde_json::{Value, json};
 
 use crate::aggregate::Spec;
 use crate::app::tracked::Tracked;
-use crate::app::unfinished::comparable;
 use crate::update::event::UpdateRequested;
 use crate::views::short_seconds;
 
@@ -24,7 +23,7 @@ pub(crate) fn differences(unfinished: &Tracked, request: &UpdateRequested, spec:
 }
 
 fn fields(request: &UpdateRequested, spec: &Spec) -> BTreeMap<String, Value> {
-    let (mut request, mut spec) = (json!(comparable(request)), json!(spec));
+    let (mut request, mut spec) = (json!(request.comparable()), json!(spec));
     let (operation, limit) = (spec["operation"].take(), spec["probe"].get("maxWriteGapSeconds").cloned());
     (request["strategy"], spec["maxWriteGapSeconds"]) = (Value::Null, json!(limit));
     spec["probe"] = json!(spec["probe"].is_object().then_some(true));

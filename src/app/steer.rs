@@ -1,12 +1,10 @@
-//! Steers an update: turns pause, resume, approve, retry, rollback or cancel into the event or request to write.
+//! Steers an update: turns pause, resume, approve, retry, rollback or cancel into an event or an instruction.
 
 use std::fmt;
 
 use serde::Serialize;
 
-use crate::aggregate::Update;
-use crate::app::failure::Failure;
-use crate::app::follow_up::{FollowUp, retry_request, rollback_request};
+use crate::aggregate::follow_up::{Instruction, Verb};
 use crate::domain::ids::{Revision, UpdateId};
 use crate::update::event::*;
 use crate::update::state::State;
@@ -52,12 +50,13 @@ impl fmt::Display for SteeringCommand {
     }
 }
 
-/// The write that carries out a command.
+/// How to carry out a command.
+#[expect(clippy::large_enum_variant, reason = "a command has one")]
 pub(crate) enum SteeringAction {
     /// Append this event to the update.
     Append(Event),
-    /// Start a new update, because this one has ended.
-    Start(FollowUp),
+    /// Resolve this instruction, whose meaning depends on the cluster's other updates.
+    Resolve(Instruction),
 }
 
 /// The reason why a command does not apply to an update. Each front end adds its own message and remedy.
@@ -68,14 +67,6 @@ pub(crate) enum SteeringError {
     NothingPending,
     /// The command does not name the pending event, which has this revision.
     WrongRevision(Revision),
-    /// The update has ended, and there is nothing to retry or roll back.
-    NoFollowUp(Failure),
-}
-
-/// Returns the revision of the park or failure that `retry` would respond to.
-pub(crate) fn retryable_revision(state: &State) -> Option<Revision> {
-    let held = state.failure.as_ref().filter(|_| state.held()).map(|failure| failure.revision);
-    state.parked.as_ref().and(state.parked_at).or(held)
 }
 
 /// Decides what to write for `command`.
@@ -84,40 +75,35 @@ pub(crate) fn retryable_revision(state: &State) -> Option<Revision> {
 /// responds to an event that they have not seen.
 pub(crate) fn action_for(
     id: UpdateId,
-    update: &Update,
+    state: &State,
     command: SteeringCommand,
     answers: Option<Revision>,
     by: Option<String>,
     why: Option<String>,
 ) -> Result<SteeringAction, SteeringError> {
-    let state = update.state();
-    if state.end.is_some() {
-        let follow_up = match command {
-            SteeringCommand::Retry => retry_request(update, id, by, why),
-            SteeringCommand::Rollback => rollback_request(update, id, by, why),
-            SteeringCommand::Approve | SteeringCommand::Resume | SteeringCommand::Pause | SteeringCommand::Cancel => {
-                return Err(SteeringError::Ended);
-            }
-        };
-        return follow_up.map(SteeringAction::Start).map_err(SteeringError::NoFollowUp);
-    }
     let confirm = |pending: Option<Revision>| match pending {
         Some(pending) if answers == Some(pending) => Ok(pending),
         Some(pending) => Err(SteeringError::WrongRevision(pending)),
         None => Err(SteeringError::NothingPending),
     };
     Ok(SteeringAction::Append(match command {
+        SteeringCommand::Rollback => {
+            let verb = Verb::Rollback { of: Some(id), in_window: false };
+            return Ok(SteeringAction::Resolve(Instruction { verb, by, why }));
+        }
+        SteeringCommand::Retry => {
+            if state.end.is_none() {
+                confirm(state.retryable_revision())?;
+            }
+            return Ok(SteeringAction::Resolve(Instruction { verb: Verb::Retry(id), by, why }));
+        }
+        _ if state.end.is_some() => return Err(SteeringError::Ended),
         SteeringCommand::Pause => PauseRequested { by, why }.into(),
         SteeringCommand::Resume => ResumeRequested { by, why }.into(),
-        SteeringCommand::Rollback => RollbackRequested { by, why }.into(),
         SteeringCommand::Cancel => CancelRequested { superseded_by: None, by, why }.into(),
         SteeringCommand::Approve => {
             let answers = confirm(state.awaited.as_ref().map(|awaited| awaited.revision))?;
             ApprovalGranted { answers, check: None, node: None, until: None, by, why }.into()
-        }
-        SteeringCommand::Retry => {
-            let answers = confirm(retryable_revision(state))?;
-            RetryRequested { answers, check: None, node: None, until: None, by, why }.into()
         }
     }))
 }

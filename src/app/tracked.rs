@@ -3,6 +3,7 @@
 use futures::{Stream, StreamExt};
 
 use crate::aggregate::History;
+use crate::aggregate::follow_up::RecentUpdate;
 use crate::app::Warn;
 use crate::app::failure::Failure;
 use crate::domain::availability::ClusterPoll;
@@ -65,9 +66,17 @@ impl Tracked {
         self.history.state()
     }
 
+    pub fn as_recent(&self) -> RecentUpdate<'_> {
+        RecentUpdate { id: self.update, update: self.history.update() }
+    }
+
+    pub fn cluster(&self) -> Option<&ClusterName> {
+        Some(&self.state().request.as_ref()?.cluster)
+    }
+
     /// Whether the update was requested for this cluster.
     pub fn is_for(&self, cluster: &ClusterName) -> bool {
-        self.state().request.as_ref().is_some_and(|request| &request.cluster == cluster)
+        self.cluster() == Some(cluster)
     }
 
     /// The progress that the stream alone shows.

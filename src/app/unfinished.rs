@@ -95,16 +95,11 @@ pub(crate) fn only_needs_to_end(tracked: &Tracked) -> bool {
     state.cancelled.is_some() && state.holder.is_some() && !tracked.history.update().node_is_out_of_service()
 }
 
-/// A request without the fields that change between two runs of the same command.
-pub(super) fn comparable(request: &UpdateRequested) -> UpdateRequested {
-    UpdateRequested { by: None, why: None, plan_digest: None, resumes: None, ..request.clone() }
-}
-
 /// Whether an update does what `request` and `spec` ask for, or retries that.
 pub(crate) fn is_same_request(tracked: &Tracked, request: &UpdateRequested, spec: &Spec) -> bool {
     tracked.history.update().spec() == spec
         && tracked.history.update().request_mistakes().is_empty()
-        && tracked.state().request.as_ref().is_some_and(|stored| comparable(stored) == comparable(request))
+        && tracked.state().request.as_ref().is_some_and(|stored| stored.comparable() == request.comparable())
 }
 
 /// Finds a recent request that no worker has picked up, for the same plan or for any. Such a request is left behind by

@@ -31,6 +31,9 @@ pub(crate) struct CommandLine {
     /// Set if the update's id is abbreviated or omitted, and must be looked up in the store.
     #[arg(skip)]
     pub short_id: Option<ShortId>,
+    /// The value of `--cluster`, if it selects or must match an update.
+    #[arg(skip)]
+    pub cluster: Option<String>,
 }
 
 /// Every subcommand. A new option is a field of its variant, or of a non-exhaustive struct that the variant flattens.
@@ -91,8 +94,8 @@ pub(crate) enum CliCommand {
     Pause(command::PauseArgs),
     /// Resume a paused update
     ///
-    /// An update is paused by `pause`, or by an external change to an instance. If the update is parked or has failed,
-    /// use `retry`. If it is waiting for approval, use `approve`.
+    /// An update is paused by `pause`, or by an external change to an instance. If it is parked or waits for approval,
+    /// `status` names the next step.
     Resume(command::ResumeArgs),
     /// Cancel an update, once its current node is back
     ///
@@ -103,18 +106,25 @@ pub(crate) enum CliCommand {
     ///
     /// Fix the cause of the failure first. If the update is paused, use `resume`. To abandon it, use `cancel` or
     /// `rollback`.
-    #[command(after_help = command::RETRY_HELP)]
-    Retry(command::AgainArgs),
+    #[command(after_help = command::follow_up::RETRY_HELP)]
+    Retry {
+        #[command(flatten)]
+        args: command::AgainArgs,
+        #[command(flatten)]
+        unattended: command::follow_up::Unattended,
+    },
     /// Roll back updated nodes to their previous instance type
     ///
     /// Works while the update is running and after it has ended. To end an update and keep the changes made so far,
     /// use `cancel`.
-    #[command(after_help = command::ROLLBACK_HELP)]
+    #[command(after_help = command::follow_up::ROLLBACK_HELP)]
     Rollback {
         #[command(flatten)]
         args: command::AgainArgs,
         #[command(flatten)]
         when: command::RollbackArgs,
+        #[command(flatten)]
+        unattended: command::follow_up::Unattended,
     },
     /// Approve an update that is waiting at an approval gate
     Approve(command::ApproveArgs),
@@ -207,7 +217,11 @@ impl CommandLine {
     }
 
     fn from_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        let mut line = Self { short_id: named::read(matches), ..Self::from_arg_matches(matches)? };
+        let mut line = Self {
+            short_id: named::read(matches),
+            cluster: named::cluster(matches),
+            ..Self::from_arg_matches(matches)?
+        };
         line.command.read_strategy(matches)?;
         Ok(line)
     }

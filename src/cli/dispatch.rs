@@ -56,7 +56,7 @@ pub fn interactive_program() -> impl Future<Output = Result<Exit, Failure>> {
 
 /// Runs a subcommand.
 pub(super) async fn execute(
-    CommandLine { mut global, mut command, short_id }: CommandLine,
+    CommandLine { mut global, mut command, short_id, cluster }: CommandLine,
     keyboard: Option<Keyboard>,
 ) -> Result<Exit, Failure> {
     let control_keyboard = keyboard.as_ref().filter(|_| is_control(&command));
@@ -84,13 +84,6 @@ pub(super) async fn execute(
     // The connection is opened lazily, because some subcommands do not need it.
     let connection = OnceCell::new();
     let log = || connection.get_or_try_init(|| async { store(config, "esdb-rollout") });
-    if let Some(keyboard) = control_keyboard {
-        let control = Control { keyboard, settings: &settings, log: log().await?, clock: &clock };
-        return match Box::pin(control.execute(command, short_id)).await? {
-            Some(accepted) => detached(run_accepted(accepted, &settings, keyboard, clock)).await,
-            None => Ok(Exit::Completed),
-        };
-    }
     let polls = ClusterPolls { config, clients: Some(&settings), clock: &clock };
     if let CliCommand::Status(args) = &command
         && args.output == status::StatusOutput::Table
@@ -98,8 +91,17 @@ pub(super) async fn execute(
     {
         Box::pin(status::clusters::show(&polls, log().await?)).await?;
     }
-    if let Some(short_id) = short_id.or_else(|| named::implied(&command, config)) {
-        named::resolve(&mut command, short_id.find(config, log().await?, &clock).await?);
+    let short_id = short_id.or_else(|| named::implied(&command, config));
+    let selection = named::Selection::new(short_id, cluster.as_deref(), config);
+    if selection.applies_to(&command) {
+        Box::pin(selection.apply(&mut command, log().await?, &clock)).await?;
+    }
+    if let Some(keyboard) = control_keyboard {
+        let control = Control { keyboard, settings: &settings, log: log().await?, clock: &clock };
+        return match Box::pin(control.execute(command, &selection)).await? {
+            Some(accepted) => detached(run_accepted(accepted, &settings, keyboard, clock)).await,
+            None => Ok(Exit::Completed),
+        };
     }
     // A command that needs the event store reports invalid settings itself.
     if first_write::may_write_first(&command)
@@ -131,8 +133,11 @@ pub(super) async fn execute(
         CliCommand::Pause(args) => command::pause(args, log().await?, &clock).await,
         CliCommand::Resume(args) => command::resume(args, log().await?, &clock).await,
         CliCommand::Cancel(args) => command::cancel(args, log().await?, &clock).await,
-        CliCommand::Retry(args) => command::retry(args, log().await?, &clock).await,
-        CliCommand::Rollback { args, when } => command::rollback_when(args, when, log().await?, &clock).await,
+        CliCommand::Retry { args, .. } => command::retry(args, log().await?, &clock).await,
+        CliCommand::Rollback { args, when, .. } => {
+            let instruction = args.rollback(when, selection.has_id);
+            command::follow_up::run(&instruction, &selection.clusters, log().await?, &clock).await
+        }
         CliCommand::Approve(args) => command::approve(args, log().await?, &clock).await,
         CliCommand::Worker { args, serve } => run_worker(&args, &serve, &settings, clock).await,
         CliCommand::Init(args) => admin_commands::init(&args, config, &clock).await,

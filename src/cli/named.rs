@@ -1,4 +1,4 @@
-//! Resolves an abbreviated or omitted update id. As in git, a unique prefix of an id is enough.
+//! Selects the update of a command, by its id, a unique prefix of that, or its cluster.
 
 use std::collections::BTreeSet;
 
@@ -24,8 +24,8 @@ use crate::views::trouble::Heard;
 const COMMANDS_WITH_ID: [&str; 10] =
     ["status", "watch", "history", "report", "pause", "resume", "cancel", "retry", "rollback", "approve"];
 
-/// The subcommands that default to the latest update if none is in progress. `rollback` is excluded: after one
-/// rollback, the latest update is that rollback, so repeating the command would undo it.
+/// The subcommands that default to the latest update if none is in progress. `rollback` has a rule of
+/// its own.
 const DEFAULT_TO_LATEST: [&str; 4] = ["watch", "history", "report", "retry"];
 
 /// The placeholder that clap uses as the default value of an omitted id.
@@ -69,16 +69,24 @@ pub(super) fn options(subcommand: clap::Command) -> clap::Command {
         "apply" => subcommand.mut_arg("supersede", abbreviated).mut_arg("update", abbreviated),
         "status" => subcommand.mut_arg("id", |_| {
             let help = "Update id or a unique prefix [default: the cluster's active or latest update]";
-            id.conflicts_with("cluster").help(help)
+            id.help(help)
         }),
         // The argument is replaced, because the derived one cannot be made optional.
         name if COMMANDS_WITH_ID.contains(&name) => {
             let help = if DEFAULT_TO_LATEST.contains(&name) {
                 "Update id or a unique prefix [default: the update in progress, or else the latest]"
+            } else if name == "rollback" {
+                "Update id or a unique prefix [default: the only update in progress, or else the latest resize]"
             } else {
                 "Update id or a unique prefix [default: the only update in progress]"
             };
-            subcommand.mut_arg("id", |_| id.default_value(OMITTED).hide_default_value(true).help(help))
+            let mut cluster = Arg::new("cluster").long("cluster").value_name("NAME").display_order(0);
+            if name == "resume" {
+                cluster = cluster.conflicts_with("after_failures");
+            }
+            subcommand
+                .mut_arg("id", |_| id.default_value(OMITTED).hide_default_value(true).help(help))
+                .arg(cluster.help("Select an update of this cluster, and refuse any other"))
         }
         _ => subcommand,
     }
@@ -99,6 +107,88 @@ pub(super) fn read(line: &ArgMatches) -> Option<ShortId> {
         ValueSource::DefaultValue if DEFAULT_TO_LATEST.contains(&name) => Some(ShortId::Latest),
         ValueSource::DefaultValue => Some(ShortId::TheOnly),
         _ => id_prefix(&options.get_raw(id)?.next()?.to_string_lossy()).map(ShortId::Begins),
+    }
+}
+
+/// The value of `--cluster`, unless the subcommand reads that itself.
+pub(super) fn cluster(line: &ArgMatches) -> Option<String> {
+    let (name, options) = line.subcommand()?;
+    let selects_an_update = match name {
+        "apply" => options.contains_id("update"),
+        "status" => options.contains_id("id"),
+        _ => COMMANDS_WITH_ID.contains(&name),
+    };
+    if selects_an_update { options.get_one("cluster").cloned() } else { None }
+}
+
+/// What the command line says about its update.
+#[cfg(all(feature = "esdb", feature = "ec2"))]
+pub(crate) struct Selection {
+    /// Whether it has an id, or a prefix of one.
+    pub has_id: bool,
+    /// The cluster of `--cluster`, or else the configured ones.
+    pub clusters: Vec<ClusterName>,
+    short_id: Option<ShortId>,
+    named_cluster: Option<ClusterName>,
+}
+
+#[cfg(all(feature = "esdb", feature = "ec2"))]
+impl Selection {
+    pub(super) fn new(short_id: Option<ShortId>, cluster: Option<&str>, config: &Config) -> Self {
+        let named_cluster = cluster.map(|typed| crate::cli::cluster_named(typed, config));
+        let has_id = !matches!(short_id, Some(ShortId::TheOnly | ShortId::Latest));
+        let mut clusters = Vec::from_iter(named_cluster.clone());
+        // The prefix of another cluster's update is found, so that the error can name that cluster.
+        if has_id || clusters.is_empty() {
+            clusters.extend(config.clusters.keys().filter(|name| named_cluster.as_ref() != Some(*name)).cloned());
+        }
+        Self { has_id, clusters, short_id, named_cluster }
+    }
+
+    /// Whether [`Self::apply`] has anything to do. Without an id, `rollback` selects its update itself.
+    pub(super) fn applies_to(&self, command: &CliCommand) -> bool {
+        let selects_itself = matches!(command, CliCommand::Rollback { .. }) && !self.has_id;
+        !selects_itself && (self.short_id.is_some() || self.named_cluster.is_some())
+    }
+
+    /// Gives the command its complete id, and refuses an update of another cluster than `--cluster` names.
+    pub(super) async fn apply(
+        &self,
+        command: &mut CliCommand,
+        log: &dyn EventLog,
+        clock: &dyn Clock,
+    ) -> Result<(), Failure> {
+        if let Some(short_id) = &self.short_id {
+            resolve(command, short_id.find_in(&self.clusters, log, clock).await?);
+        }
+        let Some((expected, update)) = self.named_cluster.as_ref().zip(update_of(command)) else { return Ok(()) };
+        let tracked = crate::app::unfinished::read_even_without_leader(log, clock, update).await?;
+        match tracked.cluster() {
+            Some(actual) if actual == expected => Ok(()),
+            actual => {
+                let actual = actual.map_or("no known cluster".to_owned(), |actual| format!("cluster {actual}"));
+                Err(Failure::usage(format!("update {update} belongs to {actual}, not to {expected}"))
+                    .with_remedy("correct the id or --cluster"))
+            }
+        }
+    }
+}
+
+/// The existing update that a command is about.
+#[cfg(all(feature = "esdb", feature = "ec2"))]
+fn update_of(command: &CliCommand) -> Option<UpdateId> {
+    match command {
+        CliCommand::Apply(args) => args.existing_update(),
+        CliCommand::Status(args) => args.id,
+        CliCommand::Resume(args) => args.id,
+        CliCommand::Watch(args) => Some(args.id),
+        CliCommand::History(args) => Some(args.id),
+        CliCommand::Report(args) => Some(args.id),
+        CliCommand::Pause(args) => Some(args.id),
+        CliCommand::Cancel(args) => Some(args.id),
+        CliCommand::Approve(args) => Some(args.id),
+        CliCommand::Retry { args, .. } | CliCommand::Rollback { args, .. } => Some(args.id),
+        _ => None,
     }
 }
 
@@ -131,7 +221,7 @@ pub(super) fn resolve(command: &mut CliCommand, update: UpdateId) {
         CliCommand::Pause(args) => args.id = update,
         CliCommand::Cancel(args) => args.id = update,
         CliCommand::Approve(args) => args.id = update,
-        CliCommand::Retry(args) | CliCommand::Rollback { args, .. } => args.id = update,
+        CliCommand::Retry { args, .. } | CliCommand::Rollback { args, .. } => args.id = update,
         _ => {}
     }
 }
@@ -142,15 +232,26 @@ impl ShortId {
     /// # Errors
     /// Fails if no update matches, or if several do. The error lists them.
     pub async fn find(&self, config: &Config, log: &dyn EventLog, clock: &dyn Clock) -> Result<UpdateId, Failure> {
-        let clusters: Vec<ClusterName> = config.clusters.keys().cloned().collect();
-        let found = self.candidates(&clusters, log, clock).await?;
-        if let [one] = found.as_slice() {
-            let of = one.state().request.as_ref().map(|request| format!(" of {}", request.cluster)).unwrap_or_default();
-            note(&format!("update {}{of}", one.update));
-            return Ok(one.update);
-        }
+        self.find_in(&Vec::from_iter(config.clusters.keys().cloned()), log, clock).await
+    }
+
+    async fn find_in(
+        &self,
+        clusters: &[ClusterName],
+        log: &dyn EventLog,
+        clock: &dyn Clock,
+    ) -> Result<UpdateId, Failure> {
+        let found = self.candidates(clusters, log, clock).await?;
+        let [one] = found.as_slice() else { return Err(self.no_single_match(&found, clusters, clock)) };
+        announce(one);
+        Ok(one.update)
+    }
+
+    /// The error if no update of `clusters` matches, or several do.
+    pub(crate) fn no_single_match(&self, found: &[Tracked], clusters: &[ClusterName], clock: &dyn Clock) -> Failure {
         let lines: Vec<String> = found.iter().map(|tracked| line(tracked, clock)).collect();
-        Err(match (self, lines.is_empty()) {
+        let names = Vec::from_iter(clusters.iter().map(ClusterName::as_str)).join(", ");
+        match (self, lines.is_empty()) {
             (ShortId::Begins(prefix), true) => {
                 Failure::usage(format!("no update id starts with {prefix}; to list updates: esdb-rollout list"))
             }
@@ -158,17 +259,16 @@ impl ShortId {
                 Failure::usage("no cluster is configured; specify the update's id")
             }
             (ShortId::TheOnly, true) => {
-                Failure::usage("no update is in progress; specify an id from `esdb-rollout list`")
+                Failure::usage(format!("no update is in progress in {names}; specify an id from `esdb-rollout list`"))
             }
-            (ShortId::Latest, true) => Failure::usage(
-                "the configured clusters have no updates; start one with `esdb-rollout apply` (or `start`, if a \
-                 standing worker runs)",
-            ),
+            (ShortId::Latest, true) => Failure::usage(format!(
+                "there are no updates in {names}; start one with `esdb-rollout apply` (or `start`, if a standing worker runs)"
+            )),
             (_, false) => Failure::usage(format!(
-                "several updates match; specify one by its id or a unique prefix:\n{}",
+                "several updates match; specify one by its id, a unique prefix or --cluster:\n{}",
                 lines.join("\n")
             )),
-        })
+        }
     }
 
     /// Returns every update that matches.
@@ -223,8 +323,14 @@ impl ShortId {
     }
 }
 
+/// Prints which update was selected.
+pub(crate) fn announce(selected: &Tracked) {
+    let of = selected.cluster().map(|cluster| format!(" of {cluster}")).unwrap_or_default();
+    note(&format!("update {}{of}", selected.update));
+}
+
 /// Returns each cluster's default update. A cluster without updates has no entry.
-pub(super) async fn default_updates(
+async fn default_updates(
     clusters: &[ClusterName],
     log: &dyn EventLog,
     clock: &dyn Clock,
@@ -309,7 +415,8 @@ mod tests {
         }
         assert_eq!(named(&["resume", "--after-failures"]), Ok(None));
         assert_eq!(named(&["status"]), Ok(None), "status finds its own default");
-        assert!(named(&["status", "6f1c2a34", "--cluster", "prod"]).is_err());
+        assert_eq!(named(&["status", "6f1c2a34", "--cluster", "prod"]), begins("6f1c2a34"));
+        assert!(named(&["resume", "--after-failures", "--cluster", "prod"]).is_err());
         for text in ["prod", "6f1", ""] {
             assert!(named(&["cancel", text]).is_err(), "{text}");
         }

@@ -100,7 +100,7 @@ impl Snapshot {
         });
         let down = down.collect();
         let what = match (progress.operation(), &progress.target_instance_type) {
-            (Some(Operation::Resize), Some(target)) => format!("the resize to {target}"),
+            (Some(Operation::Resize), Some(_)) => format!("the {}", progress.what()),
             (Some(Operation::Resize) | None, _) => "the update".to_owned(),
             (Some(operation), _) => format!("the {}", with_arguments(operation)),
         };

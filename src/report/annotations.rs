@@ -376,7 +376,7 @@ fn note_of_added(recorded: &Recorded, history: &History) -> Option<Note> {
 fn request_summary(progress: &Overview) -> String {
     match (progress.operation(), &progress.target_instance_type) {
         (Some(Operation::Restart), _) => "a restart of each node".to_owned(),
-        (Some(Operation::Resize), Some(target)) => format!("a resize to {target}"),
+        (Some(Operation::Resize), Some(_)) => format!("a {}", progress.what()),
         (Some(Operation::Resize) | None, _) => "an update".to_owned(),
         (Some(operation), _) => format!("the {} on each node", with_arguments(operation)),
     }

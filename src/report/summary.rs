@@ -95,7 +95,7 @@ fn request_summary(progress: &Overview, state: &State) -> Markup {
     html! {
         @match (progress.operation(), &progress.target_instance_type) {
             (Some(Operation::Restart), _) => "Restart the instances",
-            (Some(Operation::Resize), Some(target)) => { "Resize to " (target) },
+            (Some(Operation::Resize), Some(_)) => (capitalize(&progress.what())),
             (Some(Operation::Resize) | None, _) => "Unreadable request",
             (Some(operation), _) => { (capitalize(&with_arguments(operation))) " on each node" },
         }
@@ -183,7 +183,7 @@ fn follow_up_actions(
         }
         // A retry would try the same type again.
         End::Failed(e) if e.code == reason::CANARY_FAILED && changed > 0 => actions.push(html! {
-            "The new instance type is still on " (count(changed, "node")) ". To roll back: "
+            "The new instance type is still on " (count(changed, "node")) ". To roll back" (state.rollback_target()) ": "
             code { "esdb-rollout rollback " (update) }
         }),
         End::Cancelled(_) | End::Failed(_) if is_half_done => {
@@ -191,7 +191,7 @@ fn follow_up_actions(
                 "The new instance type is on " (changed) " of " (count(progress.nodes.len(), "node")) ". To update the rest: "
                 code { "esdb-rollout retry " (update) }
             });
-            actions.push(html! { "Or, to roll back: " code { "esdb-rollout rollback " (update) } });
+            actions.push(html! { "Or, to roll back" (state.rollback_target()) ": " code { "esdb-rollout rollback " (update) } });
         }
         End::Cancelled(_) if is_unfinished_task => {
             actions.push(

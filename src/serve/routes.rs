@@ -25,12 +25,10 @@ use super::cache::{ClusterUpdates, Summary, UpdateCache};
 use super::permissions::{Caller, Permission};
 use super::problem::{ApiProblem, MAX_BODY_KIB};
 use super::start::StartBody;
-use super::steer::{SteeringBody, outcome, parse_command};
+use super::steer::{SteeringBody, carry_out, outcome, parse_command};
 use super::view::{ClusterView, EventView, UpdateView};
 use super::{ServerState, events, freeze, links, metrics, nodes, page, plan, start};
-use crate::app::append::append_command;
 use crate::app::names::{fresh_id, update_id};
-use crate::app::steer::SteeringAction;
 use crate::domain::availability::ClusterPoll;
 use crate::domain::ids::{ClusterName, UpdateId};
 
@@ -358,14 +356,6 @@ async fn steer(
     let state = loaded.tracked.state();
     let by = caller.authorize(wanted, state)?.to_owned();
     let Json(body) = body.map_err(|error| ApiProblem::invalid_body(error, r#"{"why": "month-end run"}"#))?;
-    match outcome(update, loaded.tracked.history.update(), wanted, body, by)? {
-        SteeringAction::Append(event) => {
-            let revision = append_command(&*server.log, &*server.clock, update, &event).await?;
-            Ok((StatusCode::ACCEPTED, Json(json!({ "revision": revision }))).into_response())
-        }
-        SteeringAction::Start(follow_up) => {
-            caller.authorize_operation(&follow_up.spec)?;
-            start::start_follow_up(&server, UpdateId(fresh_id()), &loaded.tracked, follow_up).await
-        }
-    }
+    let action = outcome(update, loaded.tracked.history.update(), wanted, body, by)?;
+    Box::pin(carry_out(&server, &caller, &loaded.tracked, action)).await
 }

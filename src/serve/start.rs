@@ -18,12 +18,13 @@ use super::links::link;
 use super::permissions::{Caller, Permission};
 use super::problem::ApiProblem;
 use crate::aggregate::Spec;
+use crate::aggregate::follow_up::FollowUp;
 use crate::app::failure::Failure;
-use crate::app::follow_up::FollowUp;
+use crate::app::follow_up::prepare;
+use crate::app::names::fresh_id;
 use crate::app::request::{Submission, UniqueFields, finalize, from_document, parse_waiver};
 use crate::app::start::{await_response, encode_request, rejection};
 use crate::app::supersede::{is_planned_later, lasting_refusals};
-use crate::app::tracked::Tracked;
 use crate::app::validation::validate;
 use crate::config::Config;
 use crate::domain::ids::{ClusterName, Revision, UpdateId};
@@ -130,14 +131,10 @@ pub(super) async fn start(
 }
 
 /// Starts the update that retries or rolls back an ended one.
-pub(super) async fn start_follow_up(
-    server: &ServerState,
-    update: UpdateId,
-    earlier: &Tracked,
-    follow_up: FollowUp,
-) -> Result<Response, ApiProblem> {
-    let (submission, spec) = follow_up.into_parts(earlier, &*server.log, &*server.clock).await?;
-    append(server, update, encode_request(update, &submission, &spec, &*server.clock)?).await
+pub(super) async fn start_follow_up(server: &ServerState, follow_up: &FollowUp) -> Result<Response, ApiProblem> {
+    let submission = prepare(follow_up, &*server.log, &*server.clock).await?;
+    let update = UpdateId(fresh_id());
+    append(server, update, encode_request(update, &submission, &follow_up.spec, &*server.clock)?).await
 }
 
 async fn append(server: &ServerState, update: UpdateId, events: Vec<NewEvent>) -> Result<Response, ApiProblem> {
@@ -179,7 +176,7 @@ async fn respond(server: &ServerState, update: UpdateId, timeout: Duration) -> R
     ))
 }
 
-fn started(update: UpdateId) -> Response {
+pub(super) fn started(update: UpdateId) -> Response {
     let at = path_of(update);
     let body = json!({ "update": update, "status": at, "events": format!("{at}/events") });
     (StatusCode::CREATED, [(LOCATION, at)], Json(body)).into_response()

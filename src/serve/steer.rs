@@ -1,12 +1,21 @@
-//! The API's steering commands: parses them, lists those that apply, and turns refusals into error responses.
+//! The API's steering commands: parses them, lists those that apply, and carries them out.
 
+use axum::Json;
 use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
 use serde::Deserialize;
+use serde_json::json;
 
+use super::permissions::{Caller, Permission};
 use super::problem::ApiProblem;
+use super::{ServerState, start};
 use crate::aggregate::Update;
+use crate::aggregate::follow_up::{self, Instruction, Meaning, Recent};
+use crate::app::append::append_command;
+use crate::app::follow_up::Resolved;
 pub(super) use crate::app::steer::SteeringCommand;
-use crate::app::steer::{SteeringAction, SteeringError, action_for, retryable_revision};
+use crate::app::steer::{SteeringAction, SteeringError, action_for};
+use crate::app::tracked::Tracked;
 use crate::domain::ids::{Revision, UpdateId};
 use crate::update::state::State;
 use crate::views::update_state::UpdateState;
@@ -34,19 +43,27 @@ pub(super) struct SteeringBody {
 /// Returns the revision of the event that `approve` or `retry` would respond to now.
 pub(super) fn awaited(state: &State) -> Option<Revision> {
     let approval = state.awaited.as_ref().map(|awaited| awaited.revision);
-    approval.or_else(|| retryable_revision(state))
+    approval.or_else(|| state.retryable_revision())
 }
 
 /// Returns the commands that apply to the update in its current state.
-pub(super) fn offered(update: UpdateId, folded: &Update) -> Vec<SteeringCommand> {
+pub(super) fn offered(tracked: &Tracked) -> Vec<SteeringCommand> {
+    let folded = tracked.history.update();
     let state = folded.state();
     let is_active = state.end.is_none() && state.cancelled.is_none();
     let applies = |command: &SteeringCommand| match command {
         SteeringCommand::Retry | SteeringCommand::Rollback if state.end.is_some() => {
-            action_for(update, folded, *command, None, None, None).is_ok()
+            let Ok(SteeringAction::Resolve(instruction)) =
+                action_for(tracked.update, state, *command, None, None, None)
+            else {
+                return false;
+            };
+            // The time matters only to another update that waits for its window.
+            follow_up::resolve(&instruction, Recent(&[tracked.as_recent()]), Default::default())
+                .is_ok_and(|resolution| !matches!(resolution.meaning, Meaning::Refuse(_)))
         }
         SteeringCommand::Approve => is_active && state.awaited.is_some(),
-        SteeringCommand::Retry => is_active && retryable_revision(state).is_some(),
+        SteeringCommand::Retry => is_active && state.retryable_revision().is_some(),
         SteeringCommand::Resume => is_active && state.expected_pause().is_some(),
         SteeringCommand::Pause => is_active && state.expected_pause().is_none() && state.plan.is_some(),
         SteeringCommand::Rollback if !folded.spec().operation.is_reversible() => false,
@@ -77,7 +94,7 @@ pub(super) fn outcome(
     }
     let (by, why) = (Some(by), Some(why.to_owned()).filter(|why| !why.is_empty()));
     let conflict = |error: String, remedy: &str| ApiProblem::new(StatusCode::CONFLICT, error, remedy);
-    action_for(update, folded, command, body.answers, by, why).map_err(|error| match error {
+    action_for(update, folded.state(), command, body.answers, by, why).map_err(|error| match error {
         SteeringError::Ended => conflict(
             format!("update {update} has ended: {}", UpdateState::of_ended(folded).word()),
             "start a new update, or use `retry` or `rollback` on this one",
@@ -89,6 +106,54 @@ pub(super) fn outcome(
         SteeringError::NothingPending => {
             conflict(format!("update {update} is not waiting for `{command}`"), "check the update's current status")
         }
-        SteeringError::NoFollowUp(failure) => failure.into(),
     })
+}
+
+/// Carries out a validated command, and builds the response.
+pub(super) async fn carry_out(
+    server: &ServerState,
+    caller: &Caller,
+    tracked: &Tracked,
+    action: SteeringAction,
+) -> Result<Response, ApiProblem> {
+    match action {
+        SteeringAction::Append(event) => {
+            Ok(accepted(append_command(&*server.log, &*server.clock, tracked.update, &event).await?))
+        }
+        SteeringAction::Resolve(instruction) => resolve(server, caller, tracked, &instruction).await,
+    }
+}
+
+async fn resolve(
+    server: &ServerState,
+    caller: &Caller,
+    tracked: &Tracked,
+    instruction: &Instruction,
+) -> Result<Response, ApiProblem> {
+    let log = &*server.log;
+    let clock = &*server.clock;
+    let warn = |warning: &str| tracing::warn!("{warning}");
+    let resolved = Resolved::of_named(instruction, tracked.clone(), log, clock, warn).await?;
+    match &resolved.resolution.meaning {
+        Meaning::Append(event) => Ok(accepted(append_command(log, clock, tracked.update, event).await?)),
+        Meaning::Submit(follow_up) => {
+            caller.require(Permission::Start)?;
+            caller.authorize_operation(&follow_up.spec)?;
+            start::start_follow_up(server, follow_up).await
+        }
+        Meaning::Continue { update, resume } => {
+            if let Some(resume) = resume {
+                append_command(log, clock, *update, resume).await?;
+            }
+            Ok(match resolved.subject.state().rollback_at {
+                Some(revision) if *update == tracked.update => accepted(revision),
+                _ => start::started(*update),
+            })
+        }
+        Meaning::Refuse(refusal) => Err(resolved.refuse(refusal).into()),
+    }
+}
+
+fn accepted(revision: Revision) -> Response {
+    (StatusCode::ACCEPTED, Json(json!({ "revision": revision }))).into_response()
 }

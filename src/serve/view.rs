@@ -72,7 +72,7 @@ impl UpdateView {
         let state = loaded.tracked.state();
         let update = loaded.tracked.history.update();
         let operation = &update.spec().operation;
-        let offered = offered(loaded.tracked.update, update).into_iter();
+        let offered = offered(&loaded.tracked).into_iter();
         let continues = state.end.is_none() && state.cancelled.is_none() && state.rollback.is_none();
         let commands: Vec<SteeringCommand> =
             offered.filter(|command| caller.authorize(*command, state).is_ok()).collect();

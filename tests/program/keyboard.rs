@@ -1,5 +1,7 @@
 //! Everyday tasks in an interactive shell on a pseudo-terminal, without a standing worker.
 
+mod undo;
+
 use std::io::Write;
 use std::process::Stdio;
 
@@ -129,13 +131,14 @@ fn one_command_resizes_with_an_approval_and_one_undoes_that() {
     let question = "Roll back, and run the update here?";
     terminal.abandons("rollback", question);
     let shown = terminal.runs("rollback").asks(question);
-    assert!(shown.contains("esdb-4  m6i.xlarge → m6i.large") && shown.contains("freezes"), "{shown}");
-    terminal.types("y\n").exits(2);
+    assert!(shown.contains("esdb-4  m6i.xlarge  m6i.large") && shown.contains("freezes"), "{shown}");
+    assert!(terminal.types("y\n").asks(question).contains("only `yes` confirms"));
+    terminal.types("no\n").exits(2);
     terminal.runs("rollback").confirms(question).asks("Approve?");
     terminal.fixture.run_ok(&["approve", "--answers", &terminal.gate()]);
     assert!(terminal.exits(0).contains("the question is withdrawn"));
     assert_eq!(terminal.resized(), 0);
-    terminal.runs("rollback").exits(2);
+    assert!(terminal.runs("rollback").exits(2).contains("already rolled back"));
 }
 
 #[test]
@@ -200,10 +203,13 @@ fn one_command_each_cancels_retries_and_approves() {
     terminal.runs("cancel").confirms(RUN_HERE).exits(0);
     assert_eq!((terminal.events("UpdateCancelled").len(), terminal.resized()), (1, 1));
 
-    terminal.runs("retry").confirms(RUN_HERE).asks("Approve?");
+    terminal.runs("retry").confirms("Retry, and run the update here?").asks("Approve?");
     terminal.types("\n").exits(7);
     terminal.runs("approve").confirms("Approve, and run the update here?").exits(0);
     assert_eq!(terminal.resized(), 3);
+
+    let shown = terminal.runs("rollback").asks("Roll back, and run the update here?");
+    assert!(shown.contains("esdb-4 keeps m6i.xlarge") && shown.contains("esdb-rollout rollback "), "{shown}");
 }
 
 #[test]

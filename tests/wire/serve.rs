@@ -896,6 +896,18 @@ async fn a_data_loss_is_exported_with_the_time_at_which_its_update_ended() {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_repeated_rollback_gets_the_response_of_the_first() {
+    let rig = Rig::new(quick_world(72));
+    rig.run(UpdateRequested { nodes: Some(vec!["esdb-4".into()]), ..request("m6i.xlarge") }, LIMIT).await;
+    tokio::time::resume();
+    let (_worker, served) = Served::start(rig.worker(1), Some(TOKENS));
+    served.get("/api/updates").await;
+    let first = served.steer(rig.update, "rollback", json!({ "why": "slower" })).await;
+    assert_eq!(first.0, 201, "{first:?}");
+    assert_eq!(served.steer(rig.update, "rollback", json!({ "why": "still slower" })).await, first);
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_rollback_that_would_overwrite_a_later_resize_is_a_conflict() {
     let first = Rig::new(quick_world(71));
     let later = Rig { update: UpdateId(Uuid::from_u128(2)), ..first.share() };

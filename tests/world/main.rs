@@ -22,6 +22,7 @@ mod steering;
 mod supersede;
 mod terraform_policy;
 mod troubleshooting;
+mod undo;
 
 /// An update in virtual time spends much of its CPU time on small allocations.
 #[global_allocator]

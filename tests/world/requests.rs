@@ -428,14 +428,15 @@ async fn an_old_resize_does_not_overwrite_a_later_one() {
 
     let mut in_window = RollbackArgs::default();
     in_window.in_window = true;
-    for refused in [
-        rollback(same_update(&first), log, clock).await.unwrap_err(),
-        rollback_when(same_update(&first), in_window, log, clock).await.unwrap_err(),
-        retry(same_update(&rejected), log, clock).await.unwrap_err(),
+    for (refused, window) in [
+        (rollback(same_update(&first), log, clock).await.unwrap_err(), ""),
+        (rollback_when(same_update(&first), in_window, log, clock).await.unwrap_err(), " --window '0 * * * */1h/UTC'"),
+        (retry(same_update(&rejected), log, clock).await.unwrap_err(), ""),
     ] {
         let (text, cause) = (refused.to_string(), format!("{} left esdb-4 as m6i.2xlarge", later.update));
         assert!(refused.exit() == Exit::Refused && text.contains(&cause), "{text}");
-        assert!(text.contains("`esdb-rollout apply --cluster prod --target-type m6i.large --nodes esdb-4`"), "{text}");
+        let apply = format!("`esdb-rollout apply --cluster prod --target-type m6i.large --nodes esdb-4{window}`");
+        assert!(text.contains(&apply), "{text}");
     }
 
     // Resizes can be undone in reverse order, whatever has happened to other nodes. A repetition changes nothing.

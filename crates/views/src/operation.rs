@@ -14,6 +14,15 @@ pub fn noun(operation: &Operation) -> String {
     }
 }
 
+/// Like [`with_arguments`], but an update that undoes a resize is a rollback.
+#[doc(hidden)]
+pub fn change_noun(spec: &Spec) -> String {
+    match spec.operation {
+        Operation::Resize if spec.rolls_back.is_some() => "rollback".to_owned(),
+        _ => with_arguments(&spec.operation),
+    }
+}
+
 /// The operation with its arguments: ``command `upgrade version=24.10.14` ``, `scavenge (throttle 20%)`.
 pub fn with_arguments(operation: &Operation) -> String {
     match operation {

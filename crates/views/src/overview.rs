@@ -11,7 +11,7 @@ use serde::{Serialize, Serializer};
 use super::drift::Drift;
 use super::members::Member;
 use super::old_streams::{estimate_by_text, lacks_added_fields};
-use super::operation::{options, possibly_changed, rollback_limits, with_arguments};
+use super::operation::{change_noun, options, possibly_changed, rollback_limits};
 use super::progress::{NodeProgress, Progress};
 use super::server_versions::ServerVersions;
 use super::task_failure::TaskFailure;
@@ -281,9 +281,11 @@ impl Overview {
 
     /// A short description of the request, such as `resize to m6i.xlarge`.
     pub fn what(&self) -> String {
-        match (self.operation(), &self.target_instance_type) {
-            (Some(Operation::Resize), Some(target)) => format!("resize to {target}"),
-            (Some(operation), _) => with_arguments(operation),
+        match (&self.spec, &self.target_instance_type) {
+            (Some(spec), Some(target)) if spec.operation == Operation::Resize => {
+                format!("{} to {target}", change_noun(spec))
+            }
+            (Some(spec), _) => change_noun(spec),
             (None, _) => "unreadable request".into(),
         }
     }
@@ -330,7 +332,7 @@ impl Overview {
             let left = left.map(|left| format!(", about {} left", lasting(left))).unwrap_or_default();
             let status = self.status_text(self.state.word(), self.operation().is_none_or(Operation::is_reversible));
             let cancelling = if self.rollback_cancels && !self.cancelling { ", cancelling" } else { "" };
-            return self.headline_with(self.operation(), status + &left) + cancelling;
+            return self.headline_with(self.spec.as_ref(), status + &left) + cancelling;
         };
         let (status, took) = (self.state.word(), short_seconds(self.seconds));
         let to: Vec<&str> = to.iter().map(InstanceType::as_str).collect();
@@ -343,7 +345,7 @@ impl Overview {
             "failed" => format!("{status} after {took} and rolled back{to}{run}"),
             _ => format!("{status}{to} after {took}{run}"),
         };
-        self.headline_with(self.operation(), how)
+        self.headline_with(self.spec.as_ref(), how)
     }
 }
 

@@ -6,14 +6,14 @@ use std::fmt;
 use serde::Serialize;
 
 use super::members::Member;
-use super::operation::{preposition, with_arguments};
+use super::operation::{change_noun, preposition};
 use super::start_error::StartError;
 use super::trouble::Heard;
 use super::unfinished::Unfinished;
 use super::update_state::UpdateState;
 use super::why::{RESTART_WORKER_REMEDY, Why, why_in};
 use super::{Span, absence, columns, members, names, plain, seconds_between, short_seconds, spans};
-use crate::aggregate::{Activity, CurrentNode, History, Operation, Service};
+use crate::aggregate::{Activity, CurrentNode, History, Operation, Service, Spec};
 use crate::domain::ids::{Address, ClusterName, InstanceId, InstanceType, NodeName, UpdateId, WorkerName};
 use crate::domain::words::{count, without_code};
 use crate::update::event::{NodeResult, PhaseSeconds, PlannedMember, Reason, Role};
@@ -238,11 +238,13 @@ impl Progress {
     }
 
     /// Builds a headline from the operation, the cluster and `status`. Without an operation, the request is unreadable.
-    pub(super) fn headline_with(&self, operation: Option<&Operation>, status: String) -> String {
+    pub(super) fn headline_with(&self, spec: Option<&Spec>, status: String) -> String {
         let cluster = self.cluster.as_ref().map_or("an unknown cluster", ClusterName::as_str);
-        let subject = match (operation, &self.target_instance_type) {
-            (Some(Operation::Resize), Some(target)) => format!("resize of {cluster} to {target}"),
-            (Some(operation), _) => format!("{} {} {cluster}", with_arguments(operation), preposition(operation)),
+        let subject = match (spec, &self.target_instance_type) {
+            (Some(spec), Some(target)) if spec.operation == Operation::Resize => {
+                format!("{} of {cluster} to {target}", change_noun(spec))
+            }
+            (Some(spec), _) => format!("{} {} {cluster}", change_noun(spec), preposition(&spec.operation)),
             (None, _) => format!("unreadable request for {cluster}"),
         };
         let mut text = format!("{subject}: {status}");

@@ -5,7 +5,7 @@ mod added;
 use std::fmt;
 
 use super::old_streams::ec2_message_by_text;
-use super::operation::{options, preposition, with_arguments};
+use super::operation::{change_noun, options, preposition};
 use super::why::Why;
 use super::{names, plain, short_seconds};
 use crate::aggregate::codes::INTERRUPTED;
@@ -180,9 +180,8 @@ fn recovery_start(used: bool) -> String {
 }
 
 fn request(e: &UpdateRequested, spec: &Spec) -> String {
-    let operation = &spec.operation;
     join([
-        format!("{} {} {}", with_arguments(operation), preposition(operation), e.cluster),
+        format!("{} {} {}", change_noun(spec), preposition(&spec.operation), e.cluster),
         optional(&e.target_instance_type, |t| format!("to {t}")),
         optional(&e.nodes, |nodes| format!("nodes {}", names(nodes))),
         join(options(spec)),

@@ -4,4 +4,6 @@ pub(super) mod by_and_why;
 pub(super) mod help;
 pub(super) mod operation;
 pub(super) mod parsing;
+#[cfg(test)]
+mod printed;
 pub mod request;

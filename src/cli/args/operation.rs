@@ -189,6 +189,11 @@ impl TaskArgs {
                 return Err(SCAVENGE_OPTIONS.into());
             }
             Operation::Run(run) => {
+                for (name, value) in &self.arguments {
+                    if self.arguments.iter().any(|(other, second)| other == name && second != value) {
+                        return Err(format!("--argument {name} has two different values; remove one"));
+                    }
+                }
                 run.arguments.extend(self.arguments.iter().cloned());
                 run.expect_version = self.expect_version.clone().or(run.expect_version.take());
             }

@@ -1,34 +1,33 @@
 //! The steering subcommands: `pause`, `resume`, `cancel`, `retry`, `rollback` and `approve`.
 //!
-//! Each appends a command to a running update. For an update that has ended, `retry` and `rollback` start a new one.
+//! Each appends a command to a running update. `retry` and `rollback` can also start or continue another update.
+
+pub(crate) mod follow_up;
 
 use std::io::IsTerminal;
 use std::time::Duration;
 
 use clap::Args;
 
+pub use self::follow_up::{AgainArgs, RollbackArgs, retry, rollback_when};
 use crate::aggregate::{Activity, Operation, Update};
 use crate::app::append::{already_ended, append_command, review_failures};
 use crate::app::failure::Failure;
-use crate::app::follow_up::{FollowUp, irreversibility_notice, rollback_request_in_window};
-use crate::app::start::submit;
-use crate::app::steer::{SteeringAction, SteeringCommand, SteeringError, action_for, retryable_revision};
+use crate::app::follow_up::irreversibility_notice;
+use crate::app::steer::{SteeringAction, SteeringCommand, SteeringError, action_for};
 use crate::app::tracked::Tracked;
 pub use crate::cli::args::by_and_why::ByAndWhy;
-use crate::cli::commands::start::{report_response, without_a_worker};
+use crate::cli::commands::start::without_a_worker;
 pub use crate::cli::compat::entry_points::rollback;
 use crate::cli::failure::ignore_broken_pipe;
-use crate::cli::queries::heard::{has_only_apply, of_worker};
+use crate::cli::queries::heard::of_worker;
 use crate::cli::{note, print, update_id};
-use crate::config::Config;
 use crate::domain::ids::{NodeName, Revision, UpdateId};
 use crate::exit::Exit;
 use crate::ports::{Clock, EventLog};
 use crate::update::event::*;
 use crate::update::react::expected_refusal;
 use crate::update::state::{Body, State, Step};
-use crate::update::window::closed;
-use crate::views::plan::not_yet;
 use crate::views::trouble::Heard;
 use crate::views::update_state::UpdateState;
 use crate::views::why::held_by_a_person;
@@ -53,6 +52,7 @@ macro_rules! offer_help {
 code is then that of `apply`, or 0 for a finished cancellation or rollback."
     };
 }
+use offer_help;
 
 /// Options of `pause`.
 #[derive(Args, Debug)]
@@ -149,7 +149,7 @@ pub struct ApproveArgs {
 
 /// Pauses an update.
 pub async fn pause(args: PauseArgs, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
-    store(args.id, SteeringCommand::Pause, None, args.asked, log, clock).await.and(Ok(Exit::Completed))
+    store(args.id, SteeringCommand::Pause, None, args.asked, log, clock).await
 }
 
 /// Resumes a paused update, or allows workers to start new updates after consecutive failures.
@@ -161,12 +161,12 @@ pub async fn resume(args: ResumeArgs, log: &dyn EventLog, clock: &dyn Clock) -> 
         note("workers can start new updates again");
         return Ok(Exit::Completed);
     };
-    store(id, SteeringCommand::Resume, None, args.asked, log, clock).await.and(Ok(Exit::Completed))
+    store(id, SteeringCommand::Resume, None, args.asked, log, clock).await
 }
 
 /// Cancels an update.
 pub async fn cancel(args: CancelArgs, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
-    store(args.id, SteeringCommand::Cancel, None, args.asked, log, clock).await.and(Ok(Exit::Completed))
+    store(args.id, SteeringCommand::Cancel, None, args.asked, log, clock).await
 }
 
 /// Prints a command's revision for scripts.
@@ -174,10 +174,8 @@ fn print_revision(revision: Revision) -> Result<(), Failure> {
     if std::io::stdout().is_terminal() { Ok(()) } else { ignore_broken_pipe(print(&revision.to_string())) }
 }
 
-/// Appends a cancellation. It does not wait, because the update ends only once its current node is back.
-async fn send_cancel(update: UpdateId, command: Event, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
-    let revision = append_command(log, clock, update, &command).await?;
-    print_revision(revision)?;
+/// Reports a stored cancellation. It does not wait, because the update ends only once its current node is back.
+async fn report_cancellation(update: UpdateId, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
     let tracked = Tracked::read(log, clock, update).await;
     if tracked.as_ref().is_ok_and(|tracked| tracked.state().holder.is_none()) {
         note("cancellation requested; no worker had picked up the request, so it will never run");
@@ -237,167 +235,27 @@ fn without_its_worker(tracked: &Tracked, heard: &Heard, clock: &dyn Clock) -> Op
     Some(account.progress.not_running.iter().map(|node| plain(&down(node)) + "\n").chain([advice]).collect())
 }
 
-/// The text after the options in the help of `retry`.
-pub(crate) const RETRY_HELP: &str = concat!(
-    "\
-If the update is parked, the failed step is retried. If it is waiting after a failure (`--on-failure hold`), the
-failed node is updated again. Prints the command's revision to a pipe, and waits up to 10 s for the worker's response.
-Exits with code 3 if the worker rejects the command.
-
-If the update has ended, starts a new update with the same request and prints its id. Nodes that are already updated
-are skipped, except in a scavenge. Exits with code 3 if that would overwrite a later resize.
-
-",
-    offer_help!(),
-    "
-
-Example:
-  esdb-rollout retry ID --why 'quota raised'"
-);
-
-/// The text after the options in the help of `rollback`.
-pub(crate) const ROLLBACK_HELP: &str = concat!("\
-If the update is running, each updated node returns to its previous type, one at a time and with the same safety
-checks. The update then ends as cancelled. Prints the command's revision to a pipe, and waits up to 10 s for the worker's
-response. Exits with code 3 if the worker rejects the command.
-
-The rollback starts immediately, even if the update is paused or its maintenance window is closed. With --in-window,
-the update instead ends with every node running, and a new update rolls the nodes back during the same window. The new
-update's id is printed.
-
-If the update has ended, starts a new update to the previous types and prints its id. The new update keeps
---hold-capacity and --max-write-gap, and a change freeze does not block it. Exits with code 3 if that would overwrite
-a later resize. At a keyboard, with one configured cluster, you can omit the ID of the latest resize: the command shows
-each node's types, and asks.
-
-A restart, reboot, command or scavenge cannot be undone. For these, `rollback` cancels the update and lists the nodes
-that stay changed. It exits with code 3 if the update has already ended.
-
-", offer_help!(), "
-
-Examples:
-  esdb-rollout rollback ID --why 'slower than before'
-  esdb-rollout rollback ID --in-window");
-
-/// Options of `retry` and `rollback`.
-#[derive(Args, Debug)]
-pub struct AgainArgs {
-    /// Update ID
-    #[arg(value_name = "ID", value_parser = update_id)]
-    pub id: UpdateId,
-    /// The requester and the reason.
-    #[command(flatten)]
-    pub asked: ByAndWhy,
-}
-
-/// Options that control when a rollback may stop nodes.
-#[derive(Args, Clone, Copy, Debug, Default)]
-#[non_exhaustive]
-pub struct RollbackArgs {
-    /// Stop nodes only during the update's maintenance window, instead of immediately
-    #[arg(long)]
-    pub in_window: bool,
-}
-
-/// Retries the step at which an update is waiting. If the update has ended, starts a new one with the same request.
-pub async fn retry(args: AgainArgs, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
-    store_retry(args.id, args.asked, log, clock).await.and(Ok(Exit::Completed))
-}
-
-/// Like [`retry`]. Returns the update that carries it out.
-pub(crate) async fn store_retry(
-    id: UpdateId,
-    asked: ByAndWhy,
-    log: &dyn EventLog,
-    clock: &dyn Clock,
-) -> Result<UpdateId, Failure> {
-    let tracked = Tracked::read(log, clock, id).await?;
-    let state = tracked.state();
-    if state.end.is_none() && state.cancelled.is_some() {
-        return Err(Failure::refused(format!(
-            "update {id} is being cancelled, and ends {}; check its status: esdb-rollout status {id}",
-            when_it_ends(state)
-        )));
-    }
-    steer(&tracked, SteeringCommand::Retry, retryable_revision(state), asked, log, clock).await
-}
-
-/// Rolls back an update, immediately or in its maintenance window. If the update has ended, starts a new one to do so.
-pub async fn rollback_when(
-    args: AgainArgs,
-    when: RollbackArgs,
-    log: &dyn EventLog,
-    clock: &dyn Clock,
-) -> Result<Exit, Failure> {
-    store_rollback(args.id, args.asked, when, log, clock).await.and(Ok(Exit::Completed))
-}
-
-/// Like [`rollback_when`]. Returns the update that carries it out.
-pub(crate) async fn store_rollback(
-    id: UpdateId,
-    asked: ByAndWhy,
-    when: RollbackArgs,
-    log: &dyn EventLog,
-    clock: &dyn Clock,
-) -> Result<UpdateId, Failure> {
-    let tracked = Tracked::read(log, clock, id).await?;
-    let (update, state) = (tracked.history.update(), tracked.state());
-    if when.in_window {
-        let ByAndWhy { by, why } = asked;
-        return start_follow_up(&tracked, rollback_request_in_window(update, id, by, why)?, log, clock).await;
-    }
-    let window = state.request.as_ref().and_then(|request| request.window.as_ref());
-    let closed = window.and_then(|window| closed(window, clock.wall()));
-    if let Some(closed) = closed.filter(|_| state.end.is_none() && state.to_roll_back().next().is_some()) {
-        note(&format!(
-            "{closed}; the rollback ignores the window and stops nodes now. With --in-window it would have waited"
-        ));
-    }
-    steer(&tracked, SteeringCommand::Rollback, None, asked, log, clock).await
-}
-
-/// Reads an update, and applies `command` to it.
+/// Reads an update, applies `command` to it, and reports the result.
 pub(crate) async fn store(
     id: UpdateId,
-    command: SteeringCommand,
-    answers: Option<Revision>,
-    asked: ByAndWhy,
-    log: &dyn EventLog,
-    clock: &dyn Clock,
-) -> Result<UpdateId, Failure> {
-    steer(&Tracked::read(log, clock, id).await?, command, answers, asked, log, clock).await
-}
-
-/// Applies `command`, by appending an event or by requesting a follow-up update, and reports the result. Returns the
-/// update that carries it out.
-async fn steer(
-    tracked: &Tracked,
     command: SteeringCommand,
     answers: Option<Revision>,
     ByAndWhy { by, why }: ByAndWhy,
     log: &dyn EventLog,
     clock: &dyn Clock,
-) -> Result<UpdateId, Failure> {
-    let id = tracked.update;
-    let action = action_for(id, tracked.history.update(), command, answers, by, why);
-    match action.map_err(|error| explain(error, command, tracked))? {
-        SteeringAction::Append(event) if command == SteeringCommand::Cancel => {
-            send_cancel(id, event, log, clock).await.and(Ok(id))
-        }
-        SteeringAction::Append(event) => send(id, event, log, clock).await.and(Ok(id)),
-        SteeringAction::Start(follow_up) => start_follow_up(tracked, follow_up, log, clock).await,
+) -> Result<Exit, Failure> {
+    let tracked = Tracked::read(log, clock, id).await?;
+    match action_for(id, tracked.state(), command, answers, by, why).map_err(|error| explain(error, &tracked))? {
+        SteeringAction::Append(event) => send(id, &event, log, clock).await,
+        SteeringAction::Resolve(instruction) => follow_up::run(&instruction, &[], log, clock).await,
     }
 }
 
 /// Explains why a command does not apply, and names the command to run next.
-fn explain(error: SteeringError, command: SteeringCommand, tracked: &Tracked) -> Failure {
-    let (id, state) = (tracked.update, tracked.state());
-    match (error, &state.awaited) {
+fn explain(error: SteeringError, tracked: &Tracked) -> Failure {
+    let id = tracked.update;
+    match (error, &tracked.state().awaited) {
         (SteeringError::Ended, _) => already_ended(tracked),
-        (SteeringError::NoFollowUp(failure), _) => failure,
-        _ if command == SteeringCommand::Retry => Failure::refused(format!(
-            "update {id} has not failed, so there is nothing to retry; check its status: esdb-rollout status {id}"
-        )),
         (SteeringError::WrongRevision(revision), Some(awaited)) => {
             let node = awaited.node.as_ref().map(|n| format!(" for {n}")).unwrap_or_default();
             Failure::usage(format!(
@@ -412,41 +270,29 @@ fn explain(error: SteeringError, command: SteeringCommand, tracked: &Tracked) ->
     }
 }
 
-pub(crate) async fn start_follow_up(
-    earlier: &Tracked,
-    follow_up: FollowUp,
-    log: &dyn EventLog,
-    clock: &dyn Clock,
-) -> Result<UpdateId, Failure> {
-    let (submission, spec) = follow_up.into_parts(earlier, log, clock).await?;
-    let (of, request) = (earlier.update, &submission.request);
-    let summary = match request.supersedes {
-        Some(_) => format!("update {of} ends first, with every node running; the new update then replaces it"),
-        None => format!("update {of} has ended, so a new update was requested"),
-    };
-    let later = not_yet(request, clock.wall()).map(|when| format!("; {when}")).unwrap_or_default();
-    let update = submit(&submission, &spec, log, clock).await?;
-    ignore_broken_pipe(print(&update.to_string()))?;
-    note(&format!("{summary}{later}"));
-    if earlier.state().end.is_some() && has_only_apply(log, clock, earlier.state()).await {
-        note(&format!("to run it: esdb-rollout apply --update {update}"));
-    } else {
-        report_response(log, clock, &Config::default(), update).await?;
-    }
-    Ok(update)
-}
-
 /// Grants an approval.
 pub async fn approve(args: ApproveArgs, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
-    store(args.id, SteeringCommand::Approve, args.answers.map(Revision), args.asked, log, clock)
-        .await
-        .and(Ok(Exit::Completed))
+    store(args.id, SteeringCommand::Approve, args.answers.map(Revision), args.asked, log, clock).await
 }
 
-/// Appends a command, prints its revision, and waits for the worker's response.
-async fn send(update: UpdateId, command: Event, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
-    let revision = append_command(log, clock, update, &command).await?;
+/// Appends a command, prints its revision, and reports the result.
+async fn send(update: UpdateId, command: &Event, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
+    let revision = append_command(log, clock, update, command).await?;
     print_revision(revision)?;
+    match command {
+        Event::CancelRequested(_) => report_cancellation(update, log, clock).await,
+        _ => await_effect(update, revision, command, log, clock).await,
+    }
+}
+
+/// Waits for the worker's response to a stored command.
+async fn await_effect(
+    update: UpdateId,
+    revision: Revision,
+    command: &Event,
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+) -> Result<Exit, Failure> {
     let started = clock.now();
     let mut tracked = Tracked::read(log, clock, update).await?;
     // A standing worker would have taken over from an `apply` that has exited.
@@ -455,9 +301,9 @@ async fn send(update: UpdateId, command: Event, log: &dyn EventLog, clock: &dyn 
         if let Some(reasons) = rejection_reasons(&tracked, revision) {
             return Err(Failure::refused(format!("the command was rejected: {}", describe(&reasons))));
         }
-        if has_taken_effect(tracked.state(), revision, &command) {
-            let blocked = still_blocked(update, tracked.state(), &command);
-            note(&blocked.unwrap_or_else(|| confirmation(update, tracked.history.update(), &command)));
+        if has_taken_effect(tracked.state(), revision, command) {
+            let blocked = still_blocked(update, tracked.state(), command);
+            note(&blocked.unwrap_or_else(|| confirmation(update, tracked.history.update(), command)));
             // Every other command takes effect through a worker's response, which shows that a worker is running.
             if matches!(command, Event::RollbackRequested(_)) {
                 note_next_step(&tracked, log, clock).await;
@@ -473,7 +319,7 @@ async fn send(update: UpdateId, command: Event, log: &dyn EventLog, clock: &dyn 
         }
         if heard.has_exited() || clock.now().since(started) >= RESPONSE_TIMEOUT {
             let heard = if heard.has_exited() { heard } else { of_worker(log, clock, tracked.state()).await };
-            return report_unread(&tracked, revision, &command, &heard, clock);
+            return report_unread(&tracked, revision, command, &heard, clock);
         }
         tokio::time::sleep(POLL_INTERVAL).await;
         if let Err(error) = tracked.catch_up(log, clock).await {
@@ -496,13 +342,18 @@ fn report_unread(
         .or_else(|| heard.is_foreground().then(|| if_killed(tracked, clock)))
         .unwrap_or_else(|| format!("Check that a worker is running. {}", without_a_worker(update)));
     let is_rollback = matches!(command, Event::RollbackRequested(_));
-    irreversibility_notice(tracked.history.update()).iter().filter(|_| is_rollback).for_each(|text| note(text));
+    if is_rollback && !tracked.history.update().spec().operation.is_reversible() {
+        note(&irreversibility_notice(tracked.history.update()));
+    }
     let outcome = match expected_refusal(tracked.state(), revision, update) {
         Some(reasons) if is_rollback && tracked.state().cancelled.is_some() => {
             return Err(Failure::refused(format!("the command will be rejected: {}\n{advice}", describe(&reasons))));
         }
         // The update is already in the state that was asked for, or has changed nothing that could be rolled back.
         Some(reasons) => format!("the command changes nothing: {}", describe(&reasons)),
+        None if heard.has_exited() && is_rollback && tracked.history.update().spec().operation.is_reversible() => {
+            format!("the rollback{} is stored.", tracked.state().rollback_target())
+        }
         None if heard.has_exited() => "the command is stored.".to_owned(),
         None => format!(
             "no worker responded within {} s. The command is stored and takes effect when a worker reads it.",
@@ -525,17 +376,23 @@ fn has_taken_effect(state: &State, revision: Revision, command: &Event) -> bool 
 fn confirmation(update: UpdateId, folded: &Update, command: &Event) -> String {
     let state = folded.state();
     match command {
-        Event::RollbackRequested(_) => match irreversibility_notice(folded) {
-            Some(notice) => format!("{notice}. The update is to be cancelled instead, {}", when_cancelled(folded)),
-            None => "rollback requested; updated nodes return to their previous type, then the update ends".to_owned(),
-        },
+        Event::RollbackRequested(_) if folded.spec().operation.is_reversible() => {
+            format!("rollback requested; updated nodes return{}, then the update ends", state.rollback_target())
+        }
+        Event::RollbackRequested(_) => {
+            format!(
+                "{}. The update is to be cancelled instead, {}",
+                irreversibility_notice(folded),
+                when_cancelled(folded)
+            )
+        }
         Event::RetryRequested(_)
             if folded.spec().operation.is_reversible()
                 && state.in_hand.as_ref().is_some_and(|current| current.step == Step::Started) =>
         {
             format!(
-                "waiting for the node again. If it stays unresponsive, start it with its previous type: esdb-rollout \
-                 rollback {update}"
+                "waiting for the node again. If it stays unresponsive, roll back{}: esdb-rollout rollback {update}",
+                state.rollback_target()
             )
         }
         Event::PauseRequested(_) if folded.spec().operation.leaves_the_node_serving() => {
@@ -580,8 +437,9 @@ fn unfinished_rollback(update: UpdateId, state: &State) -> Option<String> {
     let nodes = remaining.join(", ");
     (!remaining.is_empty()).then(|| {
         format!(
-            "the rollback stops, which leaves {nodes} on the new type. To roll back after the update has ended: \
-             esdb-rollout rollback {update}"
+            "the rollback stops, which leaves {nodes} on the new type. To roll back{} after the update has ended: \
+             esdb-rollout rollback {update}",
+            state.rollback_target()
         )
     })
 }

@@ -1,32 +1,31 @@
 //! The control commands at a keyboard. Each stores its command as it does for a script, and offers to run the update if
 //! no other process would. None asks more than one question.
 
-use crate::aggregate::Operation;
+mod follow_up;
+mod preview;
+
 use crate::app::admissions::recent_admissions;
 use crate::app::append::append_command;
-use crate::app::follow_up::rollback_request;
-use crate::app::start::submit;
 use crate::app::steer::SteeringCommand;
 use crate::app::tracked::Tracked;
 use crate::app::unfinished::only_needs_to_end;
 use crate::cli::args::by_and_why::ByAndWhy;
 use crate::cli::command_line::CliCommand;
 use crate::cli::commands::apply::notice;
-use crate::cli::commands::command::{self, AgainArgs, ApproveArgs, CancelArgs, ResumeArgs};
+use crate::cli::commands::command::{self, ApproveArgs, CancelArgs, ResumeArgs};
 use crate::cli::failure::Failure;
-use crate::cli::named::{ShortId, default_updates};
+use crate::cli::named::Selection;
+use crate::cli::note;
 use crate::cli::output::display::approval_text;
 use crate::cli::output::keyboard::Keyboard;
 use crate::cli::queries::cluster_polls::ClusterPolls;
 use crate::cli::queries::heard::of_worker;
 use crate::config::Settings;
-use crate::domain::ids::{ClusterName, NodeName, Revision, UpdateId};
-use crate::exit::Exit;
+use crate::domain::ids::{ClusterName, Revision, UpdateId};
 use crate::foreground::is_paused_by_an_operator;
 use crate::ports::{Clock, EventLog};
 use crate::update::event::ApprovalGranted;
 use crate::views::trouble::Heard;
-use crate::views::{columns, plain};
 use crate::worker::session::Heartbeats;
 
 /// An update that the user has agreed to run in this process. The command for it is stored.
@@ -40,7 +39,8 @@ pub(crate) struct Accepted {
 pub(crate) fn is_control(command: &CliCommand) -> bool {
     match command {
         CliCommand::Resume(args) => !args.after_failures,
-        CliCommand::Cancel(_) | CliCommand::Retry(_) | CliCommand::Rollback { .. } | CliCommand::Approve(_) => true,
+        CliCommand::Retry { unattended, .. } | CliCommand::Rollback { unattended, .. } => !unattended.yes,
+        CliCommand::Cancel(_) | CliCommand::Approve(_) => true,
         _ => false,
     }
 }
@@ -53,30 +53,16 @@ pub(crate) struct Control<'a> {
 }
 
 impl Control<'_> {
-    pub async fn execute(&self, mut line: CliCommand, short_id: Option<ShortId>) -> Result<Option<Accepted>, Failure> {
+    pub async fn execute(&self, line: CliCommand, selection: &Selection) -> Result<Option<Accepted>, Failure> {
         let Self { log, clock, .. } = *self;
-        if let Some(short_id) = short_id {
-            match (short_id.find(&self.settings.config, log, clock).await, &line) {
-                (Err(failure), CliCommand::Rollback { args, when })
-                    if short_id == ShortId::TheOnly && failure.exit() == Exit::Usage && !when.in_window =>
-                {
-                    return self.undo_latest(args.asked.clone(), failure).await;
-                }
-                (found, _) => crate::cli::named::resolve(&mut line, found?),
-            }
-        }
         let (id, steering, answers, asked) = match line {
             CliCommand::Approve(ApproveArgs { id, answers: None, asked }) => return self.approve(id, asked).await,
             CliCommand::Approve(ApproveArgs { id, answers, asked }) => (id, SteeringCommand::Approve, answers, asked),
             CliCommand::Resume(ResumeArgs { id: Some(id), asked, .. }) => (id, SteeringCommand::Resume, None, asked),
             CliCommand::Cancel(CancelArgs { id, asked }) => (id, SteeringCommand::Cancel, None, asked),
-            CliCommand::Retry(AgainArgs { id, asked }) => {
-                let update = command::store_retry(id, asked.clone(), log, clock).await?;
-                return Ok(self.offer(update, asked).await);
-            }
-            CliCommand::Rollback { args: AgainArgs { id, asked }, when } => {
-                let update = command::store_rollback(id, asked.clone(), when, log, clock).await?;
-                return Ok(self.offer(update, asked).await);
+            CliCommand::Retry { args, .. } => return self.follow_up(&args.retry(), selection).await,
+            CliCommand::Rollback { args, when, .. } => {
+                return self.follow_up(&args.rollback(when, selection.has_id), selection).await;
             }
             _ => unreachable!("the caller checks `is_control`"),
         };
@@ -91,23 +77,28 @@ impl Control<'_> {
         let cluster = self.cluster_without_a_worker(&tracked).await.filter(|_| state.end.is_none())?;
         let is_next = match state.holder {
             Some(_) => tracked.account(&self.after_its_apply(&tracked).await?, self.clock).only_needs_apply(),
-            None => self.can_start(&tracked, &cluster).await?,
+            None if state.cancelled.is_some() || is_paused_by_an_operator(state) => false,
+            None => self.can_start(&cluster, state.request.as_ref()?.supersedes).await?,
         };
-        let is_accepted = is_next && self.keyboard.offer(&risk(&tracked), "Run the update here?").await;
-        is_accepted.then_some(Accepted { update, cluster, asked })
+        if !is_next || !self.keyboard.is_idle() {
+            return None;
+        }
+        if self.keyboard.offer(&risk(&tracked), "Run the update here?").await {
+            return Some(Accepted { update, cluster, asked });
+        }
+        note(&format!("The request remains stored, for a worker or for: esdb-rollout apply --update {update}"));
+        None
     }
 
     /// Whether a request that no worker has picked up would start now.
-    async fn can_start(&self, tracked: &Tracked, cluster: &ClusterName) -> Option<bool> {
-        let state = tracked.state();
-        if let Some(active) = or_no_offer(recent_admissions(self.log, cluster, 1).await)?.active {
-            let active = or_no_offer(Tracked::read(self.log, self.clock, active).await)?;
-            if active.state().end.is_none() {
-                state.request.as_ref()?.supersedes.filter(|old| *old == active.update)?;
-                self.after_its_apply(&active).await?;
-            }
-        }
-        Some(state.cancelled.is_none() && !is_paused_by_an_operator(state))
+    async fn can_start(&self, cluster: &ClusterName, supersedes: Option<UpdateId>) -> Option<bool> {
+        let Some(active) = or_no_offer(recent_admissions(self.log, cluster, 1).await)?.active else {
+            return Some(true);
+        };
+        let active = or_no_offer(Tracked::read(self.log, self.clock, active).await)?;
+        let can_be_replaced =
+            async { supersedes == Some(active.update) && self.after_its_apply(&active).await.is_some() };
+        Some(active.state().end.is_some() || can_be_replaced.await)
     }
 
     /// The update's cluster, if it is configured here, and no standing worker is configured or was heard recently.
@@ -165,35 +156,6 @@ impl Control<'_> {
         }
         command::store(update, SteeringCommand::Approve, confirmed, asked, log, clock).await.map(|_| None)
     }
-
-    /// `rollback` without an id, while no update is in progress. Unless it is confirmed, it fails with `needs_id`.
-    async fn undo_latest(&self, asked: ByAndWhy, needs_id: Failure) -> Result<Option<Accepted>, Failure> {
-        let Self { log, clock, .. } = *self;
-        let Some(resize) = self.finished_resize().await else { return Err(needs_id) };
-        let ByAndWhy { by, why } = asked.clone();
-        let rollback = rollback_request(resize.history.update(), resize.update, by, why)?;
-        let cluster = self.cluster_without_a_worker(&resize).await;
-        if !self.confirm("Roll back", &rollback_text(&resize, clock), &resize, cluster.is_some()).await {
-            return Err(needs_id.during("nothing was rolled back"));
-        }
-        let Some(cluster) = cluster else {
-            return command::start_follow_up(&resize, rollback, log, clock).await.map(|_| None);
-        };
-        let (submission, spec) = rollback.into_parts(&resize, log, clock).await?;
-        Ok(Some(Accepted { update: submit(&submission, &spec, log, clock).await?, cluster, asked }))
-    }
-
-    /// The only cluster's latest update, if it has resized a node and has ended. A rollback does not count, because
-    /// repeating the command would undo it.
-    async fn finished_resize(&self) -> Option<Tracked> {
-        let clusters = Some(Vec::from_iter(self.settings.config.clusters.keys().cloned())).filter(|c| c.len() == 1)?;
-        let latest = or_no_offer(default_updates(&clusters, self.log, self.clock).await)?.pop()?;
-        let tracked = or_no_offer(Tracked::read(self.log, self.clock, latest).await)?;
-        let (state, spec) = (tracked.state(), tracked.history.update().spec());
-        let is_resize = spec.operation == Operation::Resize && spec.rolls_back.is_none() && state.rollback.is_none();
-        let can_be_undone = is_resize && state.end.is_some() && state.left_changed().next().is_some();
-        can_be_undone.then_some(tracked)
-    }
 }
 
 /// A read that only an offer needs does not change the command's result.
@@ -207,23 +169,4 @@ fn risk(tracked: &Tracked) -> String {
     }
     let risk = notice::if_killed(&tracked.history.update().spec().operation, "`esdb-rollout apply --recover`");
     format!("This process can run the update. {risk}")
-}
-
-/// What the rollback of a finished resize would do.
-fn rollback_text(resize: &Tracked, clock: &dyn Clock) -> String {
-    let state = resize.state();
-    let row = |node: &NodeName| {
-        let types = format!("{} → {}", state.types.get(node)?, state.member(node)?.old_type);
-        Some(vec![plain(node.as_str()), plain(&types)])
-    };
-    let rows = [vec!["NODE".into(), "ROLLBACK".into()]].into_iter().chain(state.left_changed().filter_map(row));
-    let when = state.requested_at.map(|at| format!(", requested {}", at.strftime("%Y-%m-%d %H:%M UTC")));
-    format!(
-        "The latest is update {}{}\n{}\n\n{}\n\
-         The rollback stops one node at a time, starting now. It ignores maintenance windows and change freezes.",
-        resize.update,
-        when.unwrap_or_default(),
-        plain(&resize.account(&Heard::default(), clock).progress.headline()),
-        columns(&Vec::from_iter(rows))
-    )
 }

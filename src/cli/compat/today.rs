@@ -95,8 +95,13 @@ impl Today {
         CommandLine::read_from(line).and_then(Self::of)
     }
 
-    /// Fails for a subcommand that was added after [`Verb`] was released.
-    fn of(CommandLine { global, command, short_id }: CommandLine) -> Result<Self, clap::Error> {
+    /// Fails for a subcommand or option that was added after [`Verb`] was released. `--yes` is dropped, because the
+    /// released entry points ask no question.
+    fn of(CommandLine { global, command, short_id, cluster }: CommandLine) -> Result<Self, clap::Error> {
+        if cluster.is_some() {
+            let message = "for this subcommand, --cluster is available only through `cli::wire::program`";
+            return Err(Self::command().error(clap::error::ErrorKind::UnknownArgument, message));
+        }
         let mut added = Added { update: short_id, ..Added::default() };
         let verb = match command {
             CliCommand::Plan { args, display, operation } => {
@@ -107,7 +112,7 @@ impl Today {
                 added.start = operation;
                 Verb::Released(Command::Start(args))
             }
-            CliCommand::Rollback { args, when } => {
+            CliCommand::Rollback { args, when, .. } => {
                 added.rollback = when;
                 Verb::Released(Command::Rollback(args))
             }
@@ -142,7 +147,7 @@ impl Today {
             CliCommand::Pause(args) => Verb::Released(Command::Pause(args)),
             CliCommand::Resume(args) => Verb::Released(Command::Resume(args)),
             CliCommand::Cancel(args) => Verb::Released(Command::Cancel(args)),
-            CliCommand::Retry(args) => Verb::Released(Command::Retry(args)),
+            CliCommand::Retry { args, .. } => Verb::Released(Command::Retry(args)),
             CliCommand::Approve(args) => Verb::Released(Command::Approve(args)),
             CliCommand::Init(args) => Verb::Released(Command::Init(args)),
             CliCommand::Freeze(args) => Verb::Freeze(args),
@@ -176,7 +181,9 @@ impl Today {
                 CliCommand::Plan { args, display: added.plan, operation: added.planned }
             }
             Verb::Released(Command::Start(args)) => CliCommand::Start { args, operation: added.start },
-            Verb::Released(Command::Rollback(args)) => CliCommand::Rollback { args, when: added.rollback },
+            Verb::Released(Command::Rollback(args)) => {
+                CliCommand::Rollback { args, when: added.rollback, unattended: Default::default() }
+            }
             Verb::Released(Command::Worker(args)) => CliCommand::Worker { args, serve: added.worker },
             Verb::Released(Command::Rehearse(args)) => CliCommand::Rehearse { args, extras: added.rehearse },
             Verb::Released(Command::Sim(args)) => CliCommand::Sim { args, nodes: added.sim, aws: added.aws },
@@ -188,7 +195,7 @@ impl Today {
             Verb::Released(Command::Pause(args)) => CliCommand::Pause(args),
             Verb::Released(Command::Resume(args)) => CliCommand::Resume(args),
             Verb::Released(Command::Cancel(args)) => CliCommand::Cancel(args),
-            Verb::Released(Command::Retry(args)) => CliCommand::Retry(args),
+            Verb::Released(Command::Retry(args)) => CliCommand::Retry { args, unattended: Default::default() },
             Verb::Released(Command::Approve(args)) => CliCommand::Approve(args),
             Verb::Released(Command::Init(args)) => CliCommand::Init(args),
             Verb::Freeze(args) => CliCommand::Freeze(args),
@@ -197,7 +204,7 @@ impl Today {
             Verb::Report(args) => CliCommand::Report(args),
             Verb::Probe(args) => CliCommand::Probe(args),
         };
-        CommandLine { global, command, short_id: added.update }
+        CommandLine { global, command, short_id: added.update, cluster: None }
     }
 }
 

@@ -22,6 +22,29 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The longest line that a terminal delivers.
 const MAX_LINE: usize = 4096;
 
+pub(crate) const ONLY_YES: &str = "only `yes` confirms";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Answer {
+    Yes,
+    /// Such as `y`. At a keyboard, the question is repeated.
+    AlmostYes,
+    No,
+    /// It may be the next line of a pasted block, so the question is not repeated.
+    Other,
+}
+
+impl Answer {
+    pub fn of(line: &str) -> Self {
+        match line.trim().to_lowercase().as_str() {
+            "yes" => Self::Yes,
+            "" | "n" | "no" => Self::No,
+            word if word.starts_with('y') && word.len() <= 4 => Self::AlmostYes,
+            _ => Self::Other,
+        }
+    }
+}
+
 /// The controlling terminal of a command that a person has typed.
 #[derive(Clone)]
 pub(crate) struct Keyboard(Arc<File>);
@@ -53,22 +76,43 @@ impl Keyboard {
         leads_the_foreground() && ioctl_fionread(&self.0) == Ok(0) && pending() == Ok(0)
     }
 
+    /// Whether this process leads the terminal's session, as the command of `ssh -t` does. No shell has started it.
+    #[cfg(all(feature = "esdb", feature = "ec2"))]
+    pub fn leads_the_session(&self) -> bool {
+        rustix::termios::tcgetsid(&self.0).is_ok_and(is_this_process)
+    }
+
     /// Prints `context` and asks, with a time limit. Prints nothing if input is pending.
     pub async fn offer(&self, context: &str, question: &str) -> bool {
         if !self.is_idle() {
             return false;
         }
         note(context);
-        tokio::time::timeout(OFFER_TIMEOUT, self.ask(question)).await.unwrap_or_else(|_| {
-            note(&format!("no answer within {} s", OFFER_TIMEOUT.as_secs()));
-            false
-        })
+        loop {
+            match tokio::time::timeout(OFFER_TIMEOUT, self.ask_once(question)).await {
+                Ok(Answer::AlmostYes) => {}
+                Ok(answer) => return answer == Answer::Yes,
+                Err(_) => {
+                    note(&format!("no answer within {} s", OFFER_TIMEOUT.as_secs()));
+                    return false;
+                }
+            }
+        }
     }
 
     /// Whether the answer is `yes`. Earlier input is discarded. Dropping the future withdraws the question.
     pub async fn ask(&self, question: &str) -> bool {
+        loop {
+            match self.ask_once(question).await {
+                Answer::AlmostYes => {}
+                answer => return answer == Answer::Yes,
+            }
+        }
+    }
+
+    async fn ask_once(&self, question: &str) -> Answer {
         if !leads_the_foreground() {
-            return false;
+            return Answer::No;
         }
         let ((discarded, is_shown), terminal) = (oneshot::channel(), self.0.clone());
         let discard_input = move || _ = discarded.send(tcflush(terminal, QueueSelector::IFlush));
@@ -82,7 +126,12 @@ impl Keyboard {
             String::new()
         });
         prompt.is_answered = line.ends_with('\n');
-        prompt.is_answered && line.trim().eq_ignore_ascii_case("yes")
+        let answer = if prompt.is_answered { Answer::of(&line) } else { Answer::No };
+        drop(prompt);
+        if matches!(answer, Answer::AlmostYes | Answer::Other) {
+            note(ONLY_YES);
+        }
+        answer
     }
 
     /// Returns an empty line at the end of the input, or once the process is in the background.
@@ -101,5 +150,9 @@ impl Keyboard {
 
 /// An interactive shell gives each command its own process group. The commands of a script share the script's.
 fn leads_the_foreground() -> bool {
-    tcgetpgrp(io::stdin()).is_ok_and(|group| u32::try_from(group.as_raw_nonzero().get()) == Ok(std::process::id()))
+    tcgetpgrp(io::stdin()).is_ok_and(is_this_process)
+}
+
+fn is_this_process(id: rustix::termios::Pid) -> bool {
+    u32::try_from(id.as_raw_nonzero().get()) == Ok(std::process::id())
 }

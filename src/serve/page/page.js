@@ -377,13 +377,17 @@ let asking;
 /**
  * The label of a command's button. It names any safeguard that the command would skip.
  * @param {string} command
- * @param {{ retrySkips?: string, awaitedGate?: string, waiting?: { code: string } }} update
+ * @param {{ retrySkips?: string, awaitedGate?: string, waiting?: { code: string }, rollbackOf?: string, nodes: { fromType: string, toType: string }[] }} update
  * @param {{ frozen?: object }} cluster
  * @returns {string}
  */
 function labelOf(command, update, cluster) {
   if (command === 'retry' && update.retrySkips) return `Skip ${update.retrySkips}`;
   if (command === 'approve' && update.awaitedGate === 'dataUnknown') return 'Approve unverified data';
+  if (command === 'rollback' && update.rollbackOf) {
+    const types = new Set(update.nodes.filter(node => node.fromType !== node.toType).map(node => node.fromType));
+    return `Reverse this rollback, to ${[...types].join(' and ')}`;
+  }
   if (command === 'rollback' && cluster.frozen) return 'Roll back despite the freeze';
   if (command === 'rollback' && update.waiting?.code === 'windowClosed') return 'Roll back outside the window';
   return words[command];

@@ -17,6 +17,8 @@ mod end_warnings;
 mod events;
 mod failover_events;
 mod fold;
+#[doc(hidden)]
+pub mod follow_up;
 mod group_audit;
 mod group_events;
 mod group_recovery;

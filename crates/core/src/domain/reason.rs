@@ -352,6 +352,7 @@ reasons! {
     NOT_WAIVABLE = "notWaivable",
     NO_INSTANCE = "noInstance",
     ONE_INSTANCE_TWO_NODES = "oneInstanceTwoNodes",
+    OVERWRITES_LATER_RESIZE = "overwritesLaterResize",
     PLACEMENT_GROUP = "placementGroup",
     PLANNED = "planned",
     PLAN_DIGEST_DIFFERS = "planDigestDiffers",

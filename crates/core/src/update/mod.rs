@@ -13,6 +13,7 @@ pub(crate) mod canary;
 pub mod event;
 #[doc(hidden)]
 pub mod fields;
+mod flags;
 pub mod limits;
 pub mod measurement;
 pub mod observed;

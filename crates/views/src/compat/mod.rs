@@ -80,9 +80,9 @@ impl Progress {
 
     /// A one-line summary of the update.
     pub fn headline(&self) -> String {
-        let operation = self.strategy.map(|strategy| Spec::from(strategy).operation);
+        let spec = self.strategy.map(Spec::from);
         let state = if self.paused && self.verdict == "running" { "paused" } else { self.standing() };
-        self.headline_with(operation.as_ref(), self.status_text(state, true))
+        self.headline_with(spec.as_ref(), self.status_text(state, true))
     }
 }
 

@@ -19,7 +19,7 @@ pub(crate) fn warnings(id: UpdateId, update: &Update) -> impl Iterator<Item = Wa
         let (request, has, target) = (state.request.as_ref()?, state.types.get(node)?, &state.member(node)?.new_type);
         let is_requested = has == target || request.fallback_types.iter().flatten().any(|fallback| fallback == has);
         (state.is_finished(node) && !is_requested).then(|| {
-            let apply = request.apply_command() + &supersede;
+            let apply = update.spec().apply_command(request) + &supersede;
             let message = format!("{node} was changed to {has} outside this update; to restore {target}: `{apply}`");
             Warning::new(Code::INSTANCE_TYPE, node.clone(), message)
         })

@@ -3,6 +3,7 @@
 mod earlier;
 mod environment;
 mod instances;
+mod later_resizes;
 mod missing;
 mod nodes;
 
@@ -146,8 +147,11 @@ async fn find_members(
 /// Returns `None` if the plans cannot be read, and the request depends on them. For any other they only name nodes.
 async fn earlier_plans(for_request: Option<SurveyRequest<'_>>, survey: &mut Survey) -> Option<EarlierPlans> {
     let Some(for_request @ (request, spec, _)) = for_request else { return Some(EarlierPlans::default()) };
-    match EarlierPlans::read(for_request).await {
-        Ok(plans) => Some(plans),
+    match tokio::try_join!(biased; EarlierPlans::read(for_request), later_resizes::overwritten_by(for_request)) {
+        Ok((plans, overwrite)) => {
+            survey.reasons.extend(overwrite);
+            Some(plans)
+        }
         Err(error) if request.supersedes.or(spec.rolls_back).is_some() || request.resumes.is_some() => {
             survey.missing.push(format!("cannot read the cluster's earlier updates: {error}"));
             None

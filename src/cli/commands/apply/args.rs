@@ -65,7 +65,7 @@ pub struct ApplyArgs {
     pub(super) yes: bool,
     /// Run this existing update instead of a new one
     #[arg(long, value_name = "ID", value_parser = update_id, conflicts_with_all = request_options())]
-    #[arg(conflicts_with_all = ["cluster", "recover"])]
+    #[arg(conflicts_with = "recover")]
     pub(super) update: Option<UpdateId>,
     /// Only bring back the node that the cluster's unfinished update left down, and pause that update
     #[arg(long, conflicts_with_all = request_options(), conflicts_with_all = ["timeout", "stay"])]
@@ -136,6 +136,12 @@ impl ApplyArgs {
         let mut args = Self::from_arg_matches(&command.try_get_matches_from(["apply"])?)?;
         (args.update, args.is_offered, args.start.request.asked) = (Some(update), true, asked);
         Ok(args)
+    }
+
+    /// The id of `--update`.
+    #[cfg(all(feature = "esdb", feature = "ec2"))]
+    pub(crate) fn existing_update(&self) -> Option<UpdateId> {
+        self.update
     }
 
     /// Replaces the abbreviated id of `--update` or `--supersede`, which exclude each other.

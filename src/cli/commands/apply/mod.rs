@@ -439,7 +439,7 @@ impl Apply<'_> {
         let is_idle = || self.keyboard().is_some_and(Keyboard::is_idle);
         let was_idle = is_idle();
         if !self.args.yes {
-            prompt::confirm(question, outcome).await?;
+            prompt::confirm(question, outcome, was_idle).await?;
         }
         self.is_at_keyboard.store(was_idle && is_idle(), Ordering::Relaxed);
         Ok(())

@@ -7,6 +7,7 @@ use tokio::sync::oneshot;
 use crate::cli::failure::Failure;
 use crate::cli::note;
 use crate::cli::output::console;
+use crate::cli::output::keyboard::{Answer, ONLY_YES};
 
 /// The question that is waiting for its answer.
 static PENDING: Mutex<Option<String>> = Mutex::new(None);
@@ -23,12 +24,29 @@ pub(super) fn show_question() {
     }
 }
 
-/// Asks `question` on stderr, and reads the answer from stdin.
+/// Asks `question` on stderr, and reads the answer from stdin. A person who `is_at_keyboard` is asked again after `y`.
 ///
 /// # Errors
 /// Fails unless the answer is `yes`. The message ends with `outcome`, which tells the user the consequence of not
 /// confirming.
-pub(super) async fn confirm(question: &str, outcome: &str) -> Result<(), Failure> {
+pub(super) async fn confirm(question: &str, outcome: &str, is_at_keyboard: bool) -> Result<(), Failure> {
+    loop {
+        match ask(question).await {
+            Some(Answer::Yes) => return Ok(()),
+            Some(Answer::AlmostYes) if is_at_keyboard => note(ONLY_YES),
+            Some(Answer::No) => return Err(Failure::refused(format!("the answer was not `yes`; {outcome}"))),
+            Some(Answer::AlmostYes | Answer::Other) => return Err(Failure::refused(format!("{ONLY_YES}; {outcome}"))),
+            None => {
+                note("");
+                return Err(Failure::usage(format!(
+                    "cannot read an answer from stdin; {outcome}. To skip the question, add --yes"
+                )));
+            }
+        }
+    }
+}
+
+async fn ask(question: &str) -> Option<Answer> {
     *pending() = Some(question.to_owned());
     show_question();
     // Use a plain thread. When a signal ends the command, the runtime would wait for a blocking task to finish reading.
@@ -36,12 +54,5 @@ pub(super) async fn confirm(question: &str, outcome: &str) -> Result<(), Failure
     std::thread::spawn(move || sender.send(std::io::stdin().lines().next()));
     let answer = answer.await;
     *pending() = None;
-    match answer {
-        Ok(Some(Ok(line))) if line.trim().eq_ignore_ascii_case("yes") => Ok(()),
-        Ok(Some(Ok(_))) => Err(Failure::refused(format!("the answer was not `yes`; {outcome}"))),
-        Ok(Some(Err(_)) | None) | Err(_) => {
-            note("");
-            Err(Failure::usage(format!("cannot read an answer from stdin; {outcome}. To skip the question, add --yes")))
-        }
-    }
+    Some(Answer::of(&answer.ok()??.ok()?))
 }

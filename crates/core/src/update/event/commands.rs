@@ -155,6 +155,12 @@ impl UpdateRequested {
         self.nodes.as_ref().is_none_or(|nodes| nodes.contains(node))
     }
 
+    /// The request without the fields that change between two runs of the same command.
+    #[doc(hidden)]
+    pub fn comparable(&self) -> Self {
+        Self { by: None, why: None, plan_digest: None, resumes: None, ..self.clone() }
+    }
+
     /// The progress of `node` in the previous run, if the request includes it.
     pub fn resumed(&self, node: &NodeName) -> Option<&ResumedNode> {
         self.resumes.iter().flatten().find(|r| &r.node == node)

@@ -94,10 +94,9 @@ impl UpdateContext<'_> {
                 reason::CANARY_FAILED => "to try the canary again",
                 _ => "to retry the node",
             };
-            let back =
-                self.state.to_roll_back().next().map(|_| {
-                    format!("to restore the original type of the updated nodes: `esdb-rollout rollback {id}`; ")
-                });
+            let back = self.state.to_roll_back().next().map(|_| {
+                format!("to return the updated nodes{}: `esdb-rollout rollback {id}`; ", self.state.rollback_target())
+            });
             return format!(
                 "{again}: `esdb-rollout retry {id}`; {}to leave everything as it is: `esdb-rollout cancel {id}`",
                 back.unwrap_or_default()

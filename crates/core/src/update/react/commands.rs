@@ -48,8 +48,10 @@ fn acknowledge(unanswered: &UnansweredCommand, state: &State, id: &dyn Display) 
         Ok(event) => event,
     };
     if state.end.is_some() {
-        let remedy =
-            format!("to repeat the update: `esdb-rollout retry {id}`; to undo it: `esdb-rollout rollback {id}`");
+        let remedy = format!(
+            "to repeat the update: `esdb-rollout retry {id}`; to roll it back{}: `esdb-rollout rollback {id}`",
+            state.rollback_target()
+        );
         return refuse(Code::ENDED, "the update has ended", "", &remedy);
     }
     let see = format!("check the update's status: `esdb-rollout status {id}`");
@@ -83,7 +85,10 @@ fn acknowledge(unanswered: &UnansweredCommand, state: &State, id: &dyn Display) 
             let (found, remedy) = match (&state.cancelled, &state.rollback) {
                 (Some(_), _) => (
                     "the update is being cancelled",
-                    format!("after it has ended, undo it: `esdb-rollout rollback {id}`"),
+                    format!(
+                        "after it has ended, roll it back{}: `esdb-rollout rollback {id}`",
+                        state.rollback_target()
+                    ),
                 ),
                 (None, Some(_)) if state.paused.is_some() => (
                     "the update is already being rolled back",

@@ -25,6 +25,7 @@ use crate::domain::time::{Moment, lasting};
 #[derive(Clone, Copy)]
 pub(crate) struct UpdateContext<'a> {
     pub state: &'a State,
+    pub spec: &'a Spec,
     pub operation: &'a Operation,
     /// Whether the update is rolling back, or is the rollback of a finished update.
     pub is_rollback: bool,
@@ -48,6 +49,7 @@ impl<'a> UpdateContext<'a> {
         let (operation, is_rollback) = (&spec.operation, state.goes_back() || spec.rolls_back.is_some());
         Some(Self {
             state,
+            spec,
             operation,
             is_rollback,
             refusal,

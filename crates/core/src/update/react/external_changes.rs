@@ -82,7 +82,7 @@ impl<'a> UpdateContext<'a> {
     /// How to give a finished node its target type again, which this update will not do.
     fn restore_advice(&self, member: &PlannedMember, found: &str) -> Option<String> {
         let (id, target, apply) =
-            (self.observed.update, &member.new_type, self.state.request.as_ref()?.apply_command());
+            (self.observed.update, &member.new_type, self.spec.apply_command(self.state.request.as_ref()?));
         (self.expects_target_type(member) && target.as_str() != found)
             .then(|| format!("; resuming accepts that; to restore {target} instead: `{apply} --supersede {id}`"))
     }

@@ -46,7 +46,11 @@ impl UpdateContext<'_> {
 
     fn plan_again(&self) -> String {
         let request = match self.state.goes_back() {
-            true => format!("roll back with a new plan: `esdb-rollout rollback {}`", self.observed.update),
+            true => format!(
+                "roll back{} with a new plan: `esdb-rollout rollback {}`",
+                self.state.rollback_target(),
+                self.observed.update
+            ),
             false => "request the change again with `esdb-rollout apply`".to_owned(),
         };
         format!("{request}; if the configuration has the node's instance_id, correct that first")

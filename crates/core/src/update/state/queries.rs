@@ -1,5 +1,7 @@
 //! Values derived from the state of an update.
 
+use std::collections::BTreeSet;
+
 use super::super::event::*;
 use super::{
     AwaitedApproval, DATA_LOST, FOREIGN_TYPE, INSTANCE_TERMINATED, InHand, OTHER_TERMINATED, State, Step, WINDOW_CLOSED,
@@ -86,6 +88,25 @@ impl State {
             && self.on_failure() == OnFailure::Hold
             && self.cancelled.is_none()
             && self.rollback.is_none()
+    }
+
+    /// The revision of the park or failure that `retry` would respond to.
+    #[doc(hidden)]
+    pub fn retryable_revision(&self) -> Option<Revision> {
+        if self.parked.is_some() && self.parked_at.is_some() {
+            return self.parked_at;
+        }
+        if self.held() { Some(self.failure.as_ref()?.revision) } else { None }
+    }
+
+    /// The types that a rollback restores, to follow a verb: ` to m6i.large`. Empty if the plan changes no type.
+    ///
+    /// Every hint to roll back names them, because a rollback of an undo restores the type that the undo has removed.
+    #[doc(hidden)]
+    pub fn rollback_target(&self) -> String {
+        let resized = self.plan.iter().flat_map(|plan| &plan.members).filter(|m| m.new_type != m.old_type);
+        let types = Vec::from_iter(BTreeSet::from_iter(resized.map(|member| member.old_type.as_str())));
+        if types.is_empty() { String::new() } else { format!(" to {}", types.join(" and ")) }
     }
 
     /// Whether the update ends once it has no current node, because no other is left to update or roll back.

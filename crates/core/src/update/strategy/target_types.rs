@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use crate::domain::ids::{InstanceType, NodeName};
-use crate::domain::words::{comma_list, list_items, shell_word};
+use crate::domain::words::{comma_list, list_items};
 use crate::update::event::UpdateRequested;
 
 impl UpdateRequested {
@@ -26,22 +26,6 @@ impl UpdateRequested {
         let of =
             |target: Option<&NodeName>| wanted.iter().find(|(of, _)| of.as_ref() == target).map(|(_, t)| t.clone());
         of(Some(node)).or_else(|| of(None))
-    }
-
-    /// The command that plans the same types for the same nodes, and asks first.
-    #[doc(hidden)]
-    pub fn apply_command(&self) -> String {
-        let options = [
-            ("cluster", Some(self.cluster.to_string())),
-            ("target-type", self.target_instance_type.as_ref().map(ToString::to_string)),
-            ("nodes", self.nodes.as_ref().map(|nodes| comma_list(nodes.iter().map(NodeName::as_str)))),
-            ("gates", self.gates.as_ref().map(|gates| comma_list(gates.iter().map(ToString::to_string)))),
-        ];
-        let given =
-            options.into_iter().filter_map(|(name, value)| Some((name, value.filter(|value| !value.is_empty())?)));
-        given.fold("esdb-rollout apply".to_owned(), |line, (name, value)| {
-            format!("{line} --{name} {}", shell_word(&value))
-        })
     }
 }
 

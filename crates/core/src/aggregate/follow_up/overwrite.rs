@@ -1,0 +1,61 @@
+//! Keeps the retry or rollback of an ended resize from overwriting a later resize.
+
+use std::collections::BTreeMap;
+
+use super::{Recent, RecentUpdate};
+use crate::aggregate::Spec;
+use crate::domain::ids::{InstanceType, NodeName, UpdateId};
+use crate::domain::reason::Code;
+use crate::update::event::{Reason, UpdateRequested};
+use crate::update::state::State;
+
+/// Refuses `request`, a follow-up of `earlier`, if a later resize left one of its nodes with a type that `earlier`
+/// neither left nor now requests. An update that `recent` lacks proves nothing.
+pub fn overwrite(earlier: UpdateId, request: &UpdateRequested, spec: &Spec, recent: Recent<'_>) -> Option<Reason> {
+    let earlier = recent.get(earlier)?;
+    let later = Vec::from_iter(recent.after(earlier).filter(|update| update.is_resize()));
+    let changes = overwritten(earlier.state(), request, &later);
+    if changes.is_empty() {
+        return None;
+    }
+    Some(Reason::of(
+        Code::OVERWRITES_LATER_RESIZE,
+        format!("this would overwrite a later resize: {}", changes.join("; ")),
+        format!("the types that update {} left", earlier.id),
+        format!("to do it on purpose: `{}`", spec.apply_command(request)),
+    ))
+}
+
+/// Describes what `request` would overwrite. For each node, only the latest of the `later` resizes counts.
+fn overwritten(earlier: &State, request: &UpdateRequested, later: &[RecentUpdate<'_>]) -> Vec<String> {
+    let mut latest = BTreeMap::new();
+    for resize in later {
+        let state = resize.state();
+        for node in state.results.keys().filter(|node| state.request.as_ref().is_some_and(|r| resizes(r, node))) {
+            latest.insert(node, resize);
+        }
+    }
+    let mut changes: BTreeMap<_, Vec<&str>> = BTreeMap::new();
+    for (node, resize) in latest.into_iter().filter(|(node, _)| resizes(request, node)) {
+        // An update without a plan left the type that the next resize found.
+        let found_next = || later.iter().find_map(|next| Some(&next.state().member(node)?.old_type));
+        let left = type_left(earlier, node).or_else(found_next);
+        let target = request.wanted_type(node);
+        let mut own = left.into_iter().chain(&target).chain(request.fallback_types.iter().flatten());
+        if let Some(current) = type_left(resize.state(), node).filter(|current| !own.any(|own| own == *current)) {
+            changes.entry((resize.id, current)).or_default().push(node.as_str());
+        }
+    }
+    changes
+        .iter()
+        .map(|((update, left), nodes)| format!("update {update} left {} as {left}", nodes.join(", ")))
+        .collect()
+}
+
+fn resizes(request: &UpdateRequested, node: &NodeName) -> bool {
+    request.selects(node) && request.wanted_type(node).is_some()
+}
+
+fn type_left<'a>(state: &'a State, node: &NodeName) -> Option<&'a InstanceType> {
+    Some(state.recorded_type(state.member(node)?))
+}

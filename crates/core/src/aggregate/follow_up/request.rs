@@ -1,0 +1,117 @@
+//! Builds the request for a follow-up: a new update that retries or rolls back an earlier one.
+
+use std::collections::BTreeSet;
+
+use super::{Instruction, RecentUpdate, Refusal, is_completed};
+use crate::aggregate::{Operation, Spec};
+use crate::domain::ids::{InstanceType, NodeName, UpdateId};
+use crate::update::event::{ResumedNode, UpdateRequested};
+use crate::update::strategy::wanted_text;
+
+/// A request that retries or undoes an earlier update. It keeps that update's operation and options, but not its
+/// waivers.
+#[derive(Clone, Debug, PartialEq)]
+pub struct FollowUp {
+    pub request: UpdateRequested,
+    pub spec: Spec,
+    /// A request to cancel first. It has no worker, so it cannot be superseded.
+    pub withdraws: Option<UpdateId>,
+}
+
+impl FollowUp {
+    /// Repeats an ended update. The plan digest, start time and superseded update do not carry over.
+    pub(super) fn retry(ended: RecentUpdate<'_>, instruction: &Instruction) -> Result<Self, Refusal> {
+        let state = ended.state();
+        let spec = ended.update.spec().clone();
+        let request = state.request.as_ref().ok_or(Refusal::UnreadableRequest)?;
+        if let Some(mistake) = ended.update.request_mistakes().into_iter().next() {
+            return Err(Refusal::InvalidRequest(mistake));
+        }
+        if is_completed(ended) {
+            return Err(Refusal::Completed);
+        }
+        let mut request = inherited(request, instruction, format!("retry of {}", ended.id));
+        let mut resumes = request.resumes.take().unwrap_or_default();
+        // After a resize, a node's instance type shows that it is done. Other operations leave no visible trace, so the
+        // request lists the finished nodes.
+        if spec.operation != Operation::Resize {
+            for node in state.results.keys().filter(|node| state.is_finished(node)) {
+                match resumes.iter_mut().find(|resumed| resumed.node == *node) {
+                    Some(resumed) => resumed.done = true,
+                    None => resumes.push(ResumedNode {
+                        node: node.clone(),
+                        done: true,
+                        original_priority: None,
+                        spent_seconds: None,
+                    }),
+                }
+            }
+            // Older requests could list fallback types for operations that never use them.
+            request.fallback_types = None;
+        }
+        // A scavenge starts again with every node. An older worker would skip the listed ones.
+        if !resumes.is_empty() && !matches!(spec.operation, Operation::Scavenge(_)) {
+            request.resumes = Some(resumes);
+        }
+        Ok(Self { request, spec, withdraws: None })
+    }
+
+    /// Returns the nodes of a resize to their previous types. It supersedes a resize that is unfinished.
+    ///
+    /// With `in_window` it is still an ordinary request, so older workers also accept it and respect the window.
+    pub(super) fn undo(resize: RecentUpdate<'_>, in_window: bool, instruction: &Instruction) -> Result<Self, Refusal> {
+        let state = resize.state();
+        if !resize.update.spec().operation.is_reversible() {
+            return Err(Refusal::Irreversible);
+        }
+        let original = state.request.as_ref().ok_or(Refusal::NothingChanged)?;
+        let window = if in_window { Some(original.window.clone().ok_or(Refusal::NoWindow)?) } else { None };
+        let is_running = state.end.is_none();
+        let mut changed: BTreeSet<&NodeName> = state.left_changed().collect();
+        if is_running {
+            changed.extend(state.in_hand.iter().map(|current| &current.node));
+        }
+        if is_running && !changed.is_empty() {
+            // More nodes may be resized before the update ends, so include them all. The undo skips unchanged nodes.
+            changed.extend(state.remaining());
+        }
+        let previous_type = |node| Some((NodeName::clone(node), state.member(node)?.old_type.clone()));
+        let types: Vec<(NodeName, InstanceType)> = changed.into_iter().filter_map(previous_type).collect();
+        let request = UpdateRequested {
+            target_instance_type: Some(wanted_text(&types).ok_or(Refusal::NothingChanged)?),
+            nodes: Some(types.into_iter().map(|(node, _)| node).collect()),
+            fallback_types: None,
+            window,
+            supersedes: is_running.then_some(resize.id),
+            resumes: None,
+            ..inherited(original, instruction, format!("rollback of {}", resize.id))
+        };
+        let spec = Spec { rolls_back: Some(resize.id), canary: None, ..resize.update.spec().clone() };
+        Ok(Self { request, spec, withdraws: None })
+    }
+
+    /// Replaces an undo that waits for its window with one that does not.
+    pub(super) fn immediate(undo: RecentUpdate<'_>, instruction: &Instruction) -> Result<Self, Refusal> {
+        let waiting = undo.state().request.as_ref().ok_or(Refusal::UnreadableRequest)?;
+        let is_picked_up = undo.state().holder.is_some();
+        let superseded = if is_picked_up { undo.id } else { waiting.supersedes.unwrap_or(undo.id) };
+        let request = UpdateRequested {
+            window: None,
+            supersedes: Some(superseded),
+            ..inherited(waiting, instruction, format!("rollback of {}", undo.original()))
+        };
+        Ok(Self { request, spec: undo.update.spec().clone(), withdraws: (!is_picked_up).then_some(undo.id) })
+    }
+}
+
+/// The options that every follow-up keeps.
+fn inherited(earlier: &UpdateRequested, instruction: &Instruction, default_reason: String) -> UpdateRequested {
+    UpdateRequested {
+        plan_digest: None,
+        not_before: None,
+        supersedes: None,
+        by: instruction.by.clone(),
+        why: Some(instruction.why.clone().unwrap_or(default_reason)),
+        ..earlier.clone()
+    }
+}

@@ -1,0 +1,27 @@
+//! Reads the resizes that a rollback could overwrite. They may have run while its request was waiting for a worker.
+
+use super::SurveyRequest;
+use crate::aggregate::follow_up::{Recent, RecentUpdate, overwrite};
+use crate::codec::Admissions;
+use crate::domain::time::Moment;
+use crate::ports::ReadError;
+use crate::store::{fold_aggregate, read_recent_admissions};
+use crate::update::event::Reason;
+
+/// The reason to reject a rollback, if it would overwrite a later resize. An unreadable stream proves nothing.
+pub(super) async fn overwritten_by((request, spec, log): SurveyRequest<'_>) -> Result<Option<Reason>, ReadError> {
+    let Some(undone) = spec.rolls_back else { return Ok(None) };
+    let admitted = Admissions::fold(&read_recent_admissions(log, &request.cluster, usize::MAX).await?).ever;
+    let mut updates = Vec::new();
+    for id in admitted.into_iter().skip_while(|id| *id != undone) {
+        match fold_aggregate(log, id, Moment::default()).await {
+            Ok(update) => updates.push((id, update)),
+            Err(error @ (ReadError::Denied { .. } | ReadError::Refused { .. })) => {
+                tracing::warn!(%error, "cannot check whether the rollback would overwrite this update");
+            }
+            Err(error @ ReadError::Unavailable { .. }) => return Err(error),
+        }
+    }
+    let recent = Vec::from_iter(updates.iter().map(|(id, update)| RecentUpdate { id: *id, update }));
+    Ok(overwrite(undone, request, spec, Recent(&recent)))
+}

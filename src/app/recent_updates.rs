@@ -1,0 +1,86 @@
+//! Reads the updates on which the meaning of `rollback` and `retry` depends.
+
+use futures::StreamExt;
+
+use crate::app::Warn;
+use crate::app::admissions::admissions;
+use crate::app::failure::Failure;
+use crate::app::tracked::{Tracked, concurrently, read_many};
+use crate::app::waiting_requests::unassigned_requests;
+use crate::domain::ids::ClusterName;
+use crate::ports::{Clock, EventLog};
+
+/// How many of a cluster's updates are searched for its latest resize.
+const SEARCHED: usize = 100;
+
+/// How many updates before the subject are read, to find its earlier attempts.
+const EARLIER: usize = 8;
+
+/// Reads the updates of `clusters` back to `named`, or else to each cluster's unfinished update or latest resize. Those
+/// of each cluster are ordered oldest first, with the requests that wait for a worker.
+pub(super) async fn read(
+    clusters: &[ClusterName],
+    named: Option<&Tracked>,
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+    warn: Warn,
+) -> Result<Vec<Tracked>, Failure> {
+    // These come first, because a worker may admit a request meanwhile.
+    let waiting = unassigned_requests(log, clock, clusters, warn).await?;
+    let mut updates = Vec::new();
+    for read in concurrently(clusters.iter().map(|cluster| admitted(cluster, named, log, clock)).collect()).await {
+        updates.extend(read?);
+    }
+    for request in waiting.into_iter().chain(named.cloned()) {
+        insert(request, &mut updates);
+    }
+    let undone = Vec::from_iter(updates.iter().filter_map(|tracked| tracked.history.update().spec().rolls_back));
+    for update in undone {
+        if named.is_none() && updates.iter().all(|known| known.update != update) {
+            insert(Tracked::read_if_any(log, clock, update).await?, &mut updates);
+        }
+    }
+    Ok(updates)
+}
+
+async fn admitted(
+    cluster: &ClusterName,
+    named: Option<&Tracked>,
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+) -> Result<Vec<Tracked>, Failure> {
+    let admitted = admissions(log, cluster).await?.ever;
+    let is_subject = |tracked: &Tracked| match named {
+        Some(named) if admitted.contains(&named.update) => tracked.update == named.update,
+        // Only its time orders a request that was never admitted.
+        Some(named) => tracked.state().requested_at.is_some_and(|at| Some(at) <= named.state().requested_at),
+        None => tracked.as_recent().is_resize() || tracked.cluster().is_some() && !tracked.as_recent().has_ended(),
+    };
+    let most = if named.is_some() { usize::MAX } else { SEARCHED };
+    let mut reads = read_many(log, clock, admitted.iter().rev().take(most).copied().collect());
+    let mut updates = Vec::new();
+    while !updates.last().is_some_and(is_subject)
+        && let Some((update, read)) = reads.next().await
+    {
+        updates.push(read.map_err(|error| Failure::from(error).during(format!("reading update {update}")))?);
+    }
+    let mut earlier = reads.take(EARLIER);
+    while let Some((update, read)) = earlier.next().await {
+        match read {
+            Ok(tracked) => updates.push(tracked),
+            Err(error) => tracing::warn!(%update, %error, "cannot read an earlier update"),
+        }
+    }
+    updates.reverse();
+    Ok(updates)
+}
+
+/// Adds an update that is not listed yet, before the first one of its cluster that was requested later.
+fn insert(new: Tracked, updates: &mut Vec<Tracked>) {
+    if updates.iter().any(|known| known.update == new.update) {
+        return;
+    }
+    let is_later =
+        |known: &Tracked| known.cluster() == new.cluster() && known.state().requested_at > new.state().requested_at;
+    updates.insert(updates.iter().position(is_later).unwrap_or(updates.len()), new);
+}

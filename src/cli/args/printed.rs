@@ -1,0 +1,106 @@
+//! Checks that a printed `apply` is parsed into the request that it was printed from.
+
+use proptest::collection::{btree_map, vec};
+use proptest::option::of;
+use proptest::prelude::*;
+use proptest::sample::{select, subsequence};
+use serde_json::{Value, json};
+
+use crate::aggregate::Spec;
+use crate::cli::command_line::{CliCommand, CommandLine};
+use crate::codec::ParsedRequest;
+use crate::config::Config;
+use crate::update::event::UpdateRequested;
+
+/// Names and values that need quoting.
+fn text() -> impl Strategy<Value = String> {
+    "[-a-z'\"`$*;é][a-z0-9 ,'\"`$#é]{0,5}[a-z]"
+}
+
+fn seconds(least: f64) -> impl Strategy<Value = f64> {
+    (0..3000u32, select(vec![0.25, 1.0])).prop_map(move |(count, unit)| least + f64::from(count) * unit)
+}
+
+fn operation() -> impl Strategy<Value = Value> {
+    let types = || select(vec!["m6i.large", "r7g.2xlarge", "m6i.xlarge,esdb-4=m6i.large"]);
+    let fallbacks = of(subsequence(vec!["m5.large", "m7i.large"], 1..=2));
+    let resize =
+        (types(), fallbacks, of(seconds(5.0)), any::<bool>()).prop_map(|(target, fallbacks, canary, holds)| {
+            let strategy = if holds { "Ec2InstanceTypeUpdateWithCapacity" } else { "Ec2InstanceTypeUpdate" };
+            let canary = canary.map(|seconds| json!({ "seconds": seconds }));
+            json!({ "strategy": strategy, "targetInstanceType": target, "fallbackTypes": fallbacks, "canary": canary })
+        });
+    let plain = select(vec!["Ec2InstanceRestart", "Ec2InstanceRestartWithCapacity", "Ec2InstanceReboot"]);
+    let run = (btree_map("[a-z]{1,4}", text(), 0..3), of(Just("24.10.14"))).prop_map(|(arguments, version)| {
+        json!({ "strategy": "Command", "run": { "command": "up", "arguments": arguments, "expectVersion": version } })
+    });
+    let scavenges =
+        vec![json!({}), json!({ "throttlePercent": 20, "threshold": 3 }), json!({ "allChunks": true, "threads": 2 })];
+    prop_oneof![
+        resize,
+        plain.prop_map(|strategy| json!({ "strategy": strategy })),
+        run,
+        select(scavenges).prop_map(|options| json!({ "strategy": "Scavenge", "scavenge": options })),
+    ]
+}
+
+prop_compose! {
+    fn request()(
+        mut data in operation(),
+        (cluster, nodes) in (text(), of(vec(text(), 1..3))),
+        gates in of(subsequence(vec!["beforeLeader", "afterFirst", "eachNode"], 1..=3)),
+        window in of((select(vec!["0 2 * * SAT", "*/5 1-3 * * */2"]), 1..300u32, select(vec!["UTC", "Europe/Madrid"]))),
+        (dwell, timeout) in (of(seconds(0.0)), of(seconds(60.0))),
+        on_failure in of(select(vec!["rollBackNode", "rollBackAll", "hold"])),
+        on_silent_node in of(select(vec!["hold", "reboot"])),
+        accepts_downtime in of(Just(true)),
+        probe in of(of(seconds(0.25))),
+    ) -> (UpdateRequested, Spec) {
+        let options = json!({
+            "cluster": cluster, "nodes": nodes, "gates": gates, "dwellSeconds": dwell, "nodeTimeoutSeconds": timeout,
+            "window": window.map(|(cron, minutes, zone)| json!({ "cron": cron, "minutes": minutes, "timeZone": zone })),
+            "onFailure": on_failure, "onSilentNode": on_silent_node, "acceptDowntime": accepts_downtime,
+            "probe": probe.map(|limit| json!({ "maxWriteGapSeconds": limit })),
+        });
+        data.as_object_mut().unwrap().extend(options.as_object().unwrap().clone());
+        let parsed = ParsedRequest::read(data).unwrap();
+        (parsed.request, parsed.spec)
+    }
+}
+
+/// Parses a command line as a shell passes it on.
+fn parse(command: &str) -> (UpdateRequested, Spec) {
+    let shell = std::process::Command::new("sh").args(["-c", &format!(r"printf '%s\0' {command}")]).output().unwrap();
+    let words = String::from_utf8(shell.stdout).unwrap();
+    let mut words = Vec::from_iter(words.split_terminator('\0'));
+    // Without the AWS client there is no `apply`. `start` has the same options.
+    if !cfg!(all(feature = "esdb", feature = "ec2")) {
+        words[1] = "start";
+    }
+    let (args, operation) = match CommandLine::read_from(words).unwrap_or_else(|e| panic!("{command}\n{e}")).command {
+        #[cfg(all(feature = "esdb", feature = "ec2"))]
+        CliCommand::Apply(args) => (args.start, args.operation),
+        CliCommand::Start { args, operation } => (args, operation),
+        other => panic!("{other:?}"),
+    };
+    let (submission, spec) = operation.request(&args.request, &Config::default()).unwrap();
+    (UpdateRequested { by: None, ..submission.request }, spec)
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 150, failure_persistence: None, ..ProptestConfig::default() })]
+
+    #[test]
+    fn a_printed_apply_gives_its_request_back((request, spec) in request()) {
+        let command = spec.apply_command(&request);
+        prop_assert_eq!(parse(&command), (request, spec), "{}", command);
+    }
+}
+
+#[test]
+fn an_argument_has_one_value() {
+    let read =
+        |second| CommandLine::read_from(["x", "start", "--run", "set", "--argument", "a=1", "--argument", second]);
+    assert!(read("a=2").unwrap_err().to_string().contains("--argument a has two different values"));
+    assert!(read("a=1").is_ok() && read("b=2").is_ok());
+}

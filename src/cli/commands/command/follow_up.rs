@@ -1,0 +1,277 @@
+//! `retry` and `rollback`, as a script runs them: resolves the instruction, stores what it means, and reports that.
+
+use std::io::IsTerminal;
+
+use clap::Args;
+
+use super::{ByAndWhy, await_effect, note_next_step, offer_help, print_revision, send};
+use crate::aggregate::follow_up::{FollowUp, Instruction, Meaning, Refusal, Verb};
+use crate::app::append::append_command;
+use crate::app::failure::Failure;
+use crate::app::follow_up::{Resolved, Unresolved, prepare};
+use crate::app::start::submit;
+use crate::app::tracked::Tracked;
+use crate::cli::commands::start::report_response;
+use crate::cli::failure::ignore_broken_pipe;
+use crate::cli::named::{self, ShortId};
+use crate::cli::queries::heard::{has_only_apply, of_worker};
+use crate::cli::{note, print, update_id};
+use crate::config::Config;
+use crate::domain::ids::{ClusterName, UpdateId};
+use crate::exit::Exit;
+use crate::ports::{Clock, EventLog};
+use crate::update::event::Event;
+use crate::update::window::closed;
+use crate::views::operation::change_noun;
+use crate::views::plan::not_yet;
+use crate::views::trouble::Heard;
+use crate::views::{plain, steps};
+
+/// The text after the options in the help of `retry`.
+pub(crate) const RETRY_HELP: &str = concat!(
+    "\
+If the update is parked, the failed step is retried. If it is waiting after a failure (`--on-failure hold`), the
+failed node is updated again. Prints the command's revision to a pipe, and waits up to 10 s for the worker's response.
+Exits with code 3 if the worker rejects the command.
+
+If the update has ended, starts a new update with the same request and prints its id. At a keyboard, it first shows each
+node's types, and asks. Nodes that are already updated are skipped, except in a scavenge. Exits with code 3 if that
+would overwrite a later resize.
+
+",
+    offer_help!(),
+    "
+
+Example:
+  esdb-rollout retry ID --why 'quota raised'"
+);
+
+/// The text after the options in the help of `rollback`.
+pub(crate) const ROLLBACK_HELP: &str = concat!(
+    "\
+If the resize is running, each updated node returns to its previous type, one at a time and with the same safety
+checks. The update then ends as rolled back. Prints the command's revision to a pipe, and waits up to 10 s for the
+worker's response. Exits with code 3 if the worker rejects the command. A request that has no plan yet is cancelled.
+
+The rollback starts immediately, even if the update is paused or its maintenance window is closed. With --in-window,
+the update instead ends with every node running, and a new update rolls the nodes back during the same window.
+
+If the resize has ended, starts a new update to the previous types and prints its id. At a keyboard, it first shows each
+node's types and asks, and you can omit the ID of the latest resize. The new update keeps --gates, --hold-capacity and
+--max-write-gap, and a change freeze does not block it. Exits with code 3 if that would overwrite a later resize.
+
+Repeating the command, without an ID or with the resize's, continues that rollback, and prints its id to a pipe. Only
+the rollback's own ID reverses it. Without an ID, the exit code is 2 once it has completed.
+
+A restart, reboot, command or scavenge cannot be undone. For these, `rollback` cancels the update and lists the nodes
+that stay changed. It exits with code 3 if the update has already ended.
+
+",
+    offer_help!(),
+    "
+
+Examples:
+  esdb-rollout rollback --why 'slower than before'
+  esdb-rollout rollback ID --in-window"
+);
+
+/// Options of `retry` and `rollback`.
+#[derive(Args, Debug)]
+pub struct AgainArgs {
+    /// Update ID
+    #[arg(value_name = "ID", value_parser = update_id)]
+    pub id: UpdateId,
+    /// The requester and the reason.
+    #[command(flatten)]
+    pub asked: ByAndWhy,
+}
+
+impl AgainArgs {
+    pub(crate) fn retry(self) -> Instruction {
+        Instruction { verb: Verb::Retry(self.id), by: self.asked.by, why: self.asked.why }
+    }
+
+    /// Unless `is_named`, the id is a placeholder.
+    pub(crate) fn rollback(self, when: RollbackArgs, is_named: bool) -> Instruction {
+        let verb = Verb::Rollback { of: is_named.then_some(self.id), in_window: when.in_window };
+        Instruction { verb, by: self.asked.by, why: self.asked.why }
+    }
+}
+
+/// Options that control when a rollback may stop nodes.
+#[derive(Args, Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct RollbackArgs {
+    /// Stop nodes only during the update's maintenance window, instead of immediately
+    #[arg(long)]
+    pub in_window: bool,
+}
+
+/// The option `--yes` of `retry` and `rollback`.
+#[derive(Args, Clone, Copy, Debug, Default)]
+pub(crate) struct Unattended {
+    /// Ask no question, exactly as in a script
+    #[arg(long, short)]
+    pub yes: bool,
+}
+
+/// Retries the step at which an update is waiting. If the update has ended, starts a new one with the same request.
+pub async fn retry(args: AgainArgs, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
+    run(&args.retry(), &[], log, clock).await
+}
+
+/// Rolls back an update, immediately or in its maintenance window. If the update has ended, starts a new one to do so,
+/// or continues the one that does so already.
+pub async fn rollback_when(
+    args: AgainArgs,
+    when: RollbackArgs,
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+) -> Result<Exit, Failure> {
+    run(&args.rollback(when, true), &[], log, clock).await
+}
+
+/// Carries out an instruction. If it names no update, its subject is in one of `clusters`.
+pub(crate) async fn run(
+    instruction: &Instruction,
+    clusters: &[ClusterName],
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+) -> Result<Exit, Failure> {
+    let resolved = Box::pin(resolve(instruction, clusters, log, clock)).await?;
+    Box::pin(carry_out(&resolved, log, clock)).await.and(Ok(Exit::Completed))
+}
+
+pub(crate) async fn resolve(
+    instruction: &Instruction,
+    clusters: &[ClusterName],
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+) -> Result<Resolved, Failure> {
+    if let Verb::Retry(id) | Verb::Rollback { of: Some(id), .. } = instruction.verb {
+        return Resolved::of_named(instruction, Tracked::read(log, clock, id).await?, log, clock, note).await;
+    }
+    let resolved = Resolved::among(instruction, clusters, log, clock, note).await?;
+    let resolved = resolved.map_err(|Unresolved(found)| ShortId::TheOnly.no_single_match(&found, clusters, clock))?;
+    named::announce(&resolved.subject);
+    Ok(resolved)
+}
+
+/// Stores what an instruction means, unless its subject is a guess. Returns the update that carries it out.
+pub(crate) async fn carry_out(resolved: &Resolved, log: &dyn EventLog, clock: &dyn Clock) -> Result<UpdateId, Failure> {
+    const IDLE: &str = "no update is in progress";
+    let subject = &resolved.subject;
+    match &resolved.resolution.meaning {
+        Meaning::Refuse(refusal @ Refusal::AlreadyRolledBack) => Err(resolved.refuse(refusal)),
+        Meaning::Refuse(refusal) if resolved.resolution.is_guess => {
+            Err(Failure::usage(resolved.refuse(refusal)).during(IDLE))
+        }
+        Meaning::Refuse(refusal) => Err(resolved.refuse(refusal)),
+        _ if resolved.resolution.is_guess => Err(Failure::usage(IDLE).with_remedy(format!(
+            "to roll back the latest resize{}: esdb-rollout rollback {}",
+            subject.state().rollback_target(),
+            subject.update
+        ))),
+        Meaning::Append(command) => append(subject, command, log, clock).await.and(Ok(subject.update)),
+        Meaning::Submit(follow_up) => {
+            let update = submit_follow_up(follow_up, log, clock).await?;
+            if follow_up.spec.rolls_back == Some(subject.update) {
+                for kept in resolved.kept_nodes() {
+                    note(&plain(&kept));
+                }
+            }
+            report_follow_up(subject, follow_up, update, log, clock).await.and(Ok(update))
+        }
+        Meaning::Continue { update, resume } => {
+            continue_update(subject, resolved.update(*update), resume.as_ref(), log, clock).await.and(Ok(*update))
+        }
+    }
+}
+
+async fn append(subject: &Tracked, command: &Event, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
+    let state = subject.state();
+    let window = state.request.as_ref().and_then(|request| request.window.as_ref());
+    match (command, window.and_then(|window| closed(window, clock.wall()))) {
+        (Event::CancelRequested(_), _) => note("the update has changed nothing yet, so it is cancelled"),
+        (Event::RollbackRequested(_), Some(closed)) if state.to_roll_back().next().is_some() => note(&format!(
+            "{closed}; the rollback ignores the window and stops nodes now. With --in-window it would have waited"
+        )),
+        _ => {}
+    }
+    send(subject.update, command, log, clock).await
+}
+
+pub(crate) async fn submit_follow_up(
+    follow_up: &FollowUp,
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+) -> Result<UpdateId, Failure> {
+    submit(&prepare(follow_up, log, clock).await?, &follow_up.spec, log, clock).await
+}
+
+/// The request in words, such as `rollback of prod to m6i.large`.
+pub(crate) fn describe(FollowUp { request, spec, .. }: &FollowUp) -> String {
+    let target = request.target_instance_type.as_ref().map(|target| format!(" to {target}")).unwrap_or_default();
+    let preposition = crate::views::operation::preposition(&spec.operation);
+    plain(&format!("{} {preposition} {}{target}", change_noun(spec), request.cluster))
+}
+
+/// Prints the id of a follow-up that was just submitted, and waits for a worker's response.
+pub(crate) async fn report_follow_up(
+    subject: &Tracked,
+    follow_up: &FollowUp,
+    update: UpdateId,
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+) -> Result<(), Failure> {
+    let request = &follow_up.request;
+    let replaces = request.supersedes.map(|old| format!("; update {old} ends first, with every node running"));
+    let later = not_yet(request, clock.wall()).map(|when| format!("; {when}"));
+    ignore_broken_pipe(print(&update.to_string()))?;
+    note(&format!(
+        "a new update was requested: {}{}{}",
+        describe(follow_up),
+        replaces.unwrap_or_default(),
+        later.unwrap_or_default()
+    ));
+    if subject.state().end.is_some() && has_only_apply(log, clock, subject.state()).await {
+        note(&format!("to run it: esdb-rollout apply --update {update}"));
+        return Ok(());
+    }
+    report_response(log, clock, &Config::default(), update).await
+}
+
+/// Reports the update that already does what was asked for, and resumes it if it is paused. A pipe gets what the first
+/// command printed.
+async fn continue_update(
+    subject: &Tracked,
+    existing: &Tracked,
+    resume: Option<&Event>,
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+) -> Result<Exit, Failure> {
+    let update = existing.update;
+    match subject.state().rollback_at {
+        Some(revision) if update == subject.update => print_revision(revision)?,
+        _ if std::io::stdout().is_terminal() => {}
+        _ => ignore_broken_pipe(print(&update.to_string()))?,
+    }
+    let headline = plain(&existing.account(&Heard::default(), clock).progress.headline());
+    if let Some(resume) = resume {
+        note(&format!("update {update} does that already, so it is resumed\n{headline}"));
+        if let Some(why) = existing.state().paused.as_ref().and_then(|pause| pause.why.as_ref()) {
+            note(&plain(&format!("It was paused: {why}")));
+        }
+        let revision = append_command(log, clock, update, resume).await?;
+        return await_effect(update, revision, resume, log, clock).await;
+    }
+    note(&format!("update {update} does that already, so nothing was stored\n{headline}"));
+    if !existing.state().needs_a_person() {
+        note_next_step(existing, log, clock).await;
+        return Ok(Exit::Completed);
+    }
+    let account = existing.account(&of_worker(log, clock, existing.state()).await, clock);
+    let cause = account.progress.waiting.as_ref().map(|why| plain(&why.progress()));
+    note(&Vec::from_iter(cause.into_iter().chain(steps::lines(&account.status.steps))).join("\n"));
+    Ok(Exit::Completed)
+}

@@ -1,0 +1,102 @@
+//! `retry` and `rollback` at a keyboard. A new update is shown before it is stored, and so is a command for a cluster
+//! that the user did not name.
+
+use super::{Accepted, Control, preview};
+use crate::aggregate::follow_up::{Instruction, Meaning, Verb};
+use crate::app::follow_up::Resolved;
+use crate::cli::args::by_and_why::ByAndWhy;
+use crate::cli::commands::command::follow_up::{carry_out, report_follow_up, resolve, submit_follow_up};
+use crate::cli::failure::Failure;
+use crate::cli::named::Selection;
+use crate::domain::ids::ClusterName;
+use crate::update::event::Event;
+
+impl Control<'_> {
+    pub(super) async fn follow_up(
+        &self,
+        instruction: &Instruction,
+        selection: &Selection,
+    ) -> Result<Option<Accepted>, Failure> {
+        let Self { log, clock, .. } = *self;
+        let asked = ByAndWhy { by: instruction.by.clone(), why: instruction.why.clone() };
+        let shown = resolve(instruction, &selection.clusters, log, clock).await?;
+        if !self.asks_first(&shown, selection) {
+            let update = carry_out(&shown, log, clock).await?;
+            return Ok(self.offer(update, asked).await);
+        }
+        let (text, cluster) = tokio::join!(preview::text(self, instruction, &shown), self.cluster_to_run(&shown));
+        let action = if matches!(instruction.verb, Verb::Retry(_)) { "Retry" } else { "Roll back" };
+        let action = match shown.subject.cluster() {
+            Some(name) if self.settings.config.clusters.len() > 1 => {
+                format!("{action} {}", crate::views::plain(name.as_str()))
+            }
+            _ => action.to_owned(),
+        };
+        if !self.confirm(&action, &text, &shown.subject, cluster.is_some()).await {
+            return Err(Failure::usage("not confirmed, so nothing was stored"));
+        }
+        let confirmed = self.resolve_again(instruction, &shown).await?;
+        let update = match &confirmed.resolution.meaning {
+            Meaning::Submit(follow_up) => {
+                let update = submit_follow_up(follow_up, log, clock).await?;
+                if cluster.is_none() {
+                    report_follow_up(&confirmed.subject, follow_up, update, log, clock).await?;
+                }
+                update
+            }
+            _ => carry_out(&confirmed, log, clock).await?,
+        };
+        Ok(cluster.map(|cluster| Accepted { update, cluster, asked }))
+    }
+
+    fn asks_first(&self, resolved: &Resolved, selection: &Selection) -> bool {
+        let is_cluster_implied = !selection.has_id && selection.clusters.len() > 1;
+        let needs_an_answer = match resolved.resolution.meaning {
+            Meaning::Submit(_) => true,
+            Meaning::Append(_) | Meaning::Continue { resume: Some(_), .. } => is_cluster_implied,
+            Meaning::Continue { resume: None, .. } | Meaning::Refuse(_) => false,
+        };
+        // A session leader, such as the command of `ssh -t`, may be a script. It is asked only where it would otherwise
+        // fail, about the latest update of the only cluster.
+        if self.keyboard.leads_the_session() {
+            let is_latest = resolved.recent.last().is_some_and(|latest| latest.update == resolved.subject.update);
+            return needs_an_answer && resolved.resolution.is_guess && is_latest && !is_cluster_implied;
+        }
+        // A command with an id may be part of a pasted block.
+        needs_an_answer && (!selection.has_id || self.keyboard.is_idle())
+    }
+
+    /// The cluster, if no other process would carry out what is about to be stored.
+    async fn cluster_to_run(&self, resolved: &Resolved) -> Option<ClusterName> {
+        let cluster = self.cluster_without_a_worker(&resolved.subject).await?;
+        let tracked = match &resolved.resolution.meaning {
+            Meaning::Submit(follow_up) => {
+                return self.can_start(&cluster, follow_up.request.supersedes).await?.then_some(cluster);
+            }
+            Meaning::Continue { update, .. } => resolved.update(*update),
+            Meaning::Append(Event::CancelRequested(_)) if resolved.subject.state().holder.is_none() => return None,
+            Meaning::Append(_) | Meaning::Refuse(_) => &resolved.subject,
+        };
+        let is_unattended = match tracked.state().holder {
+            Some(_) => self.after_its_apply(tracked).await.is_some(),
+            None => self.can_start(&cluster, tracked.state().request.as_ref()?.supersedes).await?,
+        };
+        is_unattended.then_some(cluster)
+    }
+
+    /// Resolves a confirmed instruction once more, because a worker or a colleague may have acted during the question.
+    async fn resolve_again(&self, instruction: &Instruction, shown: &Resolved) -> Result<Resolved, Failure> {
+        let verb = match instruction.verb {
+            Verb::Rollback { in_window, .. } => Verb::Rollback { of: Some(shown.subject.update), in_window },
+            retry @ Verb::Retry(_) => retry,
+        };
+        let now = resolve(&Instruction { verb, ..instruction.clone() }, &[], self.log, self.clock).await?;
+        match &now.resolution.meaning {
+            Meaning::Append(_) | Meaning::Submit(_) if now.resolution.meaning != shown.resolution.meaning => {
+                Err(Failure::usage("the update has changed during the question, so nothing was stored")
+                    .with_remedy("repeat the command"))
+            }
+            _ => Ok(now),
+        }
+    }
+}

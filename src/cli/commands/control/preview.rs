@@ -1,0 +1,111 @@
+//! Shows what `retry` or `rollback` would do, before its question.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::Control;
+use crate::aggregate::follow_up::{FollowUp, Instruction, Meaning, Verb};
+use crate::app::follow_up::Resolved;
+use crate::app::tracked::Tracked;
+use crate::cli::commands::command::follow_up::describe;
+use crate::cli::queries::cluster_polls::ClusterClients;
+use crate::domain::ids::{InstanceId, InstanceType};
+use crate::domain::instance::InstanceState;
+use crate::update::event::{Event, PlannedMember};
+use crate::views::operation::noun;
+use crate::views::plan::not_yet;
+use crate::views::trouble::Heard;
+use crate::views::{columns, plain};
+
+/// The time limit for asking EC2.
+const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(5);
+
+pub(super) async fn text(control: &Control<'_>, instruction: &Instruction, resolved: &Resolved) -> String {
+    let subject = &resolved.subject;
+    let is_retry = matches!(instruction.verb, Verb::Retry(_));
+    let mut lines = vec![heading(subject, control)];
+    if is_retry && resolved.is_subject_rolled_back() {
+        lines.push("That update was ROLLED BACK. A retry applies it again.".to_owned());
+    }
+    match &resolved.resolution.meaning {
+        Meaning::Submit(follow_up) => {
+            lines.push(format!("\nNew update: {}", describe(follow_up)));
+            lines.extend(node_table(control, follow_up, resolved).await);
+            if !is_retry {
+                lines.extend(resolved.kept_nodes().iter().map(|kept| plain(kept)));
+            }
+            lines.extend(start(follow_up, control));
+        }
+        Meaning::Continue { update, .. } if *update != subject.update => {
+            lines.push(format!("\nThis resumes its rollback.\n{}", heading(resolved.update(*update), control)));
+        }
+        Meaning::Continue { .. } => lines.push("This resumes its rollback.".to_owned()),
+        Meaning::Append(Event::RetryRequested(_)) => lines.push("This retries the step that failed.".to_owned()),
+        Meaning::Append(Event::RollbackRequested(_)) if subject.history.update().spec().operation.is_reversible() => {
+            lines.push(plain(&format!("This returns its nodes{}, starting now.", subject.state().rollback_target())));
+        }
+        Meaning::Append(_) => lines.push("This cancels it, and undoes nothing.".to_owned()),
+        Meaning::Refuse(_) => {}
+    }
+    lines.join("\n")
+}
+
+fn heading(tracked: &Tracked, control: &Control<'_>) -> String {
+    let when = tracked.state().requested_at.map(|at| format!(", requested {}", at.strftime("%Y-%m-%d %H:%M UTC")));
+    let headline = plain(&tracked.account(&Heard::default(), control.clock).progress.headline());
+    format!("Update {}{}\n{headline}", tracked.update, when.unwrap_or_default())
+}
+
+/// When the new update starts, if that is worth saying.
+fn start(follow_up: &FollowUp, control: &Control<'_>) -> Option<String> {
+    if follow_up.spec.rolls_back.is_some() && follow_up.request.window.is_none() {
+        let text =
+            "The rollback stops one node at a time, starting now. It ignores maintenance windows and change freezes.";
+        return Some(text.to_owned());
+    }
+    not_yet(&follow_up.request, control.clock.wall()).map(|when| format!("It waits: {when}"))
+}
+
+/// Each node's type now and afterwards. The nodes are those of the cluster's latest plan.
+async fn node_table(control: &Control<'_>, follow_up: &FollowUp, resolved: &Resolved) -> Option<String> {
+    let FollowUp { request, spec, .. } = follow_up;
+    let latest =
+        resolved.recent.iter().rfind(|tracked| tracked.is_for(&request.cluster) && tracked.state().plan.is_some())?;
+    let described = current_types(control, latest).await;
+    let row = |member: &PlannedMember| {
+        let node = &member.node;
+        let recorded = latest.state().types.get(node).unwrap_or(&member.old_type);
+        let (has, label) = described.get(&member.instance).map_or((recorded, " (recorded)"), |has| (has, ""));
+        let is_selected = request.nodes.as_ref().is_none_or(|nodes| nodes.contains(node));
+        let afterwards = match request.wanted_type(node) {
+            Some(wanted) if is_selected && wanted != *has => wanted.to_string(),
+            _ if !is_selected
+                || spec.operation.is_reversible()
+                || request.resumed(node).is_some_and(|node| node.done) =>
+            {
+                "unchanged".to_owned()
+            }
+            _ => format!("{has}, after the {}", noun(&spec.operation)),
+        };
+        vec![plain(node.as_str()), plain(&format!("{has}{label}")), plain(&afterwards)]
+    };
+    let titles = Vec::from(["NODE", "TYPE NOW", "AFTERWARDS"].map(String::from));
+    let table = columns(&Vec::from_iter([titles].into_iter().chain(latest.members().iter().map(row))));
+    let is_complete = latest.members().iter().all(|member| described.contains_key(&member.instance));
+    let caveat =
+        if is_complete { "" } else { "\nEC2 did not report every instance, so a recorded type may be outdated." };
+    Some(format!("\n{}{caveat}\n", table.trim_end()))
+}
+
+/// The types that EC2 reports in time.
+async fn current_types(control: &Control<'_>, planned: &Tracked) -> BTreeMap<InstanceId, InstanceType> {
+    let ids = planned.members().iter().map(|member| member.instance.clone()).filter(InstanceId::is_known);
+    let ids = Vec::from_iter(ids);
+    let describe = async {
+        let fleet = control.settings.fleet(control.settings.config.clusters.get(planned.cluster()?)?).await?;
+        fleet.describe(&ids).await.inspect_err(|error| tracing::debug!(%error, "cannot describe the instances")).ok()
+    };
+    let instances = tokio::time::timeout(DESCRIBE_TIMEOUT, describe).await.ok().flatten().unwrap_or_default();
+    let existing = instances.into_iter().filter(|instance| instance.state != InstanceState::Terminated);
+    existing.map(|instance| (instance.id, instance.instance_type)).collect()
+}

@@ -1,0 +1,232 @@
+//! `rollback` goes back, however often it is given. `tests/program/keyboard/undo.rs` has its questions.
+
+use std::time::Duration;
+
+use esdb_rollout::cli::capture_output;
+use esdb_rollout::cli::command::{AgainArgs, ByAndWhy, RollbackArgs, retry, rollback_when};
+use esdb_rollout::cli::failure::Failure;
+use esdb_rollout::domain::ids::{Revision, UPDATE_PREFIX, UpdateId};
+use esdb_rollout::exit::Exit;
+use esdb_rollout::ports::{Expected, NewEvent};
+use esdb_rollout::update::event::{ApprovalGranted, CancelRequested, PauseRequested};
+use esdb_rollout::update::state::{End, fold};
+use esdb_rollout::views::trouble::{Account, Heard};
+use esdb_rollout::worker::{Stop, read_history};
+use esdb_rollout_rig::{Rig, lines, outline, quick_world};
+use serde_json::{Value, json};
+use tokio::time::sleep;
+use uuid::Uuid;
+
+const LIMIT: Duration = Duration::from_secs(1800);
+const OLD: &str = "m6i.large";
+const NEW: &str = "m6i.xlarge";
+
+fn types(rig: &Rig) -> [String; 4] {
+    rig.world.with(|w| [0, 1, 2, 3].map(|n| w.instance_type(n).to_owned()))
+}
+
+/// A world whose event store is initialised, and has no worker.
+async fn world(seed: u64) -> Rig {
+    capture_output();
+    let rig = Rig::new(quick_world(seed));
+    let (worker, stop) = rig.spawn(90);
+    sleep(Duration::from_secs(30)).await;
+    stop.send(Stop::AtSafePoint).unwrap();
+    worker.await.unwrap().unwrap();
+    rig
+}
+
+/// Requests a resize of the replica and a follower, with these further fields.
+async fn request(rig: &Rig, more: Value) {
+    let mut data = json!({ "cluster": "prod", "targetInstanceType": NEW, "nodes": ["esdb-4", "esdb-2"] });
+    data.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
+    let event = NewEvent { id: rig.update.0, event_type: "UpdateRequested".into(), data, metadata: json!({}) };
+    rig.log.append(&rig.update.stream(), Expected::NoStream, vec![event]).await.unwrap();
+}
+
+async fn ended(rig: &Rig) -> End {
+    let end = rig.ended(LIMIT).await.1.end.unwrap();
+    sleep(Duration::from_secs(5)).await;
+    end
+}
+
+async fn roll_back(rig: &Rig, in_window: bool) -> Result<Exit, Failure> {
+    let mut when = RollbackArgs::default();
+    when.in_window = in_window;
+    rollback_when(AgainArgs { id: rig.update, asked: ByAndWhy::default() }, when, &*rig.log, &*rig.clock).await
+}
+
+/// Every update that was requested after the first, oldest first.
+async fn follow_ups(rig: &Rig) -> Vec<Rig> {
+    let (events, _) = rig.log.read_back(&[UPDATE_PREFIX], 10_000, 100_000).await.unwrap();
+    let requests = events.iter().rev().filter(|event| event.revision == Revision(0)).skip(1);
+    requests.map(|event| Rig { update: UpdateId::from_stream(&event.stream).unwrap(), ..rig.share() }).collect()
+}
+
+async fn only_follow_up(rig: &Rig) -> Rig {
+    let mut all = follow_ups(rig).await;
+    assert_eq!(all.len(), 1);
+    all.remove(0)
+}
+
+async fn account(rig: &Rig) -> Account {
+    let history = read_history(&*rig.log, rig.update, rig.clock.now()).await.unwrap();
+    Account::in_history(rig.update, &history, &Heard::default(), rig.clock.wall())
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_repeated_rollback_continues_its_undo_and_never_approves() {
+    let rig = world(501).await;
+    request(&rig, json!({ "gates": ["afterFirst"] })).await;
+    let approve = async |rig: &Rig| {
+        let answers = fold(&rig.history().await).awaited.unwrap().revision;
+        rig.append(ApprovalGranted { answers, check: None, node: None, until: None, by: None, why: None }.into(), 7)
+            .await;
+    };
+    let (worker, stop) = rig.spawn(0);
+    rig.until("ApprovalAwaited", 1).await;
+    approve(&rig).await;
+    ended(&rig).await;
+    stop.send(Stop::AtSafePoint).unwrap();
+    worker.await.unwrap().unwrap();
+
+    // It is queued.
+    roll_back(&rig, false).await.unwrap();
+    roll_back(&rig, false).await.unwrap();
+    let undo = only_follow_up(&rig).await;
+    let shown = account(&undo).await;
+    assert!(shown.to_string().contains("Rollback of prod to m6i.large: queued"), "{shown}");
+    assert_eq!(shown.progress.what(), "rollback to m6i.large");
+
+    let _worker = rig.spawn(1);
+    undo.until("InstanceStopped", 1).await;
+    roll_back(&rig, false).await.unwrap();
+    undo.append(PauseRequested::default().into(), 2).await;
+    undo.until("NodeUpdated", 1).await;
+    roll_back(&rig, false).await.unwrap();
+    undo.until("ApprovalAwaited", 1).await;
+    let at_the_gate = undo.history().await.len();
+    roll_back(&rig, false).await.unwrap();
+    assert_eq!(undo.history().await.len(), at_the_gate);
+
+    approve(&undo).await;
+    assert!(matches!(ended(&only_follow_up(&rig).await).await, End::Completed(_)));
+    assert_eq!(types(&rig), [OLD; 4]);
+
+    // Only its own id reverses it.
+    roll_back(&undo, false).await.unwrap();
+    assert_eq!(account(&follow_ups(&rig).await[1]).await.progress.what(), "rollback to m6i.xlarge");
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_rollback_cancels_a_request_without_a_plan() {
+    let rig = world(502).await;
+    request(&rig, json!({})).await;
+    roll_back(&rig, false).await.unwrap();
+    let _worker = rig.spawn(0);
+    assert!(matches!(ended(&rig).await, End::Cancelled(_)));
+    assert_eq!(types(&rig), [OLD; 4]);
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_rollback_of_a_running_resize_is_stored_once_and_resumed() {
+    let rig = world(503).await;
+    request(&rig, json!({})).await;
+    let _worker = rig.spawn(0);
+    rig.until("InstanceStarted", 2).await;
+    roll_back(&rig, false).await.unwrap();
+    rig.append(PauseRequested::default().into(), 2).await;
+    sleep(Duration::from_secs(120)).await;
+    roll_back(&rig, false).await.unwrap();
+    ended(&rig).await;
+    assert_eq!(outline(&rig.history().await).matches("RollbackRequested").count(), 1);
+    assert_eq!(types(&rig), [OLD; 4]);
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_cancelled_undo_is_replaced_once_it_has_ended_and_retried_once() {
+    let rig = world(504).await;
+    request(&rig, json!({})).await;
+    let _worker = rig.spawn(0);
+    ended(&rig).await;
+    roll_back(&rig, false).await.unwrap();
+    let undo = only_follow_up(&rig).await;
+    undo.until("InstanceStopped", 1).await;
+    undo.append(CancelRequested::default().into(), 2).await;
+    assert_eq!(roll_back(&rig, false).await.unwrap_err().exit(), Exit::Refused);
+    ended(&only_follow_up(&rig).await).await;
+
+    roll_back(&rig, false).await.unwrap();
+    retry(AgainArgs { id: undo.update, asked: ByAndWhy::default() }, &*rig.log, &*rig.clock).await.unwrap();
+    let all = follow_ups(&rig).await;
+    assert_eq!(all.len(), 2);
+    ended(&all[1]).await;
+    assert_eq!(types(&rig), [OLD; 4]);
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn an_immediate_rollback_replaces_one_that_waits_for_its_window() {
+    for (has_ended, has_a_worker) in [(true, true), (true, false), (false, true), (false, false)] {
+        let rig = world(505).await;
+        let window = json!({ "cron": "0 0 * * *", "minutes": 10, "timeZone": "UTC" });
+        request(&rig, json!({ "window": window, "dwellSeconds": if has_ended { 0 } else { 900 } })).await;
+        let (worker, stop) = rig.spawn(0);
+        sleep(Duration::from_secs(1200)).await;
+        if !has_a_worker {
+            stop.send(Stop::AtSafePoint).unwrap();
+            worker.await.unwrap().unwrap();
+        }
+        for in_window in [true, true, false, false] {
+            roll_back(&rig, in_window).await.unwrap();
+        }
+        let _second = rig.spawn(1);
+        let all = follow_ups(&rig).await;
+        assert_eq!(all.len(), 2, "{has_ended} {has_a_worker}");
+        // Without the resize's delay between nodes, it would end sooner.
+        let (history, state) = all[1].ended(2 * LIMIT).await;
+        assert!(matches!(state.end, Some(End::Completed(_))), "{has_ended} {has_a_worker}\n{}", lines(&history));
+        assert!(matches!(ended(&all[0]).await, End::Superseded(_) | End::Cancelled(_)));
+        assert_eq!(types(&rig), [OLD; 4]);
+    }
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_stored_rollback_is_rejected_if_it_would_overwrite_a_later_resize() {
+    let rig = world(506).await;
+    request(&rig, json!({})).await;
+    let _worker = rig.spawn(0);
+    ended(&rig).await;
+    let update = |number| Rig { update: UpdateId(Uuid::from_u128(number)), ..rig.share() };
+    request(&update(2), json!({ "targetInstanceType": "m6i.2xlarge" })).await;
+    ended(&update(2)).await;
+
+    request(&update(3), json!({ "targetInstanceType": OLD, "rollbackOf": rig.update, "dwellSeconds": 60 })).await;
+    let End::Rejected(rejected) = ended(&update(3)).await else { panic!("the nodes are {:?}", types(&rig)) };
+    let [reason] = rejected.reasons.as_slice() else { panic!("{rejected:?}") };
+    assert_eq!(reason.code, "overwritesLaterResize");
+    let apply = "`esdb-rollout apply --cluster prod --target-type m6i.large --nodes esdb-4,esdb-2 --dwell 1m`";
+    assert!(reason.remedy.contains(apply), "{reason}");
+
+    // A deleted stream proves nothing.
+    rig.tombstone(update(2).update.stream().as_str()).await;
+    request(&update(4), json!({ "targetInstanceType": OLD, "rollbackOf": rig.update })).await;
+    assert!(matches!(ended(&update(4)).await, End::Completed(_)));
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn the_command_that_restores_a_reverted_node_keeps_the_safeguards() {
+    let rig = world(507).await;
+    let window = json!({ "cron": "0 0 * * *", "minutes": 180, "timeZone": "UTC" });
+    request(&rig, json!({ "window": window, "dwellSeconds": 300, "onFailure": "hold", "probe": {} })).await;
+    let _worker = rig.spawn(0);
+    rig.until("NodeUpdated", 1).await;
+    let replica = rig.world.with(|w| w.instance_of(3).clone());
+    rig.world.with(|w| w.stop_instances(std::slice::from_ref(&replica)).unwrap());
+    sleep(Duration::from_secs(10)).await;
+    rig.world.with(|w| w.modify_instance_type(&replica, &OLD.into()).unwrap());
+    rig.world.with(|w| w.start_instances(&[replica]).unwrap());
+    rig.until("UpdatePaused", 1).await;
+    let shown = account(&rig).await.to_string();
+    let options = "--window '0 0 * * */3h/UTC' --dwell 5m --on-failure hold --probe --supersede";
+    assert!(shown.contains(options), "{shown}");
+}
