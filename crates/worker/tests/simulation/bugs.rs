@@ -155,6 +155,8 @@ pub enum Bug {
     OverlooksTheClientToken,
     /// Takes the type of a finished node from the stream.
     TrustsTheRecordedType,
+    /// Applies a repeated `rollback` to the active update, even if that is the undo.
+    ReversesItsUndo,
     /// Resolves the incident of an ended update at the next update, whatever that shows.
     ResolvesEveryIncident,
     /// Never resolves it.
@@ -266,6 +268,7 @@ impl Bug {
         (Bug::TreatsBootingAsServing, "S1"),
         (Bug::StopsAnUnrelatedInstance, "S5"),
         (Bug::ForgetsTheEnd, "L1"),
+        (Bug::ReversesItsUndo, "undo"),
         (Bug::IgnoresTheDwellTime, "dwell"),
         (Bug::OverlooksLostData, "data"),
         (Bug::ForgetsTheDataLoss, "data"),
@@ -443,6 +446,10 @@ impl Bug {
                 s
             }
             Bug::StopsItsOwnMachine => Scenario { on_a_node: Some((0, 1)), ..Scenario::calm(seed) },
+            Bug::ReversesItsUndo => {
+                let undo = Some(crate::undo::Undo { at: None, times: 3 });
+                Scenario { undo, steered: true, ..Scenario::calm(seed) }
+            }
             Bug::TreatsBootingAsServing => {
                 let mut s = Scenario::calm(seed);
                 s.world.boot = Duration::from_secs(120);

@@ -22,6 +22,7 @@ mod restarts;
 mod results;
 mod runs;
 mod scavenges;
+mod undo;
 mod verdicts;
 mod waiting;
 mod workloads;
@@ -1006,6 +1007,7 @@ impl Checker {
         self.check_down_members(&entry);
         self.check_verdicts(&entry);
         self.check_on_call(w, update, &entry);
+        self.check_undo(w, update, &entry);
         self.check_remedies(w.now(), &entry);
     }
 

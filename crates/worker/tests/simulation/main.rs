@@ -31,6 +31,7 @@ mod shapes;
 mod sleeps;
 mod status;
 mod sweep;
+mod undo;
 mod workloads;
 
 /// Small allocations take much of the time, and this allocator makes the search about a seventh faster.

@@ -4,6 +4,8 @@
 use std::time::Duration;
 
 use esdb_rollout_core::aggregate::History;
+use esdb_rollout_core::aggregate::follow_up::{Meaning, Verb};
+use esdb_rollout_core::domain::ids::{Revision, UpdateId};
 use esdb_rollout_sim::world::Random;
 use esdb_rollout_views::steps::Action;
 use esdb_rollout_views::trouble::Account;
@@ -14,6 +16,7 @@ use crate::apply::Launch;
 use crate::invariants::Checker;
 use crate::operator::APPROVER;
 use crate::scenario::Scenario;
+use crate::undo::{appends, meaning};
 
 /// The operator's own requests, after the scenario's.
 const REQUESTS: u128 = 2;
@@ -54,9 +57,8 @@ pub fn advised_launch(account: &Account, c: &mut Checker, now: Duration) -> Opti
 
 pub struct OnCall {
     random: Random,
-    /// The scenario's request, and the type that the instances had at first.
+    /// The scenario's request.
     request: Value,
-    old_type: String,
     /// The time that the first response takes, in addition to the usual one.
     absence: Duration,
     /// When it responds, if the status still calls for that.
@@ -71,7 +73,6 @@ impl OnCall {
         Some(Self {
             random: Random::named(s.seed, "on call"),
             request: s.request.clone(),
-            old_type: s.world.instance_type.clone(),
             absence: s.on_call_after?,
             due: None,
             requests: 0,
@@ -105,11 +106,12 @@ impl OnCall {
         }
         self.due = None;
         if has_ended {
-            return self.next_request(account, None);
+            return self.next_request(account, None, c, now);
         }
         let (update, state) = (progress.update.0, history.state());
         let append = |kind, data| Some(Append { update, after: state.last_revision().map(|last| last.0), kind, data });
         let answer = |revision: u64| json!({ "answers": revision, "by": APPROVER, "why": ADVISED });
+        let rollback = Verb::Rollback { of: Some(UpdateId(update)), in_window: false };
         // Some operators prefer a rollback to the advice.
         let obeys = self.commands < COMMANDS_MAX && (self.has_rolled_back || self.random.percent(80));
         // Every fault that can be repaired has been, so a remedy changes nothing.
@@ -117,11 +119,21 @@ impl OnCall {
         for step in status.steps.iter().filter(|_| obeys) {
             let (kind, data) = match step.action {
                 Action::Resume => ("ResumeRequested", json!({ "why": ADVISED })),
-                Action::Retry { answers } => ("RetryRequested", answer(answers.0)),
+                Action::Retry { .. } => {
+                    self.commands += 1;
+                    return steer(
+                        Verb::Retry(UpdateId(update)),
+                        (APPROVER, Some(ADVISED)),
+                        state.last_revision(),
+                        c,
+                        now,
+                    );
+                }
                 Action::Approve { answers } => ("ApprovalGranted", answer(answers.0)),
                 Action::Rollback if !self.has_rolled_back => {
                     (self.has_rolled_back, self.absence) = (true, ROLLBACK_TIME);
-                    ("RollbackRequested", json!({ "by": ON_CALL, "why": ADVISED }))
+                    self.commands += 1;
+                    return steer(rollback, (ON_CALL, Some(ADVISED)), state.last_revision(), c, now);
                 }
                 // See `advised_launch`.
                 Action::Apply | Action::Recover if !has_remedy => return None,
@@ -143,15 +155,21 @@ impl OnCall {
         match self.random.below(4) {
             0 | 1 if !std::mem::replace(&mut self.has_rolled_back, true) => {
                 self.absence = ROLLBACK_TIME;
-                append("RollbackRequested", json!({ "by": ON_CALL }))
+                steer(rollback, (ON_CALL, None), state.last_revision(), c, now)
             }
-            2 if self.has_requests_left() => self.next_request(account, Some(update)),
+            2 if self.has_requests_left() => self.next_request(account, Some(update), c, now),
             _ => append("CancelRequested", json!({ "by": ON_CALL })),
         }
     }
 
     /// Repeats the request for all nodes, for those that are up or with a larger type, or rolls the update back.
-    fn next_request(&mut self, account: &Account, supersedes: Option<Uuid>) -> Option<Append> {
+    fn next_request(
+        &mut self,
+        account: &Account,
+        supersedes: Option<Uuid>,
+        c: &Checker,
+        now: Duration,
+    ) -> Option<Append> {
         if !self.has_requests_left() {
             return None;
         }
@@ -160,17 +178,16 @@ impl OnCall {
         self.absence = self.random.millis(0, 120_000);
         let mut data = self.request.clone();
         let is_resize = data.get("targetInstanceType").is_some();
-        let resized = account.progress.nodes.iter().filter(|node| node.instance_type.0 != self.old_type);
-        let resized: Vec<_> = resized.map(|node| &node.name).collect();
+        let new = Uuid::from_u128(0xabc0_0002 + self.requests);
+        let undo = meaning(c, Verb::Rollback { of: None, in_window: false }, ON_CALL, None, now);
+        let undo = undo.filter(|(_, meaning)| matches!(meaning, Meaning::Submit(_)));
         let up = account.progress.nodes.iter().map(|node| &node.name);
         let up: Vec<_> =
             up.filter(|node| account.status.members.iter().any(|m| m.name == **node && m.serves)).collect();
         match self.random.below(4) {
-            0 | 1 if is_resize && supersedes.is_none() && !resized.is_empty() => {
+            0 | 1 if supersedes.is_none() && undo.is_some() => {
                 self.has_rolled_back = true;
-                let (undone, accepts) = (account.progress.update, data["acceptDowntime"] == true);
-                data = json!({ "cluster": "prod", "targetInstanceType": self.old_type, "nodes": resized });
-                (data["rollbackOf"], data["acceptDowntime"]) = (json!(undone), json!(accepts));
+                return appends(undo?, new).pop();
             }
             0 | 2 if !up.is_empty() => data["nodes"] = json!(up),
             1 if is_resize && data.get("fallbackTypes").is_none() => data["targetInstanceType"] = json!("m6i.2xlarge"),
@@ -180,11 +197,21 @@ impl OnCall {
         if let Some(update) = supersedes {
             data["supersedes"] = json!(update);
         }
-        Some(Append {
-            update: Uuid::from_u128(0xabc0_0002 + self.requests),
-            after: None,
-            kind: "UpdateRequested",
-            data,
-        })
+        Some(Append { update: new, after: None, kind: "UpdateRequested", data })
     }
+}
+
+/// Types `rollback` or `retry` for an unfinished update that was last seen at revision `seen`.
+fn steer(
+    verb: Verb,
+    (by, why): (&str, Option<&str>),
+    seen: Option<Revision>,
+    c: &mut Checker,
+    now: Duration,
+) -> Option<Append> {
+    let meant = meaning(c, verb, by, why, now)?;
+    if let (Meaning::Refuse(refusal), Some(ADVISED)) = (&meant.1, why) {
+        c.violation("advice", now, format!("the advised {verb:?} is refused: {refusal:?}"));
+    }
+    Some(Append { after: seen.map(|seen| seen.0), ..appends(meant, Uuid::nil()).pop()? })
 }

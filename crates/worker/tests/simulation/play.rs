@@ -34,6 +34,7 @@ use crate::ports::{FaultyPorts, Shared, SteppedClock, WorkerProcess};
 use crate::preconditions::Hazard;
 use crate::scenario::{Act, Command, Cue, OTHER_INSTALLATION_TAG, Scenario, Side, Wire};
 use crate::status::StatusCheck;
+use crate::undo::Undoer;
 
 /// How often the checker observes the world between calls.
 const OBSERVE_EVERY: Duration = Duration::from_millis(100);
@@ -239,6 +240,7 @@ impl Play {
         let mut status = StatusCheck::new(self.scenario.checks_progress);
         let mut incidents = IncidentCheck::default();
         let mut on_call = OnCall::of(&self.scenario);
+        let mut undoer = Undoer::of(&self.scenario, self.update, self.shared.bug);
         loop {
             while let Some((_, act)) = acts.get(next).filter(|(at, _)| self.began + *at <= tick) {
                 // Inject no faults after the repair, which comes early if all updates have ended.
@@ -279,7 +281,15 @@ impl Play {
                 });
             }
             self.answer().await;
-            if said_all && self.ended() {
+            if let Some(undoer) = &mut undoer
+                && said_all
+            {
+                let has_ended = self.ended();
+                for append in self.shared.observe(|c, w| undoer.act(c, w, has_ended)) {
+                    self.send(append);
+                }
+            }
+            if said_all && self.ended() && undoer.as_ref().is_none_or(Undoer::is_done) {
                 if self.healed && !on_call.as_ref().is_some_and(OnCall::has_requests_left) {
                     break;
                 }
@@ -359,13 +369,20 @@ impl Play {
             let account = unattended.as_ref().unwrap_or(&account);
             (may_act.then(|| on_call.attend(account, history, has_ended, c, w.now())).flatten(), is_over)
         });
-        if let Some(Append { update, after, kind, data }) = append {
-            self.shared.note(format_args!("operator sends {kind} {data}"));
-            let waivers = self.scenario.waivers.iter().filter(|_| kind == "UpdateRequested");
-            let events = [(kind, data)].into_iter().chain(waivers.map(|check| ("CheckWaived", waiver(check))));
-            self.append_all(UpdateId(update).stream(), events.collect(), after.map(Revision));
+        if let Some(append) = append {
+            self.send(append);
         }
         is_over
+    }
+
+    /// Appends an operator's command, or its request with the scenario's waivers.
+    fn send(&mut self, Append { update, after, kind, data }: Append) {
+        self.shared.note(format_args!("operator sends {kind} {data}"));
+        let mut events = vec![(kind, data)];
+        if kind == "UpdateRequested" {
+            events.extend(self.scenario.waivers.iter().map(|check| ("CheckWaived", waiver(check))));
+        }
+        self.append_all(UpdateId(update).stream(), events, after.map(Revision));
     }
 
     fn is_recorded(&self, kind: &str) -> bool {

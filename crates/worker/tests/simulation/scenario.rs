@@ -305,6 +305,8 @@ pub struct Scenario {
     pub operator: Option<Operator>,
     /// If set, only `on_call.rs` responds after the repair, and its first response takes this much longer.
     pub on_call_after: Option<Duration>,
+    /// The operator who repeats `rollback`.
+    pub undo: Option<crate::undo::Undo>,
     /// Whether options or operator commands may change the course of the update.
     pub steered: bool,
     pub first_answer_timeout: Duration,
@@ -394,6 +396,7 @@ impl Scenario {
             successor_waives: None,
             operator: None,
             on_call_after: None,
+            undo: None,
             steered: false,
             first_answer_timeout: FIRST_ANSWER_TIMEOUT,
             wire: Wire::default(),
@@ -510,6 +513,7 @@ impl Scenario {
         shapes::draw_mistaken_replica(&mut s);
         crate::denials::draw(&mut s);
         crate::sleeps::draw(&mut s);
+        crate::undo::draw(&mut s);
         s
     }
 

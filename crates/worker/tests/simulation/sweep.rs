@@ -117,6 +117,8 @@ struct Setup {
     starting: bool,
     /// Whether the updated replica is set back to its old type, and an operator later accepts that.
     reverted: bool,
+    /// Whether an operator then types `rollback` several times.
+    undone: bool,
     /// Whether the first of two workers is in another account, and each precondition in turn blocks the last node.
     hazards: bool,
     /// What the event store denies for four minutes, from the second node's update on.
@@ -217,6 +219,7 @@ fn setups() -> Vec<Setup> {
             misleading: None,
             starting: false,
             reverted: false,
+            undone: false,
             hazards: false,
             denial: None,
             sleeps: false,
@@ -283,6 +286,7 @@ fn setups() -> Vec<Setup> {
     all.push(Setup { hooks: true, probe: true, capacity: true, group: true, ..sleeps });
     all.push(Setup { canary: Some(Canary::Passes), apply: Some(Apply::Repeated), ..sleeps });
     all.extend([Scavenge, Patch].map(|operation| Setup { operation, ..sleeps }));
+    all.push(Setup { undone: true, ..resize });
     all
 }
 
@@ -334,6 +338,7 @@ impl Case {
             misleading,
             starting,
             reverted,
+            undone,
             hazards,
             denial,
             sleeps,
@@ -357,6 +362,7 @@ impl Case {
             (leaving, "+leaving"),
             (starting, "+starting"),
             (reverted, "+reverted"),
+            (undone, "+undone"),
             (hazards, "+hazards"),
             (sleeps, "+sleeps"),
         ];
@@ -472,6 +478,9 @@ impl Case {
             crate::reverted::add(&mut s, Duration::from_secs(if self.setup.apply.is_some() { 0 } else { 58 }));
             s.cued.push((Cue::SecondNode, Duration::from_secs(360), Act::Command(Command::Resume)));
         }
+        if self.setup.undone {
+            s.undo = Some(crate::undo::Undo { at: None, times: 4 });
+        }
         if let Some(fault) = self.setup.misleading {
             s.set_size(3, 1);
             let replaces = Act::Breaks(lasting::LastingFault::Replaced { n: 3, is_forgotten: true });
@@ -534,6 +543,11 @@ impl Case {
         // The node is started with its previous type, unless a crash keeps it stopped until the denial ends.
         if self.setup.denial.is_some() && played.verdict == "UpdateFailed storeLost" {
             return None;
+        }
+        if self.setup.undone {
+            // The rule `undo` judges the types.
+            let is_right = played.trace.contains("is told AlreadyRolledBack") && played.stops == [2, 2, 2];
+            return (command.is_none() && !is_right).then(|| format!("not undone once: {:?} stops", played.stops));
         }
         if self.setup.mistaken {
             let is_open = played.trace.contains("is opened for [Down(1)]") && !played.trace.contains(" is resolved");

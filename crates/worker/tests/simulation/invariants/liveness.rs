@@ -168,8 +168,10 @@ impl Checker {
             let name = self.names[*n].as_str();
             if is_follow_up {
                 let request = &history[0];
+                let has = w.instance_type(*n);
+                let mut wanted = request.text("targetInstanceType").split(',');
                 return request.list("nodes").any(|node| node == name)
-                    && w.instance_type(*n) != request.text("targetInstanceType");
+                    && !wanted.any(|wanted| wanted == has || wanted == format!("{name}={has}"));
             }
             let member = history.iter().flat_map(|e| e.list("members")).find(|member| member["node"] == name);
             results.get(name).is_some_and(|result| result.kind == "NodeUpdated")
