@@ -962,7 +962,7 @@ impl Checker {
         }
         if !entry.is_command() {
             broken.extend(check_fact(history, &entry));
-            broken.extend(crate::policy::check(history, &entry, sent, wall));
+            broken.extend(crate::policy::check(history, &entry, sent, wall, w));
         }
         if let Some((_, sender)) = self.sent.get(&entry.id)
             && entry.incarnation.is_some_and(|i| i != sender.0)

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use esdb_rollout_sim::world::World;
 use serde_json::Value;
 
 use crate::invariants::{Entry, canary_of, is_recovery, is_rolling_back};
@@ -90,6 +91,7 @@ pub fn check(
     entry: &Entry,
     sent: Duration,
     wall: Option<jiff::Timestamp>,
+    w: &World,
 ) -> Vec<(&'static str, String)> {
     let mut broken = Vec::new();
     let request = history.first().map(|e| &e.data).unwrap_or(&Value::Null);
@@ -177,7 +179,7 @@ pub fn check(
                 ));
             }
         }
-        "UpdateFailed" | "UpdateCancelled" => check_rollback(history, entry, &mut broken),
+        "UpdateFailed" | "UpdateCancelled" => check_rollback(history, entry, w, &mut broken),
         _ => {}
     }
     broken
@@ -248,7 +250,7 @@ fn selected(
 }
 
 /// After a rollback, every updated node has its previous type, unless an event records a failure.
-fn check_rollback(history: &[Entry], end: &Entry, broken: &mut Vec<(&'static str, String)>) {
+fn check_rollback(history: &[Entry], end: &Entry, w: &World, broken: &mut Vec<(&'static str, String)>) {
     let cancelled = history.iter().any(|e| e.kind == "CancelRequested");
     let plan = history.iter().find(|e| e.kind == "UpdatePlanned");
     let failed = history.iter().any(|e| e.kind == "NodeFailed");
@@ -269,7 +271,10 @@ fn check_rollback(history: &[Entry], end: &Entry, broken: &mut Vec<(&'static str
         // The rule `replica` checks that such a node is a replica that is down.
         let is_left_out =
             history.iter().any(|e| e.kind == "ReplicaLeftOut" && e.text("node") == node && e.data["skipped"] == true);
-        if result.kind == "NodeUpdated" && !is_left_out && old.get(node) != Some(&result.text("type")) {
+        // A node that was set back from outside needs no rollback, and so has no later result.
+        let has = w.config().names.iter().position(|name| name == node).map(|n| w.instance_type(n));
+        let is_restored = old.get(node) == Some(&result.text("type")) || old.get(node).copied() == has;
+        if result.kind == "NodeUpdated" && !is_left_out && !is_restored {
             broken.push(("rollback", format!("{node} was left as {}", result.text("type"))));
         }
     }
