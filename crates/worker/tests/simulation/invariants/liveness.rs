@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use esdb_rollout_core::domain::ids::Incarnation;
 use esdb_rollout_sim::world::World;
 use uuid::Uuid;
 
@@ -145,6 +146,14 @@ impl Checker {
         // This operator does not remove a tag that EC2 refused to remove earlier.
         let is_tagged = w.facts().instances.iter().any(|instance| instance.details.tags.contains_key(super::FENCE_TAG));
         if is_tagged && entry.kind == "UpdateRejected" && entry.list("reasons").all(|reason| reason["code"] == "fence")
+        {
+            return None;
+        }
+        // A worker that runs on a member plans no update of it, and this operator does not move the worker.
+        let is_on_a_member = entry.incarnation.is_some_and(|worker| self.runs_on.contains_key(&Incarnation(worker)));
+        if is_on_a_member
+            && entry.kind == "UpdateRejected"
+            && entry.list("reasons").all(|reason| reason["code"] == "ownMachine")
         {
             return None;
         }
