@@ -35,8 +35,9 @@ pub(super) struct GroupTruth {
     /// The nodes that the lift put at risk: the current one, and those that were down or had just returned. Also
     /// those that failed while no worker could undo the lift.
     exposed: BTreeSet<usize>,
-    /// The groups that were left suspended while a replica that had been left out was dead.
-    left_for_a_replica: BTreeSet<String>,
+    /// The processes of each group that were left suspended while a replica that had been left out was dead, until an
+    /// update suspends them again.
+    left_for_a_replica: BTreeSet<(String, String)>,
     /// When each member that waits in a termination hook entered it.
     leaving: BTreeMap<usize, Duration>,
 }
@@ -232,10 +233,18 @@ impl Checker {
 
     /// Checks the newest event. No update waits for a group in which only such replicas are unhealthy.
     pub(super) fn check_wait_for_replicas(&mut self, w: &World, update: Uuid, entry: &Entry) {
-        if entry.kind == "GroupLeftSuspended" {
-            let group_of = |n: usize| w.facts().instances[n].auto_scaling_group.clone();
-            let groups = self.dead_replicas(w, &self.histories[&update]).into_iter().filter_map(group_of);
-            self.groups.left_for_a_replica.extend(groups.filter(|group| group == entry.text("group")));
+        let group = entry.text("group");
+        let is_member = |n: usize| w.facts().instances[n].auto_scaling_group.as_deref() == Some(group);
+        if entry.kind == "GroupLeftSuspended"
+            && self.dead_replicas(w, &self.histories[&update]).into_iter().any(is_member)
+        {
+            let suspended = &w.groups()[group].suspended;
+            self.groups.left_for_a_replica.extend(suspended.iter().map(|process| (group.to_owned(), process.clone())));
+        }
+        if entry.kind == "GroupSuspendRequested" {
+            for process in entry.list("processes").filter_map(Value::as_str) {
+                self.groups.left_for_a_replica.remove(&(group.to_owned(), process.to_owned()));
+            }
         }
         if entry.kind != "UpdateParked" || entry.text("code") != "groupNotResumed" || self.groups.lifted_at.is_some() {
             return;
@@ -304,8 +313,13 @@ impl Checker {
             let adopted = Vec::from_iter(planned.flat_map(|(id, _)| self.left_to(*id)).map(|e| e.id));
             let mut left = self.histories.values().flatten().filter(|e| !e.text("successor").is_empty());
             let is_unadopted = left.any(|e| e.text("group") == name && !adopted.contains(&e.id));
-            let is_excused = is_excused || is_unadopted || self.groups.left_for_a_replica.contains(name);
-            let mut changed = group.suspended.symmetric_difference(&self.groups.by_owner[name]);
+            let is_excused = is_excused || is_unadopted;
+            let is_left_for_a_replica = |process: &String| {
+                group.suspended.contains(process)
+                    && self.groups.left_for_a_replica.contains(&(name.clone(), process.clone()))
+            };
+            let changed = group.suspended.symmetric_difference(&self.groups.by_owner[name]);
+            let mut changed = changed.filter(|process| !is_left_for_a_replica(process));
             if changed.any(|process| !self.is_suspended_unknown_to_the_stream(name, process)) && !is_excused {
                 let what =
                     format!("{name} ends with {:?} suspended, not {:?}", group.suspended, self.groups.by_owner[name]);
