@@ -87,13 +87,20 @@ impl Resolved {
         self.recent.iter().find(|tracked| tracked.update == id).unwrap_or(&self.subject)
     }
 
-    #[cfg(all(feature = "esdb", feature = "ec2"))]
-    pub fn is_subject_rolled_back(&self) -> bool {
-        Recent(&Vec::from_iter(self.recent.iter().map(Tracked::as_recent))).is_rolled_back(self.subject.as_recent())
+    /// What may surprise the user about a new update, in one sentence each.
+    pub fn caveats(&self, follow_up: &FollowUp) -> Vec<String> {
+        if follow_up.spec.rolls_back == Some(self.subject.update) {
+            return self.kept_nodes();
+        }
+        let updates = Vec::from_iter(self.recent.iter().map(Tracked::as_recent));
+        let is_rolled_back = Recent(&updates).is_rolled_back(self.subject.as_recent());
+        Vec::from_iter(
+            is_rolled_back.then(|| "That update was ROLLED BACK, and the retry applies it again.".to_owned()),
+        )
     }
 
     /// One sentence for each earlier attempt whose nodes a rollback of the subject does not restore.
-    pub fn kept_nodes(&self) -> Vec<String> {
+    fn kept_nodes(&self) -> Vec<String> {
         let updates = Vec::from_iter(self.recent.iter().map(Tracked::as_recent));
         let sentence = |KeptNodes { attempt, types }: KeptNodes| {
             let nodes = Vec::from_iter(types.iter().map(|(node, kept)| format!("{node} keeps {kept}")));

@@ -187,6 +187,8 @@ fn one_command_rolls_back_after_apply_was_killed_at_its_question() {
     assert!(terminal.exits(2).contains("no answer within 30 s"));
     terminal.runs("rollback").confirms(RUN_HERE).exits(0);
     assert_eq!((terminal.events("ApprovalGranted").len(), terminal.resized()), (0, 0));
+    assert!(terminal.runs("rollback").exits(2).contains("already rolled back"));
+    assert!(terminal.runs("retry").asks("Retry, and run the update here?").contains("was ROLLED BACK"));
 }
 
 #[test]

@@ -22,7 +22,7 @@ use crate::exit::Exit;
 use crate::ports::{Clock, EventLog};
 use crate::update::event::Event;
 use crate::update::window::closed;
-use crate::views::operation::change_noun;
+use crate::views::operation::{change_noun, preposition};
 use crate::views::plan::not_yet;
 use crate::views::trouble::Heard;
 use crate::views::{plain, steps};
@@ -175,10 +175,8 @@ pub(crate) async fn carry_out(resolved: &Resolved, log: &dyn EventLog, clock: &d
         Meaning::Append(command) => append(subject, command, log, clock).await.and(Ok(subject.update)),
         Meaning::Submit(follow_up) => {
             let update = submit_follow_up(follow_up, log, clock).await?;
-            if follow_up.spec.rolls_back == Some(subject.update) {
-                for kept in resolved.kept_nodes() {
-                    note(&plain(&kept));
-                }
+            for caveat in resolved.caveats(follow_up) {
+                note(&plain(&caveat));
             }
             report_follow_up(subject, follow_up, update, log, clock).await.and(Ok(update))
         }
@@ -212,7 +210,7 @@ pub(crate) async fn submit_follow_up(
 /// The request in words, such as `rollback of prod to m6i.large`.
 pub(crate) fn describe(FollowUp { request, spec, .. }: &FollowUp) -> String {
     let target = request.target_instance_type.as_ref().map(|target| format!(" to {target}")).unwrap_or_default();
-    let preposition = crate::views::operation::preposition(&spec.operation);
+    let preposition = preposition(&spec.operation);
     plain(&format!("{} {preposition} {}{target}", change_noun(spec), request.cluster))
 }
 

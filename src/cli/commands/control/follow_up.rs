@@ -10,6 +10,7 @@ use crate::cli::failure::Failure;
 use crate::cli::named::Selection;
 use crate::domain::ids::ClusterName;
 use crate::update::event::Event;
+use crate::views::plain;
 
 impl Control<'_> {
     pub(super) async fn follow_up(
@@ -24,11 +25,11 @@ impl Control<'_> {
             let update = carry_out(&shown, log, clock).await?;
             return Ok(self.offer(update, asked).await);
         }
-        let (text, cluster) = tokio::join!(preview::text(self, instruction, &shown), self.cluster_to_run(&shown));
+        let (text, cluster) = tokio::join!(preview::text(self, &shown), self.cluster_to_run(&shown));
         let action = if matches!(instruction.verb, Verb::Retry(_)) { "Retry" } else { "Roll back" };
         let action = match shown.subject.cluster() {
             Some(name) if self.settings.config.clusters.len() > 1 => {
-                format!("{action} {}", crate::views::plain(name.as_str()))
+                format!("{action} {}", plain(name.as_str()))
             }
             _ => action.to_owned(),
         };

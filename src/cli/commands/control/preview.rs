@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::Control;
-use crate::aggregate::follow_up::{FollowUp, Instruction, Meaning, Verb};
+use crate::aggregate::follow_up::{FollowUp, Meaning};
 use crate::app::follow_up::Resolved;
 use crate::app::tracked::Tracked;
 use crate::cli::commands::command::follow_up::describe;
@@ -20,20 +20,14 @@ use crate::views::{columns, plain};
 /// The time limit for asking EC2.
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(5);
 
-pub(super) async fn text(control: &Control<'_>, instruction: &Instruction, resolved: &Resolved) -> String {
+pub(super) async fn text(control: &Control<'_>, resolved: &Resolved) -> String {
     let subject = &resolved.subject;
-    let is_retry = matches!(instruction.verb, Verb::Retry(_));
     let mut lines = vec![heading(subject, control)];
-    if is_retry && resolved.is_subject_rolled_back() {
-        lines.push("That update was ROLLED BACK. A retry applies it again.".to_owned());
-    }
     match &resolved.resolution.meaning {
         Meaning::Submit(follow_up) => {
             lines.push(format!("\nNew update: {}", describe(follow_up)));
             lines.extend(node_table(control, follow_up, resolved).await);
-            if !is_retry {
-                lines.extend(resolved.kept_nodes().iter().map(|kept| plain(kept)));
-            }
+            lines.extend(resolved.caveats(follow_up).iter().map(|caveat| plain(caveat)));
             lines.extend(start(follow_up, control));
         }
         Meaning::Continue { update, .. } if *update != subject.update => {
