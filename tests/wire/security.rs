@@ -28,8 +28,12 @@ async fn secure() -> (Cluster, String) {
 }
 
 async fn hardened(hardening: Hardening) -> (Cluster, String) {
-    // Ignore the error if another test has already installed the provider. Nothing else in this binary installs one.
-    let _ = tokio_rustls::rustls::crypto::ring::default_provider().install_default();
+    // tonic needs a process-wide rustls provider. The first client of the `eventstore` crate installs one, and every
+    // client of the other tests would panic if it found one there.
+    drop(eventstore::Client::new("esdb://127.0.0.1:1?tls=false".parse().unwrap()).unwrap());
+    while tokio_rustls::rustls::crypto::CryptoProvider::get_default().is_none() {
+        tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+    }
     let names = |_| vec!["127.0.0.1".to_owned()];
     let (cluster, ca) = Cluster::start_hardened(config("23.10.5.0"), names, hardening).await;
     cluster.until("a leader", |w| w.leader().is_some()).await;
