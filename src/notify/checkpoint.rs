@@ -166,6 +166,7 @@ impl Checkpoint {
             (Some(problem), _) => {
                 (!self.has_sent(&problem.key) && duration >= problem.delay).then_some(Due::NeedsPerson)
             }
+            (None, Some(_)) if snapshot.is_unread => None,
             (None, Some(_)) => (self.is_all_clear(snapshot) && duration >= RECOVERY_DELAY).then_some(Due::GoesOn),
             (None, None) => None,
         };

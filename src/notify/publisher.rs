@@ -50,6 +50,8 @@ pub(super) struct ReadUpdate {
     pub update: UpdateId,
     pub history: History,
     pub heard: Heard,
+    /// Whether the event store was unavailable or denied the last read.
+    pub is_unread: bool,
     /// Whether another worker may have continued the update since it was read.
     pub may_be_stale: bool,
     /// Whether this process has run the update, and exits without anybody having asked for that at a keyboard.
@@ -133,13 +135,14 @@ impl Publisher {
 
     fn snapshot(&self) -> Option<Snapshot> {
         let Latest { read, poll } = &*self.latest();
-        let ReadUpdate { update, history, heard, may_be_stale, is_abandoned } = &**read.as_ref()?;
+        let ReadUpdate { update, history, heard, is_unread, may_be_stale, is_abandoned } = &**read.as_ref()?;
         let poll = poll.as_ref().filter(|_| history.state().end.is_none());
         // A node that another worker has stopped since would look like an outage, but only a leader lets it continue.
         let has_leader = |poll: &&ClusterPoll| poll.nodes.iter().any(|node| node.state == Some(NodeState::Leader));
         let poll = poll.filter(|poll| !(*may_be_stale && has_leader(poll)));
         let heard = heard.clone().with_poll(history.state(), poll);
         let snapshot = Snapshot::of(*update, &self.cluster, history, &heard, self.clock.wall());
+        let snapshot = Snapshot { is_unread: *is_unread, ..snapshot };
         Some(if *is_abandoned { snapshot.abandoned() } else { snapshot })
     }
 

@@ -78,6 +78,8 @@ pub(super) struct Snapshot {
     /// The operation as a phrase, such as `the resize to m6i.xlarge`.
     pub what: String,
     pub progress: Overview,
+    /// Whether the last read of the update failed, so that the lack of a problem proves nothing.
+    pub is_unread: bool,
 }
 
 impl Snapshot {
@@ -124,6 +126,7 @@ impl Snapshot {
             progress,
             notices: status.notices,
             steps: status.steps,
+            is_unread: false,
         }
     }
 

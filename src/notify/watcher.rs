@@ -188,12 +188,14 @@ impl Watcher {
             },
         };
         let is_abandoned = self.successor.is_exit_unattended() && self.holds(followed);
+        let is_unread = !responded || followed.denials.is_denied();
         ReadUpdate {
             update: followed.tracked.update,
             history: followed.tracked.history.clone(),
             heard: if is_abandoned { heard.after_exit() } else { heard },
             is_abandoned,
-            may_be_stale: (!responded || followed.denials.is_denied()) && !self.holds(followed),
+            is_unread,
+            may_be_stale: is_unread && !self.holds(followed),
         }
     }
 

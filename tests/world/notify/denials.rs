@@ -3,6 +3,8 @@
 use std::sync::atomic::AtomicBool;
 
 use esdb_rollout::sim::model::WorldConfig;
+use esdb_rollout::update::event::{ApprovalGranted, Gate, UpdateRequested};
+use esdb_rollout::update::state::fold;
 use tokio::time::sleep;
 
 use super::*;
@@ -51,4 +53,21 @@ async fn a_denial_is_alerted_with_its_cause_before_the_worker_exits() {
         mailbox.until("ended").await;
         assert!(mailbox.open_incidents().is_empty(), "{}", mailbox.shown());
     }
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn no_all_clear_is_sent_while_the_update_cannot_be_read() {
+    let rig = Rig::new(WorldConfig { ec2_stop: Duration::from_secs(20), ..quick_world(66) });
+    let denies = Arc::new(Denies { is_on: AtomicBool::new(false), prefix: "clusterUpdate-", includes_reads: true });
+    let mailbox = Mailbox::default();
+    let _worker = healthy(&tapped(&rig, denies.clone()), "w1", 0, &mailbox);
+    rig.append(UpdateRequested { gates: Some(vec![Gate::AfterFirst]), ..request("m6i.xlarge") }.into(), 1).await;
+    mailbox.until("needsPerson").await;
+    let answers = fold(&rig.history().await).awaited.unwrap().revision;
+    rig.append(ApprovalGranted { answers, check: None, node: None, until: None, by: None, why: None }.into(), 2).await;
+    rig.until("InstanceStopRequested", 2).await;
+    sleep(Duration::from_secs(10)).await;
+    denies.is_on.store(true, Ordering::SeqCst);
+    sleep(Duration::from_secs(55)).await;
+    assert_eq!(mailbox.moments(), ["started", "needsPerson", "needsPerson"], "{}", mailbox.shown());
 }
