@@ -12,7 +12,7 @@ use super::text::{capitalize, list, quotation, who};
 use crate::aggregate::{Activity, Extension, History, Operation, Outcome, Refusal, describe_foreign_change};
 use crate::domain::ids::{InstanceType, NodeName, Revision, UpdateId};
 use crate::domain::reason;
-use crate::update::event::{AssignedBecause, Event, Role, StepDelayed};
+use crate::update::event::{AssignedBecause, Event, Role, StepDelayed, UpdateRequested};
 use crate::update::measurement::Measurement;
 use crate::update::state::{Body, CANCELLED, DWELLING, FROZEN, ROLLED_BACK, Recorded, State, WINDOW_CLOSED};
 use crate::views::old_streams::{lacks_added_fields, unresponsive_by_text};
@@ -50,7 +50,7 @@ impl WaitKind {
         match self {
             WaitKind::Paused => ("asked", "paused"),
             WaitKind::Gate => ("asked", "approval"),
-            WaitKind::Window => ("asked", "window"),
+            WaitKind::Window => ("asked", "window closed"),
             WaitKind::Delay => ("asked", "delay"),
             WaitKind::Frozen => ("asked", "frozen"),
             WaitKind::Blocked => ("obstacle", "blocked"),
@@ -297,7 +297,7 @@ pub fn notes(progress: &Overview, full_history: &History, waits: &[Wait]) -> Vec
     for (recorded, event) in events(history) {
         let description = match event {
             Event::UpdateRequested(e) if recorded.revision == Revision(0) => Some(
-                html! { (who(e.by.as_deref())) " requested " (request_summary(progress)) @if let Some(why) = &e.why { ": " (quotation(why)) } },
+                html! { (who(e.by.as_deref())) " requested " (request_summary(progress, e)) @if let Some(why) = &e.why { ": " (quotation(why)) } },
             ),
             Event::RollbackRequested(_) | Event::CancelRequested(_) if !refused.contains(&recorded.revision) => {
                 operator_action(recorded, history)
@@ -373,12 +373,16 @@ fn note_of_added(recorded: &Recorded, history: &History) -> Option<Note> {
     Some(Note { at, description: html! { @if let Some(node) = node { bdi { (node) } ": " } (essence) }, is_trouble })
 }
 
-fn request_summary(progress: &Overview) -> String {
+fn request_summary(progress: &Overview, request: &UpdateRequested) -> String {
+    let nodes = match &request.nodes {
+        Some(nodes) => Vec::from_iter(nodes.iter().map(NodeName::as_str)).join(", "),
+        None => "each node".to_owned(),
+    };
     match (progress.operation(), &progress.target_instance_type) {
-        (Some(Operation::Restart), _) => "a restart of each node".to_owned(),
+        (Some(Operation::Restart), _) => format!("a restart of {nodes}"),
         (Some(Operation::Resize), Some(_)) => format!("a {}", progress.what()),
         (Some(Operation::Resize) | None, _) => "an update".to_owned(),
-        (Some(operation), _) => format!("the {} on each node", with_arguments(operation)),
+        (Some(operation), _) => format!("the {} on {nodes}", with_arguments(operation)),
     }
 }
 

@@ -108,6 +108,13 @@ async function assertResizeOptions(/** @type {Page} */ page) {
   assert.deepEqual(await plan(), [['r6i.xlarge', 'm6i.2xlarge'], 600]);
   await dialog.getByLabel('Operation').selectOption('Ec2InstanceRestart');
   assert.deepEqual(await plan(), [undefined, undefined]);
+  await dialog.getByText('waits for an approval before the leader').waitFor();
+
+  await dialog.getByLabel('Nodes').fill(' esdb-2,');
+  await dialog.getByLabel('Maintenance window').selectOption('Saturday');
+  const [sent] = await Promise.all([page.waitForRequest('**/api/plan'), plan()]);
+  const { nodes, gates, window } = sent.postDataJSON();
+  assert.deepEqual([nodes, gates, window.cron], [['esdb-2'], undefined, '0 2 * * SAT']);
   await page.reload();
 }
 

@@ -367,7 +367,7 @@ async function showTimeline(update) {
   drawn = last;
 }
 
-const words = { approve: 'Approve', retry: 'Retry', resume: 'Resume', pause: 'Pause', rollback: 'Roll back', cancel: 'Cancel' };
+const words = { approve: 'Approve', retry: 'Retry', resume: 'Resume', pause: 'Pause', rollback: 'Roll back', cancel: 'Cancel the update' };
 
 /** Whoever holds an update up, or lets it go on, may do so without a reason. */
 const needsNoReason = ['pause', 'resume', 'thaw'];
@@ -630,7 +630,7 @@ function render(seen, cluster, update, isPast) {
   const [alertState, mark] = isLive && styles[cluster.attention] || ['waiting', ''];
   $('loading').hidden = true;
   $('main').hidden = false;
-  $('source').textContent = `worker ${seen.worker}${seen.you ? `, signed in as ${seen.you}` : ''}`;
+  $('source').textContent = `worker ${seen.worker}${seen.you ? `, signed in as ${seen.you}` : ''}${seen.may.length > 1 ? '' : ', read-only'}`;
   // What was refused may be asked for again, whatever is under way.
   const offered = isPast && update.verdict !== 'rejected' ? [] : update?.commands ?? [];
   const readAgo = seen.readAt ? (now() - new Date(seen.readAt)) / 1000 : Infinity;

@@ -24,11 +24,13 @@ function resizeFields() {
 /** What the form asks for, as a request. */
 function request(cluster) {
   const [hour, minute] = $('start-time').value.split(':').map(Number);
+  const nodes = $('start-nodes').value.split(',').map(name => name.trim()).filter(Boolean);
   const { timeZone } = Intl.DateTimeFormat().resolvedOptions();
   return {
     cluster,
     strategy: $('start-what').value,
     ...(isResize() && resizeFields()),
+    ...(nodes.length > 0 && { nodes }),
     ...($('start-when').value && { window: { cron: `${minute} ${hour} * * ${$('start-when').value}`, minutes: 60 * $('start-hours').value, timeZone } }),
     ...($('start-gate').checked && { gates: ['beforeLeader'] }),
     why: $('start-why').value,
@@ -94,6 +96,7 @@ export function starter({ ask, post, el, remedy, sentence, showError, took, star
       ...plan.verdict === 'refused' ? [] : [
         el('ol', { class: 'planned' }, plan.steps.map(step)),
         wanted.fallbackTypes && el('p', {}, `Fallback types, in order: ${wanted.fallbackTypes.join(', ')}.`),
+        wanted.gates && plan.elections > 0 && el('p', {}, 'The update waits for an approval before the leader.'),
         plan.elections > 0 && el('p', {}, `${elections} writes for 1 to 2 seconds.`),
         ...plan.notes.map(note => el('p', {}, note)),
         plan.opens.length > 0 ? el('p', {}, `Nodes are stopped only during the maintenance window, which opens ${plan.opens.join('; ')}.`) : plan.begins && el('p', {}, sentence(plan.begins)),
@@ -112,6 +115,10 @@ export function starter({ ask, post, el, remedy, sentence, showError, took, star
     $('start-resize').disabled = !isResize();
     $('start-window').hidden = !$('start-when').value;
   };
+  // Nobody may be there to approve during a window, so that gate is then off until the user has made a choice.
+  let hasChosenGate = false;
+  $('start-gate').addEventListener('input', () => { hasChosenGate = true; });
+  $('start-when').addEventListener('input', () => { if (!hasChosenGate) $('start-gate').checked = !$('start-when').value; });
   // A plan that was shown is not that of what is typed afterwards.
   $('start-form').addEventListener('input', forget);
   $('start-leave').addEventListener('click', () => $('start').close());
