@@ -26,6 +26,20 @@ const CALL_TIME_OUT: Duration = Duration::from_secs(3);
 /// The maximum size of a response. A server allows a projection's state to reach 16 MiB.
 pub(super) const BODY_MAX: usize = 32 << 20;
 
+/// Describes a TLS error. rustls would print a certificate's validity as Unix times.
+fn described(error: &rustls::Error) -> String {
+    use rustls::CertificateError::{ExpiredContext, NotValidYetContext};
+    let (problem, time) = match error {
+        rustls::Error::InvalidCertificate(ExpiredContext { not_after, .. }) => ("expired on", not_after),
+        rustls::Error::InvalidCertificate(NotValidYetContext { not_before, .. }) => ("is valid only from", not_before),
+        _ => return error.to_string(),
+    };
+    match i64::try_from(time.as_secs()).map(jiff::Timestamp::from_second) {
+        Ok(Ok(time)) => format!("invalid peer certificate: it {problem} {}", time.strftime("%F %R UTC")),
+        _ => error.to_string(),
+    }
+}
+
 /// How to reach the nodes of a cluster.
 #[derive(Clone, Debug)]
 pub struct AdminConfig {
@@ -187,7 +201,10 @@ impl HttpAdmin {
         } else if is_refused(&error) {
             NodeError::Refused { node }
         } else if let Some(tls) = tls_error(&error) {
-            NodeError::Tls { node, found: format!("{tls}{}", self.owner.trust(tls, self.clients.cluster_dns())) }
+            NodeError::Tls {
+                node,
+                found: format!("{}{}", described(tls), self.owner.trust(tls, self.clients.cluster_dns())),
+            }
         } else {
             NodeError::Other { node, what: what.to_owned(), found: chain(&error.without_url()) }
         }

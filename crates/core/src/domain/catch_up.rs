@@ -233,10 +233,9 @@ impl fmt::Display for NotCaughtUp {
             NotCaughtUp::Behind(delay) => write!(f, "{delay}"),
             NotCaughtUp::Confirming { refreshes, span } => {
                 let span = span.as_secs_f64();
-                write!(
-                    f,
-                    "is in sync with the leader (confirmed {refreshes} of {REFRESHES_NEEDED} times over {span:.1} s)"
-                )
+                let needed =
+                    if *refreshes < REFRESHES_NEEDED { format!(" of {REFRESHES_NEEDED}") } else { String::new() };
+                write!(f, "is in sync with the leader (confirmed {refreshes}{needed} times over {span:.1} s)")
             }
         }
     }
