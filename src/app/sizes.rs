@@ -10,8 +10,8 @@ use crate::domain::ids::{InstanceType, NodeName};
 use crate::domain::instance::TypeInfo;
 use crate::ports::ClusterAdmin;
 use crate::update::observed::Survey;
-use crate::views::columns;
 use crate::views::plan::{PlanView, PlannedStep};
+use crate::views::screen::Screen;
 
 /// The resources of an instance type.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -97,14 +97,13 @@ fn describe(resources: &Resources) -> String {
     )
 }
 
-/// Formats the sizes as a table. Returns an empty string if no node will be resized.
-pub(crate) fn text(sizes: &[Size]) -> String {
+/// Formats the sizes as a table. It is empty if no node will be resized.
+pub(crate) fn screen(sizes: &[Size]) -> Screen {
     if sizes.is_empty() {
-        return String::new();
+        return Screen::default();
     }
     let titles = ["NODE", "LOAD (15 MIN)", "MEMORY IN USE", "DISK FREE", "CURRENT SIZE", "TARGET SIZE"];
-    let mut rows = vec![titles.map(str::to_owned).to_vec()];
-    rows.extend(sizes.iter().map(|size| {
+    let rows = sizes.iter().map(|size| {
         let disk = size.disk_free_bytes.zip(size.disk_bytes);
         vec![
             size.node.to_string(),
@@ -114,8 +113,12 @@ pub(crate) fn text(sizes: &[Size]) -> String {
             describe(&size.now),
             describe(&size.then),
         ]
-    }));
+    });
     let shrinks = |size: &Size| is_less(size.then.memory_bytes, size.now.memory_bytes);
-    let caches = "MEMORY IN USE includes caches, which grow with the free memory, so a node may need less\n";
-    format!("\n{}{}", columns(&rows), if sizes.iter().any(shrinks) { caches } else { "" })
+    let mut screen = Screen::of_lines([""]);
+    screen.append(Screen::of_table(&titles, rows));
+    if sizes.iter().any(shrinks) {
+        screen.push("MEMORY IN USE includes caches, which grow with the free memory, so a node may need less");
+    }
+    screen
 }

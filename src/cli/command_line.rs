@@ -83,7 +83,7 @@ pub(crate) enum CliCommand {
     Watch(watch::WatchArgs),
     /// Show the events of an update
     History(history::HistoryArgs),
-    /// List updates, newest first
+    /// List each cluster's updates, newest first
     List(list::ListArgs),
     /// Manage the optional EventStoreDB projections of update state
     #[cfg(all(feature = "esdb", feature = "ec2"))]

@@ -38,7 +38,7 @@ pub use crate::cli::output::console::capture_output;
 #[doc(hidden)]
 pub use crate::cli::queries::waiting_requests as untaken;
 
-use std::io::ErrorKind;
+use std::io::{ErrorKind, IsTerminal};
 use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
@@ -48,6 +48,7 @@ use clap::{Args, ValueEnum};
 use crate::cli::failure::Failure;
 use crate::cli::output::{console, printed_commands, terminal};
 use crate::config::{Overrides, Settings, text};
+use crate::views::screen::{Form, Screen};
 
 /// The heading of the global options in `--help`.
 const GLOBAL_HEADING: &str = "Global options";
@@ -113,6 +114,23 @@ fn span(text: &str) -> Option<jiff::SignedDuration> {
 /// Returns [`Failure::BrokenPipe`] if the reader has closed the pipe, or another failure if stdout cannot be written.
 pub fn print(text: &str) -> Result<(), Failure> {
     let text = if printed_commands::stdout_is_text() { &terminal::fit(text, &std::io::stdout()) } else { text };
+    write_line(text)
+}
+
+/// Like [`print`], for a screen.
+pub(crate) fn print_screen(screen: &Screen) -> Result<(), Failure> {
+    match printed_commands::stdout_is_text() {
+        true => write_line(&terminal::fit_screen(screen, &std::io::stdout())),
+        false => write_line(&screen.to_string()),
+    }
+}
+
+/// The form of the screens on stdout.
+pub(crate) fn form() -> Form {
+    if printed_commands::stdout_is_text() && std::io::stdout().is_terminal() { Form::Short } else { Form::Full }
+}
+
+fn write_line(text: &str) -> Result<(), Failure> {
     console::write_stdout(format!("{}\n", text.trim_end_matches('\n'))).map_err(|error| {
         if error.kind() == ErrorKind::BrokenPipe {
             Failure::BrokenPipe
@@ -128,10 +146,17 @@ pub fn note(text: &str) {
     console::write_stderr(format!("{text}\n").into_bytes());
 }
 
+/// Like [`note`], for a screen.
+pub(crate) fn note_screen(screen: &Screen) {
+    let text = terminal::fit_screen(screen, &std::io::stderr());
+    console::write_stderr(format!("{text}\n").into_bytes());
+}
+
 /// Loads the settings from the file and overrides that the options and the environment specify.
 pub(crate) fn settings(global: &Global) -> Result<Settings, Failure> {
     let settings = Settings::load(&overrides(global))?;
     terminal::abbreviate_ids(!settings.config.clusters.is_empty());
+    output::status::expect_offers(!settings.standing_worker);
     Ok(settings)
 }
 
@@ -152,6 +177,9 @@ fn overrides(global: &Global) -> Overrides {
     }
     overrides
 }
+
+#[cfg(test)]
+mod screen_tests;
 
 #[cfg(test)]
 mod tests {

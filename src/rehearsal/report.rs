@@ -1,6 +1,5 @@
 //! The result of a rehearsal, as text and as JSON.
 
-use std::fmt::Write as _;
 use std::time::Duration;
 
 use serde::Serialize;
@@ -11,7 +10,7 @@ use crate::domain::ids::{InstanceType, NodeName};
 use crate::exit::Exit;
 use crate::update::event::{Event, NodeResult, PhaseSeconds, Role};
 use crate::update::state::{Body, End, Recorded, State};
-use crate::views::{columns, plain};
+use crate::views::screen::Screen;
 
 /// The update's status at the end of the rehearsal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -213,10 +212,16 @@ impl Report {
 
     /// Formats the table of nodes and the summary.
     pub fn text(&self) -> String {
-        let mut text = String::new();
+        self.screen().to_string()
+    }
+
+    pub(crate) fn screen(&self) -> Screen {
+        const TITLES: [&str; 11] =
+            ["NODE", "ROLE", "FROM", "TO", "PREPARE", "STOP", "MODIFY", "START", "REJOIN", "CATCH-UP", "TOTAL"];
+        let mut screen = Screen::default();
         if !self.nodes.is_empty() {
-            text.push_str(&columns(&self.rows()));
-            text.push('\n');
+            screen.append(Screen::of_table(&TITLES, self.rows()));
+            screen.push("");
         }
         let Writes { acknowledged, lost, duplicated, longest_gap_ms, longest_gap_at } = self.writes;
         let figures = [
@@ -234,18 +239,16 @@ impl Report {
             ("to repeat", format!("--seed {} --speed {}", self.seed, self.speed)),
         ];
         for (name, value) in figures {
-            let _ = writeln!(text, "{name:<18}{value}");
+            screen.push(format!("{name:<18}{value}"));
         }
         for remark in &self.remarks {
-            let _ = writeln!(text, "{:<18}{}", "note", plain(remark));
+            screen.push(format!("{:<18}{remark}", "note"));
         }
-        text
+        screen
     }
 
     fn rows(&self) -> Vec<Vec<String>> {
-        const TITLES: [&str; 11] =
-            ["NODE", "ROLE", "FROM", "TO", "PREPARE", "STOP", "MODIFY", "START", "REJOIN", "CATCH-UP", "TOTAL"];
-        let mut rows = vec![TITLES.map(String::from).to_vec()];
+        let mut rows = Vec::new();
         for node in &self.nodes {
             let of = |t: &Option<InstanceType>| t.as_ref().map_or_else(|| "-".to_owned(), ToString::to_string);
             let role = node.role_at_selection.map_or_else(|| "-".to_owned(), |r| r.to_string());

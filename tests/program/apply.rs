@@ -179,7 +179,7 @@ async fn each_signal_brings_the_node_back_and_pauses() {
                 assert_eq!(apply.wait(TIMEOUT_SECONDS), Some(130), "{name}");
                 assert_running(&fixture, 1);
                 let (log, (_, status)) = (apply.log(), fixture.outcome(&["status"]));
-                assert!(status.contains("paused by apply"), "{name}: {status}");
+                assert!(status.contains("paused: interrupted by"), "{name}: {status}");
                 assert_eq!(log.contains("Ctrl-Z does not suspend"), name == "TSTP", "{log}");
                 if name == "INT" {
                     assert!(log.contains("nothing watches"), "{log}");

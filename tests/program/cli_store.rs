@@ -327,7 +327,7 @@ fn errors_have_an_exit_code_and_a_remedy() {
     let unreachable = format!("esdb://{}?tls=false", unreachable[0]);
     let unknown = "6f1c2a34-5b6c-4d7e-8f90-a1b2c3d4e5f6";
     let table: [(&[&str], i32, &str); 9] = [
-        (&["history"], 2, "have no updates"),
+        (&["history"], 2, "no updates in prod"),
         (&["status", unknown], 1, "not found in this event store"),
         (&["history", unknown], 1, "not found in this event store"),
         (&["status", "prod"], 2, "esdb-rollout list"),

@@ -71,7 +71,7 @@ fn a_reason_is_shown_as_typed() {
         let line = format!("stty cols {columns} rows 40; '{PROGRAM}' --config {FILE} {command}");
         fixture.program("script", &["-qec", &line, "/dev/null"]).env("TERM", "xterm").input("").outcome().1
     };
-    for (command, reasons) in [("status", 4), ("list", 3), ("history", 2)] {
+    for (command, reasons) in [("status", 3), ("list", 2), ("history", 2)] {
         let (wide, narrow) = (on_terminal(900, command), on_terminal(80, command));
         assert_eq!(wide.matches(WHY).count(), reasons, "{wide}");
         assert!(command == "history" || wide.contains(&format!("--config {FILE} thaw")), "{wide}");

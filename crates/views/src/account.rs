@@ -1,10 +1,13 @@
 //! The full status of an update: its progress, its problem, and the status of its cluster.
 
-use std::fmt;
+mod full;
+mod short;
 
 use jiff::Timestamp;
 use serde::Serialize;
 
+use self::short::ShortFacts;
+pub(crate) use self::short::role_word;
 use super::absence::{self, Absence};
 use super::operation::noun;
 use super::operator_actions::{self, OperatorAction};
@@ -15,12 +18,12 @@ use super::steps::{self, Situation};
 use super::trouble::{Heard, Trouble};
 use super::unattended::{waits_for_an_operator, with_pending_pauses};
 use super::why::Why;
-use super::{canary, events, plain, seconds_between};
+use super::{canary, events, seconds_between};
 use crate::aggregate::{Activity, CurrentNode, History};
 use crate::domain::ids::{ClusterName, UpdateId};
 use crate::domain::reason::{self, Code};
 use crate::notices::notice::{Notice, Severity};
-use crate::notices::update_notices::{self, REQUEST_QUEUED};
+use crate::notices::update_notices;
 use crate::notices::{problem, workloads};
 use crate::update::event::Event;
 use crate::update::measurement::Measurement;
@@ -54,6 +57,8 @@ pub struct Account {
     /// Whether it is at a gate that the request asked for, and no external change has paused it.
     #[serde(skip)]
     is_at_a_requested_gate: bool,
+    #[serde(skip)]
+    short: ShortFacts,
 }
 
 /// The waits that also last while another voter is down, so that their own reason would blame a healthy node.
@@ -148,6 +153,7 @@ impl Account {
             only_needs_apply,
             problem,
             is_at_a_requested_gate,
+            short: ShortFacts::of(history),
         }
     }
 
@@ -226,53 +232,5 @@ fn report_unresponsive(progress: &mut Progress, state: &State, history: &History
             if activity == Activity::Task { (Code::NODE_SILENT, "during") } else { (Code::ANSWER_AWAITED, "after") };
         let task = noun(&history.update().spec().operation);
         progress.waiting = Some(Why::of(code, format!("{node} is not responding {when} {task}")));
-    }
-}
-
-impl fmt::Display for Account {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (mut progress, status) = (self.progress.clone(), &self.status);
-        // The reason for a wait that needs an operator precedes the steps to take.
-        let leads = progress.waiting.is_some() && self.own_problem().is_some();
-        // A task's failure is the root cause, so only the state of the cluster precedes it.
-        let mut failure = self.progress.task_failure.as_ref();
-        failure.take_if(|_| status.headline.is_none()).iter().try_for_each(|failure| write!(f, "{failure}"))?;
-        status.write_with(f, if leads { self.own_problem() } else { None })?;
-        if status.headline.is_some() || !status.steps.is_empty() {
-            writeln!(f)?;
-        }
-        failure.iter().try_for_each(|failure| write!(f, "{failure}"))?;
-        if let Some(problem) = self.own_problem().filter(|problem| !leads && !status.has_title_of(problem)) {
-            writeln!(f, "{}", problem.headline(status.at))?;
-        }
-        for left in self.absences.iter().filter(|left| !left.serves && status.outage_of(&left.node).is_none()) {
-            left.remedy.iter().try_for_each(|remedy| writeln!(f, "{}", plain(&format!("{}: {remedy}", left.node))))?;
-        }
-        // The lines above and the `waiting` line already report down nodes and an unresponsive worker.
-        progress.worker_silent_seconds = None;
-        if self.problem.is_some() || status.headline.is_some() {
-            progress.not_running.clear();
-        }
-        // The notices about the cluster and the steps are printed above.
-        progress.waiting.take_if(|why| leads || is_of_the_cluster(&why.code));
-        if let Some(waiting) = &mut progress.waiting {
-            waiting.remedy.take_if(|_| self.is_wait_in_steps());
-        }
-        let waiting = self.progress.waiting.as_ref().map(|why| why.code.as_str());
-        let is_shown = |notice: &&Notice| {
-            let code = notice.code.as_str();
-            notice.severity == Severity::Alert
-                || is_of_the_cluster(code)
-                || code == REQUEST_QUEUED
-                || notice.severity == Severity::Info && waiting == Some(code)
-        };
-        let notices = status.notices.iter().filter(|notice| !is_shown(notice)).map(|notice| notice.line(status.at));
-        let members =
-            if status.members.iter().any(|member| member.state.is_some()) { &status.members[..] } else { &[] };
-        progress.write_with(f, (members, status.at), notices)?;
-        match self.operator_actions.as_slice() {
-            [] => Ok(()),
-            actions => write!(f, "\n{}", operator_actions::table(actions)),
-        }
     }
 }

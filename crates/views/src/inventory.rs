@@ -1,15 +1,15 @@
 //! What runs where in a cluster: one row for each member, and the cause of every value that is unknown.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::time::Duration;
 
 use jiff::Timestamp;
 use serde::Serialize;
 
 use super::members::Member;
+use super::names;
+use super::screen::Screen;
 use super::status::Status;
-use super::{columns, names, plain};
 use crate::aggregate::History;
 use crate::domain::availability::{Availability, ClusterPoll};
 use crate::domain::cluster::NodeState;
@@ -194,16 +194,14 @@ impl Inventory {
     pub fn has_a_response(&self) -> bool {
         self.nodes.iter().any(|node| node.state.is_some())
     }
-}
 
-impl fmt::Display for Inventory {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "{}", plain(&self.headline))?;
+    pub fn screen(&self) -> Screen {
+        let mut screen = Screen::of_lines([self.headline.as_str()]);
         if !self.nodes.is_empty() {
-            let titles = ["NODE", "ROLE", "TYPE", "ZONE", "VERSION", "UP", "MEMORY", "DISK"].map(String::from).to_vec();
-            let rows: Vec<Vec<String>> = std::iter::once(titles).chain(self.nodes.iter().map(NodeRow::cells)).collect();
-            f.write_str(&columns(&rows))?;
+            let titles = ["NODE", "ROLE", "TYPE", "ZONE", "VERSION", "UP", "MEMORY", "DISK"];
+            screen.append(Screen::of_table(&titles, self.nodes.iter().map(NodeRow::cells)));
         }
-        self.problems.iter().try_for_each(|problem| writeln!(f, "{}", plain(problem)))
+        screen.push_all(self.problems.clone());
+        screen
     }
 }

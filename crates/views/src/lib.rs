@@ -35,6 +35,8 @@ pub mod overview;
 pub mod plan;
 pub mod progress;
 mod reclaimed;
+#[doc(hidden)]
+pub mod screen;
 mod server_versions;
 mod start_error;
 #[doc(hidden)]

@@ -3,7 +3,9 @@
 use jiff::Timestamp;
 use serde::Serialize;
 
-use super::{columns, events};
+use super::events;
+use super::screen::{Screen, Text, ago};
+use crate::foreground::BY_APPLY;
 use crate::update::event::{Event, Gate};
 use crate::update::state::{Body, Recorded};
 
@@ -22,6 +24,10 @@ pub struct OperatorAction {
     pub why: Option<String>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     refused: bool,
+    #[serde(skip)]
+    pub(crate) is_pause: bool,
+    #[serde(skip)]
+    pub(crate) skips_a_safeguard: bool,
 }
 
 pub fn gate_position(gate: Gate) -> &'static str {
@@ -31,6 +37,12 @@ pub fn gate_position(gate: Gate) -> &'static str {
         Gate::EachNode => "before the next node",
         Gate::DataUnknown => "because a node may have lost its data",
     }
+}
+
+/// Says where a request asks for approvals, if it does.
+pub fn gates_line(gates: &[Gate]) -> Option<String> {
+    let positions = Vec::from_iter(gates.iter().map(|gate| gate_position(*gate)));
+    (!positions.is_empty()).then(|| format!("The request asks for an approval {}.", positions.join(" and ")))
 }
 
 impl OperatorAction {
@@ -60,7 +72,35 @@ impl OperatorAction {
         };
         let refused = events(history)
             .any(|(_, event)| matches!(event, Event::CommandRefused(e) if e.command.revision == recorded.revision));
-        Some(Self { at: recorded.at, by: by.clone(), action, why: why.clone(), refused })
+        let is_unverified_data = |answers| {
+            events(history).any(|(asked, event)| {
+                asked.revision == answers && matches!(event, Event::ApprovalAwaited(e) if e.gate == Gate::DataUnknown)
+            })
+        };
+        let skips_a_safeguard = match &**event {
+            Event::RetryRequested(_) | Event::CheckWaived(_) => !refused,
+            Event::ApprovalGranted(e) => !refused && is_unverified_data(e.answers),
+            _ => false,
+        };
+        let is_pause = matches!(**event, Event::PauseRequested(_));
+        Some(Self { at: recorded.at, by: by.clone(), action, why: why.clone(), refused, is_pause, skips_a_safeguard })
+    }
+
+    /// Whether `apply` paused or resumed its own update.
+    pub(crate) fn is_by_apply(&self) -> bool {
+        self.by.as_deref() == Some(BY_APPLY)
+    }
+
+    fn outcome(&self) -> String {
+        format!("{}{}", self.action, if self.refused { " (refused)" } else { "" })
+    }
+
+    /// A sentence such as `ada cancelled the update 2m ago: wrong type`.
+    pub(crate) fn line(&self, now: Timestamp) -> Text {
+        let why = self.why.as_ref().map(|why| format!(": {why}")).unwrap_or_default();
+        Text::quoted(self.by.as_deref().unwrap_or("an unknown user"))
+            .then(format!(" {} {}", self.outcome(), ago(self.at, now)))
+            .then(Text::quoted(&why))
     }
 }
 
@@ -71,15 +111,14 @@ pub(crate) fn latest(history: &[Recorded]) -> Vec<OperatorAction> {
     actions
 }
 
-pub(crate) fn table(actions: &[OperatorAction]) -> String {
-    let row = |OperatorAction { at, by, action, why, refused }: &OperatorAction| {
+pub(crate) fn table(actions: &[OperatorAction]) -> Screen {
+    let row = |action: &OperatorAction| {
         vec![
-            at.strftime("%F %TZ").to_string(),
-            by.clone().unwrap_or_else(|| "unknown".to_owned()),
-            format!("{action}{}", if *refused { " (refused)" } else { "" }),
-            why.clone().unwrap_or_default(),
+            action.at.strftime("%F %TZ").to_string().into(),
+            Text::quoted(action.by.as_deref().unwrap_or("unknown")),
+            action.outcome().into(),
+            Text::quoted(action.why.as_deref().unwrap_or_default()),
         ]
     };
-    let titles = ["TIME", "BY", "ACTION", "WHY"].map(String::from).to_vec();
-    columns(&Vec::from_iter([titles].into_iter().chain(actions.iter().map(row))))
+    Screen::of_table(&["TIME", "BY", "ACTION", "WHY"], actions.iter().map(row))
 }

@@ -13,6 +13,7 @@ use super::members::Member;
 use super::old_streams::{estimate_by_text, lacks_added_fields};
 use super::operation::{change_noun, options, possibly_changed, rollback_limits};
 use super::progress::{NodeProgress, Progress};
+use super::screen::Screen;
 use super::server_versions::ServerVersions;
 use super::task_failure::TaskFailure;
 use super::trouble::WORKER_KEEPS_ENDING;
@@ -327,14 +328,16 @@ impl Overview {
 
     /// A one-line summary of the update.
     pub fn headline(&self) -> String {
+        self.headline_in(self.state.word())
+    }
+
+    pub(crate) fn headline_in(&self, state: &str) -> String {
         let Some(Rollback { to, done, of, .. }) = &self.rollback else {
-            let left = self.seconds_left.and_then(|left| Duration::try_from_secs_f64(left).ok());
-            let left = left.map(|left| format!(", about {} left", lasting(left))).unwrap_or_default();
-            let status = self.status_text(self.state.word(), self.operation().is_none_or(Operation::is_reversible));
+            let status = self.status_text(state, self.operation().is_none_or(Operation::is_reversible));
             let cancelling = if self.rollback_cancels && !self.cancelling { ", cancelling" } else { "" };
-            return self.headline_with(self.spec.as_ref(), status + &left) + cancelling;
+            return self.headline_with(self.spec.as_ref(), status + &self.time_left()) + cancelling;
         };
-        let (status, took) = (self.state.word(), short_seconds(self.seconds));
+        let (status, took) = (state, short_seconds(self.seconds));
         let to: Vec<&str> = to.iter().map(InstanceType::as_str).collect();
         let to = if to.is_empty() { String::new() } else { format!(" to {}", to.join(" and ")) };
         let run = if self.all_running { ", all nodes running" } else { "" };
@@ -364,22 +367,44 @@ impl DerefMut for Overview {
 }
 
 impl Overview {
-    /// Writes the status with these notices. `members` are the nodes as they are now, if they were polled.
-    pub(crate) fn write_with(
-        &self,
-        f: &mut fmt::Formatter<'_>,
-        members: (&[Member], jiff::Timestamp),
-        notices: impl Iterator<Item = String>,
-    ) -> fmt::Result {
+    /// The status with these notices. `members` are the nodes as they are now, if they were polled.
+    pub(crate) fn screen(&self, members: (&[Member], jiff::Timestamp), notices: Vec<String>) -> Screen {
         let options = self.spec.as_ref().map(options).unwrap_or_default();
-        let options = if options.is_empty() { String::new() } else { format!("\noptions: {}", options.join(", ")) };
-        let ended = self.ended_at.map(|at| at.strftime("\nended: %F %T UTC").to_string()).unwrap_or_default();
-        let versions = self.server_versions.line().map(|line| format!("\n{line}")).unwrap_or_default();
+        let mut head = vec![self.headline()];
+        head.extend(self.ended_at.map(|at| at.strftime("ended: %F %T UTC").to_string()));
+        if !options.is_empty() {
+            head.push(format!("options: {}", options.join(", ")));
+        }
+        head.extend(self.server_versions.line());
         let shown = Progress { nodes: self.shown_nodes(), ..self.progress.clone() };
-        shown.write(f, (&(self.headline() + &ended + &options + &versions), self.state.word()), members)?;
-        let mut lines = notices.chain(self.not_undone_in_words()).chain(self.writes_in_words());
-        lines.try_for_each(|line| writeln!(f, "{}", plain(&line)))?;
-        self.drift.iter().try_for_each(|drift| write!(f, "{drift}"))
+        let mut screen = shown.screen((head, self.state.word()), members);
+        screen.append(self.afterword(notices));
+        screen
+    }
+
+    /// The notices, what was not undone, the probe's result, and the drift.
+    pub(crate) fn afterword(&self, notices: Vec<String>) -> Screen {
+        let mut screen = Screen::of_lines(notices);
+        screen.push_all(self.not_undone_in_words());
+        screen.push_all(self.writes_in_words());
+        screen.push_all(self.drift.as_ref().map(Drift::to_string).unwrap_or_default().lines());
+        screen
+    }
+
+    /// The server versions, if they differ or a command may have changed them.
+    pub(crate) fn versions_of_note(&self) -> Option<String> {
+        let is_of_note = self.server_versions.differ() || matches!(self.operation(), Some(Operation::Run(_)));
+        if is_of_note { self.server_versions.line() } else { None }
+    }
+
+    /// A clause such as `, about 3 min left`, or nothing.
+    pub(crate) fn time_left(&self) -> String {
+        let left = self.seconds_left.and_then(|left| Duration::try_from_secs_f64(left).ok());
+        left.map(|left| format!(", about {} left", lasting(left))).unwrap_or_default()
+    }
+
+    pub(crate) fn is_being_cancelled(&self) -> bool {
+        self.cancelling || self.rollback_cancels
     }
 }
 
@@ -387,7 +412,7 @@ impl fmt::Display for Overview {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.task_failure.iter().try_for_each(|failure| write!(f, "{failure}"))?;
         let notices = update_notices::of_overview(self).map(|notice| notice.line(jiff::Timestamp::default()));
-        self.write_with(f, Default::default(), notices)
+        self.screen(Default::default(), notices.collect()).fmt(f)
     }
 }
 

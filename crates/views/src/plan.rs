@@ -8,8 +8,10 @@ use serde::Serialize;
 pub use self::operation_plan::{OperationPlan, PlannedFreeze};
 #[doc(hidden)]
 pub use self::schedule::past_start;
+use super::account::role_word;
 use super::operation::{preposition, with_arguments};
-use super::{columns, plain, short_seconds};
+use super::screen::{Form, Screen, Text, node_lines};
+use super::{plain, short_seconds};
 use crate::aggregate::Operation;
 use crate::domain::ids::{Address, ClusterName, InstanceId, InstanceType, NodeName};
 use crate::domain::reason::{self, Code};
@@ -60,6 +62,17 @@ pub struct PlannedStep {
     /// Why the node is skipped, if it is.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub already: Option<String>,
+}
+
+impl PlannedStep {
+    fn types(&self, verbose: bool) -> String {
+        match &self.already {
+            Some(why) if verbose => format!("{} ({why})", self.from_type),
+            Some(_) => format!("{} (skipped)", self.from_type),
+            None if self.from_type == self.to_type => self.from_type.to_string(),
+            None => format!("{} → {}", self.from_type, self.to_type),
+        }
+    }
 }
 
 /// A plan, for display as text or JSON.
@@ -269,25 +282,31 @@ impl Wording {
 impl PlanView {
     /// Formats the verdict, the findings with their remedies, the steps and their impact. With `verbose`, also shows
     /// every check and its requirement.
-    pub(super) fn render(&self, wording: &Wording, verbose: bool) -> String {
-        let mut lines = vec![self.headline(wording)];
-        lines.extend(self.finding_lines(verbose));
+    pub(super) fn render(&self, wording: &Wording, verbose: bool, form: Form) -> Screen {
+        let is_short = form == Form::Short && !verbose;
+        let findings = self.finding_lines(verbose);
+        let has_findings = !findings.is_empty();
+        let mut screen = Screen::of_lines([self.headline(wording)]);
+        screen.push_all(findings);
         // The steps of a refused plan are not useful yet.
         if !self.steps.is_empty()
             && (verbose || self.verdict != "refused" || self.only_frozen() || self.only_lacks_a_worker())
         {
-            lines.push(String::new());
+            if has_findings || !is_short {
+                screen.push("");
+            }
             let is_account = |c: &&PlannedCheck| c.code == ACCOUNT_DIFFERS && CheckStatus::of(c) == CheckStatus::Passed;
-            lines.extend(self.checks.iter().find(is_account).map(|check| plain(&passed_line(check))));
-            lines.extend(columns(&self.table(wording, verbose)).lines().map(str::to_owned));
-            lines.extend(
-                wording.details.iter().cloned().chain(self.impact(wording, verbose)).filter(|_| self.has_work()),
-            );
+            screen.push_all(self.checks.iter().find(is_account).map(passed_line));
+            screen.append(if is_short { self.step_lines() } else { self.table(wording, verbose) });
+            if self.has_work() {
+                screen.push_all(wording.details.clone());
+                screen.push_all(self.impact(wording, verbose));
+            }
         }
-        if let Some(digest) = self.digest.as_ref().filter(|_| verbose) {
-            lines.push(format!("digest: {digest}"));
+        if verbose {
+            screen.push_all(self.digest.as_ref().map(|digest| format!("digest: {digest}")));
         }
-        lines.join("\n") + "\n"
+        screen
     }
 
     /// Whether at least one node would be updated. Also true if the steps are unknown.
@@ -316,17 +335,17 @@ impl PlanView {
         })
     }
 
-    fn finding_lines(&self, verbose: bool) -> Vec<String> {
+    fn finding_lines(&self, verbose: bool) -> Vec<Text> {
         let mut lines = Vec::new();
-        let mut push = |status: CheckStatus, found: &[String], details: Vec<String>| {
+        let mut push = |status: CheckStatus, found: &[String], details: Vec<Text>| {
             let mut label = status.label();
-            for text in found.iter().chain(&details) {
-                lines.push(format!("{label:<7}  {}", plain(text)));
+            for text in found.iter().map(|text| Text::from(text.as_str())).chain(details) {
+                lines.push(Text::from(format!("{label:<7}  ")).then(text));
                 label = "";
             }
         };
         for r in self.reasons.iter().filter(|r| !self.checks.iter().any(|c| c.code == r.code)) {
-            let details = vec![format!("required: {}", r.wanted), format!("fix: {}", r.remedy)];
+            let details = vec![format!("required: {}", r.wanted).into(), format!("fix: {}", r.remedy).into()];
             let status = if r.code == FROZEN { CheckStatus::Blocked } else { CheckStatus::Refused };
             push(status, &[format!("{}: {}", r.code, r.found)], details);
         }
@@ -371,7 +390,7 @@ impl PlanView {
             if let Some(text) = found.first_mut() {
                 *text = format!("{}: {text}", first.code);
             }
-            let mut details = Vec::new();
+            let mut details: Vec<Text> = Vec::new();
             let is_unchecked = |c: &&PlannedCheck| {
                 needs_a_down_member(c)
                     && !is_moot(c)
@@ -379,15 +398,16 @@ impl PlanView {
             };
             let mut unchecked: Vec<&str> = self.checks.iter().filter(is_unchecked).map(|c| c.code.as_str()).collect();
             unchecked.dedup();
-            details.extend((!unchecked.is_empty()).then(|| format!("not checked there: {}", unchecked.join(", "))));
+            details
+                .extend((!unchecked.is_empty()).then(|| format!("not checked there: {}", unchecked.join(", ")).into()));
             if let Some(by) = &first.waived_by {
                 let until = first.until.map(|at| format!(", until {at}")).unwrap_or_default();
                 let why = first.why.as_deref().unwrap_or("no reason given");
-                details.push(format!("waived by {by}: {why}{until}"));
+                details.push(Text::from("waived by ").then(Text::quoted(&format!("{by}: {why}"))).then(until));
             } else {
                 let wanted = first.wanted.iter().filter(|_| verbose || status == CheckStatus::Refused);
-                details.extend(wanted.map(|wanted| format!("required: {wanted}")));
-                details.extend(first.remedy.iter().map(|remedy| format!("fix: {remedy}")));
+                details.extend(wanted.map(|wanted| format!("required: {wanted}").into()));
+                details.extend(first.remedy.iter().map(|remedy| format!("fix: {remedy}").into()));
             }
             push(status, &found, details);
         }
@@ -397,23 +417,27 @@ impl PlanView {
         if !codes.is_empty() {
             let titled = |code: &&str| catalogued(code).map_or(code.to_string(), |c| format!("{} ({code})", c.holds));
             let titles: Vec<String> = codes.iter().map(titled).collect();
-            lines.push(format!("not checked yet: {}", plain(&titles.join(", "))));
+            lines.push(format!("not checked yet: {}", titles.join(", ")).into());
         }
         lines
     }
 
-    fn table(&self, wording: &Wording, verbose: bool) -> Vec<Vec<String>> {
-        // Without `verbose`, a row fits 80 columns.
-        let titles = ["STEP", "NODE", "ROLE", "INSTANCE", "TYPE"].into_iter();
-        let more = ["OUT OF SERVICE", "ELECTIONS", "ZONE", "ADDRESS"].into_iter().filter(|_| verbose);
-        let mut rows = vec![titles.chain(more).map(str::to_owned).collect::<Vec<_>>()];
+    /// The steps for a terminal, without the instances.
+    fn step_lines(&self) -> Screen {
+        let row = |(n, s): (usize, &PlannedStep)| {
+            vec![(n + 1).to_string(), s.node.to_string(), role_word(s.role).to_owned(), s.types(false)]
+        };
+        Screen::of_lines(node_lines(&Vec::from_iter(self.steps.iter().enumerate().map(row))))
+    }
+
+    fn table(&self, wording: &Wording, verbose: bool) -> Screen {
+        let mut titles = vec!["STEP", "NODE", "ROLE", "INSTANCE", "TYPE"];
+        if verbose {
+            titles.extend(["OUT OF SERVICE", "ELECTIONS", "ZONE", "ADDRESS"]);
+        }
+        let mut rows = Vec::new();
         for (n, s) in self.steps.iter().enumerate() {
-            let types = match &s.already {
-                Some(why) if verbose => format!("{} ({why})", s.from_type),
-                Some(_) => format!("{} (skipped)", s.from_type),
-                None if s.from_type == s.to_type => s.from_type.to_string(),
-                None => format!("{} → {}", s.from_type, s.to_type),
-            };
+            let types = s.types(verbose);
             let mut row =
                 vec![(n + 1).to_string(), s.node.to_string(), s.role.to_string(), s.instance.to_string(), types];
             if verbose {
@@ -427,7 +451,7 @@ impl PlanView {
             }
             rows.push(row);
         }
-        rows
+        Screen::of_table(&titles, rows)
     }
 
     /// The lines on leader elections and the time out of service.
@@ -508,7 +532,7 @@ mod tests {
             of("b", "inMemoryDatabase", CheckOutcome::Unknown),
         ];
         let request = serde_json::from_value(serde_json::json!({ "cluster": "prod" })).unwrap();
-        let text = PlanView::of(&request, &found(checks), vec![]).finding_lines(false).join("\n");
+        let text = Screen::of_lines(PlanView::of(&request, &found(checks), vec![]).finding_lines(false)).to_string();
         assert!(text.contains("not checked there: scavengeRunning, inMemoryDatabase"), "{text}");
         assert!(text.matches("warning").count() == 2 && text.contains("inMemoryDatabase: b: unknown"), "{text}");
     }

@@ -1,18 +1,19 @@
 //! The progress of an update, per node and overall. This is the object that `--output json` prints.
 
+mod text;
+
 use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::Serialize;
 
-use super::members::Member;
 use super::operation::{change_noun, preposition};
 use super::start_error::StartError;
 use super::trouble::Heard;
 use super::unfinished::Unfinished;
 use super::update_state::UpdateState;
 use super::why::{RESTART_WORKER_REMEDY, Why, why_in};
-use super::{Span, absence, columns, members, names, plain, seconds_between, short_seconds, spans};
+use super::{Span, absence, members, names, plain, seconds_between, short_seconds, spans};
 use crate::aggregate::{Activity, CurrentNode, History, Operation, Service, Spec};
 use crate::domain::ids::{Address, ClusterName, InstanceId, InstanceType, NodeName, UpdateId, WorkerName};
 use crate::domain::words::{count, without_code};
@@ -219,7 +220,7 @@ impl Progress {
         }
     }
 
-    fn is_unfinished(&self) -> bool {
+    pub(super) fn is_unfinished(&self) -> bool {
         matches!(self.verdict, "running" | "parked")
     }
 
@@ -232,22 +233,30 @@ impl Progress {
         if !self.nodes.is_empty() {
             text.push_str(&format!(", {}", self.node_counts(reversible)));
         }
-        let verb = if self.is_unfinished() { "running" } else { "left" };
-        text.extend(self.other_types().iter().map(|(t, count)| format!(", {count} {verb} as {t}")));
-        text
+        text + &self.other_types_text()
     }
 
-    /// Builds a headline from the operation, the cluster and `status`. Without an operation, the request is unreadable.
-    pub(super) fn headline_with(&self, spec: Option<&Spec>, status: String) -> String {
+    /// A clause such as `, 1 left as m6a.xlarge` for each fallback type that a node got.
+    pub(super) fn other_types_text(&self) -> String {
+        let verb = if self.is_unfinished() { "running" } else { "left" };
+        self.other_types().iter().map(|(other, count)| format!(", {count} {verb} as {other}")).collect()
+    }
+
+    /// The operation and the cluster, such as `resize of prod to m6i.xlarge`. Without a spec, the request is unreadable.
+    pub(super) fn subject(&self, spec: Option<&Spec>) -> String {
         let cluster = self.cluster.as_ref().map_or("an unknown cluster", ClusterName::as_str);
-        let subject = match (spec, &self.target_instance_type) {
+        match (spec, &self.target_instance_type) {
             (Some(spec), Some(target)) if spec.operation == Operation::Resize => {
                 format!("{} of {cluster} to {target}", change_noun(spec))
             }
             (Some(spec), _) => format!("{} {} {cluster}", change_noun(spec), preposition(&spec.operation)),
             (None, _) => format!("unreadable request for {cluster}"),
-        };
-        let mut text = format!("{subject}: {status}");
+        }
+    }
+
+    /// Builds a headline from the subject and `status`.
+    pub(super) fn headline_with(&self, spec: Option<&Spec>, status: String) -> String {
+        let mut text = format!("{}: {status}", self.subject(spec));
         if let Some(initial) = text.get_mut(..1) {
             initial.make_ascii_uppercase();
         }
@@ -476,72 +485,6 @@ fn phases_so_far(current: &InHand, now: jiff::Timestamp) -> PhaseSeconds {
         }
     }
     phases
-}
-
-impl Progress {
-    /// `members` are the nodes as they are at `now`, if they were polled. Their states then replace the recorded roles.
-    pub(super) fn write(
-        &self,
-        f: &mut fmt::Formatter<'_>,
-        (headline, state): (&str, &str),
-        (members, now): (&[Member], jiff::Timestamp),
-    ) -> fmt::Result {
-        writeln!(f, "update {}", self.update)?;
-        writeln!(f, "{headline}")?;
-        let fields = [("by", &self.by), ("why", &self.why)];
-        for (name, text) in fields.into_iter().filter_map(|(n, t)| t.as_ref().map(|t| (n, t))) {
-            writeln!(f, "{name}: {}", plain(text))?;
-        }
-        match (self.silence(), &self.worker) {
-            (Some(silence), _) => writeln!(f, "NO HEARTBEAT: {silence}")?,
-            (None, Some(worker)) => writeln!(f, "worker: {}", plain(worker.as_str()))?,
-            (None, None) => {}
-        }
-        if !self.nodes.is_empty() {
-            let role = if members.is_empty() { "ROLE BEFORE" } else { "NOW" };
-            let recorded_type = if self.is_unfinished() { "CURRENT" } else { "LEFT AS" };
-            let mut rows = vec![["NODE", role, "TYPE", recorded_type, "PHASE", "TIME"].map(String::from).to_vec()];
-            for node in &self.nodes {
-                rows.push(vec![
-                    node.name.to_string(),
-                    match members.iter().find(|member| member.address == node.address) {
-                        Some(member) => member.summary(now),
-                        None if members.is_empty() => node.role_at_selection.unwrap_or(node.planned_role).to_string(),
-                        None => "no member".to_owned(),
-                    },
-                    types(&node.from_type, &node.to_type),
-                    node.instance_type.to_string(),
-                    node.left_in.as_ref().map_or(node.standing().to_owned(), |left| format!("{}: {left}", node.phase)),
-                    if node.seconds.total > 0.0 { short_seconds(node.seconds.total) } else { String::new() },
-                ]);
-            }
-            f.write_str(&columns(&rows))?;
-        }
-        for waiver in &self.waivers {
-            writeln!(f, "WAIVED: {}", plain(&waiver.to_string()))?;
-        }
-        if let Some(waiting) = &self.waiting {
-            let reason = match &waiting.remedy {
-                _ if waiting.code == state => waiting.sentence(),
-                Some(_) => format!("{state}: {}", waiting.what()),
-                None if self.verdict == "parked" => format!("{state}: {}", waiting.what()),
-                None => format!("{state}: {}", waiting.progress()),
-            };
-            writeln!(f, "{}", plain(&reason))?;
-            waiting.remedy.iter().try_for_each(|remedy| writeln!(f, "         {}", plain(remedy)))?;
-        }
-        for reason in &self.reasons {
-            writeln!(f, "rejected: {}", plain(&reason.to_string()))?;
-        }
-        if let Some(code) = &self.code {
-            writeln!(f, "failed: {}: {}", plain(code), plain(self.remedy.as_deref().unwrap_or_default()))?;
-        }
-        // The heartbeat warning above already lists these nodes.
-        if self.worker_silent_seconds.is_none() && self.warns_of_down_nodes() {
-            writeln!(f, "NOT RUNNING: {}", self.down_names())?;
-        }
-        Ok(())
-    }
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use serde::Serialize;
 
 use super::members::{self, Member};
 use super::steps::{self, Step};
-use super::{columns, names, plain, seconds_between, short_seconds};
+use super::{names, plain, seconds_between, short_seconds};
 use crate::aggregate::{Activity, History};
 use crate::domain::availability::{Availability, ClusterPoll};
 use crate::domain::cluster::NodeState;
@@ -132,17 +132,6 @@ impl Status {
             (Some((serving, all)), None) => format!("{serving} of {all} in service"),
             (None, problem) => problem.unwrap_or_else(|| "no node responds".to_owned()),
         })
-    }
-
-    /// A table of the members.
-    pub fn table(&self) -> String {
-        let row = |m: &Member| vec![m.name.to_string(), m.address.to_string(), m.summary(self.at)];
-        let titles = ["NODE", "ADDRESS", "NOW"].map(String::from).to_vec();
-        let mut rows: Vec<Vec<String>> = std::iter::once(titles).chain(self.members.iter().map(row)).collect();
-        if self.members.iter().all(|member| member.name.as_str() == member.address.to_string()) {
-            rows.iter_mut().for_each(|row| drop(row.remove(1)));
-        }
-        columns(&rows)
     }
 }
 

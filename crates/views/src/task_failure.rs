@@ -5,7 +5,7 @@ use std::fmt;
 use serde::Serialize;
 
 use super::operation::{noun, preposition};
-use super::plain;
+use super::screen::{Screen, Text};
 use crate::aggregate::{Outcome, Update};
 use crate::domain::ids::NodeName;
 use crate::update::event::NodeResult;
@@ -43,11 +43,16 @@ impl TaskFailure {
             Some(Self { node: node.clone(), message, output: run.output.clone() })
         })
     }
+
+    pub(crate) fn screen(&self) -> Screen {
+        let mut screen = Screen::of_lines([self.message.as_str()]);
+        screen.push_all(self.output.iter().map(|line| Text::from("  | ").then(Text::quoted(line))));
+        screen
+    }
 }
 
 impl fmt::Display for TaskFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "{}", plain(&self.message))?;
-        self.output.iter().try_for_each(|line| writeln!(f, "  | {}", plain(line)))
+        self.screen().fmt(f)
     }
 }

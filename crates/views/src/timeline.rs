@@ -13,6 +13,7 @@ use crate::aggregate::{Extension, History, Spec, describe_foreign_change};
 use crate::domain::catch_up::DataKept;
 use crate::domain::ids::{InstanceType, NodeName, Revision};
 use crate::domain::words::count;
+use crate::screen::{Form, Screen, Text};
 use crate::update::event::*;
 use crate::update::state::{Body, NODE_ANSWERS, NOT_BEGUN, NOT_RUNNING, OUTCOME_UNKNOWN, PUT_OFF, Recorded, node_of};
 
@@ -85,19 +86,86 @@ impl Line {
         ]
     }
 
+    /// The columns before the details, in a log.
+    fn prefix(&self) -> String {
+        let at = self.at.strftime("%H:%M:%SZ");
+        let node = self.node.as_ref().map_or("", NodeName::as_str);
+        format!("{at}  {:>4}  {:<28}  {node:<10}  ", self.revision.0, self.type_name)
+    }
+
     /// The column headers for [`Line::cells`].
     pub fn titles() -> Vec<String> {
         ["TIME", "REVISION", "TYPE", "NODE", "DETAILS"].map(String::from).to_vec()
     }
 }
 
+/// An event's details, which are a user's words if the event is a command or repeats one.
+fn details(line: &Line, recorded: &Recorded) -> Text {
+    let is_quoted = match &recorded.body {
+        Body::Event(event) => match &**event {
+            Event::UpdateRequested(_)
+            | Event::PauseRequested(_)
+            | Event::ResumeRequested(_)
+            | Event::CancelRequested(_)
+            | Event::RollbackRequested(_)
+            | Event::RetryRequested(_)
+            | Event::ApprovalGranted(_)
+            | Event::CheckWaived(_)
+            | Event::UpdateResumed(_)
+            | Event::UpdateCancelled(_) => true,
+            Event::UpdatePaused(paused) => paused.by.is_some(),
+            _ => false,
+        },
+        Body::Unreadable { .. } | Body::Newer { .. } => false,
+    };
+    if is_quoted { Text::quoted(&line.essence) } else { line.essence.as_str().into() }
+}
+
+/// An event as a line of a log, like the `Display` of its [`Line`].
+#[doc(hidden)]
+pub fn log_line(recorded: &Recorded, history: &History) -> Text {
+    let line = Line::in_history(recorded, history);
+    if line.essence.is_empty() {
+        line.to_string().into()
+    } else {
+        Text::from(line.prefix()).then(details(&line, recorded))
+    }
+}
+
+/// Every event of an update. A terminal gets each date once, and no revisions.
+#[doc(hidden)]
+pub fn screen(history: &History, form: Form) -> Screen {
+    let row = |recorded: &Recorded| {
+        let line = Line::in_history(recorded, history);
+        let node = Text::from(line.node.as_ref().map_or("", NodeName::as_str));
+        let details = details(&line, recorded);
+        match form {
+            Form::Full => {
+                let at = line.at.strftime("%F %TZ").to_string();
+                vec![at.into(), line.revision.to_string().into(), line.type_name.into(), node, details]
+            }
+            Form::Short => {
+                let link = if line.essence.is_empty() { "" } else { ": " };
+                vec![line.at.strftime("%T").to_string().into(), node, Text::from(line.type_name + link).then(details)]
+            }
+        }
+    };
+    if form == Form::Full {
+        return Screen::of_table(&["TIME", "REVISION", "TYPE", "NODE", "DETAILS"], history.recorded().iter().map(row));
+    }
+    let date = |recorded: &Recorded| recorded.at.strftime("%F UTC").to_string();
+    let mut screen = Screen::default();
+    for day in history.recorded().chunk_by(|a, b| date(a) == date(b)) {
+        screen.push_all(day.first().map(date));
+        screen.append(Screen::of_table(&["TIME", "NODE", "EVENT"], day.iter().map(row)));
+    }
+    screen
+}
+
 /// Uses fixed column widths that fit almost every event, so that rows can be printed as they arrive.
 impl fmt::Display for Line {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let at = self.at.strftime("%H:%M:%SZ");
-        let node = self.node.as_ref().map_or("", NodeName::as_str);
-        let text = format!("{at}  {:>4}  {:<28}  {node:<10}  {}", self.revision.0, self.type_name, self.essence);
-        f.write_str(plain(&text).trim_end())
+        f.write_str(plain(&(self.prefix() + &self.essence)).trim_end())
     }
 }
 

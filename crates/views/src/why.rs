@@ -14,7 +14,9 @@ use crate::aggregate::codes::{HOOK_RUNS, NODE_SILENT, RESTART_AWAITED};
 use crate::aggregate::{Activity, CurrentNode, History, Operation, Service};
 use crate::domain::ids::{NodeName, UpdateId};
 use crate::domain::reason::{self, Code};
+use crate::foreground::BY_APPLY;
 use crate::notices::problem::ongoing_park;
+use crate::screen::Text;
 use crate::update::event::{Gate, Number, StepDelayed, UpdateParked};
 use crate::update::limits::PERSON_AFTER;
 use crate::update::measurement::Measurement;
@@ -79,6 +81,18 @@ impl Why {
     pub fn sentence(&self) -> String {
         let numbers = numbers(&self.numbers);
         if numbers.is_empty() { self.detail.clone() } else { format!("{} ({numbers})", self.detail) }
+    }
+
+    /// Whether the detail names who paused the update, and quotes their reason.
+    #[doc(hidden)]
+    pub fn quotes_a_pause(&self) -> bool {
+        self.code == Code::PAUSED.as_str() && self.detail.starts_with(&self.code)
+    }
+
+    /// [`Why::sentence`], for a screen.
+    #[doc(hidden)]
+    pub fn text(&self) -> Text {
+        if self.quotes_a_pause() { Text::quoted(&self.detail) } else { self.sentence().into() }
     }
 
     /// Formats a line of progress. Like an error, it starts with the code only if an operator has to act.
@@ -349,6 +363,8 @@ fn in_task(state: &State, history: &History, now: jiff::Timestamp) -> Option<Why
             let limit = short_seconds(restart.wait_seconds);
             let detail =
                 format!("waiting for the {what} of {node} to restart after {task} ({elapsed} of up to {limit})");
+            let detail =
+                detail + "; a command can shorten that with $ESDB_ROLLOUT_NO_RESTART_FILE or restart_wait_seconds";
             (Code::RESTART_AWAITED, detail)
         }
         (Service::InTask, _) if is_running => (Code::TASK_RUNS, format!("running {task} on {node} ({elapsed})")),
@@ -439,6 +455,8 @@ fn paused(update: UpdateId, state: &State) -> Option<Why> {
     let detail = match (&paused.by, &paused.why) {
         // A pause for an external change has a reason that is already a complete sentence.
         (None, Some(why)) if state.foreign.is_some() => why.clone(),
+        // The reason names the signal or the timeout.
+        (Some(by), Some(why)) if by == BY_APPLY => format!("paused: {why}"),
         (by, why) => {
             let why = why.as_ref().map(|why| format!(": {why}")).unwrap_or_default();
             format!("paused by {}{why}", by.as_deref().unwrap_or("an unknown user"))

@@ -14,8 +14,9 @@ use crate::cli::commands::start::without_a_worker;
 pub use crate::cli::compat::entry_points::show;
 use crate::cli::failure::{Failure, ignore_broken_pipe};
 use crate::cli::output::display::{UpdateDisplay, silence_line};
+use crate::cli::output::status::{show_next_steps, show_summary};
 use crate::cli::queries::cluster_polls::ClusterPolls;
-use crate::cli::{Output, note, print};
+use crate::cli::{Output, note};
 use crate::config::Config;
 use crate::domain::availability::ClusterPoll;
 use crate::domain::ids::{Incarnation, UpdateId};
@@ -27,7 +28,7 @@ use crate::lease::HEARTBEAT_EVERY;
 use crate::ports::{Clock, EventLog, ReadError};
 use crate::update::state::Holder;
 use crate::views::plain;
-use crate::views::timeline::Line;
+use crate::views::timeline::log_line;
 use crate::views::trouble::{Account, Heard, STORE_AWAY, is_observed};
 use crate::views::why::{NO_WORKER, Why};
 use crate::worker::read_without_leader;
@@ -91,7 +92,7 @@ pub(crate) async fn follow_with(polls: &ClusterPolls<'_>, log: &dyn EventLog, ho
         follower.monitor.settle(log, clock, follower.tracked.state()).await;
     }
     let poll = polls.during(&follower.tracked).await;
-    follower.finish(poll.as_ref(), false, log, clock).await?;
+    let account = follower.finish(poll.as_ref(), false, log, clock).await?;
     let unfinished = format!("the update has not ended; to watch it again: esdb-rollout watch {}", how.update);
     match ending {
         Ending::Interrupted => note(&unfinished),
@@ -99,6 +100,7 @@ pub(crate) async fn follow_with(polls: &ClusterPolls<'_>, log: &dyn EventLog, ho
         Ending::Unreadable => note(UNREADABLE),
         _ => {}
     }
+    ignore_broken_pipe(show_next_steps(&account, how.output))?;
     Ok(Exit::of_ending(ending))
 }
 
@@ -233,7 +235,7 @@ impl Follower {
         }
         let history = &self.tracked.history;
         for recorded in history.recorded().iter().skip(self.shown) {
-            self.display.event(&Line::in_history(recorded, history))?;
+            self.display.event(log_line(recorded, history))?;
         }
         self.shown = history.recorded().len();
         Ok(())
@@ -275,7 +277,7 @@ impl Follower {
         }
     }
 
-    /// Removes the live display, and prints and returns the final status. With a `poll`, it starts with the cluster.
+    /// Removes the live display, and prints and returns the final status. [`show_next_steps`] must follow.
     pub async fn finish(
         &mut self,
         poll: Option<&ClusterPoll>,
@@ -291,7 +293,7 @@ impl Follower {
         };
         let observed = if is_left_unattended { observed.after_exit() } else { observed };
         let account = self.tracked.account_with(&observed, poll, clock);
-        ignore_broken_pipe(show_account(&account, self.output))?;
+        ignore_broken_pipe(show_summary(&account, self.output))?;
         Ok(account)
     }
 }
@@ -327,10 +329,8 @@ impl Drop for Follower {
 
 /// Prints an update's status, including any problem that needs attention.
 pub fn show_account(account: &Account, output: Output) -> Result<(), Failure> {
-    match output {
-        Output::Table => print(&account.to_string()),
-        Output::Json => print(&serde_json::to_string(account).map_err(Failure::other)?),
-    }
+    show_summary(account, output)?;
+    show_next_steps(account, output)
 }
 
 /// The problems of the lease holder that have been printed.

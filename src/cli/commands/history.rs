@@ -6,13 +6,12 @@ use serde_json::json;
 use crate::aggregate::{Entry, History};
 use crate::app::tracked::no_such_update;
 use crate::cli::failure::Failure;
-use crate::cli::{Output, print, update_id};
+use crate::cli::{Output, form, print, print_screen, update_id};
 use crate::codec::decode;
 use crate::domain::ids::{Revision, UpdateId};
 use crate::exit::Exit;
 use crate::ports::{Clock, EventLog, StoredEvent};
-use crate::views::columns;
-use crate::views::timeline::Line;
+use crate::views::timeline;
 use crate::worker::read_all;
 
 /// Options of `history`.
@@ -43,9 +42,7 @@ pub async fn run(args: HistoryArgs, log: &dyn EventLog, clock: &dyn Clock) -> Re
     match args.output {
         Output::Table => {
             let history: History = events.iter().map(|event| Entry::decode(event, clock.now())).collect();
-            let lines = history.recorded().iter().map(|recorded| Line::in_history(recorded, &history).cells());
-            let rows: Vec<Vec<String>> = std::iter::once(Line::titles()).chain(lines).collect();
-            print(&columns(&rows))?;
+            print_screen(&timeline::screen(&history, form()))?;
         }
         Output::Json => {
             for event in &events {

@@ -8,14 +8,14 @@ use crate::app::tracked::Tracked;
 pub use crate::cli::compat::entry_points::run_init as run;
 use crate::cli::failure::Failure;
 use crate::cli::output::advice::init_command;
-use crate::cli::{fresh_id, note, print};
+use crate::cli::{fresh_id, note, note_screen, print_screen};
 use crate::codec::{CHECKPOINT, CheckpointMoved, Writer, encode_record};
 use crate::config::{Config, default_worker_name};
 use crate::domain::ids::{CHECKPOINT_STREAM, Incarnation, StreamName, UPDATE_PREFIX, UpdateId};
 use crate::domain::words::count;
 use crate::exit::Exit;
 use crate::ports::{AppendError, Clock, EventLog, Expected, Position, ReadError};
-use crate::views::columns;
+use crate::views::screen::Screen;
 use crate::views::trouble::Heard;
 use crate::worker::checkpoint;
 
@@ -58,14 +58,14 @@ pub struct InitArgs {
 
 /// Initialises the event store, unless it already has a checkpoint. Does not handle `--worker-user`.
 pub(crate) async fn execute(args: &InitArgs, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
-    set_checkpoint(args.dry_run, args.look_back, print, log, clock).await?;
+    set_checkpoint(args.dry_run, args.look_back, print_screen, log, clock).await?;
     Ok(Exit::Completed)
 }
 
 /// Initialises the event store for `apply`, which reports on stderr and never grants a permission.
 pub(crate) async fn initialise(log: &dyn EventLog, clock: &dyn Clock) -> Result<(), Failure> {
-    let report = |text: &str| {
-        note(text);
+    let report = |screen: &Screen| {
+        note_screen(screen);
         Ok(())
     };
     set_checkpoint(false, DEFAULT_LOOK_BACK, report, log, clock).await.map_err(|failure| match failure.exit() {
@@ -78,7 +78,7 @@ pub(crate) async fn initialise(log: &dyn EventLog, clock: &dyn Clock) -> Result<
 }
 
 /// Prints one line of a command's result.
-type Report = fn(&str) -> Result<(), Failure>;
+type Report = fn(&Screen) -> Result<(), Failure>;
 
 /// Sets the checkpoint unless there is one, and lists the requests that precede a new checkpoint.
 async fn set_checkpoint(
@@ -93,12 +93,12 @@ async fn set_checkpoint(
     let fresh = loop {
         let (revision, existing) = checkpoint(log).await?;
         if existing.is_some() {
-            report("The event store is already initialised.")?;
+            report(&Screen::of_lines(["The event store is already initialised."]))?;
             break false;
         }
         let position = log.end_of_log().await.map_err(may_not_read_all)?.unwrap_or(Position { commit: 0, prepare: 0 });
         if dry_run {
-            report("Would initialise the event store. Workers would process later requests.")?;
+            report(&Screen::of_lines(["Would initialise the event store. Workers would process later requests."]))?;
             break true;
         }
         let writer = Writer { worker: default_worker_name(), incarnation: Incarnation(fresh_id()) };
@@ -107,7 +107,7 @@ async fn set_checkpoint(
             encode_record(&stream, CHECKPOINT, &record, revision, &writer, clock.wall()).map_err(Failure::other)?;
         match log.append(&stream, Expected::after(revision), vec![event]).await {
             Ok(_) => {
-                report("Initialised the event store. Workers process requests from now on.")?;
+                report(&Screen::of_lines(["Initialised the event store. Workers process requests from now on."]))?;
                 break true;
             }
             Err(AppendError::Conflict { .. }) if conflicts < MAX_CONFLICTS => conflicts += 1,
@@ -141,10 +141,12 @@ async fn limit_checkpoint_stream(
     log: &dyn EventLog,
 ) -> Result<(), Failure> {
     if dry_run {
-        return report(&format!("Would make sure that the stream {stream} keeps only its latest event."));
+        return report(&Screen::of_lines([format!(
+            "Would make sure that the stream {stream} keeps only its latest event."
+        )]));
     }
     match log.set_max_count(stream, 1).await {
-        Ok(true) => report(&format!("The stream {stream} now keeps only its latest event.")),
+        Ok(true) => report(&Screen::of_lines([format!("The stream {stream} now keeps only its latest event.")])),
         Ok(false) => Ok(()),
         // Updates do not depend on this limit.
         Err(AppendError::Denied { .. }) => {
@@ -211,8 +213,7 @@ async fn list_unprocessed(
         return Ok(());
     }
     note(&format!("Found {} in the last {}:", count(rows.len(), "unprocessed request"), count(searched, "event")));
-    rows.insert(0, ["UNPROCESSED", "REQUESTED", "CLUSTER", "OPERATION", "BY"].map(String::from).to_vec());
-    report(&columns(&rows))?;
+    report(&Screen::of_table(&["UNPROCESSED", "REQUESTED", "CLUSTER", "OPERATION", "BY"], rows))?;
     note("Workers ignore these requests. Resubmit any that you still want with `esdb-rollout start`.");
     Ok(())
 }

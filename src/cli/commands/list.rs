@@ -1,10 +1,10 @@
 //! `list`: prints the updates of the configured clusters, newest first.
 
 use std::collections::BTreeMap;
-use std::io::IsTerminal;
 
 use clap::Args;
 use futures::StreamExt;
+use jiff::Timestamp;
 
 use crate::app::admissions::{DELETED_MAX, supersede_wait};
 use crate::app::queue::queue_waits;
@@ -15,7 +15,7 @@ pub use crate::cli::compat::entry_points::{UpdateStates, run_list as run};
 use crate::cli::failure::{Failure, ignore_broken_pipe};
 use crate::cli::queries::cluster_polls::{ClusterClients, ClusterPolls};
 use crate::cli::queries::heard::{of_workers, scheduled_events};
-use crate::cli::{Output, cluster_named, note, print};
+use crate::cli::{Output, cluster_named, form, note, print, print_screen};
 use crate::codec::Admissions;
 use crate::config::Config;
 use crate::domain::ids::ClusterName;
@@ -24,9 +24,10 @@ use crate::exit::Exit;
 use crate::ports::{Clock, EventLog, ReadError};
 use crate::update::state::State;
 use crate::views::overview::Overview;
+use crate::views::screen::{Form, Screen, Text, ago};
 use crate::views::trouble::{Account, Heard};
 use crate::views::update_state::UpdateState;
-use crate::views::{columns, plain, short_seconds};
+use crate::views::{plain, short_seconds};
 use crate::worker::{heir, read_recent_admissions};
 
 /// How many clusters are read at a time. Each also reads several of its updates at a time.
@@ -115,23 +116,9 @@ pub(crate) async fn execute(
             scheduled_events(log, clock, &clusters).await.iter().for_each(|line| note(line));
         }
         Output::Table => {
-            let mut text = columns(&rows(&accounts));
-            for account in &accounts {
-                let problem = account.problem();
-                let Account { progress, status, .. } = account;
-                let failure = progress.task_failure.as_ref().map(|failure| failure.message.clone());
-                for (n, line) in problem.and(failure).into_iter().chain(status.attention_lines(problem)).enumerate() {
-                    // A pipe gets the id on every line, for `grep`.
-                    let label = if n > 0 && std::io::stdout().is_terminal() {
-                        " ".to_owned()
-                    } else {
-                        format!("{}:", progress.update)
-                    };
-                    text.push_str(&format!("{label} {}\n", plain(&line)));
-                }
-            }
-            text.extend(freezes.lines(clock.wall()).map(|line| line + "\n"));
-            ignore_broken_pipe(print(&text))?;
+            let mut screen = screen(&accounts, form(), clock.wall());
+            screen.push_all(freezes.lines(clock.wall()));
+            ignore_broken_pipe(print_screen(&screen))?;
             scheduled_events(log, clock, &clusters).await.iter().for_each(|line| note(line));
         }
     }
@@ -264,20 +251,52 @@ fn state(update: &Overview) -> String {
     [update.state().word().to_owned()].into_iter().chain(ending).chain(warnings).collect::<Vec<_>>().join(", ")
 }
 
-fn rows(found: &[Account]) -> Vec<Vec<String>> {
-    let titles =
-        ["ID", "CLUSTER", "STATE", "REQUESTED", "DURATION", "BY", "OPERATION", "WHY"].map(String::from).to_vec();
-    let row = |Account { progress: p, .. }: &Account| {
-        vec![
-            p.update.to_string(),
-            p.cluster.as_ref().map(ToString::to_string).unwrap_or_default(),
-            state(p),
-            p.requested_at.map(|at| at.strftime("%Y-%m-%d %H:%M:%SZ").to_string()).unwrap_or_default(),
-            short_seconds(p.seconds),
-            p.by.clone().unwrap_or_default(),
-            p.what(),
-            p.why.clone().unwrap_or_default(),
-        ]
+/// The table, and below it the updates that need attention.
+pub(crate) fn screen(accounts: &[Account], form: Form, now: Timestamp) -> Screen {
+    let updates = accounts.iter().map(|account| &account.progress);
+    let mut screen = match form {
+        Form::Full => Screen::of_table(
+            &["ID", "CLUSTER", "STATE", "REQUESTED", "DURATION", "BY", "OPERATION", "WHY"],
+            updates.map(full_row),
+        ),
+        Form::Short => Screen::of_table(
+            &["ID", "CLUSTER", "OPERATION", "STATE", "WHEN", "BY"],
+            updates.map(|update| short_row(update, now)),
+        ),
     };
-    std::iter::once(titles).chain(found.iter().map(row)).collect()
+    for account in accounts {
+        let problem = account.problem();
+        let Account { progress, status, .. } = account;
+        let failure = progress.task_failure.as_ref().map(|failure| Text::from(failure.message.as_str()));
+        for (n, line) in problem.and(failure).into_iter().chain(status.attention_lines(problem)).enumerate() {
+            // A pipe gets the id on every line, for `grep`.
+            let label = if n > 0 && form == Form::Short { "  ".into() } else { Text::id(progress.update).then(": ") };
+            screen.push(label.then(line));
+        }
+    }
+    screen
+}
+
+fn full_row(update: &Overview) -> Vec<Text> {
+    vec![
+        Text::id(update.update),
+        update.cluster.as_ref().map_or("", ClusterName::as_str).into(),
+        state(update).into(),
+        update.requested_at.map(|at| at.strftime("%Y-%m-%d %H:%M:%SZ").to_string()).unwrap_or_default().into(),
+        short_seconds(update.seconds).into(),
+        Text::quoted(update.by.as_deref().unwrap_or_default()),
+        update.what().into(),
+        Text::quoted(update.why.as_deref().unwrap_or_default()),
+    ]
+}
+
+fn short_row(update: &Overview, now: Timestamp) -> Vec<Text> {
+    vec![
+        Text::id(update.update),
+        update.cluster.as_ref().map_or("", ClusterName::as_str).into(),
+        update.what().into(),
+        state(update).into(),
+        update.requested_at.map(|at| ago(at, now)).unwrap_or_default().into(),
+        Text::quoted(update.by.as_deref().unwrap_or_default()),
+    ]
 }

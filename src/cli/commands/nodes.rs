@@ -11,7 +11,7 @@ use crate::app::tracked::concurrently;
 use crate::cli::failure::{Failure, ignore_broken_pipe};
 use crate::cli::queries::cluster_polls::ClusterClients;
 use crate::cli::wire::{aws_settings, fleet, handle, load_credentials};
-use crate::cli::{Output, cluster_named, print, service};
+use crate::cli::{Output, cluster_named, print, print_screen, service};
 use crate::config::{Cluster, Settings};
 use crate::domain::ids::ClusterName;
 use crate::ec2::may_prompt;
@@ -72,13 +72,13 @@ pub(crate) async fn run(args: &NodesArgs, settings: &Settings, clock: &SystemClo
     });
     let inventories: Result<Vec<Inventory>, _> = concurrently(reads.collect()).await.into_iter().collect();
     let inventories = inventories.map_err(Failure::other)?;
-    let parts: Vec<String> = match args.output {
-        Output::Table => inventories.iter().map(Inventory::to_string).collect(),
-        Output::Json => {
-            inventories.iter().map(serde_json::to_string).collect::<Result<_, _>>().map_err(Failure::other)?
-        }
-    };
-    ignore_broken_pipe(print(&parts.join("\n")))?;
+    for (n, inventory) in inventories.iter().enumerate() {
+        ignore_broken_pipe(match args.output {
+            Output::Table if n == 0 => print_screen(&inventory.screen()),
+            Output::Table => print("").and_then(|()| print_screen(&inventory.screen())),
+            Output::Json => print(&serde_json::to_string(inventory).map_err(Failure::other)?),
+        })?;
+    }
     Ok(if inventories.iter().all(Inventory::has_a_response) { Exit::Completed } else { Exit::Unreachable })
 }
 

@@ -7,13 +7,13 @@ use futures::future::join_all;
 
 pub use crate::cli::compat::entry_points::run_notify as run;
 use crate::cli::failure::{Failure, ignore_broken_pipe};
-use crate::cli::{Output, note, print};
+use crate::cli::{Output, note, print, print_screen};
 use crate::config::{Config, Settings};
 use crate::domain::ids::{ClusterName, WorkerName};
 use crate::exit::Exit;
 use crate::notify::{HEARTBEAT, TrialOutcome, addressees, try_out};
 use crate::ports::Clock;
-use crate::views::columns;
+use crate::views::screen::Screen;
 
 /// Options of `notify`.
 #[derive(Args, Debug)]
@@ -144,10 +144,10 @@ fn show(outcomes: &[TrialOutcome], output: Output) -> Result<(), Failure> {
         let lines: Result<Vec<String>, _> = outcomes.iter().map(serde_json::to_string).collect();
         return print(&lines.map_err(Failure::other)?.join("\n"));
     }
-    let mut rows = vec![["CHANNEL", "DELIVERED", "SENT BY", "RESPONSE"].map(String::from).to_vec()];
+    let mut rows = Vec::new();
     for TrialOutcome { receiver, taken, answer, worker, .. } in outcomes {
         let by = worker.as_ref().map_or("this command".to_owned(), ToString::to_string);
         rows.push(vec![receiver.clone(), if *taken { "yes" } else { "NO" }.to_owned(), by, answer.clone()]);
     }
-    print(&columns(&rows))
+    print_screen(&Screen::of_table(&["CHANNEL", "DELIVERED", "SENT BY", "RESPONSE"], rows))
 }

@@ -19,7 +19,7 @@ use crate::cli::args::request::{FROM_HELP, RequestArgs};
 pub use crate::cli::compat::entry_points::{run_plan as run, run_plan_among as run_among};
 use crate::cli::failure::ignore_broken_pipe;
 use crate::cli::queries::waiting_requests::unattended;
-use crate::cli::{Output, note, print};
+use crate::cli::{Output, form, note, print, print_screen};
 use crate::config::{Config, without_password};
 use crate::domain::ids::ClusterName;
 use crate::exit::Exit;
@@ -28,6 +28,7 @@ use crate::update::event::Reason;
 use crate::update::limits::SURVEY_TIMEOUT;
 use crate::views::plan::OperationPlan;
 use crate::views::quoted;
+use crate::views::screen::Screen;
 use crate::worker::{ClusterHandle, Neighbours};
 
 /// Interval between progress messages. Observing a responsive cluster takes less time than this.
@@ -138,19 +139,18 @@ pub(crate) async fn show(
     plan.is_strict = args.strict;
     let view = plan.view();
     let is_ready = view.verdict == "ready" || view.verdict == "readyWithWarnings" && !args.strict;
-    let text = match args.output {
+    ignore_broken_pipe(match args.output {
         Output::Table => {
-            let mut text = text(&plan, &sizes, verbose);
+            let mut screen = screen(&plan, &sizes, verbose);
             let digest = view.digest.as_ref().filter(|_| is_ready && view.has_work());
             let next = if standing_worker { "start" } else { "apply" };
             if let Some(line) = digest.and_then(|digest| start_line(typed, next, digest)) {
-                text.push_str(&format!("\nTo start exactly this plan:\n  {line}\n"));
+                screen.push_all(["", "To start exactly this plan:", &format!("  {line}")]);
             }
-            text
+            print_screen(&screen)
         }
-        Output::Json => serde_json::to_string(&JsonPlan { plan: &plan, sizes }).map_err(Failure::other)?,
-    };
-    ignore_broken_pipe(print(&text))?;
+        Output::Json => print(&serde_json::to_string(&JsonPlan { plan: &plan, sizes }).map_err(Failure::other)?),
+    })?;
     Ok(if is_ready { Exit::Completed } else { Exit::Refused })
 }
 
@@ -165,13 +165,14 @@ pub(crate) async fn note_ahead(cluster: &ClusterName, config: &Config, log: &dyn
 }
 
 /// Formats a plan with the nodes' sizes.
-pub(crate) fn text(plan: &OperationPlan, sizes: &[sizes::Size], verbose: bool) -> String {
-    let (view, mut text) = (plan.view(), plan.text(verbose));
+pub(crate) fn screen(plan: &OperationPlan, sizes: &[sizes::Size], verbose: bool) -> Screen {
+    let view = plan.view();
+    let mut screen = plan.screen(verbose, form());
     let is_viable = view.verdict != "refused" || view.only_lacks_a_worker();
     if verbose || is_viable && sizes::scales_down(sizes) {
-        text.push_str(&sizes::text(sizes));
+        screen.append(sizes::screen(sizes));
     }
-    text
+    screen
 }
 
 /// Turns the arguments of `plan` into the `start` or `apply` command that runs exactly that plan.

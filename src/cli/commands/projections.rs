@@ -4,10 +4,11 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 
 use crate::cli::failure::{Failure, ignore_broken_pipe};
-use crate::cli::{Output, note, print};
+use crate::cli::{Output, note, print, print_screen};
 use crate::esdb::{ProjectionStatus, Projections, ProjectionsError, ProjectionsLeader};
 use crate::exit::Exit;
-use crate::views::{columns, plain};
+use crate::views::plain;
+use crate::views::screen::Screen;
 
 /// A projection that is bundled with this program.
 struct BundledProjection {
@@ -206,14 +207,15 @@ fn show(rows: &[Row], output: Output) -> Result<(), Failure> {
         cells.extend(others);
         cells
     };
-    let mut table = vec![cells("NAME", "DEPLOYED", ["STATUS", "PROGRESS", "POSITION"].map(String::from))];
+    let titles = cells("NAME", "DEPLOYED", ["STATUS", "PROGRESS", "POSITION"].map(String::from));
+    let mut table = Vec::new();
     for row in rows {
         let progress = row.status.as_ref().map(|s| s.progress).filter(|p| *p >= 0.0);
         let position = row.status.as_ref().map(|s| s.position.clone()).unwrap_or_default();
         let progress = progress.map(|p| format!("{p:.0}%")).unwrap_or_default();
         table.push(cells(row.name, row.action.unwrap_or_default(), [status_text(row), progress, position]));
     }
-    print(&columns(&table))?;
+    print_screen(&Screen::of_table(&Vec::from_iter(titles.iter().map(String::as_str)), table))?;
     for row in rows {
         if let Some(status) = row.status.as_ref().filter(|s| !s.reason.is_empty()) {
             let reason: Vec<&str> = status.reason.split_whitespace().collect();

@@ -14,7 +14,7 @@ use crate::cli::args::operation::{TaskArgs, named_operation, strategy_parser};
 use crate::cli::args::request::word;
 pub use crate::cli::compat::entry_points::{run_rehearse as run, run_rehearse_with as run_with};
 use crate::cli::failure::{Failure, ignore_broken_pipe};
-use crate::cli::{Output, duration, fresh_id, note, print};
+use crate::cli::{Output, duration, fresh_id, note, print, print_screen};
 use crate::config::Settings;
 use crate::domain::ids::{InstanceType, NodeName};
 use crate::esdb::{EventStoreLog, HttpAdmin};
@@ -29,9 +29,10 @@ use crate::sim::model::Fault;
 use crate::update::event::{OnFailure, OnSilentNode};
 use crate::update::limits::FIRST_ANSWER_TIMEOUT;
 use crate::update::strategy::Strategy;
+use crate::views::plain;
+use crate::views::screen::Screen;
 use crate::views::timeline::Line;
 use crate::views::trouble::{Account, Heard};
-use crate::views::{columns, plain};
 
 /// Options of `rehearse`.
 #[derive(Args, Debug)]
@@ -237,10 +238,9 @@ Examples:
 }
 
 /// Formats the table for `--fault list`: each fault, the update's expected outcome, and a description.
-pub(crate) fn faults() -> String {
-    let rows = known_faults().map(|(name, what)| [name, Fault::ends(name), what]);
-    let rows = [["FAULT", "OUTCOME", "DESCRIPTION"]].into_iter().chain(rows);
-    columns(&rows.map(|row| row.map(str::to_owned).to_vec()).collect::<Vec<_>>())
+pub(crate) fn faults() -> Screen {
+    let rows = known_faults().map(|(name, what)| vec![name, Fault::ends(name), what]);
+    Screen::of_table(&["FAULT", "OUTCOME", "DESCRIPTION"], rows)
 }
 
 /// Lists the fault names for `--help`.
@@ -268,7 +268,7 @@ pub(crate) fn fresh_seed() -> u64 {
 /// Rehearses an update and prints the report.
 pub(crate) async fn execute(args: &RehearseArgs, added: &RehearsalExtras) -> Result<Exit, Failure> {
     if args.fault.iter().any(|name| name == "list") {
-        print(&faults())?;
+        print_screen(&faults())?;
         return Ok(Exit::Completed);
     }
     let spec = added.spec(args.strategy)?;
@@ -303,7 +303,7 @@ pub(crate) async fn execute(args: &RehearseArgs, added: &RehearsalExtras) -> Res
     display.finish();
     let report = report.map_err(failure)?;
     match args.output {
-        Output::Table => ignore_broken_pipe(print(&format!("\n{}", report.text())))?,
+        Output::Table => ignore_broken_pipe(print("").and_then(|()| print_screen(&report.screen())))?,
         Output::Json => ignore_broken_pipe(print(&report.json().map_err(Failure::other)?.to_string()))?,
     }
     ignore_broken_pipe(display.write_error.map_or(Ok(()), Err))?;

@@ -11,7 +11,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use crate::cli::commands::rehearse::{GroupArgs, current_fault_names, fault_names, faults, fresh_seed};
 pub use crate::cli::compat::entry_points::{run_sim as run, run_sim_with as run_with};
 use crate::cli::failure::Failure;
-use crate::cli::{note, print};
+use crate::cli::{note, print, print_screen};
 use crate::domain::ids::{Address, InstanceType};
 use crate::domain::inspection::ScheduledEvent;
 use crate::ec2::{AwsConfig, Ec2Fleet};
@@ -144,7 +144,7 @@ With TLS, and a worker with minimal permissions:
 /// Serves a simulated cluster until SIGTERM or SIGINT.
 pub(crate) async fn execute(args: &SimArgs, added: AddedSimArgs, aws: AwsArgs) -> Result<Exit, Failure> {
     if args.fault.iter().any(|name| name == "list") {
-        print(&faults())?;
+        print_screen(&faults())?;
         return Ok(Exit::Completed);
     }
     if aws.group.auto_scaling_group && args.ec2_endpoint.is_some() {

@@ -13,14 +13,14 @@ use crate::app::admissions::{admissions_without_leader, recent_admissions};
 use crate::app::tracked::Tracked;
 use crate::app::unfinished::latest_planned_update;
 use crate::app::waiting_requests::{queued_notices, unassigned_requests};
-use crate::cli::commands::follow::show_account;
 use crate::cli::commands::freeze::ActiveFreezes;
 use crate::cli::commands::watch::JSON_HELP;
 use crate::cli::failure::{Failure, ignore_broken_pipe};
 use crate::cli::named::default_update;
+use crate::cli::output::status::{show_next_steps, show_summary};
 use crate::cli::queries::cluster_polls::{ClusterClients, ClusterPolls};
 use crate::cli::queries::heard::{ObservedUpdate, observe, of_worker, scheduled_events};
-use crate::cli::{Output, cluster_or_only, note, print, update_id};
+use crate::cli::{Output, cluster_or_only, form, note, note_screen, print, print_screen, update_id};
 use crate::config::Config;
 use crate::domain::ids::{ClusterName, UpdateId};
 use crate::exit::{self, Exit};
@@ -28,6 +28,7 @@ use crate::ports::{Clock, EventLog};
 use crate::update::state::FROZEN;
 use crate::views::article::status_document;
 use crate::views::notice::Notice;
+use crate::views::screen::{Screen, Text};
 use crate::views::status::Status;
 use crate::views::trouble::Account;
 
@@ -49,7 +50,7 @@ pub enum StatusOutput {
 /// Options of `status`.
 #[derive(Args, Debug)]
 #[command(after_help = format!("\
-The first lines show the cluster as it is now, and the next command. They come from the nodes, and from EC2 if a node is
+The status includes the cluster as it is now, and the next command. Those come from the nodes, and from EC2 if a node is
 silent or has no name yet. Requests that wait for a worker are listed unless you give an ID.
 
 With several clusters, and neither an ID nor --cluster, the text starts with one line for each: its health, its freeze,
@@ -115,9 +116,9 @@ pub(crate) async fn execute(
         Err(failure) => {
             // An unknown id says nothing about which cluster was meant.
             let name = named.filter(|_| args.id.is_none() || failure.exit() == Exit::Unreachable);
-            if let Some(text) = sources.cluster_text(name.as_ref(), args.output).await? {
+            if let Some(screen) = sources.cluster_screen(name.as_ref(), args.output).await? {
                 // With an id, stdout has that update or nothing.
-                if args.id.is_none() { ignore_broken_pipe(print(&text))? } else { note(text.trim_end()) }
+                if args.id.is_none() { ignore_broken_pipe(print_screen(&screen))? } else { note_screen(&screen) }
             }
             return Err(failure);
         }
@@ -126,7 +127,7 @@ pub(crate) async fn execute(
     account.status.add(queued);
     match args.output {
         StatusOutput::Table => {
-            ignore_broken_pipe(show_account(&account, Output::Table))?;
+            ignore_broken_pipe(show_summary(&account, Output::Table))?;
             // If the freeze is blocking the update, the status already shows the freeze as the reason for waiting.
             if account.progress.waiting.as_ref().is_none_or(|why| why.code != FROZEN) {
                 for line in freezes.lines(clock.wall()) {
@@ -134,6 +135,7 @@ pub(crate) async fn execute(
                 }
             }
             scheduled.iter().for_each(|line| note(line));
+            ignore_broken_pipe(show_next_steps(&account, Output::Table))?;
         }
         StatusOutput::Json => ignore_broken_pipe(print(&freezes.status_json(&account)?))?,
         StatusOutput::Article => {
@@ -236,13 +238,13 @@ impl Sources<'_> {
             .await
             .lines(self.clock.wall())
             .for_each(|line| note(&line));
-        let Some(text) = self.cluster_text(Some(cluster), output).await? else {
+        let Some(screen) = self.cluster_screen(Some(cluster), output).await? else {
             return Err(Failure::other(anyhow::anyhow!(
                 "cluster {cluster} has no updates in this event store; check the cluster name and the event store, or \
                  start an update with {START}"
             )));
         };
-        ignore_broken_pipe(print(&text))?;
+        ignore_broken_pipe(print_screen(&screen))?;
         note(&format!("{cluster} has no updates yet; start one with {START}"));
         Ok(Exit::Other)
     }
@@ -262,7 +264,11 @@ impl Sources<'_> {
     }
 
     /// The state of a cluster for which no update can be shown.
-    async fn cluster_text(&self, name: Option<&ClusterName>, output: StatusOutput) -> Result<Option<String>, Failure> {
+    async fn cluster_screen(
+        &self,
+        name: Option<&ClusterName>,
+        output: StatusOutput,
+    ) -> Result<Option<Screen>, Failure> {
         let Some(name) = name else { return Ok(None) };
         let Some(poll) = self.polls.poll(name, &[]).await else { return Ok(None) };
         let mut status = Status::of(name, Some(&poll), &History::default(), self.clock.wall());
@@ -270,10 +276,11 @@ impl Sources<'_> {
         status.members.retain(|_| poll.has_a_response());
         Ok(Some(match output {
             StatusOutput::Json => {
-                serde_json::to_string(&ClusterOnly { cluster: name, status }).map_err(Failure::other)?
+                let json = serde_json::to_string(&ClusterOnly { cluster: name, status }).map_err(Failure::other)?;
+                Screen::of_lines([Text::quoted(&json)])
             }
-            _ if poll.has_a_response() => format!("{status}{}", status.table()),
-            _ => status.to_string(),
+            _ if poll.has_a_response() => status.screen_with_members(form()),
+            _ => status.screen(),
         }))
     }
 

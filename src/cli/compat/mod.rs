@@ -45,7 +45,7 @@ pub enum Command {
     Watch(watch::WatchArgs),
     /// Show the events of an update
     History(history::HistoryArgs),
-    /// List updates, newest first
+    /// List each cluster's updates, newest first
     List(list::ListArgs),
     /// Manage the optional EventStoreDB projections of update state
     #[cfg(all(feature = "esdb", feature = "ec2"))]

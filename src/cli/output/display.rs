@@ -8,12 +8,11 @@ use indicatif::ProgressDrawTarget;
 use crate::app::tracked::Tracked;
 use crate::cli::failure::Failure;
 use crate::cli::output::{console, terminal};
-use crate::cli::{Output, note, print};
+use crate::cli::{Output, note_screen, print_screen};
 use crate::domain::reason;
-use crate::update::event::NodeResult;
 use crate::update::state::State;
 use crate::views::notice::{Notice, Severity};
-use crate::views::timeline::Line;
+use crate::views::screen::{Screen, Text};
 use crate::views::trouble::Account;
 use crate::views::update_notices::OUTAGE;
 use crate::views::why::held_by_a_person;
@@ -36,18 +35,18 @@ impl UpdateDisplay {
         }
     }
 
-    pub fn event(self, line: &Line) -> Result<(), Failure> {
+    pub fn event(self, line: Text) -> Result<(), Failure> {
         match self {
             Self::Live => {}
-            Self::Lines { data: true } => print(&line.to_string())?,
-            Self::Lines { data: false } => note(&line.to_string()),
+            Self::Lines { data: true } => print_screen(&Screen::of_lines([line]))?,
+            Self::Lines { data: false } => note_screen(&Screen::of_lines([line])),
         }
         Ok(())
     }
 
     pub fn account(self, account: &Account, silence: Option<String>, now: jiff::Timestamp) {
         if let Self::Live = self {
-            console::draw_live(terminal::fit(&live_text(account, silence, now), &std::io::stderr()));
+            console::draw_live(terminal::fit_screen(&live_screen(account, silence, now), &std::io::stderr()));
         }
     }
 
@@ -74,17 +73,21 @@ pub(crate) fn silence_line(tracked: &Tracked, silence: Duration, now: jiff::Time
 }
 
 /// A headline, any `silence`, the current step or problem, the notices, and one line per node.
-fn live_text(account: &Account, silence: Option<String>, now: jiff::Timestamp) -> String {
+fn live_screen(account: &Account, silence: Option<String>, now: jiff::Timestamp) -> Screen {
     let (Account { progress, status, .. }, problem) = (account, account.problem());
     let failure = progress.task_failure.iter().map(|failure| failure.message.clone());
     let step = match (problem, &progress.waiting) {
         (Some(_), _) => status.attention_lines(problem),
-        (None, Some(why)) if progress.stuck || why.remedy.is_some() => vec![why.progress()],
-        (None, why) => why.iter().map(|why| why.sentence()).collect(),
+        (None, Some(why)) if why.quotes_a_pause() => {
+            [why.text()].into_iter().chain(why.remedy.clone().map(Text::from)).collect()
+        }
+        (None, Some(why)) if progress.stuck || why.remedy.is_some() => vec![why.progress().into()],
+        (None, why) => why.iter().map(|why| why.text()).collect(),
     };
     let is_repeated = |notice: &&Notice| problem.is_some() && notice.severity == Severity::Alert;
     let notices = status.notices.iter().filter(is_news).filter(|n| !is_repeated(n)).map(|notice| notice.advice(now));
-    progress_text(account, silence.into_iter().chain(failure).chain(step).chain(notices))
+    let details = silence.into_iter().chain(failure).map(Text::from).chain(step).chain(notices.map(Text::from));
+    progress_screen(account, details)
 }
 
 /// What a user should see before approving: the notices, the nodes and the gate.
@@ -92,8 +95,8 @@ pub(crate) fn approval_text(tracked: &Tracked, account: &Account, now: jiff::Tim
     let notices = account.status.notices.iter().filter(is_news).filter(|n| n.code != reason::APPROVAL_AWAITED);
     let gate = held_by_a_person(tracked.update, &State { paused: None, ..tracked.state().clone() });
     let line = |notice: &Notice| if notice.code == reason::PAUSED { notice.message.clone() } else { notice.line(now) };
-    let progress = progress_text(account, notices.map(line));
-    format!("{progress}\n{}", plain(&gate.map(|why| why.sentence()).unwrap_or_default()))
+    let progress = progress_screen(account, notices.map(line).map(Text::from));
+    format!("{progress}{}", plain(&gate.map(|why| why.sentence()).unwrap_or_default()))
 }
 
 /// The other informational notices can wait for the final status.
@@ -102,25 +105,10 @@ fn is_news(notice: &&Notice) -> bool {
 }
 
 /// A headline, the `details`, and one line per node.
-fn progress_text(account: &Account, details: impl Iterator<Item = String>) -> String {
-    let progress = &account.progress;
-    let width = progress.nodes.iter().map(|node| node.name.as_str().chars().count()).max().unwrap_or_default();
-    // The recorded roles are outdated after an election.
-    let has_new_roles = progress.elections > 0 || progress.spec.as_ref().is_some_and(|spec| spec.canary.is_some());
-    let nodes = progress.shown_nodes().into_iter().map(|node| {
-        let mark = match node.result {
-            NodeResult::Updated | NodeResult::Skipped => '✓',
-            NodeResult::RolledBack if progress.rollback.is_some() => '✓',
-            NodeResult::RolledBack | NodeResult::Failed => '✗',
-            NodeResult::Pending if progress.in_hand.as_ref() == Some(&node.name) => '▶',
-            NodeResult::Pending => '·',
-        };
-        let line = node.line();
-        let line = line.split_once("  ").filter(|_| has_new_roles).map_or(&*line, |(_role, rest)| rest.trim_start());
-        let is_down = account.absences.iter().any(|of| of.node == node.name && of.is_down && !of.is_out_of_service);
-        format!("{mark} {:<width$}  {line}{}", node.name.as_str(), if is_down { "  DOWN" } else { "" })
-    });
-    let writes = progress.writes_warning.iter().map(|warning| format!("WARNING: {warning}"));
-    let lines = [progress.headline()].into_iter().chain(details).chain(writes).chain(nodes);
-    lines.map(|line| plain(&line)).collect::<Vec<_>>().join("\n  ")
+fn progress_screen(account: &Account, details: impl Iterator<Item = Text>) -> Screen {
+    let writes = account.progress.writes_warning.iter().map(|warning| Text::from(format!("WARNING: {warning}")));
+    let mut screen = Screen::of_lines([account.live_headline()]);
+    screen.push_all(details.chain(writes).map(|line| Text::from("  ").then(line)));
+    screen.push_all(account.node_lines());
+    screen
 }

@@ -8,4 +8,5 @@ pub(super) mod log_format;
 #[cfg(feature = "store")]
 pub mod log_lines;
 pub(super) mod printed_commands;
+pub(super) mod status;
 pub(super) mod terminal;

@@ -1,6 +1,7 @@
 //! `apply` beside a member that stays down.
 
 use super::*;
+use esdb_rollout::views::screen::Screen;
 
 impl Fixture {
     /// A resize whose `apply` was killed while a voter could start with neither its new nor its previous type.
@@ -126,7 +127,7 @@ async fn the_advice_continues_a_rollback_that_a_stopped_voter_has_paused() {
     let advises_resume = shown.to_string().contains(&format!("esdb-rollout resume {update}"));
     assert_eq!((is_dated_after_the_stop, advises_resume), (true, true), "{shown}");
     assert_eq!(shown.to_string().matches("is DOWN").count(), 1, "{shown}");
-    let live = shown.status.attention_lines(shown.problem()).join("\n");
+    let live = Screen::of_lines(shown.status.attention_lines(shown.problem())).to_string();
     assert_eq!(["is DOWN", "start-instances"].map(|part| live.matches(part).count()), [1, 1], "{live}");
 
     fixture.rig.append(ResumeRequested { by: None, why: None }.into(), 2).await;

@@ -20,6 +20,7 @@ use super::why::{Why, awaiting_predecessor, why_in};
 use crate::aggregate::{Entry, History, Operation, Spec};
 use crate::domain::ids::{NodeName, UpdateId};
 use crate::domain::scavenge::Scavenge;
+use crate::screen::Form;
 use crate::update::event::Event;
 use crate::update::state::{Recorded, State};
 use crate::update::strategy::Strategy;
@@ -88,7 +89,7 @@ impl Progress {
 
 impl fmt::Display for Progress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.write(f, (&self.headline(), "waiting"), Default::default())
+        self.screen((vec![self.headline()], "waiting"), Default::default()).fmt(f)
     }
 }
 
@@ -116,7 +117,7 @@ impl PlanView {
     /// Formats the verdict, the findings with their remedies, the steps and their impact. With `verbose`, also shows
     /// every check and its requirement.
     pub fn text(&self, verbose: bool) -> String {
-        self.render(&Wording::new(self, &Spec::from(self.strategy).operation), verbose)
+        self.render(&Wording::new(self, &Spec::from(self.strategy).operation), verbose, Form::Full).to_string()
     }
 }
 

@@ -106,7 +106,13 @@ pub fn outage_in_words(outage: &Outage, history: &History) -> String {
 
 fn paused(id: UpdateId, state: &State) -> Option<Notice> {
     state.paused.as_ref().filter(|_| state.end.is_none() && state.cancelled.is_none() && state.foreign.is_none())?;
-    Some(Notice { command: Some(resume_command(id, state)), ..info(Code::PAUSED, "the update is paused".to_owned()) })
+    let message = match &state.in_hand {
+        Some(current) if Activity::of(current).is_under_way() => {
+            format!("the update pauses once it has finished {}", current.node)
+        }
+        _ => "the update is paused".to_owned(),
+    };
+    Some(Notice { command: Some(resume_command(id, state)), ..info(Code::PAUSED, message) })
 }
 
 /// The approval that a paused update also needs.

@@ -9,6 +9,7 @@ use crate::aggregate::{Disruption, Hook, HookNames, Operation, ResolvedSpec};
 use crate::domain::reason::Code;
 use crate::operation::{planned_erasure, with_arguments};
 use crate::plain;
+use crate::screen::{Form, Screen};
 use crate::server_versions::ServerVersions;
 use crate::update::event::{Reason, UpdateRequested};
 use crate::update::plan::Assessment;
@@ -22,7 +23,7 @@ capacity is reserved for each node from before its stop until it has caught up:
   - the reservations are open, so any matching launch in the account can still use them before the node starts
 ";
 
-const ALL_SUBSCRIBERS: &str = "Subscribers are disconnected when their node restarts or resigns, and must resubscribe.";
+const ALL_SUBSCRIBERS: &str = "Subscribers must resubscribe when their node restarts or resigns.";
 
 const PERSISTENT_SUBSCRIBERS: &str =
     "Consumers of persistent subscriptions are disconnected when the leader resigns, and must resubscribe.";
@@ -110,6 +111,11 @@ impl OperationPlan {
 
     /// Formats the plan as text. With `verbose`, shows every check.
     pub fn text(&self, verbose: bool) -> String {
+        self.screen(verbose, Form::Full).to_string()
+    }
+
+    #[doc(hidden)]
+    pub fn screen(&self, verbose: bool, form: Form) -> Screen {
         let wording = Wording {
             keeps_serving: self.spec.disruption() == Disruption::None,
             is_strict: self.is_strict,
@@ -121,7 +127,9 @@ impl OperationPlan {
         let capacity = if self.spec.spec().hold_capacity { RESERVED_CAPACITY } else { "" };
         let erases = self.erases.as_ref().filter(|_| self.view.verdict != "refused" || self.view.only_lacks_a_worker());
         let erases = erases.map(|cut_off| format!("\nThe scavenge erases {cut_off}.\n")).unwrap_or_default();
-        self.view.render(&wording, verbose) + capacity + &erases
+        let mut screen = self.view.render(&wording, verbose, form);
+        screen.push_all(capacity.lines().chain(erases.lines()));
+        screen
     }
 
     /// What the cluster's applications will notice. Neither the verdict nor the digest depends on it.

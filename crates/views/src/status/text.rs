@@ -6,45 +6,81 @@ use super::{Status, is_of_the_cluster};
 use crate::domain::reason;
 use crate::notices::notice::Notice;
 use crate::notices::problem::{AWAITS_APPROVAL, IS_PAUSED, is_covered};
-use crate::{plain, steps};
+use crate::screen::{Form, Screen, Text};
+use crate::steps;
 
 impl fmt::Display for Status {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.write_with(f, None)
+        self.screen().fmt(f)
     }
 }
 
 impl Status {
-    /// Writes the headline, the notices about the cluster and its queued requests, the update's problem, and the steps.
-    pub(crate) fn write_with(&self, f: &mut fmt::Formatter<'_>, problem: Option<&Notice>) -> fmt::Result {
+    /// The headline, the notices about the cluster and its queued requests, and the steps.
+    pub fn screen(&self) -> Screen {
+        let mut screen = Screen::of_lines(self.headline.clone());
+        screen.push_all(self.problem_lines(None));
+        screen.push_all(steps::lines(&self.steps));
+        screen
+    }
+
+    /// The same with a table of the members. A terminal gets the steps last.
+    pub fn screen_with_members(&self, form: Form) -> Screen {
+        if form == Form::Full {
+            let mut screen = self.screen();
+            screen.append(self.table());
+            return screen;
+        }
+        let mut screen = Screen::of_lines(self.headline.clone());
+        screen.push_all(self.problem_lines(None));
+        screen.append(self.table());
+        screen.push_all(steps::lines(&self.steps));
+        screen
+    }
+
+    fn table(&self) -> Screen {
+        if self.members.iter().all(|member| member.name.as_str() == member.address.to_string()) {
+            let rows = self.members.iter().map(|m| vec![m.name.to_string(), m.summary(self.at)]);
+            return Screen::of_table(&["NODE", "NOW"], rows);
+        }
+        let rows = self.members.iter().map(|m| vec![m.name.to_string(), m.address.to_string(), m.summary(self.at)]);
+        Screen::of_table(&["NODE", "ADDRESS", "NOW"], rows)
+    }
+
+    /// One line for each notice about the cluster or its queued requests, and for the update's `problem`.
+    pub(crate) fn problem_lines(&self, problem: Option<&Notice>) -> Vec<Text> {
         let notices = self.notices.iter().filter(|n| is_of_the_cluster(&n.code) || n.code == reason::REQUEST_QUEUED);
-        self.headline.iter().chain(&self.lines(notices, problem)).try_for_each(|line| writeln!(f, "{line}"))
+        self.lines(notices, problem)
     }
 
     /// One line for each alert about the cluster, for the update's `problem`, and for each step.
     #[doc(hidden)]
-    pub fn attention_lines(&self, problem: Option<&Notice>) -> Vec<String> {
+    pub fn attention_lines(&self, problem: Option<&Notice>) -> Vec<Text> {
         let alerts = self.alerts().filter(|alert| is_of_the_cluster(&alert.code));
-        self.lines(alerts, problem.filter(|problem| !is_of_the_cluster(&problem.code)))
+        let mut lines = self.lines(alerts, problem.filter(|problem| !is_of_the_cluster(&problem.code)));
+        lines.extend(steps::lines(&self.steps).into_iter().map(Text::from));
+        lines
     }
 
-    fn lines<'a>(&self, notices: impl Iterator<Item = &'a Notice>, problem: Option<&Notice>) -> Vec<String> {
-        let with_remedy = |line: String, notice: &Notice| match notice.remedy.as_ref().filter(|_| !notice.in_steps) {
-            Some(remedy) => format!("{line}; {}", plain(remedy)),
-            None => line,
+    fn lines<'a>(&self, notices: impl Iterator<Item = &'a Notice>, problem: Option<&Notice>) -> Vec<Text> {
+        let with_remedy = |line: Text, notice: &Notice| match &notice.remedy {
+            Some(remedy) if !notice.in_steps => line.then(format!("; {remedy}")),
+            _ => line,
         };
-        let notices = notices.map(|notice| with_remedy(notice.line(self.at), notice));
-        let problem = problem.map(|problem| with_remedy(self.problem_line(problem), problem));
-        notices.chain(problem).chain(steps::lines(&self.steps)).collect()
+        let notices = notices.map(|notice| with_remedy(notice.line(self.at).into(), notice));
+        notices.chain(problem.map(|problem| with_remedy(self.problem_line(problem), problem))).collect()
     }
 
-    fn problem_line(&self, problem: &Notice) -> String {
+    fn problem_line(&self, problem: &Notice) -> Text {
         let is_title_implied =
             matches!(problem.title.as_deref(), Some(AWAITS_APPROVAL | IS_PAUSED)) || self.has_title_of(problem);
+        let why = problem.why();
         match is_title_implied {
-            true if problem.message.starts_with(&problem.code) => plain(&problem.message),
-            true => plain(&problem.why().what()),
-            false => problem.line(self.at),
+            true if why.quotes_a_pause() => why.text(),
+            true if problem.message.starts_with(&problem.code) => problem.message.as_str().into(),
+            true => why.what().into(),
+            false if why.quotes_a_pause() => Text::from(problem.headline(self.at)).then(": ").then(why.text()),
+            false => problem.line(self.at).into(),
         }
     }
 

@@ -13,18 +13,19 @@ use super::{Apply, CHECKING_MEMBERS, explained, members_unknown, prompt};
 use crate::app::queue::queue_wait;
 use crate::app::tracked::Tracked;
 use crate::app::unfinished::recover_command;
-use crate::cli::Output;
 use crate::cli::commands::follow::{Follow, Follower, UNREADABLE, store_lost};
 use crate::cli::commands::start::StartArgs;
 use crate::cli::commands::worker::worker_failure;
 use crate::cli::failure::Failure;
-use crate::cli::note;
+use crate::cli::output::status::show_next_steps;
+use crate::cli::{Output, form, note};
 use crate::domain::ids::UpdateId;
 use crate::domain::reason;
 use crate::exit::Exit;
 use crate::foreground::{Ending, Goal};
 use crate::views::current_node::last_known;
 use crate::views::plain;
+use crate::views::screen::Form;
 use crate::views::steps;
 use crate::views::trouble::{Account, Heard};
 use crate::worker::advance_checkpoint;
@@ -63,12 +64,12 @@ impl<'a> Attendance<'a> {
 
     /// Pursues a goal, and shows the progress. A forced exit ends as interrupted.
     pub async fn pursue(&mut self, goal: Goal) -> Ending {
-        self.attend(goal, false).await
+        Box::pin(self.attend(goal, false)).await
     }
 
     /// Brings the update's node back, unless it is stuck.
     pub async fn prepare_to_supersede(&mut self) -> Ending {
-        self.attend(Goal::Guard, true).await
+        Box::pin(self.attend(Goal::Guard, true)).await
     }
 
     pub async fn leave_to_operator(&mut self) -> Ending {
@@ -160,11 +161,12 @@ impl<'a> Attendance<'a> {
         };
         // After a forced exit, do not wait for the event store.
         let is_forced = *foreground.interrupts.borrow() == Interrupt::Exit;
-        let poll = self.session.poll().filter(|_| ending != Ending::Completed);
+        // A pipe's status of a completed update has no lines about the cluster.
+        let poll = if ending == Ending::Completed && form() == Form::Full { None } else { self.session.poll() };
         let is_shown = failure.is_none() && !is_forced;
         let mut shown = None;
         if is_shown {
-            match self.follower.finish(poll, !view.is_watched_by_another, log, clock).await {
+            match Box::pin(self.follower.finish(poll, !view.is_watched_by_another, log, clock)).await {
                 Ok(account) if self.apply.args.start.output == Output::Table => shown = Some(account),
                 Ok(_) => {}
                 // The terminal may be gone, which must not hide the update's exit code.
@@ -187,6 +189,11 @@ impl<'a> Attendance<'a> {
             note(&plain(&format!("WARNING: {known} when the update was last read{advice}")));
         }
         self.advise(shown.as_ref(), ending == Ending::NodeNotRunning);
+        if let Some(account) = &shown
+            && let Err(error) = show_next_steps(account, Output::Table)
+        {
+            note(&format!("cannot print the next step: {error}"));
+        }
         failure.map_or(Ok(Exit::of_ending(ending)), Err)
     }
 
@@ -202,7 +209,11 @@ impl<'a> Attendance<'a> {
             return;
         }
         let (update, mut lines) = (tracked.update, vec!["the update has not ended".to_owned()]);
-        if shown.is_some_and(|shown| !shown.status.steps.is_empty()) {
+        let has_steps = shown.is_some_and(|shown| !shown.status.steps.is_empty());
+        if has_steps && form() == Form::Short {
+            // The headline has the state, and the steps follow.
+            lines.clear();
+        } else if has_steps {
             lines[0] += "; follow the steps above";
         } else {
             let heard = if is_watched { Heard::default() } else { Heard::default().after_exit() };
@@ -217,7 +228,9 @@ impl<'a> Attendance<'a> {
             lines.push(format!("A member is down. If it needs another type, request that with: --supersede {update}"));
             lines.push(format!("If it cannot be repaired, first run: esdb-rollout cancel {update}"));
         }
-        note(&lines.join("\n"));
+        if !lines.is_empty() {
+            note(&lines.join("\n"));
+        }
     }
 }
 

@@ -37,7 +37,7 @@ use crate::cli::failure::{Failure, ignore_broken_pipe};
 use crate::cli::output::advice::init_command;
 use crate::cli::output::display::UpdateDisplay;
 use crate::cli::output::keyboard::Keyboard;
-use crate::cli::{Output, cluster_or_only, note, print};
+use crate::cli::{Output, cluster_or_only, note, note_screen, print, print_screen};
 use crate::config::Config;
 use crate::domain::availability::ClusterPoll;
 use crate::domain::ids::{ClusterName, UpdateId};
@@ -50,6 +50,7 @@ use crate::update::state::State;
 use crate::views::operation::erasure_cut_off;
 use crate::views::plain;
 use crate::views::plan::PlanView;
+use crate::views::screen::Screen;
 use crate::views::status::Status;
 use crate::views::trouble::Heard;
 use crate::views::update_state::UpdateState;
@@ -165,7 +166,7 @@ impl Apply<'_> {
             Confirmation::NothingToDo => {
                 let (exit, status) = self.check_members().await?;
                 if exit != Exit::Completed {
-                    self.show(&status.to_string())?;
+                    self.show(&status.screen())?;
                 }
                 return Ok(exit);
             }
@@ -224,7 +225,7 @@ impl Apply<'_> {
         tokio::select! {
             biased;
             () = self.interrupted() => Ok(Confirmation::Interrupted),
-            confirmed = self.ask_about_plan(submission, spec) => confirmed,
+            confirmed = Box::pin(self.ask_about_plan(submission, spec)) => confirmed,
         }
     }
 
@@ -241,7 +242,7 @@ impl Apply<'_> {
         // This loads the credentials, which may take longer than the plan's checks allow.
         let expiry = (self.foreground.credentials_expiry)(self.cluster.clone()).await;
         let (plan, sizes) = plan::with_progress(Box::pin(planning), &self.cluster, waits::OBSERVATION, false).await;
-        self.show(&plan::text(&plan, &sizes, self.args.display.verbose))?;
+        self.show(&plan::screen(&plan, &sizes, self.args.display.verbose))?;
         let plan = plan.view().clone();
         if plan.verdict == "refused" || !plan.has_work() {
             if self.args.start.output == Output::Json {
@@ -469,11 +470,11 @@ impl Apply<'_> {
     }
 
     /// Prints the plan. With `--output json`, stdout is reserved for the final object.
-    fn show(&self, text: &str) -> Result<(), Failure> {
+    fn show(&self, screen: &Screen) -> Result<(), Failure> {
         match self.args.start.output {
-            Output::Table => ignore_broken_pipe(print(text)),
+            Output::Table => ignore_broken_pipe(print_screen(screen)),
             Output::Json => {
-                note(text);
+                note_screen(screen);
                 Ok(())
             }
         }

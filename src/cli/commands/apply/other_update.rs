@@ -8,12 +8,13 @@ use crate::app::request_differences::differences;
 use crate::app::tracked::Tracked;
 use crate::app::unfinished::{is_same_request, only_needs_to_end, recover_command};
 use crate::cli::failure::Failure;
-use crate::cli::note;
+use crate::cli::{form, note};
 use crate::exit::Exit;
 use crate::foreground::Goal;
 use crate::update::event::UpdateRequested;
 use crate::views::current_node::last_known;
 use crate::views::plain;
+use crate::views::screen::Form;
 
 impl Apply<'_> {
     /// Finishes the cancellation of `old` after confirmation, and then plans the request. Returns `None` if it has done
@@ -50,7 +51,8 @@ impl Apply<'_> {
             return attendance.conclude(ending).await.map(Some);
         }
         // Its warnings matter for the next update, such as a node that stays drained.
-        self.show(&attendance.tracked().account(&Default::default(), self.foreground.clock()).to_string())?;
+        let account = attendance.tracked().account(&Default::default(), self.foreground.clock());
+        self.show(&if form() == Form::Short { account.short_screen() } else { account.full_screen() })?;
         drop(attendance);
         note("\nplanning the new update");
         self.start(self.plan_and_confirm(submission, spec).await?, submission.clone(), spec).await.map(Some)

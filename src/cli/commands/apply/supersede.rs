@@ -29,7 +29,7 @@ impl Apply<'_> {
                 note_delayed_exit(&old, answer.as_ref().err());
                 return match bring_back(old).await? {
                     Some(exit) => Ok(exit),
-                    None => self.start(answer?, submission, spec).await,
+                    None => Box::pin(self.start(answer?, submission, spec)).await,
                 };
             };
             ending = old.prepare_to_supersede().await;
@@ -41,7 +41,7 @@ impl Apply<'_> {
                         return bring_back(old).await?.ok_or(failure);
                     }
                 };
-                let exit = old.wind_down_during(self.finish(update)).await?;
+                let exit = old.wind_down_during(Box::pin(self.finish(update))).await?;
                 return Ok(if may_not_have_started(exit) { bring_back(old).await?.unwrap_or(exit) } else { exit });
             }
         }

@@ -20,11 +20,12 @@ use self::store::GivenStore;
 use self::target::GivenCluster;
 use crate::cli::failure::{Failure, ignore_broken_pipe};
 use crate::cli::queries::{first_write, read_all};
-use crate::cli::{Global, note, print, wire};
+use crate::cli::{Global, note, print_screen, wire};
 use crate::config::{DEFAULT_FILE, Overrides, Settings};
 use crate::domain::ids::ClusterName;
 use crate::exit::Exit;
-use crate::views::{columns, plain, quoted};
+use crate::views::screen::Screen;
+use crate::views::{plain, quoted};
 
 /// The cluster's name if its instances suggest none.
 const DEFAULT_NAME: &str = "main";
@@ -103,7 +104,9 @@ pub(crate) async fn run(args: &SetupArgs, global: &Global) -> Result<Exit, Failu
     let tls = if nodes.tls { "TLS" } else { "no TLS" };
     let account = instances.account.as_ref().map(|id| format!(", AWS account {id}")).unwrap_or_default();
     let heading = format!("Cluster {name} in {} (voters: {}, {tls}){account}", instances.region, nodes.voters);
-    ignore_broken_pipe(print(&format!("{}\n\n{}", plain(&heading), table(&nodes, &instances))))?;
+    let mut screen = Screen::of_lines([heading.as_str(), ""]);
+    screen.append(table(&nodes, &instances));
+    ignore_broken_pipe(print_screen(&screen))?;
     for warning in nodes.warnings.iter().chain(&store.warnings).chain(&instances.warnings) {
         note(&plain(&format!("warning: {warning}")));
     }
@@ -150,8 +153,8 @@ fn suggested_name(instances: &Instances) -> ClusterName {
     shared_tag("Cluster", str::trim).or_else(from_names).unwrap_or_else(|| DEFAULT_NAME.into())
 }
 
-fn table(nodes: &Nodes, instances: &Instances) -> String {
-    let mut rows = vec![["NODE", "ADDRESS", "STATE", "VERSION", "INSTANCE", "TYPE"].map(String::from).to_vec()];
+fn table(nodes: &Nodes, instances: &Instances) -> Screen {
+    let mut rows = Vec::new();
     for member in nodes.members.all() {
         let matched = instances.matched.iter().find(|(_, matched)| matched.address == member.address);
         let or_dash = |cell: Option<String>| cell.unwrap_or_else(|| "-".to_owned());
@@ -164,5 +167,5 @@ fn table(nodes: &Nodes, instances: &Instances) -> String {
             or_dash(matched.map(|(_, matched)| matched.instance.instance_type.to_string())),
         ]);
     }
-    columns(&rows)
+    Screen::of_table(&["NODE", "ADDRESS", "STATE", "VERSION", "INSTANCE", "TYPE"], rows)
 }

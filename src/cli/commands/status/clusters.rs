@@ -13,13 +13,14 @@ use crate::cli::failure::{Failure, ignore_broken_pipe};
 use crate::cli::named::default_update;
 use crate::cli::queries::cluster_polls::ClusterPolls;
 use crate::cli::queries::heard::of_worker;
-use crate::cli::{note, print};
+use crate::cli::{note, print, print_screen};
 use crate::domain::ids::ClusterName;
 use crate::ports::EventLog;
 use crate::update::window::date;
+use crate::views::plain;
+use crate::views::screen::Screen;
 use crate::views::status::Status;
 use crate::views::trouble::Account;
-use crate::views::{columns, plain};
 use crate::worker::{Freeze, frozen};
 
 const UNKNOWN: &str = "unknown";
@@ -68,9 +69,8 @@ pub(crate) async fn show(polls: &ClusterPolls<'_>, log: &dyn EventLog) -> Result
     let reads = names.iter().map(|name| read(name, unassigned.as_deref().map_err(Failure::to_string), polls, log));
     let rows = concurrently(reads.collect()).await;
 
-    let titles = ["CLUSTER", "NODES", "FROZEN", "UPDATE"].map(String::from).to_vec();
     let cells = rows.iter().map(|row| row.cells(polls.clock.wall()));
-    ignore_broken_pipe(print(&columns(&Vec::from_iter(std::iter::once(titles).chain(cells)))))?;
+    ignore_broken_pipe(print_screen(&Screen::of_table(&["CLUSTER", "NODES", "FROZEN", "UPDATE"], cells)))?;
     unassigned?;
     let errors = rows.iter().flat_map(|row| [row.freeze.as_ref().err(), row.update.as_ref().err()]).flatten();
     for error in BTreeSet::from_iter(errors) {

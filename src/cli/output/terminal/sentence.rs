@@ -7,7 +7,8 @@ use regex_lite::{Captures, Regex};
 use textwrap::core::{Word, display_width};
 use textwrap::wrap_algorithms::wrap_first_fit;
 
-use super::{Layout, SENTENCE_WIDTH, pattern};
+use super::{Layout, SENTENCE_WIDTH, joined, pattern};
+use crate::views::screen::{Kind, Part};
 
 const BAD: Style = AnsiColor::Red.on_default().bold();
 const WAITING: Style = AnsiColor::Yellow.on_default();
@@ -22,12 +23,12 @@ static VERBATIM: LazyLock<Regex> = LazyLock::new(|| {
     ))
 });
 
-/// The words to mark as bad, waiting or good. One in lower case is a state only at the start or after a colon.
+/// The words to mark as bad, waiting or good. One that is not in upper case is a state only at the start or after a colon.
 static MARKED: LazyLock<[(Regex, Style); 3]> = LazyLock::new(|| {
     [
-        ("DOWN|FAILED|REFUSED|NO QUORUM|NO HEARTBEAT|NOT RUNNING|NOT READY", "error|failed|rejected|down|✗", BAD),
-        ("WARNING|BLOCKED|WAIVED", "warning|waiting|queued|scheduled|paused|parked|▶", WAITING),
-        ("^READY", "completed|updated$|ok|✓", GOOD),
+        ("DOWN|FAILED|REFUSED|NO QUORUM|NO HEARTBEAT|NOT RUNNING|NOT READY", "error|[Ff]ailed|[Rr]ejected|down|✗", BAD),
+        ("WARNING|BLOCKED|WAIVED", "warning|[Ww]aiting|[Qq]ueued|[Ss]cheduled|[Pp]aused|[Pp]arked|▶", WAITING),
+        ("^READY", "[Cc]ompleted|updated$|ok|✓", GOOD),
     ]
     .map(|(anywhere, state, style)| (pattern(&format!(r"\b({anywhere})\b|(?:^|: )({state})(?:$|[ :,])")), style))
 });
@@ -43,9 +44,13 @@ fn is_unit_of(number: &str, word: &str) -> bool {
 
 impl Layout {
     /// Wraps a line. Its continuation is aligned with the last column, if the line starts with short columns.
-    pub(super) fn sentence(self, line: &str) -> Vec<String> {
-        let text = line.trim_start_matches(' ');
-        let margin = &line[..line.len() - text.len()];
+    pub(super) fn sentence(self, parts: &[Part]) -> Vec<String> {
+        let line = joined(parts);
+        let mut parts = parts.to_vec();
+        let mut margin = String::new();
+        if let Some(Part { text, .. }) = parts.first_mut() {
+            margin.extend(text.drain(..text.len() - text.trim_start_matches(' ').len()));
+        }
         let gaps = line.rmatch_indices("  ").map(|(at, _)| display_width(&line[..at + 2]));
         let indent = gaps
             .max()
@@ -55,12 +60,12 @@ impl Layout {
             0 => format!("{margin}{text}"),
             _ => " ".repeat(indent.min(self.width.saturating_sub(display_width(&text)))) + &text,
         };
-        self.wrap(text, &widths).into_iter().enumerate().map(indented).collect()
+        self.wrap(&parts, &widths).into_iter().enumerate().map(indented).collect()
     }
 
-    /// Breaks `text` into coloured lines of these widths. The last width repeats.
-    pub(super) fn wrap(self, text: &str, widths: &[usize]) -> Vec<String> {
-        let words = self.words(text);
+    /// Breaks `parts` into coloured lines of these widths. The last width repeats.
+    pub(super) fn wrap(self, parts: &[Part], widths: &[usize]) -> Vec<String> {
+        let words = self.words(parts);
         let words: Vec<Word<'_>> = words.iter().map(|word| Word::from(word)).collect();
         let widths: Vec<f64> = widths.iter().map(|width| *width as f64).collect();
         let join = |line: &[Word<'_>]| line.iter().flat_map(|word| [word.word, word.whitespace]).collect::<String>();
@@ -68,25 +73,38 @@ impl Layout {
     }
 
     /// The coloured words, each with the spaces after it.
-    fn words(self, text: &str) -> Vec<String> {
+    fn words(self, parts: &[Part]) -> Vec<String> {
+        let mut words = Vec::<String>::new();
+        for piece in parts.iter().flat_map(|part| self.pieces(part)) {
+            match words.last_mut() {
+                Some(word) if piece == " " || !word.ends_with(' ') || is_unit_of(word, &piece) => word.push_str(&piece),
+                _ => words.push(piece),
+            }
+        }
+        words
+    }
+
+    /// Splits a part after each space, except within a command of ours.
+    fn pieces(self, Part { kind, text }: &Part) -> Vec<String> {
+        let split = |text: &str| Vec::from_iter(text.split_inclusive(' ').map(str::to_owned));
+        if *kind != Kind::Own {
+            return split(text);
+        }
         let patterns = [(&*VERBATIM, COMMAND)].into_iter().chain(MARKED.iter().map(|(words, style)| (words, *style)));
         let mut spans: Vec<_> = patterns
             .flat_map(|(pattern, style)| pattern.captures_iter(text).filter_map(group).map(move |span| (span, style)))
             .collect();
         spans.sort_by_key(|(span, _)| span.start());
-        let (mut words, mut done) = (Vec::<String>::new(), 0);
-        let mut push = |piece: &str| match words.last_mut() {
-            Some(word) if piece == " " || !word.ends_with(' ') || is_unit_of(word, piece) => word.push_str(piece),
-            _ => words.push(piece.to_owned()),
-        };
+        let mut pieces = Vec::new();
+        let mut done = 0;
         for (span, style) in spans {
             let Some(before) = text.get(done..span.start()) else { continue };
-            before.split_inclusive(' ').for_each(&mut push);
+            pieces.extend(split(before));
             let style = if self.has_colour { style } else { Style::new() };
-            push(&format!("{style}{}{style:#}", span.as_str()));
+            pieces.push(format!("{style}{}{style:#}", span.as_str()));
             done = span.end();
         }
-        text[done..].split_inclusive(' ').for_each(push);
-        words
+        pieces.extend(split(&text[done..]));
+        pieces
     }
 }

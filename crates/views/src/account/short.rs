@@ -1,0 +1,265 @@
+//! An update's status as a terminal shows it: what happened, the nodes, and then what to do.
+
+use super::Account;
+use crate::aggregate::{Activity, History, Operation};
+use crate::domain::cluster::NodeState;
+use crate::domain::ec2::lacks_capacity;
+use crate::domain::ids::UpdateId;
+use crate::domain::reason;
+use crate::operator_actions::gates_line;
+use crate::progress::NodeProgress;
+use crate::screen::{self, Screen, Text, ago};
+use crate::steps::{self, Action, Step};
+use crate::update::event::{Event, Gate, NodeResult, Role, UpdateRequested};
+use crate::update_state::UpdateState;
+use crate::{events, short_seconds};
+
+/// What only the short screen needs from the history.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(super) struct ShortFacts {
+    is_node_under_way: bool,
+    /// The requested gates that the update has not passed.
+    gates: Vec<Gate>,
+    sold_out: Option<SoldOut>,
+}
+
+/// A resize that has failed because EC2 had no capacity for the new type.
+#[derive(Clone, Debug, PartialEq)]
+struct SoldOut {
+    cause: String,
+    /// The same request, with other types to try.
+    command: String,
+}
+
+impl ShortFacts {
+    pub(super) fn of(history: &History) -> Self {
+        let state = history.state();
+        let was_reached = |gate: Gate| {
+            events(history.recorded()).any(|(_, event)| matches!(event, Event::ApprovalAwaited(e) if e.gate == gate))
+        };
+        let mut gates = Vec::new();
+        if state.end.is_none() && state.awaited.is_none() && state.cancelled.is_none() && !state.goes_back() {
+            gates.extend(state.request.iter().flat_map(|request| request.gates.iter().flatten()));
+            gates.retain(|gate| *gate == Gate::EachNode || !was_reached(*gate));
+        }
+        let is_node_under_way = state.in_hand.as_ref().is_some_and(|current| Activity::of(current).is_under_way());
+        Self { is_node_under_way, gates, sold_out: SoldOut::of(history) }
+    }
+}
+
+impl SoldOut {
+    fn of(history: &History) -> Option<Self> {
+        let state = history.state();
+        let spec = history.update().spec();
+        let failure = state.failure.as_ref()?;
+        let is_resize = spec.operation == Operation::Resize && spec.rolls_back.is_none();
+        if !is_resize || state.end.is_none() || state.rollback_failed || !lacks_capacity(&failure.code) {
+            return None;
+        }
+        let mut earlier = events(history.recorded()).rev().filter(|(recorded, _)| recorded.revision < failure.revision);
+        let node = earlier.find_map(|(_, event)| match event {
+            Event::InstanceStartFailed(start) => Some(&start.node),
+            _ => None,
+        })?;
+        let member = state.member(node)?;
+        let request = state.request.as_ref()?;
+        let fallbacks =
+            if request.fallback_types.iter().flatten().next().is_some() { " or a fallback type" } else { "" };
+        let zone = member.zone.as_ref().map(|zone| format!(" in {zone}")).unwrap_or_default();
+        Some(Self {
+            cause: format!("EC2 had no capacity for {}{fallbacks}{zone} [{}]", member.new_type, failure.code),
+            command: spec
+                .apply_command(&UpdateRequested { fallback_types: Some(vec!["TYPE".into()]), ..request.clone() }),
+        })
+    }
+}
+
+impl Account {
+    /// Everything but [`Self::next_steps`]. No node that is down, warning or skipped safeguard is left out.
+    #[doc(hidden)]
+    pub fn short_screen(&self) -> Screen {
+        let mut progress = self.remainder();
+        let mut screen = Screen::of_lines([self.short_headline()]);
+        screen.push_all(self.requested_by());
+        screen.append(self.task_failure());
+        screen.push_all(self.sold_out().map(|sold_out| sold_out.cause.clone()));
+        screen.push_all(self.status.problem_lines(self.leading_problem()));
+        screen.push_all(self.other_problems());
+        if self.status.steps.is_empty()
+            && let Some(waiting) = &mut progress.waiting
+        {
+            waiting.remedy = None;
+        }
+        screen.push_all(progress.waiting_lines(self.state_word()));
+        screen.push_all(self.node_lines());
+        screen.push_all(self.status.headline.clone());
+        screen.push_all(progress.not_running_line());
+        screen.push_all(progress.waiver_lines());
+        screen.push_all(progress.versions_of_note());
+        screen.append(progress.afterword(self.other_notices()));
+        screen.push_all(gates_line(&self.short.gates));
+        screen.push_all(self.action_lines());
+        screen
+    }
+
+    /// What to do. If control commands `offer` to run the update, one of them suffices.
+    #[doc(hidden)]
+    pub fn next_steps(&self, offer: bool) -> Screen {
+        let progress = self.remainder();
+        let steps = &self.status.steps;
+        let mut screen = Screen::of_lines(progress.rejection_lines());
+        match self.sold_out() {
+            Some(sold_out) => screen.push_all([
+                format!("Next: {}", sold_out.command),
+                format!("Or: once there is capacity: esdb-rollout retry {}", progress.update),
+            ]),
+            None => screen.push_all(progress.failure_line()),
+        }
+        if steps.is_empty() {
+            screen.push_all(progress.waiting.iter().flat_map(|why| &why.remedy).map(|fix| format!("Next: {fix}")));
+        }
+        match one_command(steps, progress.update, progress.state()) {
+            Some(command) if offer => screen.push(format!("Next: {command}")),
+            _ => screen.push_all(steps::lines(steps)),
+        }
+        screen
+    }
+
+    /// One indented line for each node: a mark for its result, its role, its types, its time and its phase.
+    #[doc(hidden)]
+    pub fn node_lines(&self) -> Vec<String> {
+        screen::node_lines(&Vec::from_iter(self.progress.shown_nodes().iter().map(|node| self.node_cells(node))))
+    }
+
+    fn node_cells(&self, node: &NodeProgress) -> Vec<String> {
+        let progress = &self.progress;
+        let mark = match node.result {
+            NodeResult::Updated | NodeResult::Skipped => '✓',
+            NodeResult::RolledBack if progress.state() != UpdateState::Failed && progress.rollback.is_some() => '✓',
+            NodeResult::RolledBack | NodeResult::Failed => '✗',
+            NodeResult::Pending if progress.in_hand.as_ref() == Some(&node.name) => '▶',
+            NodeResult::Pending => '·',
+        };
+        let is_due = node.result == NodeResult::Pending && progress.is_unfinished();
+        let has_changed = node.instance_type != node.from_type;
+        let types = if has_changed && (is_due || mark == '✓') {
+            format!("{} → {}", node.from_type, node.instance_type)
+        } else if is_due && node.from_type != node.to_type {
+            format!("{} → {}", node.from_type, node.to_type)
+        } else {
+            node.instance_type.to_string()
+        };
+        let time = if node.seconds.total > 0.0 { short_seconds(node.seconds.total) } else { String::new() };
+        let mut phase = match &node.left_in {
+            Some(left) => format!("{}: {left}", node.phase),
+            None if ["updated", "not started"].contains(&node.phase.as_str()) => String::new(),
+            None => node.phase.clone(),
+        };
+        let is_down = self.absences.iter().any(|of| of.node == node.name && of.is_down && !of.is_out_of_service);
+        if is_down && self.polled_members().is_empty() {
+            phase = if phase.is_empty() { "DOWN".to_owned() } else { format!("{phase}, DOWN") };
+        }
+        vec![format!("{mark} {}", node.name), self.role(node), types, time, phase]
+    }
+
+    /// The node's state now, or else its recorded role while no election has outdated that.
+    fn role(&self, node: &NodeProgress) -> String {
+        let members = self.polled_members();
+        if members.is_empty() {
+            let has_canary = self.progress.spec.as_ref().is_some_and(|spec| spec.canary.is_some());
+            let is_outdated = self.progress.elections > 0 || has_canary;
+            let role = node.role_at_selection.unwrap_or(node.planned_role);
+            return if is_outdated { String::new() } else { role_word(role).to_owned() };
+        }
+        let Some(member) = members.iter().find(|member| member.address == node.address) else {
+            return "no member".to_owned();
+        };
+        match member.state {
+            Some(NodeState::Leader) => role_word(Role::Leader).to_owned(),
+            Some(NodeState::Follower) => role_word(Role::Follower).to_owned(),
+            Some(NodeState::ReadOnlyReplica) => role_word(Role::ReadOnlyReplica).to_owned(),
+            _ => member.summary(self.status.at),
+        }
+    }
+
+    /// The headline of a live display, with the number of finished nodes.
+    #[doc(hidden)]
+    pub fn live_headline(&self) -> String {
+        self.progress.headline_in(self.state_word())
+    }
+
+    fn state_word(&self) -> &'static str {
+        match self.progress.state() {
+            UpdateState::Paused if self.short.is_node_under_way => "pausing",
+            state => state.word(),
+        }
+    }
+
+    fn short_headline(&self) -> Text {
+        let progress = &self.progress;
+        let mut line = format!("{}: {}", self.state_word(), progress.subject(progress.spec.as_ref()));
+        line[..1].make_ascii_uppercase();
+        if !progress.is_unfinished() && progress.seconds > 0.0 {
+            line.push_str(&format!(", after {}", short_seconds(progress.seconds)));
+        } else if progress.is_unfinished() && progress.rollback.is_some() {
+            line.push_str(", rolling back");
+        } else if progress.is_being_cancelled() && progress.state() != UpdateState::Cancelled {
+            line.push_str(", cancelling");
+        }
+        Text::from(line + &progress.other_types_text() + &progress.time_left())
+            .then(" (")
+            .then(Text::id(progress.update))
+            .then(")")
+    }
+
+    fn requested_by(&self) -> Option<Text> {
+        let progress = &self.progress;
+        let when = ago(progress.requested_at?, self.status.at);
+        let by = progress.by.as_ref().map(|by| format!(" by {by}")).unwrap_or_default();
+        let why = progress.why.as_ref().map(|why| format!(": {why}")).unwrap_or_default();
+        Some(Text::from(format!("Requested {when}")).then(Text::quoted(&(by + &why))))
+    }
+
+    /// A node that is down has a remedy of its own.
+    fn sold_out(&self) -> Option<&SoldOut> {
+        if self.progress.not_running.is_empty() { self.short.sold_out.as_ref() } else { None }
+    }
+
+    /// The last command, and each recent one that has skipped a safeguard.
+    fn action_lines(&self) -> Vec<Text> {
+        let shows_the_pause = self.progress.waiting.as_ref().is_some_and(|why| why.code == reason::PAUSED);
+        let mut lines = Vec::new();
+        for (number, action) in self.operator_actions.iter().enumerate() {
+            let is_last = number + 1 == self.operator_actions.len();
+            let is_repeated = action.is_pause && shows_the_pause;
+            if action.skips_a_safeguard || is_last && !is_repeated && !action.is_by_apply() {
+                lines.push(action.line(self.status.at));
+            }
+        }
+        lines
+    }
+}
+
+pub(crate) fn role_word(role: Role) -> &'static str {
+    match role {
+        Role::Leader => "leader",
+        Role::Follower => "follower",
+        Role::ReadOnlyReplica => "replica",
+    }
+}
+
+/// The control command that carries out all of `steps`, if it offers to run the update.
+fn one_command(steps: &[Step], update: UpdateId, state: UpdateState) -> Option<String> {
+    if steps.iter().any(|step| step.text.is_some()) {
+        return None;
+    }
+    match steps {
+        [Step { action: Action::Apply, .. }] if state == UpdateState::Paused => {
+            Some(format!("esdb-rollout resume {update}"))
+        }
+        [first @ Step { action: Action::Resume | Action::Approve { .. }, .. }, Step { action: Action::Apply, .. }] => {
+            first.command.clone()
+        }
+        _ => None,
+    }
+}

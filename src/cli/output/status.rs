@@ -1,0 +1,34 @@
+//! Prints an update's status: in full for a pipe, and briefly for a terminal, where the next step comes last.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use crate::cli::failure::Failure;
+use crate::cli::{Output, form, print, print_screen};
+use crate::views::screen::Form;
+use crate::views::trouble::Account;
+
+/// Whether a control command at a keyboard offers to run the update, so that no `apply` has to follow it.
+static OFFERS_TO_RUN: AtomicBool = AtomicBool::new(false);
+
+pub(crate) fn expect_offers(offers_to_run: bool) {
+    OFFERS_TO_RUN.store(offers_to_run, Ordering::Relaxed);
+}
+
+/// Prints a status. [`show_next_steps`] must follow, after any other lines.
+pub(crate) fn show_summary(account: &Account, output: Output) -> Result<(), Failure> {
+    match (output, form()) {
+        (Output::Json, _) => print(&serde_json::to_string(account).map_err(Failure::other)?),
+        (Output::Table, Form::Full) => print_screen(&account.full_screen()),
+        (Output::Table, Form::Short) => print_screen(&account.short_screen()),
+    }
+}
+
+/// Prints what to do, unless the summary has included that.
+pub(crate) fn show_next_steps(account: &Account, output: Output) -> Result<(), Failure> {
+    let steps = account.next_steps(OFFERS_TO_RUN.load(Ordering::Relaxed));
+    if output == Output::Json || form() == Form::Full || steps.blocks().is_empty() {
+        return Ok(());
+    }
+    print("")?;
+    print_screen(&steps)
+}

@@ -1,0 +1,172 @@
+//! Whole screens at 80 columns, from recorded streams and a fixed clock. `INSTA_UPDATE=always` rewrites the snapshots.
+
+use std::fs;
+use std::path::Path;
+
+use jiff::{SignedDuration, Timestamp};
+use serde_json::{Value, json};
+use uuid::Uuid;
+
+use super::commands::list;
+use super::output::terminal::Layout;
+use crate::aggregate::{Entry, History, ResolvedSpec};
+use crate::domain::availability::{ClusterPoll, PolledNode};
+use crate::domain::cluster::NodeState;
+use crate::domain::ids::{Revision, UpdateId};
+use crate::domain::time::Moment;
+use crate::ports::StoredEvent;
+use crate::update::event::{Gate, Role};
+use crate::update::plan::{Assessment, ForetoldStep};
+use crate::views::plan::OperationPlan;
+use crate::views::screen::{Form, Screen};
+use crate::views::timeline;
+use crate::views::trouble::{Account, Heard};
+
+const TERMINAL: Layout = Layout { width: 80, has_colour: false, has_short_ids: true };
+const UPDATE: UpdateId = UpdateId(Uuid::from_u128(0xb957_8998_5b6c_4d7e_8f90_a1b2_c3d4_e5f6));
+const START: Timestamp = Timestamp::constant(1_767_225_600, 0);
+const RESIZE: &str = "completed";
+
+fn read(path: &str) -> String {
+    fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(path)).unwrap()
+}
+
+fn recorded(name: &str) -> Vec<Value> {
+    let lines = read(&format!("tests/fixtures/projections/{name}.jsonl"));
+    let mut events: Vec<Value> = lines.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+    events[0]["data"]["by"] = "ada".into();
+    events
+}
+
+/// The resize up to its first event of this type.
+fn resize_until(event_type: &str) -> Vec<Value> {
+    let mut events = recorded(RESIZE);
+    events.truncate(events.iter().position(|event| event["type"] == event_type).unwrap() + 1);
+    events
+}
+
+fn with_pause(mut events: Vec<Value>, by: &str, why: &str) -> Vec<Value> {
+    let metadata = events.last().unwrap()["metadata"].clone();
+    let data = json!({ "by": by, "why": why });
+    events.push(json!({ "type": "PauseRequested", "data": data, "metadata": { "at": metadata["at"] } }));
+    events.push(json!({ "type": "UpdatePaused", "data": data, "metadata": metadata }));
+    events
+}
+
+fn history(events: &[Value]) -> History {
+    let stored = events.iter().zip(0..).map(|(event, revision)| StoredEvent {
+        stream: UPDATE.stream(),
+        revision: Revision(revision),
+        position: None,
+        id: Uuid::from_u128(revision.into()),
+        event_type: event["type"].as_str().unwrap().into(),
+        data: event["data"].clone(),
+        metadata: event["metadata"].clone(),
+        is_json: true,
+        created: START,
+    });
+    stored.map(|event| Entry::decode(&event, Moment::default())).collect()
+}
+
+/// The status just after the last event. The nodes named `down` do not respond, and `leader` leads.
+fn account(events: &[Value], heard: Heard, leader: &str, down: &[&str]) -> Account {
+    let history = history(events);
+    let mut poll = ClusterPoll::default();
+    for member in &history.state().plan.as_ref().unwrap().members {
+        let mut node = PolledNode::silent(member.address.clone());
+        let is_up = !down.contains(&member.node.as_str());
+        node.by_peers = Some(is_up);
+        node.state = is_up.then_some(match member.role {
+            Role::ReadOnlyReplica => NodeState::ReadOnlyReplica,
+            _ if member.node.as_str() == leader => NodeState::Leader,
+            _ => NodeState::Follower,
+        });
+        poll.nodes.push(node);
+    }
+    let now = history.state().last_at.unwrap() + SignedDuration::from_secs(2);
+    Account::in_history(UPDATE, &history, &heard.with_poll(history.state(), Some(&poll)), now)
+}
+
+fn completed() -> Account {
+    account(&recorded(RESIZE), Heard::default(), "esdb-3", &[])
+}
+
+fn interrupted() -> Account {
+    let events = with_pause(resize_until("NodeUpdated"), "apply", "interrupted by Ctrl-C");
+    account(&events, Heard::default().after_exit(), "esdb-2", &[])
+}
+
+fn sold_out() -> Account {
+    account(&recorded("rolled-back"), Heard::default(), "esdb-2", &[])
+}
+
+fn status(account: &Account) -> String {
+    let mut screen = account.short_screen();
+    let steps = account.next_steps(true);
+    if !steps.blocks().is_empty() {
+        screen.push("");
+        screen.append(steps);
+    }
+    everyday(&screen)
+}
+
+/// A screen that must fit 15 lines.
+fn everyday(screen: &Screen) -> String {
+    let text = TERMINAL.screen(screen);
+    assert!(text.lines().count() <= 15, "{text}");
+    text
+}
+
+#[test]
+fn the_plan() {
+    let history = history(&resize_until("UpdatePlanned"));
+    let mut request = history.state().request.clone().unwrap();
+    request.gates = Some(vec![Gate::BeforeLeader]);
+    let plan = history.state().plan.clone().unwrap();
+    let step = |node| ForetoldStep {
+        elections: u32::from(history.state().member(&node).unwrap().role == Role::Leader),
+        node,
+        out_of_service: None,
+        already: None,
+    };
+    let found = Assessment {
+        checks: plan.checks.clone(),
+        reasons: Vec::new(),
+        missing: Vec::new(),
+        steps: plan.order.iter().cloned().map(step).collect(),
+        plan: Some(plan),
+        cluster_id: String::new(),
+    };
+    let spec = ResolvedSpec::from(history.update().spec().clone());
+    let plan = OperationPlan::new((&request, spec), &found, Vec::new(), Default::default(), None, START);
+    insta::assert_snapshot!("plan", everyday(&plan.screen(false, Form::Short)));
+}
+
+#[test]
+fn the_status() {
+    insta::assert_snapshot!("completed", status(&completed()));
+    insta::assert_snapshot!("interrupted", status(&interrupted()));
+    insta::assert_snapshot!("sold_out", status(&sold_out()));
+    let pausing = with_pause(resize_until("InstanceStopRequested"), "ann", "lunch");
+    insta::assert_snapshot!("pausing", status(&account(&pausing, Heard::default(), "esdb-2", &["esdb-4"])));
+    let killed = account(&resize_until("InstanceStopped"), Heard::default().after_exit(), "esdb-2", &["esdb-4"]);
+    insta::assert_snapshot!("killed", status(&killed));
+    insta::assert_snapshot!("voter_down", status(&account(&recorded(RESIZE), Heard::default(), "esdb-3", &["esdb-1"])));
+}
+
+#[test]
+fn the_list_and_the_history() {
+    let now = START + SignedDuration::from_hours(3);
+    let updates = list::screen(&[interrupted(), sold_out(), completed()], Form::Short, now);
+    insta::assert_snapshot!("list", TERMINAL.screen(&updates));
+    let events = timeline::screen(&history(&resize_until("NodeUpdated")), Form::Short);
+    insta::assert_snapshot!("history", TERMINAL.screen(&events));
+}
+
+#[test]
+fn the_guide_shows_these_screens() {
+    let guide = read("docs/guide.md");
+    for screen in [completed(), interrupted(), sold_out()].iter().map(status) {
+        assert!(guide.contains(&screen), "docs/guide.md lacks:\n{screen}");
+    }
+}
