@@ -90,17 +90,25 @@ impl Resolved {
     /// What may surprise the user about a new update, in one sentence each.
     pub fn caveats(&self, follow_up: &FollowUp) -> Vec<String> {
         if follow_up.spec.rolls_back == Some(self.subject.update) {
-            return self.kept_nodes();
+            let mut caveats = self.kept_nodes();
+            if self.subject.history.update().spec().rolls_back.is_some() {
+                caveats.push("That update is itself a rollback, so this applies what it undid again.".to_owned());
+            }
+            return caveats;
         }
-        let updates = Vec::from_iter(self.recent.iter().map(Tracked::as_recent));
-        let is_rolled_back = Recent(&updates).is_rolled_back(self.subject.as_recent());
+        let is_rolled_back = self.is_rolled_back();
         Vec::from_iter(
             is_rolled_back.then(|| "That update was ROLLED BACK, and the retry applies it again.".to_owned()),
         )
     }
 
+    fn is_rolled_back(&self) -> bool {
+        let updates = Vec::from_iter(self.recent.iter().map(Tracked::as_recent));
+        Recent(&updates).is_rolled_back(self.subject.as_recent())
+    }
+
     /// One sentence for each earlier attempt whose nodes a rollback of the subject does not restore.
-    fn kept_nodes(&self) -> Vec<String> {
+    pub fn kept_nodes(&self) -> Vec<String> {
         let updates = Vec::from_iter(self.recent.iter().map(Tracked::as_recent));
         let sentence = |KeptNodes { attempt, types }: KeptNodes| {
             let nodes = Vec::from_iter(types.iter().map(|(node, kept)| format!("{node} keeps {kept}")));
@@ -111,6 +119,12 @@ impl Resolved {
             )
         };
         Recent(&updates).kept_nodes(self.subject.as_recent()).into_iter().map(sentence).collect()
+    }
+
+    fn already_rolled_back(&self) -> String {
+        let found =
+            format!("update {} is already rolled back{}", self.subject.update, self.subject.state().rollback_target());
+        Vec::from_iter([found].into_iter().chain(self.kept_nodes())).join("\n")
     }
 
     /// The error for a refusal.
@@ -138,15 +152,13 @@ impl Resolved {
                     Some(_) => refusal,
                 }
             }
+            Refusal::NothingChanged if self.is_rolled_back() => Failure::refused(self.already_rolled_back()),
             Refusal::NothingChanged => {
                 refused("changed no node's instance type, so there is nothing to roll back".into())
             }
             Refusal::NoWindow => Failure::usage(format!("update {id} has no maintenance window"))
                 .with_remedy("omit --in-window to roll back immediately"),
-            Refusal::AlreadyRolledBack => {
-                let found = format!("update {id} is already rolled back{}", state.rollback_target());
-                Failure::usage(Vec::from_iter([found].into_iter().chain(self.kept_nodes())).join("\n"))
-            }
+            Refusal::AlreadyRolledBack => Failure::usage(self.already_rolled_back()),
             Refusal::UndoIsEnding(undo) => Failure::refused(format!(
                 "its rollback{}, update {undo}, is ending unfinished",
                 state.rollback_target()

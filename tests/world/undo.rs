@@ -12,6 +12,7 @@ use esdb_rollout::update::event::{ApprovalGranted, CancelRequested, PauseRequest
 use esdb_rollout::update::state::{End, fold};
 use esdb_rollout::views::trouble::{Account, Heard};
 use esdb_rollout::worker::{Stop, read_history};
+use esdb_rollout_core::aggregate::follow_up::{Recent, RecentUpdate};
 use esdb_rollout_rig::{Rig, lines, outline, quick_world};
 use serde_json::{Value, json};
 use tokio::time::sleep;
@@ -162,6 +163,33 @@ async fn a_cancelled_undo_is_replaced_once_it_has_ended_and_retried_once() {
     assert_eq!(all.len(), 2);
     ended(&all[1]).await;
     assert_eq!(types(&rig), [OLD; 4]);
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_resize_whose_undo_was_reversed_is_not_rolled_back() {
+    let rig = world(508).await;
+    rig.world.with(|world| {
+        let mut instance = world.describe_instances(&[world.instance_of(0).clone()]).unwrap().remove(0);
+        instance.instance_type = "m6i.2xlarge".into();
+        world.follow_instance(0, &instance);
+    });
+    request(&rig, json!({})).await;
+    let _worker = rig.spawn(0);
+    ended(&rig).await;
+    assert_eq!(fold(&rig.history().await).rollback_target(), " to m6i.large", "esdb-1 was not selected");
+
+    let mut updates = vec![rig.share()];
+    for expected in [true, false, true] {
+        roll_back(updates.last().unwrap(), false).await.unwrap();
+        updates.push(follow_ups(&rig).await.pop().unwrap());
+        ended(updates.last().unwrap()).await;
+        let mut histories = Vec::new();
+        for Rig { update, .. } in &updates {
+            histories.push((*update, read_history(&*rig.log, *update, rig.clock.now()).await.unwrap()));
+        }
+        let recent = Vec::from_iter(histories.iter().map(|(id, read)| RecentUpdate { id: *id, update: read.update() }));
+        assert_eq!((Recent(&recent).is_rolled_back(recent[0]), types(&rig)[3] == OLD), (expected, expected));
+    }
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]

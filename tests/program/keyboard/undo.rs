@@ -65,6 +65,10 @@ fn a_new_update_is_shown_with_the_real_types_before_it_is_stored() {
         terminal.types("env -u AWS_ACCESS_KEY_ID AWS_CONFIG_FILE=aws.conf esdb-rollout rollback\n").asks(ROLL_BACK);
     assert!(shown.contains("m6i.xlarge (recorded)") && !terminal.fixture.exists("asked"), "{shown}");
     terminal.types("\n").exits(2);
+    terminal.fixture.world().with(|world| world.shutdown(0));
+    wait_until("gossip to report it", 60, || terminal.fixture.outcome(&["status"]).1.contains("DOWN"));
+    assert!(terminal.runs("rollback").asks(ROLL_BACK).contains("esdb-1 is DOWN"));
+    terminal.types("\n").exits(2);
     assert_eq!(terminal.latest(), restart);
 }
 

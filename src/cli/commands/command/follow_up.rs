@@ -172,7 +172,14 @@ pub(crate) async fn carry_out(resolved: &Resolved, log: &dyn EventLog, clock: &d
             subject.state().rollback_target(),
             subject.update
         ))),
-        Meaning::Append(command) => append(subject, command, log, clock).await.and(Ok(subject.update)),
+        Meaning::Append(command) => {
+            if let Event::RollbackRequested(_) = command {
+                for sentence in resolved.kept_nodes() {
+                    note(&plain(&sentence));
+                }
+            }
+            append(subject, command, log, clock).await.and(Ok(subject.update))
+        }
         Meaning::Submit(follow_up) => {
             let update = submit_follow_up(follow_up, log, clock).await?;
             for caveat in resolved.caveats(follow_up) {

@@ -8,12 +8,14 @@ use crate::aggregate::follow_up::{FollowUp, Meaning};
 use crate::app::follow_up::Resolved;
 use crate::app::tracked::Tracked;
 use crate::cli::commands::command::follow_up::describe;
-use crate::cli::queries::cluster_polls::ClusterClients;
-use crate::domain::ids::{InstanceId, InstanceType};
+use crate::cli::queries::cluster_polls::{ClusterClients, ClusterPolls};
+use crate::domain::ids::{ClusterName, InstanceId, InstanceType};
 use crate::domain::instance::InstanceState;
 use crate::update::event::{Event, PlannedMember};
 use crate::views::operation::noun;
+use crate::views::operator_actions::gates_line;
 use crate::views::plan::not_yet;
+use crate::views::status::Status;
 use crate::views::trouble::Heard;
 use crate::views::{columns, plain};
 
@@ -25,8 +27,15 @@ pub(super) async fn text(control: &Control<'_>, resolved: &Resolved) -> String {
     let mut lines = vec![heading(subject, control)];
     match &resolved.resolution.meaning {
         Meaning::Submit(follow_up) => {
-            lines.push(format!("\nNew update: {}", describe(follow_up)));
-            lines.extend(node_table(control, follow_up, resolved).await);
+            lines.push(format!("New update: {}", describe(follow_up)));
+            let cluster = &follow_up.request.cluster;
+            if let Some(latest) = resolved.recent.iter().rfind(|of| of.is_for(cluster) && of.state().plan.is_some()) {
+                let (table, outages) =
+                    tokio::join!(node_table(control, follow_up, latest), outages(control, cluster, latest));
+                lines.push(table);
+                lines.extend(outages);
+            }
+            lines.extend(gates_line(follow_up.request.gates.as_deref().unwrap_or_default()));
             lines.extend(resolved.caveats(follow_up).iter().map(|caveat| plain(caveat)));
             lines.extend(start(follow_up, control));
         }
@@ -37,6 +46,7 @@ pub(super) async fn text(control: &Control<'_>, resolved: &Resolved) -> String {
         Meaning::Append(Event::RetryRequested(_)) => lines.push("This retries the step that failed.".to_owned()),
         Meaning::Append(Event::RollbackRequested(_)) if subject.history.update().spec().operation.is_reversible() => {
             lines.push(plain(&format!("This returns its nodes{}, starting now.", subject.state().rollback_target())));
+            lines.extend(resolved.kept_nodes().iter().map(|sentence| plain(sentence)));
         }
         Meaning::Append(_) => lines.push("This cancels it, and undoes nothing.".to_owned()),
         Meaning::Refuse(_) => {}
@@ -53,18 +63,24 @@ fn heading(tracked: &Tracked, control: &Control<'_>) -> String {
 /// When the new update starts, if that is worth saying.
 fn start(follow_up: &FollowUp, control: &Control<'_>) -> Option<String> {
     if follow_up.spec.rolls_back.is_some() && follow_up.request.window.is_none() {
-        let text =
-            "The rollback stops one node at a time, starting now. It ignores maintenance windows and change freezes.";
+        let text = "It stops one node at a time, starting now, despite windows and freezes.";
         return Some(text.to_owned());
     }
     not_yet(&follow_up.request, control.clock.wall()).map(|when| format!("It waits: {when}"))
 }
 
-/// Each node's type now and afterwards. The nodes are those of the cluster's latest plan.
-async fn node_table(control: &Control<'_>, follow_up: &FollowUp, resolved: &Resolved) -> Option<String> {
+/// The notices about members that are down now.
+async fn outages(control: &Control<'_>, cluster: &ClusterName, latest: &Tracked) -> Vec<String> {
+    let Control { settings, clock, .. } = *control;
+    let polls = ClusterPolls { config: &settings.config, clients: Some(settings), clock };
+    let poll = polls.poll(cluster, latest.members()).await;
+    let status = Status::of(cluster, poll.as_ref(), &latest.history, clock.wall());
+    status.notices.iter().map(|notice| notice.advice(clock.wall())).collect()
+}
+
+/// Each node's type now and afterwards. The nodes are those of the cluster's `latest` plan.
+async fn node_table(control: &Control<'_>, follow_up: &FollowUp, latest: &Tracked) -> String {
     let FollowUp { request, spec, .. } = follow_up;
-    let latest =
-        resolved.recent.iter().rfind(|tracked| tracked.is_for(&request.cluster) && tracked.state().plan.is_some())?;
     let described = current_types(control, latest).await;
     let row = |member: &PlannedMember| {
         let node = &member.node;
@@ -88,7 +104,7 @@ async fn node_table(control: &Control<'_>, follow_up: &FollowUp, resolved: &Reso
     let is_complete = latest.members().iter().all(|member| described.contains_key(&member.instance));
     let caveat =
         if is_complete { "" } else { "\nEC2 did not report every instance, so a recorded type may be outdated." };
-    Some(format!("\n{}{caveat}\n", table.trim_end()))
+    format!("{}{caveat}", table.trim_end())
 }
 
 /// The types that EC2 reports in time.

@@ -93,11 +93,18 @@ impl<'a> Recent<'a> {
         self.after(last).next().is_none() && clusters.all(|cluster| Some(cluster) == last.cluster())
     }
 
-    /// Whether an ended resize restored its nodes itself, or an undo of it has completed.
+    /// Whether an ended resize restored its nodes itself, or an undo of it has completed and was not reversed.
     pub fn is_rolled_back(self, resize: RecentUpdate<'a>) -> bool {
         let state = resize.state();
         let restored_itself = resize.is_resize() && state.rolls_back() && state.left_changed().next().is_none();
-        restored_itself || self.0.iter().any(|undo| undo.undoes() == Some(resize.id) && is_completed(*undo))
+        let mut undos = self.after(resize).filter(|undo| undo.undoes() == Some(resize.id));
+        restored_itself || undos.any(|undo| is_completed(undo) && !self.is_reversed(undo))
+    }
+
+    /// Whether a rollback of `undo` has left a node with the type that `undo` took from it.
+    fn is_reversed(self, undo: RecentUpdate<'a>) -> bool {
+        let mut reversals = self.after(undo).filter(|later| later.undoes() == Some(undo.id));
+        reversals.any(|reversal| reversal.state().left_changed().next().is_some() && !self.is_rolled_back(reversal))
     }
 
     /// The nodes that `resize` skipped, because its unfinished earlier attempts had resized them. Newest attempt first.

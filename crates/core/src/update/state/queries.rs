@@ -104,7 +104,8 @@ impl State {
     /// Every hint to roll back names them, because a rollback of an undo restores the type that the undo has removed.
     #[doc(hidden)]
     pub fn rollback_target(&self) -> String {
-        let resized = self.plan.iter().flat_map(|plan| &plan.members).filter(|m| m.new_type != m.old_type);
+        let planned = self.plan.iter().flat_map(|plan| &plan.order).filter_map(|node| self.member(node));
+        let resized = planned.filter(|member| member.new_type != member.old_type);
         let types = Vec::from_iter(BTreeSet::from_iter(resized.map(|member| member.old_type.as_str())));
         if types.is_empty() { String::new() } else { format!(" to {}", types.join(" and ")) }
     }
