@@ -10,6 +10,7 @@ use jiff::Timestamp;
 use serde::Serialize;
 
 use crate::app::freeze::{lift_freeze, replace_freeze, require_known_cluster};
+use crate::app::names::configured_clusters;
 use crate::app::tracked::concurrently;
 use crate::cli::args::by_and_why::ByAndWhy;
 use crate::cli::args::request::moment;
@@ -103,6 +104,9 @@ pub async fn thaw(args: ThawArgs, config: &Config, log: &dyn EventLog, clock: &d
     let cluster = cluster_or_only(args.cluster.as_deref(), config)?;
     if frozen(log, &cluster, clock.wall()).await?.is_none() {
         note(&format!("{cluster} is not frozen"));
+        if !config.clusters.is_empty() && !config.clusters.contains_key(&cluster) {
+            note(&plain(&format!("warning: it is not among the configured clusters: {}", configured_clusters(config))));
+        }
         return Ok(Exit::Completed);
     }
     let thaw = Thaw::new(args.asked.by, args.asked.why);
