@@ -239,7 +239,7 @@ impl Report {
             ("to repeat", format!("--seed {} --speed {}", self.seed, self.speed)),
         ];
         for (name, value) in figures {
-            screen.push(format!("{name:<18}{value}"));
+            screen.push_all(format!("{name:<18}{value}").lines());
         }
         for remark in &self.remarks {
             screen.push(format!("{:<18}{remark}", "note"));
