@@ -261,9 +261,11 @@ impl Play {
             if !self.healed && tick >= all_at {
                 self.healed = true;
                 self.heal(false);
-                if self.was_frozen {
-                    self.act(Act::ThawCluster).await;
-                }
+            }
+            // A freeze whose append is still under way could be stored after the thaw.
+            if self.healed && self.was_frozen && Arc::strong_count(&self.under_way) == 1 {
+                self.was_frozen = false;
+                self.act(Act::ThawCluster).await;
             }
             self.report_worker_availability();
             // A command that arrives after this point is seen by the next observation.
