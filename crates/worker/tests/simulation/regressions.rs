@@ -9,7 +9,7 @@ use esdb_rollout_sim::world::Spelling::{Private, Public};
 use crate::bugs::Bug;
 use crate::parallel::on_all_processors;
 use crate::play::play;
-use crate::scenario::{Act, FaultKind, Planned, Scenario, Side, Site};
+use crate::scenario::{Act, Command, FaultKind, Planned, Scenario, Side, Site};
 use crate::{apply, canary, groups, maintenance, shapes};
 
 #[test]
@@ -28,6 +28,22 @@ fn the_incident_of_an_unplanned_voter_is_resolved_under_any_name() {
     shapes::mistake_a_replica_for_a_voter(&mut s, 1, Some(Duration::from_secs(10)));
     let played = play(&s, None);
     assert!(played.violations.is_empty() && played.trace.contains(" is resolved"), "{}", played.trace);
+}
+
+#[test]
+fn a_worker_that_reaches_no_node_reports_the_voter_that_the_plan_found_missing() {
+    let mut s =
+        Scenario { workers: 2, worker_starts: vec![Duration::ZERO, Duration::from_secs(20)], ..Scenario::calm(7) };
+    shapes::mistake_a_replica_for_a_voter(&mut s, 0, None);
+    s.heal_at = Duration::from_secs(300);
+    s.acts.extend([
+        (Duration::from_secs(1), Act::Command(Command::Pause)),
+        (Duration::from_secs(30), Act::CutOff(1, Side::Nodes, Duration::from_secs(200))),
+        (Duration::from_secs(31), Act::RetireWorker(0)),
+        (Duration::from_secs(32), Act::Command(Command::Cancel)),
+    ]);
+    let played = play(&s, None);
+    assert!(played.violations.is_empty() && played.verdict.starts_with("UpdateCancelled"), "{}", played.trace);
 }
 
 #[test]

@@ -9,7 +9,8 @@ use crate::domain::membership::MissingNode;
 use crate::domain::reason;
 use crate::domain::time::Moment;
 use crate::domain::watch::ClusterWatch;
-use crate::update::event::UpdatePlanned;
+use crate::update::event::{NodeResult, PlannedMember, Role, UpdatePlanned};
+use crate::update::state::State;
 
 /// Stands in `notRunning` for a missing voter that neither gossip nor the configuration names.
 pub const UNIDENTIFIED_VOTER: &str = "an unidentified voter";
@@ -53,6 +54,24 @@ pub(crate) fn unplanned_voter(plan: &UpdatePlanned, watch: &ClusterWatch, now: M
     if !is_mistaken || has_appeared {
         return Vec::new();
     }
+    missing_voter_names(plan)
+}
+
+/// The voter that the plan found missing, if no node responds, and the update has not shown that it is back. Another
+/// voter is updated only while all are up.
+pub(crate) fn unconfirmed_voter(state: &State, watch: &ClusterWatch, now: Moment) -> Vec<NodeName> {
+    let Some(plan) = &state.plan else { return Vec::new() };
+    let is_dropped = |member: &PlannedMember| was_dropped(plan, &member.node);
+    let is_updated_voter = |member: &PlannedMember| {
+        member.role != Role::ReadOnlyReplica
+            && state.results.get(&member.node).is_some_and(|outcome| outcome.result == NodeResult::Updated)
+    };
+    let is_back = plan.members.iter().any(|member| !is_dropped(member) && is_updated_voter(member));
+    let has_a_view = watch.nodes().any(|(_, track)| track.fresh_view(now).is_some());
+    if has_a_view || is_back || !plan.members.iter().any(is_dropped) { Vec::new() } else { missing_voter_names(plan) }
+}
+
+fn missing_voter_names(plan: &UpdatePlanned) -> Vec<NodeName> {
     let missing = plan.checks.iter().filter(|check| check.code == reason::MISSING_MEMBER);
     let names: Vec<NodeName> = missing.filter_map(|check| check.node.clone()).collect();
     if names.is_empty() { vec![UNIDENTIFIED_VOTER.into()] } else { names }

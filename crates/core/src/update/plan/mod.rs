@@ -49,7 +49,7 @@ pub use estimate::{NO_HISTORY, expected_node_seconds};
 pub(crate) use estimate::{exposure, seconds_per_node};
 #[doc(hidden)]
 pub use missing::UNIDENTIFIED_VOTER;
-pub(crate) use missing::{unplanned_voter, was_dropped};
+pub(crate) use missing::{unconfirmed_voter, unplanned_voter, was_dropped};
 pub(crate) use order::Standing;
 pub use order::rank;
 pub(crate) use recovery::allows_a_stop;

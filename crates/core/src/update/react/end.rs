@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::super::event::*;
 use super::super::limits::FENCE_UNSEEN_MAX;
 use super::super::observed::Observed;
-use super::super::plan::unplanned_voter;
+use super::super::plan::{unconfirmed_voter, unplanned_voter, was_dropped};
 use super::super::state::{HISTORY_ILLEGAL_REMEDY, State, round_ms};
 use super::parking::parked;
 use super::{Proposal, UpdateContext, record};
@@ -49,12 +49,12 @@ pub(super) fn not_running(state: &State, observed: &Observed<'_>, now: Moment) -
             MemberVerdict::Down | MemberVerdict::Gone => false,
         }
     };
-    plan.members
-        .iter()
-        .filter(|m| !runs(m))
-        .map(|m| m.node.clone())
-        .chain(unplanned_voter(plan, observed.watch, now))
-        .collect()
+    let mut nodes = Vec::from_iter(plan.members.iter().filter(|m| !runs(m)).map(|m| m.node.clone()));
+    if !nodes.iter().any(|node| was_dropped(plan, node)) {
+        nodes.extend(unconfirmed_voter(state, observed.watch, now));
+    }
+    nodes.extend(unplanned_voter(plan, observed.watch, now));
+    nodes
 }
 
 /// The final event for a cancellation: `UpdateSuperseded` if another update replaces this one, else `UpdateCancelled`.
