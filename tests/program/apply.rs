@@ -203,6 +203,19 @@ fn continues_after_a_clean_exit(fixture: &Fixture) {
 }
 
 #[test]
+fn a_pause_beside_a_standing_worker_does_not_say_that_nothing_watches() {
+    let fixture = Fixture::initialised();
+    let mut worker = fixture.worker();
+    let update = fixture.run_ok(&["start", "--target-type", "m6i.xlarge"]);
+    fixture.wait_for_event(&mut worker, update.trim(), "InstanceStopRequested");
+    fixture.run_ok(&["pause"]);
+    fixture.wait_for_event(&mut worker, update.trim(), "NodeUpdated");
+    let (code, output) = fixture.outcome(&[&RESIZE[..], &["--yes"]].concat());
+    assert!(code == 7 && output.contains("esdb-rollout resume"), "{output}");
+    assert!(!output.contains("nothing watches") && !output.contains("apply --update"), "{output}");
+}
+
+#[test]
 fn a_terminal_gets_text_that_fits_and_no_noise() {
     let fixture = unconfigured("");
     assert_eq!(fixture.outcome(&["setup", &fixture.node(1), "--cluster", "prod"]).0, 0);

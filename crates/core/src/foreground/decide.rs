@@ -61,7 +61,9 @@ pub fn decide(update: &Update, superseded: Option<&Update>, signals: &Signals, n
         gate_to_ask: deciding.answerable_gate().filter(|_| deciding.reason().is_none() && !is_paused(deciding.state)),
         holds_lease: deciding.holds_lease(),
         has_standing_worker: deciding.has_standing_worker(),
-        is_watched_by_another: deciding.has_standing_worker() || deciding.has_another_live_holder(),
+        is_watched_by_another: deciding.has_standing_worker()
+            || deciding.has_another_live_holder()
+            || deciding.has_an_unheard_standing_holder(),
     }
 }
 
@@ -399,6 +401,12 @@ impl Deciding<'_> {
 
     fn has_standing_worker(&self) -> bool {
         self.is_recent(self.signals.standing_worker_at)
+    }
+
+    /// Whether a standing worker holds the lease, and it is too early to have heard its next heartbeat.
+    fn has_an_unheard_standing_holder(&self) -> bool {
+        let holder = self.holder();
+        holder.is_standing && !holder.offers_the_lease && self.now.since(self.signals.listening_since) < LISTEN_FOR
     }
 
     fn has_another_live_holder(&self) -> bool {
