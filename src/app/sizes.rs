@@ -10,7 +10,7 @@ use crate::domain::ids::{InstanceType, NodeName};
 use crate::domain::instance::TypeInfo;
 use crate::ports::ClusterAdmin;
 use crate::update::observed::Survey;
-use crate::views::plan::{PlanView, PlannedStep};
+use crate::views::plan::{PlanView, PlannedStep, Usage};
 use crate::views::screen::Screen;
 
 /// The resources of an instance type.
@@ -95,6 +95,23 @@ fn describe(resources: &Resources) -> String {
         or_unknown(resources.vcpus, |n| format!("{n} vCPUs")),
         or_unknown(resources.memory_bytes, gigabytes)
     )
+}
+
+/// The sizes for a terminal: a few words for each node, and one line for the target types.
+pub(crate) fn usage(sizes: &[Size]) -> Usage {
+    let mut usage = Usage::default();
+    let mut targets = Vec::new();
+    for size in sizes {
+        let load = or_unknown(size.load, |load| format!("{load:.1}"));
+        let memory = or_unknown(size.memory_bytes, gigabytes);
+        usage.by_node.insert(size.node.clone(), format!("load {load}, {memory} in use"));
+        let target = format!("{} has {}", size.then.instance_type, describe(&size.then));
+        if !targets.contains(&target) {
+            targets.push(target);
+        }
+    }
+    usage.capacity = Some(format!("{}. The memory in use includes caches.", targets.join("; ")));
+    usage
 }
 
 /// Formats the sizes as a table. It is empty if no node will be resized.

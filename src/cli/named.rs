@@ -14,10 +14,14 @@ use crate::cli::command_line::CliCommand;
 use crate::cli::commands::status::StatusArgs;
 pub use crate::cli::compat::entry_points::{about, of_several_clusters};
 use crate::cli::failure::Failure;
+#[cfg(all(feature = "esdb", feature = "ec2"))]
+use crate::cli::form;
 use crate::cli::{note, update_id};
 use crate::config::Config;
 use crate::domain::ids::{ClusterName, UPDATE_PREFIX, UpdateId};
 use crate::ports::{Clock, EventLog};
+#[cfg(all(feature = "esdb", feature = "ec2"))]
+use crate::views::screen::Form;
 use crate::views::trouble::Heard;
 
 /// The subcommands that take an update id.
@@ -159,7 +163,12 @@ impl Selection {
         clock: &dyn Clock,
     ) -> Result<(), Failure> {
         if let Some(short_id) = &self.short_id {
-            resolve(command, short_id.find_in(&self.clusters, log, clock).await?);
+            let selected = short_id.find_in(&self.clusters, log, clock).await?;
+            // A terminal's status starts with the update's cluster and id.
+            if !matches!(command, CliCommand::Status(_)) || form() == Form::Full {
+                announce(&selected);
+            }
+            resolve(command, selected.update);
         }
         let Some((expected, update)) = self.named_cluster.as_ref().zip(update_of(command)) else { return Ok(()) };
         let tracked = crate::app::unfinished::read_even_without_leader(log, clock, update).await?;
@@ -232,7 +241,9 @@ impl ShortId {
     /// # Errors
     /// Fails if no update matches, or if several do. The error lists them.
     pub async fn find(&self, config: &Config, log: &dyn EventLog, clock: &dyn Clock) -> Result<UpdateId, Failure> {
-        self.find_in(&Vec::from_iter(config.clusters.keys().cloned()), log, clock).await
+        let selected = self.find_in(&Vec::from_iter(config.clusters.keys().cloned()), log, clock).await?;
+        announce(&selected);
+        Ok(selected.update)
     }
 
     async fn find_in(
@@ -240,11 +251,9 @@ impl ShortId {
         clusters: &[ClusterName],
         log: &dyn EventLog,
         clock: &dyn Clock,
-    ) -> Result<UpdateId, Failure> {
-        let found = self.candidates(clusters, log, clock).await?;
-        let [one] = found.as_slice() else { return Err(self.no_single_match(&found, clusters, clock)) };
-        announce(one);
-        Ok(one.update)
+    ) -> Result<Tracked, Failure> {
+        let mut found = self.candidates(clusters, log, clock).await?;
+        if found.len() == 1 { Ok(found.remove(0)) } else { Err(self.no_single_match(&found, clusters, clock)) }
     }
 
     /// The error if no update of `clusters` matches, or several do.

@@ -139,7 +139,7 @@ fn the_plan() {
     };
     let spec = ResolvedSpec::from(history.update().spec().clone());
     let plan = OperationPlan::new((&request, spec), &found, Vec::new(), Default::default(), None, START);
-    insta::assert_snapshot!("plan", everyday(&plan.screen(false, Form::Short)));
+    insta::assert_snapshot!("plan", everyday(&plan.short_screen(&Default::default())));
 }
 
 #[test]
@@ -148,7 +148,9 @@ fn the_status() {
     insta::assert_snapshot!("interrupted", status(&interrupted()));
     insta::assert_snapshot!("sold_out", status(&sold_out()));
     let pausing = with_pause(resize_until("InstanceStopRequested"), "ann", "lunch");
-    insta::assert_snapshot!("pausing", status(&account(&pausing, Heard::default(), "esdb-2", &["esdb-4"])));
+    let pausing = account(&pausing, Heard::default(), "esdb-2", &["esdb-4"]);
+    insta::assert_snapshot!("pausing", status(&pausing));
+    assert!(pausing.to_string().contains("m6i.xlarge: pausing after"), "a pipe:\n{pausing}");
     let killed = account(&resize_until("InstanceStopped"), Heard::default().after_exit(), "esdb-2", &["esdb-4"]);
     insta::assert_snapshot!("killed", status(&killed));
     insta::assert_snapshot!("voter_down", status(&account(&recorded(RESIZE), Heard::default(), "esdb-3", &["esdb-1"])));
@@ -157,7 +159,7 @@ fn the_status() {
 #[test]
 fn the_list_and_the_history() {
     let now = START + SignedDuration::from_hours(3);
-    let updates = list::screen(&[interrupted(), sold_out(), completed()], Form::Short, now);
+    let updates = list::screen(&[interrupted(), sold_out(), completed()], Form::Short, true, now);
     insta::assert_snapshot!("list", TERMINAL.screen(&updates));
     let events = timeline::screen(&history(&resize_until("NodeUpdated")), Form::Short);
     insta::assert_snapshot!("history", TERMINAL.screen(&events));

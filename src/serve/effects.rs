@@ -107,7 +107,7 @@ fn rollback_effect(state: &State, context: EffectContext<'_>) -> String {
         .unwrap_or_default();
     let has_window = state.request.as_ref().is_some_and(|request| request.window.is_some());
     let window = if has_window { "The rollback ignores the maintenance window. " } else { "" };
-    let end = if has_ended { "This starts a new update." } else { "Then the update ends." };
+    let end = if has_ended { "A separate update does this." } else { "Then the update ends." };
     let outage =
         context.outage.map(|outage| format!("The rollback may wait or pause while {outage}. ")).unwrap_or_default();
     format!("{first}{back}{outage}{leader}{window}{end}")

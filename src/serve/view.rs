@@ -39,6 +39,12 @@ pub(super) struct UpdateView {
     what: String,
     /// The request, the state and the progress in one line.
     summary: String,
+    /// Whether a pause waits for the current node to be finished.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pausing: bool,
+    /// Where the update will wait for an approval.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    upcoming_approval: Option<String>,
     /// The measurements of `waiting` in words, such as `40 s, attempt 3`.
     #[serde(skip_serializing_if = "String::is_empty")]
     waiting_numbers: String,
@@ -101,6 +107,8 @@ impl UpdateView {
             recommended: first.filter(is_recommended).filter(|_| !account.status.is_impaired()),
             what: account.progress.what(),
             summary: account.progress.headline(),
+            pausing: account.progress.is_pausing(),
+            upcoming_approval: account.upcoming_approval(),
             waiting_numbers: account.progress.waiting.as_ref().map(|why| numbers(&why.numbers)).unwrap_or_default(),
             not_undone_message: account.progress.not_undone_in_words(),
             node_status: account.progress.nodes.iter().map(|node| (node.name.clone(), status_of(node))).collect(),

@@ -41,6 +41,15 @@ test('the page shows whether it is live', { timeout: 600_000 }, async (t) => {
     await banner.waitFor({ state: 'hidden' });
   });
 
+  await t.test('it says when it is read-only', async () => {
+    assert.doesNotMatch(await page.locator('#source').innerText(), /read-only/);
+    await page.route('**/api/clusters', async (route) => {
+      await route.fulfill({ json: { ...(await (await route.fetch()).json()), may: ['look'] } });
+    });
+    await page.locator('#source', { hasText: 'read-only' }).waitFor();
+    await page.unrouteAll({ behavior: 'wait' });
+  });
+
   await t.test('open tabs do not use up the connections', async () => {
     for (let tab = 0; tab < CONNECTIONS_PER_HOST; tab++) await open();
     await cluster.run('pause', '--why', 'seen-by-every-tab');

@@ -143,6 +143,7 @@ async function assertActions(/** @type {Page} */ page, /** @type {Cluster} */ cl
   await waitsFor('paused');
   await page.locator('#summary', { hasText: 'Paused after' }).waitFor();
   await assertShownAsText(page, 'pause-reason', ['lead', 'facts', 'timeline']);
+  assert.match(await page.locator('#lead').innerText(), /asks for an approval before the leader\.$/);
   assert.equal(await page.locator('#update .command').count(), 0, 'the Resume button replaces the command');
   assert.deepEqual(await page.locator('#commands .first').allTextContents(), ['Resume…']);
   await assertServerVerdict(page);

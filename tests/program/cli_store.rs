@@ -408,4 +408,6 @@ fn an_active_freeze_is_shown_and_shortening_it_is_reported() {
         }
         fixture.run_ok(&["thaw"]);
     }
+    let (_, mistyped) = fixture.outcome(&["thaw", "--cluster", "prdo"]);
+    assert!(mistyped.contains("not among the configured clusters"), "{mistyped}");
 }

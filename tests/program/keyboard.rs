@@ -1,5 +1,6 @@
 //! Everyday tasks in an interactive shell on a pseudo-terminal, without a standing worker.
 
+mod screens;
 mod undo;
 
 use std::io::Write;
@@ -27,7 +28,9 @@ struct Terminal {
 
 impl Terminal {
     fn open() -> Self {
-        let fixture = Fixture::with_cluster(config(VERSION));
+        let mut world = config(VERSION);
+        world.offered_types.push(("r6i.xlarge".into(), "x86_64".into()));
+        let fixture = Fixture::with_cluster(world);
         fixture.write(FILE, format!("standing_worker = false\n{}", fixture.read(FILE)));
         let line = format!("stty cols 80 rows 40; exec env --default-signal PS1='exit $?{READY}' bash --norc -i");
         let script = fixture.program("script", &["-qec", &line, "/dev/null"]).env("TERM", "xterm").env("NO_COLOR", "1");

@@ -284,7 +284,7 @@ async fn the_api_shows_a_stopped_node_and_accepts_commands() {
         "{does}"
     );
     let back = served.json(&format!("/api/updates/{}", first.update)).await["does"]["rollback"].to_string();
-    assert!(back.contains(" are rolled back to m6i.large, one at a time. This starts a new update."), "{back}");
+    assert!(back.contains(" are rolled back to m6i.large, one at a time. A separate update does this."), "{back}");
     let node = cluster["nodes"].as_array().unwrap().iter().find(|node| node["name"] == down).unwrap();
     assert_eq!((&node["state"], &node["serves"]), (&Value::Null, &json!(false)));
     let leaders = cluster["nodes"].as_array().unwrap().iter().filter(|node| node["state"] == "Leader").count();

@@ -152,6 +152,14 @@ fn reports_match_the_golden_file() {
 }
 
 #[test]
+fn a_request_for_some_nodes_names_them() {
+    let mut events = recorded("restart-with-capacity");
+    events[0]["data"]["nodes"] = json!(["esdb-4"]);
+    let text = read(&report(&events));
+    assert!(text.contains("a restart of esdb-4") && !text.contains("restart of each node"), "{text}");
+}
+
+#[test]
 fn a_node_has_the_same_colour_in_the_timeline_and_in_its_row() {
     let held = recorded("held-and-retried");
     let through = |event_type| held[..=positions(&held, event_type)[0]].to_vec();

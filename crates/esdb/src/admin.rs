@@ -427,3 +427,18 @@ fn tls_error<'a>(error: &'a (dyn std::error::Error + 'static)) -> Option<&'a rus
         None => error.source().and_then(tls_error),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use rustls::pki_types::UnixTime;
+
+    use super::*;
+
+    #[test]
+    fn an_expired_certificate_is_described_with_a_date() {
+        let at = |seconds| UnixTime::since_unix_epoch(Duration::from_secs(seconds));
+        let expired =
+            rustls::CertificateError::ExpiredContext { time: at(1_767_312_000), not_after: at(1_767_225_600) };
+        assert_eq!(described(&expired.into()), "invalid peer certificate: it expired on 2026-01-01 00:00 UTC");
+    }
+}

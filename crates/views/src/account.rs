@@ -7,7 +7,6 @@ use jiff::Timestamp;
 use serde::Serialize;
 
 use self::short::ShortFacts;
-pub(crate) use self::short::role_word;
 use super::absence::{self, Absence};
 use super::operation::noun;
 use super::operator_actions::{self, OperatorAction};

@@ -5,10 +5,15 @@ use jiff::Timestamp;
 pub use super::compat::condition::Condition;
 use super::events;
 use super::operation::noun;
-use crate::aggregate::{History, Operation, Service, Update};
+use crate::aggregate::{Activity, History, Operation, Service, Update};
 use crate::domain::ids::NodeName;
 use crate::update::event::Event;
-use crate::update::state::{Recorded, Step};
+use crate::update::state::{Recorded, State, Step};
+
+/// The current node, if the update has to finish it before it can pause.
+pub(crate) fn under_way(state: &State) -> Option<&NodeName> {
+    state.in_hand.as_ref().filter(|current| Activity::of(current).is_under_way()).map(|current| &current.node)
+}
 
 /// The time at which a node was taken out of service after its last selection: its first stop request or, if it was not
 /// stopped, the last start of its task.

@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use super::members::Member;
 use super::names;
-use super::screen::Screen;
+use super::screen::{Screen, roughly};
 use super::status::Status;
 use crate::aggregate::History;
 use crate::domain::availability::{Availability, ClusterPoll};
@@ -91,7 +91,7 @@ impl NodeRow {
             self.instance_type.as_ref().map(ToString::to_string),
             self.zone.clone(),
             self.version.clone(),
-            self.uptime_seconds.map(uptime),
+            self.uptime_seconds.map(roughly),
             memory.or(self.memory_used_bytes.map(gigabytes)),
             percent(self.disk_used_bytes, self.disk_total_bytes),
         ];
@@ -102,15 +102,6 @@ impl NodeRow {
 
 fn percent(used: Option<u64>, total: Option<u64>) -> Option<String> {
     Some(format!("{}%", (u128::from(used?) * 100).checked_div(u128::from(total?))?))
-}
-
-fn uptime(seconds: u64) -> String {
-    match seconds {
-        ..120 => format!("{seconds}s"),
-        120..7_200 => format!("{}m", seconds / 60),
-        7_200..172_800 => format!("{}h", seconds / 3_600),
-        _ => format!("{}d", seconds / 86_400),
-    }
 }
 
 #[derive(Clone, Debug, Serialize)]
@@ -152,12 +143,7 @@ impl Inventory {
             NodeRow {
                 name: member.name.clone(),
                 address: member.address.clone(),
-                role: match member.state {
-                    Some(NodeState::Leader) => Some("leader"),
-                    Some(NodeState::Follower) => Some("follower"),
-                    Some(NodeState::ReadOnlyReplica) => Some("replica"),
-                    _ => None,
-                },
+                role: member.role_word(),
                 state: member.state,
                 availability: member.availability,
                 instance: member.instance.clone(),

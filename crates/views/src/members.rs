@@ -46,7 +46,25 @@ pub struct Member {
     pub tls_error: Option<String>,
 }
 
+pub(crate) fn role_word(role: Role) -> &'static str {
+    match role {
+        Role::Leader => "leader",
+        Role::Follower => "follower",
+        Role::ReadOnlyReplica => "replica",
+    }
+}
+
 impl Member {
+    /// Its role, if it is in a state in which it serves.
+    pub(crate) fn role_word(&self) -> Option<&'static str> {
+        match self.state? {
+            NodeState::Leader => Some(role_word(Role::Leader)),
+            NodeState::Follower => Some(role_word(Role::Follower)),
+            NodeState::ReadOnlyReplica => Some(role_word(Role::ReadOnlyReplica)),
+            _ => None,
+        }
+    }
+
     pub fn is_down(&self) -> bool {
         self.availability == Availability::Down
     }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use serde::{Serialize, Serializer};
 
+use super::current_node::under_way;
 use super::drift::Drift;
 use super::members::Member;
 use super::old_streams::{estimate_by_text, lacks_added_fields};
@@ -126,6 +127,8 @@ pub struct Overview {
     /// Whether a rollback request is cancelling the update, because its operation cannot be undone.
     #[serde(skip)]
     rollback_cancels: bool,
+    #[serde(skip)]
+    is_node_under_way: bool,
 }
 
 /// Serializes the derived fields and overwrites `strategy`, because [`Progress`] has no value for a reboot, command or
@@ -199,6 +202,7 @@ impl Overview {
             all_running: progress.not_running.is_empty(),
             possibly_changed: Vec::new(),
             rollback_cancels: !is_reversible && state.rollback.is_some() && state.end.is_none(),
+            is_node_under_way: under_way(state).is_some(),
             spec,
             progress,
         }
@@ -296,6 +300,18 @@ impl Overview {
         self.state
     }
 
+    /// Whether a pause waits for the current node to be finished.
+    #[doc(hidden)]
+    pub fn is_pausing(&self) -> bool {
+        self.state == UpdateState::Paused && self.is_node_under_way
+    }
+
+    /// The state, as people read it.
+    #[doc(hidden)]
+    pub fn state_word(&self) -> &'static str {
+        if self.is_pausing() { "pausing" } else { self.state.word() }
+    }
+
     /// The nodes as people read them: each phase is in words, and a rollback's types are in its own direction.
     #[doc(hidden)]
     pub fn shown_nodes(&self) -> Vec<NodeProgress> {
@@ -328,10 +344,7 @@ impl Overview {
 
     /// A one-line summary of the update.
     pub fn headline(&self) -> String {
-        self.headline_in(self.state.word())
-    }
-
-    pub(crate) fn headline_in(&self, state: &str) -> String {
+        let state = self.state_word();
         let Some(Rollback { to, done, of, .. }) = &self.rollback else {
             let status = self.status_text(state, self.operation().is_none_or(Operation::is_reversible));
             let cancelling = if self.rollback_cancels && !self.cancelling { ", cancelling" } else { "" };
@@ -377,7 +390,7 @@ impl Overview {
         }
         head.extend(self.server_versions.line());
         let shown = Progress { nodes: self.shown_nodes(), ..self.progress.clone() };
-        let mut screen = shown.screen((head, self.state.word()), members);
+        let mut screen = shown.screen((head, self.state_word()), members);
         screen.append(self.afterword(notices));
         screen
     }

@@ -3,12 +3,14 @@
 mod operation_plan;
 mod schedule;
 
+use std::collections::BTreeMap;
+
 use serde::Serialize;
 
 pub use self::operation_plan::{OperationPlan, PlannedFreeze};
 #[doc(hidden)]
 pub use self::schedule::past_start;
-use super::account::role_word;
+use super::members::role_word;
 use super::operation::{preposition, with_arguments};
 use super::screen::{Form, Screen, Text, node_lines};
 use super::{plain, short_seconds};
@@ -244,6 +246,16 @@ fn findings(alike: &[&PlannedCheck]) -> Vec<String> {
     groups.into_iter().map(line).collect()
 }
 
+/// What a terminal shows if a node gets a smaller type.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default)]
+pub struct Usage {
+    /// The resources that each node uses now.
+    pub by_node: BTreeMap<NodeName, String>,
+    /// The resources of the target types.
+    pub capacity: Option<String>,
+}
+
 /// The parts of a plan's text that depend on the operation.
 pub(super) struct Wording {
     /// The update, as the subject of the headline.
@@ -282,22 +294,14 @@ impl Wording {
 impl PlanView {
     /// Formats the verdict, the findings with their remedies, the steps and their impact. With `verbose`, also shows
     /// every check and its requirement.
-    pub(super) fn render(&self, wording: &Wording, verbose: bool, form: Form) -> Screen {
-        let is_short = form == Form::Short && !verbose;
-        let findings = self.finding_lines(verbose);
-        let has_findings = !findings.is_empty();
+    pub(super) fn render(&self, wording: &Wording, verbose: bool) -> Screen {
+        let findings = self.finding_lines(verbose, Form::Full);
         let mut screen = Screen::of_lines([self.headline(wording)]);
         screen.push_all(findings);
-        // The steps of a refused plan are not useful yet.
-        if !self.steps.is_empty()
-            && (verbose || self.verdict != "refused" || self.only_frozen() || self.only_lacks_a_worker())
-        {
-            if has_findings || !is_short {
-                screen.push("");
-            }
-            let is_account = |c: &&PlannedCheck| c.code == ACCOUNT_DIFFERS && CheckStatus::of(c) == CheckStatus::Passed;
-            screen.push_all(self.checks.iter().find(is_account).map(passed_line));
-            screen.append(if is_short { self.step_lines() } else { self.table(wording, verbose) });
+        if self.shows_steps(verbose) {
+            screen.push("");
+            screen.push_all(self.account_line());
+            screen.append(self.table(wording, verbose));
             if self.has_work() {
                 screen.push_all(wording.details.clone());
                 screen.push_all(self.impact(wording, verbose));
@@ -307,6 +311,39 @@ impl PlanView {
             screen.push_all(self.digest.as_ref().map(|digest| format!("digest: {digest}")));
         }
         screen
+    }
+
+    /// The same for a terminal, where the findings and their remedies come last.
+    pub(super) fn render_short(&self, wording: &Wording, usage: &Usage) -> Screen {
+        let mut screen = Screen::of_lines([self.headline(wording)]);
+        let findings = self.finding_lines(false, Form::Short);
+        if self.shows_steps(false) {
+            screen.push_all(self.account_line());
+            screen.append(self.step_lines(usage));
+            screen.push_all(usage.capacity.clone());
+            if self.has_work() {
+                screen.push_all(wording.details.clone());
+            }
+            if self.has_work() && self.verdict != "refused" {
+                screen.push_all(self.impact(wording, false));
+            }
+            if !findings.is_empty() {
+                screen.push("");
+            }
+        }
+        screen.push_all(findings);
+        screen
+    }
+
+    /// The steps of a refused plan are not useful yet.
+    fn shows_steps(&self, verbose: bool) -> bool {
+        !self.steps.is_empty()
+            && (verbose || self.verdict != "refused" || self.only_frozen() || self.only_lacks_a_worker())
+    }
+
+    fn account_line(&self) -> Option<String> {
+        let is_account = |c: &&PlannedCheck| c.code == ACCOUNT_DIFFERS && CheckStatus::of(c) == CheckStatus::Passed;
+        self.checks.iter().find(is_account).map(passed_line)
     }
 
     /// Whether at least one node would be updated. Also true if the steps are unknown.
@@ -335,7 +372,7 @@ impl PlanView {
         })
     }
 
-    fn finding_lines(&self, verbose: bool) -> Vec<Text> {
+    fn finding_lines(&self, verbose: bool, form: Form) -> Vec<Text> {
         let mut lines = Vec::new();
         let mut push = |status: CheckStatus, found: &[String], details: Vec<Text>| {
             let mut label = status.label();
@@ -345,7 +382,10 @@ impl PlanView {
             }
         };
         for r in self.reasons.iter().filter(|r| !self.checks.iter().any(|c| c.code == r.code)) {
-            let details = vec![format!("required: {}", r.wanted).into(), format!("fix: {}", r.remedy).into()];
+            let mut details = vec![format!("fix: {}", r.remedy).into()];
+            if form == Form::Full || r.code != FROZEN {
+                details.insert(0, format!("required: {}", r.wanted).into());
+            }
             let status = if r.code == FROZEN { CheckStatus::Blocked } else { CheckStatus::Refused };
             push(status, &[format!("{}: {}", r.code, r.found)], details);
         }
@@ -423,9 +463,10 @@ impl PlanView {
     }
 
     /// The steps for a terminal, without the instances.
-    fn step_lines(&self) -> Screen {
+    fn step_lines(&self, usage: &Usage) -> Screen {
         let row = |(n, s): (usize, &PlannedStep)| {
-            vec![(n + 1).to_string(), s.node.to_string(), role_word(s.role).to_owned(), s.types(false)]
+            let uses = usage.by_node.get(&s.node).cloned().unwrap_or_default();
+            vec![(n + 1).to_string(), s.node.to_string(), role_word(s.role).to_owned(), s.types(false), uses]
         };
         Screen::of_lines(node_lines(&Vec::from_iter(self.steps.iter().enumerate().map(row))))
     }
@@ -532,7 +573,8 @@ mod tests {
             of("b", "inMemoryDatabase", CheckOutcome::Unknown),
         ];
         let request = serde_json::from_value(serde_json::json!({ "cluster": "prod" })).unwrap();
-        let text = Screen::of_lines(PlanView::of(&request, &found(checks), vec![]).finding_lines(false)).to_string();
+        let text = Screen::of_lines(PlanView::of(&request, &found(checks), vec![]).finding_lines(false, Form::Full))
+            .to_string();
         assert!(text.contains("not checked there: scavengeRunning, inMemoryDatabase"), "{text}");
         assert!(text.matches("warning").count() == 2 && text.contains("inMemoryDatabase: b: unknown"), "{text}");
     }

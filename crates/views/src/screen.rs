@@ -146,12 +146,20 @@ pub(crate) fn node_lines(rows: &[Vec<String>]) -> Vec<String> {
     columns(&kept).lines().map(|line| format!("  {line}")).collect()
 }
 
-/// How long ago something happened, in its largest unit: `3h ago`.
+/// A duration in its largest unit: `3h`.
+pub(crate) fn roughly(seconds: u64) -> String {
+    match seconds {
+        ..120 => format!("{seconds}s"),
+        120..7_200 => format!("{}m", seconds / 60),
+        7_200..172_800 => format!("{}h", seconds / 3_600),
+        _ => format!("{}d", seconds / 86_400),
+    }
+}
+
+/// How long ago something happened: `3h ago`.
 pub fn ago(at: jiff::Timestamp, now: jiff::Timestamp) -> String {
-    match now.duration_since(at).as_mins() {
-        ..1 => "just now".to_owned(),
-        minutes @ 1..120 => format!("{minutes}m ago"),
-        minutes @ 120..2880 => format!("{}h ago", minutes / 60),
-        minutes => format!("{}d ago", minutes / 1440),
+    match u64::try_from(now.duration_since(at).as_secs()) {
+        Ok(seconds @ 60..) => format!("{} ago", roughly(seconds)),
+        _ => "just now".to_owned(),
     }
 }

@@ -95,9 +95,11 @@ impl Line {
 
     /// The column headers for [`Line::cells`].
     pub fn titles() -> Vec<String> {
-        ["TIME", "REVISION", "TYPE", "NODE", "DETAILS"].map(String::from).to_vec()
+        TITLES.map(String::from).to_vec()
     }
 }
+
+const TITLES: [&str; 5] = ["TIME", "REVISION", "TYPE", "NODE", "DETAILS"];
 
 /// An event's details, which are a user's words if the event is a command or repeats one.
 fn details(line: &Line, recorded: &Recorded) -> Text {
@@ -141,8 +143,10 @@ pub fn screen(history: &History, form: Form) -> Screen {
         let details = details(&line, recorded);
         match form {
             Form::Full => {
-                let at = line.at.strftime("%F %TZ").to_string();
-                vec![at.into(), line.revision.to_string().into(), line.type_name.into(), node, details]
+                let mut cells = Vec::from_iter(line.cells().into_iter().map(Text::from));
+                cells.pop();
+                cells.push(details);
+                cells
             }
             Form::Short => {
                 let link = if line.essence.is_empty() { "" } else { ": " };
@@ -151,7 +155,7 @@ pub fn screen(history: &History, form: Form) -> Screen {
         }
     };
     if form == Form::Full {
-        return Screen::of_table(&["TIME", "REVISION", "TYPE", "NODE", "DETAILS"], history.recorded().iter().map(row));
+        return Screen::of_table(&TITLES, history.recorded().iter().map(row));
     }
     let date = |recorded: &Recorded| recorded.at.strftime("%F UTC").to_string();
     let mut screen = Screen::default();

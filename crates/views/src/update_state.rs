@@ -2,11 +2,12 @@
 
 use serde::{Serialize, Serializer};
 
+use super::current_node::under_way;
 use super::overview::Rollback;
 use super::status::is_of_the_cluster;
 use super::trouble::{STORE_AWAY, is_observed};
 use super::why::Why;
-use crate::aggregate::{Activity, Update};
+use crate::aggregate::Update;
 use crate::domain::reason;
 use crate::update::event::Gate;
 use crate::update::state::{End, State, WINDOW_CLOSED};
@@ -62,7 +63,7 @@ impl UpdateState {
     /// `reason` is the code of what the update waits for.
     fn of_assigned(state: &State, reason: &str) -> Self {
         let is_wanted = state.cancelled.is_none();
-        let is_working = state.in_hand.as_ref().is_some_and(|current| Activity::of(current).is_under_way());
+        let is_working = under_way(state).is_some();
         let is_delayed = state.delayed.as_ref().is_some_and(|delay| delay.reason == reason);
         match state.awaited.as_ref().filter(|_| is_wanted).map(|awaited| awaited.gate) {
             _ if state.expected_pause().is_some() && is_wanted => Self::Paused,

@@ -2,6 +2,7 @@
 //!
 //! Each appends a command to a running update. `retry` and `rollback` can also start or continue another update.
 
+pub(crate) mod advice;
 pub(crate) mod follow_up;
 
 use std::io::IsTerminal;
@@ -9,6 +10,7 @@ use std::time::Duration;
 
 use clap::Args;
 
+use self::advice::Advice;
 pub use self::follow_up::{AgainArgs, RollbackArgs, retry, rollback_when};
 use crate::aggregate::{Activity, Operation, Update};
 use crate::app::append::{already_ended, append_command, review_failures};
@@ -17,7 +19,6 @@ use crate::app::follow_up::irreversibility_notice;
 use crate::app::steer::{SteeringAction, SteeringCommand, SteeringError, action_for};
 use crate::app::tracked::Tracked;
 pub use crate::cli::args::by_and_why::ByAndWhy;
-use crate::cli::commands::start::without_a_worker;
 pub use crate::cli::compat::entry_points::rollback;
 use crate::cli::failure::ignore_broken_pipe;
 use crate::cli::queries::heard::of_worker;
@@ -28,11 +29,11 @@ use crate::ports::{Clock, EventLog};
 use crate::update::event::*;
 use crate::update::react::expected_refusal;
 use crate::update::state::{Body, State, Step};
+use crate::views::plain;
 use crate::views::trouble::Heard;
 use crate::views::update_state::UpdateState;
 use crate::views::why::held_by_a_person;
 use crate::views::why::when_it_ends;
-use crate::views::{plain, steps};
 use crate::worker::FailuresReviewed;
 
 // The released name of this type.
@@ -149,7 +150,7 @@ pub struct ApproveArgs {
 
 /// Pauses an update.
 pub async fn pause(args: PauseArgs, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
-    store(args.id, SteeringCommand::Pause, None, args.asked, log, clock).await
+    store(args.id, SteeringCommand::Pause, None, args.asked, log, clock).await.map(Advice::show)
 }
 
 /// Resumes a paused update, or allows workers to start new updates after consecutive failures.
@@ -161,12 +162,12 @@ pub async fn resume(args: ResumeArgs, log: &dyn EventLog, clock: &dyn Clock) -> 
         note("workers can start new updates again");
         return Ok(Exit::Completed);
     };
-    store(id, SteeringCommand::Resume, None, args.asked, log, clock).await
+    store(id, SteeringCommand::Resume, None, args.asked, log, clock).await.map(Advice::show)
 }
 
 /// Cancels an update.
 pub async fn cancel(args: CancelArgs, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
-    store(args.id, SteeringCommand::Cancel, None, args.asked, log, clock).await
+    store(args.id, SteeringCommand::Cancel, None, args.asked, log, clock).await.map(Advice::show)
 }
 
 /// Prints a command's revision for scripts.
@@ -175,11 +176,11 @@ fn print_revision(revision: Revision) -> Result<(), Failure> {
 }
 
 /// Reports a stored cancellation. It does not wait, because the update ends only once its current node is back.
-async fn report_cancellation(update: UpdateId, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
+async fn report_cancellation(update: UpdateId, log: &dyn EventLog, clock: &dyn Clock) -> Advice {
     let tracked = Tracked::read(log, clock, update).await;
     if tracked.as_ref().is_ok_and(|tracked| tracked.state().holder.is_none()) {
         note("cancellation requested; no worker had picked up the request, so it will never run");
-        return Ok(Exit::Completed);
+        return Advice::default();
     }
     note(match &tracked {
         Ok(tracked) if tracked.state().in_hand.is_none() => "cancellation requested; no further node is updated",
@@ -190,49 +191,14 @@ async fn report_cancellation(update: UpdateId, log: &dyn EventLog, clock: &dyn C
             if let Some(warning) = unfinished_rollback(update, tracked.state()) {
                 note(&warning);
             }
-            note_next_step(&tracked, log, clock).await;
+            Advice::to_follow(&tracked, log, clock).await
         }
         // The command is stored. Only the check of the worker's heartbeat failed.
-        Err(error) => tracing::debug!(%error, "cannot read the worker's heartbeat"),
-    }
-    Ok(Exit::Completed)
-}
-
-/// Says how to follow the update, or how to run it if no worker may be there to act on a stored command.
-async fn note_next_step(tracked: &Tracked, log: &dyn EventLog, clock: &dyn Clock) {
-    let (update, state) = (tracked.update, tracked.state());
-    let heard = of_worker(log, clock, state).await;
-    let mut progress = tracked.progress(clock);
-    progress.worker_silent_seconds = heard.silent;
-    if progress.silence().is_none() {
-        note(&format!("Follow it with: esdb-rollout watch {update}"));
-    }
-    match progress.silence() {
-        Some(silence) => note(&without_its_worker(tracked, &heard, clock).unwrap_or(silence)),
-        None if state.end.is_none() && heard.is_foreground() => note(&if_killed(tracked, clock)),
-        None if state.end.is_none() && state.holder.is_none() => {
-            note(&format!("Nothing happens unless a worker or `apply` is running. {}", without_a_worker(update)));
+        Err(error) => {
+            tracing::debug!(%error, "cannot read the worker's heartbeat");
+            Advice::default()
         }
-        None => {}
     }
-}
-
-fn if_killed(tracked: &Tracked, clock: &dyn Clock) -> String {
-    let steps = steps::lines(&tracked.account(&Heard::default().after_exit(), clock).status.steps);
-    format!("If the `apply` that runs the update has been killed:\n{}", steps.join("\n"))
-}
-
-/// What to do if the lease holder is dead or has exited. The nodes are not polled, so a stopped one may have returned.
-fn without_its_worker(tracked: &Tracked, heard: &Heard, clock: &dyn Clock) -> Option<String> {
-    let account = tracked.account(heard, clock);
-    let cause = match heard.has_exited() {
-        true => "Its `apply` has exited.".to_owned(),
-        false => plain(&heard.silent.and(account.problem())?.message),
-    };
-    let advice = format!("{cause}\n{}", steps::lines(&account.status.steps).join("\n"));
-    let down =
-        |node| format!("{node} was NOT RUNNING as last recorded; to check: esdb-rollout status {}", tracked.update);
-    Some(account.progress.not_running.iter().map(|node| plain(&down(node)) + "\n").chain([advice]).collect())
 }
 
 /// Reads an update, applies `command` to it, and reports the result.
@@ -243,11 +209,11 @@ pub(crate) async fn store(
     ByAndWhy { by, why }: ByAndWhy,
     log: &dyn EventLog,
     clock: &dyn Clock,
-) -> Result<Exit, Failure> {
+) -> Result<Advice, Failure> {
     let tracked = Tracked::read(log, clock, id).await?;
     match action_for(id, tracked.state(), command, answers, by, why).map_err(|error| explain(error, &tracked))? {
         SteeringAction::Append(event) => send(id, &event, log, clock).await,
-        SteeringAction::Resolve(instruction) => follow_up::run(&instruction, &[], log, clock).await,
+        SteeringAction::Resolve(instruction) => follow_up::store(&instruction, &[], log, clock).await,
     }
 }
 
@@ -272,15 +238,15 @@ fn explain(error: SteeringError, tracked: &Tracked) -> Failure {
 
 /// Grants an approval.
 pub async fn approve(args: ApproveArgs, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
-    store(args.id, SteeringCommand::Approve, args.answers.map(Revision), args.asked, log, clock).await
+    store(args.id, SteeringCommand::Approve, args.answers.map(Revision), args.asked, log, clock).await.map(Advice::show)
 }
 
 /// Appends a command, prints its revision, and reports the result.
-async fn send(update: UpdateId, command: &Event, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
+async fn send(update: UpdateId, command: &Event, log: &dyn EventLog, clock: &dyn Clock) -> Result<Advice, Failure> {
     let revision = append_command(log, clock, update, command).await?;
     print_revision(revision)?;
     match command {
-        Event::CancelRequested(_) => report_cancellation(update, log, clock).await,
+        Event::CancelRequested(_) => Ok(report_cancellation(update, log, clock).await),
         _ => await_effect(update, revision, command, log, clock).await,
     }
 }
@@ -292,7 +258,7 @@ async fn await_effect(
     command: &Event,
     log: &dyn EventLog,
     clock: &dyn Clock,
-) -> Result<Exit, Failure> {
+) -> Result<Advice, Failure> {
     let started = clock.now();
     let mut tracked = Tracked::read(log, clock, update).await?;
     // A standing worker would have taken over from an `apply` that has exited.
@@ -306,9 +272,9 @@ async fn await_effect(
             note(&blocked.unwrap_or_else(|| confirmation(update, tracked.history.update(), command)));
             // Every other command takes effect through a worker's response, which shows that a worker is running.
             if matches!(command, Event::RollbackRequested(_)) {
-                note_next_step(&tracked, log, clock).await;
+                return Ok(Advice::to_follow(&tracked, log, clock).await);
             }
-            return Ok(Exit::Completed);
+            return Ok(Advice::default());
         }
         if tracked.state().end.is_some() {
             let state = UpdateState::of_ended(tracked.history.update()).word();
@@ -336,11 +302,9 @@ fn report_unread(
     command: &Event,
     heard: &Heard,
     clock: &dyn Clock,
-) -> Result<Exit, Failure> {
+) -> Result<Advice, Failure> {
     let update = tracked.update;
-    let advice = without_its_worker(tracked, heard, clock)
-        .or_else(|| heard.is_foreground().then(|| if_killed(tracked, clock)))
-        .unwrap_or_else(|| format!("Check that a worker is running. {}", without_a_worker(update)));
+    let advice = Advice::for_unread_command(tracked, heard, clock);
     let is_rollback = matches!(command, Event::RollbackRequested(_));
     if is_rollback && !tracked.history.update().spec().operation.is_reversible() {
         note(&irreversibility_notice(tracked.history.update()));
@@ -360,8 +324,8 @@ fn report_unread(
             RESPONSE_TIMEOUT.as_secs()
         ),
     };
-    note(&format!("{outcome}\n{advice}"));
-    Ok(Exit::Completed)
+    note(&outcome);
+    Ok(advice)
 }
 
 /// Whether a command has taken effect. A rollback gets its response only when the update ends, so it counts as

@@ -12,11 +12,12 @@ use crate::app::unfinished::only_needs_to_end;
 use crate::cli::args::by_and_why::ByAndWhy;
 use crate::cli::command_line::CliCommand;
 use crate::cli::commands::apply::notice;
+use crate::cli::commands::command::advice::Advice;
 use crate::cli::commands::command::{self, ApproveArgs, CancelArgs, ResumeArgs};
 use crate::cli::failure::Failure;
 use crate::cli::named::Selection;
 use crate::cli::note;
-use crate::cli::output::display::approval_text;
+use crate::cli::output::display::approval_screen;
 use crate::cli::output::keyboard::Keyboard;
 use crate::cli::queries::cluster_polls::ClusterPolls;
 use crate::cli::queries::heard::of_worker;
@@ -25,6 +26,7 @@ use crate::domain::ids::{ClusterName, Revision, UpdateId};
 use crate::foreground::is_paused_by_an_operator;
 use crate::ports::{Clock, EventLog};
 use crate::update::event::ApprovalGranted;
+use crate::views::screen::Screen;
 use crate::views::trouble::Heard;
 use crate::worker::session::Heartbeats;
 
@@ -66,28 +68,39 @@ impl Control<'_> {
             }
             _ => unreachable!("the caller checks `is_control`"),
         };
-        command::store(id, steering, answers.map(Revision), asked.clone(), log, clock).await?;
-        Ok(self.offer(id, asked).await)
+        let advice = command::store(id, steering, answers.map(Revision), asked.clone(), log, clock).await?;
+        Ok(self.offer(id, asked, advice).await)
     }
 
-    /// Offers to run an update whose command is stored, if that is the only step left.
-    async fn offer(&self, update: UpdateId, asked: ByAndWhy) -> Option<Accepted> {
+    /// Offers to run an update whose command is stored, if that is the only step left. Otherwise prints the advice.
+    async fn offer(&self, update: UpdateId, asked: ByAndWhy, advice: Advice) -> Option<Accepted> {
+        let Some((tracked, cluster)) = self.runnable(update).await else {
+            advice.show();
+            return None;
+        };
+        let mut context = Screen::of_lines(advice.findings);
+        context.push_all(risk(&tracked));
+        if self.keyboard.offer(&context, "Run the update here?").await {
+            return Some(Accepted { update, cluster, asked });
+        }
+        note(&format!("The request remains stored, for a worker or for: esdb-rollout apply --update {update}"));
+        None
+    }
+
+    /// The update and its cluster, if running it is the only step left, and the user can be asked.
+    async fn runnable(&self, update: UpdateId) -> Option<(Tracked, ClusterName)> {
         let tracked = or_no_offer(Tracked::read(self.log, self.clock, update).await)?;
         let state = tracked.state();
-        let cluster = self.cluster_without_a_worker(&tracked).await.filter(|_| state.end.is_none())?;
+        if state.end.is_some() {
+            return None;
+        }
+        let cluster = self.cluster_without_a_worker(&tracked).await?;
         let is_next = match state.holder {
             Some(_) => tracked.account(&self.after_its_apply(&tracked).await?, self.clock).only_needs_apply(),
             None if state.cancelled.is_some() || is_paused_by_an_operator(state) => false,
             None => self.can_start(&cluster, state.request.as_ref()?.supersedes).await?,
         };
-        if !is_next || !self.keyboard.is_idle() {
-            return None;
-        }
-        if self.keyboard.offer(&risk(&tracked), "Run the update here?").await {
-            return Some(Accepted { update, cluster, asked });
-        }
-        note(&format!("The request remains stored, for a worker or for: esdb-rollout apply --update {update}"));
-        None
+        (is_next && self.keyboard.is_idle()).then_some((tracked, cluster))
     }
 
     /// Whether a request that no worker has picked up would start now.
@@ -117,14 +130,12 @@ impl Control<'_> {
     }
 
     /// Asks whether to do `action`, and in the same question whether to run the update.
-    async fn confirm(&self, action: &str, shown: &str, tracked: &Tracked, runs_here: bool) -> bool {
-        match runs_here {
-            true => {
-                let question = format!("{action}, and run the update here?");
-                self.keyboard.offer(&format!("{shown}\n{}", risk(tracked)), &question).await
-            }
-            false => self.keyboard.offer(shown, &format!("{action}?")).await,
+    async fn confirm(&self, action: &str, mut shown: Screen, tracked: &Tracked, runs_here: bool) -> bool {
+        if !runs_here {
+            return self.keyboard.offer(&shown, &format!("{action}?")).await;
         }
+        shown.push_all(risk(tracked));
+        self.keyboard.offer(&shown, &format!("{action}, and run the update here?")).await
     }
 
     /// `approve` without `--answers`: shows the pending approval, and grants exactly that one.
@@ -142,8 +153,8 @@ impl Control<'_> {
             }
             let poll = ClusterPolls { config: &settings.config, clients: Some(settings), clock }.during(&tracked).await;
             let account = tracked.account_with(&Heard::default(), poll.as_ref(), clock);
-            let shown = approval_text(&tracked, &account, clock.wall());
-            confirmed = self.confirm("Approve", &shown, &tracked, cluster.is_some()).await.then_some(awaited.revision);
+            let shown = approval_screen(&tracked, &account, clock.wall());
+            confirmed = self.confirm("Approve", shown, &tracked, cluster.is_some()).await.then_some(awaited.revision);
         }
         // Any new event may have changed who runs the update, or what it waits for.
         if let Some((answers, cluster)) = confirmed.zip(cluster)
@@ -154,7 +165,8 @@ impl Control<'_> {
             append_command(log, clock, update, &granted.into()).await?;
             return Ok(Some(Accepted { update, cluster, asked }));
         }
-        command::store(update, SteeringCommand::Approve, confirmed, asked, log, clock).await.map(|_| None)
+        command::store(update, SteeringCommand::Approve, confirmed, asked, log, clock).await?.show();
+        Ok(None)
     }
 }
 
@@ -163,10 +175,9 @@ fn or_no_offer<T>(read: Result<T, Failure>) -> Option<T> {
     read.inspect_err(|error| tracing::debug!(%error, "cannot prepare the question")).ok()
 }
 
-fn risk(tracked: &Tracked) -> String {
+fn risk(tracked: &Tracked) -> Vec<String> {
     if tracked.state().end.is_none() && only_needs_to_end(tracked) {
-        return "This process can finish the cancellation.".into();
+        return vec!["This process can finish the cancellation.".into()];
     }
-    let risk = notice::if_killed(&tracked.history.update().spec().operation, "`esdb-rollout apply --recover`");
-    format!("This process can run the update. {risk}")
+    notice::risk_of_offer(&tracked.history.update().spec().operation)
 }

@@ -13,6 +13,7 @@ use crate::app::waiting_requests::{rejected_requests, unassigned_requests};
 use crate::cli::commands::freeze::ActiveFreezes;
 pub use crate::cli::compat::entry_points::{UpdateStates, run_list as run};
 use crate::cli::failure::{Failure, ignore_broken_pipe};
+use crate::cli::output::status::offers_to_run;
 use crate::cli::queries::cluster_polls::{ClusterClients, ClusterPolls};
 use crate::cli::queries::heard::{of_workers, scheduled_events};
 use crate::cli::{Output, cluster_named, form, note, print, print_screen};
@@ -116,7 +117,7 @@ pub(crate) async fn execute(
             scheduled_events(log, clock, &clusters).await.iter().for_each(|line| note(line));
         }
         Output::Table => {
-            let mut screen = screen(&accounts, form(), clock.wall());
+            let mut screen = screen(&accounts, form(), offers_to_run(), clock.wall());
             screen.push_all(freezes.lines(clock.wall()));
             ignore_broken_pipe(print_screen(&screen))?;
             scheduled_events(log, clock, &clusters).await.iter().for_each(|line| note(line));
@@ -248,11 +249,12 @@ fn state(update: &Overview) -> String {
         _ => update.rollback.as_ref().map(|_| "rolling back".to_owned()),
     };
     let warnings = (!update.warnings.is_empty()).then(|| count(update.warnings.len(), "warning"));
-    [update.state().word().to_owned()].into_iter().chain(ending).chain(warnings).collect::<Vec<_>>().join(", ")
+    [update.state_word().to_owned()].into_iter().chain(ending).chain(warnings).collect::<Vec<_>>().join(", ")
 }
 
-/// The table, and below it the updates that need attention.
-pub(crate) fn screen(accounts: &[Account], form: Form, now: Timestamp) -> Screen {
+/// The table, and below it the updates that need attention. A terminal gets one step if control commands `offer` to run
+/// an update.
+pub(crate) fn screen(accounts: &[Account], form: Form, offer: bool, now: Timestamp) -> Screen {
     let updates = accounts.iter().map(|account| &account.progress);
     let mut screen = match form {
         Form::Full => Screen::of_table(
@@ -268,7 +270,8 @@ pub(crate) fn screen(accounts: &[Account], form: Form, now: Timestamp) -> Screen
         let problem = account.problem();
         let Account { progress, status, .. } = account;
         let failure = progress.task_failure.as_ref().map(|failure| Text::from(failure.message.as_str()));
-        for (n, line) in problem.and(failure).into_iter().chain(status.attention_lines(problem)).enumerate() {
+        let steps = account.step_lines(offer && form == Form::Short).into_iter().map(Text::from);
+        for (n, line) in problem.and(failure).into_iter().chain(status.alert_lines(problem)).chain(steps).enumerate() {
             // A pipe gets the id on every line, for `grep`.
             let label = if n > 0 && form == Form::Short { "  ".into() } else { Text::id(progress.update).then(": ") };
             screen.push(label.then(line));

@@ -26,9 +26,9 @@ use crate::exit::Exit;
 use crate::ports::{Clock, EventLog};
 use crate::update::event::Reason;
 use crate::update::limits::SURVEY_TIMEOUT;
-use crate::views::plan::OperationPlan;
+use crate::views::plan::{OperationPlan, Usage};
 use crate::views::quoted;
-use crate::views::screen::Screen;
+use crate::views::screen::{Form, Screen};
 use crate::worker::{ClusterHandle, Neighbours};
 
 /// Interval between progress messages. Observing a responsive cluster takes less time than this.
@@ -167,9 +167,13 @@ pub(crate) async fn note_ahead(cluster: &ClusterName, config: &Config, log: &dyn
 /// Formats a plan with the nodes' sizes.
 pub(crate) fn screen(plan: &OperationPlan, sizes: &[sizes::Size], verbose: bool) -> Screen {
     let view = plan.view();
-    let mut screen = plan.screen(verbose, form());
     let is_viable = view.verdict != "refused" || view.only_lacks_a_worker();
-    if verbose || is_viable && sizes::scales_down(sizes) {
+    let compares_sizes = is_viable && sizes::scales_down(sizes);
+    if form() == Form::Short && !verbose {
+        return plan.short_screen(&if compares_sizes { sizes::usage(sizes) } else { Usage::default() });
+    }
+    let mut screen = plan.screen(verbose);
+    if verbose || compares_sizes {
         screen.append(sizes::screen(sizes));
     }
     screen

@@ -112,14 +112,12 @@ pub(crate) async fn execute(
     };
     let Shown { observed, mut account, freezes, scheduled } = match read {
         Ok(Found::Update(shown)) => *shown,
-        Ok(Found::Nothing(cluster)) => return sources.show_without_update(cluster, args.output).await,
+        Ok(Found::Nothing(cluster)) => return sources.show_without_update(cluster).await,
         Err(failure) => {
             // An unknown id says nothing about which cluster was meant.
             let name = named.filter(|_| args.id.is_none() || failure.exit() == Exit::Unreachable);
-            if let Some(screen) = sources.cluster_screen(name.as_ref(), args.output).await? {
-                // With an id, stdout has that update or nothing.
-                if args.id.is_none() { ignore_broken_pipe(print_screen(&screen))? } else { note_screen(&screen) }
-            }
+            // With an id, stdout has that update or nothing.
+            sources.show_cluster(name.as_ref(), args.id.is_none()).await?;
             return Err(failure);
         }
     };
@@ -232,19 +230,18 @@ impl Sources<'_> {
     }
 
     /// Having no update is an error only for a cluster that cannot be shown, whose name may be wrong.
-    async fn show_without_update(&self, cluster: &ClusterName, output: StatusOutput) -> Result<Exit, Failure> {
+    async fn show_without_update(&self, cluster: &ClusterName) -> Result<Exit, Failure> {
         const START: &str = "`esdb-rollout apply` (or `start`, if a standing worker runs)";
         ActiveFreezes::read([cluster], self.log, self.clock)
             .await
             .lines(self.clock.wall())
             .for_each(|line| note(&line));
-        let Some(screen) = self.cluster_screen(Some(cluster), output).await? else {
+        if !self.show_cluster(Some(cluster), true).await? {
             return Err(Failure::other(anyhow::anyhow!(
                 "cluster {cluster} has no updates in this event store; check the cluster name and the event store, or \
                  start an update with {START}"
             )));
-        };
-        ignore_broken_pipe(print_screen(&screen))?;
+        }
         note(&format!("{cluster} has no updates yet; start one with {START}"));
         Ok(Exit::Other)
     }
@@ -263,25 +260,30 @@ impl Sources<'_> {
         std::future::pending().await
     }
 
-    /// The state of a cluster for which no update can be shown.
-    async fn cluster_screen(
-        &self,
-        name: Option<&ClusterName>,
-        output: StatusOutput,
-    ) -> Result<Option<Screen>, Failure> {
-        let Some(name) = name else { return Ok(None) };
-        let Some(poll) = self.polls.poll(name, &[]).await else { return Ok(None) };
+    /// Prints the state of a cluster for which no update can be shown, on stdout if it `is_data`. Returns whether the
+    /// cluster could be polled.
+    async fn show_cluster(&self, name: Option<&ClusterName>, is_data: bool) -> Result<bool, Failure> {
+        let Some(name) = name else { return Ok(false) };
+        let Some(poll) = self.polls.poll(name, &[]).await else { return Ok(false) };
         let mut status = Status::of(name, Some(&poll), &History::default(), self.clock.wall());
         // The seeds alone do not show who the members are.
         status.members.retain(|_| poll.has_a_response());
-        Ok(Some(match output {
-            StatusOutput::Json => {
-                let json = serde_json::to_string(&ClusterOnly { cluster: name, status }).map_err(Failure::other)?;
-                Screen::of_lines([Text::quoted(&json)])
+        if self.output == StatusOutput::Json {
+            let json = serde_json::to_string(&ClusterOnly { cluster: name, status }).map_err(Failure::other)?;
+            if is_data {
+                ignore_broken_pipe(print(&json))?
+            } else {
+                note_screen(&Screen::of_lines([Text::quoted(&json)]))
             }
-            _ if poll.has_a_response() => status.screen_with_members(form()),
-            _ => status.screen(),
-        }))
+            return Ok(true);
+        }
+        let screen = if poll.has_a_response() { status.screen_with_members(form()) } else { status.screen() };
+        if is_data {
+            ignore_broken_pipe(print_screen(&screen))?
+        } else {
+            note_screen(&screen)
+        }
+        Ok(true)
     }
 
     /// The update's status, after the state of its cluster. Only the cluster's latest plan explains that state.

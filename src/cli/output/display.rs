@@ -13,10 +13,10 @@ use crate::domain::reason;
 use crate::update::state::State;
 use crate::views::notice::{Notice, Severity};
 use crate::views::screen::{Screen, Text};
+use crate::views::short_seconds;
 use crate::views::trouble::Account;
 use crate::views::update_notices::OUTAGE;
 use crate::views::why::held_by_a_person;
-use crate::views::{plain, short_seconds};
 
 #[derive(Clone, Copy)]
 pub(crate) enum UpdateDisplay {
@@ -91,12 +91,13 @@ fn live_screen(account: &Account, silence: Option<String>, now: jiff::Timestamp)
 }
 
 /// What a user should see before approving: the notices, the nodes and the gate.
-pub(crate) fn approval_text(tracked: &Tracked, account: &Account, now: jiff::Timestamp) -> String {
+pub(crate) fn approval_screen(tracked: &Tracked, account: &Account, now: jiff::Timestamp) -> Screen {
     let notices = account.status.notices.iter().filter(is_news).filter(|n| n.code != reason::APPROVAL_AWAITED);
     let gate = held_by_a_person(tracked.update, &State { paused: None, ..tracked.state().clone() });
     let line = |notice: &Notice| if notice.code == reason::PAUSED { notice.message.clone() } else { notice.line(now) };
-    let progress = progress_screen(account, notices.map(line).map(Text::from));
-    format!("{progress}{}", plain(&gate.map(|why| why.sentence()).unwrap_or_default()))
+    let mut screen = progress_screen(account, notices.map(line).map(Text::from));
+    screen.push_all(gate.map(|why| why.sentence()));
+    screen
 }
 
 /// The other informational notices can wait for the final status.
@@ -107,7 +108,7 @@ fn is_news(notice: &&Notice) -> bool {
 /// A headline, the `details`, and one line per node.
 fn progress_screen(account: &Account, details: impl Iterator<Item = Text>) -> Screen {
     let writes = account.progress.writes_warning.iter().map(|warning| Text::from(format!("WARNING: {warning}")));
-    let mut screen = Screen::of_lines([account.live_headline()]);
+    let mut screen = Screen::of_lines([account.progress.headline()]);
     screen.push_all(details.chain(writes).map(|line| Text::from("  ").then(line)));
     screen.push_all(account.node_lines());
     screen

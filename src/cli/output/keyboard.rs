@@ -10,8 +10,9 @@ use rustix::io::ioctl_fionread;
 use rustix::termios::{LocalModes, OptionalActions, QueueSelector, tcflush, tcgetattr, tcgetpgrp, tcsetattr};
 use tokio::sync::oneshot;
 
-use crate::cli::note;
 use crate::cli::output::console;
+use crate::cli::{note, note_screen};
+use crate::views::screen::Screen;
 
 /// The time limit of an offer. A shell may hold the rest of a pasted block, which this process cannot detect.
 const OFFER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -83,11 +84,11 @@ impl Keyboard {
     }
 
     /// Prints `context` and asks, with a time limit. Prints nothing if input is pending.
-    pub async fn offer(&self, context: &str, question: &str) -> bool {
+    pub async fn offer(&self, context: &Screen, question: &str) -> bool {
         if !self.is_idle() {
             return false;
         }
-        note(context);
+        note_screen(context);
         loop {
             match tokio::time::timeout(OFFER_TIMEOUT, self.ask_once(question)).await {
                 Ok(Answer::AlmostYes) => {}

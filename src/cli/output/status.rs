@@ -14,6 +14,10 @@ pub(crate) fn expect_offers(offers_to_run: bool) {
     OFFERS_TO_RUN.store(offers_to_run, Ordering::Relaxed);
 }
 
+pub(crate) fn offers_to_run() -> bool {
+    OFFERS_TO_RUN.load(Ordering::Relaxed)
+}
+
 /// Prints a status. [`show_next_steps`] must follow, after any other lines.
 pub(crate) fn show_summary(account: &Account, output: Output) -> Result<(), Failure> {
     match (output, form()) {
@@ -25,8 +29,11 @@ pub(crate) fn show_summary(account: &Account, output: Output) -> Result<(), Fail
 
 /// Prints what to do, unless the summary has included that.
 pub(crate) fn show_next_steps(account: &Account, output: Output) -> Result<(), Failure> {
-    let steps = account.next_steps(OFFERS_TO_RUN.load(Ordering::Relaxed));
-    if output == Output::Json || form() == Form::Full || steps.blocks().is_empty() {
+    if output == Output::Json || form() == Form::Full {
+        return Ok(());
+    }
+    let steps = account.next_steps(offers_to_run());
+    if steps.blocks().is_empty() {
         return Ok(());
     }
     print("")?;

@@ -179,6 +179,13 @@ const continuesWith = { paused: 'resume', approvalAwaited: 'approve' };
 const styles = { alert: ['failed', '▲ '], approval: ['waiting', '● '] };
 
 /**
+ * An update's state, as its summary words it.
+ * @param {{ state: string, pausing?: boolean }} update
+ * @returns {string}
+ */
+const stateWord = ({ state, pausing }) => pausing ? 'pausing' : state;
+
+/**
  * A cluster in a few words: its most urgent alert, or else its update's state, or else its headline.
  * @param {{ name: string, notices: Notice[], headline?: string, attention?: string, isLoading: boolean, update?: { state: string } }} cluster
  * @returns {string}
@@ -186,7 +193,7 @@ const styles = { alert: ['failed', '▲ '], approval: ['waiting', '● '] };
 function shortStatus({ name, notices: [first], headline, attention, isLoading, update }) {
   if (isLoading) return 'loading…';
   if (first?.title) return first.title;
-  return update && !attention ? `update ${update.state}` : headline?.replace(`${name}: `, '') ?? 'loading…';
+  return update && !attention ? `update ${stateWord(update)}` : headline?.replace(`${name}: `, '') ?? 'loading…';
 }
 
 /**
@@ -194,8 +201,9 @@ function shortStatus({ name, notices: [first], headline, attention, isLoading, u
  * @param {{ summary: string, state: string }} update
  * @returns {[string, string]}
  */
-function splitSummary({ summary, state }) {
-  const at = summary.lastIndexOf(`: ${state}`);
+function splitSummary(update) {
+  const { summary } = update;
+  const at = summary.lastIndexOf(`: ${stateWord(update)}`);
   return at < 0 ? [summary, ''] : [summary.slice(0, at), capitalize(summary.slice(at + 2))];
 }
 
@@ -219,6 +227,7 @@ function lead(update, waiting) {
   if (waiting && waiting.code !== 'frozen') {
     parts.push(sentence(update.waitingNumbers ? `${waiting.detail} (${update.waitingNumbers})` : waiting.detail));
   }
+  if (update?.upcomingApproval) parts.push(update.upcomingApproval);
   if (update?.code) parts.push(`Failure code: ${update.code}.`);
   return parts.join(' ');
 }
@@ -599,7 +608,7 @@ async function look() {
 function showHeading(cluster, update) {
   const [title, progress] = update ? splitSummary(update) : [!cluster.isLoading && cluster.headline || 'Loading cluster status…', ''];
   $('update').dataset.state = update?.state ?? '';
-  show('title', [title, update?.state], () => [...update ? [badge(update.state), ' '] : [], ...renderRequest(title)]);
+  show('title', [title, update && stateWord(update)], () => [...update ? [badge(update.state, stateWord(update)), ' '] : [], ...renderRequest(title)]);
   show('summary', progress, text => [text].filter(Boolean));
   show('progress', update?.nodes.map(({ name }) => update.nodeStatus[name].state) ?? [], states => states.map(state => el('i', { 'data-state': state })));
 }

@@ -55,7 +55,7 @@ fn a_new_update_is_shown_with_the_real_types_before_it_is_stored() {
     });
     for line in ["rollback".to_owned(), format!("rollback {resize}")] {
         let shown = terminal.runs(&line).asks(ROLL_BACK);
-        let rows = ["esdb-4  m6i.2xlarge  m6i.large", "esdb-1  m6i.large    unchanged", ", requested 20"];
+        let rows = ["esdb-4  m6i.2xlarge  m6i.large", "esdb-1  m6i.large    unchanged", "Requested "];
         assert!(rows.iter().all(|row| shown.contains(row)), "{shown}");
         assert!(terminal.types("no\n").exits(2).contains("nothing was stored"));
     }

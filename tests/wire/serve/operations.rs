@@ -319,6 +319,7 @@ async fn a_missing_restart_is_awaited_and_then_reported_as_a_warning() {
     let waits = running.status_at("restartAwaited").await;
     assert!(waits.progress.not_running.is_empty(), "{waits}");
     assert_contains(&waits.to_string(), &["awaiting restart", "waiting for the machine of esdb-4 to restart"]);
+    assert_contains(&waits.to_string(), &["ESDB_ROLLOUT_NO_RESTART_FILE", "restart_wait_seconds"]);
 
     let warning = "esdb-4 did not restart within";
     let status = running.status_at("completed").await;

@@ -430,6 +430,12 @@ mod tests {
     use crate::domain::ids::NodeName;
     use crate::domain::watch::{Answer, ClusterWatch};
 
+    #[test]
+    fn no_more_confirmations_are_counted_than_are_needed() {
+        let text = |refreshes| NotCaughtUp::Confirming { refreshes, span: Duration::from_secs(1) }.to_string();
+        assert!(text(2).contains("confirmed 2 of 3 times") && text(4).contains("confirmed 4 times"), "{}", text(4));
+    }
+
     /// A leader that writes 1000 bytes per second and a follower that lags by `lag` seconds, both polled every second.
     fn watched(follower_state: NodeState, follower_epoch: i32, lag: u64) -> (ClusterWatch, NodeName, Moment) {
         let (leader, follower) = (NodeName::from("leader"), NodeName::from("follower"));

@@ -32,6 +32,7 @@ impl Account {
         }
         screen.push_all(self.other_problems());
         screen.append(self.remainder().screen((self.polled_members(), status.at), self.other_notices()));
+        screen.push_all(self.upcoming_approval());
         if !self.operator_actions.is_empty() {
             screen.push("");
             screen.append(operator_actions::table(&self.operator_actions));

@@ -1,23 +1,22 @@
 //! An update's status as a terminal shows it: what happened, the nodes, and then what to do.
 
 use super::Account;
-use crate::aggregate::{Activity, History, Operation};
-use crate::domain::cluster::NodeState;
+use crate::aggregate::{History, Operation};
 use crate::domain::ec2::lacks_capacity;
 use crate::domain::ids::UpdateId;
 use crate::domain::reason;
+use crate::members::role_word;
 use crate::operator_actions::gates_line;
 use crate::progress::NodeProgress;
 use crate::screen::{self, Screen, Text, ago};
 use crate::steps::{self, Action, Step};
-use crate::update::event::{Event, Gate, NodeResult, Role, UpdateRequested};
+use crate::update::event::{Event, Gate, NodeResult, UpdateRequested};
 use crate::update_state::UpdateState;
 use crate::{events, short_seconds};
 
 /// What only the short screen needs from the history.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct ShortFacts {
-    is_node_under_way: bool,
     /// The requested gates that the update has not passed.
     gates: Vec<Gate>,
     sold_out: Option<SoldOut>,
@@ -42,8 +41,7 @@ impl ShortFacts {
             gates.extend(state.request.iter().flat_map(|request| request.gates.iter().flatten()));
             gates.retain(|gate| *gate == Gate::EachNode || !was_reached(*gate));
         }
-        let is_node_under_way = state.in_hand.as_ref().is_some_and(|current| Activity::of(current).is_under_way());
-        Self { is_node_under_way, gates, sold_out: SoldOut::of(history) }
+        Self { gates, sold_out: SoldOut::of(history) }
     }
 }
 
@@ -79,8 +77,7 @@ impl Account {
     #[doc(hidden)]
     pub fn short_screen(&self) -> Screen {
         let mut progress = self.remainder();
-        let mut screen = Screen::of_lines([self.short_headline()]);
-        screen.push_all(self.requested_by());
+        let mut screen = self.short_heading();
         screen.append(self.task_failure());
         screen.push_all(self.sold_out().map(|sold_out| sold_out.cause.clone()));
         screen.push_all(self.status.problem_lines(self.leading_problem()));
@@ -90,14 +87,14 @@ impl Account {
         {
             waiting.remedy = None;
         }
-        screen.push_all(progress.waiting_lines(self.state_word()));
+        screen.push_all(progress.waiting_lines(progress.state_word()));
         screen.push_all(self.node_lines());
         screen.push_all(self.status.headline.clone());
         screen.push_all(progress.not_running_line());
         screen.push_all(progress.waiver_lines());
         screen.push_all(progress.versions_of_note());
         screen.append(progress.afterword(self.other_notices()));
-        screen.push_all(gates_line(&self.short.gates));
+        screen.push_all(self.upcoming_approval());
         screen.push_all(self.action_lines());
         screen
     }
@@ -118,11 +115,18 @@ impl Account {
         if steps.is_empty() {
             screen.push_all(progress.waiting.iter().flat_map(|why| &why.remedy).map(|fix| format!("Next: {fix}")));
         }
-        match one_command(steps, progress.update, progress.state()) {
-            Some(command) if offer => screen.push(format!("Next: {command}")),
-            _ => screen.push_all(steps::lines(steps)),
-        }
+        screen.push_all(self.step_lines(offer));
         screen
+    }
+
+    /// One line for each step, or for the one control command that carries them out if it `offer`s to run the update.
+    #[doc(hidden)]
+    pub fn step_lines(&self, offer: bool) -> Vec<String> {
+        let steps = &self.status.steps;
+        match one_command(steps, self.progress.update, self.progress.state()) {
+            Some(command) if offer => vec![format!("Next: {command}")],
+            _ => steps::lines(steps),
+        }
     }
 
     /// One indented line for each node: a mark for its result, its role, its types, its time and its phase.
@@ -174,30 +178,24 @@ impl Account {
         let Some(member) = members.iter().find(|member| member.address == node.address) else {
             return "no member".to_owned();
         };
-        match member.state {
-            Some(NodeState::Leader) => role_word(Role::Leader).to_owned(),
-            Some(NodeState::Follower) => role_word(Role::Follower).to_owned(),
-            Some(NodeState::ReadOnlyReplica) => role_word(Role::ReadOnlyReplica).to_owned(),
-            _ => member.summary(self.status.at),
-        }
+        member.role_word().map_or_else(|| member.summary(self.status.at), str::to_owned)
     }
 
-    /// The headline of a live display, with the number of finished nodes.
+    /// The state and the request, and who made that request.
     #[doc(hidden)]
-    pub fn live_headline(&self) -> String {
-        self.progress.headline_in(self.state_word())
+    pub fn short_heading(&self) -> Screen {
+        Screen::of_lines([self.short_headline()].into_iter().chain(self.requested_by()))
     }
 
-    fn state_word(&self) -> &'static str {
-        match self.progress.state() {
-            UpdateState::Paused if self.short.is_node_under_way => "pausing",
-            state => state.word(),
-        }
+    /// Says where the update will wait for an approval.
+    #[doc(hidden)]
+    pub fn upcoming_approval(&self) -> Option<String> {
+        gates_line(&self.short.gates)
     }
 
     fn short_headline(&self) -> Text {
         let progress = &self.progress;
-        let mut line = format!("{}: {}", self.state_word(), progress.subject(progress.spec.as_ref()));
+        let mut line = format!("{}: {}", progress.state_word(), progress.subject(progress.spec.as_ref()));
         line[..1].make_ascii_uppercase();
         if !progress.is_unfinished() && progress.seconds > 0.0 {
             line.push_str(&format!(", after {}", short_seconds(progress.seconds)));
@@ -237,14 +235,6 @@ impl Account {
             }
         }
         lines
-    }
-}
-
-pub(crate) fn role_word(role: Role) -> &'static str {
-    match role {
-        Role::Leader => "leader",
-        Role::Follower => "follower",
-        Role::ReadOnlyReplica => "replica",
     }
 }
 

@@ -20,7 +20,6 @@ use super::why::{Why, awaiting_predecessor, why_in};
 use crate::aggregate::{Entry, History, Operation, Spec};
 use crate::domain::ids::{NodeName, UpdateId};
 use crate::domain::scavenge::Scavenge;
-use crate::screen::Form;
 use crate::update::event::Event;
 use crate::update::state::{Recorded, State};
 use crate::update::strategy::Strategy;
@@ -117,7 +116,7 @@ impl PlanView {
     /// Formats the verdict, the findings with their remedies, the steps and their impact. With `verbose`, also shows
     /// every check and its requirement.
     pub fn text(&self, verbose: bool) -> String {
-        self.render(&Wording::new(self, &Spec::from(self.strategy).operation), verbose, Form::Full).to_string()
+        self.render(&Wording::new(self, &Spec::from(self.strategy).operation), verbose).to_string()
     }
 }
 

@@ -4,6 +4,7 @@ use jiff::Timestamp;
 
 use super::notice::{Notice, Severity};
 use crate::aggregate::{Activity, History, Outage, Update, Warning};
+use crate::current_node::under_way;
 use crate::domain::ids::UpdateId;
 use crate::domain::reason::{self, Code};
 use crate::operation::planned_erasure;
@@ -106,11 +107,9 @@ pub fn outage_in_words(outage: &Outage, history: &History) -> String {
 
 fn paused(id: UpdateId, state: &State) -> Option<Notice> {
     state.paused.as_ref().filter(|_| state.end.is_none() && state.cancelled.is_none() && state.foreign.is_none())?;
-    let message = match &state.in_hand {
-        Some(current) if Activity::of(current).is_under_way() => {
-            format!("the update pauses once it has finished {}", current.node)
-        }
-        _ => "the update is paused".to_owned(),
+    let message = match under_way(state) {
+        Some(node) => format!("the update pauses once it has finished {node}"),
+        None => "the update is paused".to_owned(),
     };
     Some(Notice { command: Some(resume_command(id, state)), ..info(Code::PAUSED, message) })
 }

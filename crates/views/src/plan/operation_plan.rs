@@ -4,15 +4,17 @@ use jiff::Timestamp;
 use serde::{Serialize, Serializer};
 use serde_json::json;
 
-use super::{PlanView, Wording, node_label, schedule};
+use super::{PlanView, Usage, Wording, node_label, schedule};
 use crate::aggregate::{Disruption, Hook, HookNames, Operation, ResolvedSpec};
+use crate::domain::ids::InstanceType;
 use crate::domain::reason::Code;
 use crate::operation::{planned_erasure, with_arguments};
 use crate::plain;
-use crate::screen::{Form, Screen};
+use crate::screen::Screen;
 use crate::server_versions::ServerVersions;
 use crate::update::event::{Reason, UpdateRequested};
 use crate::update::plan::Assessment;
+use crate::update::state::FROZEN;
 use crate::update::window;
 
 /// The explanation of `--hold-capacity`, shown below a plan.
@@ -71,6 +73,7 @@ pub struct OperationPlan {
     /// What a scavenge erases if it is requested now.
     erases: Option<String>,
     schedule: Option<String>,
+    fallback_types: Vec<InstanceType>,
     /// Whether the text calls a plan with warnings not ready.
     #[doc(hidden)]
     pub is_strict: bool,
@@ -95,6 +98,7 @@ impl OperationPlan {
         Self {
             view: PlanView::of(request, &found, refused),
             schedule: schedule::line(request, now),
+            fallback_types: request.fallback_types.clone().unwrap_or_default(),
             spec,
             hooks,
             freeze,
@@ -111,25 +115,41 @@ impl OperationPlan {
 
     /// Formats the plan as text. With `verbose`, shows every check.
     pub fn text(&self, verbose: bool) -> String {
-        self.screen(verbose, Form::Full).to_string()
+        self.screen(verbose).to_string()
     }
 
     #[doc(hidden)]
-    pub fn screen(&self, verbose: bool, form: Form) -> Screen {
-        let wording = Wording {
+    pub fn screen(&self, verbose: bool) -> Screen {
+        let mut screen = self.view.render(&self.wording(verbose), verbose);
+        screen.append(self.afterword());
+        screen
+    }
+
+    /// The plan for a terminal.
+    #[doc(hidden)]
+    pub fn short_screen(&self, usage: &Usage) -> Screen {
+        let mut screen = self.view.render_short(&self.wording(false), usage);
+        screen.append(self.afterword());
+        screen
+    }
+
+    fn wording(&self, verbose: bool) -> Wording {
+        Wording {
             keeps_serving: self.spec.disruption() == Disruption::None,
             is_strict: self.is_strict,
             has_canary: self.spec.spec().canary.is_some(),
             details: self.details(verbose),
             notes: self.notes(),
             ..Wording::new(&self.view, self.spec.operation())
-        };
+        }
+    }
+
+    /// What reserving capacity costs, and what a scavenge erases.
+    fn afterword(&self) -> Screen {
         let capacity = if self.spec.spec().hold_capacity { RESERVED_CAPACITY } else { "" };
         let erases = self.erases.as_ref().filter(|_| self.view.verdict != "refused" || self.view.only_lacks_a_worker());
         let erases = erases.map(|cut_off| format!("\nThe scavenge erases {cut_off}.\n")).unwrap_or_default();
-        let mut screen = self.view.render(&wording, verbose, form);
-        screen.push_all(capacity.lines().chain(erases.lines()));
-        screen
+        Screen::of_lines(capacity.lines().chain(erases.lines()))
     }
 
     /// What the cluster's applications will notice. Neither the verdict nor the digest depends on it.
@@ -166,13 +186,17 @@ impl OperationPlan {
         let option = |name: &str, value: Option<String>, off: &str| {
             Some(format!("{name}: {}", value.as_deref().or(verbose.then_some(off))?))
         };
+        let fallbacks = Vec::from_iter(self.fallback_types.iter().map(InstanceType::as_str)).join(", ");
+        let is_freeze_a_finding = self.view.reasons.iter().any(|reason| reason.code == FROZEN);
+        let freeze = option("freeze", self.freeze.as_ref().map(|freeze| freeze.message.clone()), "none");
         let lines = [
+            (!fallbacks.is_empty()).then(|| format!("fallback types: {fallbacks}")),
             self.schedule.clone(),
             self.server_versions.line().filter(|_| verbose || self.server_versions.differ()),
             (verbose || has_custom_steps).then(|| format!("each node: {}", self.node_steps().join(", "))),
             option("hooks", hooks, "none in this configuration"),
             option("probe", probe, "off"),
-            option("freeze", self.freeze.as_ref().map(|freeze| freeze.message.clone()), "none"),
+            if is_freeze_a_finding { None } else { freeze },
             spec.canary.map(crate::canary::planned),
         ];
         lines.iter().flatten().map(|line| plain(line)).collect()

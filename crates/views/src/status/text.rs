@@ -56,10 +56,16 @@ impl Status {
     /// One line for each alert about the cluster, for the update's `problem`, and for each step.
     #[doc(hidden)]
     pub fn attention_lines(&self, problem: Option<&Notice>) -> Vec<Text> {
-        let alerts = self.alerts().filter(|alert| is_of_the_cluster(&alert.code));
-        let mut lines = self.lines(alerts, problem.filter(|problem| !is_of_the_cluster(&problem.code)));
+        let mut lines = self.alert_lines(problem);
         lines.extend(steps::lines(&self.steps).into_iter().map(Text::from));
         lines
+    }
+
+    /// The same without the steps.
+    #[doc(hidden)]
+    pub fn alert_lines(&self, problem: Option<&Notice>) -> Vec<Text> {
+        let alerts = self.alerts().filter(|alert| is_of_the_cluster(&alert.code));
+        self.lines(alerts, problem.filter(|problem| !is_of_the_cluster(&problem.code)))
     }
 
     fn lines<'a>(&self, notices: impl Iterator<Item = &'a Notice>, problem: Option<&Notice>) -> Vec<Text> {

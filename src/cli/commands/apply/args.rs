@@ -47,6 +47,9 @@ The request options, --from and --output json are those of `start`. With --outpu
 
 {}
 
+Code 2 also means that the question got no answer, 3 that it was declined, and 9 that the nodes are unreachable. With
+code 7, no voter is known to be down.
+
 Examples:
   esdb-rollout apply --target-type m6i.xlarge
   esdb-rollout apply --target-type m6i.xlarge --yes --timeout 2h --output json

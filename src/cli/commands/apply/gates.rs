@@ -5,9 +5,9 @@ use tokio::sync::watch;
 use super::Apply;
 use crate::app::append::append_command;
 use crate::cli::commands::follow::Follower;
-use crate::cli::note;
-use crate::cli::output::display::{UpdateDisplay, approval_text};
+use crate::cli::output::display::{UpdateDisplay, approval_screen};
 use crate::cli::output::keyboard::Keyboard;
+use crate::cli::{note, note_screen};
 use crate::domain::ids::Revision;
 use crate::update::event::ApprovalGranted;
 use crate::views::trouble::Heard;
@@ -44,7 +44,7 @@ impl Apply<'_> {
         view: &watch::Receiver<View>,
     ) -> bool {
         let (log, clock, tracked) = (self.foreground.log(), self.foreground.clock(), &follower.tracked);
-        note(&approval_text(tracked, &tracked.account(&Heard::default(), clock), clock.wall()));
+        note_screen(&approval_screen(tracked, &tracked.account(&Heard::default(), clock), clock.wall()));
         let answer = async {
             tokio::select! {
                 biased;

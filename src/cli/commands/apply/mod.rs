@@ -37,7 +37,7 @@ use crate::cli::failure::{Failure, ignore_broken_pipe};
 use crate::cli::output::advice::init_command;
 use crate::cli::output::display::UpdateDisplay;
 use crate::cli::output::keyboard::Keyboard;
-use crate::cli::{Output, cluster_or_only, note, note_screen, print, print_screen};
+use crate::cli::{Output, cluster_or_only, form, note, note_screen, print, print_screen};
 use crate::config::Config;
 use crate::domain::availability::ClusterPoll;
 use crate::domain::ids::{ClusterName, UpdateId};
@@ -259,7 +259,7 @@ impl Apply<'_> {
         let mut announcing = std::pin::pin!(self.announce_runner(spec));
         let is_announced = announcing.as_mut().now_or_never().is_some();
         if checkpoint(log).await?.1.is_none() {
-            note("The update is recorded in the event store, which this command will initialise first.");
+            note("This command will first initialise the event store, which records the update.");
             let clusters: Vec<Candidate<'_>> =
                 worker.clusters.iter().map(|(name, handle)| (name, &*handle.seeds, handle.admin.clone())).collect();
             if let Some(cluster) = untouched_cluster(log, clusters.into_iter()).await {
@@ -399,10 +399,8 @@ impl Apply<'_> {
         }
         let clock = self.foreground.clock();
         let is_certain = !self.foreground.expects_a_worker || !self.heartbeats.is_listening(clock.now());
-        let subject = if is_certain { "This process" } else { "Unless a standing worker is running, this process" };
         if !self.args.is_offered {
-            let risk = notice::if_killed(&spec.operation, "the same command again");
-            note(&format!("{subject} runs the update. {risk}"));
+            note(&notice::risk(&spec.operation, is_certain, form()));
         }
         let end = notice::estimated_end(request, nodes.into_iter(), clock.wall());
         let expiry = expiry.filter(|_| !spec.operation.leaves_the_node_serving());

@@ -9,14 +9,32 @@ use crate::aggregate::Operation;
 use crate::update::event::UpdateRequested;
 use crate::update::plan::expected_node_seconds;
 use crate::update::window::{date, is_open, next_opening};
+use crate::views::screen::Form;
 
-/// The risk of running an update without a standing worker. `remedy` names the command to run afterwards.
-pub(crate) fn if_killed(operation: &Operation, remedy: &str) -> String {
-    let risk = match operation.leaves_the_node_serving() {
+/// The risk of running an update without a standing worker. One may be running unless that `is_certain`.
+pub(super) fn risk(operation: &Operation, is_certain: bool, form: Form) -> String {
+    let keeps_serving = operation.leaves_the_node_serving();
+    if form == Form::Short && !keeps_serving {
+        let request = if is_certain { "Keep" } else { "Unless a standing worker is running, keep" };
+        return format!("{request} this machine awake and online: nothing else starts a stopped node.");
+    }
+    let subject = if is_certain { "This process" } else { "Unless a standing worker is running, this process" };
+    let risk = match keeps_serving {
         true => "the current node's scavenge keeps running",
         false => "or this machine sleeps or loses its network, nothing starts a stopped node",
     };
-    format!("If it is killed, {risk} until you run {remedy}.")
+    format!("{subject} runs the update. If it is killed, {risk} until you run the same command again.")
+}
+
+/// The same before the offer of a control command, which cannot always be repeated.
+pub(crate) fn risk_of_offer(operation: &Operation) -> Vec<String> {
+    let remedy = "run: esdb-rollout apply --recover";
+    match operation.leaves_the_node_serving() {
+        true => {
+            vec![format!("If this process is killed, the current node's scavenge keeps running until you {remedy}")]
+        }
+        false => vec![risk(operation, true, Form::Short), format!("If this process is killed, {remedy}")],
+    }
 }
 
 /// The effect of Ctrl-C without a standing worker.

@@ -7,14 +7,15 @@ use crate::app::request::Submission;
 use crate::app::request_differences::differences;
 use crate::app::tracked::Tracked;
 use crate::app::unfinished::{is_same_request, only_needs_to_end, recover_command};
-use crate::cli::failure::Failure;
+use crate::cli::failure::{Failure, ignore_broken_pipe};
+use crate::cli::output::status::show_next_steps;
 use crate::cli::{form, note};
 use crate::exit::Exit;
 use crate::foreground::Goal;
 use crate::update::event::UpdateRequested;
 use crate::views::current_node::last_known;
 use crate::views::plain;
-use crate::views::screen::Form;
+use crate::views::screen::{Form, Screen};
 
 impl Apply<'_> {
     /// Finishes the cancellation of `old` after confirmation, and then plans the request. Returns `None` if it has done
@@ -30,7 +31,7 @@ impl Apply<'_> {
         if !only_needs_to_end(old) || submission.request.supersedes.is_some() || is_rerun {
             return Ok(None);
         }
-        let found = format!("update {} is cancelled, but has not ended", old.update);
+        let found = Screen::of_lines([format!("update {} is cancelled, but has not ended", old.update)]);
         let is_confirmed = match self.keyboard() {
             Some(keyboard) => tokio::select! {
                 biased;
@@ -52,7 +53,13 @@ impl Apply<'_> {
         }
         // Its warnings matter for the next update, such as a node that stays drained.
         let account = attendance.tracked().account(&Default::default(), self.foreground.clock());
-        self.show(&if form() == Form::Short { account.short_screen() } else { account.full_screen() })?;
+        match form() {
+            Form::Full => self.show(&account.full_screen())?,
+            Form::Short => {
+                self.show(&account.short_screen())?;
+                ignore_broken_pipe(show_next_steps(&account, self.args.start.output))?;
+            }
+        }
         drop(attendance);
         note("\nplanning the new update");
         self.start(self.plan_and_confirm(submission, spec).await?, submission.clone(), spec).await.map(Some)

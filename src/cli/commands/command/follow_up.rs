@@ -4,7 +4,8 @@ use std::io::IsTerminal;
 
 use clap::Args;
 
-use super::{ByAndWhy, await_effect, note_next_step, offer_help, print_revision, send};
+use super::advice::Advice;
+use super::{ByAndWhy, await_effect, offer_help, print_revision, send};
 use crate::aggregate::follow_up::{FollowUp, Instruction, Meaning, Refusal, Verb};
 use crate::app::append::append_command;
 use crate::app::failure::Failure;
@@ -15,7 +16,7 @@ use crate::cli::commands::start::report_response;
 use crate::cli::failure::ignore_broken_pipe;
 use crate::cli::named::{self, ShortId};
 use crate::cli::queries::heard::{has_only_apply, of_worker};
-use crate::cli::{note, print, update_id};
+use crate::cli::{note, note_screen, print, update_id};
 use crate::config::Config;
 use crate::domain::ids::{ClusterName, UpdateId};
 use crate::exit::Exit;
@@ -24,6 +25,7 @@ use crate::update::event::Event;
 use crate::update::window::closed;
 use crate::views::operation::{change_noun, preposition};
 use crate::views::plan::not_yet;
+use crate::views::screen::{Screen, Text};
 use crate::views::trouble::Heard;
 use crate::views::{plain, steps};
 
@@ -138,8 +140,17 @@ pub(crate) async fn run(
     log: &dyn EventLog,
     clock: &dyn Clock,
 ) -> Result<Exit, Failure> {
+    store(instruction, clusters, log, clock).await.map(Advice::show)
+}
+
+pub(super) async fn store(
+    instruction: &Instruction,
+    clusters: &[ClusterName],
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+) -> Result<Advice, Failure> {
     let resolved = Box::pin(resolve(instruction, clusters, log, clock)).await?;
-    Box::pin(carry_out(&resolved, log, clock)).await.and(Ok(Exit::Completed))
+    Box::pin(carry_out(&resolved, log, clock)).await.map(|(_, advice)| advice)
 }
 
 pub(crate) async fn resolve(
@@ -158,7 +169,11 @@ pub(crate) async fn resolve(
 }
 
 /// Stores what an instruction means, unless its subject is a guess. Returns the update that carries it out.
-pub(crate) async fn carry_out(resolved: &Resolved, log: &dyn EventLog, clock: &dyn Clock) -> Result<UpdateId, Failure> {
+pub(crate) async fn carry_out(
+    resolved: &Resolved,
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+) -> Result<(UpdateId, Advice), Failure> {
     const IDLE: &str = "no update is in progress";
     let subject = &resolved.subject;
     match &resolved.resolution.meaning {
@@ -178,22 +193,22 @@ pub(crate) async fn carry_out(resolved: &Resolved, log: &dyn EventLog, clock: &d
                     note(&plain(&sentence));
                 }
             }
-            append(subject, command, log, clock).await.and(Ok(subject.update))
+            Ok((subject.update, append(subject, command, log, clock).await?))
         }
         Meaning::Submit(follow_up) => {
             let update = submit_follow_up(follow_up, log, clock).await?;
             for caveat in resolved.caveats(follow_up) {
                 note(&plain(&caveat));
             }
-            report_follow_up(subject, follow_up, update, log, clock).await.and(Ok(update))
+            report_follow_up(subject, follow_up, update, log, clock).await.and(Ok((update, Advice::default())))
         }
         Meaning::Continue { update, resume } => {
-            continue_update(subject, resolved.update(*update), resume.as_ref(), log, clock).await.and(Ok(*update))
+            Ok((*update, continue_update(subject, resolved.update(*update), resume.as_ref(), log, clock).await?))
         }
     }
 }
 
-async fn append(subject: &Tracked, command: &Event, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
+async fn append(subject: &Tracked, command: &Event, log: &dyn EventLog, clock: &dyn Clock) -> Result<Advice, Failure> {
     let state = subject.state();
     let window = state.request.as_ref().and_then(|request| request.window.as_ref());
     match (command, window.and_then(|window| closed(window, clock.wall()))) {
@@ -254,7 +269,7 @@ async fn continue_update(
     resume: Option<&Event>,
     log: &dyn EventLog,
     clock: &dyn Clock,
-) -> Result<Exit, Failure> {
+) -> Result<Advice, Failure> {
     let update = existing.update;
     match subject.state().rollback_at {
         Some(revision) if update == subject.update => print_revision(revision)?,
@@ -265,18 +280,16 @@ async fn continue_update(
     if let Some(resume) = resume {
         note(&format!("update {update} does that already, so it is resumed\n{headline}"));
         if let Some(why) = existing.state().paused.as_ref().and_then(|pause| pause.why.as_ref()) {
-            note(&plain(&format!("It was paused: {why}")));
+            note_screen(&Screen::of_lines([Text::from("It was paused: ").then(Text::quoted(why))]));
         }
         let revision = append_command(log, clock, update, resume).await?;
         return await_effect(update, revision, resume, log, clock).await;
     }
     note(&format!("update {update} does that already, so nothing was stored\n{headline}"));
     if !existing.state().needs_a_person() {
-        note_next_step(existing, log, clock).await;
-        return Ok(Exit::Completed);
+        return Ok(Advice::to_follow(existing, log, clock).await);
     }
     let account = existing.account(&of_worker(log, clock, existing.state()).await, clock);
     let cause = account.progress.waiting.as_ref().map(|why| plain(&why.progress()));
-    note(&Vec::from_iter(cause.into_iter().chain(steps::lines(&account.status.steps))).join("\n"));
-    Ok(Exit::Completed)
+    Ok(Advice { findings: Vec::from_iter(cause), steps: steps::lines(&account.status.steps) })
 }

@@ -22,10 +22,10 @@ impl Control<'_> {
         let asked = ByAndWhy { by: instruction.by.clone(), why: instruction.why.clone() };
         let shown = resolve(instruction, &selection.clusters, log, clock).await?;
         if !self.asks_first(&shown, selection) {
-            let update = carry_out(&shown, log, clock).await?;
-            return Ok(self.offer(update, asked).await);
+            let (update, advice) = carry_out(&shown, log, clock).await?;
+            return Ok(self.offer(update, asked, advice).await);
         }
-        let (text, cluster) = tokio::join!(preview::text(self, &shown), self.cluster_to_run(&shown));
+        let (screen, cluster) = tokio::join!(preview::screen(self, &shown), self.cluster_to_run(&shown));
         let action = if matches!(instruction.verb, Verb::Retry(_)) { "Retry" } else { "Roll back" };
         let action = match shown.subject.cluster() {
             Some(name) if self.settings.config.clusters.len() > 1 => {
@@ -33,7 +33,7 @@ impl Control<'_> {
             }
             _ => action.to_owned(),
         };
-        if !self.confirm(&action, &text, &shown.subject, cluster.is_some()).await {
+        if !self.confirm(&action, screen, &shown.subject, cluster.is_some()).await {
             return Err(Failure::usage("not confirmed, so nothing was stored"));
         }
         let confirmed = self.resolve_again(instruction, &shown).await?;
@@ -45,7 +45,13 @@ impl Control<'_> {
                 }
                 update
             }
-            _ => carry_out(&confirmed, log, clock).await?,
+            _ => {
+                let (update, advice) = carry_out(&confirmed, log, clock).await?;
+                if cluster.is_none() {
+                    advice.show();
+                }
+                update
+            }
         };
         Ok(cluster.map(|cluster| Accepted { update, cluster, asked }))
     }

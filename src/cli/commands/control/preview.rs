@@ -15,49 +15,45 @@ use crate::update::event::{Event, PlannedMember};
 use crate::views::operation::noun;
 use crate::views::operator_actions::gates_line;
 use crate::views::plan::not_yet;
+use crate::views::screen::Screen;
 use crate::views::status::Status;
 use crate::views::trouble::Heard;
-use crate::views::{columns, plain};
 
 /// The time limit for asking EC2.
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(5);
 
-pub(super) async fn text(control: &Control<'_>, resolved: &Resolved) -> String {
+pub(super) async fn screen(control: &Control<'_>, resolved: &Resolved) -> Screen {
     let subject = &resolved.subject;
-    let mut lines = vec![heading(subject, control)];
+    let heading = |tracked: &Tracked| tracked.account(&Heard::default(), control.clock).short_heading();
+    let mut screen = heading(subject);
     match &resolved.resolution.meaning {
         Meaning::Submit(follow_up) => {
-            lines.push(format!("New update: {}", describe(follow_up)));
+            screen.push(format!("New update: {}", describe(follow_up)));
             let cluster = &follow_up.request.cluster;
             if let Some(latest) = resolved.recent.iter().rfind(|of| of.is_for(cluster) && of.state().plan.is_some()) {
                 let (table, outages) =
                     tokio::join!(node_table(control, follow_up, latest), outages(control, cluster, latest));
-                lines.push(table);
-                lines.extend(outages);
+                screen.append(table);
+                screen.push_all(outages);
             }
-            lines.extend(gates_line(follow_up.request.gates.as_deref().unwrap_or_default()));
-            lines.extend(resolved.caveats(follow_up).iter().map(|caveat| plain(caveat)));
-            lines.extend(start(follow_up, control));
+            screen.push_all(gates_line(follow_up.request.gates.as_deref().unwrap_or_default()));
+            screen.push_all(resolved.caveats(follow_up));
+            screen.push_all(start(follow_up, control));
         }
         Meaning::Continue { update, .. } if *update != subject.update => {
-            lines.push(format!("\nThis resumes its rollback.\n{}", heading(resolved.update(*update), control)));
+            screen.push_all(["", "This resumes its rollback."]);
+            screen.append(heading(resolved.update(*update)));
         }
-        Meaning::Continue { .. } => lines.push("This resumes its rollback.".to_owned()),
-        Meaning::Append(Event::RetryRequested(_)) => lines.push("This retries the step that failed.".to_owned()),
+        Meaning::Continue { .. } => screen.push("This resumes its rollback."),
+        Meaning::Append(Event::RetryRequested(_)) => screen.push("This retries the step that failed."),
         Meaning::Append(Event::RollbackRequested(_)) if subject.history.update().spec().operation.is_reversible() => {
-            lines.push(plain(&format!("This returns its nodes{}, starting now.", subject.state().rollback_target())));
-            lines.extend(resolved.kept_nodes().iter().map(|sentence| plain(sentence)));
+            screen.push(format!("This returns its nodes{}, starting now.", subject.state().rollback_target()));
+            screen.push_all(resolved.kept_nodes());
         }
-        Meaning::Append(_) => lines.push("This cancels it, and undoes nothing.".to_owned()),
+        Meaning::Append(_) => screen.push("This cancels it, and undoes nothing."),
         Meaning::Refuse(_) => {}
     }
-    lines.join("\n")
-}
-
-fn heading(tracked: &Tracked, control: &Control<'_>) -> String {
-    let when = tracked.state().requested_at.map(|at| format!(", requested {}", at.strftime("%Y-%m-%d %H:%M UTC")));
-    let headline = plain(&tracked.account(&Heard::default(), control.clock).progress.headline());
-    format!("Update {}{}\n{headline}", tracked.update, when.unwrap_or_default())
+    screen
 }
 
 /// When the new update starts, if that is worth saying.
@@ -79,14 +75,14 @@ async fn outages(control: &Control<'_>, cluster: &ClusterName, latest: &Tracked)
 }
 
 /// Each node's type now and afterwards. The nodes are those of the cluster's `latest` plan.
-async fn node_table(control: &Control<'_>, follow_up: &FollowUp, latest: &Tracked) -> String {
+async fn node_table(control: &Control<'_>, follow_up: &FollowUp, latest: &Tracked) -> Screen {
     let FollowUp { request, spec, .. } = follow_up;
     let described = current_types(control, latest).await;
     let row = |member: &PlannedMember| {
         let node = &member.node;
-        let recorded = latest.state().types.get(node).unwrap_or(&member.old_type);
+        let recorded = latest.state().recorded_type(member);
         let (has, label) = described.get(&member.instance).map_or((recorded, " (recorded)"), |has| (has, ""));
-        let is_selected = request.nodes.as_ref().is_none_or(|nodes| nodes.contains(node));
+        let is_selected = request.selects(node);
         let afterwards = match request.wanted_type(node) {
             Some(wanted) if is_selected && wanted != *has => wanted.to_string(),
             _ if !is_selected
@@ -97,14 +93,13 @@ async fn node_table(control: &Control<'_>, follow_up: &FollowUp, latest: &Tracke
             }
             _ => format!("{has}, after the {}", noun(&spec.operation)),
         };
-        vec![plain(node.as_str()), plain(&format!("{has}{label}")), plain(&afterwards)]
+        vec![node.to_string(), format!("{has}{label}"), afterwards]
     };
-    let titles = Vec::from(["NODE", "TYPE NOW", "AFTERWARDS"].map(String::from));
-    let table = columns(&Vec::from_iter([titles].into_iter().chain(latest.members().iter().map(row))));
-    let is_complete = latest.members().iter().all(|member| described.contains_key(&member.instance));
-    let caveat =
-        if is_complete { "" } else { "\nEC2 did not report every instance, so a recorded type may be outdated." };
-    format!("{}{caveat}", table.trim_end())
+    let mut screen = Screen::of_table(&["NODE", "TYPE NOW", "AFTERWARDS"], latest.members().iter().map(row));
+    if latest.members().iter().any(|member| !described.contains_key(&member.instance)) {
+        screen.push("EC2 did not report every instance, so a recorded type may be outdated.");
+    }
+    screen
 }
 
 /// The types that EC2 reports in time.

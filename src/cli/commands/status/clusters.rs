@@ -13,12 +13,12 @@ use crate::cli::failure::{Failure, ignore_broken_pipe};
 use crate::cli::named::default_update;
 use crate::cli::queries::cluster_polls::ClusterPolls;
 use crate::cli::queries::heard::of_worker;
-use crate::cli::{note, print, print_screen};
+use crate::cli::{form, note, print, print_screen};
 use crate::domain::ids::ClusterName;
 use crate::ports::EventLog;
 use crate::update::window::date;
 use crate::views::plain;
-use crate::views::screen::Screen;
+use crate::views::screen::{Form, Screen, Text};
 use crate::views::status::Status;
 use crate::views::trouble::Account;
 use crate::worker::{Freeze, frozen};
@@ -35,7 +35,7 @@ struct ClusterRow<'a> {
 }
 
 impl ClusterRow<'_> {
-    fn cells(&self, now: Timestamp) -> Vec<String> {
+    fn cells(&self, now: Timestamp) -> Vec<Text> {
         let freeze = match &self.freeze {
             Ok(Some(freeze)) => format!("until {}", date(&freeze.until.to_zoned(TimeZone::UTC), now)),
             Ok(None) => "no".to_owned(),
@@ -44,17 +44,22 @@ impl ClusterRow<'_> {
         let update = match &self.update {
             Ok(Some(account)) => {
                 let overview = &account.progress;
-                let state = overview.state().word();
+                let state = overview.state_word();
                 let problem = match account.own_problem() {
                     Some(problem) if problem.code != state => format!(" [{}]", problem.code),
                     _ => String::new(),
                 };
-                format!("{}: {state}{problem}, update {}", overview.what(), overview.update)
+                let summary = Text::from(format!("{}: {state}{problem}", overview.what()));
+                match form() {
+                    Form::Full => summary.then(", update ").then(Text::id(overview.update)),
+                    Form::Short => summary,
+                }
             }
-            Ok(None) => "none".to_owned(),
-            Err(_) => UNKNOWN.to_owned(),
+            Ok(None) => "none".into(),
+            Err(_) => UNKNOWN.into(),
         };
-        vec![self.name.to_string(), self.status.brief().unwrap_or_else(|| UNKNOWN.to_owned()), freeze, update]
+        let nodes = self.status.brief().unwrap_or_else(|| UNKNOWN.to_owned());
+        vec![self.name.as_str().into(), nodes.into(), freeze.into(), update]
     }
 }
 

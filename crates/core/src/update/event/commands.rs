@@ -151,7 +151,8 @@ stored! {
 
 impl UpdateRequested {
     /// Whether the request applies to `node`.
-    pub(crate) fn selects(&self, node: &NodeName) -> bool {
+    #[doc(hidden)]
+    pub fn selects(&self, node: &NodeName) -> bool {
         self.nodes.as_ref().is_none_or(|nodes| nodes.contains(node))
     }
 

@@ -22,7 +22,8 @@ impl State {
     }
 
     /// The member's last recorded instance type.
-    pub(crate) fn recorded_type<'a>(&'a self, member: &'a PlannedMember) -> &'a InstanceType {
+    #[doc(hidden)]
+    pub fn recorded_type<'a>(&'a self, member: &'a PlannedMember) -> &'a InstanceType {
         self.types.get(&member.node).unwrap_or(&member.old_type)
     }
 

@@ -1,0 +1,90 @@
+//! What to do after a command is stored, which depends on the process that runs the update.
+
+use std::fmt;
+
+use crate::app::tracked::Tracked;
+use crate::cli::commands::start::without_a_worker;
+use crate::cli::note;
+use crate::cli::queries::heard::of_worker;
+use crate::exit::Exit;
+use crate::ports::{Clock, EventLog};
+use crate::views::trouble::Heard;
+use crate::views::{plain, steps};
+
+/// At a keyboard, an offer to run the update replaces the steps.
+#[must_use]
+#[derive(Default)]
+pub(crate) struct Advice {
+    pub findings: Vec<String>,
+    pub steps: Vec<String>,
+}
+
+impl Advice {
+    /// How to follow the update, or how to run it if no worker may be there to act on a stored command.
+    pub(super) async fn to_follow(tracked: &Tracked, log: &dyn EventLog, clock: &dyn Clock) -> Self {
+        let update = tracked.update;
+        let state = tracked.state();
+        let heard = of_worker(log, clock, state).await;
+        let mut progress = tracked.progress(clock);
+        progress.worker_silent_seconds = heard.silent;
+        if let Some(silence) = progress.silence() {
+            return Self::without_its_worker(tracked, &heard, clock).unwrap_or_else(|| Self::of_steps(vec![silence]));
+        }
+        let mut steps = vec![format!("Follow it with: esdb-rollout watch {update}")];
+        if state.end.is_none() && heard.is_foreground() {
+            steps.extend(if_killed(tracked, clock));
+        } else if state.end.is_none() && state.holder.is_none() {
+            steps.push(format!("Nothing happens unless a worker or `apply` is running. {}", without_a_worker(update)));
+        }
+        Self::of_steps(steps)
+    }
+
+    /// What to do about a command that no worker has read.
+    pub(super) fn for_unread_command(tracked: &Tracked, heard: &Heard, clock: &dyn Clock) -> Self {
+        match Self::without_its_worker(tracked, heard, clock) {
+            Some(advice) => advice,
+            None if heard.is_foreground() => Self::of_steps(if_killed(tracked, clock)),
+            None => {
+                Self::of_steps(vec![format!("Check that a worker is running. {}", without_a_worker(tracked.update))])
+            }
+        }
+    }
+
+    fn of_steps(steps: Vec<String>) -> Self {
+        Self { findings: Vec::new(), steps }
+    }
+
+    /// What to do if the lease holder is dead or has exited. The nodes are not polled, so a stopped one may have returned.
+    fn without_its_worker(tracked: &Tracked, heard: &Heard, clock: &dyn Clock) -> Option<Self> {
+        let account = tracked.account(heard, clock);
+        let cause = match heard.has_exited() {
+            true => "Its `apply` has exited.".to_owned(),
+            false => plain(&heard.silent.and(account.problem())?.message),
+        };
+        let down = |node| {
+            plain(&format!("{node} was NOT RUNNING as last recorded; to check: esdb-rollout status {}", tracked.update))
+        };
+        let findings = account.progress.not_running.iter().map(down).chain([cause]).collect();
+        Some(Self { findings, steps: steps::lines(&account.status.steps) })
+    }
+
+    /// Prints the advice, as the last output of a command that has succeeded.
+    pub fn show(self) -> Exit {
+        if !self.findings.is_empty() || !self.steps.is_empty() {
+            note(&self.to_string());
+        }
+        Exit::Completed
+    }
+}
+
+impl fmt::Display for Advice {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&[&self.findings[..], &self.steps[..]].concat().join("\n"))
+    }
+}
+
+fn if_killed(tracked: &Tracked, clock: &dyn Clock) -> Vec<String> {
+    let mut lines = vec!["If the `apply` that runs the update has been killed:".to_owned()];
+    lines.extend(steps::lines(&tracked.account(&Heard::default().after_exit(), clock).status.steps));
+    lines
+}

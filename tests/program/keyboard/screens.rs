@@ -1,0 +1,63 @@
+//! The length of the everyday screens, as a terminal of 80 columns shows them. `src/cli/screen_tests.rs` has their text.
+
+use super::{CONFIRM, RUN_HERE, Terminal};
+
+const MAX_LINES: usize = 15;
+
+/// Asserts that a command's output fits, and returns it. Warnings, such as the note on `$all`, are not counted.
+#[track_caller]
+fn fits(shown: &str) -> String {
+    let (_typed, output) = shown.split_once(")\r\n").unwrap();
+    let mut lines = Vec::from_iter(output.lines().map(|line| line.rsplit('\r').next().unwrap()));
+    if !output.ends_with(CONFIRM) {
+        // The shell's prompt.
+        lines.pop();
+    }
+    let mut is_warning = false;
+    lines.retain(|line| {
+        is_warning = ["note: cluster", "warning "].iter().any(|start| line.starts_with(start))
+            || is_warning && line.starts_with(' ');
+        !is_warning
+    });
+    let height: usize = lines.iter().map(|line| line.chars().count().div_ceil(80).max(1)).sum();
+    assert!(height <= MAX_LINES, "{height} lines:\n{output}");
+    lines.join("\n")
+}
+
+#[test]
+fn each_everyday_screen_fits_and_ends_with_its_next_step() {
+    let mut terminal = Terminal::open();
+    let resize = "apply --target-type m6i.xlarge --fallback-types r6i.xlarge --gates beforeLeader";
+    let first = fits(&terminal.runs(resize).asks("Apply this plan?"));
+    assert!(first.contains("fallback types: r6i.xlarge") && first.contains("nothing else starts"), "{first}");
+    terminal.types("yes\n").asks("Approve?");
+    terminal.types("no\n").exits(7);
+    fits(&terminal.runs("approve").asks("Approve, and run the update here?"));
+    terminal.types("no\n").exits(2);
+
+    let gate = terminal.gate();
+    let stored = fits(&terminal.runs(&format!("approve --answers {gate}")).asks(RUN_HERE));
+    assert!(!stored.contains("Next:"), "the question is the next step:\n{stored}");
+    assert!(terminal.types("no\n").exits(0).contains("apply --update"));
+    terminal.runs("pause").exits(0);
+    for command in ["status", "list"] {
+        let shown = fits(&terminal.runs(command).exits(0));
+        assert!(shown.lines().last().unwrap().contains("Next: esdb-rollout resume"), "{shown}");
+    }
+    terminal.runs("resume").confirms(RUN_HERE).exits(0);
+
+    let smaller = fits(&terminal.runs("plan --target-type m6i.large").exits(0));
+    assert!(smaller.contains("in use") && smaller.contains("2 vCPUs"), "{smaller}");
+    fits(&terminal.runs("apply --target-type m6i.large").asks("Apply this plan?"));
+    terminal.types("no\n").exits(3);
+    fits(&terminal.runs("rollback").asks("Roll back, and run the update here?"));
+    terminal.types("no\n").exits(2);
+
+    terminal.runs("freeze --until 2h --why 'year-end close'").exits(0);
+    let frozen = fits(&terminal.runs("plan --target-type m6i.large").exits(3));
+    assert_eq!(frozen.matches("year-end close").count(), 1, "{frozen}");
+
+    let seed = terminal.fixture.node(9);
+    terminal.fixture.extend_config(&format!("\n[clusters.staging]\nseeds = [\"{seed}\"]\ntls = false\n"));
+    fits(&terminal.runs("status").exits(0));
+}
