@@ -190,13 +190,13 @@ async fn show_plan(
         commands: KnownCommands::of_client(settings),
         standing_worker: settings.standing_worker,
     };
-    let permission = read_all::check_for_plan(settings, log);
+    // The note precedes the plan, which ends with its next step.
+    let permission =
+        async { tokio::join!(read_all::check_for_plan(settings, log), first_write::announce(settings, log)).0 };
     let name = submission.request.cluster.clone();
     let shown =
         plan::show(&args, context, submission, (&cluster, &neighbours), (log, permission), Arc::new(clock.clone()));
-    let exit = tokio::join!(shown, plan::note_ahead(&name, config, log, &clock)).0?;
-    first_write::announce(settings, log).await;
-    Ok(exit)
+    tokio::join!(shown, plan::note_ahead(&name, config, log, &clock)).0
 }
 
 /// The warning for an update with a write probe, if the probe may be unable to verify the cluster's certificates.

@@ -205,7 +205,7 @@ fn one_command_each_cancels_retries_and_approves() {
     terminal.runs("cancel").asks(RUN_HERE);
     terminal.types("\x04").exits(0);
     terminal.abandons(RESIZE, "Finish that cancellation first?");
-    terminal.runs("cancel").confirms(RUN_HERE).exits(0);
+    assert!(terminal.runs("cancel").confirms(RUN_HERE).exits(0).contains("4 of 4 nodes in service"));
     assert_eq!((terminal.events("UpdateCancelled").len(), terminal.resized()), (1, 1));
 
     terminal.runs("retry").confirms("Retry, and run the update here?").asks("Approve?");
@@ -234,6 +234,6 @@ fn unverified_data_is_not_approved_at_a_prompt() {
     wait_until("gossip to report it", 60, || terminal.fixture.outcome(&["status"]).1.contains("DOWN"));
     let shown =
         terminal.runs("apply --target-type m6i.xlarge --nodes esdb-1,esdb-3").confirms("Apply this plan?").exits(7);
-    assert!(shown.contains("dataUnknown"), "{shown}");
+    assert!(shown.contains("dataUnknown") && !shown.contains("Then:"), "{shown}");
     assert!(terminal.runs("approve").exits(2).contains("--answers"));
 }

@@ -21,7 +21,7 @@ use crate::update::state::{AwaitedApproval, FOREIGN_STOP, OTHER_OFF, State};
 const SUSPECT_FOR: SignedDuration = SignedDuration::from_hours(1);
 
 pub(crate) const CHECK_THE_DATA: &str =
-    "first check that its volume is mounted, and compare its database size with the other nodes'; to approve";
+    "first check that the node's volume is mounted, and compare its database size with the others'; to approve";
 
 /// What a step does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]

@@ -80,6 +80,7 @@ impl Control<'_> {
         };
         let mut context = Screen::of_lines(advice.findings);
         context.push_all(risk(&tracked));
+        context.push("Your command stays stored, whatever you answer.");
         if self.keyboard.offer(&context, "Run the update here?").await {
             return Some(Accepted { update, cluster, asked });
         }

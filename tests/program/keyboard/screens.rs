@@ -28,6 +28,8 @@ fn fits(shown: &str) -> String {
 fn each_everyday_screen_fits_and_ends_with_its_next_step() {
     let mut terminal = Terminal::open();
     let resize = "apply --target-type m6i.xlarge --fallback-types r6i.xlarge --gates beforeLeader";
+    let plan = terminal.runs("plan --target-type m6i.xlarge").exits(0);
+    assert!(plan.find("$all").unwrap() < plan.find("--plan-digest").unwrap(), "{plan}");
     let first = fits(&terminal.runs(resize).asks("Apply this plan?"));
     assert!(first.contains("fallback types: r6i.xlarge") && first.contains("nothing else starts"), "{first}");
     terminal.types("yes\n").asks("Approve?");
@@ -37,7 +39,7 @@ fn each_everyday_screen_fits_and_ends_with_its_next_step() {
 
     let gate = terminal.gate();
     let stored = fits(&terminal.runs(&format!("approve --answers {gate}")).asks(RUN_HERE));
-    assert!(!stored.contains("Next:"), "the question is the next step:\n{stored}");
+    assert!(!stored.contains("Next:") && stored.contains("whatever you answer"), "{stored}");
     assert!(terminal.types("no\n").exits(0).contains("apply --update"));
     terminal.runs("pause").exits(0);
     for command in ["status", "list"] {

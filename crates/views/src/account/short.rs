@@ -3,7 +3,6 @@
 use super::Account;
 use crate::aggregate::{History, Operation};
 use crate::domain::ec2::lacks_capacity;
-use crate::domain::ids::UpdateId;
 use crate::domain::reason;
 use crate::members::role_word;
 use crate::operator_actions::gates_line;
@@ -119,13 +118,19 @@ impl Account {
         screen
     }
 
-    /// One line for each step, or for the one control command that carries them out if it `offer`s to run the update.
+    /// One line for each step. If control commands `offer` to run the update, none is followed by `apply`.
     #[doc(hidden)]
     pub fn step_lines(&self, offer: bool) -> Vec<String> {
-        let steps = &self.status.steps;
-        match one_command(steps, self.progress.update, self.progress.state()) {
-            Some(command) if offer => vec![format!("Next: {command}")],
-            _ => steps::lines(steps),
+        let is_control = |step: &Step| matches!(step.action, Action::Resume | Action::Approve { .. });
+        match self.status.steps.split_last() {
+            Some((Step { action: Action::Apply, text: None, .. }, earlier)) if offer => match earlier {
+                [] if self.progress.state() == UpdateState::Paused => {
+                    vec![format!("Next: esdb-rollout resume {}", self.progress.update)]
+                }
+                [_, ..] if earlier.iter().all(is_control) => steps::lines(earlier),
+                _ => steps::lines(&self.status.steps),
+            },
+            _ => steps::lines(&self.status.steps),
         }
     }
 
@@ -235,21 +240,5 @@ impl Account {
             }
         }
         lines
-    }
-}
-
-/// The control command that carries out all of `steps`, if it offers to run the update.
-fn one_command(steps: &[Step], update: UpdateId, state: UpdateState) -> Option<String> {
-    if steps.iter().any(|step| step.text.is_some()) {
-        return None;
-    }
-    match steps {
-        [Step { action: Action::Apply, .. }] if state == UpdateState::Paused => {
-            Some(format!("esdb-rollout resume {update}"))
-        }
-        [first @ Step { action: Action::Resume | Action::Approve { .. }, .. }, Step { action: Action::Apply, .. }] => {
-            first.command.clone()
-        }
-        _ => None,
     }
 }

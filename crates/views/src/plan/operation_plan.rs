@@ -55,8 +55,7 @@ impl PlannedFreeze {
                 Code::FROZEN,
                 self.message.clone(),
                 "no change freeze when the update is due to start",
-                "lift the freeze with `esdb-rollout thaw`, or schedule the update with --not-before; `start` also \
-                 accepts the request as it is, and the update then waits",
+                "end the freeze, or schedule the update with --not-before; `start` accepts the request, which then waits",
             )
         })
     }

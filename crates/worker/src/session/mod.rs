@@ -133,6 +133,15 @@ impl<'a> Session<'a> {
         self.members.as_ref()?.poll()
     }
 
+    /// Polls the nodes, unless the exit has done so.
+    pub async fn ensure_poll(&mut self) {
+        if let Some(members) = &mut self.members
+            && members.poll().is_none()
+        {
+            members.check(&mut Signals::default(), &self.history, self.clock).await;
+        }
+    }
+
     /// Pursues a goal until the command may exit. `interrupt` names the signal that has arrived, if any.
     ///
     /// If the future is dropped, the worker keeps running, and the next call continues with it.

@@ -47,8 +47,8 @@ The request options, --from and --output json are those of `start`. With --outpu
 
 {}
 
-Code 2 also means that the question got no answer, 3 that it was declined, and 9 that the nodes are unreachable. With
-code 7, no voter is known to be down.
+Code 2 also means that the question got no answer, 3 that it was declined, and 9 that the nodes are unreachable. Code
+7 includes an operator's pause, and means that no voter is known to be down.
 
 Examples:
   esdb-rollout apply --target-type m6i.xlarge

@@ -161,9 +161,13 @@ impl<'a> Attendance<'a> {
         };
         // After a forced exit, do not wait for the event store.
         let is_forced = *foreground.interrupts.borrow() == Interrupt::Exit;
+        let is_shown = failure.is_none() && !is_forced;
+        // A terminal's status says whether every node is in service.
+        if is_shown && form() == Form::Short {
+            Box::pin(self.session.ensure_poll()).await;
+        }
         // A pipe's status of a completed update has no lines about the cluster.
         let poll = if ending == Ending::Completed && form() == Form::Full { None } else { self.session.poll() };
-        let is_shown = failure.is_none() && !is_forced;
         let mut shown = None;
         if is_shown {
             match Box::pin(self.follower.finish(poll, !view.is_watched_by_another, log, clock)).await {

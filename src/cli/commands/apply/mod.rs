@@ -293,6 +293,7 @@ impl Apply<'_> {
         if let Some((request, at)) = request.as_ref().zip(state.requested_at).filter(|_| !is_held) {
             note(&match self.args.is_offered {
                 true => format!("running update {update}"),
+                false if state.cancelled.is_some() => format!("finishing the cancellation of update {update}"),
                 false => format!("continuing update {update}: {}", self.headline(&tracked)),
             });
             erasure_cut_off(&spec.operation, request, at).iter().for_each(|what| note(&format!("It erases {what}.")));
