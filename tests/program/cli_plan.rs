@@ -281,7 +281,7 @@ fn plan_and_start_validate_a_command_if_the_configuration_has_commands() {
         "\neach node: run hook `drain`, run command `upgrade version=24.10.14`, wait for the process to restart, catch up\n",
         "\nhooks: before_node = drain, while_out = 127.0.0.1:9 (they run only if the worker",
         "\nprobe: a write that waits longer than 5 s blocks the next node\n",
-        "\nfreeze: ada froze prod until",
+        "\nBLOCKED  frozen: ada froze prod until",
     ] {
         assert!(text.contains(line), "{line} in {text}");
     }

@@ -129,7 +129,7 @@ fn one_command_resizes_with_an_approval_and_one_undoes_that() {
     assert!(terminal.events("ApprovalGranted")[0].to_string().contains("ada"));
 
     let plan = terminal.runs("plan --target-type m6i.large").exits(0);
-    assert!(plan.contains("m6i.xlarge → m6i.large\r") && plan.contains("in total"), "{plan}");
+    assert!(plan.contains("m6i.xlarge → m6i.large  load") && plan.contains("in total"), "{plan}");
 
     let question = "Roll back, and run the update here?";
     terminal.abandons("rollback", question);
@@ -234,6 +234,7 @@ fn unverified_data_is_not_approved_at_a_prompt() {
     wait_until("gossip to report it", 60, || terminal.fixture.outcome(&["status"]).1.contains("DOWN"));
     let shown =
         terminal.runs("apply --target-type m6i.xlarge --nodes esdb-1,esdb-3").confirms("Apply this plan?").exits(7);
-    assert!(shown.contains("dataUnknown") && !shown.contains("Then:"), "{shown}");
+    assert!(shown.contains("dataUnknown"), "{shown}");
+    assert!(!shown.rsplit("Next:").next().unwrap().contains("Then:"), "`approve` offers to run it:\n{shown}");
     assert!(terminal.runs("approve").exits(2).contains("--answers"));
 }
