@@ -27,6 +27,7 @@ pub(super) fn risk(operation: &Operation, is_certain: bool, form: Form) -> Strin
 }
 
 /// The same before the offer of a control command, which cannot always be repeated.
+#[cfg(all(feature = "esdb", feature = "ec2"))]
 pub(crate) fn risk_of_offer(operation: &Operation) -> Vec<String> {
     let remedy = "run: esdb-rollout apply --recover";
     match operation.leaves_the_node_serving() {
