@@ -39,7 +39,7 @@ pub fn ended_at(history: &[Recorded]) -> Option<Timestamp> {
 
 /// The result in one sentence.
 pub fn title(account: &Account, state: &State, at: Timestamp) -> String {
-    let (progress, word) = (&account.progress, account.progress.state().word());
+    let (progress, word) = (&account.progress, account.progress.state_word());
     let cluster = progress.cluster.as_ref().map_or("an unknown cluster", ClusterName::as_str);
     let down: Vec<&str> = progress.not_running.iter().map(NodeName::as_str).collect();
     let run = match down.len() {
@@ -142,7 +142,7 @@ fn follow_up_actions(
     let Some(end) = &state.end else {
         if let Some(why) = &progress.waiting {
             let advice = why.remedy.as_ref().filter(|_| !account.is_wait_in_steps());
-            actions.push(html! { (capitalize(progress.state().word())) ": " (why.detail) @if let Some(what) = advice { ". " (remedy(what)) } });
+            actions.push(html! { (capitalize(progress.state_word())) ": " (why.detail) @if let Some(what) = advice { ". " (remedy(what)) } });
         }
         actions.extend(marked_lines(&status.steps).iter().map(|step| remedy(step)));
         return actions;
@@ -250,7 +250,7 @@ pub fn summary(
                 }
                 dt { "Result" }
                 dd {
-                    strong.badge data-state=(progress.state().word()) { (capitalize(progress.state().word())) }
+                    strong.badge data-state=(progress.state().word()) { (capitalize(progress.state_word())) }
                     @if let Some(code) = &progress.code { " (" (code) ")" }
                     @if !progress.nodes.is_empty() { ": " (results(progress, history)) }
                     @if let Some(not_undone) = progress.not_undone_in_words() { p { (capitalize(&not_undone)) } }

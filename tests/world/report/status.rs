@@ -44,7 +44,8 @@ fn each_state_has_one_word_in_the_terminal_the_report_and_json() {
         (and(until("completed", "NodeUpdated"), "StepDelayed", delay("windowClosed")), "waiting", "running"),
         (until("completed", "InstanceStopped"), "running", "running"),
         (until("steered", "ApprovalAwaited"), "waiting", "parked"),
-        (until("paused-and-cancelled", "UpdatePaused"), "paused", "running"),
+        (until("paused-and-cancelled", "UpdatePaused"), "pausing", "running"),
+        (and(until("completed", "NodeUpdated"), "PauseRequested", json!({})), "paused", "running"),
         (until("changed-by-others", "UpdatePaused"), "paused", "parked"),
         (until("held-and-retried", "UpdateParked"), "parked", "parked"),
         (recorded("rolled-back-on-request"), "rolled back", "cancelled"),
@@ -52,10 +53,12 @@ fn each_state_has_one_word_in_the_terminal_the_report_and_json() {
     ] {
         let (status, report) = (status(&events), read(&report(&events)).to_lowercase());
         let (headline, json) = (status.progress.headline(), json!(status));
+        // The released JSON has no state of its own for a pause that waits for a node.
+        let state = if word == "pausing" { "paused" } else { word };
         let is_one_word = headline.contains(&format!(": {word}"))
             && !headline.contains(", paused")
             && status.to_string().contains("\nwaiting: ") == (word == "waiting" && status.problem().is_none());
-        if !is_one_word || !report.contains(&format!("result\n{word}")) || json["state"] != word {
+        if !is_one_word || !report.contains(&format!("result\n{word}")) || json["state"] != state {
             wrong.push(format!("{word}: {headline}"));
         }
         assert_eq!(json["verdict"], verdict, "{word}");
