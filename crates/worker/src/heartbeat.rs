@@ -14,6 +14,7 @@ use super::{HeartbeatStatus, Worker, WorkerError};
 use crate::codec::{HEARTBEAT, Heartbeat, SilentFor, WorkerHeartbeat, encode_record};
 use crate::domain::ids::{ClusterName, Incarnation, Revision, StreamName};
 use crate::domain::time::Moment;
+use crate::last_error::LastError;
 use crate::lease::{Elders, HEARTBEAT_EVERY};
 use crate::ports::{AppendError, Expected, StoredEvent};
 use crate::update::limits::ACT_WINDOW;
@@ -104,6 +105,7 @@ struct OwnHeartbeats {
     /// The number of heartbeats that the previous incarnation has written since this process wrote its first.
     previous_beats: u32,
     grace_period: GracePeriod,
+    denial: LastError,
     /// Whether the last heartbeat was acknowledged.
     is_acknowledged: bool,
     /// Whether the last heartbeat was acknowledged within `ACT_WINDOW`.
@@ -132,6 +134,7 @@ impl OwnHeartbeats {
             previous: None,
             previous_beats: 0,
             grace_period: GracePeriod::default(),
+            denial: LastError::default(),
             is_acknowledged: false,
             in_time: false,
             is_limited: false,
@@ -253,6 +256,7 @@ impl OwnHeartbeats {
                 self.written = Some(appended.last);
                 self.remember(id);
                 self.grace_period = GracePeriod::default();
+                self.denial.clear();
                 self.note_attempt(sent, true);
                 self.acknowledged.send_modify(|a| (a.beats, a.published) = (a.beats + 1, slot_state));
             }
@@ -297,7 +301,9 @@ impl OwnHeartbeats {
                 self.note_attempt(sent, false);
             }
             StoreFailure::Transient(why) if self.grace_period.is_running(self.now()) => {
-                tracing::error!(why, "heartbeat failed")
+                if self.denial.is_new(&why) {
+                    tracing::error!(why, "heartbeat failed");
+                }
             }
             StoreFailure::Transient(why) | StoreFailure::Permanent(why) => return Err(WorkerError::NoHeartbeat(why)),
         }

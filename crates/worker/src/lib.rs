@@ -21,6 +21,7 @@ mod guard;
 mod heartbeat;
 mod inspect;
 mod inventory;
+mod last_error;
 mod liveness;
 mod observer;
 mod own_instance;

@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use super::store::{fold_aggregate, read_all, read_recent_admissions};
 use crate::codec::decode_admission;
 use crate::domain::ids::{ClusterName, Revision, StreamName, UpdateId};
+use crate::last_error::LastError;
 use crate::ports::{Clock, EventLog, Position, ReadError, StoredEvent};
 use crate::update::event::AdmissionEvent;
 use crate::update::state::End;
@@ -112,6 +113,7 @@ struct ClusterQueue {
     active: Option<(LogOrder, UpdateId)>,
     /// The most recent releases, oldest first.
     released: VecDeque<(LogOrder, UpdateId)>,
+    read_error: LastError,
 }
 
 impl ClusterQueue {
@@ -164,11 +166,18 @@ impl Queue {
                 None => read_recent_admissions(log, cluster, RELEASES_MAX + 1).await,
             };
             match read {
-                Ok(events) => events.iter().for_each(|stored| known.evolve(stored)),
+                Ok(events) => {
+                    known.read_error.clear();
+                    for stored in &events {
+                        known.evolve(stored);
+                    }
+                }
                 // The stream is deleted, too long or forbidden. It must not block the other clusters, and the events
                 // already read from it still count.
                 Err(error @ (ReadError::Refused { .. } | ReadError::Denied { .. })) => {
-                    tracing::error!(%cluster, %error, "skipping the cluster: cannot read its admission stream");
+                    if known.read_error.is_new(&error) {
+                        tracing::error!(%cluster, %error, "skipping the cluster: cannot read its admission stream");
+                    }
                 }
                 Err(error @ ReadError::Unavailable { .. }) => all_read = all_read.and(Err(error)),
             }

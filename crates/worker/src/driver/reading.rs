@@ -5,6 +5,7 @@ use crate::aggregate::Entry;
 use crate::discovery::GracePeriod;
 use crate::domain::ids::Revision;
 use crate::domain::time::Moment;
+use crate::last_error::LastError;
 use crate::ports::ReadError;
 use crate::queue::Queue;
 use crate::store::{Page, read_page};
@@ -21,6 +22,7 @@ pub(super) struct ReadProgress {
     pub append_from: Moment,
     /// The grace period for an empty stream. A node that has just lost leadership returns stale reads for seconds.
     empty: GracePeriod,
+    error: LastError,
 }
 
 impl ReadProgress {
@@ -50,6 +52,7 @@ impl Driver {
             match self.read_pages(started).await {
                 Ok(()) => {
                     self.store_health.note_success();
+                    self.reading.error.clear();
                     let now = self.now();
                     self.reading.note_at_end(now);
                     if self.reading.conflicted_at.take() == Some(self.aggregate.state().last_revision()) {
@@ -75,14 +78,18 @@ impl Driver {
                 }
                 // The event store responded, so this is not an outage, and the permission may be restored.
                 Err(error @ ReadError::Denied { .. }) => {
-                    tracing::error!(%error, "cannot read the update's stream");
+                    if self.reading.error.is_new(&error) {
+                        tracing::error!(%error, "cannot read the update's stream");
+                    }
                     self.note_refused_read(error).await;
                 }
                 Err(error @ ReadError::Refused { .. }) if self.may_stop() => {
                     return Some(self.set_aside(&error.to_string()).await);
                 }
                 Err(error @ ReadError::Refused { .. }) => {
-                    tracing::error!(%error, "cannot read the update's stream; starting its node first");
+                    if self.reading.error.is_new(&error) {
+                        tracing::error!(%error, "cannot read the update's stream; starting its node first");
+                    }
                     self.note_refused_read(error).await;
                 }
             }

@@ -31,7 +31,9 @@ impl Driver {
         let events = match NewEntry::encode_all(self.update, &facts, last, &self.worker.writer, wall) {
             Ok(events) => events,
             Err(error) => {
-                tracing::error!(%error, "cannot encode events");
+                if self.store_health.append_error.is_new(&error) {
+                    tracing::error!(%error, "cannot encode events");
+                }
                 return self.retry_after_refusal(error.to_string()).await;
             }
         };
@@ -74,7 +76,9 @@ impl Driver {
                 NextIteration::Sleep(APPEND_RETRY_DELAY)
             }
             Err(error @ (AppendError::Denied { .. } | AppendError::Refused { .. })) => {
-                tracing::error!(%error, "the event store refused this update's events");
+                if self.store_health.append_error.is_new(&error) {
+                    tracing::error!(%error, "the event store refused this update's events");
+                }
                 // A read shows whether the stream was deleted.
                 self.reading.invalidate();
                 self.retry_after_refusal(error.to_string()).await

@@ -4,6 +4,7 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use crate::domain::time::Moment;
+use crate::last_error::LastError;
 use crate::ports::EventLog;
 use crate::update::limits::TICKET_AFTER_APPENDS_FAIL;
 use crate::update::observed::StoreSeen;
@@ -27,6 +28,7 @@ pub(super) struct StoreHealth {
     /// When the node was last started, or when the event store last acknowledged one of this update's appends in time
     /// for a call, whichever is later. Write failures before this time do not count towards a recovery start.
     pub served_at: Moment,
+    pub append_error: LastError,
     refusals: Option<Refusals>,
 }
 
@@ -40,6 +42,7 @@ impl StoreHealth {
     pub fn note_append(&mut self) {
         self.note_success();
         self.refusals = None;
+        self.append_error.clear();
     }
 
     /// Notes a failed call that started at `since`, and checks whether any event store node reports a leader.
