@@ -49,6 +49,8 @@ pub struct Heard {
     pub current_node_unresponsive: bool,
     /// The event store's error, if it responds during `store_away` and denies access.
     pub(crate) denial: Option<String>,
+    /// Whether the last heartbeat is too old to show that the outage is only an election.
+    pub(crate) may_outlast_an_election: bool,
     pub(crate) poll: Option<ClusterPoll>,
     /// The nodes that a poll found in service.
     pub(crate) serving: Vec<Address>,
@@ -68,6 +70,18 @@ impl Heard {
     #[doc(hidden)]
     pub fn with_denial(duration: Duration, error: String) -> Self {
         Self { denial: Some(error), ..Self::with_store_away(duration) }
+    }
+
+    /// Adds the age of the last heartbeat. It does not date the outage, because the worker may have ended earlier.
+    #[doc(hidden)]
+    pub fn with_heartbeat_age(self, age: Duration) -> Self {
+        Self { may_outlast_an_election: age >= STORE_AWAY_AFTER, ..self }
+    }
+
+    /// The seconds for which the event store was seen to be unavailable, unless an election explains that.
+    #[doc(hidden)]
+    pub fn store_outage(&self) -> Option<f64> {
+        self.store_away.filter(|seconds| *seconds >= STORE_AWAY_AFTER.as_secs_f64() || self.may_outlast_an_election)
     }
 
     /// Whether the lease holder is an `apply`.

@@ -68,13 +68,12 @@ pub async fn read_without_leader(
     away: Duration,
 ) -> Option<(History, Heard)> {
     let (history, responding) = read_longest_copy(log, clock, update).await?;
-    let away = away.max(last_heartbeat_age(history.state(), log, clock).await);
-    let heard = Heard::with_store_away(away).answered_by(history.state(), &responding);
+    let age = last_heartbeat_age(history.state(), log, clock).await;
+    let heard = Heard::with_store_away(away).with_heartbeat_age(age).answered_by(history.state(), &responding);
     Some((history, heard))
 }
 
-/// The age of the lease holder's last heartbeat in a leaderless event store. It shows how long the outage had lasted
-/// before the caller noticed it.
+/// The age of the lease holder's last heartbeat in a leaderless event store.
 async fn last_heartbeat_age(state: &State, log: &dyn EventLog, clock: &dyn Clock) -> Duration {
     let Some(holder) = state.holder.as_ref().filter(|_| state.end.is_none()) else { return Duration::ZERO };
     let copies = log.read_everywhere(&holder.worker.stream()).await;

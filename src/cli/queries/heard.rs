@@ -18,7 +18,7 @@ use crate::exit::Exit;
 use crate::ports::{Clock, EventLog, StoreProbe};
 use crate::update::state::State;
 use crate::views::hearing::Hearing;
-use crate::views::trouble::{Account, Heard, STORE_AWAY_AFTER};
+use crate::views::trouble::{Account, Heard};
 use crate::views::{plain, short_seconds};
 use crate::worker::session::Heartbeats;
 use crate::worker::{events_of_aws, listen, read_without_leader};
@@ -80,7 +80,7 @@ fn leader_problem(nodes: &StoreProbe, heard: &Heard, failure: &Failure) -> Strin
         failure.to_string()
     } else {
         let outage = short_seconds(heard.store_away.unwrap_or_default());
-        format!("the event store has no leader and has accepted no writes for {outage}")
+        format!("the event store has no leader and has accepted no writes for at least {outage}")
     }
 }
 
@@ -103,7 +103,7 @@ pub(crate) async fn observe(
         let Some((history, observed)) = copy else {
             return Err(failure);
         };
-        if observed.store_away >= Some(STORE_AWAY_AFTER.as_secs_f64()) {
+        if observed.store_outage().is_some() {
             let tracked = Tracked { update, history };
             let leader_problem = Some(leader_problem(&nodes, &observed, &failure));
             return Ok(ObservedUpdate { heard: observed, leader_problem, is_latest: false, tracked });

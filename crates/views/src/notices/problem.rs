@@ -17,7 +17,7 @@ use crate::domain::reason::{self, Code};
 use crate::gate::gate_name;
 use crate::progress::Progress;
 use crate::status::{QUORUM_LOST, Status, VOTER_DOWN};
-use crate::trouble::{Heard, Restarts, STORE_AWAY, STORE_AWAY_AFTER, WORKER_KEEPS_ENDING};
+use crate::trouble::{Heard, Restarts, STORE_AWAY, WORKER_KEEPS_ENDING};
 use crate::update::event::{Event, UpdateParked};
 use crate::update::plan::LEAVING_CHECK;
 use crate::update::react::{describe_change, next_start_after};
@@ -28,6 +28,8 @@ use crate::{events, names, short_seconds};
 // These two titles say no more than their codes do.
 pub(crate) const IS_PAUSED: &str = "the update is paused";
 pub(crate) const AWAITS_APPROVAL: &str = "the update is waiting for approval";
+
+const CHECK_THE_STORE: &str = "check the network, such as a VPN, and that a majority of the store's nodes are running";
 
 /// Diagnoses an update. Returns `None` if it needs no attention.
 pub(crate) fn of(
@@ -155,14 +157,14 @@ fn worker_problem(progress: &Progress, state: &State, heard: &Heard) -> Option<(
 }
 
 /// A denial by the event store or its outage, and the duration in seconds. An outage is reported only while the
-/// operation is under way on the current node, a canary may lead, or other voters are unresponsive.
+/// operation may be under way on the current node, a canary may lead, or other voters or all nodes are unresponsive.
 fn store_problem(
     history: &History,
     state: &State,
     current: Option<CurrentNode<'_>>,
     heard: &Heard,
 ) -> Option<(Why, f64)> {
-    let outage = heard.store_away.filter(|outage| *outage >= STORE_AWAY_AFTER.as_secs_f64())?;
+    let outage = heard.store_outage()?;
     let current = current.filter(|current| current.activity.is_under_way() || current.is_restart_expected);
     if state.end.is_some() {
         return None;
@@ -181,10 +183,13 @@ fn store_problem(
         }
         return Some((Why::of(Code::STORE_AWAY, found).remedy(remedy), outage));
     }
+    let lasted = format!("at least {}", short_seconds(outage));
     if current.is_none() && heard.mute.is_empty() {
-        let CanarySelected { node, resign_url, .. } = &unproven_leader(history.update())?.selected;
-        let found =
-            format!("the event store has been unavailable for {} with the canary {node}", short_seconds(outage));
+        let Some(canary) = unproven_leader(history.update()) else {
+            return Some((unknown_state(history, heard, &lasted)?, outage));
+        };
+        let CanarySelected { node, resign_url, .. } = &canary.selected;
+        let found = format!("the event store has been unavailable for {lasted} with the canary {node}");
         let remedy =
             format!("the worker cannot replace the canary without recording that; {}", resign_by_hand(resign_url).0);
         return Some((Why::of(Code::STORE_AWAY, found).remedy(remedy), outage));
@@ -198,9 +203,9 @@ fn store_problem(
     let is_only_unreachable = |node| polled(node).is_some_and(|polled| polled.by_peers == Some(true));
     let mute = if heard.mute.iter().all(is_only_unreachable) { &[] } else { heard.mute.as_slice() };
     let how = if mute.is_empty() { "unreachable or unavailable" } else { "unavailable" };
-    let unavailable = format!("the event store has been {how} for {}{out}", short_seconds(outage));
+    let unavailable = format!("the event store has been {how} for {lasted}{out}");
     let (found, repair) = match mute {
-        [] => (unavailable, "check the network, such as a VPN, and that a majority of the store's nodes are running"),
+        [] => (unavailable, CHECK_THE_STORE),
         unresponsive => {
             let them = if unresponsive.len() == 1 { "it" } else { "them" };
             let found = format!("{}, although no update stopped {them}; {unavailable}", not_responding(unresponsive));
@@ -217,6 +222,35 @@ fn store_problem(
         None => repair.to_owned(),
     };
     Some((Why::of(Code::STORE_AWAY, found).remedy(remedy), outage))
+}
+
+/// An outage of the event store during which a node may be down, although the last read showed none.
+fn unknown_state(history: &History, heard: &Heard, lasted: &str) -> Option<Why> {
+    let unavailable = format!("the event store has been unreachable or unavailable for {lasted}");
+    if let Some(current) = possibly_stopped(history, heard) {
+        let found = format!("{unavailable}, and the update was about to take {} out of service", current.node);
+        let start = start_command(&current, history.state(), heard);
+        let remedy = format!("{CHECK_THE_STORE}. If {} stays stopped, start it manually: `{start}`", current.node);
+        return Some(Why::of(Code::STORE_AWAY, found).remedy(remedy));
+    }
+    let why = Why::of(Code::STORE_AWAY, format!("{unavailable}, and no node responds")).remedy(CHECK_THE_STORE);
+    has_no_response(heard).then_some(why)
+}
+
+fn has_no_response(heard: &Heard) -> bool {
+    heard.poll.as_ref().is_some_and(|poll| !poll.has_a_response())
+}
+
+/// The selected node, if the update may have taken it down since the last read.
+fn possibly_stopped<'a>(history: &'a History, heard: &Heard) -> Option<CurrentNode<'a>> {
+    let state = history.state();
+    if state.stands_still() || state.parked.is_some() || history.update().spec().operation.leaves_the_node_serving() {
+        return None;
+    }
+    history
+        .update()
+        .current_node()
+        .filter(|current| current.activity == Activity::Preparing && !heard.serves(state, current.node))
 }
 
 fn not_responding(unresponsive: &[NodeName]) -> String {
@@ -297,6 +331,8 @@ fn title(
     let node = node.map_or("a node", NodeName::as_str);
     let (is, was) = if down.len() == 1 { ("is", "was") } else { ("are", "were") };
     match (why.code.as_str(), unresponsive.is_empty(), down.is_empty()) {
+        (STORE_AWAY, true, true) if possibly_stopped(history, heard).is_some() => format!("{node} may be DOWN"),
+        (STORE_AWAY, true, true) if has_no_response(heard) => "the cluster may be DOWN".to_owned(),
         (STORE_AWAY, false, true) => not_responding(unresponsive),
         (STORE_AWAY, false, false) => format!("{}, and {} {is} DOWN", not_responding(unresponsive), names(down)),
         (NO_WORKER, _, true) if heard.has_exited => "the update is waiting for the next apply".to_owned(),
