@@ -7,14 +7,11 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use super::recovery::{RECOVERY_DELAY, Subject};
 use super::snapshot::{Snapshot, WorkerProcess};
 use crate::config::notify::Occasion;
 use crate::domain::ids::{Incarnation, NodeName, Revision, UpdateId, WorkerName};
 use crate::views::final_incident::FinalIncident;
-use crate::views::status::is_of_the_cluster;
-
-/// An update must run for this long without a problem before it is reported as recovered.
-pub(super) const RECOVERY_DELAY: Duration = Duration::from_secs(30);
 
 /// The maximum number of problem keys in one alert. Any further keys share the last slot, which limits the effect of a
 /// client that appends events in a loop.
@@ -151,8 +148,9 @@ impl Checkpoint {
         Self { update, ended: true, inherited: self.inherited.clone(), ..Self::default() }
     }
 
-    /// The next notification, if any. `duration` is the time since the update's problem appeared, changed or cleared.
-    pub fn due(&self, snapshot: &Snapshot, duration: Duration) -> Option<Due> {
+    /// The next notification, if any. `is_alert_due` is about the snapshot's problem, and `unchanged` is the time since
+    /// a problem appeared or cleared.
+    pub fn due(&self, snapshot: &Snapshot, is_alert_due: bool, unchanged: Duration) -> Option<Due> {
         if self.ended {
             return None;
         }
@@ -162,16 +160,14 @@ impl Checkpoint {
         if snapshot.begun && !self.started {
             return Some(Due::Started);
         }
-        let due = match (&snapshot.problem, &self.trouble) {
-            (Some(problem), _) => {
-                (!self.has_sent(&problem.key) && duration >= problem.delay).then_some(Due::NeedsPerson)
-            }
-            (None, Some(_)) if snapshot.is_unread => None,
-            (None, Some(_)) => (self.is_all_clear(snapshot) && duration >= RECOVERY_DELAY).then_some(Due::GoesOn),
-            (None, None) => None,
-        };
-        let took_over = snapshot.took_over.as_ref().map(|by| by.revision);
-        due.or((took_over > self.took_over).then_some(Due::TookOver))
+        if is_alert_due {
+            return Some(Due::NeedsPerson);
+        }
+        if snapshot.took_over.as_ref().map(|by| by.revision) > self.took_over {
+            return Some(Due::TookOver);
+        }
+        let resolves = self.resolved(snapshot).next().is_some() || self.repaired(snapshot).next().is_some();
+        (resolves && unchanged >= RECOVERY_DELAY).then_some(Due::GoesOn)
     }
 
     /// Whether the alert about a problem was delivered. If a worker crashed while sending one, it may not have been.
@@ -180,17 +176,28 @@ impl Checkpoint {
         is_confirmed && self.trouble.as_ref().is_some_and(|trouble| trouble.is_delivered(key))
     }
 
-    /// Whether no problem is left, and the nodes that were down with one are back.
-    pub fn is_all_clear(&self, snapshot: &Snapshot) -> bool {
-        let mut were_down = self.trouble.iter().flat_map(|trouble| &trouble.down);
-        snapshot.problem.is_none() && !were_down.any(|node| snapshot.down.iter().any(|down| down.node == *node))
+    fn open_keys(&self) -> impl Iterator<Item = &str> {
+        self.trouble.iter().flat_map(|trouble| &trouble.keys).map(String::as_str)
     }
 
-    /// The keys of the alerts about outages that are over. They are resolved even if other problems remain.
-    pub fn ended_outages<'a>(&'a self, snapshot: &'a Snapshot) -> impl Iterator<Item = &'a str> {
-        let keys = self.trouble.iter().flat_map(|trouble| &trouble.keys).map(String::as_str);
-        let outages = keys.filter(|key| key.split(' ').next().is_some_and(is_of_the_cluster));
-        outages.filter(|key| snapshot.problems().all(|problem| problem.key != *key))
+    /// The keys of the incidents to resolve: the notice is gone, and the evidence shows the repair. One problem of the
+    /// update can hide another, so those also wait until none is left, and the nodes that were down with one are back.
+    pub fn resolved<'a>(&'a self, snapshot: &'a Snapshot) -> impl Iterator<Item = &'a str> {
+        let mut were_down = self.trouble.iter().flat_map(|trouble| &trouble.down);
+        let is_still_down = were_down.any(|node| snapshot.down.iter().any(|down| down.node == *node));
+        self.open_keys().filter(move |key| {
+            let subject = Subject::of(key);
+            let remains = match subject {
+                Subject::Update => snapshot.problem.is_some() || is_still_down,
+                _ => snapshot.problems().any(|problem| problem.key == *key),
+            };
+            !remains && snapshot.evidence.shows_repair(&subject)
+        })
+    }
+
+    /// Whether no problem is left, and every incident of this update can be resolved.
+    pub fn is_all_clear(&self, snapshot: &Snapshot) -> bool {
+        snapshot.problem.is_none() && self.resolved(snapshot).eq(self.open_keys())
     }
 
     /// The incidents of earlier updates that this one shows to be over.
@@ -245,9 +252,9 @@ impl Checkpoint {
             Due::GoesOn => {
                 next.troubles_over += 1;
                 if let Some(trouble) = &mut next.trouble {
-                    trouble.keys.retain(|key| self.ended_outages(snapshot).all(|ended| ended != key));
+                    trouble.keys.retain(|key| self.resolved(snapshot).all(|resolved| resolved != key));
                 }
-                next.trouble.take_if(|trouble| trouble.keys.is_empty() || self.is_all_clear(snapshot));
+                next.trouble.take_if(|trouble| trouble.keys.is_empty());
             }
             Due::TookOver => next.took_over = snapshot.took_over.as_ref().map(|by| by.revision),
             Due::Ended => (next.ended, next.trouble) = (true, None),

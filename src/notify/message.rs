@@ -4,6 +4,7 @@ use serde::Serialize;
 use uuid::Uuid;
 
 use super::checkpoint::{Checkpoint, Due, incident};
+use super::recovery::Subject;
 use super::snapshot::{Down, Snapshot};
 use crate::aggregate::{Operation, Warning};
 use crate::domain::ids::{ClusterName, NodeName, UpdateId, WorkerName};
@@ -293,7 +294,7 @@ fn incidents(due: Due, snapshot: &Snapshot, checkpoint: &Checkpoint) -> (Option<
         // Ending with an unresolved problem opens a new incident, because no worker is handling it any more.
         Due::Ended => (snapshot.findings.alert_key.map(of), over()),
         Due::GoesOn if checkpoint.is_all_clear(snapshot) => (None, over()),
-        Due::GoesOn => (None, checkpoint.ended_outages(snapshot).map(of).collect()),
+        Due::GoesOn => (None, checkpoint.resolved(snapshot).map(of).collect()),
         Due::Started | Due::TookOver => (None, Vec::new()),
     };
     if matches!(due, Due::GoesOn | Due::Ended) {
@@ -385,15 +386,14 @@ fn wording(due: Due, snapshot: &Snapshot, checkpoint: &Checkpoint, at: jiff::Tim
             }
         }
         (Due::GoesOn | Due::NeedsPerson, problem) => {
-            let back = |key: &str| key.split_once(' ').map_or("the quorum".to_owned(), |(_, node)| node.to_owned());
-            let mut back: Vec<String> = checkpoint.ended_outages(snapshot).map(back).collect();
-            let only_outages = checkpoint.trouble.as_ref().is_none_or(|trouble| trouble.keys.len() == back.len());
+            let resolved = Vec::from_iter(checkpoint.resolved(snapshot).map(Subject::of));
+            let mut back = Vec::from_iter(resolved.iter().filter_map(Subject::name));
             for repaired in checkpoint.repaired(snapshot).flat_map(FinalIncident::subjects) {
                 if !back.contains(&repaired) {
                     back.push(repaired);
                 }
             }
-            let subject = match checkpoint.is_all_clear(snapshot) && !only_outages {
+            let subject = match resolved.contains(&Subject::Update) {
                 true if progress.state() != UpdateState::Running => {
                     format!("{cluster}: the problem is over, and {what} is still {}", progress.state().word())
                 }
@@ -402,6 +402,8 @@ fn wording(due: Due, snapshot: &Snapshot, checkpoint: &Checkpoint, at: jiff::Tim
                     format!("{cluster}: {} {} back", back.join(" and "), if back.len() == 1 { "is" } else { "are" })
                 }
             };
+            let is_observed = snapshot.evidence.is_healthy(&Subject::Update)
+                && snapshot.notices.iter().all(|notice| notice.code != reason::NODE_UNREACHABLE);
             let rest = match problem {
                 Some(problem) => {
                     Some(format!("The update still needs attention: {}: {}", problem.code, problem.message))
@@ -412,7 +414,10 @@ fn wording(due: Due, snapshot: &Snapshot, checkpoint: &Checkpoint, at: jiff::Tim
                     "Next: `apply` is bringing its node back, and then pauses the update. To continue it: {}",
                     steps::apply_command(*update)
                 )),
-                None => Some("No further action is required.".to_owned()),
+                None if is_observed && checkpoint.is_all_clear(snapshot) => {
+                    Some("No further action is required.".to_owned())
+                }
+                None => Some("It is not yet known whether everything else is healthy, so check the status.".to_owned()),
             };
             informational(
                 subject,

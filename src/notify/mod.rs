@@ -5,7 +5,7 @@
 //!
 //! For each cluster, a `watcher` reads the active update, and the `publisher` adds a poll of the nodes to make a
 //! `snapshot`. For each channel, a `sender` compares the snapshot with the `checkpoint`, builds a `message`, and
-//! delivers it with the backoff in `retry`.
+//! delivers it with the backoff in `retry`. Only the evidence in `recovery` resolves an incident.
 
 mod change_feed;
 mod channel_test;
@@ -20,6 +20,7 @@ mod message;
 mod payloads;
 mod publisher;
 mod receiver;
+mod recovery;
 mod retry;
 mod scheduled_events;
 mod sender;
@@ -253,7 +254,7 @@ impl Notifier {
             ending,
             successor,
         };
-        let publisher = Publisher::new(cluster.clone(), self.clock.clone(), view);
+        let publisher = Publisher::new(cluster.clone(), self.clock.clone(), view, handle.is_some());
         tasks.spawn(async move {
             match &handle {
                 Some(handle) => tokio::select! {

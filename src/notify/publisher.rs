@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
+use super::recovery::Evidence;
 use super::snapshot::Snapshot;
 use crate::aggregate::History;
 use crate::domain::availability::ClusterPoll;
@@ -14,6 +15,7 @@ use crate::domain::cluster::NodeState;
 use crate::domain::ids::{ClusterName, NodeName, UpdateId};
 use crate::domain::time::Moment;
 use crate::ports::Clock;
+use crate::views::status::Status;
 use crate::views::trouble::Heard;
 use crate::worker::{ClusterHandle, ClusterPoller};
 
@@ -50,8 +52,8 @@ pub(super) struct ReadUpdate {
     pub update: UpdateId,
     pub history: History,
     pub heard: Heard,
-    /// Whether the event store was unavailable or denied the last read.
-    pub is_unread: bool,
+    /// Whether the event store accepts this process's calls and the lease holder's heartbeats.
+    pub is_healthy: bool,
     /// Whether another worker may have continued the update since it was read.
     pub may_be_stale: bool,
     /// Whether this process has run the update, and exits without anybody having asked for that at a keyboard.
@@ -69,18 +71,25 @@ impl ReadUpdate {
 struct Latest {
     read: Option<Arc<ReadUpdate>>,
     poll: Option<ClusterPoll>,
+    evidence: Evidence,
 }
 
 pub(super) struct Publisher {
     cluster: ClusterName,
     clock: Arc<dyn Clock>,
     view: watch::Sender<ClusterView>,
+    polls_nodes: bool,
     latest: Mutex<Latest>,
 }
 
 impl Publisher {
-    pub fn new(cluster: ClusterName, clock: Arc<dyn Clock>, view: watch::Sender<ClusterView>) -> Self {
-        Self { cluster, clock, view, latest: Mutex::default() }
+    pub fn new(
+        cluster: ClusterName,
+        clock: Arc<dyn Clock>,
+        view: watch::Sender<ClusterView>,
+        polls_nodes: bool,
+    ) -> Self {
+        Self { cluster, clock, view, polls_nodes, latest: Mutex::default() }
     }
 
     fn latest(&self) -> std::sync::MutexGuard<'_, Latest> {
@@ -100,6 +109,15 @@ impl Publisher {
             != read.as_ref().and_then(ReadUpdate::expected_down)
         {
             latest.poll = None;
+        }
+        if latest.read.as_ref().map(|read| read.update) != read.as_ref().map(|read| read.update) {
+            latest.evidence = Evidence::default();
+        }
+        if let Some(read) = &read {
+            latest.evidence.note_read(read.is_healthy, self.clock.now());
+            if !self.polls_nodes {
+                latest.evidence.note_records(&read.history, self.clock.now());
+            }
         }
         latest.read = read.map(Arc::new);
         drop(latest);
@@ -128,21 +146,23 @@ impl Publisher {
                     tracing::debug!(cluster = %self.cluster, ?result, "cannot describe the instances of silent nodes");
                 }
             }
+            let members = Status::of(&self.cluster, Some(poller.latest()), &read.history, self.clock.wall()).members;
+            self.latest().evidence.note_poll(&members, &read.history, self.clock.now());
             self.latest().poll = Some(poller.latest().clone());
             self.publish(|_| ());
         }
     }
 
     fn snapshot(&self) -> Option<Snapshot> {
-        let Latest { read, poll } = &*self.latest();
-        let ReadUpdate { update, history, heard, is_unread, may_be_stale, is_abandoned } = &**read.as_ref()?;
+        let Latest { read, poll, evidence } = &*self.latest();
+        let ReadUpdate { update, history, heard, may_be_stale, is_abandoned, .. } = &**read.as_ref()?;
         let poll = poll.as_ref().filter(|_| history.state().end.is_none());
         // A node that another worker has stopped since would look like an outage, but only a leader lets it continue.
         let has_leader = |poll: &&ClusterPoll| poll.nodes.iter().any(|node| node.state == Some(NodeState::Leader));
         let poll = poll.filter(|poll| !(*may_be_stale && has_leader(poll)));
         let heard = heard.clone().with_poll(history.state(), poll);
         let snapshot = Snapshot::of(*update, &self.cluster, history, &heard, self.clock.wall());
-        let snapshot = Snapshot { is_unread: *is_unread, ..snapshot };
+        let snapshot = Snapshot { evidence: evidence.clone(), ..snapshot };
         Some(if *is_abandoned { snapshot.abandoned() } else { snapshot })
     }
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-use super::checkpoint::{Checkpoint, Due, RECOVERY_DELAY};
+use super::checkpoint::{Checkpoint, Due};
 use super::checkpoint_store::CheckpointStore;
 use super::liveness::LivenessCheck;
 use super::message::Message;
@@ -173,16 +173,10 @@ impl ChannelSender {
             _ => false,
         };
         let mut problems = seen.snapshot.problems().filter(|problem| !is_covered(problem));
-        let first = seen.snapshot.problem.as_ref();
-        let problem = problems.find(|p| !checkpoint.has_sent(&p.key) && lasted(p) >= p.delay).or(first);
-        let snapshot = Snapshot { problem: problem.cloned(), ..seen.snapshot.clone() };
-        let unchanged = now.since(seen.changed);
-        let is_any_over =
-            checkpoint.ended_outages(&snapshot).next().is_some() || checkpoint.repaired(&snapshot).next().is_some();
-        let has_recovered = unchanged >= RECOVERY_DELAY && is_any_over;
-        let due = checkpoint.due(&snapshot, problem.map_or(unchanged, lasted));
-        let due = due.filter(|due| *due != Due::NeedsPerson || !problem.is_some_and(is_covered));
-        let due = due.or(has_recovered.then_some(Due::GoesOn))?;
+        let unsent = problems.find(|p| !checkpoint.has_sent(&p.key) && lasted(p) >= p.delay);
+        let problem = unsent.or(seen.snapshot.problem.as_ref()).cloned();
+        let snapshot = Snapshot { problem, ..seen.snapshot.clone() };
+        let due = checkpoint.due(&snapshot, unsent.is_some(), now.since(seen.changed))?;
         Some((snapshot, due))
     }
 
@@ -279,6 +273,9 @@ impl ChannelSender {
             return false;
         }
         let Some(checkpoint) = self.store.checkpoint.clone() else { return false };
+        if due == Due::GoesOn && !self.is_still_resolved(&checkpoint, snapshot) {
+            return false;
+        }
         let message = Message::of(due, snapshot, &checkpoint, self.clock.wall());
         let (receiver, update) = (self.name.as_str(), snapshot.update);
         let result = tokio::time::timeout(DELIVERY_TIMEOUT, self.to.take(&message)).await;
@@ -313,6 +310,12 @@ impl ChannelSender {
                 true
             }
         }
+    }
+
+    /// Whether the latest snapshot resolves the same incidents. A claim takes seconds if the problem has just returned.
+    fn is_still_resolved(&self, checkpoint: &Checkpoint, snapshot: &Snapshot) -> bool {
+        let latest = self.view.borrow().active.clone();
+        latest.is_some_and(|latest| checkpoint.resolved(&latest.snapshot).eq(checkpoint.resolved(snapshot)))
     }
 
     /// Advances the checkpoint past a notification that the channel has not subscribed to.

@@ -2,6 +2,7 @@
 
 use serde::Serialize;
 
+use super::recovery::Evidence;
 use crate::aggregate::{History, Operation};
 use crate::domain::ids::{ClusterName, Incarnation, InstanceId, NodeName, Revision, UpdateId, WorkerName};
 use crate::domain::reason;
@@ -78,8 +79,7 @@ pub(super) struct Snapshot {
     /// The operation as a phrase, such as `the resize to m6i.xlarge`.
     pub what: String,
     pub progress: Overview,
-    /// Whether the last read of the update failed, so that the lack of a problem proves nothing.
-    pub is_unread: bool,
+    pub evidence: Evidence,
 }
 
 impl Snapshot {
@@ -126,7 +126,7 @@ impl Snapshot {
             progress,
             notices: status.notices,
             steps: status.steps,
-            is_unread: false,
+            evidence: Evidence::default(),
         }
     }
 

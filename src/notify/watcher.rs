@@ -108,9 +108,10 @@ impl Watcher {
                     followed = queue.admissions.active.map(FollowedUpdate::new);
                 }
             }
+            let mut is_read = false;
             if let Some(followed) = followed.as_mut().filter(|_| responded) {
-                let error = followed.tracked.catch_up(&*self.log, &*self.clock).await.err();
-                followed.denials.note_read(error.as_ref(), &followed.tracked, &*self.log, &*self.clock).await;
+                let error = self.read_update(followed).await.err();
+                is_read = error.is_none();
                 responded = error.is_none_or(|error| self.is_response(&error));
             }
             unavailable_since = if responded { None } else { unavailable_since.or(Some(started)) };
@@ -119,7 +120,7 @@ impl Watcher {
                 .filter(|outage| *outage >= OUTAGE_THRESHOLD);
             let read = match &mut followed {
                 Some(followed) if !followed.tracked.history.recorded().is_empty() => {
-                    Some(self.observe(followed, responded, outage).await)
+                    Some(self.observe(followed, is_read, outage).await)
                 }
                 Some(_) | None => None,
             };
@@ -130,11 +131,15 @@ impl Watcher {
             }
             let streams: Vec<StreamName> =
                 queue.admissions.active.map(UpdateId::stream).into_iter().chain([admissions.clone()]).collect();
-            self.wait(
-                if is_busy || unavailable_since.is_some() { ACTIVE_POLL_INTERVAL } else { self.idle_interval() },
-                &streams,
-            )
-            .await;
+            let interval = match unavailable_since {
+                // The poll that makes the outage reportable is not delayed.
+                Some(since) if outage.is_none() => {
+                    ACTIVE_POLL_INTERVAL.min(since.after(OUTAGE_THRESHOLD).since(self.clock.now()))
+                }
+                None if !is_busy => self.idle_interval(),
+                Some(_) | None => ACTIVE_POLL_INTERVAL,
+            };
+            self.wait(interval, &streams).await;
         }
     }
 
@@ -166,6 +171,17 @@ impl Watcher {
         }
     }
 
+    /// Reads new events, and checks that this worker may still record events and heartbeats.
+    async fn read_update(&self, followed: &mut FollowedUpdate) -> Result<(), ReadError> {
+        let FollowedUpdate { tracked, denials, .. } = followed;
+        let read = tracked.catch_up(&*self.log, &*self.clock).await;
+        read.inspect_err(|error| denials.note_failed_read(error, self.clock.now()))?;
+        if tracked.state().end.is_none() {
+            denials.test_appends(&[tracked.update.stream(), self.me.worker.stream()], &*self.log, &*self.clock).await;
+        }
+        Ok(())
+    }
+
     /// Logs a read error, and returns whether the event store responded. A refused read counts as a response.
     fn is_response(&self, error: &ReadError) -> bool {
         tracing::debug!(cluster = %self.cluster, %error, "cannot read updates for notifications");
@@ -176,33 +192,37 @@ impl Watcher {
         followed.tracked.state().holder.as_ref().is_some_and(|holder| holder.incarnation == self.me.incarnation)
     }
 
-    async fn observe(&self, followed: &mut FollowedUpdate, responded: bool, outage: Option<Duration>) -> ReadUpdate {
+    async fn observe(&self, followed: &mut FollowedUpdate, is_read: bool, outage: Option<Duration>) -> ReadUpdate {
+        let mut is_healthy = false;
         let heard = match outage {
             Some(outage) => {
                 let heard = read_without_leader(&*self.log, &*self.clock, followed.tracked.update, outage).await;
                 heard.map_or_else(|| Heard::with_store_away(outage), |(.., heard)| heard)
             }
-            None => match followed.denials.heard(self.clock.now()) {
+            None => match followed.denials.heard() {
                 Some(denied) => denied,
-                None => self.listen(followed).await,
+                None => {
+                    let state = followed.tracked.state();
+                    let heard = followed.monitor.poll(&*self.log, &*self.clock, state, HEARTBEAT_POLL_INTERVAL).await;
+                    is_healthy =
+                        is_read && !followed.denials.is_denied() && heard.silent.or(heard.store_away).is_none();
+                    self.reportable(heard, followed)
+                }
             },
         };
         let is_abandoned = self.successor.is_exit_unattended() && self.holds(followed);
-        let is_unread = !responded || followed.denials.is_denied();
         ReadUpdate {
             update: followed.tracked.update,
             history: followed.tracked.history.clone(),
             heard: if is_abandoned { heard.after_exit() } else { heard },
             is_abandoned,
-            is_unread,
-            may_be_stale: is_unread && !self.holds(followed),
+            is_healthy,
+            may_be_stale: !is_read && !self.holds(followed),
         }
     }
 
-    /// Checks the lease holder's heartbeats. An outage is reported only after another worker could have taken over.
-    async fn listen(&self, followed: &mut FollowedUpdate) -> Heard {
-        let state = followed.tracked.state();
-        let mut heard = followed.monitor.poll(&*self.log, &*self.clock, state, HEARTBEAT_POLL_INTERVAL).await;
+    /// Missing heartbeats are reported only after another worker could have taken over.
+    fn reportable(&self, mut heard: Heard, followed: &FollowedUpdate) -> Heard {
         for lasted in [&mut heard.silent, &mut heard.store_away] {
             *lasted = lasted.filter(|seconds| *seconds >= OUTAGE_THRESHOLD.as_secs_f64());
         }

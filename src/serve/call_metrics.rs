@@ -6,9 +6,13 @@ use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::histogram::Histogram;
 
+use crate::app::access::check::UNREACHABLE_REVISION;
+use crate::domain::ids::StreamName;
 use crate::domain::time::Moment;
-use crate::ports::wrapper::{AdminWrapper, Call, CallError, FleetWrapper, LogWrapper, Response};
-use crate::ports::{AppendError, CallClass, Clock, ClusterAdmin, EventLog, Fleet, NodeError, ReadError};
+use crate::ports::wrapper::{AdminWrapper, Call, CallError, FleetWrapper, Kind, LogWrapper, Response};
+use crate::ports::{
+    AppendError, Appended, CallClass, Clock, ClusterAdmin, EventLog, Expected, Fleet, NewEvent, NodeError, ReadError,
+};
 use crate::worker::{ClusterHandle, Worker};
 
 /// Histogram buckets in seconds, from a read on the local network to the longest timeout.
@@ -138,6 +142,20 @@ impl LogWrapper for Instrumented<dyn EventLog> {
 
     async fn around<R: Response>(&self, call: Call<'_>, response: impl Future<Output = R> + Send) -> R {
         self.measure(call, response).await
+    }
+
+    async fn append(
+        &self,
+        stream: &StreamName,
+        expected: Expected,
+        events: Vec<NewEvent>,
+    ) -> Result<Appended, AppendError> {
+        let response = self.inner.append(stream, expected, events);
+        // A permission test passes with a conflict, which would count as a failed request.
+        if expected == Expected::Exact(UNREACHABLE_REVISION) {
+            return response.await;
+        }
+        self.measure(Call { name: "append", kind: Kind::Append, target: stream.as_str() }, response).await
     }
 }
 

@@ -3,6 +3,7 @@
 #![cfg(feature = "esdb")]
 
 mod denials;
+mod link;
 mod outages;
 mod successors;
 

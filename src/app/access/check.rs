@@ -12,7 +12,7 @@ use crate::ports::{AppendError, EventLog, Expected, NewEvent, ReadError};
 
 /// A revision that no stream reaches. The server checks an append's permission before its expected revision, so an
 /// append that expects this revision tests the permission and is never stored.
-const UNREACHABLE_REVISION: Revision = Revision(1 << 62);
+pub(crate) const UNREACHABLE_REVISION: Revision = Revision(1 << 62);
 
 /// How many permissions are tried at once.
 const CONCURRENT_CALLS: usize = 16;

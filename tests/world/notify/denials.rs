@@ -1,55 +1,33 @@
 //! Alerts about an event store that denies the worker.
 
-use std::sync::atomic::AtomicBool;
-
 use esdb_rollout::sim::model::WorldConfig;
 use esdb_rollout::update::event::{ApprovalGranted, Gate, UpdateRequested};
 use esdb_rollout::update::state::fold;
 use tokio::time::sleep;
 
+use super::link::{Denial, Link};
 use super::*;
-
-/// While the flag is set, denies the appends to streams with this prefix, and possibly the reads.
-struct Denies {
-    is_on: AtomicBool,
-    prefix: &'static str,
-    includes_reads: bool,
-}
-
-#[async_trait]
-impl Tap for Denies {
-    async fn before(&self, _: Kind, _: &str) -> usize {
-        0
-    }
-
-    async fn after(&self, _: usize) {}
-
-    fn denies(&self, kind: Kind, stream: &str) -> bool {
-        let is_covered = stream.starts_with(self.prefix) && (kind == Kind::Append || self.includes_reads);
-        is_covered && self.is_on.load(Ordering::SeqCst)
-    }
-}
 
 /// A worker whose heartbeats are denied exits after a minute, if its node is back by then.
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_denial_is_alerted_with_its_cause_before_the_worker_exits() {
-    for (prefix, includes_reads) in [("", true), ("", false), ("clusterUpdate-", false)] {
+    for denial in [Denial::EVERYTHING, Denial::APPENDS, Denial::UPDATE_APPENDS] {
         let rig = Rig::new(WorldConfig { ec2_stop: Duration::from_secs(20), ..quick_world(65) });
-        let denies = Arc::new(Denies { is_on: AtomicBool::new(false), prefix, includes_reads });
+        let link = Link::default();
         let mailbox = Mailbox::default();
-        let _worker = healthy(&tapped(&rig, denies.clone()), "w1", 0, &mailbox);
+        let _worker = healthy(&link.to(&rig), "w1", 0, &mailbox);
         rig.append(request("m6i.xlarge").into(), 1).await;
         rig.until("InstanceStopRequested", 2).await;
         sleep(Duration::from_secs(1)).await;
-        denies.is_on.store(true, Ordering::SeqCst);
+        link.deny(denial);
         sleep(Duration::from_secs(55)).await;
-        assert_eq!(mailbox.moments(), ["started", "needsPerson"], "{prefix:?} {includes_reads}\n{}", mailbox.shown());
+        assert_eq!(mailbox.moments(), ["started", "needsPerson"], "{denial:?}\n{}", mailbox.shown());
         let alert = mailbox.until("needsPerson").await;
         assert_eq!((alert.code.as_deref(), alert.down.len()), (Some("storeAway"), 1), "{}", alert.text);
         for part in ["access denied", "esdb-rollout doctor", "aws ec2 start-instances"] {
             assert!(alert.text.contains(part), "{part}\n{}", alert.text);
         }
-        denies.is_on.store(false, Ordering::SeqCst);
+        link.repair();
         mailbox.until("ended").await;
         assert!(mailbox.open_incidents().is_empty(), "{}", mailbox.shown());
     }
@@ -58,16 +36,59 @@ async fn a_denial_is_alerted_with_its_cause_before_the_worker_exits() {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn no_all_clear_is_sent_while_the_update_cannot_be_read() {
     let rig = Rig::new(WorldConfig { ec2_stop: Duration::from_secs(20), ..quick_world(66) });
-    let denies = Arc::new(Denies { is_on: AtomicBool::new(false), prefix: "clusterUpdate-", includes_reads: true });
+    let link = Link::default();
     let mailbox = Mailbox::default();
-    let _worker = healthy(&tapped(&rig, denies.clone()), "w1", 0, &mailbox);
+    let _worker = healthy(&link.to(&rig), "w1", 0, &mailbox);
     rig.append(UpdateRequested { gates: Some(vec![Gate::AfterFirst]), ..request("m6i.xlarge") }.into(), 1).await;
     mailbox.until("needsPerson").await;
     let answers = fold(&rig.history().await).awaited.unwrap().revision;
     rig.append(ApprovalGranted { answers, check: None, node: None, until: None, by: None, why: None }.into(), 2).await;
     rig.until("InstanceStopRequested", 2).await;
     sleep(Duration::from_secs(10)).await;
-    denies.is_on.store(true, Ordering::SeqCst);
+    link.deny(Denial::UPDATES);
     sleep(Duration::from_secs(55)).await;
     assert_eq!(mailbox.moments(), ["started", "needsPerson", "needsPerson"], "{}", mailbox.shown());
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_denial_between_two_nodes_is_alerted() {
+    for denial in Denial::ALL {
+        let rig = Rig::new(quick_world(70));
+        let link = Link::default();
+        let mailbox = Mailbox::default();
+        let _worker = healthy(&link.to(&rig), "w1", 0, &mailbox);
+        rig.append(UpdateRequested { dwell_seconds: Some(600.0), ..request("m6i.xlarge") }.into(), 1).await;
+        rig.until("NodeUpdated", 1).await;
+        sleep(AT_ONCE).await;
+        link.deny(denial);
+        sleep(Duration::from_secs(55)).await;
+        assert_eq!(mailbox.moments(), ["started", "needsPerson"], "{denial:?}\n{}", mailbox.shown());
+        assert!(mailbox.until("needsPerson").await.text.contains("access denied"), "{}", mailbox.shown());
+        link.repair();
+        sleep(Duration::from_secs(70)).await;
+        assert!(mailbox.open_incidents().is_empty(), "{denial:?}\n{}", mailbox.shown());
+    }
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn each_error_of_a_denial_is_logged_once() {
+    for denial in [Denial::EVERYTHING, Denial::APPENDS] {
+        let rig = Rig::new(WorldConfig { ec2_stop: Duration::from_secs(20), ..quick_world(71) });
+        let link = Link::default();
+        let _worker = healthy(&link.to(&rig), "w1", 0, &Mailbox::default());
+        rig.append(request("m6i.xlarge").into(), 1).await;
+        // The second denial is a new one, although its errors are the same.
+        for stops in [1, 2] {
+            rig.until("InstanceStopRequested", stops).await;
+            let file = tempfile::NamedTempFile::new().unwrap();
+            let log = tracing_subscriber::fmt().without_time().with_max_level(tracing::Level::ERROR);
+            let _guard = tracing::subscriber::set_default(log.with_writer(file.reopen().unwrap()).finish());
+            link.deny(denial);
+            sleep(Duration::from_secs(50)).await;
+            link.repair();
+            let log = std::fs::read_to_string(file.path()).unwrap();
+            assert!(log.contains("heartbeat failed") && log.contains("refused this update's events"), "{log}");
+            assert_eq!(log.lines().count(), BTreeSet::from_iter(log.lines()).len(), "{log}");
+        }
+    }
 }

@@ -1,16 +1,26 @@
 //! Alerts about members that are down, although the update did not stop them.
 
+use esdb_rollout::cli::heard::told;
+use esdb_rollout::config::Config;
+use esdb_rollout::domain::instance::InstanceState;
 use esdb_rollout::update::event::PauseRequested;
+use esdb_rollout::update::state::fold;
+use esdb_rollout::views::trouble::{Account, Heard};
 use tokio::time::sleep;
 
+use super::link::{Link, LinkFaults};
 use super::*;
 
 const HALF_A_MINUTE: Duration = Duration::from_secs(30);
 
 /// Starts a resize, and pauses it after the first node. Returns the followers.
 async fn paused(seed: u64) -> (Rig, Mailbox, Process, [usize; 2]) {
+    paused_behind(&Link::default(), seed).await
+}
+
+async fn paused_behind(link: &Link, seed: u64) -> (Rig, Mailbox, Process, [usize; 2]) {
     let (rig, mailbox) = (Rig::new(quick_world(seed)), Mailbox::default());
-    let worker = healthy(&rig, "w1", 0, &mailbox);
+    let worker = healthy(&link.to(&rig), "w1", 0, &mailbox);
     rig.append(request("m6i.xlarge").into(), 1).await;
     rig.until("InstanceStopRequested", 1).await;
     rig.append(PauseRequested::default().into(), 2).await;
@@ -112,4 +122,71 @@ async fn the_alert_about_the_quorum_starts_every_stopped_voter() {
     assert_eq!(codes(&mailbox), ["voterDown", "quorumLost"], "{}", mailbox.shown());
     let command = mailbox.messages().pop().unwrap().command;
     assert!(instances.iter().all(|instance| command.contains(instance.as_str())), "{command}");
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn an_incident_stays_open_while_no_node_responds() {
+    for loses_its_route in [false, true] {
+        let link = Link::default();
+        let (rig, mailbox, _worker, followers) = paused_behind(&link, 67).await;
+        rig.world.with(|w| followers.map(|n| w.shutdown(n)));
+        let incident = mailbox.until("needsPerson").await.opens.unwrap();
+        match loses_its_route {
+            true => link.set(LinkFaults::NO_ROUTE),
+            false => _ = rig.world.with(|w| [0, 1, 2, 3].map(|n| w.shutdown(n))),
+        }
+        sleep(QUIET).await;
+        assert_eq!(mailbox.open_incidents(), [incident], "{}", mailbox.shown());
+        link.repair();
+        rig.world.with(|w| [0, 1, 2, 3].map(|n| w.restart_from_inside(n, AT_ONCE)));
+        sleep(QUIET).await;
+        assert_eq!(mailbox.moments(), ["started", "needsPerson", "goesOn"], "{}", mailbox.shown());
+        assert!(mailbox.open_incidents().is_empty(), "{}", mailbox.shown());
+    }
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn the_death_of_every_node_at_once_is_alerted() {
+    let (rig, mailbox, _worker, _) = paused(68).await;
+    rig.world.with(|w| [0, 1, 2, 3].map(|n| w.freeze(n)));
+    sleep(Duration::from_secs(100)).await;
+    assert_eq!(codes(&mailbox), ["storeAway"], "{}", mailbox.shown());
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_stop_that_could_not_be_read_is_alerted_as_possible() {
+    let rig = Rig::new(quick_world(3));
+    let link = Link::default();
+    let mailbox = Mailbox::default();
+    let _worker = healthy(&link.to(&rig), "w1", 0, &mailbox);
+    rig.append(request("m6i.xlarge").into(), 1).await;
+    let voter = rig.world.until(|w| (0..3).find(|n| w.instance_state(*n) != InstanceState::Running)).await;
+    link.set(LinkFaults::NO_ROUTE);
+    sleep(Duration::from_secs(100)).await;
+    assert_eq!(codes(&mailbox), ["storeAway"], "{}", mailbox.shown());
+    let alert = mailbox.until("needsPerson").await;
+    let title = format!("esdb-{} may be DOWN", voter + 1);
+    let instance = rig.world.with(|w| w.instance_of(voter).clone());
+    assert!(alert.subject.contains(&title) && alert.text.contains(instance.as_str()), "{}", mailbox.shown());
+
+    // `apply` and `watch` print this problem in a pipe. They have no poll of the nodes.
+    let mut history = rig.history().await;
+    let is_tag = |r: &Recorded| matches!(&r.body, Body::Event(event) if event.type_name() == "TagRequested");
+    history.truncate(history.iter().rposition(is_tag).unwrap() + 1);
+    let account = Account::of(rig.update, &fold(&history), &history, &Heard::with_store_away(AT_ONCE), alert.at);
+    assert_eq!(account.trouble.map(|trouble| trouble.title), Some(title));
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn status_does_not_date_an_outage_by_the_last_heartbeat() {
+    let (rig, _, worker, followers) = paused(69).await;
+    worker.kill().await;
+    sleep(QUIET).await;
+    rig.world.with(|w| followers.map(|n| w.shutdown(n)));
+    let lost = Instant::now();
+    sleep(AT_ONCE).await;
+    let status = told(&*rig.log, &*rig.clock, &Config::default(), rig.update).await.unwrap();
+    let error = status.says_whether_led().unwrap_err();
+    assert!(status.heard.store_away.unwrap() <= lost.elapsed().as_secs_f64(), "{error}");
+    assert_eq!(status.account(&*rig.clock).trouble.unwrap().why.code, "storeAway");
 }
