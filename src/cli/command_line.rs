@@ -2,10 +2,11 @@
 
 use std::ffi::OsString;
 
+use clap::error::{ContextKind, ErrorKind};
 use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::cli::Global;
-use crate::cli::args::{help, operation, parsing};
+use crate::cli::args::{help, hints, operation, parsing};
 #[cfg(all(feature = "esdb", feature = "ec2"))]
 use crate::cli::commands::{apply, completions, doctor, nodes, policy, projections, setup, sim};
 use crate::cli::commands::{command, freeze, history, init, list, plan, start, status, watch, worker};
@@ -187,8 +188,8 @@ impl CommandLine {
     /// Parses the process's arguments. On `--help` or a usage error, prints the message and exits.
     pub fn read() -> Self {
         Self::read_with(std::env::args_os(), printed_commands::remember).unwrap_or_else(|error| {
-            // clap wraps its help, but not the reason why a value is invalid.
-            if error.kind() == clap::error::ErrorKind::ValueValidation {
+            // clap wraps its help, but not a hint or the reason why a value is invalid.
+            if error.kind() == ErrorKind::ValueValidation || error.get(ContextKind::Suggested).is_some() {
                 super::note(error.to_string().trim_end());
                 std::process::exit(error.exit_code());
             }
@@ -209,8 +210,9 @@ impl CommandLine {
         inspect: fn(&clap::Command, &ArgMatches),
     ) -> Result<Self, clap::Error> {
         let mut definition = Self::definition();
-        let matches = definition.try_get_matches_from_mut(line);
-        let matches = matches.map_err(|error| parsing::with_subcommand_hint(&definition, error))?;
+        let line: Vec<OsString> = line.into_iter().map(Into::into).collect();
+        let matches = definition.try_get_matches_from_mut(&line);
+        let matches = matches.map_err(|error| hints::with_hint(&definition, &line, error))?;
         inspect(&definition, &matches);
         let line = parsing::reject_empty_values(&definition, &matches).and_then(|()| Self::from_matches(&matches));
         line.map_err(|error| error.format(&mut definition))

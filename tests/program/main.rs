@@ -37,3 +37,4 @@ mod support;
 mod tutorial;
 #[cfg(target_os = "linux")]
 mod unattended;
+mod usage;

@@ -2,6 +2,7 @@
 
 pub(super) mod by_and_why;
 pub(super) mod help;
+pub(super) mod hints;
 pub(super) mod operation;
 pub(super) mod parsing;
 #[cfg(test)]

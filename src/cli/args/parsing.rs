@@ -1,7 +1,7 @@
-//! Extensions to clap: lenient values, errors for empty options, and hints for unknown subcommands.
+//! Extensions to clap: lenient values, and errors for empty options.
 
 use clap::builder::{OsStr, Resettable};
-use clap::error::{ContextKind, ContextValue, ErrorKind};
+use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches};
 
@@ -56,89 +56,9 @@ pub(crate) fn reject_empty_values(command: &clap::Command, line: &ArgMatches) ->
     }
 }
 
-/// Subcommand names that users know from other tools, each with a hint that names the equivalent in this program.
-const SUBCOMMAND_HINTS: &[(&[&str], &str)] = &[
-    (
-        &["stop", "halt", "hold", "suspend"],
-        "`pause` stops an update before its next node until `resume`; `freeze` does so for a whole cluster; `cancel` \
-         ends the update and keeps its changes",
-    ),
-    (
-        &["abort", "end", "kill", "terminate", "delete", "remove", "rm"],
-        "`cancel` ends an update with every node running; `rollback` also restores the previous instance types",
-    ),
-    (&["run", "exec", "patch"], "`start --run NAME` runs a command from the worker's configuration for each node"),
-    (&["undo", "revert", "restore", "back"], "`rollback` restores the previous instance type of updated nodes"),
-    (
-        &["resize", "scale", "update", "upgrade", "change", "begin", "create", "deploy"],
-        "`start --target-type TYPE` starts a resize",
-    ),
-    (
-        &["restart", "reboot"],
-        "`start --strategy reboot` reboots the nodes one at a time; `--strategy restart` moves each to another host",
-    ),
-    (
-        &["scavenge", "compact", "vacuum", "clean"],
-        "`start --strategy scavenge` scavenges the nodes one at a time, the leader last",
-    ),
-    (&["continue", "unpause", "proceed"], "`resume` continues a paused update; `retry` continues a failed one"),
-    (&["confirm", "accept"], "`approve` lets an update pass an approval gate"),
-    (&["show", "info", "state"], "`status` shows the status of an update"),
-    (&["ls", "updates"], "`list` shows the updates"),
-    (&["log", "logs", "events"], "`history` shows every event of an update"),
-    (&["follow", "tail", "wait"], "`watch` follows an update until it ends"),
-    (&["check", "preview", "dry-run", "diff"], "`plan` runs the preflight checks and shows what an update would do"),
-    (&["serve", "server", "daemon", "agent"], "`worker` runs the process that executes updates"),
-    (&["install", "prepare"], "`init` initialises the event store"),
-    #[cfg(all(feature = "esdb", feature = "ec2"))]
-    (
-        &["demo", "simulate", "try"],
-        "`rehearse` runs an update on a simulated cluster; `sim` serves such a cluster to try commands against",
-    ),
-];
-
-/// Replaces clap's suggestion for an unknown subcommand with a hint from [`SUBCOMMAND_HINTS`]. clap suggests by
-/// spelling, and a similarly spelled subcommand may do the opposite of what the user wants.
-pub(crate) fn with_subcommand_hint(command: &clap::Command, mut error: clap::Error) -> clap::Error {
-    let Some(ContextValue::String(typed)) = error.get(ContextKind::InvalidSubcommand) else { return error };
-    let typed = typed.trim().to_lowercase();
-    let is_known = command.find_subcommand(&typed).is_some();
-    let hint =
-        SUBCOMMAND_HINTS.iter().find(|(words, _)| words.contains(&typed.as_str())).map(|(_, hint)| (*hint).to_owned());
-    if let Some(hint) = is_known.then(|| format!("use `{typed}`")).or(hint) {
-        error.remove(ContextKind::SuggestedSubcommand);
-        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![hint.into()]));
-    }
-    error
-}
-
 #[cfg(test)]
 mod tests {
-    use super::*;
     use crate::cli::command_line::CommandLine;
-
-    #[test]
-    fn a_subcommand_from_another_tool_gets_a_hint() {
-        let message =
-            |line: &[&str]| CommandLine::read_from(["esdb-rollout"].iter().chain(line)).unwrap_err().to_string();
-        for (typed, intended) in [
-            ("stop", "`pause`"),
-            ("abort", "`cancel`"),
-            ("undo", "`rollback`"),
-            ("resize", "`start --target"),
-            ("STATUS", "`status`"),
-        ] {
-            let message = message(&[typed, "x"]);
-            assert!(message.contains(intended) && !message.contains("history"), "{message}");
-        }
-        assert!(message(&["histroy"]).contains("'history'"));
-        let program = CommandLine::definition();
-        for (words, hint) in SUBCOMMAND_HINTS {
-            assert!(words.iter().all(|word| program.find_subcommand(word).is_none()), "{words:?}");
-            let subcommand = hint.split(['`', ' ']).nth(1).unwrap();
-            assert!(program.find_subcommand(subcommand).is_some(), "{hint}");
-        }
-    }
 
     #[test]
     fn an_empty_option_value_is_an_error() {

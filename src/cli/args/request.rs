@@ -78,7 +78,7 @@ pub struct RequestArgs {
     /// Wait for approval at these gates
     #[arg(long, value_name = "GATE,…", value_delimiter = ',', value_parser = word::<Gate>(&["beforeLeader", "afterFirst", "eachNode"]), help_heading = SCHEDULING)]
     pub gates: Vec<Gate>,
-    /// Earliest start time, such as 2026-01-31T02:00:00Z or '2026-01-31 03:00 Europe/Madrid'
+    /// Earliest start time, as YYYY-MM-DDTHH:MM:SSZ or 'YYYY-MM-DD HH:MM Europe/Madrid'
     #[arg(long, value_name = "TIME", value_parser = moment, help_heading = SCHEDULING)]
     pub not_before: Option<jiff::Timestamp>,
     /// Delay between nodes, such as 90s or 15m
@@ -99,7 +99,7 @@ pub struct RequestArgs {
     /// Waive these preflight checks, for one node or all nodes. Requires --why
     #[arg(long, value_name = "CODE[@NODE],…", value_delimiter = ',', requires = "why", value_parser = parse_waiver, help_heading = CHECKS)]
     pub waive: Vec<Waived>,
-    /// Time at which the waivers expire, such as 2026-01-31T06:00:00Z
+    /// Time at which the waivers expire, in the format of --not-before
     #[arg(long, value_name = "TIME", value_parser = moment, requires = "waive", help_heading = CHECKS)]
     pub waive_until: Option<jiff::Timestamp>,
     /// The requester and the reason.
@@ -134,9 +134,7 @@ pub(crate) fn moment(text: &str) -> Result<jiff::Timestamp, String> {
         _ if text.ends_with('M') && duration(text).is_ok() => "M could mean minutes or months; ".to_owned(),
         _ => String::new(),
     };
-    Err(format!(
-        "{cause}expected a date, time and zone, such as 2026-01-31T02:00:00Z or '2026-01-31 03:00 Europe/Madrid'"
-    ))
+    Err(format!("{cause}expected a date, time and zone, as YYYY-MM-DDTHH:MM:SSZ or 'YYYY-MM-DD HH:MM Europe/Madrid'"))
 }
 
 /// Whether `text` starts like a date, but with a month or day that the calendar lacks.
@@ -420,7 +418,7 @@ mod tests {
         for option in ["--not-before", "--waive-until"] {
             let line = ["x", "start", "--waive", "fence", "--why", "x", option, "tomorrow"];
             let error = CommandLine::read_from(line).unwrap_err().to_string();
-            assert!(error.contains("2026-01-31T02:00:00Z"), "{error}");
+            assert!(error.contains("YYYY-MM-DDTHH:MM:SSZ"), "{error}");
         }
     }
 

@@ -36,7 +36,7 @@ store has an update or a worker for it.
 To change the end time, run `freeze` again. It replaces the active freeze, and warns if that shortens it.
 
 Examples:
-  esdb-rollout freeze --until 2026-12-28T08:00:00Z --why 'Christmas sales'
+  esdb-rollout freeze --until 3d --why 'Christmas sales'
   esdb-rollout freeze --until 2h --why 'incident 4711'
   esdb-rollout thaw --cluster prod")]
 #[command(mut_arg("why", |why| why.help("Reason for the freeze, shown with every update that it blocks")))]
@@ -44,7 +44,7 @@ pub struct FreezeArgs {
     /// Cluster to freeze [default: the only configured cluster]
     #[arg(long, value_name = "NAME")]
     pub cluster: Option<String>,
-    /// End of the freeze: a time such as 2026-12-28T08:00:00Z, or a duration from now such as 90m, 2h or 3d
+    /// End of the freeze: a time as 'YYYY-MM-DD HH:MM UTC', or a duration from now such as 90m, 2h or 3d
     #[arg(long, value_name = "TIME", value_parser = |text: &str| end_time(text, SystemClock::start().wall()))]
     pub until: Timestamp,
     /// The author and reason to record.

@@ -1,0 +1,68 @@
+//! What the program answers to a mistaken command line, and the examples in its help.
+
+use regex_lite::Regex;
+
+use crate::fixture::Fixture;
+
+/// Asserts that each command line is refused with one tip, which has the expected text, or with none of ours.
+fn assert_tips(rows: &[(&str, Option<&str>)]) {
+    let fixture = Fixture::new();
+    for (line, expected) in rows {
+        let (code, message) = fixture.outcome(&Vec::from_iter(line.split(' ')));
+        let tips = Vec::from_iter(message.lines().filter(|line| line.contains("tip: ")));
+        let is_expected = match expected {
+            Some(text) => tips.len() == 1 && tips[0].contains(text),
+            None => !tips.concat().contains('`'),
+        };
+        assert!(code == 2 && is_expected, "{line}: {code}: {message}");
+    }
+}
+
+#[test]
+fn a_subcommand_from_another_tool_gets_a_tip() {
+    assert_tips(&[
+        ("resize m6i.2xlarge", Some("`apply --target-type TYPE`")),
+        ("restart", Some("`apply --strategy ")),
+        ("scavenge", Some("`apply --strategy scavenge`")),
+        ("patch", Some("`apply --run NAME`")),
+        ("stop x", Some("`pause`")),
+        ("abort x", Some("`cancel`")),
+        ("undo x", Some("`rollback`")),
+        ("STATUS x", Some("`status`")),
+        ("histroy", Some("'history'")),
+    ]);
+}
+
+#[test]
+fn an_option_or_value_in_another_form_gets_a_tip() {
+    assert_tips(&[
+        ("apply m6i.xlarge", Some("`--target-type m6i.xlarge`")),
+        ("--config x plan --type=m6i.xlarge", Some("`--target-type TYPE`")),
+        ("apply restart", Some("`--strategy restart`")),
+        ("apply --target-type m6i.xlarge --dry-run", Some("`plan` shows")),
+        ("plan --dry-run", Some("omit it")),
+        ("status -o json", Some("`--output json`")),
+        ("list --json", Some("`--output json`")),
+        ("status prod", Some("`--cluster prod`")),
+        ("rollback a;b", Some("`--cluster 'a;b'`")),
+        ("nodes prod", Some("`--cluster prod`")),
+        ("freeze 2h", Some("`--until 2h`")),
+        ("pause --json", None),
+        ("rollback --dry-run", None),
+        ("rollback m6i.large", None),
+        ("apply --dwell soon", None),
+    ]);
+}
+
+#[test]
+fn no_example_in_the_help_has_a_date_that_will_pass() {
+    let fixture = Fixture::new();
+    let date = Regex::new(r"\d{4}-\d\d-\d\d").unwrap();
+    let overview = fixture.run_ok(&["--help"]);
+    let commands = Vec::from_iter(overview.lines().filter_map(|line| line.strip_prefix("  ")?.split(' ').next()));
+    assert!(commands.contains(&"freeze"), "{overview}");
+    for command in commands {
+        let help = fixture.run_ok(&[command, "--help"]);
+        assert_eq!(help.lines().find(|line| date.is_match(line)), None, "{command}");
+    }
+}
