@@ -118,7 +118,10 @@ pub(super) async fn execute(
             show_plan(args, &display, &operation, &settings, log().await?, clock).await
         }
         CliCommand::Start { args, operation } => {
-            start::execute(args, &operation, &settings, |name| connect(name, &settings), log().await?, &clock).await
+            // A session leader, such as the command of `ssh -t`, may be a script.
+            let keyboard = keyboard.as_ref().filter(|keyboard| !keyboard.leads_the_session());
+            let connect = |name| connect(name, &settings);
+            start::execute(args, &operation, &settings, connect, keyboard, log().await?, &clock).await
         }
         CliCommand::Apply(args) => {
             let adapters = foreground_worker(&args, &settings, clock).await?;

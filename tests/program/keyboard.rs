@@ -1,6 +1,7 @@
 //! Everyday tasks in an interactive shell on a pseudo-terminal, without a standing worker.
 
 mod screens;
+mod start;
 mod undo;
 
 use std::io::Write;

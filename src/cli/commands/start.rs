@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
+use jiff::{SignedDuration, Timestamp};
 
 use crate::aggregate::Spec;
 use crate::app::admissions::supersede_wait;
@@ -21,6 +22,7 @@ use crate::cli::commands::follow::{Follow, follow_with, show_account};
 use crate::cli::commands::watch::JSON_HELP;
 pub use crate::cli::compat::entry_points::{run_start as run, run_start_with as run_with};
 use crate::cli::failure::ignore_broken_pipe;
+use crate::cli::output::keyboard::Keyboard;
 use crate::cli::queries::cluster_polls::ClusterPolls;
 use crate::cli::queries::waiting_requests::unattended;
 use crate::cli::{Output, duration, note, print};
@@ -29,9 +31,10 @@ use crate::domain::ids::{ClusterName, UpdateId};
 use crate::domain::reason::NOT_BEGUN;
 use crate::exit::{self, Exit};
 use crate::ports::{Clock, EventLog};
-use crate::update::event::Reason;
+use crate::update::event::{Reason, UpdateRequested};
 use crate::views::plain;
 use crate::views::plan::{not_yet, past_start};
+use crate::views::screen::{Screen, ago};
 use crate::views::trouble::Heard;
 use crate::views::why::NO_WORKER;
 use crate::worker::{ClusterHandle, frozen};
@@ -42,6 +45,9 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Time to wait for a response before checking whether the request is queued.
 const QUEUE_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+
+/// A start time that passed longer ago than this is probably mistyped.
+const MISTYPED_AFTER: SignedDuration = SignedDuration::from_hours(24);
 
 /// Options of `start`.
 #[derive(Args, Debug)]
@@ -58,7 +64,7 @@ A cluster runs one update at a time. To replace the active update, use --superse
 `cancel`, and then the new one starts.
 
 With --supersede or --not-before, an unsuitable type or instance is refused at once, if this machine can reach the
-nodes and EC2.
+nodes and EC2. In an interactive shell, it asks first if the time of --not-before passed over a day ago.
 
 {FROM_HELP}
 
@@ -100,6 +106,7 @@ pub(crate) async fn execute<Access: Future<Output = Result<(ClusterHandle, Arc<d
     operation: &TaskArgs,
     settings: &Settings,
     connect: impl FnOnce(ClusterName) -> Access,
+    keyboard: Option<&Keyboard>,
     log: &dyn EventLog,
     clock: &dyn Clock,
 ) -> Result<Exit, Failure> {
@@ -136,6 +143,9 @@ pub(crate) async fn execute<Access: Future<Output = Result<(ClusterHandle, Arc<d
     }
     let initialized = is_initialized(log, note).await;
     past_start(&submission.request, clock.wall()).iter().for_each(|check| note(&format!("warning: {}", check.found)));
+    if let Some(keyboard) = keyboard {
+        confirm_past_start(&submission.request, keyboard, clock.wall()).await?;
+    }
     let later = not_yet(&submission.request, clock.wall());
     let update = submit(&submission, &spec, log, clock).await?;
     if args.output == Output::Table {
@@ -163,6 +173,19 @@ pub(crate) async fn execute<Access: Future<Output = Result<(ClusterHandle, Arc<d
         ignore_broken_pipe(show_account(&account, Output::Json))?;
     }
     response.map(|()| Exit::Completed)
+}
+
+/// Asks before a mistyped date starts an update at once. A command in a pasted block is not asked.
+async fn confirm_past_start(request: &UpdateRequested, keyboard: &Keyboard, now: Timestamp) -> Result<(), Failure> {
+    let Some(start) = request.not_before else { return Ok(()) };
+    if now.duration_since(start) <= MISTYPED_AFTER || !keyboard.is_idle() {
+        return Ok(());
+    }
+    let context = format!("That was {}. Today is {} (UTC).", ago(start, now), now.strftime("%Y-%m-%d"));
+    if keyboard.offer(&Screen::of_lines([context]), "Start the update anyway?").await {
+        return Ok(());
+    }
+    Err(Failure::refused("nothing was started").with_remedy("correct the start time, or omit it"))
 }
 
 /// The hint to show when no worker has responded to a request or command.

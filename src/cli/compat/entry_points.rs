@@ -93,7 +93,7 @@ pub async fn run_start_with(
 ) -> Result<Exit, Failure> {
     let settings = Settings { config: config.clone(), ..Settings::default() };
     let connect = |_| std::future::ready(Err("this program has no access to EC2".to_owned()));
-    start::execute(args, &added, &settings, connect, log, clock).await
+    start::execute(args, &added, &settings, connect, None, log, clock).await
 }
 
 /// Prints the plan for a request. `cluster` must be the cluster that the request names.

@@ -1,0 +1,32 @@
+//! `start` with a start time that has passed.
+
+use esdb_rollout::ports::{Clock, SystemClock};
+use jiff::SignedDuration;
+
+use super::Terminal;
+
+/// The request was stored, and no worker has run it.
+const TIMED_OUT: i32 = 8;
+
+#[test]
+fn only_a_person_is_asked_about_a_start_time_that_passed_over_a_day_ago() {
+    let start = |hours_ago| {
+        let at = SystemClock::start().wall() - SignedDuration::from_hours(hours_ago);
+        format!("start --target-type m6i.xlarge --not-before {at:.0} --wait --timeout 1")
+    };
+    let question = "Start the update anyway?";
+    let mistyped = start(25);
+    let mut terminal = Terminal::open();
+    terminal.fixture.run_retrying(&["init"]);
+    assert!(terminal.runs(&mistyped).asks(question).contains("That was 25h ago"));
+    assert!(terminal.types("no\n").exits(3).contains("nothing was started"));
+    assert!(!terminal.fixture.outcome(&["list"]).1.contains("m6i.xlarge"));
+    terminal.runs(&mistyped).confirms(question).exits(TIMED_OUT);
+    assert!(terminal.fixture.outcome(&["list"]).1.contains("m6i.xlarge"));
+
+    terminal.runs(&start(23)).exits(TIMED_OUT);
+    terminal.types(&format!("bash -c 'esdb-rollout {mistyped}; exit $?'\n")).exits(TIMED_OUT);
+    terminal.types(&format!("script -qec 'exec esdb-rollout {mistyped}' /dev/null\n")).exits(TIMED_OUT);
+    terminal.types(&format!("esdb-rollout {mistyped}\n(exit 42)\n")).exits(TIMED_OUT);
+    terminal.exits(42);
+}
