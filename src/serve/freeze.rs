@@ -45,8 +45,9 @@ pub(super) async fn set_or_lift(
         ));
     }
     let invalid = |error: String, remedy: &str| ApiProblem::new(StatusCode::UNPROCESSABLE_ENTITY, error, remedy);
-    let example = r#"{"until": "2026-12-28T08:00:00Z", "why": "Christmas sales"}"#;
-    let Json(body) = body.map_err(|error| ApiProblem::invalid_body(error, example))?;
+    let tomorrow = server.clock.wall() + jiff::SignedDuration::from_hours(24);
+    let example = format!(r#"{{"until": "{tomorrow:.0}", "why": "month-end run"}}"#);
+    let Json(body) = body.map_err(|error| ApiProblem::invalid_body(error, &example))?;
     let why = Some(body.why.trim().to_owned()).filter(|why| !why.is_empty());
     let (log, clock) = (&*server.log, &*server.clock);
     if !freezes {
