@@ -9,9 +9,11 @@ use super::elections::{LeaderTransfer, leader_transfers, voters_out_without_a_qu
 use super::node_updates::NodeUpdate;
 use super::operator_actions::operator_action;
 use super::text::{capitalize, list, quotation, who};
+use super::worker_gaps::WorkerGap;
 use crate::aggregate::{Activity, Extension, History, Operation, Outcome, Refusal, describe_foreign_change};
 use crate::domain::ids::{InstanceType, NodeName, Revision, UpdateId};
 use crate::domain::reason;
+use crate::foreground::BY_APPLY;
 use crate::update::event::{AssignedBecause, Event, Role, StepDelayed, UpdateRequested};
 use crate::update::measurement::Measurement;
 use crate::update::state::{Body, CANCELLED, DWELLING, FROZEN, ROLLED_BACK, Recorded, State, WINDOW_CLOSED};
@@ -42,6 +44,8 @@ pub enum WaitKind {
     Blocked,
     /// The update needed an operator's attention.
     Parked,
+    /// The lease holder had died or was unresponsive.
+    NoWorker,
 }
 
 impl WaitKind {
@@ -55,6 +59,7 @@ impl WaitKind {
             WaitKind::Frozen => ("asked", "frozen"),
             WaitKind::Blocked => ("obstacle", "blocked"),
             WaitKind::Parked => ("person", "parked"),
+            WaitKind::NoWorker => ("unattended", "no worker"),
         }
     }
 }
@@ -120,6 +125,7 @@ fn paused(state: &State) -> Markup {
         state.paused.as_ref().map(|paused| (paused.by.as_deref(), paused.why.as_deref())).unwrap_or_default();
     html! {
         @if state.foreign.is_some() { "The update paused automatically" @if let Some(why) = why { ": " (why) } }
+        @else if by == Some(BY_APPLY) { "Paused" @if let Some(why) = why { ": " bdi { (why) } } }
         @else { "Paused by " (who(by)) @if let Some(why) = why { ": " (quotation(why)) } }
     }
 }
@@ -185,6 +191,23 @@ pub fn waits(update: UpdateId, history: &History, now: Timestamp) -> Vec<Wait> {
     waits
 }
 
+/// Adds the time without a worker, except where the update was waiting anyway.
+pub fn with_worker_gaps(mut waits: Vec<Wait>, gaps: &[WorkerGap]) -> Vec<Wait> {
+    for &WorkerGap { from, to, is_over } in gaps {
+        let earlier = waits.iter().take_while(|wait| wait.from < to).count();
+        let from = waits[..earlier].last().map_or(from, |wait| wait.to.max(from));
+        if from < to {
+            let code = reason::NO_WORKER.to_owned();
+            let description = html! { "No worker was active" };
+            waits.insert(
+                earlier,
+                Wait { kind: WaitKind::NoWorker, from, to, is_over, code, description, silent: vec![] },
+            );
+        }
+    }
+    waits
+}
+
 /// Shorter waits for a check are normal, and get no note.
 const MIN_NOTE_SECONDS: f64 = 10.0;
 
@@ -192,7 +215,8 @@ fn note_of(wait: &Wait) -> Option<Note> {
     let seconds = wait.to.duration_since(wait.from).as_secs_f64();
     let is_reported = wait.kind != WaitKind::Blocked || seconds >= MIN_NOTE_SECONDS;
     let lasted = short_seconds(seconds);
-    let description = html! { (wait.description) " (" (lasted) @if !wait.is_over { " so far" } ")" };
+    let bound = if wait.kind == WaitKind::NoWorker { "up to " } else { "" };
+    let description = html! { (wait.description) " (" (bound) (lasted) @if !wait.is_over { " so far" } ")" };
     is_reported.then_some(Note { at: wait.from, description, is_trouble: wait.kind == WaitKind::Parked })
 }
 

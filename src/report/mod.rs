@@ -17,6 +17,7 @@ pub(crate) mod summary;
 mod text;
 mod time_axis;
 mod timeline;
+mod worker_gaps;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -75,7 +76,7 @@ pub(crate) fn render(account: &Account, full_history: &History, at: Timestamp, z
                     @if !picture.0.is_empty() {
                         section aria-labelledby="timeline" { h2 #timeline { "Timeline" } (picture) }
                     }
-                    (nodes::nodes(progress, &state, full_history, &node_updates, began))
+                    (nodes::nodes(progress, &state, full_history, &node_updates, began, at))
                     (elections::elections(progress, &state, full_history, &node_updates, began))
                     (operator_actions::operator_actions(history, began))
                     (checks::checks(&state))

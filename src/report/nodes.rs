@@ -3,9 +3,11 @@
 use jiff::Timestamp;
 use maud::{Markup, html};
 
+use super::annotations::later;
 use super::node_status::NodeStatus;
 use super::node_updates::{NodeUpdate, Outage, Phase};
 use super::text::{list, remedy, since};
+use super::worker_gaps::{WorkerGap, split, worker_gaps};
 use crate::aggregate::History;
 use crate::domain::ids::NodeName;
 use crate::update::event::{NodeResult, Role};
@@ -49,9 +51,20 @@ pub fn left_in(node: &NodeProgress, history: &History) -> Option<String> {
     }
 }
 
-/// The phases to show. Those under half a second are omitted.
-fn spent(out: &Outage) -> impl Iterator<Item = &(Phase, f64)> {
-    out.spent.iter().filter(|(_, seconds)| *seconds >= 0.5)
+/// The phases with their durations, and any time without a worker. Those under half a second are omitted.
+fn phases(out: &Outage, gaps: &[WorkerGap]) -> Vec<String> {
+    let mut phases = Vec::new();
+    let mut from = out.from;
+    for (phase, seconds) in &out.spent {
+        let to = later(from, *seconds);
+        let (seconds, gap) = split(gaps, from, to);
+        phases.extend(gap);
+        if seconds >= 0.5 {
+            phases.push(format!("{} {}", phase.name(), short_seconds(seconds)));
+        }
+        from = to;
+    }
+    phases
 }
 
 /// Data shared by all node rows.
@@ -61,6 +74,7 @@ struct NodesContext<'a> {
     history: &'a History,
     /// When the update started.
     began: Timestamp,
+    gaps: Vec<WorkerGap>,
 }
 
 fn node_update(node_update: &NodeUpdate, context: &NodesContext<'_>) -> Markup {
@@ -83,11 +97,7 @@ fn node_update(node_update: &NodeUpdate, context: &NodesContext<'_>) -> Markup {
                     @else if node_update.is_over { " onwards; it was not seen to return" }
                     @else { " to now" }
                 }
-                ul.phases {
-                    @for (phase, seconds) in spent(out) {
-                        li { (phase.name()) " " (short_seconds(*seconds)) }
-                    }
-                }
+                ul.phases { @for phase in phases(out, &context.gaps) { li { (phase) } } }
             }
         } @else if let Some(started) = node_update.task {
             p.turn { "The task started at " (since(context.began, started)) "; no outage was observed" }
@@ -137,12 +147,14 @@ pub fn nodes(
     history: &History,
     node_updates: &[NodeUpdate],
     began: Timestamp,
+    now: Timestamp,
 ) -> Markup {
     if progress.nodes.is_empty() {
         return html! {};
     }
     let out: f64 = node_updates.iter().filter_map(|node_update| node_update.out.as_ref()).map(Outage::seconds).sum();
-    let context = NodesContext { progress, state, history, began };
+    let context =
+        NodesContext { progress, state, history, began, gaps: worker_gaps(progress, history.recorded(), now) };
     let of = |name: &NodeName| node_updates.iter().filter(|node_update| node_update.node == *name).collect::<Vec<_>>();
     html! {
         section aria-labelledby="nodes" {

@@ -7,6 +7,7 @@ use maud::{Markup, html};
 
 use super::text::{quotation, remedy, since, words};
 use crate::domain::ids::Revision;
+use crate::foreground::BY_APPLY;
 use crate::update::event::{Event, Reason};
 use crate::update::state::{Body, Recorded};
 use crate::views::operator_actions::{OperatorAction, gate_position};
@@ -26,6 +27,17 @@ pub fn operator_action(recorded: &Recorded, history: &[Recorded]) -> Option<(Mar
     let OperatorAction { by, action, why, .. } = OperatorAction::of(recorded, history)?;
     let who = html! { strong { @if let Some(by) = by { bdi { (by) } } @else { "An unknown user" } } };
     Some((html! { (who) " " bdi { (action) } }, why))
+}
+
+/// Describes a pause or resumption by `apply`. Its `by` only marks it as such, and its reason names the person.
+fn action_of_apply(event: &Event) -> Option<(Markup, Option<String>)> {
+    let (by, why, action) = match event {
+        Event::PauseRequested(e) => (&e.by, &e.why, "paused"),
+        Event::ResumeRequested(e) => (&e.by, &e.why, "resumed"),
+        _ => return None,
+    };
+    let what = html! { "The update was " (action) @if let Some(why) = why { ": " bdi { (why) } } };
+    (by.as_deref() == Some(BY_APPLY)).then_some((what, None))
 }
 
 /// Describes an event that makes the update wait for an operator. Returns `None` for other events.
@@ -64,7 +76,9 @@ fn all(history: &[Recorded]) -> Vec<ActionRow<'_>> {
         let refused = refused.get(&recorded.revision).copied().unwrap_or_default();
         let found = match &recorded.body {
             Body::Event(event) => {
-                let found = operator_action(recorded, history).or_else(|| wait_for_operator(event, pause_requested));
+                let found = action_of_apply(event)
+                    .or_else(|| operator_action(recorded, history))
+                    .or_else(|| wait_for_operator(event, pause_requested));
                 match &**event {
                     Event::PauseRequested(_) => pause_requested = refused.is_empty(),
                     Event::UpdatePaused(_) => pause_requested = false,

@@ -1,11 +1,12 @@
-//! Renders a node update as a list of steps, with the current step and what happens if it fails. Each step expands to
-//! show its events and their evidence.
+//! Renders a node update as a list of steps. Each step expands to show its events, their evidence, and what happens if
+//! it fails.
 
 use maud::{Markup, html};
 use serde_json::Value;
 
 use super::node_updates::NodeUpdate;
 use super::text::{utc_time, words};
+use super::worker_gaps::{WorkerGap, split};
 use crate::aggregate::{Extension, History, Operation};
 use crate::domain::ids::NodeName;
 use crate::domain::time::lasting;
@@ -257,24 +258,30 @@ fn event_item(recorded: &Recorded, history: &History) -> Markup {
     }
 }
 
-/// The duration of each step in seconds, measured from the end of the previous step.
-fn durations(node_update: &NodeUpdate, steps: &[ReportedStep<'_>]) -> Vec<f64> {
+/// The duration of each step in seconds, measured from the end of the previous step, and any time without a worker.
+fn durations(node_update: &NodeUpdate, steps: &[ReportedStep<'_>], gaps: &[WorkerGap]) -> Vec<(f64, Option<String>)> {
     let started_at = |n: usize| steps.get(n).and_then(|step| step.facts.first()).map(|first| first.at);
     let mut since = node_update.taken;
     let ends = steps.iter().enumerate().map(|(n, step)| {
         let is_done = |fact: &&&Recorded| event_of(fact).is_some_and(StepKind::is_completed_by);
         let done = step.facts.iter().rev().find(is_done).map(|fact| fact.at);
         let end = done.or_else(|| started_at(n + 1)).unwrap_or(node_update.until).max(since);
-        end.duration_since(std::mem::replace(&mut since, end)).as_secs_f64()
+        split(gaps, std::mem::replace(&mut since, end), end)
     });
     ends.collect()
 }
 
 /// Renders the steps of a node update. `id_prefix` makes the element ids unique within the page.
-pub fn step_list(node_update: &NodeUpdate, id_prefix: &str, state: &State, history: &History) -> Markup {
+pub fn step_list(
+    node_update: &NodeUpdate,
+    id_prefix: &str,
+    state: &State,
+    history: &History,
+    gaps: &[WorkerGap],
+) -> Markup {
     let (steps, operation) = (steps(node_update, history), &history.update().spec().operation);
     let now = steps.iter().position(|step| !step.is_over).filter(|_| !node_update.is_over);
-    let lasted = durations(node_update, &steps);
+    let lasted = durations(node_update, &steps, gaps);
     html! {
         ol.steps {
             @for (n, step) in steps.iter().enumerate() {
@@ -283,16 +290,15 @@ pub fn step_list(node_update: &NodeUpdate, id_prefix: &str, state: &State, histo
                     details id=(format!("step-{id_prefix}-{n}")) {
                         summary {
                             (step.kind.name(operation))
-                            @if let Some(lasted) = lasted.get(n).filter(|_| is != "ahead") { " " span { (short_seconds(*lasted)) } }
+                            @if let Some((lasted, gap)) = lasted.get(n).filter(|_| is != "ahead") {
+                                " " span { (short_seconds(*lasted)) @if let Some(gap) = gap { ", " (gap) } }
+                            }
                         }
                         @if !step.facts.is_empty() { ol { @for one in &step.facts { (event_item(one, history)) } } }
                         @if is != "past" { p { strong { "If it fails: " } (step.kind.if_it_fails(&node_update.node, state, operation)) } }
                     }
                 }
             }
-        }
-        @if let Some(step) = now.and_then(|now| steps.get(now)) {
-            p.fails { "If “" (step.kind.name(operation)) "” fails: " (step.kind.if_it_fails(&node_update.node, state, operation)) }
         }
     }
 }

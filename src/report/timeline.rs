@@ -10,7 +10,7 @@ use jiff::tz::TimeZone;
 use maud::{Markup, html};
 
 use super::annotations::{
-    Note, Wait, WaitKind, covered_seconds, later, leads, notes, outage_spans, waits, write_outages,
+    Note, Wait, WaitKind, covered_seconds, later, leads, notes, outage_spans, waits, with_worker_gaps, write_outages,
 };
 use super::node_status::NodeStatus;
 use super::node_updates::{NodeUpdate, Phase};
@@ -18,6 +18,7 @@ use super::nodes::role;
 use super::steps::step_list;
 use super::summary::ended_at;
 use super::time_axis::TimeAxis;
+use super::worker_gaps::{WorkerGap, worker_gaps};
 use crate::aggregate::History;
 use crate::domain::ids::NodeName;
 use crate::domain::writes::at_most;
@@ -53,6 +54,7 @@ struct ChartContext<'a> {
     expandable: bool,
     leads: Vec<(&'a NodeName, Timestamp, Timestamp)>,
     waits: &'a [Wait],
+    worker_gaps: Vec<WorkerGap>,
 }
 
 fn percent(share: f64) -> String {
@@ -150,7 +152,7 @@ fn row(index: usize, node: &NodeProgress, context: &ChartContext<'_>) -> Markup 
             @else {
                 details id=(format!("turn-{id}")) open[is_current] {
                     summary.row { (row) }
-                    @for (n, node_update) in node_updates.iter().enumerate() { (step_list(node_update, &format!("{id}-{n}"), context.state, context.history)) }
+                    @for (n, node_update) in node_updates.iter().enumerate() { (step_list(node_update, &format!("{id}-{n}"), context.state, context.history, &context.worker_gaps)) }
                 }
             }
         }
@@ -236,6 +238,7 @@ fn legend(waits: &[Wait], context: &ChartContext<'_>, has_gaps: bool) -> Markup 
         (WaitKind::Paused, "requested wait"),
         (WaitKind::Blocked, "blocked by a check"),
         (WaitKind::Parked, "needs attention"),
+        (WaitKind::NoWorker, "no worker"),
     ];
     let first = context.progress.nodes.first().map(|node| NodeStatus::of(node, context.progress, context.history));
     html! {
@@ -292,7 +295,8 @@ pub fn chart(
     let Some(from) = state.accepted_at.filter(|_| !progress.nodes.is_empty()) else { return html! {} };
     let history = full_history.recorded();
     let to = ended_at(history).filter(|_| state.end.is_some()).unwrap_or(at);
-    let waits = waits(progress.update, full_history, to);
+    let worker_gaps = worker_gaps(progress, history, to);
+    let waits = with_worker_gaps(waits(progress.update, full_history, to), &worker_gaps);
     let notes = notes(progress, full_history, &waits);
     let axis = TimeAxis::new(from, to, waits.iter().map(|wait| (wait.from, wait.to)));
     let context = ChartContext {
@@ -305,6 +309,7 @@ pub fn chart(
         expandable,
         leads: leads(full_history, to),
         waits: &waits,
+        worker_gaps,
     };
     let axis = &context.axis;
     html! {

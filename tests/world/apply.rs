@@ -213,10 +213,11 @@ async fn a_signal_brings_the_node_back_and_pauses_and_the_same_command_continues
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_timeout_waits_for_the_node_and_an_operators_pause_is_not_lifted() {
     let mut fixture = Fixture::new(vec![]).await;
-    let process = fixture.apply(&format!("{RESIZE} --timeout 30"));
+    let process = fixture.apply(&format!("{RESIZE} --timeout 30 --by bob"));
     fixture.voter_goes_down().await;
     assert_eq!(process.result().await, Ok(Exit::TimedOut));
     fixture.assert_paused_cleanly().await;
+    assert_eq!(fixture.state().await.paused.unwrap().why.unwrap(), "--timeout expired (operator bob)");
 
     fixture.rig.append(ResumeRequested::default().into(), 1).await;
     fixture.rig.append(PauseRequested { by: Some("ann".into()), why: None }.into(), 2).await;

@@ -154,10 +154,14 @@ impl ApplyArgs {
         *option = Some(update);
     }
 
-    /// The reason for `--update` or `--recover`, with its author. Without those options, the request records both.
+    /// Who runs this command, for its pauses and resumptions. It includes `--why`, unless a request records that.
     pub(super) fn reason(&self) -> Option<String> {
         let ByAndWhy { by, why } = &self.start.request.asked;
-        let why = why.as_ref().filter(|_| self.update.is_some() || self.recover)?;
-        Some(by.as_ref().map_or_else(|| why.clone(), |by| format!("{by}: {why}")))
+        match why {
+            Some(why) if self.update.is_some() || self.recover => {
+                Some(by.as_ref().map_or_else(|| why.clone(), |by| format!("{by}: {why}")))
+            }
+            _ => by.as_ref().map(|by| format!("operator {by}")),
+        }
     }
 }
