@@ -2,6 +2,7 @@
 #![cfg(feature = "esdb")]
 
 mod status;
+mod takeover;
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -157,6 +158,16 @@ fn a_request_for_some_nodes_names_them() {
     events[0]["data"]["nodes"] = json!(["esdb-4"]);
     let text = read(&report(&events));
     assert!(text.contains("a restart of esdb-4") && !text.contains("restart of each node"), "{text}");
+}
+
+#[test]
+fn the_title_of_a_rollback_to_mixed_types_lists_no_nodes() {
+    let mut events = recorded("completed")[..1].to_vec();
+    events[0]["data"]["targetInstanceType"] = json!("esdb-1=m6i.large,esdb-2=r6i.large");
+    events[0]["data"]["rollbackOf"] = json!(Uuid::from_u128(7));
+    let progress = status::status(&events).progress;
+    assert!(progress.headline().starts_with("Rollback of prod to the previous types: "), "{}", progress.headline());
+    assert_eq!(progress.what(), "rollback to the previous types");
 }
 
 #[test]

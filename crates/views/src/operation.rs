@@ -2,9 +2,10 @@
 
 use super::{names, quoted, short_seconds};
 use crate::aggregate::{Operation, Outcome, ScavengeStep, Spec, Update};
-use crate::domain::ids::NodeName;
+use crate::domain::ids::{InstanceType, NodeName};
 use crate::update::event::{CheckOutcome, PlannedCheck, UpdatePlanned, UpdateRequested};
 use crate::update::state::MISSING_MEMBER;
+use crate::update::strategy::wanted_types;
 
 /// The operation as a noun, without arguments: `reboot`, ``command `upgrade` ``.
 pub fn noun(operation: &Operation) -> String {
@@ -21,6 +22,12 @@ pub fn change_noun(spec: &Spec) -> String {
         Operation::Resize if spec.rolls_back.is_some() => "rollback".to_owned(),
         _ => with_arguments(&spec.operation),
     }
+}
+
+/// The target of a resize, for a title. That of a rollback to mixed types would list every node.
+pub(crate) fn short_target<'a>(spec: &Spec, target: &'a InstanceType) -> &'a str {
+    let is_mixed = wanted_types(target.as_str()).len() > 1;
+    if is_mixed && spec.rolls_back.is_some() { "the previous types" } else { target.as_str() }
 }
 
 /// The operation with its arguments: ``command `upgrade version=24.10.14` ``, `scavenge (throttle 20%)`.

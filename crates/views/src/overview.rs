@@ -12,7 +12,7 @@ use super::current_node::under_way;
 use super::drift::Drift;
 use super::members::Member;
 use super::old_streams::{estimate_by_text, lacks_added_fields};
-use super::operation::{change_noun, options, possibly_changed, rollback_limits};
+use super::operation::{change_noun, options, possibly_changed, rollback_limits, short_target};
 use super::progress::{NodeProgress, Progress};
 use super::screen::Screen;
 use super::server_versions::ServerVersions;
@@ -288,7 +288,7 @@ impl Overview {
     pub fn what(&self) -> String {
         match (&self.spec, &self.target_instance_type) {
             (Some(spec), Some(target)) if spec.operation == Operation::Resize => {
-                format!("{} to {target}", change_noun(spec))
+                format!("{} to {}", change_noun(spec), short_target(spec, target))
             }
             (Some(spec), _) => change_noun(spec),
             (None, _) => "unreadable request".into(),

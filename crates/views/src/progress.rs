@@ -7,7 +7,7 @@ use std::fmt;
 
 use serde::Serialize;
 
-use super::operation::{change_noun, preposition};
+use super::operation::{change_noun, preposition, short_target};
 use super::start_error::StartError;
 use super::trouble::Heard;
 use super::unfinished::Unfinished;
@@ -247,7 +247,7 @@ impl Progress {
         let cluster = self.cluster.as_ref().map_or("an unknown cluster", ClusterName::as_str);
         match (spec, &self.target_instance_type) {
             (Some(spec), Some(target)) if spec.operation == Operation::Resize => {
-                format!("{} of {cluster} to {target}", change_noun(spec))
+                format!("{} of {cluster} to {}", change_noun(spec), short_target(spec, target))
             }
             (Some(spec), _) => format!("{} {} {cluster}", change_noun(spec), preposition(&spec.operation)),
             (None, _) => format!("unreadable request for {cluster}"),

@@ -24,7 +24,7 @@ fn status_with(events: &[Value], heard: &Heard) -> Account {
     Account::in_history(update, &history, heard, history.state().last_at.unwrap() + Duration::from_secs(5))
 }
 
-fn status(events: &[Value]) -> Account {
+pub(super) fn status(events: &[Value]) -> Account {
     status_with(events, &Heard::default())
 }
 
