@@ -25,7 +25,7 @@ use crate::config::text;
 const MIN_TOKEN_LEN: usize = 16;
 
 /// The remedy for an invalid token file.
-const EXAMPLE: &str = "use lines such as: ada steer,start TOKEN";
+const EXAMPLE: &str = "use lines such as: ada steer,start,approve TOKEN";
 
 /// The tokens that the server accepts, each with a name and permissions.
 #[derive(Debug, Default)]

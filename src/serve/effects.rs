@@ -1,12 +1,14 @@
 //! Describes the effect that each steering command would have now, for the page's confirmation dialogs.
 
+use super::rollback_steps::RollbackStep;
 use super::steer::SteeringCommand;
 use crate::aggregate::{Activity, Operation};
-use crate::domain::ids::{InstanceType, NodeName};
-use crate::update::event::{Gate, NodeResult};
+use crate::domain::ids::NodeName;
+use crate::update::event::{Gate, NodeResult, Role};
 use crate::update::state::{InHand, State, Step};
 use crate::views::gate::Override;
 use crate::views::operation::{noun, with_arguments};
+use crate::views::operator_actions::gates_line;
 
 /// The impact of a leader election, as measured on clusters with three voters.
 const ELECTION_IMPACT: &str = "writes pause for 1 to 2 s";
@@ -23,6 +25,7 @@ pub(super) struct EffectContext<'a> {
     pub canary: Option<&'a NodeName>,
     /// The title of an alert about the cluster's voters, such as `esdb-2 is DOWN`.
     pub outage: Option<&'a str>,
+    pub rollback_steps: &'a [RollbackStep],
 }
 
 /// Formats nodes as `a, b and c`.
@@ -87,30 +90,32 @@ fn pause_effect(state: &State, context: EffectContext<'_>) -> String {
 
 fn rollback_effect(state: &State, context: EffectContext<'_>) -> String {
     let has_ended = state.end.is_some();
-    let current = state.in_hand.as_ref();
-    let changed =
-        current.filter(|current| current.step >= Step::Starting && !current.rolling_back).map(|current| &current.node);
-    let nodes: Vec<&NodeName> =
-        if has_ended { state.left_changed().collect() } else { state.to_roll_back().chain(changed).collect() };
-    let first = current.map(|current| abandon(current, context.operation)).unwrap_or_default();
-    let mut types: Vec<&InstanceType> = nodes.iter().filter_map(|node| Some(&state.member(node)?.old_type)).collect();
-    types.dedup();
-    let back = if let [one] = types.as_slice() { one.as_str() } else { "their previous types" };
-    let back = match nodes.as_slice() {
+    let steps = context.rollback_steps;
+    let first = state.in_hand.as_ref().map(|current| abandon(current, context.operation)).unwrap_or_default();
+    let back = match steps {
         [] => String::new(),
-        [one] => format!("{one} is rolled back to {back}. "),
-        some => format!("{} are rolled back to {back}, one at a time. ", list(some)),
+        [one] => format!("{} is rolled back to {}. ", one.node, one.to_type),
+        [one, others @ ..] => {
+            let is_mixed = others.iter().any(|other| other.to_type != one.to_type);
+            let types = if is_mixed { "their previous types" } else { one.to_type.as_str() };
+            format!("{} nodes are rolled back to {types}, one at a time. ", steps.len())
+        }
     };
-    let leader = context.leader.filter(|leader| nodes.contains(leader));
+    let leader = steps.iter().find(|step| step.role == Some(Role::Leader));
     let leader = leader
-        .map(|leader| format!("{leader} is the leader and resigns first ({ELECTION_IMPACT}). "))
+        .map(|step| format!("When its turn comes, {} resigns as leader ({ELECTION_IMPACT}). ", step.node))
         .unwrap_or_default();
     let has_window = state.request.as_ref().is_some_and(|request| request.window.is_some());
     let window = if has_window { "The rollback ignores the maintenance window. " } else { "" };
     let end = if has_ended { "A separate update does this." } else { "Then the update ends." };
     let outage =
         context.outage.map(|outage| format!("The rollback may wait or pause while {outage}. ")).unwrap_or_default();
-    format!("{first}{back}{outage}{leader}{window}{end}")
+    // Only a separate update stops at the request's gates.
+    let gates = match state.request.as_ref().and_then(|request| gates_line(request.gates.as_deref()?)) {
+        Some(line) if has_ended => format!(" {line}"),
+        _ => String::new(),
+    };
+    format!("{first}{back}{outage}{leader}{window}{end}{gates}")
 }
 
 fn cancel_effect(state: &State, context: EffectContext<'_>) -> String {

@@ -22,6 +22,7 @@ mod permissions;
 mod plan;
 mod problem;
 mod rejected;
+mod rollback_steps;
 mod routes;
 mod start;
 mod steer;
@@ -58,8 +59,8 @@ pub struct ServeArgs {
     /// Serve the web page, API and metrics on this address, such as 127.0.0.1:2120 [default: disabled]
     #[arg(long, value_name = "ADDRESS:PORT", env = "ESDB_ROLLOUT_LISTEN")]
     pub listen: Option<SocketAddr>,
-    /// File of access tokens, one per line with a name and permissions, such as `ada steer,start TOKEN`. Required
-    /// unless --listen is a loopback address
+    /// File of access tokens, one per line with a name and permissions, such as `ada steer,start,approve TOKEN`.
+    /// Required unless --listen is a loopback address
     #[arg(long, value_name = "FILE", env = "ESDB_ROLLOUT_TOKENS")]
     pub tokens: Option<PathBuf>,
 }

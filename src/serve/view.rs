@@ -8,6 +8,7 @@ use super::cache::{ClusterUpdates, LoadedUpdate};
 use super::effects::{EffectContext, describe_effect};
 use super::instance_types::InstanceTypes;
 use super::permissions::Caller;
+use super::rollback_steps::{RollbackStep, rollback_steps};
 use super::steer::{SteeringCommand, awaited, offered};
 use crate::aggregate::{History, NewEntry};
 use crate::domain::availability::{Availability, ClusterPoll};
@@ -61,6 +62,9 @@ pub(super) struct UpdateView {
     recommended: Option<SteeringCommand>,
     /// A description of each command's effect.
     does: BTreeMap<SteeringCommand, String>,
+    /// The nodes that `rollback` would resize, in order, if it is one of the commands.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    rollback_steps: Vec<RollbackStep>,
     /// Revision of the event that `approve` or `retry` would respond to.
     awaits: Option<Revision>,
     /// Revision of the update's last event.
@@ -100,7 +104,16 @@ impl UpdateView {
             _ => None,
         });
         let first = advised.filter(|command| commands.contains(command)).or(commands.first().copied());
-        let context = EffectContext { outage, leader: leader.as_ref(), operation, skipped: skipped.as_ref(), canary };
+        let may_roll_back = commands.contains(&SteeringCommand::Rollback);
+        let rollback_steps = if may_roll_back { rollback_steps(state, &account.status) } else { Vec::new() };
+        let context = EffectContext {
+            outage,
+            leader: leader.as_ref(),
+            operation,
+            skipped: skipped.as_ref(),
+            canary,
+            rollback_steps: &rollback_steps,
+        };
         let status_of = |node| NodeStatus::of(node, &account.progress, &loaded.tracked.history);
         Self {
             does: commands.iter().map(|command| (*command, describe_effect(*command, state, context))).collect(),
@@ -115,6 +128,7 @@ impl UpdateView {
             account,
             next: state.remaining().filter(|_| continues).cloned().collect(),
             commands,
+            rollback_steps,
             awaited_gate: state.awaited.as_ref().filter(|_| state.end.is_none()).map(|awaited| awaited.gate),
             retry_skips: skipped.as_ref().map(|skipped| skipped.skips),
             last_revision: state.last_revision(),

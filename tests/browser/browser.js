@@ -66,12 +66,12 @@ export async function perform(page, action, reason) {
 }
 
 /**
- * Expands the list of events. The button appears once the update has more than ten.
+ * Expands the list of events.
  * @param {Page} page
  * @returns {Promise<void>}
  */
 export function showAllEvents(page) {
-  return clickUntil(page.getByRole('button', { name: 'Show all' }), page.getByRole('button', { name: 'Show latest' }));
+  return clickUntil(page.locator('#facts-title'), page.locator('#facts'));
 }
 
 /** Clicks until `result` is visible. A click is lost if a refresh replaces or moves the button while it is pressed. */

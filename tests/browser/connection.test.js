@@ -20,14 +20,14 @@ test('the page shows whether it is live', { timeout: 600_000 }, async (t) => {
   const open = async () => {
     const tab = await context.newPage();
     await tab.goto(`${cluster.url}#token=${cluster.token}`);
-    await tab.locator('#facts li').first().waitFor();
+    await tab.locator('#facts li').first().waitFor({ state: 'attached' });
     return tab;
   };
   const page = await open();
   const banner = page.locator('#stale');
 
   await t.test('without responses, it says since when, and which node may be down', async () => {
-    await page.locator('#facts', { hasText: 'Instance stop requested' }).waitFor();
+    await page.locator('#facts', { hasText: 'Instance stop requested' }).waitFor({ state: 'attached' });
     // A request that is never handled gets neither a response nor an error.
     await page.route('**/api/**', () => {});
     try {
@@ -53,6 +53,6 @@ test('the page shows whether it is live', { timeout: 600_000 }, async (t) => {
   await t.test('open tabs do not use up the connections', async () => {
     for (let tab = 0; tab < CONNECTIONS_PER_HOST; tab++) await open();
     await cluster.run('pause', '--why', 'seen-by-every-tab');
-    await page.locator('#facts', { hasText: 'seen-by-every-tab' }).waitFor();
+    await page.locator('#facts', { hasText: 'seen-by-every-tab' }).waitFor({ state: 'attached' });
   });
 });

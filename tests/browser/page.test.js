@@ -14,6 +14,8 @@ import { takeScreenshots } from './screenshots.js';
 /** @typedef {import('playwright-core').Page} Page */
 
 const [OLD_TYPE, NEW_TYPE] = ['m6i.large', 'm6i.xlarge'];
+const DESKTOP = { width: 1440, height: 800 };
+const PHONE = { width: 390, height: 844 };
 
 /** @returns {string} A reason that creates an element if it is parsed as HTML. */
 const markup = (/** @type {string} */ word) => `"><b data-injected>${word}</b> &amp;`;
@@ -102,9 +104,15 @@ async function assertResizeOptions(/** @type {Page} */ page) {
   };
   await clickUntil(page.getByRole('button', { name: 'New update…' }), dialog);
   await dialog.getByLabel('Target instance type').fill(NEW_TYPE);
+  assert.ok(await dialog.getByLabel('Fallback types').isHidden(), 'rare options are folded');
+  await dialog.getByText('More options').click();
   await dialog.getByLabel('Fallback types').fill(' r6i.xlarge, m6i.2xlarge,');
-  await dialog.getByLabel('Canary').fill('10');
   await dialog.getByLabel('Reason').fill('options');
+  await dialog.getByLabel('Canary').fill('0');
+  await dialog.getByText('More options').click();
+  await dialog.getByRole('button', { name: 'Show plan' }).click();
+  assert.ok(await dialog.getByLabel('Canary').isVisible(), 'an invalid option is shown');
+  await dialog.getByLabel('Canary').fill('10');
   assert.deepEqual(await plan(), [['r6i.xlarge', 'm6i.2xlarge'], 600]);
   await dialog.getByLabel('Operation').selectOption('Ec2InstanceRestart');
   assert.deepEqual(await plan(), [undefined, undefined]);
@@ -116,6 +124,56 @@ async function assertResizeOptions(/** @type {Page} */ page) {
   const { nodes, gates, window } = sent.postDataJSON();
   assert.deepEqual([nodes, gates, window.cron], [['esdb-2'], undefined, '0 2 * * SAT']);
   await page.reload();
+}
+
+/** Checks that the form keeps its gate for every token, and says if that token cannot give the approval. */
+async function assertApprovalHint(/** @type {Page} */ page) {
+  const dialog = page.getByRole('dialog');
+  for (const permission of ['steer', 'approve-others', 'approve']) {
+    await page.route('**/api/clusters', async (route) => {
+      const json = await (await route.fetch()).json();
+      await route.fulfill({ json: { ...json, you: `${permission}-user`, may: ['look', 'start', permission] } });
+    });
+    await page.getByText(`signed in as ${permission}-user`).waitFor();
+    await clickUntil(page.getByRole('button', { name: 'New update…' }), dialog);
+    assert.ok(await dialog.getByLabel('Require approval').isChecked());
+    assert.equal(await dialog.getByText('someone else must approve').isVisible(), permission !== 'approve', permission);
+    await dialog.getByRole('button', { name: 'Close' }).click();
+    await page.unrouteAll({ behavior: 'wait' });
+  }
+}
+
+/** Checks that a running update takes less than two screens of a phone, with one line for each waiver. */
+async function assertPhone(/** @type {Page} */ page) {
+  await page.setViewportSize(PHONE);
+  await page.locator('#timeline .steps .now').waitFor();
+  assert.equal(await page.locator('#facts li:visible, #timeline :text("fails:"):visible').count(), 0, 'not folded');
+  assert.equal(await page.locator('html').evaluate((e) => e.scrollWidth), PHONE.width);
+  const bottom = await page.locator('#facts-section').evaluate((e) => e.getBoundingClientRect().bottom + scrollY);
+  assert.ok(bottom < 2 * PHONE.height, `the update ends at ${bottom}`);
+  await page.route('**/api/clusters', async (route) => {
+    const json = await (await route.fetch()).json();
+    const waiver = (/** @type {string} */ by, /** @type {number} */ n) => ({ check: 'spot', node: `esdb-${n}`, by });
+    json.clusters[0].update.waivers = [waiver('ada', 1), waiver('bob', 2), waiver('ada', 3)];
+    await route.fulfill({ json });
+  });
+  const lines = page.locator('#remedy p', { hasText: 'waived' });
+  await lines.first().waitFor();
+  assert.deepEqual(await lines.allTextContents(), [
+    'Check spot on esdb-1, esdb-3 was waived by ada: no reason given.',
+    'Check spot on esdb-2 was waived by bob: no reason given.',
+  ]);
+  await page.unrouteAll({ behavior: 'wait' });
+  await page.setViewportSize(DESKTOP);
+}
+
+/** @returns {Promise<string[]>} The steps that the rollback's dialog lists. */
+async function rollbackSteps(/** @type {Page} */ page) {
+  const dialog = page.getByRole('dialog');
+  await clickUntil(page.getByRole('button', { name: 'Roll back…' }), dialog);
+  const steps = await dialog.getByRole('listitem').allTextContents();
+  await dialog.getByRole('button', { name: 'Close' }).click();
+  return steps;
 }
 
 /** Has the worker refuse a retry, and checks that the dialog offers the remedy's command. */
@@ -156,6 +214,7 @@ async function assertActions(/** @type {Page} */ page, /** @type {Cluster} */ cl
   assert.match(await banner.innerText(), /Next: Choose “Approve”\.$/);
   await assertFirstScreen(page);
 
+  const announced = await rollbackSteps(page);
   await perform(page, 'Roll back', markup('rollback-reason'));
   await assertShownAsText(page, 'rollback-reason', ['timeline']);
   await cluster.until('the rollback to finish', async () => (await cluster.update(id)).verdict === 'cancelled');
@@ -178,6 +237,8 @@ async function assertActions(/** @type {Page} */ page, /** @type {Cluster} */ cl
   const nodesOf = (/** @type {string} */ type) =>
     history.filter((event) => event.type === type).map((event) => event.node);
   assert.deepEqual(nodesOf('NodeRolledBack').sort(), nodesOf('NodeUpdated').sort());
+  const performed = nodesOf('NodeRolledBack').map((node) => `${node} (follower): ${NEW_TYPE} → ${OLD_TYPE}`);
+  assert.deepEqual(announced, performed);
 }
 
 /** Replaces the remedy of the ended update, and checks which part of it can be copied. */
@@ -212,9 +273,10 @@ test('an operator starts, pauses, resumes and rolls back an update', { timeout: 
   const errors = [];
   try {
     await cluster.start('--replicas', '0', '--speed', '30');
-    const page = await newPage(browser, errors, { viewport: { width: 1440, height: 800 } });
+    const page = await newPage(browser, errors, { viewport: DESKTOP });
     await assertLoadingStates(page, cluster);
     await assertResizeOptions(page);
+    await assertApprovalHint(page);
     await assertActions(page, cluster);
     await assertRefusal(page, errors);
     await assertCopyableCommands(page);
@@ -222,6 +284,8 @@ test('an operator starts, pauses, resumes and rolls back an update', { timeout: 
     const coloured = markup('\x1b[31mcli-reason\x1b[0m');
     await cluster.run('start', '--target-type', NEW_TYPE, '--by', 'bob', '--why', coloured);
     await assertShownAsText(page, 'cli-reason', ['about', 'past']);
+    await page.reload();
+    await assertPhone(page);
     await page.close();
   } catch (error) {
     t.diagnostic(`browser errors: ${JSON.stringify(errors)}\n${cluster.log}`);

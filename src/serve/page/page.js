@@ -269,6 +269,18 @@ function renderSteps(steps, buttons, you) {
   });
 }
 
+/**
+ * One line for each waiver. The API repeats a waiver for each node that needs it.
+ * @param {{ check: string, node?: string, by?: string, why?: string }[]} waivers
+ * @returns {string[]}
+ */
+function waiverLines(waivers) {
+  return [...new Set(waivers.map(({ check, by, why }) => {
+    const nodes = waivers.filter(other => other.check === check && other.by === by && other.why === why).map(other => other.node);
+    return `check ${check}${nodes.every(Boolean) ? ` on ${nodes.join(', ')}` : ''} was waived by ${by ?? 'an unknown user'}: ${why ?? 'no reason given'}`;
+  }))];
+}
+
 /** What to do about it. `ofWait` is the remedy for what the update waits for. */
 function remedies(update, ofWait) {
   if (!update) return [];
@@ -276,7 +288,7 @@ function remedies(update, ofWait) {
     { fix: ofWait },
     { fix: update.notices.every(notice => notice.remedy !== update.remedy) && update.remedy },
     ...update.reasons?.map(reason => ({ text: `${sentence(reason.found)} Expected: ${reason.wanted}`, fix: reason.remedy })) ?? [],
-    ...update.waivers?.map(({ check, node, by, why }) => ({ text: `check ${check}${node ? ` on ${node}` : ''} was waived by ${by ?? 'an unknown user'}: ${why ?? 'no reason given'}` })) ?? [],
+    ...waiverLines(update.waivers ?? []).map(text => ({ text })),
   ].filter(({ text, fix }) => text || fix);
 }
 
@@ -395,30 +407,44 @@ function labelOf(command, update, cluster) {
   if (command === 'approve' && update.awaitedGate === 'dataUnknown') return 'Approve unverified data';
   if (command === 'rollback' && update.rollbackOf) {
     const types = new Set(update.nodes.filter(node => node.fromType !== node.toType).map(node => node.fromType));
-    return `Reverse this rollback, to ${[...types].join(' and ')}`;
+    return types.size === 1 ? `Reverse this rollback, to ${[...types][0]}` : 'Reverse this rollback';
   }
   if (command === 'rollback' && cluster.frozen) return 'Roll back despite the freeze';
   if (command === 'rollback' && update.waiting?.code === 'windowClosed') return 'Roll back outside the window';
   return words[command];
 }
 
+/**
+ * Each node that a rollback would resize, and its change. EC2's type takes precedence over the recorded one.
+ * @param {{ rollbackSteps?: { node: string, role?: string, fromType: string, toType: string }[] }} update
+ * @param {{ nodes: { name: string, instanceType?: string }[] }} cluster
+ * @returns {[string, string][]}
+ */
+function rollbackLines({ rollbackSteps = [] }, cluster) {
+  return rollbackSteps.map(({ node, role, fromType, toType }) => {
+    const current = cluster.nodes.find(({ name }) => name === node)?.instanceType ?? fromType;
+    const word = role === 'ReadOnlyReplica' ? 'replica' : roles[role] ?? 'voter';
+    return [`${node} (${word})`, current === toType ? `already ${toType}` : `${current} → ${toType}`];
+  });
+}
+
 /** The buttons for the update and its cluster. Each opens a dialog that says what it would do now. */
 function showCommands(cluster, update, offered, seen) {
   const isUnderWay = cluster.update && !ended.includes(cluster.update.verdict);
-  const ofUpdate = offered.map(command => [command, labelOf(command, update, cluster), update.does[command]]);
+  const ofUpdate = offered.map(command => [command, labelOf(command, update, cluster), update.does[command], command === 'rollback' ? rollbackLines(update, cluster) : []]);
   const ofCluster = [
     seen.mayPlan && !cluster.isLoading && !isUnderWay && ['start', 'New update'],
     seen.maySteer && !cluster.frozen && ['freeze', 'Freeze', `Set a change freeze on ${cluster.name}. No node update starts until the time that you choose.`],
     seen.maySteer && cluster.frozen && ['thaw', 'Thaw', `End the change freeze of ${cluster.name} now, so that updates can continue.`],
   ].filter(Boolean);
-  show('commands', [cluster.name, update?.update, update?.awaits, update?.recommended, ofUpdate, ofCluster], () => [...ofUpdate, ...ofCluster].map(([command, word, does]) => {
+  show('commands', [cluster.name, update?.update, update?.awaits, update?.recommended, ofUpdate, ofCluster, seen.may], () => [...ofUpdate, ...ofCluster].map(([command, word, does, steps = []]) => {
     const button = el('button', { type: 'button', class: command === update?.recommended && 'first' }, `${word}…`);
     button.addEventListener('click', () => {
-      if (command === 'start') return startUpdate(cluster.name);
+      if (command === 'start') return startUpdate(cluster.name, seen.may);
       const isOfCluster = ['freeze', 'thaw'].includes(command);
       const path = isOfCluster ? `api/clusters/${encodeURIComponent(cluster.name)}/${command}` : `api/updates/${update.update}/${command}`;
       const answers = ['approve', 'retry'].includes(command) && { answers: update.awaits };
-      askWhy({ title: `${word}?`, text: does, word, isOptional: needsNoReason.includes(command), isUntil: command === 'freeze' },
+      askWhy({ title: `${word}?`, text: does, steps, word, isOptional: needsNoReason.includes(command), isUntil: command === 'freeze' },
         said => ask(path, post({ ...said, ...answers })));
     });
     return el('li', {}, button);
@@ -426,10 +452,11 @@ function showCommands(cluster, update, offered, seen) {
 }
 
 /** Says what is about to be done, asks why, and does it. */
-function askWhy({ title, text, word, isOptional, isUntil }, act) {
+function askWhy({ title, text, steps, word, isOptional, isUntil }, act) {
   asking = act;
   $('ask-title').textContent = title;
   show('ask-text', text, () => [text]);
+  show('ask-steps', steps, () => steps.map(([node, change]) => el('li', {}, `${node}: `, el('strong', { class: 'whole' }, change))));
   $('ask-do').textContent = word;
   $('ask-wrong').textContent = '';
   $('why').value = '';
@@ -457,9 +484,7 @@ $('ask-form').addEventListener('submit', async event => {
   $('ask-do').disabled = false;
 });
 
-/** Events that are shown before somebody asks for all of them. */
-const few = 10;
-let facts = { update: undefined, all: [], isWhole: false };
+let facts = { update: undefined, all: [] };
 
 /**
  * Reads an update's events if it has new ones. An event stream would keep one of the browser's six connections to the
@@ -469,7 +494,7 @@ let facts = { update: undefined, all: [], isWhole: false };
  */
 async function refreshFacts(update) {
   if (facts.update !== update?.update) {
-    facts = { update: update?.update, all: [], isWhole: false };
+    facts = { update: update?.update, all: [] };
     showFacts([]);
   }
   if (update?.lastRevision === undefined || facts.all.at(-1)?.revision >= update.lastRevision) return;
@@ -481,21 +506,14 @@ async function refreshFacts(update) {
 }
 
 function showFacts(news) {
-  const { all, isWhole } = facts;
+  const { all } = facts;
   $('facts-section').hidden = all.length === 0;
-  const latest = (isWhole ? all : all.slice(-few)).toReversed();
-  $('facts').replaceChildren(...latest.map(fact => el('li', { class: news.includes(fact) && 'new' },
+  $('facts-title').textContent = plural(all.length, 'event');
+  $('facts').replaceChildren(...all.toReversed().map(fact => el('li', { class: news.includes(fact) && 'new' },
     clock(fact.at),
     el('div', {}, plain(fact.type), fact.node && `, ${fact.node}`, fact.what && [': ', el('span', { class: 'soft' }, fact.what)]))));
   keepNamesWhole($('facts'));
-  $('more').hidden = all.length <= few;
-  $('more').textContent = isWhole ? 'Show latest only' : `Show all ${all.length}`;
 }
-
-$('more').addEventListener('click', () => {
-  facts.isWhole = !facts.isWhole;
-  showFacts([]);
-});
 
 $('save').addEventListener('click', async () => {
   const { timeZone } = Intl.DateTimeFormat().resolvedOptions();
@@ -519,7 +537,7 @@ function showPast(cluster, updates, current) {
       update.requestedAt ? clock(update.requestedAt, true) : el('span'),
       el('span', {}, badge(update.state), ' ', isDown ? badge('failed', `node down${ended.includes(update.verdict) ? ' at its end' : ''}`) : update.warnings && badge('waiting', plural(update.warnings.length, 'warning'))),
       el('span', { class: 'what' }, renderRequest(update.what), el('span', { class: 'soft' }, [update.by && ` by ${update.by}`, update.why && `: ${update.why}`])),
-      el('span', { class: 'took soft' }, took(update.seconds))));
+      el('span', { class: 'took soft' }, ended.includes(update.verdict) ? took(update.seconds) : '')));
   }));
 }
 

@@ -44,6 +44,7 @@ function has({ type, vcpus, memoryBytes, burstable }) {
 /** `ask`, `el`, `remedy`, `sentence`, `showError` and `took` are the page's; `started` is told when an update has been started. */
 export function starter({ ask, post, el, remedy, sentence, showError, took, started }) {
   let cluster;
+  let mayApprove = false;
 
   /** What speaks against it, or should be known, each with what to do. */
   function objections(plan) {
@@ -96,7 +97,7 @@ export function starter({ ask, post, el, remedy, sentence, showError, took, star
       ...plan.verdict === 'refused' ? [] : [
         el('ol', { class: 'planned' }, plan.steps.map(step)),
         wanted.fallbackTypes && el('p', {}, `Fallback types, in order: ${wanted.fallbackTypes.join(', ')}.`),
-        wanted.gates && plan.elections > 0 && el('p', {}, 'The update waits for an approval before the leader.'),
+        wanted.gates && plan.elections > 0 && el('p', {}, `The update waits for ${mayApprove ? 'an' : 'someone else’s'} approval before the leader.`),
         plan.elections > 0 && el('p', {}, `${elections} writes for 1 to 2 seconds.`),
         ...plan.notes.map(note => el('p', {}, note)),
         plan.opens.length > 0 ? el('p', {}, `Nodes are stopped only during the maintenance window, which opens ${plan.opens.join('; ')}.`) : plan.begins && el('p', {}, sentence(plan.begins)),
@@ -111,8 +112,11 @@ export function starter({ ask, post, el, remedy, sentence, showError, took, star
   const forget = () => {
     $('plan').replaceChildren();
     $('start-wrong').textContent = '';
-    $('start-resize').hidden = !isResize();
-    $('start-resize').disabled = !isResize();
+    for (const fields of document.querySelectorAll('.resize-only')) {
+      fields.hidden = !isResize();
+      fields.disabled = !isResize();
+    }
+    $('gate-hint').textContent = $('start-gate').checked && !mayApprove ? 'Your token cannot approve this update, so someone else must approve.' : '';
     $('start-window').hidden = !$('start-when').value;
   };
   // Nobody may be there to approve during a window, so that gate is then off until the user has made a choice.
@@ -121,6 +125,8 @@ export function starter({ ask, post, el, remedy, sentence, showError, took, star
   $('start-when').addEventListener('input', () => { if (!hasChosenGate) $('start-gate').checked = !$('start-when').value; });
   // A plan that was shown is not that of what is typed afterwards.
   $('start-form').addEventListener('input', forget);
+  // A browser cannot show the error of a folded field.
+  $('start-more').addEventListener('invalid', () => { $('start-more').open = true; }, { capture: true });
   $('start-leave').addEventListener('click', () => $('start').close());
   $('start-form').addEventListener('submit', async event => {
     event.preventDefault();
@@ -137,8 +143,10 @@ export function starter({ ask, post, el, remedy, sentence, showError, took, star
     $('start-look').disabled = false;
     $('start-look').textContent = 'Show plan';
   });
-  return name => {
+  return (/** @type {string} */ name, /** @type {string[]} */ permissions) => {
     cluster = name;
+    // `approve-others` does not cover the user's own update.
+    mayApprove = permissions.includes('approve');
     $('start-title').textContent = `Start an update of ${name}`;
     forget();
     $('start').showModal();

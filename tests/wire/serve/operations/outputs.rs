@@ -147,3 +147,19 @@ async fn the_page_says_that_a_pause_at_a_gate_needs_both_commands() {
     assert_contains(does["resume"].as_str().unwrap(), &["still needs the approval"]);
     assert_contains(does["approve"].as_str().unwrap(), &["stays paused", "remaining nodes"]);
 }
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_rollback_lists_each_nodes_types_in_the_order_of_the_current_roles() {
+    let request = json!({ "targetInstanceType": "m6i.xlarge,esdb-4=m6i.2xlarge" });
+    let mut running = Running::start(Rig::new(quick_world(524)), request, None).await;
+    running.status_at("completed").await;
+    let leader = format!("esdb-{}", running.rig.world.with(|w| w.leader()).unwrap() + 1);
+    let step = |node: &str, role: &str, from: &str| json!({ "node": node, "role": role, "fromType": from, "toType": "m6i.large" });
+    let mut expected = vec![step("esdb-4", "ReadOnlyReplica", "m6i.2xlarge")];
+    let followers = ["esdb-1", "esdb-2", "esdb-3"].into_iter().filter(|node| *node != leader);
+    expected.extend(followers.map(|node| step(node, "Follower", "m6i.xlarge")));
+    expected.push(step(&leader, "Leader", "m6i.xlarge"));
+    let update = &running.open_page().await["update"];
+    assert_eq!(update["rollbackSteps"], json!(expected));
+    assert_contains(update["does"]["rollback"].as_str().unwrap(), &[&format!("When its turn comes, {leader} resigns")]);
+}
