@@ -60,7 +60,8 @@ async fn exists(log: &dyn EventLog, stream: StreamName) -> bool {
     log.read_last(&stream).await.is_ok_and(|last| last.is_some())
 }
 
-/// Compares gossip, because the connection string may name the nodes differently than the seeds do.
+/// Compares gossip, because the connection string may name the nodes differently than the seeds do. The seeds count
+/// only for a cluster whose gossip cannot be read.
 pub(crate) async fn cluster_of<'a>(
     store: &View,
     clusters: impl Iterator<Item = Candidate<'a>>,
@@ -68,8 +69,11 @@ pub(crate) async fn cluster_of<'a>(
     let mut answers = FuturesUnordered::new();
     for (name, seeds, admin) in clusters.filter(|(_, seeds, _)| !seeds.is_empty()) {
         answers.push(async move {
-            let (view, _) = future::select_ok(seeds.iter().map(|seed| admin.gossip(seed))).await.ok()?;
-            view.shares_a_process_with(store).then_some(name)
+            let is_store = match future::select_ok(seeds.iter().map(|seed| admin.gossip(seed))).await {
+                Ok((view, _)) => view.shares_a_process_with(store),
+                Err(_) => store.members.iter().any(|member| seeds.contains(&member.address)),
+            };
+            is_store.then_some(name)
         });
     }
     loop {

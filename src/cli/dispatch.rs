@@ -1,6 +1,5 @@
 //! Runs the parsed subcommand with the adapters that it needs.
 
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -24,8 +23,8 @@ use crate::cli::queries::certificate::PROBE_CANNOT_CONNECT;
 use crate::cli::queries::cluster_polls::ClusterPolls;
 use crate::cli::queries::{first_write, read_all};
 use crate::cli::wire::{
-    OwnInstance, aws_settings, build_worker, client, clients, fleet, fleet_failure, handle, load_credentials,
-    neighbours, notifier, store, store_projections, warn_if_temporary,
+    Fleets, OwnInstance, add_clusters, aws_settings, build_worker, client, clients, fleet, fleet_failure, handle,
+    load_credentials, neighbours, notifier, store, store_projections, warn_if_temporary, worker_without_clusters,
 };
 use crate::cli::{cluster_or_only, named, note, service, settings};
 use crate::config::{Config, Settings};
@@ -219,8 +218,8 @@ async fn run_worker(
 ) -> Result<Exit, Failure> {
     let config = &settings.config;
     let served = serve.access().map_err(Failure::usage)?;
-    let commands = Arc::new(Configured { clients: clients(config)?, ..Configured::of(settings) });
     let (mut worker, fleets) = build_worker(settings, args, clock).await?;
+    let commands = Arc::new(Configured { clients: clients(config, &fleets)?, ..Configured::of(settings) });
     for (cluster, fleet) in fleets {
         tokio::spawn(warn_if_temporary(cluster, fleet));
     }
@@ -259,12 +258,12 @@ async fn run_accepted(
 ) -> Result<Exit, Failure> {
     let prepare = async {
         let args = apply::ApplyArgs::offered(update, asked).map_err(Failure::usage)?;
-        let (worker, fleets) = foreground_worker(&args, settings, clock).await?;
-        if let Some(fleet) = fleets.get(&cluster) {
+        let adapters = foreground_worker(&args, settings, clock).await?;
+        if let Some(fleet) = adapters.fleets.get(&cluster) {
             load_credentials(fleet).await;
             fleet.check_credentials().await.map_err(fleet_failure)?;
         }
-        Ok((args, (worker, fleets)))
+        Ok((args, adapters))
     };
     let (args, adapters) = prepare.await.map_err(|failure: Failure| {
         let failure = failure.during("the command is stored, but this process cannot run the update");
@@ -273,11 +272,18 @@ async fn run_accepted(
     run_apply(&args, settings, Some(keyboard.clone()), adapters).await
 }
 
+/// A task of `apply`, and a worker that manages only that task's cluster.
+struct Prepared {
+    task: apply::Task,
+    worker: Worker,
+    fleets: Fleets,
+}
+
 async fn foreground_worker(
     args: &apply::ApplyArgs,
     settings: &Settings,
     clock: SystemClock,
-) -> Result<(Worker, BTreeMap<ClusterName, Ec2Fleet>), Failure> {
+) -> Result<Prepared, Failure> {
     let worker_args = worker::WorkerArgs {
         name: None,
         max_concurrent_updates: 1,
@@ -286,17 +292,21 @@ async fn foreground_worker(
         from_beginning: false,
         log_format: LogFormat::Text,
     };
-    build_worker(settings, &worker_args, clock).await
+    let mut worker = worker_without_clusters(&settings.config, &worker_args, clock)?;
+    let task = apply::Task::read(args, &settings.config, &worker).await?;
+    let is_own = |cluster: &ClusterName| task.cluster() == Some(cluster);
+    let fleets = add_clusters(&mut worker, settings, worker_args.own_instance, is_own).await?;
+    Ok(Prepared { task, worker, fleets })
 }
 
 async fn run_apply(
     args: &apply::ApplyArgs,
     settings: &Settings,
     keyboard: Option<Keyboard>,
-    (worker, fleets): (Worker, BTreeMap<ClusterName, Ec2Fleet>),
+    Prepared { task, worker, fleets }: Prepared,
 ) -> Result<Exit, Failure> {
     let config = &settings.config;
-    let commands = Arc::new(Configured { clients: clients(config)?, ..Configured::of(settings) });
+    let commands = Arc::new(Configured { clients: clients(config, &fleets)?, ..Configured::of(settings) });
     // The heartbeat URL monitors standing workers. If `apply` pinged it, the monitor would not notice that those
     // workers are down.
     let template = Notifier { heartbeat: None, ..notifier(settings.notify.clone(), &worker)? };
@@ -322,7 +332,7 @@ async fn run_apply(
         *current.lock().unwrap_or_else(PoisonError::into_inner) = Some((end, task));
         worker_starts.notify_one();
     });
-    let ended = Box::pin(apply::run(args, config, &foreground)).await;
+    let ended = Box::pin(apply::run_task(task, args, config, &foreground)).await;
     let notifying = notifying.lock().unwrap_or_else(PoisonError::into_inner).take();
     if let Some((end, mut notifying)) = notifying {
         is_exit_unattended.store(interrupts.borrow().is_unattended(), Ordering::Relaxed);

@@ -1,17 +1,21 @@
 //! The composition root: builds the adapters and the worker from the configuration.
 
+mod no_access;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::OnceCell;
 
+use self::no_access::NoAccess;
 use crate::cli::commands::worker;
 pub use crate::cli::compat::entry_points::{assemble, run_cli as run, run_today};
 #[doc(hidden)]
 pub use crate::cli::dispatch::interactive_program;
 pub use crate::cli::dispatch::program;
 use crate::cli::failure::Failure;
+use crate::cli::queries::cluster_polls::ClusterClients;
 use crate::cli::{fresh_id, note, service};
 use crate::codec::Writer;
 use crate::config::notify::Notify;
@@ -28,6 +32,9 @@ use crate::worker::{ClusterHandle, Neighbours, NodeMapping, Worker};
 
 /// A longer wait for the AWS credentials is reported.
 const CREDENTIALS_NOTE_AFTER: Duration = Duration::from_secs(2);
+
+/// The EC2 client of each cluster that this process manages.
+pub(super) type Fleets = BTreeMap<ClusterName, Ec2Fleet>;
 
 pub(super) fn credentials(login: Option<&LoginSource>) -> Result<Option<Credentials>, Failure> {
     static WARNED: std::sync::Once = std::sync::Once::new();
@@ -75,9 +82,9 @@ pub(super) fn client(cluster: &Cluster) -> Result<EventStoreLog, Failure> {
     created.map_err(Failure::usage)
 }
 
-/// Creates a [`client`] for each configured cluster.
-pub(super) fn clients(config: &Config) -> Result<BTreeMap<ClusterName, Arc<dyn EventLog>>, Failure> {
-    let created = config.clusters.iter().map(|(name, cluster)| {
+/// Creates a [`client`] for each cluster that has an EC2 client in `managed`.
+pub(super) fn clients(config: &Config, managed: &Fleets) -> Result<BTreeMap<ClusterName, Arc<dyn EventLog>>, Failure> {
+    let created = config.clusters.iter().filter(|(name, _)| managed.contains_key(*name)).map(|(name, cluster)| {
         let created = client(cluster).map(|client| (name.clone(), Arc::new(client) as Arc<dyn EventLog>));
         created.map_err(|e| e.during(format!("cluster {name}")))
     });
@@ -94,8 +101,17 @@ pub(super) async fn build_worker(
     settings: &Settings,
     args: &worker::WorkerArgs,
     clock: SystemClock,
-) -> Result<(Worker, BTreeMap<ClusterName, Ec2Fleet>), Failure> {
-    let config = &settings.config;
+) -> Result<(Worker, Fleets), Failure> {
+    let mut worker = worker_without_clusters(&settings.config, args, clock)?;
+    let fleets = add_clusters(&mut worker, settings, args.own_instance.clone(), |_| true).await?;
+    Ok((worker, fleets))
+}
+
+pub(super) fn worker_without_clusters(
+    config: &Config,
+    args: &worker::WorkerArgs,
+    clock: SystemClock,
+) -> Result<Worker, Failure> {
     let (name, limits) = (args.worker_name(), args.limits(config));
     if config.clusters.is_empty() {
         return Err(service::unconfigured(config, "cluster", "[clusters.NAME] with `seeds`"));
@@ -103,9 +119,30 @@ pub(super) async fn build_worker(
     // The server shows this name in its connection list, and accepts only ASCII.
     let plain: String = name.as_str().chars().filter(|c| c.is_ascii_graphic()).collect();
     let log: Arc<dyn EventLog> = Arc::new(store(config, &format!("esdb-rollout worker {plain}"))?);
-    let own = OwnInstance { configured: args.own_instance.clone(), ..OwnInstance::default() };
+    let writer = Writer { worker: name, incarnation: Incarnation(fresh_id()) };
+    Ok(Worker { writer, clusters: Arc::default(), log, clock: Arc::new(clock), limits })
+}
+
+/// Gives a worker every configured cluster, because its queue and the check for shared machines cover them all. Only a
+/// cluster that it `manages` needs credentials.
+pub(super) async fn add_clusters(
+    worker: &mut Worker,
+    settings: &Settings,
+    own_instance: Option<InstanceId>,
+    manages: impl Fn(&ClusterName) -> bool,
+) -> Result<Fleets, Failure> {
+    let own = OwnInstance { configured: own_instance, ..OwnInstance::default() };
     let (mut clusters, mut fleets) = (BTreeMap::new(), BTreeMap::new());
-    for (cluster, configured) in &config.clusters {
+    for (cluster, configured) in &settings.config.clusters {
+        if !manages(cluster) {
+            // Its gossip shows whether it is the event store.
+            let admin = settings.admin(cluster, configured).unwrap_or_else(|error| {
+                tracing::debug!(%cluster, %error, "cannot create the client for another cluster's nodes");
+                Arc::new(NoAccess)
+            });
+            clusters.insert(cluster.clone(), with_clients(configured, admin, Arc::new(NoAccess)));
+            continue;
+        }
         let during = |e: Failure| e.during(format!("cluster {cluster}"));
         let fleet = fleet(configured, settings).await.map_err(fleet_failure).map_err(during)?;
         // This check only warns, so it runs in the background. Startup must not wait for it, because a previous worker
@@ -116,9 +153,8 @@ pub(super) async fn build_worker(
         let handle = handle(configured, settings.cluster_dns(cluster), fleet.running_on(own));
         clusters.insert(cluster.clone(), handle.map_err(during)?);
     }
-    let writer = Writer { worker: name, incarnation: Incarnation(fresh_id()) };
-    let clusters: Arc<BTreeMap<ClusterName, ClusterHandle>> = Arc::new(clusters);
-    Ok((Worker { writer, clusters, log, clock: Arc::new(clock), limits }, fleets))
+    worker.clusters = Arc::new(clusters);
+    Ok(fleets)
 }
 
 /// Builds the notifier for a worker's clusters.
@@ -232,7 +268,7 @@ fn admin(cluster: &Cluster, cluster_dns: Option<&str>) -> Result<HttpAdmin, Fail
 }
 
 #[async_trait::async_trait]
-impl crate::cli::queries::cluster_polls::ClusterClients for Settings {
+impl ClusterClients for Settings {
     fn admin(&self, name: &ClusterName, cluster: &Cluster) -> Result<Arc<dyn ClusterAdmin>, Failure> {
         Ok(Arc::new(admin(cluster, self.cluster_dns(name))?))
     }
@@ -248,12 +284,15 @@ impl crate::cli::queries::cluster_polls::ClusterClients for Settings {
 }
 
 pub(super) fn handle(cluster: &Cluster, cluster_dns: Option<&str>, fleet: Ec2Fleet) -> Result<ClusterHandle, Failure> {
-    let admin = admin(cluster, cluster_dns)?;
+    Ok(with_clients(cluster, Arc::new(admin(cluster, cluster_dns)?), Arc::new(fleet)))
+}
+
+fn with_clients(cluster: &Cluster, admin: Arc<dyn ClusterAdmin>, fleet: Arc<dyn Fleet>) -> ClusterHandle {
     let map = |(name, node): (&_, &crate::config::Node)| {
         let (instance, address) = (node.instance.clone(), node.address.clone());
         (Clone::clone(name), NodeMapping { instance, address, address_translated: node.address_translated })
     };
-    Ok(ClusterHandle {
+    ClusterHandle {
         seeds: cluster.seeds.clone(),
         voters: cluster.voters.map(Voters),
         nodes: cluster.nodes.iter().map(map).collect(),
@@ -263,14 +302,31 @@ pub(super) fn handle(cluster: &Cluster, cluster_dns: Option<&str>, fleet: Ec2Fle
             first_answer_timeout: cluster.first_answer_timeout.unwrap_or(FIRST_ANSWER_TIMEOUT),
             fence: cluster.fence,
         },
-        admin: Arc::new(admin),
-        fleet: Arc::new(fleet),
-    })
+        admin,
+        fleet,
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_cluster_without_credentials_is_still_checked_for_shared_machines() {
+        #[derive(clap::Parser)]
+        struct Line {
+            #[command(flatten)]
+            args: worker::WorkerArgs,
+        }
+        let text = "[store]\nconnection = 'esdb://127.0.0.1:1?tls=false'\n\
+                    [clusters.dev]\nseeds = ['127.0.0.1:2']\nca_file = 'missing.pem'\n";
+        let settings = Settings::parse("x.toml".as_ref(), text).unwrap();
+        let Line { args } = clap::Parser::parse_from(["worker"]);
+        let mut worker = worker_without_clusters(&settings.config, &args, SystemClock::start()).unwrap();
+        add_clusters(&mut worker, &settings, None, |_| false).await.unwrap();
+        let expected = Neighbours::from([("dev".into(), ["127.0.0.1:2".parse().unwrap()].into())]);
+        assert_eq!(crate::worker::neighbours(&worker.clusters, &"prod".into()), expected);
+    }
 
     #[tokio::test]
     async fn instance_detection_is_skipped_with_a_custom_endpoint_or_own_instance() {

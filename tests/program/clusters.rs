@@ -154,6 +154,36 @@ fn a_bare_status_starts_with_every_cluster() {
 }
 
 #[test]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
+fn apply_needs_only_the_credentials_of_its_own_cluster() {
+    let (prod, staging) = two_clusters();
+    let complete = prod.read(FILE);
+    let recover = |cluster| prod.outcome(&["apply", "--recover", "--cluster", cluster]);
+    let resize = ["apply", "--cluster", "staging", "--target-type", "m6i.large", "--nodes", "node-4"];
+    for (from, to, code, cause) in [
+        ("region = 'eu-west-1', ", "", 9, "no AWS region"),
+        ("tls = false\n", "ca_file = 'missing.pem'\n", 2, "missing.pem"),
+        ("tls = false\n", "credentials_file = 'missing.cred'\n", 2, "missing.cred"),
+    ] {
+        prod.write(FILE, format!("standing_worker = false\n{}", complete.replacen(from, to, 1)));
+        assert_outcome(recover("staging"), 0, &["nothing to recover"]);
+        assert_outcome(recover("prod"), code, &["cluster prod", cause]);
+    }
+    assert_outcome(prod.command(&resize).input("no\n").outcome(), 3, &["read $all"]);
+
+    prod.write("only-prod.toml", prod.configuration());
+    prod.run_ok(&["init"]);
+    let _worker = prod.command(&["worker", "--config", "only-prod.toml"]).spawn("worker");
+    let ahead = schedule(&prod, "prod");
+    let mut apply = prod.command(&resize).args(&["--yes"]).spawn("apply");
+    apply.wait_for_log("to see those updates", 90);
+    assert!(!apply.log().contains("WorkerAssigned"), "the limit covers both clusters");
+    prod.run_ok(&["cancel", &ahead]);
+    assert_eq!(apply.wait(180), Some(0));
+    assert_eq!(staging.world().with(|world| world.instance_type(3).to_owned()), "m6i.large");
+}
+
+#[test]
 fn a_worker_runs_as_many_updates_as_the_store_allows() {
     let (prod, _staging) = two_clusters();
     allow_two_updates(&prod);

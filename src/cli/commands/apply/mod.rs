@@ -9,6 +9,7 @@ pub(crate) mod notice;
 mod other_update;
 mod prompt;
 mod supersede;
+mod task;
 mod waits;
 
 use std::sync::OnceLock;
@@ -20,15 +21,14 @@ pub use self::args::ApplyArgs;
 use self::attendance::Attendance;
 pub use self::foreground::Foreground;
 pub use self::interrupts::{Interrupt, listen as listen_for_interrupts};
+pub(crate) use self::task::Task;
 use crate::aggregate::{Operation, Spec};
 use crate::app::first_write::{Candidate, consequences, untouched_cluster};
 use crate::app::plan::make_plan;
 use crate::app::request::Submission;
 use crate::app::start::submit;
 use crate::app::tracked::Tracked;
-use crate::app::unfinished::{
-    abandoned_request, is_same_request, latest_planned_update, read_even_without_leader, unfinished_update,
-};
+use crate::app::unfinished::{abandoned_request, is_same_request, latest_planned_update, unfinished_update};
 use crate::cli::commands::follow::show_account;
 use crate::cli::commands::init::initialise;
 use crate::cli::commands::status::ClusterOnly;
@@ -37,7 +37,7 @@ use crate::cli::failure::{Failure, ignore_broken_pipe};
 use crate::cli::output::advice::init_command;
 use crate::cli::output::display::UpdateDisplay;
 use crate::cli::output::keyboard::Keyboard;
-use crate::cli::{Output, cluster_or_only, form, note, note_screen, print, print_screen};
+use crate::cli::{Output, form, note, note_screen, print, print_screen};
 use crate::config::Config;
 use crate::domain::availability::ClusterPoll;
 use crate::domain::ids::{ClusterName, UpdateId};
@@ -74,24 +74,30 @@ fn members_unknown(poll: Option<&ClusterPoll>) -> String {
 /// # Errors
 /// Fails if the request is refused or not confirmed, or if the event store is lost.
 pub async fn run(args: &ApplyArgs, config: &Config, foreground: &Foreground) -> Result<Exit, Failure> {
+    run_task(Task::read(args, config, &foreground.worker).await?, args, config, foreground).await
+}
+
+/// Like [`run`], for a task that has been read.
+pub(crate) async fn run_task(
+    task: Task,
+    args: &ApplyArgs,
+    config: &Config,
+    foreground: &Foreground,
+) -> Result<Exit, Failure> {
     let (log, clock) = (foreground.log(), foreground.clock());
-    let (cluster, task) = if let Some(update) = args.update {
-        let tracked = read_even_without_leader(log, clock, update).await?;
-        let is_known =
-            |cluster: &ClusterName| tracked.state().end.is_none() || foreground.worker.clusters.contains_key(cluster);
-        let Some(cluster) = tracked.state().request.as_ref().map(|request| request.cluster.clone()).filter(is_known)
-        else {
+    let cluster = match (&task, task.cluster()) {
+        (Task::Continue(tracked), Some(cluster))
+            if tracked.state().end.is_none() || foreground.worker.clusters.contains_key(cluster) =>
+        {
+            cluster.clone()
+        }
+        (Task::Continue(tracked), _) => {
             // There is nothing to run, and no cluster to check.
             ignore_broken_pipe(show_account(&tracked.account(&Heard::default(), clock), args.start.output))?;
             return Ok(Exit::of(tracked.state()).unwrap_or(Exit::Other));
-        };
-        (cluster, Task::Continue(Box::new(tracked)))
-    } else if args.recover {
-        (cluster_or_only(args.start.request.cluster.as_deref(), config)?, Task::Recover)
-    } else {
-        let (mut submission, spec) = args.operation.request(&args.start.request, config)?;
-        foreground.known_commands.narrow_waivers(&mut submission);
-        (submission.request.cluster.clone(), Task::Request(Box::new(submission), spec))
+        }
+        (Task::Request(submission, _), _) => submission.request.cluster.clone(),
+        (Task::Recover(cluster), _) => cluster.clone(),
     };
     let handle = foreground.worker.clusters.get(&cluster).ok_or_else(|| {
         Failure::usage(format!(
@@ -107,13 +113,6 @@ pub async fn run(args: &ApplyArgs, config: &Config, foreground: &Foreground) -> 
         never = apply.heartbeats.monitor(log, clock) => match never {},
         exit = Box::pin(apply.perform(task)) => exit,
     }
-}
-
-/// What the command line asks for.
-enum Task {
-    Request(Box<Submission>, Spec),
-    Continue(Box<Tracked>),
-    Recover,
 }
 
 /// One invocation of `apply`.
@@ -133,11 +132,12 @@ struct Apply<'a> {
 impl Apply<'_> {
     async fn perform(&self, task: Task) -> Result<Exit, Failure> {
         let unfinished = || unfinished_update(self.foreground.log(), self.foreground.clock(), &self.cluster);
-        let (submission, spec) = match task {
+        let (mut submission, spec) = match task {
             Task::Request(submission, spec) => (*submission, spec),
             Task::Continue(tracked) => return self.resume(*tracked).await,
-            Task::Recover => return self.recover(unfinished().await?).await,
+            Task::Recover(_) => return self.recover(unfinished().await?).await,
         };
+        self.foreground.known_commands.narrow_waivers(&mut submission);
         let unfinished = unfinished().await?;
         if let Some(old) = &unfinished
             && let Some(exit) = Box::pin(self.replace_cancelled(old, &submission, &spec)).await?
