@@ -7,6 +7,7 @@ use esdb_rollout::domain::instance::InstanceState;
 use esdb_rollout::sim::model::WorldConfig;
 use serde_json::Value;
 
+use crate::fixture::process::Process;
 use crate::fixture::{FILE, Fixture, wait_until};
 use crate::support::{VERSION, config};
 
@@ -41,6 +42,26 @@ fn the_live_display_keeps_its_clock_and_says_since_when_it_has_read_nothing() {
         let shown = log.split(SILENCE).skip(1).filter_map(|rest| Some(rest.split_once("; esdb-4 may be down")?.0));
         BTreeSet::from_iter(shown).len() >= 5
     });
+}
+
+/// An `apply` that has begun to stop a follower, which takes ten minutes. Also returns that node's name.
+fn while_stopping_a_voter() -> (Fixture, Process, String) {
+    let fixture = without_a_worker(Duration::from_secs(600));
+    let follower = fixture.cluster().follower();
+    let node = format!("esdb-{}", follower + 1);
+    let apply = fixture.command(&Vec::from_iter(RESIZE.split(' '))).args(&["--nodes", &node]).spawn("apply");
+    wait_until("a stop", 180, || fixture.world().with(|w| w.instance_state(follower) != InstanceState::Running));
+    (fixture, apply, node)
+}
+
+#[test]
+fn the_recovery_is_named_before_the_lease_of_a_killed_apply_has_expired() {
+    let (fixture, apply, _) = while_stopping_a_voter();
+    drop(apply);
+    for command in ["status", "list"] {
+        let shown = fixture.run_ok(&[command]);
+        assert_eq!(shown.matches("esdb-rollout apply --recover --cluster prod").count(), 1, "{shown}");
+    }
 }
 
 #[test]

@@ -52,6 +52,8 @@ pub struct Account {
     #[serde(skip)]
     only_needs_apply: bool,
     #[serde(skip)]
+    if_killed: Option<String>,
+    #[serde(skip)]
     problem: Option<Notice>,
     /// Whether it is at a gate that the request asked for, and no external change has paused it.
     #[serde(skip)]
@@ -139,6 +141,7 @@ impl Account {
         status.add(is_unwatched.then(|| update_notices::unwatched(progress.update)));
         status.steps = steps::of(&mut status, Some(situation), diagnosis.as_ref());
         let only_needs_apply = situation.only_needs_apply(&status.steps);
+        let if_killed = situation.if_killed(&status.steps);
         let operator_actions = operator_actions::latest(history.recorded());
         let trouble = problem.as_ref().map(|problem| Trouble::of(problem, now));
         let is_at_a_requested_gate =
@@ -150,6 +153,7 @@ impl Account {
             absences,
             operator_actions,
             only_needs_apply,
+            if_killed,
             problem,
             is_at_a_requested_gate,
             short: ShortFacts::of(history),

@@ -274,8 +274,24 @@ impl Situation<'_> {
             }
             Runner::Apply | Runner::Worker | Runner::DeadWorker => return None,
         };
+        Some(Step::run(Action::Recover, self.recover_command()?).with_text(text))
+    }
+
+    fn recover_command(self) -> Option<String> {
         let cluster = quoted(self.state.request.as_ref()?.cluster.as_str());
-        Some(Step::run(Action::Recover, format!("esdb-rollout apply --recover --cluster {cluster}")).with_text(text))
+        Some(format!("esdb-rollout apply --recover --cluster {cluster}"))
+    }
+
+    /// The advice for a node that depends on an `apply`, whose death shows only once its lease has expired. It is no
+    /// step, because that `apply` is usually alive.
+    pub(crate) fn if_killed(self, steps: &[Step]) -> Option<String> {
+        let current = CurrentNode::of(self.state, self.history.update()).filter(|c| c.is_restart_expected)?;
+        let is_advised = steps.iter().any(|step| step.action == Action::Recover);
+        if self.state.end.is_some() || self.runner() != Runner::Apply || is_advised {
+            return None;
+        }
+        let command = self.recover_command()?;
+        Some(plain(&format!("If its `apply` is no longer running, bring {} back: {command}", current.node)))
     }
 
     /// The gate at which this problem has parked the update.

@@ -24,6 +24,7 @@ impl Account {
         screen.push_all(status.headline.clone());
         screen.push_all(status.problem_lines(self.leading_problem()));
         screen.push_all(steps::lines(&status.steps));
+        screen.push_all(self.if_killed.clone());
         if status.headline.is_some() || !status.steps.is_empty() {
             screen.push("");
         }

@@ -122,7 +122,7 @@ impl Account {
     #[doc(hidden)]
     pub fn step_lines(&self, offer: bool) -> Vec<String> {
         let is_control = |step: &Step| matches!(step.action, Action::Resume | Action::Approve { .. });
-        match self.status.steps.split_last() {
+        let mut lines = match self.status.steps.split_last() {
             Some((Step { action: Action::Apply, text: None, .. }, earlier)) if offer => match earlier {
                 [] if self.progress.state() == UpdateState::Paused => {
                     vec![format!("Next: esdb-rollout resume {}", self.progress.update)]
@@ -131,7 +131,9 @@ impl Account {
                 _ => steps::lines(&self.status.steps),
             },
             _ => steps::lines(&self.status.steps),
-        }
+        };
+        lines.extend(self.if_killed.clone());
+        lines
     }
 
     /// One indented line for each node: a mark for its result, its role, its types, its time and its phase.
