@@ -8,7 +8,7 @@ use esdb_rollout::sim::model::WorldConfig;
 use serde_json::Value;
 
 use crate::fixture::process::Process;
-use crate::fixture::{FILE, Fixture, wait_until};
+use crate::fixture::{FILE, Fixture, wait_for, wait_until};
 use crate::support::{VERSION, config};
 
 const RESIZE: &str = "apply --target-type m6i.xlarge --yes";
@@ -62,6 +62,15 @@ fn the_recovery_is_named_before_the_lease_of_a_killed_apply_has_expired() {
         let shown = fixture.run_ok(&[command]);
         assert_eq!(shown.matches("esdb-rollout apply --recover --cluster prod").count(), 1, "{shown}");
     }
+}
+
+#[test]
+fn nodes_names_the_update_that_has_stopped_a_voter() {
+    let (fixture, _apply, node) = while_stopping_a_voter();
+    let status: Value = serde_json::from_str(&fixture.run_ok(&["status", "--output", "json"])).unwrap();
+    let down = format!("{node} is DOWN");
+    let shown = wait_for(&down, 60, || Some(fixture.run_ok(&["nodes"])).filter(|shown| shown.contains(&down)));
+    assert!(shown.contains(status["update"].as_str().unwrap()) && !shown.contains("voterDown"), "{shown}");
 }
 
 #[test]

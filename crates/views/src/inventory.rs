@@ -15,6 +15,8 @@ use crate::domain::availability::{Availability, ClusterPoll};
 use crate::domain::cluster::NodeState;
 use crate::domain::disk::{Disk, gigabytes};
 use crate::domain::ids::{Address, ClusterName, InstanceId, InstanceType, NodeName};
+use crate::domain::instance::FenceValue;
+use crate::notices::notice::Notice;
 use crate::update::observed::SurveyedMember;
 
 const UNKNOWN: &str = "unknown";
@@ -31,6 +33,19 @@ pub struct Instances {
 impl Instances {
     fn at(&self, address: &Address) -> Option<(&NodeName, &SurveyedMember)> {
         self.members.iter().find(|(_, member)| member.address == *address)
+    }
+
+    /// A notice's line. The codes of an outage mean that no update has stopped the node, so a fencing tag replaces them.
+    fn explain(&self, notice: &Notice, now: Timestamp) -> String {
+        let tag = notice.node.as_ref().and_then(|node| self.members.get(node)?.instance.fence());
+        match tag.and_then(|tag| FenceValue::parse(tag).update) {
+            Some(update) if notice.title.is_some() => format!(
+                "{}: {}. An update has tagged it: esdb-rollout status {update}",
+                notice.headline(now),
+                notice.message
+            ),
+            Some(_) | None => notice.line(now),
+        }
     }
 }
 
@@ -161,7 +176,7 @@ impl Inventory {
         let members = status.members.iter().filter(|member| poll.has_a_response() || member.instance.is_some());
         let nodes: Vec<NodeRow> = members.map(row).collect();
 
-        let mut problems: Vec<String> = status.notices.iter().map(|notice| notice.line(now)).collect();
+        let mut problems: Vec<String> = status.notices.iter().map(|notice| instances.explain(notice, now)).collect();
         problems.extend(instances.problems.iter().map(|problem| format!("EC2: {problem}")));
         let mut by_cause: BTreeMap<&str, Vec<NodeName>> = BTreeMap::new();
         for node in &nodes {
