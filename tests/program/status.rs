@@ -4,7 +4,8 @@ use esdb_rollout::sim::world::Shape;
 use serde_json::Value;
 
 use crate::fixture::process::assert_outcome;
-use crate::fixture::{Fixture, PLAN, PROGRAM, wait_until};
+use crate::fixture::{FILE, Fixture, PLAN, PROGRAM, wait_until};
+use crate::support::{VERSION, config, free_addresses};
 
 fn configured() -> Fixture {
     let fixture = Fixture::with_shape(Shape::default(), None);
@@ -44,6 +45,28 @@ fn status_starts_with_the_cluster_as_it_is_now() {
     let second = stop(&fixture, other);
     let (_, output) = fixture.outcome(&["status"]);
     assert!(["NO QUORUM", &instance, &second].iter().all(|part| output.contains(part)), "{output}");
+}
+
+#[test]
+fn without_a_response_or_a_plan_no_role_is_assumed() {
+    let fixture = Fixture::with_cluster(config(VERSION));
+    let follower = fixture.cluster().follower();
+    let stopped = [stop(&fixture, follower), stop(&fixture, 3)];
+    // The nodes get addresses at which nothing listens. The event store keeps its own.
+    let configuration = fixture.read(FILE);
+    let (store, cluster) = configuration.split_once("\n\n").unwrap();
+    let mut cluster = cluster.to_owned();
+    for (address, closed) in fixture.cluster().addresses.iter().zip(free_addresses(4)) {
+        cluster = cluster.replace(&address.to_string(), &closed.to_string());
+    }
+    fixture.write(FILE, format!("{store}\n{cluster}"));
+
+    let [nodes, status] = ["nodes", "status"].map(|command| fixture.outcome(&[command]).1);
+    for shown in [&nodes, &status] {
+        assert!(!shown.contains("QUORUM") && !shown.contains("voterDown"), "{shown}");
+        assert_eq!(shown.matches("is DOWN").count(), 2, "{shown}");
+    }
+    assert!(status.contains(&format!("--instance-ids {}", stopped.join(" "))), "{status}");
 }
 
 /// Leaves an update at an approval gate, with a follower that was stopped from outside. Returns the update, that

@@ -24,7 +24,11 @@ pub struct Member {
     pub address: Address,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub instance: Option<InstanceId>,
+    /// Whether it may be a voter.
     pub voter: bool,
+    /// Whether neither gossip nor a plan gives its role.
+    #[serde(skip)]
+    pub(crate) is_role_unknown: bool,
     pub availability: Availability,
     /// The state that it reports.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -154,10 +158,13 @@ fn combine(polled: &PolledNode, planned: Option<&PlannedMember>, history: &Histo
     let recorded = recorded.filter(|_| is_unfinished);
     let since = recorded.map(|outage| outage.since).or_else(|| down_since(history, &name).filter(|_| restart_expected));
     let instance = planned.map(|member| &member.instance).filter(|instance| instance.is_known());
+    let is_voter = polled.is_voter.or(planned.map(|member| member.role != Role::ReadOnlyReplica));
     Member {
         address: polled.address.clone(),
         instance: polled.instance.as_ref().or(instance).cloned(),
-        voter: polled.is_voter.or(planned.map(|member| member.role != Role::ReadOnlyReplica)).unwrap_or(true),
+        voter: is_voter != Some(false),
+        // With a response, a node that gossip omits is listed only as the missing voter.
+        is_role_unknown: is_voter.is_none() && !has_a_response,
         availability,
         state: polled.state,
         serves: polled.serves(),

@@ -203,7 +203,7 @@ impl Facts<'_> {
     }
 
     fn lost_quorum(&self) -> Option<Notice> {
-        let down: Vec<&Member> = self.members.iter().filter(|member| member.voter && member.is_down()).collect();
+        let down = Vec::from_iter(self.members.iter().filter(|m| m.voter && !m.is_role_unknown && m.is_down()));
         let (voters, missing) = (self.voters(), self.unlisted_voters());
         let spare = voters.saturating_sub(1) / 2;
         // A cluster of one or two voters loses its quorum by plan, which the operator has accepted.
@@ -302,9 +302,14 @@ impl Facts<'_> {
             None => "it does not respond, and its peers report it dead".to_owned(),
         };
         let by = self.attribution(node);
-        let (severity, code) =
-            if member.voter { (Severity::Alert, Code::VOTER_DOWN) } else { (Severity::Warning, Code::REPLICA_DOWN) };
-        let (remedy, command) = self.repair(&[member]);
+        let (severity, code) = match (member.is_role_unknown, member.voter) {
+            (true, _) => (Severity::Alert, Code::NODE_UNREACHABLE),
+            (false, true) => (Severity::Alert, Code::VOTER_DOWN),
+            (false, false) => (Severity::Warning, Code::REPLICA_DOWN),
+        };
+        // Without the roles, the quorum may need any of the nodes that are down.
+        let to_repair = if member.is_role_unknown { self.unexpectedly_down().collect() } else { vec![member] };
+        let (remedy, command) = self.repair(&to_repair);
         // The update is the repair, and a start from outside would interfere with it.
         let is_advised = !self.is_restarting(node);
         let since = flapping.map(|outage| outage.since).or(member.since);
