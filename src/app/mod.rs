@@ -26,6 +26,7 @@ pub(crate) mod steer;
 pub(crate) mod supersede;
 pub(crate) mod tracked;
 pub(crate) mod unfinished;
+pub(crate) mod unknown_cluster;
 pub(crate) mod validation;
 pub(crate) mod waiting_requests;
 

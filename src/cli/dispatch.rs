@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use tokio::sync::OnceCell;
 
+use crate::app::unknown_cluster::unknown_cluster;
 use crate::app::validation::KnownCommands;
 use crate::cli::command_line::{CliCommand, CommandLine};
 use crate::cli::commands::apply::notice::Expiry;
@@ -92,6 +93,12 @@ pub(super) async fn execute(
     }
     let short_id = short_id.or_else(|| named::implied(&command, config));
     let selection = named::Selection::new(short_id, cluster.as_deref(), config);
+    if let [only] = &selection.clusters[..]
+        && !selection.has_id
+        && let Some(message) = unknown_cluster(log().await?, &clock, config, only).await?
+    {
+        return Err(Failure::usage(message));
+    }
     if selection.applies_to(&command) {
         Box::pin(selection.apply(&mut command, log().await?, &clock)).await?;
     }

@@ -184,6 +184,22 @@ fn apply_needs_only_the_credentials_of_its_own_cluster() {
 }
 
 #[test]
+fn a_mistyped_cluster_gets_the_configured_names() {
+    let (prod, _staging) = two_clusters();
+    prod.run_ok(&["init"]);
+    let others = ["history", "watch", "report", "pause", "resume", "cancel", "approve", "rollback", "retry"];
+    for (command, code) in [("list", 0), ("status", 1)].into_iter().chain(others.map(|command| (command, 2))) {
+        assert_outcome(prod.outcome(&[command, "--cluster", "prd"]), code, &["prd is not configured", "prod, staging"]);
+    }
+
+    let update = schedule(&prod, "staging");
+    prod.write(FILE, prod.configuration());
+    for command in ["list", "status", "history", "cancel"] {
+        assert_outcome(prod.outcome(&[command, "--cluster", "staging"]), 0, &[&update]);
+    }
+}
+
+#[test]
 fn a_worker_runs_as_many_updates_as_the_store_allows() {
     let (prod, _staging) = two_clusters();
     allow_two_updates(&prod);

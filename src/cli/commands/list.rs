@@ -9,6 +9,7 @@ use jiff::Timestamp;
 use crate::app::admissions::{DELETED_MAX, supersede_wait};
 use crate::app::queue::queue_waits;
 use crate::app::tracked::{Tracked, concurrently, read_many, skip_unreadable};
+use crate::app::unknown_cluster::unknown_cluster;
 use crate::app::waiting_requests::{rejected_requests, unassigned_requests};
 use crate::cli::commands::freeze::ActiveFreezes;
 pub use crate::cli::compat::entry_points::{UpdateStates, run_list as run};
@@ -103,6 +104,15 @@ pub(crate) async fn execute(
             insert(tracked.account(&Heard::default(), clock), &mut accounts);
         }
     }
+    let unknown = match &clusters[..] {
+        [cluster] if accounts.is_empty() && !listed.is_incomplete => {
+            unknown_cluster(log, clock, config, cluster).await?
+        }
+        _ => None,
+    };
+    if let Some(message) = &unknown {
+        note(message);
+    }
     let freezes = ActiveFreezes::read(&clusters, log, clock).await;
     match args.output {
         Output::Json if accounts.is_empty() => freezes.lines(clock.wall()).for_each(|line| note(&line)),
@@ -112,7 +122,9 @@ pub(crate) async fn execute(
             }
         }
         Output::Table if accounts.is_empty() && !listed.is_incomplete => {
-            note("no updates");
+            if unknown.is_none() {
+                note("no updates");
+            }
             freezes.lines(clock.wall()).for_each(|line| note(&line));
             scheduled_events(log, clock, &clusters).await.iter().for_each(|line| note(line));
         }

@@ -12,6 +12,7 @@ use crate::aggregate::History;
 use crate::app::admissions::{admissions_without_leader, recent_admissions};
 use crate::app::tracked::Tracked;
 use crate::app::unfinished::latest_planned_update;
+use crate::app::unknown_cluster::unknown_cluster;
 use crate::app::waiting_requests::{queued_notices, unassigned_requests};
 use crate::cli::commands::freeze::ActiveFreezes;
 use crate::cli::commands::watch::JSON_HELP;
@@ -236,6 +237,9 @@ impl Sources<'_> {
             .await
             .lines(self.clock.wall())
             .for_each(|line| note(&line));
+        if let Some(message) = unknown_cluster(self.log, self.clock, self.config, cluster).await? {
+            return Err(Failure::other(anyhow::anyhow!(message)));
+        }
         if !self.show_cluster(Some(cluster), true).await? {
             return Err(Failure::other(anyhow::anyhow!(
                 "cluster {cluster} has no updates in this event store; check the cluster name and the event store, or \
