@@ -55,7 +55,7 @@ pub struct Status {
     pub(crate) down: Vec<Member>,
     /// The number of nodes in service and of all nodes, if any node responds.
     #[serde(skip)]
-    in_service: Option<(usize, usize)>,
+    pub(crate) in_service: Option<(usize, usize)>,
     #[serde(skip)]
     pub(crate) at: Timestamp,
 }

@@ -3,13 +3,15 @@
 use super::Account;
 use crate::aggregate::{History, Operation};
 use crate::domain::ec2::lacks_capacity;
+use crate::domain::ids::NodeName;
 use crate::domain::reason;
-use crate::members::role_word;
+use crate::domain::words::count;
+use crate::members::{Member, role_word};
 use crate::operator_actions::gates_line;
 use crate::progress::NodeProgress;
 use crate::screen::{self, Screen, Text, ago};
 use crate::steps::{self, Action, Step};
-use crate::update::event::{Event, Gate, NodeResult, UpdateRequested};
+use crate::update::event::{Event, Gate, NodeResult, Role, UpdateRequested};
 use crate::update_state::UpdateState;
 use crate::{events, short_seconds};
 
@@ -19,6 +21,8 @@ pub(super) struct ShortFacts {
     /// The requested gates that the update has not passed.
     gates: Vec<Gate>,
     sold_out: Option<SoldOut>,
+    /// The leader after the last resignation. A canary's elections may have replaced it.
+    new_leader: Option<NodeName>,
 }
 
 /// A resize that has failed because EC2 had no capacity for the new type.
@@ -40,7 +44,11 @@ impl ShortFacts {
             gates.extend(state.request.iter().flat_map(|request| request.gates.iter().flatten()));
             gates.retain(|gate| *gate == Gate::EachNode || !was_reached(*gate));
         }
-        Self { gates, sold_out: SoldOut::of(history) }
+        let new_leader = events(history.recorded()).rev().find_map(|(_, event)| match event {
+            Event::LeadershipTransferred(transfer) => Some(transfer.new_leader.clone()),
+            _ => None,
+        });
+        Self { gates, sold_out: SoldOut::of(history), new_leader }
     }
 }
 
@@ -88,7 +96,7 @@ impl Account {
         }
         screen.push_all(progress.waiting_lines(progress.state_word()));
         screen.push_all(self.node_lines());
-        screen.push_all(self.status.headline.clone());
+        screen.push_all(self.leader_change().or_else(|| self.status.headline.clone()));
         screen.push_all(progress.not_running_line());
         screen.push_all(progress.waiver_lines());
         screen.push_all(progress.versions_of_note());
@@ -166,26 +174,56 @@ impl Account {
             None if ["updated", "not started"].contains(&node.phase.as_str()) => String::new(),
             None => node.phase.clone(),
         };
-        let is_down = self.absences.iter().any(|of| of.node == node.name && of.is_down && !of.is_out_of_service);
-        if is_down && self.polled_members().is_empty() {
-            phase = if phase.is_empty() { "DOWN".to_owned() } else { format!("{phase}, DOWN") };
+        let (role, condition) = self.role_and_condition(node);
+        if let Some(condition) = condition {
+            phase = if phase.is_empty() { condition } else { format!("{phase}, {condition}") };
         }
-        vec![format!("{mark} {}", node.name), self.role(node), types, time, phase]
+        vec![format!("{mark} {}", node.name), role, types, time, phase]
     }
 
-    /// The node's state now, or else its recorded role while no election has outdated that.
-    fn role(&self, node: &NodeProgress) -> String {
+    /// The node's role, and what is wrong with it unless that replaces the role. An ended update has the plan's roles,
+    /// which explain its order. Any other has the present ones, as far as they are known.
+    fn role_and_condition(&self, node: &NodeProgress) -> (String, Option<String>) {
         let members = self.polled_members();
-        if members.is_empty() {
-            let has_canary = self.progress.spec.as_ref().is_some_and(|spec| spec.canary.is_some());
-            let is_outdated = self.progress.elections > 0 || has_canary;
-            let role = node.role_at_selection.unwrap_or(node.planned_role);
-            return if is_outdated { String::new() } else { role_word(role).to_owned() };
-        }
-        let Some(member) = members.iter().find(|member| member.address == node.address) else {
-            return "no member".to_owned();
+        let member = members.iter().find(|member| member.address == node.address);
+        let is_down = self.absences.iter().any(|of| of.node == node.name && of.is_down && !of.is_out_of_service);
+        let condition = match member {
+            Some(member) if member.role_word().is_some() => None,
+            Some(member) => Some(member.summary(self.status.at)),
+            None if members.is_empty() => is_down.then(|| "DOWN".to_owned()),
+            None => Some("no member".to_owned()),
         };
-        member.role_word().map_or_else(|| member.summary(self.status.at), str::to_owned)
+        if !self.progress.is_unfinished() {
+            (role_word(node.planned_role).to_owned(), condition)
+        } else if !members.is_empty() {
+            (member.and_then(Member::role_word).map(str::to_owned).or(condition).unwrap_or_default(), None)
+        } else if self.progress.elections > 0 || self.has_canary() {
+            (String::new(), condition)
+        } else {
+            (role_word(node.role_at_selection.unwrap_or(node.planned_role)).to_owned(), condition)
+        }
+    }
+
+    fn has_canary(&self) -> bool {
+        self.progress.spec.as_ref().is_some_and(|spec| spec.canary.is_some())
+    }
+
+    /// The cluster's line after the end, if the plan's leader no longer leads.
+    fn leader_change(&self) -> Option<String> {
+        if self.progress.is_unfinished() {
+            return None;
+        }
+        let former = self.progress.nodes.iter().find(|node| node.planned_role == Role::Leader)?;
+        let cluster = self.progress.cluster.as_ref()?;
+        let moved = |leader: &NodeName| format!("the leader moved from {} to {leader}", former.name);
+        if self.status.headline.is_none() && !self.has_canary() {
+            let leader = self.short.new_leader.as_ref().filter(|leader| **leader != former.name)?;
+            return Some(format!("{cluster}: {}", moved(leader)));
+        }
+        let (serving, all) = self.status.in_service?;
+        let leader = self.status.members.iter().find(|member| self.status.leader.as_ref() == Some(&member.name))?;
+        (leader.address != former.address && leader.name != former.name)
+            .then(|| format!("{cluster}: {serving} of {} in service; {}", count(all, "node"), moved(&leader.name)))
     }
 
     /// The state and the request, and who made that request.
