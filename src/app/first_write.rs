@@ -27,14 +27,9 @@ const LOOK_BACK: usize = 200;
 /// A configured cluster, its seeds, and the client for its nodes.
 pub(crate) type Candidate<'a> = (&'a ClusterName, &'a [Address], Arc<dyn ClusterAdmin>);
 
-/// What readers of `$all` will see, and how to avoid it.
-pub(crate) fn consequences(cluster: &ClusterName) -> String {
-    format!(
-        "cluster {cluster} is its own event store, so applications that read $all will receive esdb-rollout's events, \
-         and may fail on their unknown types. That cannot be undone. Before the first write, filter them out, or choose \
-         a separate event store with --store (docs/servers.md#what-applications-see)"
-    )
-}
+/// What readers of `$all` will see, and how to avoid it. As a note, it takes two lines of 80 columns.
+pub(crate) const CONSEQUENCES: &str = "applications that read $all will receive esdb-rollout's events, which cannot be \
+    undone; --store avoids it (docs/servers.md#what-applications-see)";
 
 /// The cluster that is the event store, if none of this program's events is found there. An initialised event store
 /// costs one read, and `clusters` is then not used.

@@ -199,12 +199,17 @@ async fn show_plan(
         commands: KnownCommands::of_client(settings),
         standing_worker: settings.standing_worker,
     };
-    // The note precedes the plan, which ends with its next step.
-    let permission =
-        async { tokio::join!(read_all::check_for_plan(settings, log), first_write::announce(settings, log)).0 };
+    let permission = read_all::check_for_plan(settings, log);
     let name = submission.request.cluster.clone();
-    let shown =
-        plan::show(&args, context, submission, (&cluster, &neighbours), (log, permission), Arc::new(clock.clone()));
+    let shown = plan::show(
+        &args,
+        context,
+        submission,
+        (&cluster, &neighbours),
+        (log, permission),
+        first_write::text(settings, log),
+        Arc::new(clock.clone()),
+    );
     tokio::join!(shown, plan::note_ahead(&name, config, log, &clock)).0
 }
 

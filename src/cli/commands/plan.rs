@@ -116,13 +116,15 @@ pub(crate) struct PlanContext<'a> {
     pub standing_worker: bool,
 }
 
-/// Prints a plan. `permissions` tests the event store's user, and may refuse the plan.
+/// Prints a plan. `permissions` tests the event store's user, and may refuse the plan. `first_write` gives the note on
+/// the first event, which a refused plan does not need.
 pub(crate) async fn show(
     args: &PlanArgs,
     PlanContext { verbose, typed, spec, commands, standing_worker }: PlanContext<'_>,
     mut submission: Submission,
     (cluster, neighbours): (&ClusterHandle, &Neighbours),
     (log, permissions): (&dyn EventLog, impl Future<Output = Option<Reason>>),
+    first_write: impl Future<Output = Option<&'static str>>,
     clock: Arc<dyn Clock>,
 ) -> Result<Exit, Failure> {
     commands.narrow_waivers(&mut submission);
@@ -131,13 +133,19 @@ pub(crate) async fn show(
     let refusal = futures::future::join(no_worker, permissions).map(|(no_worker, denial)| no_worker.or(denial));
     let planning =
         std::pin::pin!(make_plan(&submission, &spec, &commands, (cluster, neighbours), log, &clock, refusal));
-    let ((mut plan, sizes), ()) = tokio::join!(
+    let ((mut plan, sizes), (), first_write) = tokio::join!(
         with_progress(planning, &request.cluster, PROGRESS_INTERVAL, standing_worker),
-        note_queued(&request.cluster, log, &*clock)
+        note_queued(&request.cluster, log, &*clock),
+        first_write
     );
     commands.local_warnings(&spec, &request.cluster).iter().for_each(|warning| note(warning));
     plan.is_strict = args.strict;
     let view = plan.view();
+    if let Some(text) = first_write
+        && view.verdict != "refused"
+    {
+        note(&format!("note: {text}"));
+    }
     let is_ready = view.verdict == "ready" || view.verdict == "readyWithWarnings" && !args.strict;
     ignore_broken_pipe(match args.output {
         Output::Table => {

@@ -121,7 +121,7 @@ pub async fn run_plan_among(
 ) -> Result<Exit, Failure> {
     let (spec, commands) = (wish.request.strategy.into(), KnownCommands::default());
     let shown = PlanContext { standing_worker: true, verbose: added.verbose, typed, spec, commands };
-    plan::show(args, shown, wish, (cluster, neighbours), (log, async { None }), clock).await
+    plan::show(args, shown, wish, (cluster, neighbours), (log, async { None }), async { None }, clock).await
 }
 
 /// Initialises the event store, unless it already has a checkpoint.

@@ -1,6 +1,6 @@
 //! The note that precedes this program's first event in a cluster that is its own event store.
 
-use crate::app::first_write::{Candidate, consequences, untouched_cluster};
+use crate::app::first_write::{CONSEQUENCES, Candidate, untouched_cluster};
 use crate::cli::command_line::CliCommand;
 use crate::cli::note;
 use crate::cli::queries::cluster_polls::ClusterClients;
@@ -28,8 +28,8 @@ pub(crate) fn candidates(settings: &Settings) -> impl Iterator<Item = Candidate<
 }
 
 /// The note's text, if it applies.
-pub(crate) async fn text(settings: &Settings, log: &dyn EventLog) -> Option<String> {
-    untouched_cluster(log, candidates(settings)).await.map(consequences)
+pub(crate) async fn text(settings: &Settings, log: &dyn EventLog) -> Option<&'static str> {
+    untouched_cluster(log, candidates(settings)).await.and(Some(CONSEQUENCES))
 }
 
 /// Prints the note, if it applies.

@@ -15,7 +15,7 @@ fn fits(shown: &str) -> String {
     }
     let mut is_warning = false;
     lines.retain(|line| {
-        is_warning = ["note: cluster", "warning "].iter().any(|start| line.starts_with(start))
+        is_warning = ["note: applications", "warning "].iter().any(|start| line.starts_with(start))
             || is_warning && line.starts_with(' ');
         !is_warning
     });

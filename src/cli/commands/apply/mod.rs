@@ -23,7 +23,7 @@ pub use self::foreground::Foreground;
 pub use self::interrupts::{Interrupt, listen as listen_for_interrupts};
 pub(crate) use self::task::Task;
 use crate::aggregate::{Operation, Spec};
-use crate::app::first_write::{Candidate, consequences, untouched_cluster};
+use crate::app::first_write::{CONSEQUENCES, Candidate, untouched_cluster};
 use crate::app::plan::make_plan;
 use crate::app::request::Submission;
 use crate::app::start::submit;
@@ -262,8 +262,8 @@ impl Apply<'_> {
             note("This command will first initialise the event store, which records the update.");
             let clusters: Vec<Candidate<'_>> =
                 worker.clusters.iter().map(|(name, handle)| (name, &*handle.seeds, handle.admin.clone())).collect();
-            if let Some(cluster) = untouched_cluster(log, clusters.into_iter()).await {
-                note(&format!("note: {}", consequences(cluster)));
+            if untouched_cluster(log, clusters.into_iter()).await.is_some() {
+                note(&format!("note: {CONSEQUENCES}"));
             }
         }
         self.confirm("Apply this plan?", NOTHING_STARTED).await?;

@@ -82,6 +82,12 @@ impl Findings {
         self.all.retain(|finding| finding.check != check || finding.unresponsive.as_ref() != Some(node));
     }
 
+    /// Removes a check's finding, and returns its text.
+    pub fn take(&mut self, check: &str) -> Option<String> {
+        let position = self.all.iter().position(|finding| finding.check == check)?;
+        Some(self.all.remove(position).detail)
+    }
+
     pub fn unresponsive_nodes(&self) -> BTreeSet<Address> {
         self.all.iter().filter_map(|finding| finding.unresponsive.clone()).collect()
     }

@@ -16,11 +16,12 @@ use futures::{StreamExt, stream};
 use self::findings::{FindingStatus, Findings};
 use crate::cli::commands::projections::OutputArgs;
 use crate::cli::failure::{Failure, ignore_broken_pipe};
-use crate::cli::{Global, Output, note, print};
+use crate::cli::{Global, Output, form, note, print};
 use crate::config::Settings;
 use crate::domain::words::count;
 use crate::exit::Exit;
 use crate::ports::Clock;
+use crate::views::screen::Form;
 
 /// How many clusters are checked at once. More could exceed the EC2 request rate of a shared account.
 const CONCURRENT_CLUSTERS: usize = 4;
@@ -58,6 +59,8 @@ pub(crate) async fn run(args: &DoctorArgs, global: &Global, clock: &dyn Clock) -
     if let Some(settings) = settings.as_ref().filter(|_| !args.offline) {
         findings.extend(check_environment(settings, clock).await);
     }
+    // In a terminal, the last column is too narrow for this note.
+    let first_write = if form() == Form::Short { findings.take(store::FIRST_WRITE) } else { None };
     let text = match args.format.output {
         Output::Table => {
             // The event store is often one of the clusters. Scripts select by subject, so JSON keeps both findings.
@@ -67,6 +70,9 @@ pub(crate) async fn run(args: &DoctorArgs, global: &Global, clock: &dyn Clock) -
         Output::Json => findings.json_lines().map_err(Failure::other)?,
     };
     ignore_broken_pipe(print(&text))?;
+    if let Some(text) = first_write {
+        note(&format!("note: {text}"));
+    }
     let (failed, warnings) = (findings.count(FindingStatus::Failed), findings.count(FindingStatus::Warning));
     note(&format!("\n{} failed, {}.", count(failed, "check"), count(warnings, "warning")));
     Ok(match settings {

@@ -15,6 +15,9 @@ use crate::worker::checkpoint;
 
 pub(super) const SUBJECT: &str = "store";
 
+/// The check whose note precedes the first event.
+pub(super) const FIRST_WRITE: &str = "first write";
+
 /// Runs the checks in order, and stops at a failure that makes the later ones impossible.
 pub(super) async fn check(settings: &Settings, clock: &dyn Clock) -> Findings {
     let mut findings = Findings::of(SUBJECT);
@@ -45,7 +48,7 @@ async fn run_checks(settings: &Settings, clock: &dyn Clock, findings: &mut Findi
     check_store_voters(&wire::store_config(&settings.config, "").map_err(invalid)?, findings).await?;
 
     if let Some(text) = first_write::text(settings, &log).await {
-        findings.note("first write", text);
+        findings.note(FIRST_WRITE, text);
     }
     note_shared_store(settings, &log, findings).await;
     let position = match checkpoint(&log).await {
