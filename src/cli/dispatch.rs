@@ -27,7 +27,7 @@ use crate::cli::wire::{
     Fleets, OwnInstance, add_clusters, aws_settings, build_worker, client, clients, fleet, fleet_failure, handle,
     load_credentials, neighbours, notifier, store, store_projections, warn_if_temporary, worker_without_clusters,
 };
-use crate::cli::{cluster_or_only, named, note, service, settings};
+use crate::cli::{cluster_or_only, form, named, note, service, settings};
 use crate::config::{Config, Settings};
 use crate::domain::ids::ClusterName;
 use crate::ec2::{CredentialsExpiry, Ec2Fleet};
@@ -37,6 +37,7 @@ use crate::notify::{Notifier, Successor, look_out_for_aws};
 use crate::ports::{Clock, SystemClock};
 use crate::runner::Configured;
 use crate::serve::ServeArgs;
+use crate::views::screen::Form;
 use crate::worker::{ClusterHandle, Worker};
 
 /// How long a stopping worker waits for its pending notifications to be delivered.
@@ -85,11 +86,17 @@ pub(super) async fn execute(
     let connection = OnceCell::new();
     let log = || connection.get_or_try_init(|| async { store(config, "esdb-rollout") });
     let polls = ClusterPolls { config, clients: Some(&settings), clock: &clock };
-    if let CliCommand::Status(args) = &command
+    if let CliCommand::Status(args) = &mut command
         && args.output == status::StatusOutput::Table
         && named::spans_clusters(args, config)
     {
         Box::pin(status::clusters::show(&polls, log().await?)).await?;
+        if form() == Form::Short {
+            args.id = Box::pin(status::clusters::select(&polls, log().await?)).await?;
+            if args.id.is_none() {
+                return Ok(Exit::Usage);
+            }
+        }
     }
     let short_id = short_id.or_else(|| named::implied(&command, config));
     let selection = named::Selection::new(short_id, cluster.as_deref(), config);

@@ -281,7 +281,7 @@ impl ShortId {
     }
 
     /// Returns every update that matches.
-    async fn candidates(
+    pub(crate) async fn candidates(
         &self,
         clusters: &[ClusterName],
         log: &dyn EventLog,

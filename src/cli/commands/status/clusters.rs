@@ -10,11 +10,11 @@ use crate::app::tracked::{Tracked, concurrently};
 use crate::app::unfinished::latest_planned_update;
 use crate::app::waiting_requests::unassigned_requests;
 use crate::cli::failure::{Failure, ignore_broken_pipe};
-use crate::cli::named::default_update;
+use crate::cli::named::{ShortId, default_update};
 use crate::cli::queries::cluster_polls::ClusterPolls;
 use crate::cli::queries::heard::of_worker;
 use crate::cli::{form, note, print, print_screen};
-use crate::domain::ids::ClusterName;
+use crate::domain::ids::{ClusterName, UpdateId};
 use crate::ports::EventLog;
 use crate::update::window::date;
 use crate::views::plain;
@@ -82,6 +82,16 @@ pub(crate) async fn show(polls: &ClusterPolls<'_>, log: &dyn EventLog) -> Result
         note(&plain(&format!("warning: {error}")));
     }
     ignore_broken_pipe(print(""))
+}
+
+/// The update that a terminal shows below those lines. If there is no single one, it gets the next command instead.
+pub(crate) async fn select(polls: &ClusterPolls<'_>, log: &dyn EventLog) -> Result<Option<UpdateId>, Failure> {
+    let names = Vec::from_iter(polls.config.clusters.keys().cloned());
+    if let [only] = &ShortId::Latest.candidates(&names, log, polls.clock).await?[..] {
+        return Ok(Some(only.update));
+    }
+    note("For details: esdb-rollout status --cluster NAME");
+    Ok(None)
 }
 
 async fn read<'a>(
