@@ -19,6 +19,7 @@ use crate::cli::commands::{
 use crate::cli::failure::Failure;
 use crate::cli::output::keyboard::Keyboard;
 use crate::cli::output::log_format::LogFormat;
+use crate::cli::output::status::expect_questions;
 use crate::cli::output::{console, log_lines};
 use crate::cli::queries::certificate::PROBE_CANNOT_CONNECT;
 use crate::cli::queries::cluster_polls::ClusterPolls;
@@ -68,6 +69,7 @@ pub(super) async fn execute(
         _ if control_keyboard.is_some() => log_lines::begin(LogFormat::Text, log_lines::OF_APPLY)?,
         _ => log_lines::begin(LogFormat::Text, log_lines::OF_COMMANDS)?,
     }
+    expect_questions(keyboard.is_some());
     // `setup` writes its own file, and a second worker must not start by accident.
     if !matches!(command, CliCommand::Setup(_) | CliCommand::Worker { .. }) {
         global.config = service::fallback_file(&global).or(global.config);

@@ -1,5 +1,6 @@
 //! Everyday tasks in an interactive shell on a pseudo-terminal, without a standing worker.
 
+mod healthy;
 mod screens;
 mod start;
 mod undo;
@@ -235,7 +236,7 @@ fn unverified_data_is_not_approved_at_a_prompt() {
     wait_until("gossip to report it", 60, || terminal.fixture.outcome(&["status"]).1.contains("DOWN"));
     let shown =
         terminal.runs("apply --target-type m6i.xlarge --nodes esdb-1,esdb-3").confirms("Apply this plan?").exits(7);
-    assert!(shown.contains("dataUnknown"), "{shown}");
+    assert!(shown.contains("dataUnknown") && shown.contains("--answers"), "{shown}");
     assert!(!shown.rsplit("Next:").next().unwrap().contains("Then:"), "`approve` offers to run it:\n{shown}");
     assert!(terminal.runs("approve").exits(2).contains("--answers"));
 }

@@ -276,7 +276,7 @@ impl Progress {
     }
 
     /// The node counts by result, such as `2 of 4 nodes updated, 1 skipped`.
-    fn node_counts(&self, reversible: bool) -> String {
+    pub(super) fn node_counts(&self, reversible: bool) -> String {
         let with = |result: NodeResult| self.nodes.iter().filter(|node| node.result == result).count();
         let mut text = format!("{} of {} updated", with(NodeResult::Updated), count(self.nodes.len(), "node"));
         let external = self.nodes.iter().filter(|node| node.is_changed_externally()).count();

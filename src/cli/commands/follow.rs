@@ -23,9 +23,10 @@ use crate::domain::ids::{Incarnation, UpdateId};
 use crate::domain::reason::NOT_BEGUN;
 use crate::domain::time::Moment;
 use crate::exit::Exit;
-use crate::foreground::{Ending, Goal};
+use crate::foreground::{Ending, Goal, Wait};
 use crate::lease::HEARTBEAT_EVERY;
 use crate::ports::{Clock, EventLog, ReadError};
+use crate::update::limits::TAKE_OVER_QUIET;
 use crate::update::state::Holder;
 use crate::views::plain;
 use crate::views::timeline::log_line;
@@ -155,6 +156,11 @@ impl LiveStatus {
         }
         let mut account = tracked.account(&self.heard, clock);
         account.progress.waiting.take_if(|why| self.is_standby && why.code == NO_WORKER);
+        if let Some(holder) = &view.history.state().holder
+            && view.waits.contains(&Wait::Quiet)
+        {
+            account.set_continues_in(TAKE_OVER_QUIET.saturating_sub(clock.now().since(holder.seen)));
+        }
         display.account(&account, silence.map(|silence| silence_line(tracked, silence, clock.wall())), clock.wall());
         account
     }

@@ -14,7 +14,7 @@ use crate::app::waiting_requests::{rejected_requests, unassigned_requests};
 use crate::cli::commands::freeze::ActiveFreezes;
 pub use crate::cli::compat::entry_points::{UpdateStates, run_list as run};
 use crate::cli::failure::{Failure, ignore_broken_pipe};
-use crate::cli::output::status::offers_to_run;
+use crate::cli::output::status::{at_keyboard, offers_to_run};
 use crate::cli::queries::cluster_polls::{ClusterClients, ClusterPolls};
 use crate::cli::queries::heard::{of_workers, scheduled_events};
 use crate::cli::{Output, cluster_named, form, note, print, print_screen};
@@ -282,8 +282,12 @@ pub(crate) fn screen(accounts: &[Account], form: Form, offer: bool, now: Timesta
         let problem = account.problem();
         let Account { progress, status, .. } = account;
         let failure = progress.task_failure.as_ref().map(|failure| Text::from(failure.message.as_str()));
-        let steps = account.step_lines(offer && form == Form::Short).into_iter().map(Text::from);
-        for (n, line) in problem.and(failure).into_iter().chain(status.alert_lines(problem)).chain(steps).enumerate() {
+        let alerts = match account.requested_gate() {
+            Some(gate) if form == Form::Short => vec![gate.into()],
+            Some(_) | None => status.alert_lines(problem),
+        };
+        let steps = at_keyboard(account).step_lines(offer && form == Form::Short).into_iter().map(Text::from);
+        for (n, line) in problem.and(failure).into_iter().chain(alerts).chain(steps).enumerate() {
             // A pipe gets the id on every line, for `grep`.
             let label = if n > 0 && form == Form::Short { "  ".into() } else { Text::id(progress.update).then(": ") };
             screen.push(label.then(line));

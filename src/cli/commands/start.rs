@@ -25,7 +25,7 @@ use crate::cli::failure::ignore_broken_pipe;
 use crate::cli::output::keyboard::Keyboard;
 use crate::cli::queries::cluster_polls::ClusterPolls;
 use crate::cli::queries::waiting_requests::unattended;
-use crate::cli::{Output, duration, note, print};
+use crate::cli::{Output, duration, form, note, print};
 use crate::config::{Config, Settings};
 use crate::domain::ids::{ClusterName, UpdateId};
 use crate::domain::reason::NOT_BEGUN;
@@ -34,7 +34,7 @@ use crate::ports::{Clock, EventLog};
 use crate::update::event::{Reason, UpdateRequested};
 use crate::views::plain;
 use crate::views::plan::{not_yet, past_start};
-use crate::views::screen::{Screen, ago};
+use crate::views::screen::{Form, Screen, ago};
 use crate::views::trouble::Heard;
 use crate::views::why::NO_WORKER;
 use crate::worker::{ClusterHandle, frozen};
@@ -260,7 +260,9 @@ pub(crate) async fn report_response(
     let started = tracked.state().plan.is_some();
     let overview = tracked.account(&Default::default(), clock).progress;
     let state = overview.state().word();
-    let wait_reason = wait_reason.or(overview.progress.waiting).filter(|_| !started).map(|why| plain(&why.progress()));
+    let omits_code = form() == Form::Short && wait_reason.is_none() && overview.is_wait_routine();
+    let wait_reason = if started { None } else { wait_reason.or(overview.progress.waiting) };
+    let wait_reason = wait_reason.map(|why| plain(&if omits_code { why.sentence() } else { why.progress() }));
     note(&match (&tracked.state().holder, wait_reason) {
         (Some(holder), None) => format!("worker {} picked up the update. {follow}", holder.worker),
         (Some(holder), Some(wait_reason)) => {

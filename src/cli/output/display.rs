@@ -7,16 +7,17 @@ use indicatif::ProgressDrawTarget;
 
 use crate::app::tracked::Tracked;
 use crate::cli::failure::Failure;
+use crate::cli::output::status::at_keyboard;
 use crate::cli::output::{console, terminal};
 use crate::cli::{Output, note_screen, print_screen};
 use crate::domain::reason;
 use crate::update::state::State;
 use crate::views::notice::{Notice, Severity};
 use crate::views::screen::{Screen, Text};
-use crate::views::short_seconds;
 use crate::views::trouble::Account;
 use crate::views::update_notices::OUTAGE;
 use crate::views::why::held_by_a_person;
+use crate::views::{short_seconds, steps};
 
 #[derive(Clone, Copy)]
 pub(crate) enum UpdateDisplay {
@@ -46,7 +47,10 @@ impl UpdateDisplay {
 
     pub fn account(self, account: &Account, silence: Option<String>, now: jiff::Timestamp) {
         if let Self::Live = self {
-            console::draw_live(terminal::fit_screen(&live_screen(account, silence, now), &std::io::stderr()));
+            console::draw_live(terminal::fit_screen(
+                &live_screen(&at_keyboard(account), silence, now),
+                &std::io::stderr(),
+            ));
         }
     }
 
@@ -77,11 +81,14 @@ fn live_screen(account: &Account, silence: Option<String>, now: jiff::Timestamp)
     let (Account { progress, status, .. }, problem) = (account, account.problem());
     let failure = progress.task_failure.iter().map(|failure| failure.message.clone());
     let step = match (problem, &progress.waiting) {
-        (Some(_), _) => status.attention_lines(problem),
+        (Some(_), _) => match account.requested_gate() {
+            Some(gate) => [gate.to_owned()].into_iter().chain(steps::lines(&status.steps)).map(Text::from).collect(),
+            None => status.attention_lines(problem),
+        },
         (None, Some(why)) if why.quotes_a_pause() => {
             [why.text()].into_iter().chain(why.remedy.clone().map(Text::from)).collect()
         }
-        (None, Some(why)) if progress.stuck || why.remedy.is_some() => vec![why.progress().into()],
+        (None, Some(why)) if !progress.is_wait_routine() => vec![why.progress().into()],
         (None, why) => why.iter().map(|why| why.text()).collect(),
     };
     let is_repeated = |notice: &&Notice| problem.is_some() && notice.severity == Severity::Alert;
@@ -108,7 +115,7 @@ fn is_news(notice: &&Notice) -> bool {
 /// A headline, the `details`, and one line per node.
 fn progress_screen(account: &Account, details: impl Iterator<Item = Text>) -> Screen {
     let writes = account.progress.writes_warning.iter().map(|warning| Text::from(format!("WARNING: {warning}")));
-    let mut screen = Screen::of_lines([account.progress.headline()]);
+    let mut screen = Screen::of_lines([account.live_headline()]);
     screen.push_all(details.chain(writes).map(|line| Text::from("  ").then(line)));
     screen.push_all(account.node_lines());
     screen

@@ -18,6 +18,23 @@ pub(crate) fn offers_to_run() -> bool {
     OFFERS_TO_RUN.load(Ordering::Relaxed)
 }
 
+/// Whether a person has typed this command, and can answer the question of the next one.
+static HAS_KEYBOARD: AtomicBool = AtomicBool::new(false);
+
+#[cfg(all(feature = "esdb", feature = "ec2"))]
+pub(crate) fn expect_questions(has_keyboard: bool) {
+    HAS_KEYBOARD.store(has_keyboard, Ordering::Relaxed);
+}
+
+/// The status with the steps as a person types them. Scripts and JSON keep the complete commands.
+pub(crate) fn at_keyboard(account: &Account) -> Account {
+    let mut account = account.clone();
+    if HAS_KEYBOARD.load(Ordering::Relaxed) && form() == Form::Short {
+        account.omit_answers();
+    }
+    account
+}
+
 /// Prints a status. [`show_next_steps`] must follow, after any other lines.
 pub(crate) fn show_summary(account: &Account, output: Output) -> Result<(), Failure> {
     match (output, form()) {
@@ -32,7 +49,7 @@ pub(crate) fn show_next_steps(account: &Account, output: Output) -> Result<(), F
     if output == Output::Json || form() == Form::Full {
         return Ok(());
     }
-    let steps = account.next_steps(offers_to_run());
+    let steps = at_keyboard(account).next_steps(offers_to_run());
     if steps.blocks().is_empty() {
         return Ok(());
     }

@@ -1,5 +1,7 @@
 //! An update's status as a terminal shows it: what happened, the nodes, and then what to do.
 
+use std::time::Duration;
+
 use super::Account;
 use crate::aggregate::{History, Operation};
 use crate::domain::ec2::lacks_capacity;
@@ -9,7 +11,7 @@ use crate::domain::words::count;
 use crate::members::{Member, role_word};
 use crate::operator_actions::gates_line;
 use crate::progress::NodeProgress;
-use crate::screen::{self, Screen, Text, ago};
+use crate::screen::{self, Form, Screen, Text, ago};
 use crate::steps::{self, Action, Step};
 use crate::update::event::{Event, Gate, NodeResult, Role, UpdateRequested};
 use crate::update_state::UpdateState;
@@ -23,6 +25,10 @@ pub(super) struct ShortFacts {
     sold_out: Option<SoldOut>,
     /// The leader after the last resignation. A canary's elections may have replaced it.
     new_leader: Option<NodeName>,
+    /// Whether it waits for an approval that `approve` can ask for.
+    awaits_a_requested_approval: bool,
+    /// The rest of the wait after a takeover by this process.
+    continues_in: Option<Duration>,
 }
 
 /// A resize that has failed because EC2 had no capacity for the new type.
@@ -48,7 +54,13 @@ impl ShortFacts {
             Event::LeadershipTransferred(transfer) => Some(transfer.new_leader.clone()),
             _ => None,
         });
-        Self { gates, sold_out: SoldOut::of(history), new_leader }
+        Self {
+            gates,
+            sold_out: SoldOut::of(history),
+            new_leader,
+            awaits_a_requested_approval: state.requested_approval().is_some(),
+            continues_in: None,
+        }
     }
 }
 
@@ -87,14 +99,17 @@ impl Account {
         let mut screen = self.short_heading();
         screen.append(self.task_failure());
         screen.push_all(self.sold_out().map(|sold_out| sold_out.cause.clone()));
-        screen.push_all(self.status.problem_lines(self.leading_problem()));
+        let gate = self.requested_gate();
+        screen.push_all(self.status.problem_lines(if gate.is_some() { None } else { self.leading_problem() }));
+        screen.push_all(gate);
         screen.push_all(self.other_problems());
         if self.status.steps.is_empty()
             && let Some(waiting) = &mut progress.waiting
         {
             waiting.remedy = None;
         }
-        screen.push_all(progress.waiting_lines(progress.state_word()));
+        let form = if self.progress.is_wait_routine() { Form::Short } else { Form::Full };
+        screen.push_all(progress.waiting_lines(progress.state_word(), form));
         screen.push_all(self.node_lines());
         screen.push_all(self.leader_change().or_else(|| self.status.headline.clone()));
         screen.push_all(progress.not_running_line());
@@ -104,6 +119,46 @@ impl Account {
         screen.push_all(self.upcoming_approval());
         screen.push_all(self.action_lines());
         screen
+    }
+
+    /// The approval that the request asked for, if nothing else needs attention. It is no problem, so it has no code.
+    #[doc(hidden)]
+    pub fn requested_gate(&self) -> Option<&str> {
+        let problem = self.problem().filter(|problem| problem.code == reason::APPROVAL_AWAITED)?;
+        self.only_awaits_approval().then_some(&problem.message)
+    }
+
+    /// Removes `--answers` from the step that approves a requested gate, for a user whom `approve` can ask.
+    #[doc(hidden)]
+    pub fn omit_answers(&mut self) {
+        for step in &mut self.status.steps {
+            if self.short.awaits_a_requested_approval && matches!(step.action, Action::Approve { .. }) {
+                step.command = Some(format!("esdb-rollout approve {}", self.progress.update));
+            }
+        }
+    }
+
+    /// Records how long this process still waits after its takeover.
+    #[doc(hidden)]
+    pub fn set_continues_in(&mut self, left: Duration) {
+        self.short.continues_in = Some(left);
+    }
+
+    /// The first line of the live display.
+    #[doc(hidden)]
+    pub fn live_headline(&self) -> String {
+        let progress = &self.progress;
+        match self.short.continues_in {
+            Some(left) if !left.is_zero() && progress.state() == UpdateState::Running => {
+                let done = match progress.rollback {
+                    Some(_) => "rolling back".to_owned(),
+                    None => progress.node_counts(progress.operation().is_none_or(Operation::is_reversible)),
+                };
+                let seconds = left.as_secs_f64().ceil();
+                progress.headline_with(progress.spec.as_ref(), format!("continues in {seconds} s, {done}"))
+            }
+            Some(_) | None => progress.headline(),
+        }
     }
 
     /// What to do. If control commands `offer` to run the update, one of them suffices.

@@ -1,9 +1,21 @@
 //! The lines of an update's progress.
 
 use super::{NodeProgress, Progress, types};
+use crate::domain::reason;
 use crate::members::Member;
-use crate::screen::{Screen, Text};
+use crate::screen::{Form, Screen, Text};
 use crate::short_seconds;
+
+/// The delays that a healthy run records.
+const ROUTINE_DELAYS: [&str; 7] = [
+    reason::NOT_BEFORE,
+    reason::WINDOW_CLOSED,
+    reason::DWELLING,
+    reason::CANARY,
+    reason::TASK_RUNS,
+    reason::RESTART_AWAITED,
+    reason::GROUP_NOT_RESUMED,
+];
 
 impl Progress {
     /// `members` are the nodes as they are at `now`, if they were polled. Their states then replace the recorded roles.
@@ -29,7 +41,7 @@ impl Progress {
             screen.append(Screen::of_table(&["NODE", role, "TYPE", recorded_type, "PHASE", "TIME"], rows));
         }
         screen.push_all(self.waiver_lines());
-        screen.push_all(self.waiting_lines(state));
+        screen.push_all(self.waiting_lines(state, Form::Full));
         screen.push_all(self.rejection_lines());
         screen.push_all(self.failure_line());
         screen.push_all(self.not_running_line());
@@ -40,13 +52,23 @@ impl Progress {
         self.waivers.iter().map(|waiver| Text::from("WAIVED: ").then(Text::quoted(&waiver.to_string()))).collect()
     }
 
+    /// Whether the present wait is part of a healthy run, so that a terminal omits its code.
+    #[doc(hidden)]
+    pub fn is_wait_routine(&self) -> bool {
+        self.waiting
+            .as_ref()
+            .is_some_and(|why| why.remedy.is_none() && (!self.stuck || ROUTINE_DELAYS.contains(&&*why.code)))
+    }
+
     /// What the update waits for, and any remedy.
-    pub(crate) fn waiting_lines(&self, state: &str) -> Vec<Text> {
+    pub(crate) fn waiting_lines(&self, state: &str, form: Form) -> Vec<Text> {
         let Some(waiting) = &self.waiting else { return Vec::new() };
         let reason = if waiting.code == state || waiting.quotes_a_pause() {
             waiting.text()
         } else if waiting.remedy.is_some() || self.verdict == "parked" {
             format!("{state}: {}", waiting.what()).into()
+        } else if form == Form::Short {
+            format!("{state}: {}", waiting.sentence()).into()
         } else {
             format!("{state}: {}", waiting.progress()).into()
         };

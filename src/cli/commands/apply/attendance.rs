@@ -17,7 +17,8 @@ use crate::cli::commands::follow::{Follow, Follower, UNREADABLE, store_lost};
 use crate::cli::commands::start::StartArgs;
 use crate::cli::commands::worker::worker_failure;
 use crate::cli::failure::Failure;
-use crate::cli::output::status::show_next_steps;
+use crate::cli::output::display::UpdateDisplay;
+use crate::cli::output::status::{at_keyboard, show_next_steps};
 use crate::cli::{Output, form, note};
 use crate::domain::ids::UpdateId;
 use crate::domain::reason;
@@ -54,7 +55,8 @@ impl<'a> Attendance<'a> {
         let session = Session::new((update, tracked.history.clone()), ports, heartbeats, Some(runner));
         let StartArgs { timeout, stay, output, .. } = apply.args.start;
         let follower = Follower::standby(Follow { update, timeout, stay, output, events_are_data: false }, tracked);
-        Self { apply, view: session.view(), session, waits: WaitReporter::new(update), follower }
+        let is_brief = matches!(follower.display, UpdateDisplay::Live) && !apply.args.display.verbose;
+        Self { apply, view: session.view(), session, waits: WaitReporter::new(update, is_brief), follower }
     }
 
     /// The update as it was last displayed.
@@ -221,7 +223,8 @@ impl<'a> Attendance<'a> {
             lines[0] += "; follow the steps above";
         } else {
             let heard = if is_watched { Heard::default() } else { Heard::default().after_exit() };
-            lines.extend(steps::lines(&tracked.account(&heard, self.apply.foreground.clock()).status.steps));
+            let account = at_keyboard(&tracked.account(&heard, self.apply.foreground.clock()));
+            lines.extend(steps::lines(&account.status.steps));
         }
         if is_watched {
             lines.push(format!("To watch it: esdb-rollout watch {update}"));

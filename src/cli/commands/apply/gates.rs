@@ -78,8 +78,9 @@ impl Apply<'_> {
         let (log, clock) = (self.foreground.log(), self.foreground.clock());
         tokio::select! {
             biased;
-            _ = Box::pin(follower.show_changes(view.clone(), log, clock)) => unreachable!("the events go to stderr"),
+            // The event that withdraws a question is left to the live display.
             result = other => result,
+            _ = Box::pin(follower.show_changes(view.clone(), log, clock)) => unreachable!("the events go to stderr"),
         }
     }
 }

@@ -34,13 +34,15 @@ pub(super) struct WaitReporter {
     update: UpdateId,
     /// The current waits, each with the time at which it is due to be reported, until it has been.
     waits: Vec<(Wait, Option<Moment>)>,
+    /// Whether the messages go above the live display, and leave out how the program works.
+    is_brief: bool,
     held_lease: bool,
     had_standing_worker: bool,
 }
 
 impl WaitReporter {
-    pub fn new(update: UpdateId) -> Self {
-        Self { update, waits: Vec::new(), held_lease: false, had_standing_worker: false }
+    pub fn new(update: UpdateId, is_brief: bool) -> Self {
+        Self { update, waits: Vec::new(), is_brief, held_lease: false, had_standing_worker: false }
     }
 
     /// Reports each wait once.
@@ -93,7 +95,8 @@ impl WaitReporter {
                 _ => BRIEF,
             });
             let due = self.waits.iter().find(|(known, _)| *known == wait).map_or(Some(first), |(_, due)| *due);
-            if due.is_some_and(|due| due <= now) {
+            let is_counted_down = self.is_brief && wait == Wait::Quiet;
+            if due.is_some_and(|due| due <= now) && !is_counted_down {
                 note(&plain(&self.message(wait, view)));
             }
             (wait, due.filter(|due| *due > now))
@@ -115,20 +118,25 @@ impl WaitReporter {
 
     fn message(&self, wait: Wait, view: &View) -> String {
         let node = view.node_out_of_service.as_ref().map_or("the current node", |node| node.as_str());
+        let to_pause = match view.history.state().expected_pause() {
+            Some(_) => String::new(),
+            None => format!("; to pause it: esdb-rollout pause {}", self.update),
+        };
         match wait {
             Wait::StandingWorker => listening(),
             Wait::Heartbeat => "checking that the worker that runs the update is alive".into(),
+            Wait::Lease if self.is_brief => format!(
+                "another process was running the update. If it has died, this command takes over in about {} s. \
+                 Otherwise that process continues{to_pause}",
+                LEASE.as_secs()
+            ),
             Wait::Lease => format!(
                 "worker {} holds the lease. If it is dead, this command waits about {} s for the lease to expire, and \
-                 takes over. If it is alive, it keeps running the update{}",
+                 takes over. If it is alive, it keeps running the update{to_pause}",
                 view.history.state().holder.as_ref().map_or("", |holder| holder.worker.as_str()),
-                LEASE.as_secs(),
-                match view.history.state().expected_pause() {
-                    Some(_) => String::new(),
-                    None => format!("; to pause it: esdb-rollout pause {}", self.update),
-                }
+                LEASE.as_secs()
             ),
-            Wait::Plan => "checking the cluster again, before the plan is recorded".into(),
+            Wait::Plan => "checking the cluster again, before the first node".into(),
             Wait::Quiet => {
                 format!("waiting {} s, in case a call of the previous process is in flight", TAKE_OVER_QUIET.as_secs())
             }
@@ -146,7 +154,7 @@ impl WaitReporter {
                  run `esdb-rollout status` in another terminal"
             ),
             Wait::Cleanup if view.history.state().cancelled.is_some() => "waiting for the update to end".into(),
-            Wait::Cleanup => "waiting for the worker to finish its cleanups and pending commands".into(),
+            Wait::Cleanup => "finishing the update's cleanup".into(),
             Wait::StoppedNode => format!(
                 "the event store cannot be used, but apply keeps running until {node} has been started. Ctrl-C, twice, \
                  exits immediately"

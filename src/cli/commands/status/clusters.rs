@@ -46,6 +46,7 @@ impl ClusterRow<'_> {
                 let overview = &account.progress;
                 let state = overview.state_word();
                 let problem = match account.own_problem() {
+                    Some(_) if form() == Form::Short && account.requested_gate().is_some() => ", needs approval".into(),
                     Some(problem) if problem.code != state => format!(" [{}]", problem.code),
                     _ => String::new(),
                 };

@@ -1,0 +1,99 @@
+//! What the commands print about a healthy cluster, at 80 columns. `INSTA_UPDATE=always` rewrites the snapshots.
+
+use regex_lite::Regex;
+
+use super::{CONFIRM, CTRL_C, Terminal};
+
+/// The output from the last `start` to the shell's prompt, without the values that differ between runs.
+#[track_caller]
+fn screen(shown: &str, start: &str) -> String {
+    let from = shown.rfind(start).unwrap_or_else(|| panic!("no {start:?} in:\n{shown}"));
+    let mut text = shown[from..shown.rfind('\n').unwrap()].replace('\r', "");
+    for (varying, name) in [(r"\b[0-9a-f]{8}\b", "ID"), (r"\b(\d+m)?[\d.]+s\b", "TIME"), (r"just now|\w+ ago", "WHEN")]
+    {
+        text = Regex::new(varying).unwrap().replace_all(&text, name).into_owned();
+    }
+    text
+}
+
+#[track_caller]
+fn assert_no_internals(shown: &str) {
+    let internals = Regex::new(r"\blease|revision|--answers|stored|in flight|[a-z]Awaited| \[[a-zA-Z]+\]").unwrap();
+    assert_eq!(internals.find(shown).map(|found| found.as_str()), None, "{shown}");
+}
+
+impl Terminal {
+    /// Configures the same nodes under a second name.
+    fn add_staging(&self) {
+        let seed = &self.fixture.cluster().addresses[0];
+        self.fixture.extend_config(&format!("\n[clusters.staging]\nseeds = ['{seed}']\ntls = false\n"));
+    }
+}
+
+#[test]
+fn the_note_on_the_first_write_takes_two_lines() {
+    let mut terminal = Terminal::open();
+    let plan = terminal.runs("plan --target-type m6i.xlarge").exits(0);
+    let note = &plan[plan.find("note: ").unwrap()..plan.find("READY").unwrap()];
+    insta::assert_snapshot!("first_write", note);
+    assert!(terminal.runs("doctor").exits(0).contains(note));
+    assert!(terminal.runs("apply --target-type m6i.xlarge").until(&[CONFIRM]).contains(note));
+    terminal.types("no\n").exits(3);
+}
+
+#[test]
+fn the_overview_of_two_clusters_is_no_error() {
+    let mut terminal = Terminal::open();
+    terminal.add_staging();
+    insta::assert_snapshot!("no_update", screen(&terminal.runs("status").exits(2), "CLUSTER"));
+    terminal.fixture.run_ok(&["init"]);
+    let starts = ["prod", "staging"].map(|cluster| {
+        terminal.fixture.command(&["start", "--cluster", cluster, "--strategy", "reboot"]).spawn("start")
+    });
+    assert_eq!(starts.map(|mut start| start.wait(60)), [Some(0); 2]);
+    insta::assert_snapshot!("two_updates", screen(&terminal.runs("status").exits(2), "CLUSTER"));
+}
+
+#[test]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
+fn a_gate_has_its_code_and_revision_only_for_scripts() {
+    let mut terminal = Terminal::open();
+    terminal.fixture.outcome(&["apply", "--target-type", "m6i.xlarge", "--gates", "afterFirst", "--yes"]);
+    insta::assert_snapshot!("gate", screen(&terminal.runs("status").exits(0), "Waiting:"));
+    for (line, code) in [("watch", 7), ("list", 0)] {
+        let shown = terminal.runs(line).exits(code);
+        assert_no_internals(&shown);
+        assert!(shown.contains("Next: esdb-rollout approve"), "{shown}");
+    }
+    let answers = format!("--answers {}", terminal.gate());
+    for line in ["CI=true esdb-rollout status", "esdb-rollout status | cat", "esdb-rollout status --output json"] {
+        assert!(terminal.types(&format!("{line}\n")).exits(0).contains(&answers), "{line}");
+    }
+    terminal.add_staging();
+    assert_no_internals(&terminal.runs("status").exits(0));
+
+    let resize = "apply --cluster prod --target-type m6i.xlarge --gates afterFirst";
+    terminal.runs(resize).confirms("Continue this update?").asks("Approve?");
+    terminal.fixture.run_ok(&["approve", "--answers", &terminal.gate()]);
+    let shown = terminal.until(&["the question is withdrawn"]);
+    terminal.kills();
+    assert!(!shown.contains("ApprovalGranted"), "{shown}");
+}
+
+#[test]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
+fn an_interrupted_resize_shows_no_internals_and_ends_with_the_planned_roles() {
+    let mut terminal = Terminal::open();
+    let leader = |terminal: &Terminal| format!("esdb-{}", terminal.fixture.world().with(|w| w.leader()).unwrap() + 1);
+    let former = leader(&terminal);
+    let resize = format!("apply --target-type m6i.xlarge --nodes esdb-4,{former} --dwell 5 --yes");
+    let mut shown = terminal.runs(&resize).until(&["requested delay"]);
+    shown += &terminal.types(CTRL_C).exits(130);
+    shown += &terminal.runs(&resize).exits(0);
+    assert_no_internals(&shown);
+    assert!(shown.contains("Resize of prod to m6i.xlarge: continues in "), "{shown}");
+
+    let moved = format!("the leader moved from {former} to {}", leader(&terminal));
+    insta::assert_snapshot!("result", screen(&shown, "Completed:").replace(&moved, "the leader moved from OLD to NEW"));
+    assert!(terminal.runs("watch").exits(0).contains(&moved));
+}
