@@ -41,14 +41,16 @@ impl DenialWatch {
             return;
         }
         self.tested_at = Some(now);
-        for stream in streams {
-            match test_append(log, stream).await {
-                Ok(()) => {}
-                Err(error @ AppendError::Denied { .. }) => return self.note_denial(error.to_string(), now),
-                Err(error) => return tracing::debug!(%error, "cannot test the permission to append"),
+        let results = futures::future::join_all(streams.iter().map(|stream| test_append(log, stream))).await;
+        if results.iter().all(Result::is_ok) {
+            self.denial = None;
+        }
+        for error in results.into_iter().filter_map(Result::err) {
+            match error {
+                AppendError::Denied { .. } => return self.note_denial(error.to_string(), now),
+                _ => tracing::debug!(%error, "cannot test the permission to append"),
             }
         }
-        self.denial = None;
     }
 
     fn note_denial(&mut self, cause: String, now: Moment) {
