@@ -224,10 +224,18 @@ impl Checkpoint {
 
     /// Merges in another worker's checkpoint for the same update.
     pub fn merge(&self, theirs: &Self) -> Self {
-        let trouble = match (self.trouble.clone(), &theirs.trouble) {
-            (Some(ours), Some(theirs)) => Some(ours.merge(theirs)),
-            (ours, _) => ours,
-        };
+        let mut trouble =
+            self.trouble.iter().chain(&theirs.trouble).cloned().reduce(|ours, theirs| ours.merge(&theirs));
+        // The worker that has resolved more may have resolved an incident that only the other lists. If its problem
+        // exists, the alert must be sent again.
+        if let Some(trouble) = &mut trouble
+            && self.troubles_over != theirs.troubles_over
+        {
+            let ahead = if self.troubles_over > theirs.troubles_over { self } else { theirs };
+            for key in trouble.keys.clone().iter().filter(|key| ahead.open_keys().all(|open| open != *key)) {
+                trouble.add(key);
+            }
+        }
         Self {
             trouble,
             inherited: if theirs.ended && !self.ended { &theirs.inherited } else { &self.inherited }.clone(),

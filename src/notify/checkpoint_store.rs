@@ -73,12 +73,18 @@ impl CheckpointStore {
         self.checkpoint.is_some() && !self.dirty
     }
 
-    /// Reloads the checkpoint, unless the local copy has unsaved changes. Returns `None` if none exists yet.
+    /// Reloads the checkpoint, and merges any unsaved changes into it. Returns `None` if none exists yet.
     pub async fn read(&mut self) -> Result<Option<&Checkpoint>, ReadError> {
         let found = self.log.read_last(&self.stream).await?;
-        self.last = found.as_ref().map(|event| event.revision);
-        if !self.dirty {
-            self.checkpoint = found.as_ref().and_then(read);
+        let known = std::mem::replace(&mut self.last, found.as_ref().map(|event| event.revision));
+        match (&self.checkpoint, found.as_ref().and_then(read)) {
+            (_, stored) if !self.dirty => self.checkpoint = stored,
+            // Another worker considered this process dead, or could not see its claim.
+            (Some(ours), Some(theirs)) if known != self.last => {
+                self.dirty = ours.update == theirs.update;
+                self.checkpoint = Some(if self.dirty { ours.merge(&theirs) } else { theirs });
+            }
+            _ => {}
         }
         Ok(self.checkpoint.as_ref())
     }
@@ -113,16 +119,9 @@ impl CheckpointStore {
             let Some(checkpoint) = self.checkpoint.clone().filter(|_| is_due) else { return };
             match self.append(&checkpoint).await {
                 Ok(()) => self.dirty = false,
-                // Another worker considered this process dead, or could not see its claim.
                 Err(AppendError::Conflict { .. }) => {
-                    let Ok(found) = self.log.read_last(&self.stream).await else { return };
-                    self.last = found.as_ref().map(|event| event.revision);
-                    match found.as_ref().and_then(read) {
-                        Some(theirs) if theirs.update != checkpoint.update => {
-                            (self.checkpoint, self.dirty) = (Some(theirs), false);
-                        }
-                        Some(theirs) => self.checkpoint = Some(checkpoint.merge(&theirs)),
-                        None => {}
+                    if self.read().await.is_err() {
+                        return;
                     }
                 }
                 Err(error) => {
