@@ -5,6 +5,7 @@
 mod denials;
 mod link;
 mod outages;
+mod search;
 mod successors;
 
 use std::collections::BTreeSet;
@@ -211,10 +212,10 @@ fn addressee(name: &str, receiver: Arc<dyn Receiver>) -> Addressee {
     Addressee { name: name.to_owned(), clusters: BTreeSet::new(), on: Occasion::ALL.into(), receiver }
 }
 
-/// A worker process with its notifier. Dropping it stops both.
+/// A worker process with its notifier. Dropping it stops both, and so does the worker's exit.
 struct Process {
     parts: JoinSet<()>,
-    _stop: watch::Sender<Stop>,
+    stop: watch::Sender<Stop>,
     _end: watch::Sender<bool>,
 }
 
@@ -236,12 +237,20 @@ impl Process {
         let (stop, stopped) = watch::channel(Stop::No);
         let (end, ending) = watch::channel(false);
         let mut parts = JoinSet::new();
-        parts.spawn(
+        let notifying = parts.spawn(
             notifier(rig, &worker.writer, addressees(&worker.writer.worker)).run_with(worker.clusters.clone(), ending),
         );
         let access = Arc::new(Access(GroupAccess::Suspend));
-        parts.spawn(async move { worker.run_with(access, StartPoint::CheckpointOrBeginning, stopped).await.unwrap() });
-        Self { parts, _stop: stop, _end: end }
+        parts.spawn(async move {
+            let exit = worker.run_with(access, StartPoint::CheckpointOrBeginning, stopped).await;
+            tracing::debug!(?exit, "the worker has exited");
+            notifying.abort();
+        });
+        Self { parts, stop, _end: end }
+    }
+
+    fn has_exited(&self) -> bool {
+        self.stop.is_closed()
     }
 
     async fn kill(mut self) {

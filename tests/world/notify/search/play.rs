@@ -1,0 +1,220 @@
+//! Runs one scenario in virtual time.
+
+use esdb_rollout::domain::instance::InstanceState;
+use esdb_rollout::sim::model::Reachability;
+use esdb_rollout::sim::world::World;
+use esdb_rollout_rig::seeded::runtime::Builder;
+use esdb_rollout_rig::{Rig, quick_world};
+use serde_json::Value;
+use tokio::time::{Duration, sleep};
+
+use super::judge::{Facts, Judge, LiveProcess};
+use super::scenario::{Death, Fault, NODES, Scenario, VOTERS};
+use crate::notify::link::{Link, LinkFaults};
+use crate::notify::{Mailbox, Process, healthy};
+
+/// The seconds from the last repair to the last resolution. A flapping voter must stay up for five minutes.
+const RESOLVED_WITHIN: u64 = 600;
+
+/// What the update's committed events say.
+#[derive(Default)]
+struct Stream {
+    next_record: usize,
+    holder: Option<String>,
+    restarting: Option<usize>,
+    has_ended: bool,
+}
+
+/// A worker whose supervisor restarts it.
+struct Host {
+    name: String,
+    link: Link,
+    process: Option<(u128, Process)>,
+}
+
+struct Play {
+    rig: Rig,
+    mailbox: Mailbox,
+    hosts: Vec<Host>,
+    incarnations: u128,
+    /// The nodes that a fault has taken down, until they are repaired.
+    needs_repair: [bool; NODES],
+    stream: Stream,
+    judge: Judge,
+    judged_messages: usize,
+    trace: Vec<String>,
+}
+
+/// Returns the first violation, followed by the scenario, the events and the messages.
+pub fn play(seed: u64, scenario: &Scenario) -> Result<(), String> {
+    let runtime = Builder::with_seed(seed).enable_time().start_paused(true).build().unwrap();
+    let _context = runtime.enter();
+    let host = |number| Host { name: format!("w{number}"), link: Link::default(), process: None };
+    let mut play = Play {
+        rig: Rig::new(quick_world(seed)),
+        mailbox: Mailbox::default(),
+        hosts: (0..scenario.workers).map(host).collect(),
+        incarnations: 0,
+        needs_repair: [false; NODES],
+        stream: Stream::default(),
+        judge: Judge::default(),
+        judged_messages: 0,
+        trace: Vec::new(),
+    };
+    let result = runtime.block_on(play.run(scenario));
+    result.map_err(|violation| format!("{violation}\n{scenario:?}\n{}", play.trace.join("\n")))
+}
+
+impl Play {
+    async fn run(&mut self, scenario: &Scenario) -> Result<(), String> {
+        self.disturb_workers(&[], 0);
+        self.rig.append(scenario.request().into(), 1).await;
+        self.rig.until("UpdatePlanned", 1).await;
+        for second in 0..scenario.repaired_at() + RESOLVED_WITHIN {
+            let faults = Vec::from_iter(scenario.faults_at(second));
+            self.disturb_nodes(&faults);
+            self.disturb_workers(&faults, second);
+            let facts = self.facts(&faults);
+            self.judge.check_second(&facts).map_err(|violation| format!("{violation}, at {second}"))?;
+            sleep(Duration::from_secs(1)).await;
+            self.read_stream(second);
+            if self.stream.has_ended {
+                return Ok(());
+            }
+            self.judge_messages(second)?;
+            if second >= scenario.repaired_at() && !self.judge.has_an_open_outage() {
+                return Ok(());
+            }
+        }
+        Err(format!("missing recovery: an incident is open {RESOLVED_WITHIN} s after the last repair"))
+    }
+
+    fn disturb_nodes(&mut self, faults: &[Fault]) {
+        self.rig.world.with(|world| {
+            for (node, needs_repair) in self.needs_repair.iter_mut().enumerate() {
+                let death = faults.iter().find_map(|fault| match fault {
+                    Fault::DeadNode(dead, death) if *dead == node => Some(*death),
+                    _ => None,
+                });
+                match death {
+                    Some(death) if responds(world, node) => {
+                        take_down(world, node, death);
+                        *needs_repair = true;
+                    }
+                    None if *needs_repair => *needs_repair = !repair(world, node),
+                    Some(_) | None => {}
+                }
+            }
+            for voter in 0..VOTERS {
+                if volumes_hang(faults) { world.hang_volume(voter) } else { world.free_volume(voter) }
+            }
+        });
+    }
+
+    fn disturb_workers(&mut self, faults: &[Fault], second: u64) {
+        for (number, host) in self.hosts.iter_mut().enumerate() {
+            let mut link = LinkFaults::default();
+            let mut has_crashed = false;
+            for fault in faults {
+                match *fault {
+                    Fault::LostRoute(of, route) if of == number => link = LinkFaults { denial: link.denial, ..route },
+                    Fault::Denial(denial) => link.denial = Some(denial),
+                    Fault::WorkerCrash(of) if of == number => has_crashed = true,
+                    _ => {}
+                }
+            }
+            host.link.set(link);
+            if host.process.take_if(|(_, process)| has_crashed || process.has_exited()).is_some() {
+                self.trace.push(format!("{second:>4} {} ends", host.name));
+            } else if host.process.is_none() && !has_crashed {
+                self.incarnations += 1;
+                let process = healthy(&host.link.to(&self.rig), &host.name, self.incarnations, &self.mailbox);
+                host.process = Some((self.incarnations, process));
+            }
+        }
+    }
+
+    fn facts(&self, faults: &[Fault]) -> Facts {
+        let live = |host: &Host| {
+            Some(LiveProcess {
+                incarnation: host.process.as_ref()?.0,
+                name: host.name.clone(),
+                holds_lease: self.stream.holder.as_ref() == Some(&host.name),
+                link: host.link.faults(),
+            })
+        };
+        self.rig.world.with(|world| Facts {
+            responds: std::array::from_fn(|node| responds(world, node)),
+            is_listed: std::array::from_fn(|node| is_listed(world, node)),
+            has_leader: world.leader().is_some_and(|leader| responds(world, leader)),
+            volumes_hang: volumes_hang(faults),
+            restarting: self.stream.restarting,
+            processes: self.hosts.iter().filter_map(live).collect(),
+        })
+    }
+
+    fn read_stream(&mut self, second: u64) {
+        let name = self.rig.update.stream();
+        let stream = &mut self.stream;
+        self.rig.world.with(|world| {
+            for record in world.committed_from(stream.next_record).filter(|record| record.stream == name.as_str()) {
+                let data: Value = serde_json::from_slice(&record.data).unwrap();
+                match record.event_type.as_str() {
+                    "WorkerAssigned" => stream.holder = data["worker"].as_str().map(str::to_owned),
+                    "InstanceStopRequested" => {
+                        stream.restarting = world.config().names.iter().position(|name| data["node"] == **name);
+                    }
+                    "CaughtUp" => stream.restarting = None,
+                    "UpdateCompleted" | "UpdateFailed" => stream.has_ended = true,
+                    _ => {}
+                }
+                let details = Vec::from_iter(["node", "worker", "code"].iter().filter_map(|key| data[key].as_str()));
+                self.trace.push(format!("{second:>4} {} {}", record.event_type, details.join(" ")));
+            }
+            stream.next_record = world.committed_len();
+        });
+    }
+
+    fn judge_messages(&mut self, second: u64) -> Result<(), String> {
+        for (sender, message) in &self.mailbox.0.lock().unwrap()[self.judged_messages..] {
+            self.judged_messages += 1;
+            let kind = message.code.as_deref().unwrap_or(message.moment);
+            self.trace.push(format!("{second:>4} {sender} sends {kind}: {}", message.subject));
+            self.judge.check_message(sender.as_str(), message)?;
+        }
+        Ok(())
+    }
+}
+
+fn volumes_hang(faults: &[Fault]) -> bool {
+    faults.iter().any(|fault| matches!(fault, Fault::VolumesHang))
+}
+
+fn responds(world: &World, node: usize) -> bool {
+    world.reachability(node) == Reachability::Answers
+}
+
+fn is_listed(world: &World, node: usize) -> bool {
+    let lists_it = |peer| world.view(peer).members.iter().any(|m| m.is_alive && m.address == *world.address(node));
+    responds(world, node) || (0..NODES).any(|peer| responds(world, peer) && lists_it(peer))
+}
+
+fn take_down(world: &mut World, node: usize, death: Death) {
+    match death {
+        Death::ProcessExits => world.shutdown(node),
+        Death::ProcessFreezes => world.freeze(node),
+        Death::InstanceStops => drop(world.stop_instances(&[world.instance_of(node).clone()]).unwrap()),
+    }
+}
+
+/// Returns false if the instance must finish its stop or start first.
+fn repair(world: &mut World, node: usize) -> bool {
+    world.unfreeze(node);
+    match world.instance_state(node) {
+        InstanceState::Stopped => drop(world.start_instances(&[world.instance_of(node).clone()]).unwrap()),
+        InstanceState::Running if responds(world, node) && world.live(node) => {}
+        InstanceState::Running => world.restart_from_inside(node, Duration::from_secs(2)),
+        _ => return false,
+    }
+    true
+}
