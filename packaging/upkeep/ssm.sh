@@ -21,7 +21,7 @@ if [[ -z ${ESDB_ROLLOUT_RUN_ID:-} || -z ${ESDB_ROLLOUT_INSTANCE:-} ]]; then
     ssm_usage >&2
     exit 2
 fi
-export AWS_PAGER='' AWS_MAX_ATTEMPTS=10
+export AWS_PAGER='' AWS_CLI_AUTO_PROMPT=off AWS_MAX_ATTEMPTS=10
 
 # Reaches AWS as the worker does: ESDB_ROLLOUT_AWS_ENV_NAME is the default of NAME.
 ssm_use_workers_environment() {

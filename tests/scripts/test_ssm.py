@@ -149,6 +149,11 @@ class SystemsManager(unittest.TestCase):
         result = self.node.run(PATCH, env=env | {"ESDB_ROLLOUT_AWS_ROLE_ARN": "arn:aws:iam::123456789012:role/x"})
         self.assertEqual((result.succeeded, result.output), (True, "command command-0: Success\n"))
 
+    def test_automatic_prompt_of_the_aws_cli_is_off(self) -> None:
+        self.node.aws(required_environment={"AWS_CLI_AUTO_PROMPT": "off"})
+        for env in [{}, {"AWS_CLI_AUTO_PROMPT": "on"}]:
+            self.assertTrue(self.node.run(PATCH, env=env).succeeded)
+
     def test_agent_allows_a_script_as_much_time_as_the_worker_does(self) -> None:
         self.own_script("shell_on_node '' <<<true")
         self.assertEqual(self.node.aws()["commands"]["command-0"]["parameters"], {"executionTimeout": ["7200"]})
