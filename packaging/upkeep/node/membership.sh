@@ -5,7 +5,7 @@
 
 # The options that these checks read, as a pattern for a name in lower case.
 membership_options='db|memdb|clustersize|readonlyreplica|(node|ext|replication|int)ip|(replication|int|node|ext)hostadvertiseas'
-membership_options+='|advertisehosttoclientas'
+membership_options+='|advertisehosttoclientas|is(data|kontrol)planenode'
 membership_options+='|(node|http|replication|replicationtcp|inttcp)port(advertiseas)?|advertise(node|http)porttoclientas'
 
 # read_option DEFAULT NAME [OLD_NAME]: sets `option` to the value that applies, in lower case. Before 25.0, the old name
@@ -34,6 +34,8 @@ membership() {
     read_option false MemDb && element MemDb "$option"
     read_option 1 ClusterSize && element ClusterSize "$option"
     read_option false ReadOnlyReplica && element ReadOnlyReplica "$option"
+    read_option false IsDataPlaneNode && element IsDataPlaneNode "$option"
+    read_option false IsKontrolPlaneNode && element IsKontrolPlaneNode "$option"
 
     read_option 127.0.0.1 NodeIp ExtIp && element NodeIp "$option"
     read_option '' NodeHostAdvertiseAs ExtHostAdvertiseAs && element NodeHostAdvertiseAs "$option"
@@ -78,6 +80,11 @@ check_membership() {
 
     [[ ${after[MemDb]} == false || ${after[MemDb]} == "${before[MemDb]}" ]] ||
         fail 'nothing was changed, because with MemDb the node would lose its data at every restart'
+    for name in IsDataPlaneNode IsKontrolPlaneNode; do
+        [ "${after[$name]}" = "${before[$name]}" ] ||
+            fail "nothing was changed, because $name switches the Kontrol Plane, which needs downtime; stop all nodes,\
+ and change it by hand"
+    done
     for name in Db ClusterSize ReadOnlyReplica 'the HTTP port' 'the advertised HTTP port' 'the HTTP port for clients'; do
         [ "${after[$name]}" = "${before[$name]}" ] ||
             fail "nothing was changed, because a rolling update cannot change $name from ${before[$name]} to\
