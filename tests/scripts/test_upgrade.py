@@ -77,6 +77,34 @@ class Upgrade(unittest.TestCase):
         self.assert_upgrades(node, MOVE, "kurrentdb", "26.0.3")
         self.assertEqual(node.read("owners"), owners.replace("901", "902") + "/etc/kurrentdb/kurrentdb.conf 902 902\n")
 
+    def with_links(self, owners: str) -> Node:
+        """Returns a node whose certificate is renewed by certbot, and whose default index directory is a link."""
+        node = Node.running(EE)
+        node.config().write_text(CONFIG + "CertificateFile: /certbot/live/crt\n")
+        for file in ["certbot/archive/crt", "certbot/live/README", "fast/index/map"]:
+            write(node.root / file, "")
+        (node.root / "certbot/live/crt").symlink_to("../archive/crt")
+        (node.root / "data/db/index").symlink_to(node.root / "fast/index")
+        write(node.sandbox / "owners", node.read("owners") + owners)
+        return node
+
+    def test_move_reassigns_both_ends_of_a_link(self) -> None:
+        node = self.with_links("/certbot/live 0 901\n/certbot/archive 0 901\n/fast 901 901\n/fast/index/map 901 901\n")
+        self.assert_upgrades(node, MOVE, "kurrentdb", "26.0.3")
+
+    def test_move_is_undone_if_the_new_user_cannot_follow_a_link(self) -> None:
+        for directory in ["/certbot/live", "/fast"]:
+            node = self.with_links(f"{directory} 0 0\n")
+            result = node.run(MOVE, version="26.0.3")
+            self.assertRegex(result.last_line, f"was restored.*the user kurrent cannot read .*{directory}/")
+
+    def test_move_keeps_a_dependency_on_the_databases_mount(self) -> None:
+        node = Node.running(EE)
+        drop_in = "[Unit]\nRequiresMountsFor=/var/lib/eventstore\n"
+        write(node.root / "etc/systemd/system/eventstore.service.d/mount.conf", drop_in)
+        self.assert_upgrades(node, MOVE, "kurrentdb", "26.0.3")
+        self.assertIn(drop_in, node.call("systemctl", "cat", "kurrentdb"))
+
     def test_move_reassigns_paths_from_json_and_the_unit(self) -> None:
         node = Node.running(EE)
         node.config().write_text("ClusterSize: 3\n")

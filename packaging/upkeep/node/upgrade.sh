@@ -102,13 +102,34 @@ check_certificate() {
     [ -z "$missing" ] || fail "nodes of $version would reject the certificate $file; reissue it with:$missing"
 }
 
+# add_path PATH: adds a path that exists to `paths`, both as the server opens it and with its links resolved.
+add_path() {
+    local resolved
+    resolved=$(realpath --quiet --canonicalize-existing "$1") || return 0
+    paths+=("$resolved")
+    [ "$resolved" = "$1" ] || paths+=("$1")
+}
+
+# add_path_with_links PATH: also adds the links in that directory, such as a database's `index`.
+add_path_with_links() {
+    local entry
+    add_path "$1"
+    # The system's CAs are hundreds of links, which every user can read.
+    [ ! "$1" -ef "$root/etc/ssl/certs" ] || return 0
+    for entry in "$1"/*; do
+        [ ! -L "$entry" ] || add_path "$entry"
+    done
+}
+
 # Prepares the move to KurrentDB's unit, user and configuration file.
 prepare_migration() {
     local file name
     # systemd does not apply the old unit's overrides to the new unit. `migrate` copies those that fit both.
     for file in "$units/$old_unit.service" "$units/$old_unit.service.d"/*.conf; do
         [[ -f $file && ! -e $units/$new_unit${file#"$units/$old_unit"} ]] || continue
-        if [[ $file == *.service ]] || grep -qiE '^\s*(EnvironmentFile|[^#; ].*eventstore)' "$file"; then
+        # The data stays in its directory, so a dependency on its mount fits both.
+        if [[ $file == *.service ]] ||
+            grep -qiE '^\s*(EnvironmentFile|[^#; ].*eventstore)' <<<"$(sed '/^RequiresMountsFor=/d' "$file")"; then
             fail "$file is specific to EventStoreDB; write its equivalent to $units/$new_unit${file#"$units/$old_unit"}"
         fi
     done
@@ -119,17 +140,22 @@ prepare_migration() {
         fail "found no database in $database; set Db in ${found_in:-$config} to its absolute path"
     find_in_files "$new_major" "$new_json" Db
     [ "$found_value" = "$database" ] || edit_config "$config" set Db "$database" >"$job/new.conf"
-    paths=("$(realpath "$root/etc/eventstore")" "$(realpath "$root$database")")
+    paths=() written=("$database/writer.chk")
+    add_path "$root/etc/eventstore"
+    add_path_with_links "$root$database"
     for name in Index Log LogConfig CertificateFile CertificatePrivateKeyFile TrustedRootCertificatesPath \
         AuthenticationConfig AuthorizationConfig EncryptionAtRest:MasterKey:File:KeyPath; do
         find_setting $name
-        [[ $found_value != /?* || ! -e $root$found_value ]] || paths+=("$(realpath "$root$found_value")")
+        [ $name != Index ] || found_value=${found_value:-$database/index}
+        [[ $found_value == /?* && -e $root$found_value ]] || continue
+        add_path_with_links "$root$found_value"
+        [ $name != Index ] || written+=("$found_value")
     done
     [ "$user" != root ] || fail "the unit $unit runs as root, which this script does not support"
     old_owner=$(id -u "$user"):$(id -g "$user") old_groups=$(id -G "$user")
     file=$root/etc/kurrentdb/kurrentdb.conf
     [[ ! -f $file || -e $file.before ]] || cp -p "$file" "$file.before"
-    remember database paths old_owner old_groups
+    remember written paths old_owner old_groups
 }
 
 # export_options UNIT: exports the server options in the unit's `Environment`, because the server rejects unknown ones
@@ -253,9 +279,11 @@ migrate() {
     echo "$(id -u "$user"):$(id -g "$user")" >"$job/new-owner"
     sync "$job/new-owner"
     change_owner "$old_owner" "$(<"$job/new-owner")"
-    runuser -u "$user" -- test -w "$root$database/writer.chk" || fail "the user $user cannot write to $database"
     for path in "${paths[@]}"; do
         runuser -u "$user" -- test -r "$path" || fail "the user $user cannot read $path"
+    done
+    for path in "${written[@]}"; do
+        runuser -u "$user" -- test -w "$root$path" || fail "the user $user cannot write to $path"
     done
 }
 
