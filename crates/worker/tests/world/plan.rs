@@ -727,6 +727,15 @@ async fn a_healthy_cluster_passes_and_each_check_reports_only_its_own_fault() {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn the_remedy_for_a_retirement_names_the_node() {
+    let mut scenario = Scenario::healthy();
+    scenario.world = |w| instance(w).events = vec![event("2026-01-01T20:00:00Z", "")];
+    let remedy = scenario.assess().await.reasons.remove(0).remedy;
+    let command = "`esdb-rollout apply --cluster prod --strategy Ec2InstanceRestart --nodes esdb-4`";
+    assert!(remedy.contains(command), "{remedy}");
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn harmless_variants_pass_every_check() {
     let table: &[Mutation] = &[
         // A seed is an alias of a member, and does not respond under that name.

@@ -284,6 +284,17 @@ async fn an_address_for_clients_that_cannot_be_reached_is_refused_at_once_with_i
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_name_is_reported_as_a_possible_alias_of_the_public_name() {
+    for (spelling, is_name) in [(Name, true), (Private, false)] {
+        let rig = Rig::shaped(quick_world(67), addressed(Private, spelling, None));
+        rig.world.with(|w| w.facts_mut().instances[1].details.public_ip = Some([192, 0, 2, 1].into()));
+        let found = plan(&rig, &handle(&rig)).await;
+        let warning = found.warnings().find(|check| check.code == "publicAddress").unwrap();
+        assert_eq!(warning.found.contains("CNAME"), is_name, "{warning:?}");
+    }
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_public_address_that_a_stop_releases_is_still_refused() {
     let rig = Rig::shaped(quick_world(67), addressed(Private, Private, Some(Public)));
     let elastic = |is: bool| rig.world.with(|w| w.facts_mut().instances[1].details.elastic_ip = is);

@@ -360,8 +360,8 @@ pub const CATALOGUE: &[Check] = &[
         "no AWS scheduled events",
         "no AWS scheduled event for any instance of the cluster within a day, or at any time if the update has a \
          maintenance window or an approval gate",
-        "move the node to another host first with `apply --strategy Ec2InstanceRestart --nodes NODE`, or for a \
-         scheduled reboot use Ec2InstanceReboot; waive this check if the event is due, or wait until it is over"]).only(Restarts),
+        "wait until the event is over, waive this check if it is due, or first move the node to another host (for a \
+         scheduled reboot, use Ec2InstanceReboot)"]).only(Restarts),
     check(Theme::Instance, Code::FENCE, Refuse, W | D, Member(instance::fence), [
         "no fencing tag from another update",
         "no instance tagged by another update, including one in a different event store",

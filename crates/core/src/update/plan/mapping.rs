@@ -1,5 +1,7 @@
 //! Preflight checks of the mapping of nodes to instances, and of whether a node keeps its address after a stop.
 
+use std::net::IpAddr;
+
 use super::check::{CheckInput, NodeInput};
 use super::finding::Finding;
 
@@ -39,8 +41,13 @@ pub(super) fn public_address(_: &CheckInput<'_>, node: &NodeInput<'_>) -> Findin
                 Finding::failed(format!("{gossips} that a stop releases"))
                     .digested_as(format!("{gossips} that a stop takes away"))
             } else {
-                // Gossip is unaffected, but clients may use the public address.
-                Finding::warned(format!("a stop releases the public address {ip} of {}", node.name))
+                // Clients may use the public address. Inside the VPC, a CNAME of the public name resolves to the private
+                // address, so it cannot be told from a name that persists.
+                let mut found = format!("a stop releases the public address {ip} of {}", node.name);
+                if host.parse::<IpAddr>().is_err() {
+                    found += &format!("; if {host} is a CNAME of the instance's public DNS name, it breaks too");
+                }
+                Finding::warned(found)
                     .digested_as(format!("a stop takes the public address {ip} away from {}", node.name))
             }
         }

@@ -61,20 +61,26 @@ pub(super) fn in_region(input: &CheckInput<'_>, text: &str) -> String {
 fn command(code: &str, input: &CheckInput<'_>, node: &NodeName, id: &InstanceId) -> Option<String> {
     let modify = format!("aws ec2 modify-instance-attribute --instance-id {id}");
     let untag = |tag| format!("aws ec2 delete-tags --resources {id} --tags Key={tag}");
+    let restart = format!(
+        "--cluster {} --strategy Ec2InstanceRestart --nodes {}",
+        shell_word(input.request.cluster.as_str()),
+        shell_word(&comma_list([node.as_str()]))
+    );
     // EC2 changes some attributes only on a stopped instance, so run a restart with the hold tag set.
     let while_stopped = |change| {
         format!(
             "aws ec2 create-tags --resources {id} --tags Key={HOLD_TAG},Value=1 && \
-             esdb-rollout start --cluster {} --strategy Ec2InstanceRestart --nodes {} && \
+             esdb-rollout start {restart} && \
              until {modify} {change}; do sleep 5; done; {}",
-            shell_word(input.request.cluster.as_str()),
-            shell_word(&comma_list([node.as_str()])),
             untag(HOLD_TAG)
         )
     };
     Some(match code {
         reason::STOP_PROTECTION => format!("{modify} --no-disable-api-stop"),
         reason::TERMINATE_ON_SHUTDOWN => format!("{modify} --instance-initiated-shutdown-behavior Value=stop"),
+        reason::SCHEDULED_EVENT if matches!(input.survey.inspection.events, Some(Ok(_))) => {
+            format!("esdb-rollout apply {restart}")
+        }
         reason::FENCE => untag(FENCE_TAG),
         reason::HOLD_TAG => untag(HOLD_TAG),
         reason::ENA_MISSING => while_stopped("--ena-support"),
