@@ -5,6 +5,7 @@ use std::sync::Arc;
 use crate::aggregate::{Operation, Spec};
 use crate::app::request::Submission;
 use crate::app::sizes;
+use crate::app::tracked::Tracked;
 use crate::app::unfinished::{is_same_request, only_needs_to_end, unfinished_update};
 use crate::app::validation::KnownCommands;
 use crate::domain::reason::{self, Code};
@@ -65,7 +66,72 @@ pub(crate) async fn make_plan(
         None
     });
     let freeze = freeze.map(|freeze| PlannedFreeze::new(freeze.until, freeze.told(name, now)));
-    let plan = OperationPlan::new((request, spec), &preview.assessment, refused, commands.hooks(name), freeze, now);
+    let mut plan = OperationPlan::new((request, spec), &preview.assessment, refused, commands.hooks(name), freeze, now);
+    if let Some(old) = request.supersedes {
+        match Box::pin(Tracked::read_if_any(log, &**clock, old)).await {
+            Ok(tracked) => plan.note_superseded(old, tracked.history.update()),
+            Err(error) => tracing::warn!(%error, "cannot check whether the superseded update waits for a node"),
+        }
+    }
     let sizes = sizes::sizes(plan.view(), &preview.survey, &*cluster.admin).await;
     (plan, sizes)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use esdb_rollout_rig::{Rig, quick_world, request};
+    use serde_json::json;
+    use tokio::time::sleep;
+
+    use super::*;
+    use crate::domain::ids::ClusterName;
+    use crate::ports::{Expected, NewEvent};
+    use crate::update::event::UpdateRequested;
+    use crate::update::task::Run;
+    use crate::worker::{Commands, Job, RunResult, StartPoint, Stop, Terms};
+
+    struct FailingCommands;
+
+    #[async_trait::async_trait]
+    impl Commands for FailingCommands {
+        fn terms(&self, _: &ClusterName, _: &Run) -> Result<Terms, Reason> {
+            Ok(Terms::new(Duration::from_secs(600), true))
+        }
+
+        async fn run(&self, _: Job) -> RunResult {
+            sleep(Duration::from_secs(60)).await;
+            RunResult::new(Some("exit code 1".into()), Vec::new())
+        }
+    }
+
+    #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+    async fn a_superseding_plan_says_that_the_node_of_a_failed_command_must_be_repaired_first() {
+        let rig = Rig::new(quick_world(407));
+        rig.world.until(|w| w.leader()).await;
+        sleep(Duration::from_secs(5)).await;
+        let data = json!({ "cluster": "prod", "strategy": "Command", "run": { "command": "set" } });
+        let event = NewEvent { id: rig.update.0, event_type: "UpdateRequested".into(), data, metadata: json!({}) };
+        rig.log.append(&rig.update.stream(), Expected::NoStream, vec![event]).await.unwrap();
+        let (_stop, stopped) = tokio::sync::watch::channel(Stop::No);
+        tokio::spawn(rig.worker(0).run_with(Arc::new(FailingCommands), StartPoint::CheckpointOrBeginning, stopped));
+        rig.until("TaskStarted", 1).await;
+
+        let request = UpdateRequested { supersedes: Some(rig.update), ..request("m6i.xlarge") };
+        let handle = rig.worker(0).clusters[&request.cluster].clone();
+        let submission = Submission { request, waivers: Vec::new() };
+        let spec = Spec::new(Operation::Resize);
+        let commands = KnownCommands::default();
+        let cluster = (&handle, &Neighbours::new());
+        let plan =
+            || Box::pin(make_plan(&submission, &spec, &commands, cluster, &*rig.log, &rig.clock, async { None }));
+        let text = plan().await.0.text(false);
+        assert!(text.contains("can start"), "{text}");
+
+        rig.world.with(|w| w.shutdown(3));
+        sleep(Duration::from_secs(120)).await;
+        let text = plan().await.0.text(false);
+        assert!(text.contains("would wait until esdb-4 is back") && text.contains("repair esdb-4 first"), "{text}");
+    }
 }

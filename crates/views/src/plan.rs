@@ -266,6 +266,8 @@ pub(super) struct Wording {
     is_strict: bool,
     /// Whether a canary replaces the election of the leader's step with its own.
     has_canary: bool,
+    /// The node that must be back before the update can start.
+    awaited_node: Option<NodeName>,
     /// Lines below the steps.
     details: Vec<String>,
     /// The last lines: the effects on applications.
@@ -285,6 +287,7 @@ impl Wording {
             keeps_serving: false,
             is_strict: false,
             has_canary: false,
+            awaited_node: None,
             details: Vec::new(),
             notes: Vec::new(),
         }
@@ -361,8 +364,12 @@ impl PlanView {
         matches!(self.reasons.as_slice(), [only] if only.code == FROZEN)
     }
 
-    fn headline(&self, Wording { update, is_strict, .. }: &Wording) -> String {
-        let outlook = if self.has_work() { "can start" } else { "would change nothing: no node needs updating" };
+    fn headline(&self, Wording { update, is_strict, awaited_node, .. }: &Wording) -> String {
+        let outlook = match awaited_node {
+            _ if !self.has_work() => "would change nothing: no node needs updating".to_owned(),
+            Some(node) => format!("would wait until {node} is back"),
+            None => "can start".to_owned(),
+        };
         plain(&match self.verdict {
             "refused" if self.only_frozen() => format!("NOT READY: {update} would wait, because the cluster is frozen"),
             "refused" => format!("NOT READY: {update} would be rejected"),

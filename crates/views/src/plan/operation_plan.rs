@@ -5,8 +5,8 @@ use serde::{Serialize, Serializer};
 use serde_json::json;
 
 use super::{PlanView, Usage, Wording, node_label, schedule};
-use crate::aggregate::{Disruption, Hook, HookNames, Operation, ResolvedSpec};
-use crate::domain::ids::InstanceType;
+use crate::aggregate::{Disruption, Hook, HookNames, Operation, ResolvedSpec, Update};
+use crate::domain::ids::{InstanceType, NodeName, UpdateId};
 use crate::domain::reason::Code;
 use crate::operation::{planned_erasure, with_arguments};
 use crate::plain;
@@ -73,6 +73,7 @@ pub struct OperationPlan {
     erases: Option<String>,
     schedule: Option<String>,
     fallback_types: Vec<InstanceType>,
+    awaited_node: Option<NodeName>,
     /// Whether the text calls a plan with warnings not ready.
     #[doc(hidden)]
     pub is_strict: bool,
@@ -103,7 +104,27 @@ impl OperationPlan {
             freeze,
             server_versions,
             erases,
+            awaited_node: None,
             is_strict: false,
+        }
+    }
+
+    /// Reports a node that is down and that keeps the superseded update `old` from ending. A resize needs no repair,
+    /// because it returns such a node to its previous type.
+    #[doc(hidden)]
+    pub fn note_superseded(&mut self, id: UpdateId, old: &Update) {
+        let Some(node) = old.node_out_of_service() else { return };
+        if old.spec().operation.is_reversible() {
+            return;
+        }
+        for check in &mut self.view.checks {
+            if check.code == Code::MEMBER_DOWN.as_str() && check.node.as_ref() == Some(node) {
+                check.remedy = Some(format!(
+                    "unless it is only restarting, repair {node} first, by hand: update {id} ends only once that node \
+                     is back, and this one runs nothing until then"
+                ));
+                self.awaited_node = Some(node.clone());
+            }
         }
     }
 
@@ -137,6 +158,7 @@ impl OperationPlan {
             keeps_serving: self.spec.disruption() == Disruption::None,
             is_strict: self.is_strict,
             has_canary: self.spec.spec().canary.is_some(),
+            awaited_node: self.awaited_node.clone(),
             details: self.details(verbose),
             notes: self.notes(),
             ..Wording::new(&self.view, self.spec.operation())
