@@ -11,7 +11,7 @@ use super::operation::noun;
 use super::steps::{CHECK_THE_DATA, approve_command, resume_command};
 use super::{names, seconds_between, short_seconds};
 use crate::aggregate::codes::{HOOK_RUNS, NODE_SILENT, RESTART_AWAITED};
-use crate::aggregate::{Activity, CurrentNode, History, Operation, Service};
+use crate::aggregate::{Activity, CurrentNode, History, Operation, Service, Update};
 use crate::domain::ids::{NodeName, UpdateId};
 use crate::domain::reason::{self, Code};
 use crate::foreground::BY_APPLY;
@@ -361,11 +361,17 @@ fn in_task(state: &State, history: &History, now: jiff::Timestamp) -> Option<Why
         (Service::AwaitsRestart, Some(restart)) => {
             let what = restart.kind.name();
             let limit = short_seconds(restart.wait_seconds);
-            let detail =
-                format!("waiting for the {what} of {node} to restart after {task} ({elapsed} of up to {limit})");
-            let detail =
-                detail + "; a command can shorten that with $ESDB_ROLLOUT_NO_RESTART_FILE or restart_wait_seconds";
+            let advice = match update.early_restart() {
+                Some(early) => format!("{early}; a command avoids this wait if it exits first: `shutdown -r +1`"),
+                None => "a command can shorten that with $ESDB_ROLLOUT_NO_RESTART_FILE or restart_wait_seconds".into(),
+            };
+            let detail = format!(
+                "waiting for the {what} of {node} to restart after {task} ({elapsed} of up to {limit}); {advice}"
+            );
             (Code::RESTART_AWAITED, detail)
+        }
+        (Service::InTask, _) if is_running && state.cancelled.is_some() && matches!(operation, Operation::Run(_)) => {
+            (Code::TASK_RUNS, format!("the update ends {}", when_cancelled(update)))
         }
         (Service::InTask, _) if is_running => (Code::TASK_RUNS, format!("running {task} on {node} ({elapsed})")),
         (Service::InTask, _) => {
@@ -486,6 +492,31 @@ pub(crate) fn awaited(update: UpdateId, state: &State) -> Option<Why> {
 #[doc(hidden)]
 pub fn when_it_ends(state: &State) -> &'static str {
     if state.in_hand.is_some() { "once its current node is back in service" } else { "after its cleanup" }
+}
+
+/// When a cancelled update ends. The worker interrupts neither a command nor the wait for its restart.
+#[doc(hidden)]
+pub fn when_cancelled(update: &Update) -> String {
+    match (&update.spec().operation, update.current_node(), update.awaited_restart()) {
+        (Operation::Run(run), Some(CurrentNode { node, activity: Activity::Task, service, .. }), _) => {
+            let mut when = format!("once command `{}` has finished on {node}", run.command);
+            if let Some((deadline, restart)) = update.command_deadline() {
+                when += &format!(" or times out at {} UTC", deadline.strftime("%H:%M:%S"));
+                if let Some(restart) = restart {
+                    when += &format!(", plus up to {} for a pending restart", short_seconds(restart.wait_seconds));
+                }
+            }
+            if service == Service::Down {
+                when += "; the node must also be back in service";
+            }
+            when
+        }
+        (_, Some(CurrentNode { node, service: Service::AwaitsRestart, .. }), Some(restart)) => {
+            let limit = short_seconds(restart.wait_seconds);
+            format!("once {node} has restarted, or {limit} after its command if it does not")
+        }
+        _ => when_it_ends(update.state()).to_owned(),
+    }
 }
 
 fn ending(state: &State, operation: &Operation) -> Option<Why> {

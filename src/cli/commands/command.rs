@@ -12,7 +12,7 @@ use clap::Args;
 
 use self::advice::Advice;
 pub use self::follow_up::{AgainArgs, RollbackArgs, retry, rollback_when};
-use crate::aggregate::{Activity, Operation, Update};
+use crate::aggregate::Update;
 use crate::app::append::{already_ended, append_command, review_failures};
 use crate::app::failure::Failure;
 use crate::app::follow_up::irreversibility_notice;
@@ -33,7 +33,7 @@ use crate::views::plain;
 use crate::views::trouble::Heard;
 use crate::views::update_state::UpdateState;
 use crate::views::why::held_by_a_person;
-use crate::views::why::when_it_ends;
+use crate::views::why::when_cancelled;
 use crate::worker::FailuresReviewed;
 
 // The released name of this type.
@@ -372,17 +372,6 @@ fn confirmation(update: UpdateId, folded: &Update, command: &Event) -> String {
             format!("the update continues once its checks pass. Follow it with: esdb-rollout watch {update}")
         }
         _ => format!("{} was accepted", command.type_name()),
-    }
-}
-
-/// Describes when a cancelled update ends. The worker never interrupts a running command.
-fn when_cancelled(update: &Update) -> String {
-    let current = update.current_node().filter(|current| current.activity == Activity::Task);
-    match (&update.spec().operation, current) {
-        (Operation::Run(run), Some(current)) => {
-            format!("once command `{}` has finished on {} and its current node is back", run.command, current.node)
-        }
-        _ => when_it_ends(update.state()).to_owned(),
     }
 }
 

@@ -342,8 +342,8 @@ async fn a_missing_restart_is_awaited_and_then_reported_as_a_warning() {
             "; hooks: before_node `drain`, after_node `undrain`\n",
             "HookEnded esdb-4 before_node `drain` succeeded\n",
             "TaskEnded esdb-4 patch succeeded, waiting up to 1m30s for the machine to restart\n",
-            "RestartAwaited esdb-4 still serving",
-            "RestartNotSeen esdb-4 WARNING: no restart within 1m3",
+            "RestartAwaited esdb-4 serving",
+            "RestartNotSeen esdb-4 WARNING: no later restart within 1m3",
             "HookStarted esdb-4 after_node `undrain`\n",
         ],
     );

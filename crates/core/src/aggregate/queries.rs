@@ -6,7 +6,7 @@ use super::codes::{GROUP_NOT_RESUMED, HOOK_SKIPPED};
 use super::fold::Folded;
 use super::{
     DeclaredRestart, Extension, GateName, Hook, HookNames, HookStarted, LowPriorityLeader, ManagedNode, Operation,
-    Outcome, TaskResult, Update,
+    Outcome, RestartKind, TaskResult, Update,
 };
 use crate::domain::auto_scaling::processes_command;
 use crate::domain::ids::{InstanceType, NodeName};
@@ -118,6 +118,23 @@ impl Update {
     /// The restart that the update is waiting for, as declared by the current node's command.
     pub fn awaited_restart(&self) -> Option<DeclaredRestart> {
         self.task.restart.as_ref().map(|pending| pending.declared).filter(|_| self.state.in_hand.is_some())
+    }
+
+    /// A note if the current node's server restarted too early to count as the reboot that its command declares.
+    #[doc(hidden)]
+    pub fn early_restart(&self) -> Option<&'static str> {
+        let run = self.task.run.as_ref()?;
+        let has_new_process = run.process_after? != self.state.in_hand.as_ref()?.process_before?;
+        (has_new_process && run.terms?.restart?.kind == RestartKind::Machine)
+            .then_some("its server restarted, but that may not have been the reboot")
+    }
+
+    /// When the running command times out, and the restart that it declares.
+    #[doc(hidden)]
+    pub fn command_deadline(&self) -> Option<(jiff::Timestamp, Option<DeclaredRestart>)> {
+        let run = self.task.run.as_ref().filter(|run| run.ended.is_none())?;
+        let terms = run.terms?;
+        Some((run.announced.at.checked_add(super::fold::duration(terms.timeout_seconds)).ok()?, terms.restart))
     }
 
     /// Whether the current node may be down because of the update. This is always true while a declared restart is
@@ -253,9 +270,13 @@ impl Update {
             }
             (_, Some(Extension::RestartNotSeen(e))) => {
                 let waited = lasting(super::fold::duration(e.waited_seconds));
+                let found = match self.early_restart() {
+                    Some(early) => format!("{}: {early}; no other restart followed", e.node),
+                    None => format!("{} did not restart", e.node),
+                };
                 let message = format!(
-                    "{} did not restart within {waited} after command `{}` exited; a restart may still be scheduled on it",
-                    e.node, e.task
+                    "{found} within {waited} after command `{}` exited; a restart may still be scheduled on it",
+                    e.task
                 );
                 (Code::RESTART_NOT_SEEN, &e.node, message)
             }

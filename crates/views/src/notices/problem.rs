@@ -339,7 +339,7 @@ fn title(
         (NO_WORKER | WORKER_KEEPS_ENDING, _, true) => "the update's worker is down".to_owned(),
         (reason::APPROVAL_AWAITED, _, true) => AWAITS_APPROVAL.to_owned(),
         (reason::PAUSED, _, true) => IS_PAUSED.to_owned(),
-        (RESTART_NOT_SEEN, _, true) => format!("{node} has not restarted"),
+        (RESTART_NOT_SEEN, _, true) => format!("the restart of {node} is not confirmed"),
         (GROUP_NOT_SUSPENDED, _, true) => "the Auto Scaling group is not suspended".to_owned(),
         (LEAVING_CHECK, _, true) => "a voter is leaving its Auto Scaling group".to_owned(),
         (GROUP_NOT_RESUMED, _, true) => "the Auto Scaling group cannot be resumed".to_owned(),

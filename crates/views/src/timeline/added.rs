@@ -25,10 +25,10 @@ pub(super) fn essence(extension: &Extension) -> String {
             let health = if e.healthy { "healthy" } else { "UNHEALTHY" };
             format!("{}: {health}{}", hook(Hook::WhileOut, &e.command), because(&e.reason))
         }
-        Extension::RestartAwaited(_) => "still serving; waiting for the machine to restart".to_owned(),
+        Extension::RestartAwaited(_) => "serving; only a later restart ends the wait".to_owned(),
         Extension::RestartSeen(_) => "restarted: a new process is responding".to_owned(),
         Extension::RestartNotSeen(e) => {
-            format!("WARNING: no restart within {} after {}; continuing", short_seconds(e.waited_seconds), e.task)
+            format!("WARNING: no later restart within {} after {}; continuing", short_seconds(e.waited_seconds), e.task)
         }
         Extension::ScavengeRequested(e) => run_name(e.step).to_owned(),
         Extension::ScavengeStarted(e) => format!("scavenge {}", e.scavenge_id),

@@ -132,8 +132,11 @@ impl Deciding<'_> {
         let (waited, limit) = (self.now.since(since), duration(pending.declared.wait_seconds));
         let what = pending.declared.kind.name();
         if waited < limit {
-            let detail =
-                format!("{task} has ended; waiting up to {} for the {what} of {node} to restart", lasting(limit));
+            let early = self.update.early_restart().map(|early| format!("; {early}")).unwrap_or_default();
+            let detail = format!(
+                "{task} has ended; waiting up to {} for the {what} of {node} to restart{early}",
+                lasting(limit)
+            );
             return self.restart_wait(current, detail);
         }
         // A cancellation counts as an override, because a cancelled update refuses `retry` and will not touch another
@@ -143,7 +146,11 @@ impl Deciding<'_> {
             let waited_seconds = round_ms(waited.as_secs_f64());
             return Decision::record(RestartNotSeen { node: node.clone(), task: task.to_owned(), waited_seconds });
         }
-        let found = format!("the {what} of {node} has not restarted within {} after {task}", lasting(limit));
+        let found = match self.update.early_restart() {
+            Some(early) => format!("{node}: {early}; no other restart followed"),
+            None => format!("the {what} of {node} has not restarted"),
+        };
+        let found = format!("{found} within {} after {task}", lasting(limit));
         let remedy = format!(
             "the update continues automatically once it restarts; if no restart is scheduled on it, continue without one: `esdb-rollout retry {}`",
             self.observed.update

@@ -35,6 +35,8 @@ pub(in crate::aggregate) struct TaskRun {
     /// Whether an earlier attempt for this node may have started.
     pub is_rerun: bool,
     pub ended: Option<Outcome>,
+    /// The process that `RestartAwaited` names. Unlike the pending restart, it is kept after the wait.
+    pub process_after: Option<ProcessId>,
 }
 
 #[derive(Clone, Debug)]
@@ -66,6 +68,7 @@ impl TaskState {
                     node_responded: e.baseline.is_some(),
                     is_rerun,
                     ended: None,
+                    process_after: None,
                 });
             }
             (Some(Event::TaskEnded(e)), extension) => {
@@ -74,6 +77,9 @@ impl TaskState {
             }
             (_, Some(Extension::RestartAwaited(e))) => {
                 self.restart.iter_mut().for_each(|pending| pending.serving = Some(e.process));
+                if let Some(run) = &mut self.run {
+                    run.process_after = Some(e.process);
+                }
             }
             (_, Some(Extension::RestartSeen(_) | Extension::RestartNotSeen(_))) => self.restart = None,
             _ => {}

@@ -246,3 +246,39 @@ async fn a_failure_without_effect_skips_the_wait_only_in_the_first_attempt() {
         assert_eq!(found, ("failed", attempts, attempts - 1), "{stream}");
     }
 }
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_restart_that_began_before_the_command_exited_is_reported_but_does_not_end_the_wait() {
+    for restarts in [true, false] {
+        let rig = Rig::new(quick_world(510));
+        let shell = Shell::with(&rig, machine().with_restart_wait(seconds(90)), move |world, n| {
+            if restarts {
+                world.with(|w| w.restart_from_inside(n, seconds(11)));
+            }
+            RunResult::default()
+        });
+        start(&rig, &patch()).await;
+        let _worker = shell.worker(&rig, 0, &[]);
+        let waiting = Stream::until(&rig, "RestartAwaited").await.status(&rig)["waiting"].to_string();
+        let stream = Stream::until(&rig, "RestartNotSeen").await;
+        let warning = &stream.0.update().warnings()[0].message;
+        for text in [&waiting, warning] {
+            assert_eq!(text.contains("server restarted, but that may not have been the reboot"), restarts, "{text}");
+        }
+        assert_eq!(warning.contains("did not restart"), !restarts, "{warning}");
+    }
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_cancellation_says_until_when_it_waits_for_the_command() {
+    let rig = Rig::new(quick_world(511));
+    let shell = Shell::with(&rig, machine(), |_, _| RunResult::default());
+    start(&rig, &patch()).await;
+    let _worker = shell.worker(&rig, 0, &[]);
+    let stream = Stream::until(&rig, "TaskStarted").await;
+    let deadline = stream.0.recorded().last().unwrap().at + TIMEOUT;
+    rig.append(CancelRequested::default().into(), 2).await;
+    let waiting = Stream::read(&rig).await.status(&rig)["waiting"].to_string();
+    let expected = format!("or times out at {} UTC, plus up to 10m", deadline.strftime("%H:%M:%S"));
+    assert!(waiting.contains(&expected), "{waiting}");
+}
