@@ -12,7 +12,8 @@ impl Checker {
             };
             let planned: Vec<String> = entry.list("members").map(address).collect();
             // While both are down and gossip lists neither, nothing tells the configured replica from the missing voter.
-            let is_new = |n: usize| self.nodes[n].responsive_since.is_none_or(|at| at + NOTICED_WITHIN > entry.at);
+            let sent = self.sent.get(&entry.id).map_or(entry.at, |(at, _)| *at);
+            let is_new = |n: usize| self.nodes[n].responsive_since.is_none_or(|at| at + NOTICED_WITHIN > sent);
             let omitted = Vec::from_iter((0..self.voters).filter(|n| !planned.contains(&self.addresses[*n])));
             let mistaken = self.mistaken_replica.filter(|n| is_new(*n) && matches!(omitted[..], [v] if is_new(v)));
             let has_every_voter = omitted.is_empty() || mistaken.is_some();
