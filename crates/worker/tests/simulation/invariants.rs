@@ -1027,7 +1027,7 @@ impl Checker {
             );
         }
         if entry.kind == "UpdatePlanned" {
-            self.check_missing_members(now, entry);
+            self.check_missing_members(w, entry);
         }
         let Some(n) = self.names.iter().position(|name| name == entry.text("node")) else {
             if entry.is_end() && entry.kind != "UpdateRejected" {
@@ -1145,9 +1145,16 @@ impl Checker {
     }
 
     /// Gossip can drop a node that is down. If that node is a configured seed, the plan must report it as missing.
-    fn check_missing_members(&mut self, now: Duration, plan: &Entry) {
+    fn check_missing_members(&mut self, w: &World, plan: &Entry) {
+        let now = w.now();
         for n in 0..self.nodes.len().min(SEEDS) {
+            // A terminated replica that gossip still lists has no instance to take its name from.
+            let is_planned_by_address = n >= self.voters
+                && w.instance_state(n) == InstanceState::Terminated
+                && plan.planned().any(|node| node == self.addresses[n])
+                && plan.failed_check("memberDown", &self.addresses[n]);
             if self.off_for_long(n, now)
+                && !is_planned_by_address
                 && plan.planned().all(|node| node != self.names[n])
                 && !plan.failed_check("missingMember", &self.addresses[n])
             {
