@@ -394,10 +394,14 @@ async fn the_largest_event_of_an_earlier_worker_is_read() {
 }
 
 #[tokio::test]
-async fn a_stream_whose_metadata_hides_all_its_events_counts_as_absent() {
+async fn a_stream_whose_metadata_hides_all_its_events_counts_as_absent_unless_it_has_admissions() {
     let store = store().await;
     let (deleted, expired) = (stream("deleted"), stream("expired"));
     let max_age = NewEvent { event_type: "$metadata".into(), data: json!({ "$maxAge": 3 }), ..event(9) };
+    let admissions = stream("updatedCluster-prod");
+    let same = NewEvent { id: Uuid::from_u128(8), ..max_age.clone() };
+    store.persist(&stream("$$updatedCluster-prod"), Expected::NoStream, same).await;
+    store.persist(&admissions, Expected::NoStream, event(6)).await;
     store.persist(&stream("$$expired"), Expected::NoStream, max_age).await;
     store.persist(&expired, Expected::NoStream, event(1)).await;
     store.persist(&deleted, Expected::NoStream, event(2)).await;
@@ -412,4 +416,6 @@ async fn a_stream_whose_metadata_hides_all_its_events_counts_as_absent() {
     }
     let refused = store.log.append(&deleted, Expected::NoStream, vec![event(5)]).await;
     assert_eq!(refused, Err(AppendError::Conflict { stream: deleted }));
+    let refused = store.log.append(&admissions, Expected::NoStream, vec![event(7)]).await;
+    assert!(matches!(&refused, Err(AppendError::Refused { found, .. }) if found.contains("$maxAge")), "{refused:?}");
 }

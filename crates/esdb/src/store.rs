@@ -27,7 +27,7 @@ use esdb_rollout_core::domain::cluster::View;
 use esdb_rollout_core::domain::ids::{Revision, StreamName};
 use esdb_rollout_core::ports::{
     AppendError, Appended, ClusterAdmin, EventLog, Expected, Feed, LocalRead, NewEvent, Position, ReadError, StartFrom,
-    StoreProbe, StoredEvent, hides_last_event,
+    StoreProbe, StoredEvent, counts_as_absent,
 };
 
 /// The timeout for one call, including retries. It outlasts an election (0.2 to 2.6 s) or a reconnect (0.1 to 1 s), and
@@ -297,7 +297,7 @@ impl LeaderCalls {
         let mut sent = self.send(stream, expected, &proposals, deadline).await;
         if let Err(CallFailure { verdict: Failed { last: Some(last), .. }, unknown: None }) = sent
             && expected == Expected::NoStream
-            && self.is_hidden(stream, last, deadline).await
+            && self.is_hidden(stream, last, deadline).await?
         {
             expected = Expected::Exact(last);
             sent = self.send(stream, expected, &proposals, deadline).await;
@@ -352,19 +352,18 @@ impl LeaderCalls {
     }
 
     /// Whether a stream that ends at `last` reads as empty because of its metadata. False if that cannot be read.
-    async fn is_hidden(&self, stream: &StreamName, last: Revision, deadline: Instant) -> bool {
-        let reads = async {
+    async fn is_hidden(&self, stream: &StreamName, last: Revision, deadline: Instant) -> Result<bool, AppendError> {
+        let metadata = async {
             if !self.read_stream(stream, StreamPosition::End, 1, deadline).await?.is_empty() {
-                return Ok(false);
+                return Ok(Vec::new());
             }
-            let metadata =
-                self.read_stream(&StreamName(format!("$${stream}")), StreamPosition::End, 1, deadline).await?;
-            Ok(metadata.first().is_some_and(|metadata| hides_last_event(&metadata.data, last)))
+            self.read_stream(&StreamName(format!("$${stream}")), StreamPosition::End, 1, deadline).await
         };
-        reads.await.unwrap_or_else(|error: ReadError| {
+        let metadata = metadata.await.unwrap_or_else(|error| {
             tracing::debug!(%error, %stream, "cannot check whether the stream's events are hidden");
-            false
-        })
+            Vec::new()
+        });
+        metadata.first().map_or(Ok(false), |metadata| counts_as_absent(stream, &metadata.data, last))
     }
 
     /// Edits a stream's metadata, preserving the other keys. `change` makes the edit and returns whether it changed

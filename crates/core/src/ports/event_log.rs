@@ -27,7 +27,7 @@ impl fmt::Display for Position {
 /// The expected revision of an append. There is deliberately no "any", because it would make retries unsafe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Expected {
-    /// The stream has no events, or its metadata hides them all.
+    /// The stream has no events, or its metadata hides them all. In that case, an admission stream is refused.
     NoStream,
     /// The stream's last event has this revision.
     Exact(Revision),

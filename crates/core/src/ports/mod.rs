@@ -19,6 +19,6 @@ pub use event_log::{
 };
 pub use fleet::{CallClass, Done, Fleet, FleetError, Wanted};
 #[doc(hidden)]
-pub use retention::hides_last_event;
+pub use retention::counts_as_absent;
 #[doc(hidden)]
 pub use server_clock::ServerClock;

@@ -2,13 +2,28 @@
 
 use serde_json::Value;
 
-use crate::domain::ids::Revision;
+use super::AppendError;
+use crate::domain::ids::{ADMISSION_PREFIX, Revision, StreamName};
 
-/// Whether a stream's `metadata` explains why its `last` event cannot be read: it was truncated, as after a soft delete,
-/// or may have expired. Otherwise that event is another writer's, and is not committed yet.
-pub fn hides_last_event(metadata: &Value, last: Revision) -> bool {
-    let is_truncated = metadata["$tb"].as_u64().is_some_and(|first| first > last.0);
-    is_truncated || metadata["$maxAge"].is_u64()
+/// Whether a stream that reads as empty counts as absent, because its `metadata` hides its `last` event: it was
+/// truncated, as after a soft delete, or may have expired. Otherwise that event is another writer's, and is not
+/// committed yet.
+///
+/// # Errors
+/// Refuses an admission stream, whose hidden event may have admitted an update that is still running.
+pub fn counts_as_absent(stream: &StreamName, metadata: &Value, last: Revision) -> Result<bool, AppendError> {
+    let key = if metadata["$tb"].as_u64().is_some_and(|first| first > last.0) {
+        "$tb"
+    } else if metadata["$maxAge"].is_u64() {
+        "$maxAge"
+    } else {
+        return Ok(false);
+    };
+    if stream.as_str().starts_with(ADMISSION_PREFIX) {
+        let found = format!("{key} in its metadata hides its events, so another update may still be running");
+        return Err(AppendError::Refused { stream: stream.clone(), found });
+    }
+    Ok(true)
 }
 
 #[cfg(test)]
@@ -18,7 +33,7 @@ mod tests {
     #[test]
     fn the_first_event_after_a_truncation_is_not_hidden() {
         let metadata = serde_json::json!({ "$tb": 5, "$maxCount": 1 });
-        assert!(hides_last_event(&metadata, Revision(4)));
-        assert!(!hides_last_event(&metadata, Revision(5)));
+        assert_eq!(counts_as_absent(&"s".into(), &metadata, Revision(4)), Ok(true));
+        assert_eq!(counts_as_absent(&"s".into(), &metadata, Revision(5)), Ok(false));
     }
 }

@@ -21,7 +21,7 @@ use esdb_rollout_core::domain::instance::InstanceState;
 use esdb_rollout_core::domain::membership::Gossip;
 use esdb_rollout_core::ports::{
     AppendError, Appended, EventLog, Expected, Feed, LocalRead, NewEvent, Position, ReadError, StartFrom, StoreProbe,
-    StoredEvent, hides_last_event,
+    StoredEvent, counts_as_absent,
 };
 
 /// The gossip timeout during leader discovery, which tries one node after another.
@@ -191,7 +191,7 @@ impl SimPorts {
                     }
                     WriteOutcome::WrongExpectedVersion { current: Some(last) }
                         if expected == ExpectedRevision::NoStream
-                            && self.world.with(|w| is_hidden(w, n, stream, Revision(last))) =>
+                            && self.world.with(|w| is_hidden(w, n, stream, Revision(last)))? =>
                     {
                         (expected, sent, next) = (ExpectedRevision::Exact(last), before, Next::Node(n));
                     }
@@ -280,13 +280,16 @@ impl SimPorts {
 }
 
 /// Whether a stream that ends at `last` reads as empty because of its metadata.
-fn is_hidden(world: &World, n: NodeIx, stream: &StreamName, last: Revision) -> bool {
+fn is_hidden(world: &World, n: NodeIx, stream: &StreamName, last: Revision) -> Result<bool, AppendError> {
     let read = |name: &str| match world.read_stream(n, true, name, StreamStart::End, Direction::Backwards, 1) {
         ReadOutcome::Found(page) => page.records.first().map(stored),
         ReadOutcome::NoStream | ReadOutcome::StreamDeleted | ReadOutcome::NotHandled(_) => None,
     };
     let metadata = read(&format!("$${stream}"));
-    metadata.is_some_and(|metadata| hides_last_event(&metadata.data, last)) && read(stream.as_str()).is_none()
+    match metadata {
+        Some(metadata) if read(stream.as_str()).is_none() => counts_as_absent(stream, &metadata.data, last),
+        Some(_) | None => Ok(false),
+    }
 }
 
 fn describe_unreachable(why: &Unreachable) -> &'static str {

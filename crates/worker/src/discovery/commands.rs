@@ -141,25 +141,38 @@ impl PendingCommand {
             return append(worker, update, state, rejected.into()).await;
         }
         let spec = resolve_spec(folded.spec(), cluster, &*self.commands);
-        let why = match admit(worker, &spec, update, state, request).await {
-            Err(StoreFailure::Transient(why)) if !self.grace_period.is_running(worker.clock.now()) => why,
-            Err(StoreFailure::Permanent(why)) => why,
+        let reason = match admit(worker, &spec, update, state, request).await {
+            Err(StoreFailure::Transient(why)) if !self.grace_period.is_running(worker.clock.now()) => {
+                admission_denied(cluster, why)
+            }
+            Err(StoreFailure::Permanent(why)) => admission_refused(cluster, why),
             processed => return processed,
         };
-        tracing::error!(%update, %cluster, why, "cannot admit the update: the event store refused a required read or write");
-        reject(not_admissible(cluster, why)).await
+        tracing::error!(%update, %cluster, why = reason.found, "cannot admit the update: the event store refused a required read or write");
+        reject(reason).await
     }
 }
 
-/// The rejection reason when the event store refuses the reads or writes that admission needs.
-fn not_admissible(cluster: &ClusterName, found: String) -> Reason {
+/// The rejection reason when the event store denies the reads or writes that admission needs.
+fn admission_denied(cluster: &ClusterName, found: String) -> Reason {
     let stream = cluster.admission_stream();
     Reason::of(
         Code::ADMISSION_REFUSED,
         found,
         format!("read and write access to the worker and cluster streams, in particular {stream}"),
+        "grant the worker's user read and write permission, then submit the request in a new stream",
+    )
+}
+
+/// The rejection reason when no permission would help.
+fn admission_refused(cluster: &ClusterName, found: String) -> Reason {
+    let stream = cluster.admission_stream();
+    Reason::of(
+        Code::ADMISSION_REFUSED,
+        found,
+        format!("the latest event of {stream}, which shows whether another update is active"),
         format!(
-            "grant the worker's user read and write permission, then submit the request in a new stream; if {stream} \
+            "remove any $maxAge and $tb from the metadata of {stream}, then request the update again; if that stream \
              was hard-deleted or exceeds the read limit, rename the cluster in the configuration of every worker"
         ),
     )

@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use esdb_rollout_core::domain::ids::{ClusterName, InstanceId, UpdateId, WorkerName};
+use esdb_rollout_core::domain::ids::{ClusterName, InstanceId, Revision, UpdateId, WorkerName};
 use esdb_rollout_core::ports::{Expected, NewEvent};
 use esdb_rollout_core::update::event::{AssignedBecause, CancelRequested, Event, WorkerAssigned};
 use esdb_rollout_core::update::state::{Body, End, Recorded, State, fold};
@@ -23,7 +23,7 @@ use tokio::task::JoinHandle;
 use uuid::Uuid;
 
 use esdb_rollout_rig::tap::{Kind, Tap, tapped};
-use esdb_rollout_rig::{Rig, lines, quick_world};
+use esdb_rollout_rig::{Rig, lines, quick_world, request};
 
 const LIMIT: Duration = Duration::from_secs(3600);
 
@@ -344,4 +344,36 @@ async fn after_consecutive_failures_no_update_starts_until_an_operator_reviews_t
     again.append(Event::UpdateRequested(serde_json::from_value(request).unwrap()), 79).await;
     let (history, state) = again.ended(LIMIT).await;
     assert!(matches!(state.end, Some(End::Completed(_))), "{}", lines(&history));
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_request_is_rejected_while_metadata_hides_the_admission_of_the_active_update() {
+    for (key, value) in [("$maxAge", 5), ("$tb", 1)] {
+        let rig = Rig::new(esdb_rollout_rig::world(3));
+        let set_metadata = async |data, last: Option<Revision>| {
+            let id = Uuid::from_u128(8 + u128::from(last.is_some()));
+            let event = NewEvent { id, event_type: "$metadata".into(), data, metadata: json!({}) };
+            rig.log.append(&"$$updatedCluster-prod".into(), Expected::after(last), vec![event]).await.unwrap();
+        };
+        let rejection_of = async |number| {
+            let next = Rig { update: UpdateId(Uuid::from_u128(number)), ..rig.share() };
+            next.append(request("m6i.2xlarge").into(), number).await;
+            let (history, state) = next.ended(Duration::from_secs(30)).await;
+            let Some(End::Rejected(mut end)) = state.end else { panic!("{}", lines(&history)) };
+            end.reasons.remove(0)
+        };
+        rig.append(request("m6i.xlarge").into(), 1).await;
+        let (worker, _stop) = rig.spawn(0);
+        rig.until("UpdatePlanned", 1).await;
+        set_metadata(json!({ key: value }), None).await;
+        tokio::time::sleep(Duration::from_secs(10)).await;
+
+        let reason = rejection_of(2).await;
+        assert!(reason.code == "admissionRefused" && reason.found.contains(key), "{reason}");
+        assert!(reason.remedy.contains(key), "{reason}");
+        set_metadata(json!({}), Some(Revision(0))).await;
+        assert_eq!(rejection_of(3).await.code, "clusterBusy");
+        worker.abort();
+        rig.world.stop();
+    }
 }
