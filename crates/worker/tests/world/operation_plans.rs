@@ -418,3 +418,23 @@ async fn an_unknown_command_is_rejected_immediately_and_supersedes_nothing() {
     );
     assert_eq!(fold(&active.history().await).cancelled, None);
 }
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_stopped_voter_that_is_not_selected_is_refused_at_once_with_its_start_command() {
+    let rig = Rig::new(quick_world(3));
+    let instance = rig.world.with(|w| w.instance_of(0).clone());
+    rig.world.with(|w| w.stop_instances(std::slice::from_ref(&instance))).unwrap();
+    tokio::time::sleep(Duration::from_secs(30)).await;
+    for (node, code) in [("esdb-4", "leaderNotAgreed"), ("esdb-2", "quorumMargin")] {
+        let started = rig.clock.now();
+        let fields = json!({ "targetInstanceType": "m6i.xlarge", "nodes": [node] });
+        let found = assess(&rig, &Spec::new(Operation::Resize).into(), fields).await;
+        assert!(rig.clock.now().since(started) < Duration::from_secs(15), "{node}");
+        let [reason] = &found.reasons[..] else { panic!("{:?}", found.reasons) };
+        assert!(reason.code == code && reason.found.starts_with("esdb-1 is down"), "{reason}");
+        assert!(
+            reason.remedy.contains("`aws ec2 start-instances ") && reason.remedy.contains(instance.as_str()),
+            "{reason}"
+        );
+    }
+}

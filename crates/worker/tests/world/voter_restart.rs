@@ -1,9 +1,9 @@
-//! The wait after a voter has started outside an update, and its waiver.
+//! The wait after a voter has started outside an update, its waiver, and the order of the nodes.
 
 use std::time::Duration;
 
 use esdb_rollout_core::update::event::{CheckWaived, PlannedCheck, Severity, UpdateRequested};
-use esdb_rollout_core::update::state::End;
+use esdb_rollout_core::update::state::{End, fold};
 use esdb_rollout_rig::{Rig, lines, quick_world, request};
 use serde_json::json;
 
@@ -45,4 +45,35 @@ async fn the_plan_reports_the_wait_on_a_new_cluster_and_a_waiver_skips_it() {
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn the_waiver_does_not_cover_a_restart_after_the_plan() {
     assert_eq!(resize_new_cluster(true, true).await, (3, true));
+}
+
+/// Resizes a cluster. Returns the first node that is selected, which must also be the plan's, and the plan's notes.
+async fn first_node(rig: &Rig) -> (String, String) {
+    rig.append(request("m6i.xlarge").into(), 1).await;
+    let _worker = rig.spawn(0);
+    rig.until("NodeSelected", 1).await;
+    let state = fold(&rig.history().await);
+    let plan = state.plan.unwrap();
+    assert_eq!(state.in_hand.unwrap().node, plan.order[0]);
+    let notes = plan.checks.into_iter().filter(|check| check.code == "voterRestarted").map(|check| check.found);
+    (plan.order[0].to_string(), notes.collect())
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn the_replica_of_a_new_cluster_goes_first() {
+    let rig = Rig::new(quick_world(3));
+    rig.world.with(|w| w.has_run_for(Duration::from_secs(20)));
+    let (first, notes) = first_node(&rig).await;
+    assert!(first == "esdb-4" && !notes.contains("replica"), "{first}: {notes}");
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn the_plan_says_why_a_follower_that_alone_has_restarted_precedes_the_replica() {
+    let rig = Rig::new(quick_world(3));
+    let follower = rig.world.with(|w| (w.leader().unwrap() + 1) % 3);
+    rig.world.with(|w| w.kill(follower));
+    tokio::time::sleep(Duration::from_secs(30)).await;
+    let (first, notes) = first_node(&rig).await;
+    assert_eq!(first, format!("esdb-{}", follower + 1));
+    assert!(notes.contains("may be crash-looping, so it is updated before the replica"), "{notes}");
 }

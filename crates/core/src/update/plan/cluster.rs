@@ -78,21 +78,28 @@ pub(super) fn not_caught_up(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Fin
     }
 }
 
-/// Reports a voter that started recently, because the update must wait before it stops any other voter.
+/// Reports a voter that started recently, if that delays the stop of another voter or changes the order of the roles.
 pub(super) fn voter_restarted(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
-    let is_voter = input.voting().any(|m| m.node == *node.name);
-    let delays_another = input.voting().any(|m| m.node != *node.name && input.order.contains(&m.node));
-    let applies = is_voter && delays_another && input.voters.is_some_and(|voters| voters.0 >= 3);
-    let track = input.observed.watch.node(node.name).filter(|_| applies);
-    match track.and_then(|track| recent_external_restart(track, input.now)) {
-        Some(uptime) => Finding::failed(format!(
-            "{} started {} s ago; unless waived, the update waits up to {} s in case it is crash-looping",
-            node.name,
-            uptime.as_secs(),
-            RESTART_REST.as_secs() - uptime.as_secs()
-        )),
-        None => Finding::NOT_APPLICABLE,
+    let is_voter = |name: &NodeName| input.voting().any(|m| m.node == *name);
+    let restart = input.observed.watch.node(node.name).and_then(|track| recent_external_restart(track, input.now));
+    let (Some(uptime), true) = (restart, is_voter(node.name)) else { return Finding::NOT_APPLICABLE };
+    let started = format!("{} started {} s ago", node.name, uptime.as_secs());
+    let mut later = input.order.iter().skip_while(|name| *name != node.name);
+    if let Some(replica) = later.find(|name| !is_voter(name) && input.verdict(name) == MemberVerdict::Serving) {
+        return Finding::failed(format!(
+            "{started} and may be crash-looping, so it is updated before the replica {replica}"
+        ))
+        .advising(
+            "five minutes of uptime on a voter before another voter is stopped",
+            "none is needed; for the usual order, plan again five minutes after that start",
+        );
     }
+    let delays_another = input.voting().any(|m| m.node != *node.name && input.order.contains(&m.node));
+    if !delays_another || input.voters.is_none_or(|voters| voters.0 < 3) {
+        return Finding::NOT_APPLICABLE;
+    }
+    let wait = RESTART_REST.as_secs() - uptime.as_secs();
+    Finding::failed(format!("{started}; unless waived, the update waits up to {wait} s in case it is crash-looping"))
 }
 
 pub(super) fn leader_not_agreed(input: &CheckInput<'_>) -> Finding {
@@ -115,6 +122,16 @@ pub(super) fn leader_not_agreed(input: &CheckInput<'_>) -> Finding {
     let sole_voter_down = input.voters.is_some_and(|v| v.0 == 1) && input.voting().any(|m| excepted.contains(&m.node));
     if expected.is_empty() || sole_voter_down {
         return Finding::NOT_APPLICABLE;
+    }
+    // Waiting does not help if a voter's instance is off, unless another update is about to start it.
+    let stays_off = |n: &NodeName| {
+        input.survey.members.get(n).is_some_and(|m| m.instance.state.is_off() && m.instance.fence().is_none())
+    };
+    if let Some(voter) = down.iter().find(|n| !is_replica(n) && !excepted.contains(**n) && stays_off(n)) {
+        return Finding::failed(format!(
+            "{}, and no other node is stopped while a voter is down",
+            describe(input, voter)
+        ));
     }
     let agreement = agreement::judge(input.observed.watch, &expected, &excepted, input.now);
     match &agreement {

@@ -25,7 +25,9 @@ pub fn rank(role: Role) -> u8 {
 pub(crate) struct Standing {
     pub role: Role,
     pub verdict: MemberVerdict,
-    /// Whether the node is a follower that recently restarted outside of any update.
+    /// Whether the node recently restarted outside of any update, and is not the leader. Such a follower may be
+    /// crash-looping, and blocks the stop of other voters until it is updated. A replica counts too, so that it stays
+    /// first if the whole cluster has just started.
     pub restarted: bool,
 }
 
@@ -36,7 +38,7 @@ impl Standing {
             role,
             verdict: watch.verdict((&member.node, &member.address), None, Threshold::Lasting, max_delay, now),
             // The leader does not move up in the order after a restart, because updating it still costs an election.
-            restarted: role == Role::Follower && restart.is_some(),
+            restarted: role != Role::Leader && restart.is_some(),
         }
     }
 

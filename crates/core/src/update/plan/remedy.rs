@@ -27,9 +27,10 @@ pub(super) fn of(check: &Check, input: &CheckInput<'_>, node: Option<&NodeName>)
         }
         reason::SCAVENGE_REPLICA_DOWN if node.is_some_and(is_unreachable) => Some(RESTORE_ROUTE.into()),
         reason::MEMBER_DOWN if node.is_some_and(is_unreachable) => node.map(|node| unreachable(input, node)),
-        reason::QUORUM_MARGIN => without_quorum(input),
+        reason::QUORUM_MARGIN => without_quorum(input).or_else(|| restore_voters(input)),
         reason::LEADER_NOT_AGREED => without_quorum(input)
-            .map(|_| "no leader can be elected while a majority of voters is down; restore them first".into()),
+            .map(|_| "no leader can be elected while a majority of voters is down; restore them first".into())
+            .or_else(|| restore_voters(input)),
         reason::INFRASTRUCTURE_AS_CODE => types_to_set(input).or_else(|| stack_advice(input)),
         reason::AUTO_SCALING_LAUNCH_TYPE => stack_advice(input),
         reason::AUTO_SCALING_NOT_SUSPENDED => Some(format!("{}: `{}`", check.remedy, suspend_commands(input))),
@@ -106,6 +107,17 @@ fn replica_down(input: &CheckInput<'_>, node: &NodeName) -> String {
     }
     let or_update = if matches!(operation, Operation::Scavenge(_)) { "" } else { ", or let the update take it first" };
     format!("start the replica{or_update}{}", replicas::or_leave_them_out(input))
+}
+
+/// How to restore each voter that is down. `None` if there is none.
+fn restore_voters(input: &CheckInput<'_>) -> Option<String> {
+    let restore = |PlannedMember { node, instance, instance_state, .. }: &PlannedMember| match instance_state {
+        Some(state) if state.is_gone() => format!("replace {node}, because a terminated instance cannot be started"),
+        Some(state) if state.is_off() => format!("start {node}: `aws ec2 start-instances --instance-ids {instance}`"),
+        Some(_) | None => format!("restore the server on {node} ({instance})"),
+    };
+    let steps: Vec<String> = input.voting().filter(|m| input.verdict(&m.node).is_down()).map(restore).collect();
+    (!steps.is_empty()).then(|| steps.join("; "))
 }
 
 /// The remedy for a cluster that has lost its quorum. Such a cluster has no availability left to protect, so the

@@ -51,8 +51,8 @@ impl<'a> Candidate<'a> {
             _ if rolling_back => format!("rolling back to {}", change.new_type),
             _ if is_last => "it is a replica that does not respond, so it goes last in a rollback".to_owned(),
             (Some(why), _) if self.standing.is_ill() => format!("it {why}, so it goes first"),
-            _ if self.standing.restarted => "it restarted recently outside this update, so it goes first".to_owned(),
             (_, Role::ReadOnlyReplica) => "read-only replicas first".to_owned(),
+            _ if self.standing.restarted => "it restarted recently outside this update, so it goes first".to_owned(),
             (_, Role::Follower) => "followers before the leader".to_owned(),
             (_, Role::Leader) => "leader last".to_owned(),
         }
