@@ -19,7 +19,7 @@ use tokio::sync::watch;
 
 use super::perform::perform;
 use super::scope::Scope;
-use super::sleep_watch::SleepWatch;
+use super::sleep_watch::{ClockJump, ClockReading, SleepWatch};
 use super::slots::WorkerSlots;
 use super::store::read_longest_copy;
 use super::{ClusterHandle, HeartbeatStatus, Worker, WorkerError};
@@ -44,10 +44,11 @@ pub(super) async fn run(
     beats: watch::Receiver<HeartbeatStatus>,
 ) -> Result<(), WorkerError> {
     let mut stopped = StoppedInstances::default();
-    let mut sleep_watch = SleepWatch::start(&*worker.clock);
+    let sleep_watch = SleepWatch::start(&*worker.clock);
+    let _sampler = sleep_watch.spawn_sampler(worker.clock.clone());
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
-        let has_slept = sleep_watch.check(&*worker.clock).is_some();
+        let has_slept = matches!(sleep_watch.check(&*worker.clock), Some(ClockJump::Sleep(_)));
         if has_slept || writes_fail_for(&worker, &beats) < TICKET_AFTER || may_serve_others(&worker, &beats).await {
             stopped = StoppedInstances::default();
             continue;
@@ -83,7 +84,7 @@ async fn start_stopped_nodes(
     stopped: &mut StoppedInstances,
 ) -> Result<(), FleetError> {
     let requested_at = worker.clock.now();
-    let mut sleep_watch = SleepWatch::start(&*worker.clock);
+    let started = ClockReading::of(&*worker.clock);
     let tagged = cluster.fleet.find(&Wanted::Tag { key: FENCE_TAG.into(), values: vec!["*".into()] }).await?;
     for instance in tagged.into_iter().filter(|instance| belongs_to_cluster(instance, name, cluster)) {
         let is_ours = fence_value(&instance).update.is_some_and(|update| slots.contains(update));
@@ -92,7 +93,8 @@ async fn start_stopped_nodes(
                 tracing::warn!(cluster = %name, instance = %instance.id, "not starting a tagged node, because its update did not stop it");
                 continue;
             }
-            if sleep_watch.check(&*worker.clock).is_some() {
+            if started.has_jumped(&*worker.clock) {
+                stopped.keep_due(&instance.id);
                 break;
             }
             tracing::warn!(cluster = %name, instance = %instance.id, "starting a node that an update left stopped, because the event store is not accepting writes");

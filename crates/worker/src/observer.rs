@@ -61,7 +61,7 @@ pub(super) enum PollResult {
     /// A poll of a node failed in the TLS handshake.
     TlsError(NodeName, Moment, String),
     /// The instances (possibly only the current node's), or the reason why EC2 did not describe them.
-    Instances(Moment, Result<Vec<Instance>, (CallClass, String)>),
+    Instances { sent: Moment, at: Moment, found: Result<Vec<Instance>, (CallClass, String)> },
     /// The leader's replication statistics.
     Replication(Moment, Vec<ReplicaSubscription>),
     /// The status of the projections, which run only on the leader.
@@ -78,7 +78,7 @@ impl PollResult {
     /// When a node or EC2 was observed, if the result shows whether a node is running.
     pub fn observed_at(&self) -> Option<Moment> {
         match self {
-            Self::Node { at, .. } | Self::TlsError(_, at, _) | Self::Instances(at, _) => Some(*at),
+            Self::Node { at, .. } | Self::TlsError(_, at, _) | Self::Instances { at, .. } => Some(*at),
             Self::Replication(..) | Self::Projections(..) | Self::Workloads(..) | Self::Age(..) | Self::Disk(..) => {
                 None
             }
@@ -369,6 +369,7 @@ async fn watch_instances(
     let mut failures: u32 = 0;
     loop {
         let now = *cadence.borrow_and_update();
+        let sent = clock.now();
         let mut found = described(&ids.all, &*fleet, &*clock).await;
         let current_instance = ids.current_instance.borrow().clone();
         // An impaired availability zone can fail a call that spans zones, so try the current node's instance alone.
@@ -383,7 +384,7 @@ async fn watch_instances(
             Err((CallClass::Retry | CallClass::Unknown | CallClass::Denied | CallClass::Unauthenticated, _))
         );
         failures = if slow_down { (failures + 1).min(backoff::MAX_DESCRIBE_FAILURES) } else { 0 };
-        _ = out.send(PollResult::Instances(clock.now(), found)).await;
+        _ = out.send(PollResult::Instances { sent, at: clock.now(), found }).await;
         let delay = match ids.all.first() {
             Some(id) if failures > 0 => backoff::describe_delay(now.instances, id, failures),
             Some(_) | None => now.instances,

@@ -1,6 +1,7 @@
 //! The latest reads of an update's Auto Scaling groups, and the recovery suspensions that await their record.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use super::Update;
 use super::group_recovery::{RecoverySuspension, UnrecordedSuspension};
@@ -61,6 +62,17 @@ impl GroupWatch {
     pub(super) fn forget_reads(&mut self) {
         for reads in self.0.values_mut() {
             *reads = GroupReads { unrecorded: reads.unrecorded.take(), ..GroupReads::default() };
+        }
+    }
+
+    pub(super) fn age_reads(&mut self, by: Duration) {
+        for reads in self.0.values_mut() {
+            if let Some((sent, _)) = &mut reads.described {
+                *sent = sent.before(by);
+            }
+            if let Some((sent, _)) = &mut reads.health {
+                *sent = sent.before(by);
+            }
         }
     }
 

@@ -58,4 +58,10 @@ impl StoppedInstances {
         }
         is_due
     }
+
+    /// Notes that a start which was due has not been attempted, so that it needs no further minute.
+    #[doc(hidden)]
+    pub fn keep_due(&mut self, instance: &InstanceId) {
+        self.0.insert(instance.clone(), Moment::default());
+    }
 }

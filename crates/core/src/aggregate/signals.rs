@@ -127,6 +127,20 @@ impl Signals {
         self.next_node_ready_at = None;
     }
 
+    /// Adds a step of the wall clock to the age of the responses that count for only a few seconds. Errors keep their
+    /// age, because a call that hangs until the next step would otherwise be repeated for ever.
+    #[doc(hidden)]
+    pub fn age_polls(&mut self, by: Duration) {
+        if let Some((asked, _)) = &mut self.reservations.listed {
+            *asked = asked.before(by);
+        }
+        self.reservations.polled.take_if(|(_, error)| error.is_none());
+        if let Some(ScavengePoll { returned, running: Ok(_), .. }) = &mut self.scavenge {
+            *returned = returned.before(by);
+        }
+        self.groups.age_reads(by);
+    }
+
     /// Drops inputs that the update no longer needs.
     pub fn prune(&mut self, update: &Update) {
         self.attempts.0.retain(|revision, _| update.open_intents().any(|open| open == *revision));

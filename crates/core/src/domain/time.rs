@@ -19,6 +19,11 @@ impl Moment {
     pub fn after(self, d: Duration) -> Moment {
         Moment(self.0 + d)
     }
+
+    /// The moment `d` before this one, or the earliest moment.
+    pub(crate) fn before(self, d: Duration) -> Moment {
+        Moment(self.0.saturating_sub(d))
+    }
 }
 
 /// Formats a duration: `90 s`, `20 min`, `3 h 5 min`.

@@ -36,6 +36,7 @@ struct Series {
     result: Members,
     /// When `result` was found.
     found: Moment,
+    is_outdated: bool,
 }
 
 impl MemberChecks {
@@ -44,7 +45,20 @@ impl MemberChecks {
         let series = self.0.filter(|series| asked.since(series.latest) <= MAX_AGE);
         let kept = series.filter(|series| result == Members::Unknown && asked.since(series.found) <= MAX_AGE);
         let (result, found) = kept.map_or((result, asked), |series| (series.result, series.found));
-        self.0 = Some(Series { first: series.map_or(asked, |series| series.first), latest: asked, result, found });
+        self.0 = Some(Series {
+            first: series.map_or(asked, |series| series.first),
+            latest: asked,
+            result,
+            found,
+            is_outdated: false,
+        });
+    }
+
+    /// Keeps an exit from resting on the latest poll. The next one continues the series.
+    pub(super) fn require_another(&mut self) {
+        if let Some(series) = &mut self.0 {
+            series.is_outdated = true;
+        }
     }
 
     /// Like [`Self::decide`], for polls of the voters while the update needs an operator.
@@ -62,6 +76,7 @@ impl MemberChecks {
         };
         let is_confirmed = series.latest.since(series.first) >= CONFIRMED_AFTER;
         match series.result {
+            _ if series.is_outdated => Decision::CheckMembers,
             Members::Up if series.found >= since => Decision::Exit(Ending::Completed),
             Members::Unreachable if is_confirmed => Decision::Exit(Ending::Completed),
             Members::Down if is_confirmed => Decision::Exit(Ending::NodeNotRunning),

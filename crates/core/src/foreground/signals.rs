@@ -105,6 +105,14 @@ impl Signals {
         self.voters = MemberChecks::default();
     }
 
+    /// Drops the latest responses, but not how long anything has lasted.
+    pub fn forget_latest_polls(&mut self) {
+        self.read_at = None;
+        self.stopped_node.take_if(|(_, is_stopped)| is_stopped.is_some());
+        self.members.require_another();
+        self.voters.require_another();
+    }
+
     /// Notes a successful read that was sent at `asked`. `superseded` is the update that must end before this one.
     pub fn note_read(&mut self, update: &Update, superseded: Option<&Update>, asked: Moment) {
         let state = update.state();

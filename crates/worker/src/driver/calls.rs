@@ -14,7 +14,7 @@ impl Driver {
         self.drain_observations();
         let now = self.now();
         let audited = self.aggregate.audit(&decision, &self.inputs(), now);
-        if self.has_woken() {
+        if self.reset_after_clock_jump().await.is_some() {
             return NextIteration::Again;
         }
         match (decision, audited) {
@@ -55,7 +55,7 @@ impl Driver {
         if let Warrant::Intent(intent) = action.warrant {
             self.intent.note_outcome(intent, answered, outcome);
         }
-        self.observations.after_call();
+        self.observations.poll_instances_now();
     }
 
     /// Handles a decision that the audit rejected.

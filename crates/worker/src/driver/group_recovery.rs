@@ -15,7 +15,7 @@ use crate::aggregate::{RecoverySuspension, SuspensionPermit};
 use crate::auto_scaling::describe;
 use crate::perform::ec2;
 use crate::ports::Fleet;
-use crate::sleep_watch::SleepWatch;
+use crate::sleep_watch::ClockReading;
 use crate::update::limits::ACT_WINDOW;
 
 /// The shortest interval between two checks of a group.
@@ -82,10 +82,10 @@ impl GroupRecovery {
                 continue;
             }
             let interval = sleep(CHECK_INTERVAL);
-            let mut sleep_watch = SleepWatch::start(&*self.worker.clock);
+            let started = ClockReading::of(&*self.worker.clock);
             // A check that takes longer is too old to act on.
             if let Ok(Some(mut call)) = timeout(ACT_WINDOW, self.due_call(&permit)).await
-                && sleep_watch.check(&*self.worker.clock).is_none()
+                && !started.has_jumped(&*self.worker.clock)
             {
                 // A send fails only if the driver has ended, which aborts this task.
                 _ = self.calls.send(call.clone());

@@ -26,6 +26,18 @@ struct GroupPoller {
     running: JoinSet<PolledGroup>,
     /// When the last poll started, and whether it included the health of the members.
     last: Option<(Moment, bool)>,
+    /// Whether the wall clock has stepped since that poll started. Only its failure is then reported.
+    is_outdated: bool,
+}
+
+impl GroupPollers {
+    /// Makes every poll due, after a step of the wall clock.
+    pub fn repeat_polls(&mut self) {
+        for poller in self.0.values_mut() {
+            poller.last = None;
+            poller.is_outdated = true;
+        }
+    }
 }
 
 struct PolledGroup {
@@ -46,6 +58,7 @@ impl Driver {
                 continue;
             }
             poller.last = Some((sent, with_health));
+            poller.is_outdated = false;
             let (fleet, name) = (self.handle.fleet.clone(), name.clone());
             poller.running.spawn(async move {
                 let group = describe(&*fleet, &name).await.map_err(|error| error.why);
@@ -68,6 +81,8 @@ impl Driver {
             let polled = polled.unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()));
             if let Err(error) = &polled.group {
                 tracing::warn!(group = name, error, "cannot read the Auto Scaling group");
+            } else if poller.is_outdated {
+                continue;
             }
             self.signals.groups.observe(name, polled.sent, polled.group);
             if let Some(problems) = polled.health_problems {

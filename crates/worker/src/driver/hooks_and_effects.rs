@@ -107,7 +107,7 @@ impl Driver {
     async fn release(&mut self, reservations: &[Reservation], deadline: Moment) -> CallOutcome {
         let mut worst = CallOutcome::Accepted { request_id: None };
         for reservation in reservations {
-            if self.now() > deadline || self.has_woken() {
+            if self.now() > deadline || self.reset_after_clock_jump().await.is_some() {
                 return CallOutcome::Unknown { message: "timed out cancelling the capacity reservations".into() };
             }
             match ec2(self.handle.fleet.cancel_reservation(&reservation.id)).await {

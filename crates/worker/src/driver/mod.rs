@@ -31,7 +31,7 @@ use crate::data_losses::load_data_losses;
 use crate::domain::ids::{ClusterName, Revision, UpdateId};
 use crate::domain::time::Moment;
 use crate::scope::Scope;
-use crate::sleep_watch::SleepWatch;
+use crate::sleep_watch::{ClockJump, SleepWatch};
 use crate::survey::environment;
 use crate::update::observed::Observed;
 use crate::update::react::{Verdict, Waiting};
@@ -128,6 +128,7 @@ impl Driver {
 
     #[tracing::instrument(name = "update", skip_all, fields(update = %self.update, cluster = %self.cluster))]
     pub async fn run(mut self) -> Result<(), WorkerError> {
+        let _sampler = self.sleep_watch.spawn_sampler(self.worker.clock.clone());
         loop {
             self.drain_observations();
             let after = self.advance().await;
@@ -138,7 +139,7 @@ impl Driver {
                 NextIteration::Exit => return Ok(()),
                 NextIteration::Sleep(delay) => self.sleep(delay).await,
             }
-            if self.has_woken() {
+            if let Some(ClockJump::Sleep(_)) = self.reset_after_clock_jump().await {
                 continue;
             }
             let failure = self.failure();
@@ -253,8 +254,12 @@ impl Driver {
             self.load_known_restarts().await;
         }
         self.load_superseding_request().await;
+        // A failing read can outlast the time between two steps of the clock, so a step must not repeat it.
+        if let Some(ClockJump::Sleep(_)) = self.reset_after_clock_jump().await {
+            return NextIteration::Again;
+        }
         let decision = self.decide().await;
-        if self.has_woken() {
+        if self.reset_after_clock_jump().await.is_some() {
             return NextIteration::Again;
         }
         match decision {

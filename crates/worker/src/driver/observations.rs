@@ -16,7 +16,7 @@ use crate::domain::disk::Disk;
 use crate::domain::ids::{Address, InstanceId, NodeName, ProcessId};
 use crate::domain::instance::{Instance, InstanceState};
 use crate::domain::time::Moment;
-use crate::domain::watch::ClusterWatch;
+use crate::domain::watch::{Answer, ClusterWatch};
 use crate::inspect::has_license;
 use crate::observer::{Cadence, Observer, PollResult};
 use crate::own_instance::is_own_instance;
@@ -41,6 +41,8 @@ pub(crate) struct Observations {
     pub watch: ClusterWatch,
     pub instances: BTreeMap<InstanceId, InstanceSeen>,
     pub fleet_trouble: Option<FleetTrouble>,
+    /// The time of EC2's latest response, unless that was an error.
+    described_at: Option<Moment>,
     /// When EC2 first rejected the credentials, unless it has described the instances since.
     pub credentials_rejected_since: Option<Moment>,
     /// The instance that this worker runs on, if it is one of the cluster's.
@@ -55,6 +57,8 @@ pub(crate) struct Observations {
     pub groups: GroupSurvey,
     unanswered_since: Option<Moment>,
     running_survey: JoinSet<(Survey, GroupSurvey)>,
+    /// When a step of the wall clock was last noticed.
+    stepped_at: Option<Moment>,
 }
 
 impl Observations {
@@ -83,9 +87,31 @@ impl Observations {
         self.observer = None;
         self.watch = ClusterWatch::default();
         self.instances.clear();
+        self.described_at = None;
         self.fleet_trouble = None;
         self.credentials_rejected_since = None;
         (self.survey, self.unanswered_since, self.running_survey) = Default::default();
+    }
+
+    /// Notes a step of the wall clock, and polls EC2 again. The nodes are polled often enough anyway.
+    pub fn repeat_polls(&mut self, now: Moment) {
+        self.stepped_at = Some(now);
+        self.poll_instances_now();
+    }
+
+    /// Whether a node or EC2 counts as responding only because of a request from before that step.
+    pub fn has_outdated_polls(&self) -> bool {
+        let responding = self.watch.nodes().filter(|(_, track)| track.silent_since.is_none());
+        let views = responding.filter_map(|(_, track)| Some(track.last_view.as_ref()?.0));
+        views.chain(self.described_at).any(|at| Some(at) <= self.stepped_at)
+    }
+
+    /// The time of a response. If its request preceded a step of the wall clock, it may have been written before a sleep.
+    fn response_time(&self, sent: Moment, arrived: Moment) -> Moment {
+        match self.stepped_at {
+            Some(stepped_at) if sent <= stepped_at => arrived.min(stepped_at),
+            Some(_) | None => arrived,
+        }
     }
 
     /// Waits for the next observation.
@@ -116,7 +142,10 @@ impl Observations {
     pub fn absorb(&mut self, result: PollResult, update: &Update, fleet: &dyn Fleet) {
         let state = update.state();
         match result {
-            PollResult::Node { node, sent, at, answer } => self.watch.absorb_poll(&node, sent, at, answer),
+            PollResult::Node { node, sent, at, answer } => {
+                let at = if matches!(answer, Answer::View { .. }) { self.response_time(sent, at) } else { at };
+                self.watch.absorb_poll(&node, sent, at, answer);
+            }
             PollResult::TlsError(node, at, error) => self.watch.absorb_tls_error(&node, at, error),
             PollResult::Replication(at, subscriptions) => self.watch.absorb_replication(at, &subscriptions),
             PollResult::Projections(leader, status) => self.watch.absorb_projections(leader, status),
@@ -130,7 +159,12 @@ impl Observations {
                     || self.earlier_processes.as_ref().is_some_and(|earlier| earlier.contains(&process));
                 self.watch.absorb_age(&node, process, at, ran_for, is_ours);
             }
-            PollResult::Instances(at, Ok(found)) => {
+            PollResult::Instances { sent, at, found: Ok(found) } => {
+                let at = self.response_time(sent, at);
+                if Some(at) <= self.stepped_at {
+                    self.poll_instances_now();
+                }
+                self.described_at = Some(at);
                 self.credentials_rejected_since = None;
                 self.note_omissions(at, &found, update);
                 // An instance that EC2 has only begun to omit may still exist, so it counts as unobserved.
@@ -148,7 +182,8 @@ impl Observations {
                 self.set_describe_error(at, error);
                 found.into_iter().for_each(|instance| self.absorb_instance(at, instance, fleet));
             }
-            PollResult::Instances(at, Err((class, why))) => {
+            PollResult::Instances { at, found: Err((class, why)), .. } => {
+                self.described_at = None;
                 self.set_describe_error(at, Some(why));
                 if class == CallClass::Unauthenticated {
                     self.credentials_rejected_since.get_or_insert(at);
@@ -228,8 +263,7 @@ impl Observations {
         }
     }
 
-    /// Polls the instances immediately, to observe the outcome of a call.
-    pub fn after_call(&self) {
+    pub fn poll_instances_now(&self) {
         if let Some(observer) = &self.observer {
             observer.poll_instances_now();
         }

@@ -72,6 +72,13 @@ impl Driver {
         }
     }
 
+    /// Keeps a step of the wall clock out of the measured interval, because the probe may not have run meanwhile.
+    pub(super) fn restart_probe_interval(&mut self) {
+        if let Some(running) = &mut self.probes.running {
+            running.unrecorded_from = self.worker.clock.wall();
+        }
+    }
+
     fn start_probe(&mut self) {
         let (worker, now, wall) = (&self.worker, self.now(), self.worker.clock.wall());
         let cluster: Arc<dyn EventLog> =

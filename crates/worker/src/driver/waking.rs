@@ -1,12 +1,47 @@
-//! Discards what a driver knew before its machine slept. It keeps what only this process can record: the outcomes of
-//! its calls, its measurements and the outages that it saw.
+//! Discards what a driver can no longer rely on after its wall clock has jumped. It always keeps what only this process
+//! can record: the outcomes of its calls, its measurements and the outages that it saw.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, timeout_at};
 
 use super::Driver;
+use crate::domain::watch::ANSWER_MAX_AGE;
+use crate::sleep_watch::ClockJump;
 
 impl Driver {
-    /// Whether the machine has slept since the last check. If so, any decision made since then must be dropped.
-    pub(super) fn has_woken(&mut self) -> bool {
-        let Some(slept) = self.sleep_watch.check(&*self.worker.clock) else { return false };
+    /// Returns the jump since the last check, if there was one. Any decision made since then must be dropped.
+    pub(super) async fn reset_after_clock_jump(&mut self) -> Option<ClockJump> {
+        let jump = self.sleep_watch.check(&*self.worker.clock)?;
+        self.intent.expire();
+        self.signals.attempts.expire();
+        self.reading.invalidate();
+        match jump {
+            ClockJump::Step(gain) => self.repeat_polls(gain).await,
+            ClockJump::Sleep(slept) => self.forget_observations(slept),
+        }
+        Some(jump)
+    }
+
+    /// Replaces the latest polls, and keeps every duration. It waits for the responses, because a decision would take
+    /// a node without a recent one for unresponsive.
+    async fn repeat_polls(&mut self, gain: Duration) {
+        tracing::debug!(seconds = gain.as_secs(), "the wall clock has stepped forward; polling again");
+        self.drain_observations();
+        self.observations.repeat_polls(self.now());
+        self.signals.age_polls(gain);
+        self.groups.repeat_polls();
+        self.restart_probe_interval();
+        // By then, a response that has not been replaced is too old for a stop.
+        let deadline = Instant::now() + ANSWER_MAX_AGE + Duration::from_millis(1);
+        while self.observations.has_outdated_polls()
+            && let Ok(Some(result)) = timeout_at(deadline, self.observations.next()).await
+        {
+            self.absorb(result);
+        }
+    }
+
+    fn forget_observations(&mut self, slept: Duration) {
         tracing::warn!(
             seconds = slept.as_secs(),
             "this machine has slept, or its clock was set forward; polling again"
@@ -19,9 +54,5 @@ impl Driver {
         self.groups = Default::default();
         self.permit_suspensions(None);
         self.restart_probe();
-        self.intent.expire();
-        self.signals.attempts.expire();
-        self.reading.invalidate();
-        true
     }
 }

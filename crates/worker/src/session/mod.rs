@@ -22,7 +22,7 @@ use crate::domain::instance::{FENCE_TAG, InstanceState, is_fence_of};
 use crate::domain::time::Moment;
 use crate::foreground::{BY_APPLY, Decision, Directive, Ending, Goal, Reason, Signals, Wait, WorkerFailure, decide};
 use crate::ports::{Clock, EventLog, Expected, FleetError, ReadError, Wanted};
-use crate::sleep_watch::SleepWatch;
+use crate::sleep_watch::{ClockJump, SleepWatch};
 use crate::store::{fold_aggregate, read_entries};
 use crate::update::event::{Event, PauseRequested, ResumeRequested};
 use crate::update::limits::EC2_CALL_TIMEOUT;
@@ -174,14 +174,34 @@ impl<'a> Session<'a> {
     }
 
     async fn run_to_exit(&mut self, interrupt: impl Fn() -> Option<&'static str>) -> Ending {
+        let sampler = self.sleep_watch.clone().keep_sampling(self.clock);
+        tokio::select! {
+            biased;
+            never = sampler => match never {},
+            ending = self.decide_until_exit(interrupt) => ending,
+        }
+    }
+
+    async fn decide_until_exit(&mut self, interrupt: impl Fn() -> Option<&'static str>) -> Ending {
+        let mut skips_a_read = false;
         loop {
             // Check the worker before the read, so that the state includes everything that the worker wrote.
             self.collect_worker();
-            self.read().await;
-            if self.sleep_watch.check(self.clock).is_some() {
-                self.signals.forget_observations();
-                self.heartbeats.listen_again(self.clock.now());
-                continue;
+            if !std::mem::take(&mut skips_a_read) {
+                self.read().await;
+            }
+            match self.sleep_watch.check(self.clock) {
+                Some(ClockJump::Sleep(_)) => {
+                    self.signals.forget_observations();
+                    self.heartbeats.listen_again(self.clock.now());
+                    continue;
+                }
+                Some(ClockJump::Step(_)) => {
+                    self.signals.forget_latest_polls();
+                    // A failing read can last until the next step, which would drop the new poll as well.
+                    skips_a_read = self.read_error.is_some();
+                }
+                None => {}
             }
             let now = self.clock.now();
             self.signals.interrupt = self.signals.interrupt.or(interrupt().map(|cause| (now, cause)));

@@ -2,6 +2,7 @@
 //! the resulting state of the simulated world.
 
 mod canary;
+mod clock_steps;
 mod data_loss;
 mod denials;
 mod failover;

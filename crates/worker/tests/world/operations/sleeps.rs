@@ -9,10 +9,11 @@ use esdb_rollout_rig::quick_world;
 
 use super::*;
 
-/// Sleeps for ten minutes after a voter's first event of one type. The other follower hangs meanwhile.
+/// Sleeps after a voter's first event of one type. The other follower hangs meanwhile.
 struct Laptop {
     rig: Rig,
     after: &'static str,
+    sleeps_for: u64,
     hung: OnceLock<usize>,
 }
 
@@ -22,7 +23,7 @@ impl Clock for Laptop {
     }
 
     fn wall(&self) -> jiff::Timestamp {
-        self.rig.clock.wall() + seconds(if self.hung.get().is_some() { 600 } else { 0 })
+        self.rig.clock.wall() + seconds(if self.hung.get().is_some() { self.sleeps_for } else { 0 })
     }
 }
 
@@ -47,14 +48,15 @@ impl LogWrapper for Laptop {
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_woken_worker_stops_no_voter_beside_one_that_failed_during_its_sleep() {
-    for after in ["TagRequested", "InstanceStopRequested"] {
+    let events = ["TagRequested", "Tagged", "InstanceStopRequested"];
+    for (after, sleeps_for) in events.into_iter().flat_map(|after| [(after, 9), (after, 600)]) {
         let rig = Rig::new(quick_world(3));
         let truth = rig.watch_truth();
-        let laptop = Arc::new(Laptop { rig: rig.share(), after, hung: OnceLock::new() });
+        let laptop = Arc::new(Laptop { rig: rig.share(), after, sleeps_for, hung: OnceLock::new() });
         start(&rig, &Spec::new(Operation::Resize)).await;
         let _worker = Rig { log: laptop.clone(), clock: laptop.clone(), ..rig.share() }.spawn(0);
         sleep(seconds(180)).await;
-        assert_eq!(truth.stops(), [0, 0, 0, 1], "after {after}\n{}", Stream::read(&rig).await);
+        assert_eq!(truth.stops(), [0, 0, 0, 1], "{sleeps_for} s after {after}\n{}", Stream::read(&rig).await);
         rig.world.with(|w| w.unfreeze(*laptop.hung.get().unwrap()));
         let stream = Stream::ended(&rig).await;
         assert_eq!((stream.verdict(), truth.check()), ("completed", vec![1; 4]), "{stream}");

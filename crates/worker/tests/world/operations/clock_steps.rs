@@ -1,0 +1,130 @@
+//! A machine whose wall clock keeps stepping forward. Every duration survives a small step, but not one that may have
+//! been a long sleep.
+
+use esdb_rollout_core::domain::instance::InstanceState;
+use esdb_rollout_core::foreground::{Ending, Goal};
+use esdb_rollout_core::ports::Clock;
+use esdb_rollout_rig::quick_world;
+use esdb_rollout_worker::session::{Heartbeats, Options, Runner, Session};
+use tokio::time::timeout;
+
+use super::*;
+
+/// The size of each step and the time between two, in seconds. The last fits several into one failing call.
+const SMALL_STEPS: [(u64, u64); 3] = [(3, 30), (3, 8), (9, 5)];
+
+const SLEEPS: (u64, u64) = (10, 30);
+
+struct SteppingClock {
+    inner: Arc<dyn Clock>,
+    by: u64,
+    every: u64,
+}
+
+impl Clock for SteppingClock {
+    fn now(&self) -> Moment {
+        self.inner.now()
+    }
+
+    fn wall(&self) -> jiff::Timestamp {
+        self.inner.wall() + seconds(self.now().0.as_secs() / self.every * self.by)
+    }
+}
+
+fn with_steps(rig: &Rig, (by, every): (u64, u64)) -> Rig {
+    Rig { clock: Arc::new(SteppingClock { inner: rig.clock.clone(), by, every }), ..rig.share() }
+}
+
+/// Runs `apply` or `watch` for at most `limit`.
+async fn attend(rig: &Rig, history: History, goal: Goal, limit: Duration) -> Option<Ending> {
+    let clusters = rig.worker(1).clusters;
+    let (cluster, handle) = clusters.first_key_value().unwrap();
+    let commands: Arc<dyn Commands> = Arc::new(Configuration { shell: Shell::new(rig), hooks: &[] });
+    let new_worker = Box::new(|| (rig.worker(1), commands.clone()));
+    let runner = Runner { cluster: cluster.clone(), handle, new_worker, why: None };
+    let heartbeats = Heartbeats::new(Some(cluster.clone()), rig.clock.now());
+    let mut session = Session::new((rig.update, history), (&*rig.log, &*rig.clock), &heartbeats, Some(runner));
+    tokio::select! {
+        never = heartbeats.monitor(&*rig.log, &*rig.clock) => match never {},
+        ending = timeout(limit, session.run(Options { goal, ..Options::default() }, || None)) => ending.ok(),
+    }
+}
+
+/// Hangs the other follower while the update stops its first voter. Returns that voter, the history and the worker.
+async fn lose_the_quorum(rig: &Rig) -> (usize, History, Process) {
+    start(rig, &Spec::new(Operation::Resize)).await;
+    let worker = Shell::new(rig).worker(rig, 0, &[]);
+    let stopping = |w: &mut esdb_rollout_sim::world::World| (0..3).find(|n| w.instance_state(*n).is_off());
+    let voter = timeout(seconds(300), rig.world.until(stopping)).await.expect("no voter is stopped");
+    let Stream(history) = Stream::read(rig).await;
+    rig.world.with(|w| w.freeze((0..3).find(|n| *n != voter && Some(*n) != w.leader()).unwrap()));
+    (voter, history, worker)
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_canary_gets_its_verdict_and_no_healthy_node_is_called_unresponsive() {
+    for steps in SMALL_STEPS {
+        let rig = with_steps(&canary::cluster(630, 2.0), steps);
+        canary::request(&rig, canary::request_data(60)).await;
+        let ending = attend(&rig, History::default(), Goal::Finish, seconds(600)).await;
+        let stream = Stream::read(&rig).await;
+        assert_eq!((ending, stream.count("CanaryPassed")), (Some(Ending::Completed), 1), "{steps:?}\n{stream}");
+        assert!(!stream.to_string().contains("is not responding"), "{steps:?}\n{stream}");
+        rig.world.stop();
+    }
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn the_lease_holder_starts_its_voter_without_the_event_store() {
+    for steps in SMALL_STEPS {
+        let rig = with_steps(&Rig::new(quick_world(3)), steps);
+        let (voter, _, _worker) = lose_the_quorum(&rig).await;
+        sleep(seconds(60)).await;
+        assert_eq!(rig.world.with(|w| w.instance_state(voter)), InstanceState::Running, "{steps:?}");
+        rig.world.stop();
+    }
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_recovery_starts_the_voter_after_a_minute_without_a_sleep() {
+    for steps in SMALL_STEPS.into_iter().chain([SLEEPS]) {
+        let rig = Rig::new(quick_world(3));
+        let (voter, history, worker) = lose_the_quorum(&rig).await;
+        drop(worker);
+        let ending = attend(&with_steps(&rig, steps), history, Goal::Recover, seconds(240)).await;
+        // The other follower still hangs.
+        let recovered = (InstanceState::Running, Some(Ending::NodeNotRunning));
+        let expected = if steps == SLEEPS { (InstanceState::Stopped, None) } else { recovered };
+        assert_eq!((rig.world.with(|w| w.instance_state(voter)), ending), expected, "{steps:?}");
+        rig.world.stop();
+    }
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_command_gives_up_the_event_store_after_a_minute_without_a_sleep() {
+    for steps in SMALL_STEPS.into_iter().chain([SLEEPS]) {
+        for goal in [Goal::Watch, Goal::Finish] {
+            let rig = with_steps(&Rig::new(quick_world(3)), steps);
+            start(&rig, &Spec::new(Operation::Resize)).await;
+            let Stream(history) = Stream::read(&rig).await;
+            for voter in 0..3 {
+                rig.world.with(|w| w.freeze(voter));
+            }
+            let ending = attend(&rig, history, goal, seconds(120)).await;
+            assert_eq!(ending, (steps != SLEEPS).then_some(Ending::StoreLost), "{goal:?} with {steps:?}");
+            rig.world.stop();
+        }
+    }
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_voter_that_stays_down_is_recorded_as_soon_as_usual() {
+    let rig = with_steps(&Rig::new(quick_world(3)), (3, 8));
+    canary::request(&rig, json!({ "cluster": "prod", "targetInstanceType": "m6i.xlarge", "dwellSeconds": 30 })).await;
+    let _worker = Shell::new(&rig).worker(&rig, 0, &[]);
+    rig.until("NodeUpdated", 2).await;
+    rig.world.with(|w| w.freeze((0..3).find(|n| w.instance_type(*n) == "m6i.xlarge").unwrap()));
+    sleep(seconds(20)).await;
+    let stream = Stream::read(&rig).await;
+    assert_eq!(stream.count("MemberDown"), 1, "{stream}");
+}
