@@ -760,6 +760,9 @@ impl Play {
                 self.shared.observe(|c, w| c.hazards.push((hazard, w.now()..w.now().saturating_add(lasts))))
             }
             Act::ClockSteps(by) => self.shared.step_wall_clock(|clock_offset| *clock_offset += by),
+            Act::ClockKeepsStepping(by, every) => {
+                tokio::spawn(crate::sleeps::keep_stepping(self.shared.clone(), by, every));
+            }
             Act::FreezeCluster(for_) => {
                 self.was_frozen = true;
                 let off = jiff::SignedDuration::from_secs(*self.shared.clock_offset.lock().unwrap());

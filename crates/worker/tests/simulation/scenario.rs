@@ -91,6 +91,8 @@ pub enum Act {
     CutOff(usize, Side, Duration),
     /// Steps the wall clock of all machines by this many seconds.
     ClockSteps(i64),
+    /// The same at this interval. That is never repaired.
+    ClockKeepsStepping(i64, Duration),
     Command(Command),
     /// An operator freezes the cluster for this long, or thaws it.
     FreezeCluster(Duration),
@@ -513,6 +515,7 @@ impl Scenario {
         shapes::draw_mistaken_replica(&mut s);
         crate::denials::draw(&mut s);
         crate::sleeps::draw(&mut s);
+        crate::sleeps::draw_clock_steps(&mut s);
         crate::undo::draw(&mut s);
         s
     }

@@ -1,17 +1,19 @@
-//! A worker's machine that sleeps: the process is paused, and its monotonic clock stands still.
+//! A worker's machine that sleeps: the process is paused, and its monotonic clock stands still. Or one whose wall
+//! clock keeps stepping forward, which looks the same to the process.
 //!
 //! All processes share one runtime, whose timers keep running. Requests that are in flight therefore time out during a
 //! sleep, much as a real machine loses its connections.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
 use esdb_rollout_sim::world::Random;
 use tokio::time::Instant;
 
 use crate::invariants::who;
-use crate::ports::FaultyPorts;
+use crate::ports::{FaultyPorts, Shared};
 use crate::preconditions::Hazard;
 use crate::scenario::{Act, Scenario};
 
@@ -26,6 +28,27 @@ pub fn draw(s: &mut Scenario) {
     s.acts.push((r.millis(0, s.heal_at.as_millis() as u64 / 2), Act::Hazard(hazard, r.millis(10_000, 200_000))));
     s.acts.sort_by_key(|(at, _)| *at);
     s.steered = true;
+}
+
+/// Adds a clock that keeps stepping to some seeds, or with `ESDB_ROLLOUT_STEPS` to all. A request with a schedule is
+/// left out, because it rightly waits while the clock is wrong.
+pub fn draw_clock_steps(s: &mut Scenario) {
+    let mut r = Random::named(s.seed, "steps");
+    let is_drawn = r.percent(8) || std::env::var_os("ESDB_ROLLOUT_STEPS").is_some();
+    if is_drawn && s.request.get("window").is_none() && s.request.get("notBefore").is_none() {
+        add_clock_steps(s, 3 + r.below(7) as i64, r.millis(8_000, 40_000));
+    }
+}
+
+pub fn add_clock_steps(s: &mut Scenario, by: i64, every: Duration) {
+    s.acts.insert(0, (Duration::ZERO, Act::ClockKeepsStepping(by, every)));
+}
+
+pub async fn keep_stepping(shared: Arc<Shared>, by: i64, every: Duration) {
+    loop {
+        tokio::time::sleep(every).await;
+        shared.step_wall_clock(|offset| *offset += by);
+    }
 }
 
 /// The sleeps of one machine.

@@ -125,6 +125,8 @@ struct Setup {
     denial: Option<Denial>,
     /// Whether each process sleeps for 30 s after its first event of each type.
     sleeps: bool,
+    /// Whether the wall clock steps forward by 3 s every 8 s.
+    steps: bool,
     canary: Option<Canary>,
 }
 
@@ -223,6 +225,7 @@ fn setups() -> Vec<Setup> {
             hazards: false,
             denial: None,
             sleeps: false,
+            steps: false,
             canary: None,
         };
         all.extend((0..combinations).map(setup));
@@ -287,6 +290,9 @@ fn setups() -> Vec<Setup> {
     all.push(Setup { canary: Some(Canary::Passes), apply: Some(Apply::Repeated), ..sleeps });
     all.extend([Scavenge, Patch].map(|operation| Setup { operation, ..sleeps }));
     all.push(Setup { undone: true, ..resize });
+    let steps = Setup { steps: true, ..resize };
+    all.push(Setup { hooks: true, capacity: true, group: true, ..steps });
+    all.push(Setup { canary: Some(Canary::Passes), apply: Some(Apply::Repeated), ..steps });
     all
 }
 
@@ -342,6 +348,7 @@ impl Case {
             hazards,
             denial,
             sleeps,
+            steps,
             canary,
         } = self.setup;
         let options = [
@@ -365,6 +372,7 @@ impl Case {
             (undone, "+undone"),
             (hazards, "+hazards"),
             (sleeps, "+sleeps"),
+            (steps, "+steps"),
         ];
         let options: String = options.iter().filter(|(is_on, _)| *is_on).map(|(_, name)| *name).collect();
         let options = options + &incident.map(|incident| format!("{incident:?}")).unwrap_or_default();
@@ -441,6 +449,9 @@ impl Case {
         }
         if let Some(denial) = self.setup.denial {
             preconditions::add(&mut s, Hazard::Denied(denial), Duration::from_secs(240));
+        }
+        if self.setup.steps {
+            crate::sleeps::add_clock_steps(&mut s, 3, Duration::from_secs(8));
         }
         if self.setup.sleeps {
             s.acts.insert(0, (Duration::ZERO, Act::Hazard(Hazard::Sleeps(Duration::from_secs(30)), Duration::MAX)));
