@@ -41,6 +41,12 @@ fn scripts_that_are_killed_at_any_step_leave_a_server_and_can_be_repeated() {
 }
 
 #[test]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
+fn a_node_that_would_not_come_back_is_reported_with_its_fix() {
+    run("test_check_node");
+}
+
+#[test]
 fn a_release_can_be_made_and_used() {
     run("test_release");
 }

@@ -432,8 +432,8 @@ fn boot_hint(seconds: f64) -> &'static str {
     if seconds < PERSON_AFTER.as_secs_f64() {
         return "";
     }
-    "; a large database can take longer, but check that the server starts at boot: `systemctl is-enabled kurrentdb` \
-     (before version 25: `eventstore`)"
+    "; a large database can take longer, but run the packaged upkeep/check-node.sh on the node, to check that its \
+     server starts at boot"
 }
 
 /// The pause or pending approval that blocks the update, either between nodes or before the current node is stopped.

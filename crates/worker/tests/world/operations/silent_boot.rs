@@ -14,7 +14,7 @@ async fn the_status_has_a_hint_after_two_silent_minutes() {
         for (wait, has_hint) in [(100, false), (40, true)] {
             sleep(seconds(wait)).await;
             let waiting = Stream::read(&rig).await.status(&rig)["waiting"].to_string();
-            assert_eq!(waiting.contains("systemctl is-enabled"), has_hint, "{waiting}");
+            assert_eq!(waiting.contains("check-node.sh"), has_hint, "{waiting}");
         }
     }
 }

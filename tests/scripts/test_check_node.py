@@ -1,0 +1,223 @@
+"""Tests of `check-node.sh`."""
+
+import re
+import tempfile
+import unittest
+from pathlib import Path
+
+from machine import EBS, INSTANCE_STORE, MAC, UNIT, Machine
+
+DATA = "UUID=of-nvme1n1 /data xfs defaults,nofail 0 0"
+MAY_BE_ERASED = ("unknown .*database .* instance store", "unknown .*index .* instance store")
+
+
+class CheckNode(unittest.TestCase):
+    def machine(self, system: str = "debian") -> Machine:
+        directory = tempfile.TemporaryDirectory()
+        self.addCleanup(directory.cleanup)
+        return Machine(Path(directory.name).resolve(), system)
+
+    def assert_finds(self, node: Machine, *expected: str) -> str:
+        """Asserts that the findings that did not pass match these patterns, with their fixes, and nothing changed."""
+
+        def files() -> dict[Path, int]:
+            return {path: path.lstat().st_ctime_ns for path in node.root.rglob("*")}
+
+        before = files()
+        ran = node.check()
+        self.assertEqual((ran.stderr, files()), ("", before))
+        found = re.findall(r"^(?:FAILED|warning|unknown) .*\n.*", ran.stdout, re.MULTILINE)
+        self.assertEqual(len(found), len(expected), ran.stdout)
+        for finding, pattern in zip(found, expected, strict=True):
+            self.assertRegex(finding, f"(?s)^{pattern}")
+            self.assertIn(" fix: ", finding)
+        results = {pattern.split()[0] for pattern in expected}
+        self.assertEqual(ran.returncode, int("FAILED" in results))
+        self.assertEqual("\nREADY" in ran.stdout, results <= {"warning"}, ran.stdout)
+        return ran.stdout
+
+    def test_healthy_node_of_each_system_passes(self) -> None:
+        for system in ["debian", "ubuntu", "amzn"]:
+            node = self.machine(system)
+            self.assertIn("passed: 9)", self.assert_finds(node))
+            node.server("/var/lib/kurrentdb", "/var/lib/kurrentdb/index")
+            self.assertIn("as the root volume", self.assert_finds(node))
+
+    def test_unit_must_start_at_boot(self) -> None:
+        node = self.machine()
+        for state, finding in [
+            ("disabled", f"FAILED .*systemctl enable {UNIT}"),
+            ("enabled-runtime", f"FAILED .*systemctl enable {UNIT}"),
+            ("static", f"FAILED .*add-wants multi-user.target {UNIT}"),
+            ("generated", "unknown .*may not start at boot"),
+        ]:
+            node.unit(UNIT, UnitFileState=state)
+            self.assert_finds(node, finding)
+
+    def test_unit_should_restart_after_a_clean_exit(self) -> None:
+        node = self.machine()
+        node.unit(UNIT, Restart="on-failure")
+        self.assert_finds(node, f"warning .*exit code 0.*Restart=always.*{UNIT}.d/")
+        node.unit(UNIT, Restart="always", RestartPreventExitStatus="0 3")
+        self.assert_finds(node, "warning .*RestartPreventExitStatus=")
+        node.unit(UNIT, NeedDaemonReload="yes")
+        self.assert_finds(node, "unknown .*daemon-reload")
+
+    def test_server_without_its_own_service_is_unknown(self) -> None:
+        node = self.machine()
+        node.unit(UNIT, MainPID="699")
+        node.link("proc/699/exe", Path("/usr/bin/bash"))
+        self.assert_finds(node)
+        node.link("proc/699/exe", Path("/usr/bin/amazon-ssm-agent"))
+        self.assert_finds(node, "unknown .*no systemd service")
+        node.link("proc/700/root", node.root / "data")
+        self.assert_finds(node, "unknown .*container")
+
+    def test_stopped_server_has_its_packaged_unit_checked(self) -> None:
+        node = self.machine()
+        node.remove("proc/700")
+        # A backup.
+        node.link("proc/800/fd/3", node.root / "data/db/writer.chk")
+        node.unit("eventstore.service", LoadState="loaded", UnitFileState="disabled", Restart="always")
+        self.assert_finds(node, "FAILED .*enable eventstore.service", "unknown .*no running server")
+        node.unit("kurrentdb.service", LoadState="loaded", UnitFileState="disabled")
+        self.assert_finds(node, "unknown .*no running server")
+
+    def test_other_users_are_refused(self) -> None:
+        node = self.machine()
+        node.write("uid", "1000")
+        ran = node.check()
+        self.assertEqual((ran.returncode, ran.stdout, "sudo bash" in ran.stderr), (2, "", True))
+
+    def test_fstab_must_mount_the_same_volume(self) -> None:
+        node = self.machine()
+        for line in [f"#{DATA}", DATA.replace("nvme1n1", "nvme0n1p1"), DATA.replace("xfs", "ext4")]:
+            node.fstab(line)
+            self.assert_finds(node, f"FAILED +/data would not be mounted.*{DATA}")
+        node.fstab(DATA, "UUID=other /data/index xfs nofail")
+        self.assert_finds(node, "FAILED +/data/index .*would hide the data")
+        node.fstab("UUID=of-nvme1n1 /data/ xfs noauto")
+        self.assert_finds(node)
+        node.unit(UNIT, Requires="")
+        self.assert_finds(node, "FAILED .*noauto", "warning .*can start without")
+
+    def test_index_on_its_own_volume_is_checked(self) -> None:
+        node = self.machine()
+        node.disk("nvme2n1", EBS)
+        node.mount(r"/the\040index", "nvme2n1")
+        node.server("/data/db", "/the index")
+        line = r"UUID=of-nvme2n1 /the\040index xfs defaults,nofail"
+        self.assert_finds(node, f"FAILED .*{re.escape(line)}", 'warning .*RequiresMountsFor="/the index"')
+        node.fstab(DATA, line)
+        mounts = r'data.mount "the\\x20index.mount"'
+        node.unit(UNIT, Requires=mounts, After=mounts)
+        self.assert_finds(node)
+        (node.root / "proc/700/fd/5").unlink()
+        self.assert_finds(node, "unknown .*no file of its index")
+
+    def test_mount_unit_must_be_enabled(self) -> None:
+        node = self.machine()
+        node.fstab()
+        node.unit(UNIT, Requires="")
+        node.link("dev/disk/by-label/data", node.root / "dev/nvme1n1")
+        node.unit("data.mount", UnitFileState="enabled", text="[Mount]\nWhat=/dev/disk/by-label/data")
+        self.assert_finds(node, "warning .*can start without")
+        node.unit("data.mount", UnitFileState="disabled")
+        self.assert_finds(node, "FAILED .*data.mount is disabled", "warning .*can start without")
+
+    def test_mounting_script_and_zfs_are_unknown(self) -> None:
+        node = self.machine()
+        node.fstab()
+        node.write("var/lib/cloud/instance/user-data.txt", "#!/bin/sh\nmount /dev/sdf /data")
+        node.write("etc/rc.local", "mount /dev/sdg /database; mount /dev/sdh /srv/data")
+        self.assert_finds(node, "FAILED .*not in /etc/fstab")
+        node.write("opt/attach", 'mount /dev/sdf "$1"').chmod(0o755)
+        node.write("etc/systemd/system/attach.service", "[Service]\nExecStart=/opt/attach /data")
+        self.assert_finds(node, "unknown .*attach.service")
+        node.mount("/data", kind="zfs", source="tank/data")
+        self.assert_finds(node, MAY_BE_ERASED[0], "unknown .*ZFS", MAY_BE_ERASED[1])
+
+    def test_data_must_not_be_on_an_instance_store_beneath_lvm_and_raid(self) -> None:
+        node = self.machine()
+        node.disk("nvme2n1", EBS)
+        node.disk("nvme2n1/nvme2n1p1")
+        node.disk("md0", members=("nvme1n1", "nvme2n1p1"))
+        node.disk("dm-0", members=("md0",))
+        node.link("dev/mapper/vg-data", node.root / "dev/dm-0")
+        node.mount("/data", "dm-0", source="/dev/mapper/vg-data")
+        node.fstab("/dev/mapper/vg-data /data xfs nofail")
+        self.assert_finds(node)
+        node.write("sys/devices/dm-0/dm/uuid", "CRYPT-LUKS2-1")
+        node.write("sys/devices/dm-0/dm/name", "vault")
+        self.assert_finds(node, "unknown .*vault may stay locked")
+        node.write("etc/crypttab", "vault UUID=1 /etc/vault.key luks")
+        self.assert_finds(node)
+        node.disk("nvme2n1", INSTANCE_STORE)
+        self.assert_finds(node, "FAILED .*database .* instance store", "FAILED .*index .* instance store")
+
+    def test_fstab_needs_nofail_for_an_instance_store(self) -> None:
+        node = self.machine()
+        node.disk("nvme2n1", INSTANCE_STORE)
+        node.disk("xvdb")
+        node.fstab(DATA, "UUID=of-nvme2n1 /scratch xfs noatime", "/dev/xvdb /mnt auto defaults", "LABEL=x /old xfs rw")
+        self.assert_finds(node, "FAILED .*erases.*/scratch xfs noatime,nofail", "unknown .*xvdb", "FAILED .*not exist")
+        node.fstab(DATA, "UUID=of-nvme2n1 /scratch xfs nofail", "tmpfs /tmp tmpfs rw", "/swapfile none swap sw")
+        self.assert_finds(node)
+
+    def test_data_should_be_mounted_by_a_stable_name(self) -> None:
+        node = self.machine()
+        node.disk("nvme3n1", EBS)
+        node.fstab("/dev/nvme1n1 /data xfs noatime", "/dev/nvme3n1 /logs xfs defaults")
+        self.assert_finds(node, "warning .*can change.*UUID=of-nvme1n1 /data xfs noatime 0 0", "warning .*/logs")
+        node.write("dev/nvme1n1", "LABEL=data", "a")
+        node.fstab("LABEL=data /data xfs nofail")
+        self.assert_finds(node)
+        node.write("dev/nvme2n1", "LABEL=data")
+        self.assert_finds(node, "warning .*several devices")
+        node.disk("xvdf")
+        node.mount("/data", "xvdf")
+        node.fstab("/dev/xvdf /data xfs nofail")
+        self.assert_finds(node, MAY_BE_ERASED[0], "warning .*can change.*UUID=of-xvdf", MAY_BE_ERASED[1])
+
+    def test_unit_should_require_an_optional_mount(self) -> None:
+        node = self.machine()
+        node.unit(UNIT, Requires="sysinit.target")
+        self.assert_finds(node, "warning .*can start without /data.*RequiresMountsFor=/data")
+        node.fstab(DATA.replace(",nofail", ""))
+        self.assert_finds(node)
+
+    def test_interface_should_not_depend_on_its_name(self) -> None:
+        node = self.machine()
+        node.network("etc/systemd/network/10-main.network", "Name = ens5")
+        self.assert_finds(node, f"warning .*10-main.network .*MACAddress={MAC}")
+        node.remove("run/systemd/netif")
+        self.assert_finds(node, "unknown .*ens5")
+        node.write("etc/network/interfaces", "auto ens5\niface ens5 inet dhcp")
+        self.assert_finds(node, "warning +/etc/network/interfaces")
+        node.write("etc/network/cloud-ifupdown-helper", "")
+        node.write("run/network/interfaces.d/ens5", "iface ens5 inet dhcp")
+        self.assert_finds(node)
+
+    def test_drivers_should_load_at_the_next_boot(self) -> None:
+        node = self.machine()
+        node.kernel("6.1.0-100-cloud-amd64", initramfs="nvme-core.ko")
+        node.remove("lib/modules/6.1.0-100-cloud-amd64/ena")
+        node.write("release", "6.1.0-28-cloud-amd64")
+        self.assert_finds(node, "warning .*no nvme.*update-initramfs -u -k 6.1.0-100", "warning .*no ena.*apt-get")
+        node = self.machine("amzn")
+        node.write("etc/modprobe.d/local.conf", "blacklist ena")
+        node.remove("boot")
+        self.assert_finds(node, "unknown .*initramfs.*dracut", "warning .*local.conf disables the ena driver")
+
+    def test_ena_is_judged_by_its_version_or_else_the_kernels(self) -> None:
+        node = self.machine()
+        for release, version, findings in [
+            ("5.10.0-33-amd64", "2.2.8g", ["warning .*need 2.2.9"]),
+            ("4.19.0-27-amd64", "2.2.10g", []),
+            ("5.8.0-63-generic", "", ["warning .*need 5.9"]),
+            ("5.4.0-1024-aws", "", ["warning .*need 5.4.0-1025"]),
+            ("5.4.0-1025-aws", "", []),
+        ]:
+            node.remove("boot")
+            node.kernel(release, ena=version)
+            self.assert_finds(node, *findings)
