@@ -189,8 +189,8 @@ fn a_restart_waiver_covers_only_restarts_from_before_the_update() {
     let new_cluster = Scenario { ran_before: Duration::from_secs(30), steered: true, ..Scenario::calm(5) };
     let waived = Scenario { waivers: vec!["voterRestarted"], heal_at: Duration::from_secs(600), ..new_cluster.clone() };
     let mut restarted_later = waived.clone();
-    // By then the replica and this follower have been updated.
-    restarted_later.acts.push((Duration::from_secs(28), Act::Kill(1)));
+    // The leader restarts during the update of the first follower.
+    restarted_later.acts.push((Duration::from_secs(20), Act::Kill(1)));
     for (s, must_wait) in [(new_cluster, true), (waived, false), (restarted_later, true)] {
         let played = play(&s, None);
         assert!(played.violations.is_empty() && played.verdict == "UpdateCompleted", "{}", played.trace);
