@@ -136,5 +136,5 @@ pub async fn append_command(
 /// The error for a command to an update that has ended.
 pub(crate) fn already_ended(Tracked { update, history }: &Tracked) -> Failure {
     Failure::refused(format!("update {update} has already ended ({})", UpdateState::of_ended(history.update()).word()))
-        .with_remedy("start a new one with `esdb-rollout start`")
+        .with_remedy("start a new one with `esdb-rollout apply`")
 }

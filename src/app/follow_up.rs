@@ -2,17 +2,17 @@
 
 use crate::aggregate::Update;
 use crate::aggregate::follow_up::{
-    self, Candidates, FollowUp, Instruction, KeptNodes, Meaning, Recent, Refusal, Resolution, Verb,
+    self, Candidates, FollowUp, Instruction, KeptNodes, Meaning, Recent, RecentUpdate, Refusal, Resolution, Verb,
 };
 use crate::app::append::append_command;
 use crate::app::failure::Failure;
 use crate::app::request::Submission;
 use crate::app::tracked::Tracked;
-use crate::app::{Warn, recent_updates};
-use crate::domain::ids::{ClusterName, UpdateId};
+use crate::app::{Warn, kept_nodes, recent_updates};
+use crate::domain::ids::{ClusterName, NodeName, UpdateId};
 use crate::exit::Exit;
 use crate::ports::{Clock, EventLog};
-use crate::update::event::CancelRequested;
+use crate::update::event::{CancelRequested, Event};
 use crate::views::operation::cannot_roll_back;
 use crate::views::why::when_it_ends;
 
@@ -87,44 +87,56 @@ impl Resolved {
         self.recent.iter().find(|tracked| tracked.update == id).unwrap_or(&self.subject)
     }
 
-    /// What may surprise the user about a new update, in one sentence each.
-    pub fn caveats(&self, follow_up: &FollowUp) -> Vec<String> {
+    /// Evaluates a query of the recent updates and the subject.
+    pub fn query<T>(&self, query: impl for<'a> FnOnce(Recent<'a>, RecentUpdate<'a>) -> T) -> T {
+        let updates = Vec::from_iter(self.recent.iter().map(Tracked::as_recent));
+        query(Recent(&updates), self.subject.as_recent())
+    }
+
+    /// Warns that a new update applies a change again that was rolled back.
+    pub fn caveat(&self, follow_up: &FollowUp) -> Option<&'static str> {
         if follow_up.spec.rolls_back == Some(self.subject.update) {
-            let mut caveats = self.kept_nodes();
-            if self.subject.history.update().spec().rolls_back.is_some() {
-                caveats.push("That update is itself a rollback, so this applies what it undid again.".to_owned());
-            }
-            return caveats;
+            let is_undo = self.subject.history.update().spec().rolls_back.is_some();
+            return is_undo.then_some("That update is itself a rollback, so this applies what it undid again.");
         }
-        let is_rolled_back = self.is_rolled_back();
-        Vec::from_iter(
-            is_rolled_back.then(|| "That update was ROLLED BACK, and the retry applies it again.".to_owned()),
-        )
+        self.is_rolled_back().then_some("That update was ROLLED BACK, and the retry applies it again.")
     }
 
     fn is_rolled_back(&self) -> bool {
-        let updates = Vec::from_iter(self.recent.iter().map(Tracked::as_recent));
-        Recent(&updates).is_rolled_back(self.subject.as_recent())
+        self.query(|recent, subject| recent.is_rolled_back(subject))
     }
 
-    /// One sentence for each earlier attempt whose nodes a rollback of the subject does not restore.
-    pub fn kept_nodes(&self) -> Vec<String> {
-        let updates = Vec::from_iter(self.recent.iter().map(Tracked::as_recent));
-        let sentence = |KeptNodes { attempt, types }: KeptNodes| {
-            let nodes = Vec::from_iter(types.iter().map(|(node, kept)| format!("{node} keeps {kept}")));
-            format!(
-                "{}, from an earlier attempt. Afterwards, to roll that back{} as well: esdb-rollout rollback {attempt}",
-                nodes.join(", "),
-                self.update(attempt).state().rollback_target()
-            )
+    /// The nodes that keep the subject's new type, if the instruction starts its rollback.
+    pub fn kept_nodes(&self) -> Option<KeptNodes> {
+        let starts_it = match &self.resolution.meaning {
+            Meaning::Submit(follow_up) => follow_up.spec.rolls_back == Some(self.subject.update),
+            meaning => matches!(meaning, Meaning::Append(Event::RollbackRequested(_))),
         };
-        Recent(&updates).kept_nodes(self.subject.as_recent()).into_iter().map(sentence).collect()
+        if starts_it { self.query(|recent, subject| recent.kept_by_rollback_of(subject)) } else { None }
     }
 
-    fn already_rolled_back(&self) -> String {
-        let found =
-            format!("update {} is already rolled back{}", self.subject.update, self.subject.state().rollback_target());
-        Vec::from_iter([found].into_iter().chain(self.kept_nodes())).join("\n")
+    /// The `apply` that makes the change of a follow-up without its start time. It selects only unfinished nodes.
+    pub fn apply_command(&self, follow_up: &FollowUp) -> String {
+        let mut request = follow_up.request.clone();
+        if request.resumes.iter().flatten().any(|resumed| resumed.done) {
+            let members: Vec<NodeName> =
+                self.query(|recent, subject| recent.recorded_types(subject).into_keys().cloned().collect());
+            let nodes = request.nodes.get_or_insert(members);
+            nodes.retain(|node| !follow_up.request.resumed(node).is_some_and(|resumed| resumed.done));
+        }
+        follow_up.spec.apply_command(&request)
+    }
+
+    /// Says that the subject has nothing to roll back, and which nodes have its new type nevertheless.
+    fn nothing_to_roll_back(&self) -> String {
+        let kept = self.query(|recent, subject| recent.with_type_of(subject));
+        let found = match &kept {
+            _ if self.is_rolled_back() => format!("is already rolled back{}", self.subject.state().rollback_target()),
+            Some(_) => "changed no node's instance type".to_owned(),
+            None => "changed no node's instance type, so there is nothing to roll back".to_owned(),
+        };
+        let advice = kept.map(|kept| format!("\n{}", kept_nodes::advice(&kept))).unwrap_or_default();
+        format!("update {} {found}{advice}", self.subject.update)
     }
 
     /// The error for a refusal.
@@ -135,7 +147,7 @@ impl Resolved {
         let refused = |found: String| Failure::refused(format!("update {id} {found}"));
         match refusal {
             Refusal::UnreadableRequest => Failure::refused(format!("cannot read the request of update {id}"))
-                .with_remedy("start a new update with `esdb-rollout start`"),
+                .with_remedy("start a new update with `esdb-rollout apply`"),
             Refusal::InvalidRequest(mistake) => {
                 Failure::refused(format!("the request of update {id} is invalid: {}", mistake.found))
                     .with_remedy(&mistake.remedy)
@@ -152,13 +164,10 @@ impl Resolved {
                     Some(_) => refusal,
                 }
             }
-            Refusal::NothingChanged if self.is_rolled_back() => Failure::refused(self.already_rolled_back()),
-            Refusal::NothingChanged => {
-                refused("changed no node's instance type, so there is nothing to roll back".into())
-            }
+            Refusal::NothingChanged => Failure::refused(self.nothing_to_roll_back()),
             Refusal::NoWindow => Failure::usage(format!("update {id} has no maintenance window"))
                 .with_remedy("omit --in-window to roll back immediately"),
-            Refusal::AlreadyRolledBack => Failure::usage(self.already_rolled_back()),
+            Refusal::AlreadyRolledBack => Failure::usage(self.nothing_to_roll_back()),
             Refusal::UndoIsEnding(undo) => Failure::refused(format!(
                 "its rollback{}, update {undo}, is ending unfinished",
                 state.rollback_target()

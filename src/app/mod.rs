@@ -10,8 +10,11 @@ pub(crate) mod append;
 pub(crate) mod failure;
 pub(crate) mod first_write;
 pub(crate) mod follow_up;
+#[cfg(all(feature = "esdb", feature = "ec2"))]
+pub(crate) mod follow_up_plan;
 pub(crate) mod freeze;
 pub(crate) mod holder_monitor;
+pub(crate) mod kept_nodes;
 pub(crate) mod names;
 pub(crate) mod plan;
 pub(crate) mod poll;

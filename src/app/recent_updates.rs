@@ -13,11 +13,11 @@ use crate::ports::{Clock, EventLog};
 /// How many of a cluster's updates are searched for its latest resize.
 const SEARCHED: usize = 100;
 
-/// How many updates before the subject are read, to find its earlier attempts.
+/// How many updates before a resize are read, to find its earlier attempts.
 const EARLIER: usize = 8;
 
-/// Reads the updates of `clusters` back to `named`, or else to each cluster's unfinished update or latest resize. Those
-/// of each cluster are ordered oldest first, with the requests that wait for a worker.
+/// Reads the updates of `clusters` back to `named`, or else to each cluster's latest resize. Those of each cluster
+/// are ordered oldest first, with the requests that wait for a worker.
 pub(super) async fn read(
     clusters: &[ClusterName],
     named: Option<&Tracked>,
@@ -43,7 +43,8 @@ pub(super) async fn read(
     Ok(updates)
 }
 
-async fn admitted(
+/// The same for one cluster, without the requests that wait for a worker.
+pub(super) async fn admitted(
     cluster: &ClusterName,
     named: Option<&Tracked>,
     log: &dyn EventLog,
@@ -64,8 +65,16 @@ async fn admitted(
     {
         updates.push(read.map_err(|error| Failure::from(error).during(format!("reading update {update}")))?);
     }
-    let mut earlier = reads.take(EARLIER);
-    while let Some((update, read)) = earlier.next().await {
+    // Without an id, the operator may mean the resize before the unfinished update.
+    let is_ended_resize = |tracked: &Tracked| tracked.as_recent().is_resize() && tracked.as_recent().has_ended();
+    let has_started = |tracked: &Tracked| tracked.as_recent().is_resize() && !tracked.state().order.is_empty();
+    let mut is_found = named.is_some() || updates.last().is_some_and(has_started);
+    let mut earlier = 0;
+    while earlier < EARLIER
+        && let Some((update, read)) = reads.next().await
+    {
+        is_found |= updates.last().is_some_and(is_ended_resize);
+        earlier += usize::from(is_found);
         match read {
             Ok(tracked) => updates.push(tracked),
             Err(error) => tracing::warn!(%update, %error, "cannot read an earlier update"),

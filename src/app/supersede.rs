@@ -48,7 +48,7 @@ pub(crate) async fn lasting_refusals(
 }
 
 /// Whether a refusal depends neither on an update's progress, nor on the permissions and policy of this process.
-fn is_lasting(reason: &Reason) -> bool {
+pub(super) fn is_lasting(reason: &Reason) -> bool {
     match reason.code.as_str() {
         reason::UNKNOWN_NODE
         | reason::UNKNOWN_INSTANCE_TYPE

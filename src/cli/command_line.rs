@@ -6,7 +6,7 @@ use clap::error::{ContextKind, ErrorKind};
 use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::cli::Global;
-use crate::cli::args::{help, hints, operation, parsing};
+use crate::cli::args::{help, hints, operation, parsing, yes};
 #[cfg(all(feature = "esdb", feature = "ec2"))]
 use crate::cli::commands::{apply, completions, doctor, nodes, policy, projections, setup, sim};
 use crate::cli::commands::{command, freeze, history, init, list, plan, start, status, watch, worker};
@@ -35,6 +35,10 @@ pub(crate) struct CommandLine {
     /// The value of `--cluster`, if it selects or must match an update.
     #[arg(skip)]
     pub cluster: Option<String>,
+    /// Whether a control command has `--yes`.
+    #[arg(skip)]
+    #[cfg_attr(not(all(feature = "esdb", feature = "ec2")), allow(dead_code, reason = "only the full program asks"))]
+    pub yes: bool,
 }
 
 /// Every subcommand. A new option is a field of its variant, or of a non-exhaustive struct that the variant flattens.
@@ -111,8 +115,6 @@ pub(crate) enum CliCommand {
     Retry {
         #[command(flatten)]
         args: command::AgainArgs,
-        #[command(flatten)]
-        unattended: command::follow_up::Unattended,
     },
     /// Roll back updated nodes to their previous instance type
     ///
@@ -124,8 +126,6 @@ pub(crate) enum CliCommand {
         args: command::AgainArgs,
         #[command(flatten)]
         when: command::RollbackArgs,
-        #[command(flatten)]
-        unattended: command::follow_up::Unattended,
     },
     /// Approve an update that is waiting at an approval gate
     Approve(command::ApproveArgs),
@@ -182,7 +182,9 @@ pub(crate) enum CliCommand {
 impl CommandLine {
     /// The complete clap definition.
     pub fn definition() -> clap::Command {
-        help::group_commands(parsing::customise(Self::command().mut_subcommands(named::options)))
+        help::group_commands(parsing::customise(
+            Self::command().mut_subcommands(named::options).mut_subcommands(yes::option),
+        ))
     }
 
     /// Parses the process's arguments. On `--help` or a usage error, prints the message and exits.
@@ -222,6 +224,7 @@ impl CommandLine {
         let mut line = Self {
             short_id: named::read(matches),
             cluster: named::cluster(matches),
+            yes: yes::is_set(matches),
             ..Self::from_arg_matches(matches)?
         };
         line.command.read_strategy(matches)?;

@@ -58,10 +58,10 @@ pub fn interactive_program() -> impl Future<Output = Result<Exit, Failure>> {
 
 /// Runs a subcommand.
 pub(super) async fn execute(
-    CommandLine { mut global, mut command, short_id, cluster }: CommandLine,
+    CommandLine { mut global, mut command, short_id, cluster, yes }: CommandLine,
     keyboard: Option<Keyboard>,
 ) -> Result<Exit, Failure> {
-    let control_keyboard = keyboard.as_ref().filter(|_| is_control(&command));
+    let control_keyboard = keyboard.as_ref().filter(|keyboard| is_control(&command, yes, keyboard));
     match &command {
         CliCommand::Worker { args, .. } => log_lines::begin(args.log_format, log_lines::OF_WORKERS)?,
         CliCommand::Apply(_) => log_lines::begin(LogFormat::Text, log_lines::OF_APPLY)?,
@@ -112,9 +112,11 @@ pub(super) async fn execute(
         Box::pin(selection.apply(&mut command, log().await?, &clock)).await?;
     }
     if let Some(keyboard) = control_keyboard {
-        let control = Control { keyboard, settings: &settings, log: log().await?, clock: &clock };
+        let control = Control { keyboard, yes, settings: &settings, log: log().await?, clock: &clock };
         return match Box::pin(control.execute(command, &selection)).await? {
-            Some(accepted) => detached(run_accepted(accepted, &settings, keyboard, clock)).await,
+            Some(accepted) => {
+                detached(run_accepted(accepted, &settings, (!yes).then(|| keyboard.clone()), clock)).await
+            }
             None => Ok(Exit::Completed),
         };
     }
@@ -151,8 +153,8 @@ pub(super) async fn execute(
         CliCommand::Pause(args) => command::pause(args, log().await?, &clock).await,
         CliCommand::Resume(args) => command::resume(args, log().await?, &clock).await,
         CliCommand::Cancel(args) => command::cancel(args, log().await?, &clock).await,
-        CliCommand::Retry { args, .. } => command::retry(args, log().await?, &clock).await,
-        CliCommand::Rollback { args, when, .. } => {
+        CliCommand::Retry { args } => command::retry(args, log().await?, &clock).await,
+        CliCommand::Rollback { args, when } => {
             let instruction = args.rollback(when, selection.has_id);
             command::follow_up::run(&instruction, &selection.clusters, log().await?, &clock).await
         }
@@ -274,7 +276,7 @@ async fn detached(running: impl Future<Output = Result<Exit, Failure>>) -> Resul
 async fn run_accepted(
     Accepted { update, cluster, asked }: Accepted,
     settings: &Settings,
-    keyboard: &Keyboard,
+    keyboard: Option<Keyboard>,
     clock: SystemClock,
 ) -> Result<Exit, Failure> {
     let prepare = async {
@@ -290,7 +292,7 @@ async fn run_accepted(
         let failure = failure.during("the command is stored, but this process cannot run the update");
         failure.with_remedy(format!("then run: esdb-rollout apply --update {update}"))
     })?;
-    run_apply(&args, settings, Some(keyboard.clone()), adapters).await
+    run_apply(&args, settings, keyboard, adapters).await
 }
 
 /// A task of `apply`, and a worker that manages only that task's cluster.

@@ -164,8 +164,18 @@ impl Selection {
     ) -> Result<(), Failure> {
         if let Some(short_id) = &self.short_id {
             let selected = short_id.find_in(&self.clusters, log, clock).await?;
-            // A terminal's status starts with the update's cluster and id.
-            if !matches!(command, CliCommand::Status(_)) || form() == Form::Full {
+            // A terminal's headline names the update. Among several clusters, an error of a command must do so too.
+            let names_it = match command {
+                CliCommand::Status(_) => true,
+                CliCommand::Pause(_)
+                | CliCommand::Resume(_)
+                | CliCommand::Cancel(_)
+                | CliCommand::Approve(_)
+                | CliCommand::Retry { .. }
+                | CliCommand::Rollback { .. } => self.clusters.len() == 1,
+                _ => false,
+            };
+            if !names_it || form() == Form::Full {
                 announce(&selected);
             }
             resolve(command, selected.update);

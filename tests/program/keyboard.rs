@@ -21,6 +21,16 @@ const CONFIRM: &str = " Type `yes` to confirm: ";
 const READY: &str = " ready>";
 const CTRL_C: &str = "\x03";
 
+/// Asserts that the output has these parts in this order, however it is wrapped.
+#[track_caller]
+fn assert_shows(shown: &str, parts: &[&str]) {
+    let unwrapped = Vec::from_iter(shown.split_whitespace()).join(" ");
+    let mut rest = unwrapped.as_str();
+    for part in parts {
+        rest = rest.split_once(part).unwrap_or_else(|| panic!("expected {part:?}:\n{shown}")).1;
+    }
+}
+
 struct Terminal {
     shell: Process,
     fixture: Fixture,
@@ -136,7 +146,7 @@ fn one_command_resizes_with_an_approval_and_one_undoes_that() {
     let question = "Roll back, and run the update here?";
     terminal.abandons("rollback", question);
     let shown = terminal.runs("rollback").asks(question);
-    assert!(shown.contains("esdb-4  m6i.xlarge  m6i.large") && shown.contains("freezes"), "{shown}");
+    assert!(shown.contains("m6i.xlarge → m6i.large") && shown.contains("freezes"), "{shown}");
     assert!(terminal.types("y\n").asks(question).contains("only `yes` confirms"));
     terminal.types("no\n").exits(2);
     terminal.runs("rollback").confirms(question).asks("Approve?");
@@ -216,7 +226,7 @@ fn one_command_each_cancels_retries_and_approves() {
     assert_eq!(terminal.resized(), 3);
 
     let shown = terminal.runs("rollback").asks("Roll back, and run the update here?");
-    assert!(shown.contains("esdb-4 keeps m6i.xlarge") && shown.contains("esdb-rollout rollback "), "{shown}");
+    assert!(shown.contains("esdb-4 keeps m6i.xlarge"), "{shown}");
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use esdb_rollout::cli::capture_output;
-use esdb_rollout::cli::command::{AgainArgs, ByAndWhy, RollbackArgs, retry, rollback_when};
+use esdb_rollout::cli::command::{AgainArgs, ByAndWhy, RollbackArgs, retry, rollback_when, run_instruction};
 use esdb_rollout::cli::failure::Failure;
 use esdb_rollout::domain::ids::{Revision, UPDATE_PREFIX, UpdateId};
 use esdb_rollout::exit::Exit;
@@ -12,7 +12,7 @@ use esdb_rollout::update::event::{ApprovalGranted, CancelRequested, PauseRequest
 use esdb_rollout::update::state::{End, fold};
 use esdb_rollout::views::trouble::{Account, Heard};
 use esdb_rollout::worker::{Stop, read_history};
-use esdb_rollout_core::aggregate::follow_up::{Recent, RecentUpdate};
+use esdb_rollout_core::aggregate::follow_up::{Instruction, Recent, RecentUpdate, Verb};
 use esdb_rollout_rig::{Rig, lines, outline, quick_world};
 use serde_json::{Value, json};
 use tokio::time::sleep;
@@ -55,6 +55,34 @@ async fn roll_back(rig: &Rig, in_window: bool) -> Result<Exit, Failure> {
     let mut when = RollbackArgs::default();
     when.in_window = in_window;
     rollback_when(AgainArgs { id: rig.update, asked: ByAndWhy::default() }, when, &*rig.log, &*rig.clock).await
+}
+
+/// The error of a script's `rollback` without an id.
+async fn bare_refusal(rig: &Rig) -> String {
+    let instruction = Instruction { verb: Verb::Rollback { of: None, in_window: false }, by: None, why: None };
+    let failure = run_instruction(&instruction, &["prod".into()], &*rig.log, &*rig.clock).await.unwrap_err();
+    assert_eq!(failure.exit(), Exit::Usage, "{failure}");
+    failure.to_string()
+}
+
+/// Runs another update to its end.
+async fn run(rig: &Rig, number: u128, more: Value) -> Rig {
+    let update = Rig { update: UpdateId(Uuid::from_u128(number)), ..rig.share() };
+    request(&update, more).await;
+    ended(&update).await;
+    update
+}
+
+/// Rolls back an ended resize, to the end.
+async fn undo(resize: &Rig) {
+    roll_back(resize, false).await.unwrap();
+    assert!(matches!(ended(&follow_ups(resize).await.pop().unwrap()).await, End::Completed(_)));
+}
+
+/// Retries an update, and returns the newest request.
+async fn retried(rig: &Rig) -> Rig {
+    retry(AgainArgs { id: rig.update, asked: ByAndWhy::default() }, &*rig.log, &*rig.clock).await.unwrap();
+    follow_ups(rig).await.pop().unwrap()
 }
 
 /// Every update that was requested after the first, oldest first.
@@ -158,7 +186,7 @@ async fn a_cancelled_undo_is_replaced_once_it_has_ended_and_retried_once() {
     ended(&only_follow_up(&rig).await).await;
 
     roll_back(&rig, false).await.unwrap();
-    retry(AgainArgs { id: undo.update, asked: ByAndWhy::default() }, &*rig.log, &*rig.clock).await.unwrap();
+    retried(&undo).await;
     let all = follow_ups(&rig).await;
     assert_eq!(all.len(), 2);
     ended(&all[1]).await;
@@ -257,4 +285,85 @@ async fn the_command_that_restores_a_reverted_node_keeps_the_safeguards() {
     let shown = account(&rig).await.to_string();
     let options = "--window '0 0 * * */3h/UTC' --dwell 5m --on-failure hold --probe --supersede";
     assert!(shown.contains(options), "{shown}");
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_bare_rollback_finds_the_latest_resize_behind_other_updates_and_a_stale_undo() {
+    let rig = world(509).await;
+    let _worker = rig.spawn(0);
+    let first = run(&rig, 1, json!({})).await;
+    let second = run(&rig, 2, json!({ "targetInstanceType": "m6i.2xlarge" })).await;
+    for number in 3..13 {
+        run(&rig, number, json!({ "targetInstanceType": "m6i.typo" })).await;
+    }
+    run(&rig, 13, json!({ "targetInstanceType": OLD, "rollbackOf": first.update })).await;
+    let refusal = bare_refusal(&rig).await;
+    assert!(refusal.ends_with(&format!("to {NEW}: esdb-rollout rollback {}", second.update)), "{refusal}");
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn the_nodes_of_a_resize_in_stages_are_named_after_each_rollback() {
+    let rig = world(510).await;
+    let _worker = rig.spawn(0);
+    run(&rig, 1, json!({ "nodes": ["esdb-4"], "targetInstanceType": "m6i.2xlarge" })).await;
+    run(&rig, 2, json!({ "nodes": ["esdb-4"] })).await;
+    run(&rig, 3, json!({ "nodes": ["esdb-1"] })).await;
+    let expected = "esdb-1, esdb-4 still have m6i.xlarge. To change them:\nesdb-rollout apply --cluster prod \
+                    --target-type esdb-1=m6i.large,esdb-4=m6i.2xlarge --nodes esdb-1,esdb-4 --dwell 5s";
+    for (number, nodes) in [(4, json!(["esdb-2"])), (5, Value::Null)] {
+        undo(&run(&rig, number, json!({ "nodes": nodes, "dwellSeconds": 5 })).await).await;
+        assert_eq!(types(&rig), [NEW, OLD, OLD, NEW]);
+        let refusal = bare_refusal(&rig).await;
+        assert!(refusal.ends_with(expected), "{refusal}");
+    }
+
+    // After a resize to another type, the earlier ones are no stages of the next.
+    run(&rig, 6, json!({ "nodes": ["esdb-2"], "targetInstanceType": "m6i.2xlarge" })).await;
+    undo(&run(&rig, 7, json!({ "nodes": ["esdb-2"] })).await).await;
+    let refusal = bare_refusal(&rig).await;
+    assert!(refusal.ends_with("already rolled back to m6i.2xlarge"), "{refusal}");
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn the_rollback_of_a_retry_that_changed_nothing_names_the_node_of_the_first_attempt() {
+    let rig = world(511).await;
+    request(&rig, json!({})).await;
+    let _worker = rig.spawn(0);
+    rig.until("NodeUpdated", 1).await;
+    rig.world.with(|world| world.sell_out(NEW, true));
+    ended(&rig).await;
+    let again = retried(&rig).await;
+    assert!(matches!(ended(&again).await, End::Failed(_)));
+    let changed = types(&rig).iter().position(|has| has == NEW).unwrap() + 1;
+
+    let named = roll_back(&again, false).await.unwrap_err();
+    assert_eq!(named.exit(), Exit::Refused);
+    for refusal in [named.to_string(), bare_refusal(&rig).await] {
+        assert!(refusal.ends_with(&format!("--target-type {OLD} --nodes esdb-{changed}")), "{refusal}");
+        assert!(!refusal.contains("nothing to roll back"), "{refusal}");
+    }
+}
+
+#[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+async fn a_retry_keeps_a_start_time_that_has_not_passed() {
+    let rig = world(512).await;
+    let start = rig.clock.wall() + Duration::from_secs(600);
+    request(&rig, json!({ "notBefore": start })).await;
+    let _worker = rig.spawn(0);
+    rig.until("WorkerAssigned", 1).await;
+    run(&rig, 2, json!({ "targetInstanceType": OLD, "supersedes": rig.update })).await;
+
+    let again = retried(&rig).await;
+    assert_eq!(retried(&rig).await.update, again.update);
+    again.until("InstanceStopRequested", 1).await;
+    assert!(rig.clock.wall() >= start, "a node was stopped at {}", rig.clock.wall());
+    assert_eq!(retried(&rig).await.update, again.update, "it is the same request after its start time");
+    ended(&again).await;
+
+    // Only another client can schedule an undo.
+    let undo = Rig { update: UpdateId(Uuid::from_u128(3)), ..rig.share() };
+    request(&undo, json!({ "targetInstanceType": OLD, "rollbackOf": again.update, "notBefore": start + LIMIT })).await;
+    undo.append(CancelRequested::default().into(), 2).await;
+    ended(&undo).await;
+    assert_eq!(fold(&retried(&undo).await.history().await).request.unwrap().not_before, None);
 }

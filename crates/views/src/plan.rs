@@ -317,8 +317,8 @@ impl PlanView {
     }
 
     /// The same for a terminal, where the findings and their remedies come last.
-    pub(super) fn render_short(&self, wording: &Wording, usage: &Usage) -> Screen {
-        let mut screen = Screen::of_lines([self.headline(wording)]);
+    pub(super) fn render_short(&self, headline: Text, wording: &Wording, usage: &Usage) -> Screen {
+        let mut screen = Screen::of_lines([headline]);
         let findings = self.finding_lines(false, Form::Short);
         if self.shows_steps(false) {
             screen.push_all(self.account_line());

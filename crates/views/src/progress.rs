@@ -243,7 +243,8 @@ impl Progress {
     }
 
     /// The operation and the cluster, such as `resize of prod to m6i.xlarge`. Without a spec, the request is unreadable.
-    pub(super) fn subject(&self, spec: Option<&Spec>) -> String {
+    #[doc(hidden)]
+    pub fn subject(&self, spec: Option<&Spec>) -> String {
         let cluster = self.cluster.as_ref().map_or("an unknown cluster", ClusterName::as_str);
         match (spec, &self.target_instance_type) {
             (Some(spec), Some(target)) if spec.operation == Operation::Resize => {

@@ -136,7 +136,7 @@ impl fmt::Display for Screen {
 }
 
 /// Formats one indented line for each node, without titles. A column that is empty in every row is left out.
-pub(crate) fn node_lines(rows: &[Vec<String>]) -> Vec<String> {
+pub fn node_lines(rows: &[Vec<String>]) -> Vec<String> {
     let is_used = |column: usize| rows.iter().any(|row| row.get(column).is_some_and(|cell| !cell.is_empty()));
     let mut kept = Vec::new();
     for row in rows {

@@ -8,3 +8,4 @@ pub(super) mod parsing;
 #[cfg(test)]
 mod printed;
 pub mod request;
+pub(super) mod yes;

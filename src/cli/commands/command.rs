@@ -4,6 +4,7 @@
 
 pub(crate) mod advice;
 pub(crate) mod follow_up;
+pub(crate) mod headline;
 
 use std::io::IsTerminal;
 use std::time::Duration;
@@ -11,6 +12,8 @@ use std::time::Duration;
 use clap::Args;
 
 use self::advice::Advice;
+#[doc(hidden)]
+pub use self::follow_up::run as run_instruction;
 pub use self::follow_up::{AgainArgs, RollbackArgs, retry, rollback_when};
 use crate::aggregate::Update;
 use crate::app::append::{already_ended, append_command, review_failures};
@@ -22,7 +25,7 @@ pub use crate::cli::args::by_and_why::ByAndWhy;
 pub use crate::cli::compat::entry_points::rollback;
 use crate::cli::failure::ignore_broken_pipe;
 use crate::cli::queries::heard::of_worker;
-use crate::cli::{note, print, update_id};
+use crate::cli::{form, note, print, update_id};
 use crate::domain::ids::{NodeName, Revision, UpdateId};
 use crate::exit::Exit;
 use crate::ports::{Clock, EventLog};
@@ -30,6 +33,7 @@ use crate::update::event::*;
 use crate::update::react::expected_refusal;
 use crate::update::state::{Body, State, Step};
 use crate::views::plain;
+use crate::views::screen::Form;
 use crate::views::trouble::Heard;
 use crate::views::update_state::UpdateState;
 use crate::views::why::held_by_a_person;
@@ -175,18 +179,26 @@ fn print_revision(revision: Revision) -> Result<(), Failure> {
     if std::io::stdout().is_terminal() { Ok(()) } else { ignore_broken_pipe(print(&revision.to_string())) }
 }
 
+/// Words that a terminal omits, because its headline says the same.
+fn for_a_pipe(words: &str) -> &str {
+    if form() == Form::Full { words } else { "" }
+}
+
 /// Reports a stored cancellation. It does not wait, because the update ends only once its current node is back.
-async fn report_cancellation(update: UpdateId, log: &dyn EventLog, clock: &dyn Clock) -> Advice {
+async fn report_cancellation(update: UpdateId, command: &Event, log: &dyn EventLog, clock: &dyn Clock) -> Advice {
     let tracked = Tracked::read(log, clock, update).await;
-    if tracked.as_ref().is_ok_and(|tracked| tracked.state().holder.is_none()) {
-        note("cancellation requested; no worker had picked up the request, so it will never run");
-        return Advice::default();
+    let effect = match &tracked {
+        Ok(tracked) if tracked.state().holder.is_none() => "no worker had picked up the request, so it will never run",
+        Ok(tracked) if tracked.state().in_hand.is_none() => "no further node is updated",
+        Ok(tracked) => &format!("the update ends {}", when_cancelled(tracked.history.update())),
+        Err(_) => "the update ends once its current node is back",
+    };
+    if let Ok(tracked) = &tracked {
+        headline::show(tracked, command, clock);
     }
-    note(match &tracked {
-        Ok(tracked) if tracked.state().in_hand.is_none() => "cancellation requested; no further node is updated",
-        _ => "cancellation requested; the update ends once its current node is back",
-    });
+    note(&format!("{}{effect}", for_a_pipe("cancellation requested; ")));
     match tracked {
+        Ok(tracked) if tracked.state().holder.is_none() => Advice::default(),
         Ok(tracked) => {
             if let Some(warning) = unfinished_rollback(update, tracked.state()) {
                 note(&warning);
@@ -246,7 +258,7 @@ async fn send(update: UpdateId, command: &Event, log: &dyn EventLog, clock: &dyn
     let revision = append_command(log, clock, update, command).await?;
     print_revision(revision)?;
     match command {
-        Event::CancelRequested(_) => Ok(report_cancellation(update, log, clock).await),
+        Event::CancelRequested(_) => Ok(report_cancellation(update, command, log, clock).await),
         _ => await_effect(update, revision, command, log, clock).await,
     }
 }
@@ -268,7 +280,11 @@ async fn await_effect(
             return Err(Failure::refused(format!("the command was rejected: {}", describe(&reasons))));
         }
         if has_taken_effect(tracked.state(), revision, command) {
+            headline::show(&tracked, command, clock);
             let blocked = still_blocked(update, tracked.state(), command);
+            if blocked.is_some() && form() == Form::Short {
+                return Ok(Advice::for_an_operator(&tracked, &heard, clock));
+            }
             note(&blocked.unwrap_or_else(|| confirmation(update, tracked.history.update(), command)));
             // Every other command takes effect through a worker's response, which shows that a worker is running.
             if matches!(command, Event::RollbackRequested(_)) {
@@ -309,9 +325,18 @@ fn report_unread(
     if is_rollback && !tracked.history.update().spec().operation.is_reversible() {
         note(&irreversibility_notice(tracked.history.update()));
     }
+    let is_left_by_apply = heard.has_exited() || heard.is_foreground() && heard.silent.is_some();
+    let state = tracked.state();
+    let is_resumed =
+        matches!(command, Event::ResumeRequested(_)) && !state.needs_a_person() && state.cancelled.is_none();
     let outcome = match expected_refusal(tracked.state(), revision, update) {
         Some(reasons) if is_rollback && tracked.state().cancelled.is_some() => {
             return Err(Failure::refused(format!("the command will be rejected: {}\n{advice}", describe(&reasons))));
+        }
+        // An update whose `apply` was killed is not paused, and `resume` is still the way to continue it.
+        refusal if is_left_by_apply && (refusal.is_none() || is_resumed) && form() == Form::Short => {
+            headline::show(tracked, command, clock);
+            return Ok(advice);
         }
         // The update is already in the state that was asked for, or has changed nothing that could be rolled back.
         Some(reasons) => format!("the command changes nothing: {}", describe(&reasons)),
@@ -339,9 +364,14 @@ fn has_taken_effect(state: &State, revision: Revision, command: &Event) -> bool 
 
 fn confirmation(update: UpdateId, folded: &Update, command: &Event) -> String {
     let state = folded.state();
+    let pausing = for_a_pipe("pausing: ");
     match command {
         Event::RollbackRequested(_) if folded.spec().operation.is_reversible() => {
-            format!("rollback requested; updated nodes return{}, then the update ends", state.rollback_target())
+            format!(
+                "{}updated nodes return{}, then the update ends",
+                for_a_pipe("rollback requested; "),
+                state.rollback_target()
+            )
         }
         Event::RollbackRequested(_) => {
             format!(
@@ -360,11 +390,11 @@ fn confirmation(update: UpdateId, folded: &Update, command: &Event) -> String {
             )
         }
         Event::PauseRequested(_) if folded.spec().operation.leaves_the_node_serving() => {
-            format!("pausing: a running scavenge is stopped. To continue: esdb-rollout resume {update}")
+            format!("{pausing}a running scavenge is stopped. To continue: esdb-rollout resume {update}")
         }
         Event::PauseRequested(_) => {
             format!(
-                "pausing: a node that is out of service returns first, and no other is stopped. To continue: \
+                "{pausing}a node that is out of service returns first, and no other is stopped. To continue: \
                  esdb-rollout resume {update}"
             )
         }

@@ -2,6 +2,7 @@
 //! no other process would. None asks more than one question.
 
 mod follow_up;
+mod plan;
 mod preview;
 
 use crate::app::admissions::recent_admissions;
@@ -11,16 +12,15 @@ use crate::app::tracked::Tracked;
 use crate::app::unfinished::only_needs_to_end;
 use crate::cli::args::by_and_why::ByAndWhy;
 use crate::cli::command_line::CliCommand;
-use crate::cli::commands::apply::notice;
 use crate::cli::commands::command::advice::Advice;
 use crate::cli::commands::command::{self, ApproveArgs, CancelArgs, ResumeArgs};
 use crate::cli::failure::Failure;
 use crate::cli::named::Selection;
-use crate::cli::note;
 use crate::cli::output::display::approval_screen;
 use crate::cli::output::keyboard::Keyboard;
 use crate::cli::queries::cluster_polls::ClusterPolls;
 use crate::cli::queries::heard::of_worker;
+use crate::cli::{note, note_screen};
 use crate::config::Settings;
 use crate::domain::ids::{ClusterName, Revision, UpdateId};
 use crate::foreground::is_paused_by_an_operator;
@@ -37,18 +37,20 @@ pub(crate) struct Accepted {
     pub asked: ByAndWhy,
 }
 
-/// Whether [`Control::execute`] handles a command.
-pub(crate) fn is_control(command: &CliCommand) -> bool {
+/// Whether [`Control::execute`] handles a command. With `--yes`, a session leader, as under `ssh -t`, is a script.
+pub(crate) fn is_control(command: &CliCommand, yes: bool, keyboard: &Keyboard) -> bool {
     match command {
+        _ if yes && keyboard.leads_the_session() => false,
         CliCommand::Resume(args) => !args.after_failures,
-        CliCommand::Retry { unattended, .. } | CliCommand::Rollback { unattended, .. } => !unattended.yes,
-        CliCommand::Cancel(_) | CliCommand::Approve(_) => true,
+        CliCommand::Retry { .. } | CliCommand::Rollback { .. } | CliCommand::Cancel(_) | CliCommand::Approve(_) => true,
         _ => false,
     }
 }
 
 pub(crate) struct Control<'a> {
     pub keyboard: &'a Keyboard,
+    /// Whether to do what a script would, and to accept the offer.
+    pub yes: bool,
     pub settings: &'a Settings,
     pub log: &'a dyn EventLog,
     pub clock: &'a dyn Clock,
@@ -58,12 +60,14 @@ impl Control<'_> {
     pub async fn execute(&self, line: CliCommand, selection: &Selection) -> Result<Option<Accepted>, Failure> {
         let Self { log, clock, .. } = *self;
         let (id, steering, answers, asked) = match line {
-            CliCommand::Approve(ApproveArgs { id, answers: None, asked }) => return self.approve(id, asked).await,
+            CliCommand::Approve(ApproveArgs { id, answers: None, asked }) if !self.yes => {
+                return self.approve(id, asked).await;
+            }
             CliCommand::Approve(ApproveArgs { id, answers, asked }) => (id, SteeringCommand::Approve, answers, asked),
             CliCommand::Resume(ResumeArgs { id: Some(id), asked, .. }) => (id, SteeringCommand::Resume, None, asked),
             CliCommand::Cancel(CancelArgs { id, asked }) => (id, SteeringCommand::Cancel, None, asked),
-            CliCommand::Retry { args, .. } => return self.follow_up(&args.retry(), selection).await,
-            CliCommand::Rollback { args, when, .. } => {
+            CliCommand::Retry { args } => return self.follow_up(&args.retry(), selection).await,
+            CliCommand::Rollback { args, when } => {
                 return self.follow_up(&args.rollback(when, selection.has_id), selection).await;
             }
             _ => unreachable!("the caller checks `is_control`"),
@@ -79,12 +83,19 @@ impl Control<'_> {
             return None;
         };
         let mut context = Screen::of_lines(advice.findings);
-        context.push_all(risk(&tracked));
-        context.push("Your command stays stored, whatever you answer.");
-        if self.keyboard.offer(&context, "Run the update here?").await {
+        if self.yes {
+            context.push(risk(&tracked));
+            note_screen(&context);
             return Some(Accepted { update, cluster, asked });
         }
-        note(&format!("The request remains stored, for a worker or for: esdb-rollout apply --update {update}"));
+        context
+            .push_all(["No worker is running it. It can run here, or wait for `apply` or a worker.", risk(&tracked)]);
+        match self.keyboard.answer_to_offer(&context, "Run the update here?").await {
+            Some(true) => return Some(Accepted { update, cluster, asked }),
+            Some(false) => {}
+            None => note("--yes accepts this offer without a question."),
+        }
+        note(&format!("To run it: esdb-rollout apply --update {update}"));
         None
     }
 
@@ -101,7 +112,7 @@ impl Control<'_> {
             None if state.cancelled.is_some() || is_paused_by_an_operator(state) => false,
             None => self.can_start(&cluster, state.request.as_ref()?.supersedes).await?,
         };
-        (is_next && self.keyboard.is_idle()).then_some((tracked, cluster))
+        (is_next && (self.yes || self.keyboard.is_idle())).then_some((tracked, cluster))
     }
 
     /// Whether a request that no worker has picked up would start now.
@@ -130,13 +141,13 @@ impl Control<'_> {
         (heard.is_foreground() && heard.silent.is_some()).then_some(heard)
     }
 
-    /// Asks whether to do `action`, and in the same question whether to run the update.
-    async fn confirm(&self, action: &str, mut shown: Screen, tracked: &Tracked, runs_here: bool) -> bool {
+    /// Asks whether to do `action`, and in the same question whether to run the update. `None` is no answer.
+    async fn confirm(&self, action: &str, mut shown: Screen, tracked: &Tracked, runs_here: bool) -> Option<bool> {
         if !runs_here {
-            return self.keyboard.offer(&shown, &format!("{action}?")).await;
+            return self.keyboard.answer_to_offer(&shown, &format!("{action}?")).await;
         }
-        shown.push_all(risk(tracked));
-        self.keyboard.offer(&shown, &format!("{action}, and run the update here?")).await
+        shown.push(risk(tracked));
+        self.keyboard.answer_to_offer(&shown, &format!("{action}, and run the update here?")).await
     }
 
     /// `approve` without `--answers`: shows the pending approval, and grants exactly that one.
@@ -155,7 +166,12 @@ impl Control<'_> {
             let poll = ClusterPolls { config: &settings.config, clients: Some(settings), clock }.during(&tracked).await;
             let account = tracked.account_with(&Heard::default(), poll.as_ref(), clock);
             let shown = approval_screen(&tracked, &account, clock.wall());
-            confirmed = self.confirm("Approve", shown, &tracked, cluster.is_some()).await.then_some(awaited.revision);
+            match self.confirm("Approve", shown, &tracked, cluster.is_some()).await {
+                Some(true) => confirmed = Some(awaited.revision),
+                Some(false) => return Err(Failure::usage("not confirmed, so nothing was approved")),
+                // The error below has the command that needs no answer.
+                None => {}
+            }
         }
         // Any new event may have changed who runs the update, or what it waits for.
         if let Some((answers, cluster)) = confirmed.zip(cluster)
@@ -176,9 +192,13 @@ fn or_no_offer<T>(read: Result<T, Failure>) -> Option<T> {
     read.inspect_err(|error| tracing::debug!(%error, "cannot prepare the question")).ok()
 }
 
-fn risk(tracked: &Tracked) -> Vec<String> {
+/// What to know before this process runs the update.
+fn risk(tracked: &Tracked) -> &'static str {
     if tracked.state().end.is_none() && only_needs_to_end(tracked) {
-        return vec!["This process can finish the cancellation.".into()];
+        "Only the cancellation's cleanup is left."
+    } else if tracked.history.update().spec().operation.leaves_the_node_serving() {
+        "Ctrl-C stops the current node's scavenge, and pauses. Killing this process does not."
+    } else {
+        "Keep this machine awake and online. Ctrl-C pauses safely."
     }
-    notice::risk_of_offer(&tracked.history.update().spec().operation)
 }

@@ -16,6 +16,7 @@ use crate::cli::failure::{Failure, ignore_broken_pipe};
 use crate::cli::output::display::{UpdateDisplay, silence_line};
 use crate::cli::output::status::{show_next_steps, show_summary};
 use crate::cli::queries::cluster_polls::ClusterPolls;
+use crate::cli::queries::kept_nodes::note_kept_nodes;
 use crate::cli::{Output, note};
 use crate::config::Config;
 use crate::domain::availability::ClusterPoll;
@@ -23,7 +24,7 @@ use crate::domain::ids::{Incarnation, UpdateId};
 use crate::domain::reason::NOT_BEGUN;
 use crate::domain::time::Moment;
 use crate::exit::Exit;
-use crate::foreground::{Ending, Goal, Wait};
+use crate::foreground::{Ending, Goal, Reason, Wait};
 use crate::lease::HEARTBEAT_EVERY;
 use crate::ports::{Clock, EventLog, ReadError};
 use crate::update::limits::TAKE_OVER_QUIET;
@@ -160,6 +161,9 @@ impl LiveStatus {
             && view.waits.contains(&Wait::Quiet)
         {
             account.set_continues_in(TAKE_OVER_QUIET.saturating_sub(clock.now().since(holder.seen)));
+        }
+        if view.waits.contains(&Wait::Node(Reason::Recovering)) {
+            account.set_recovering();
         }
         display.account(&account, silence.map(|silence| silence_line(tracked, silence, clock.wall())), clock.wall());
         account
@@ -300,6 +304,9 @@ impl Follower {
         let observed = if is_left_unattended { observed.after_exit() } else { observed };
         let account = self.tracked.account_with(&observed, poll, clock);
         ignore_broken_pipe(show_summary(&account, self.output))?;
+        if !self.has_outage {
+            note_kept_nodes(&self.tracked, log, clock).await;
+        }
         Ok(account)
     }
 }

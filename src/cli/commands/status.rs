@@ -21,6 +21,7 @@ use crate::cli::named::default_update;
 use crate::cli::output::status::{show_next_steps, show_summary};
 use crate::cli::queries::cluster_polls::{ClusterClients, ClusterPolls};
 use crate::cli::queries::heard::{ObservedUpdate, observe, of_worker, scheduled_events};
+use crate::cli::queries::kept_nodes::note_kept_nodes;
 use crate::cli::{Output, cluster_or_only, form, note, note_screen, print, print_screen, update_id};
 use crate::config::Config;
 use crate::domain::ids::{ClusterName, UpdateId};
@@ -134,6 +135,9 @@ pub(crate) async fn execute(
                 }
             }
             scheduled.iter().for_each(|line| note(line));
+            if observed.is_led() {
+                note_kept_nodes(&observed.tracked, log, clock).await;
+            }
             ignore_broken_pipe(show_next_steps(&account, Output::Table))?;
         }
         StatusOutput::Json => ignore_broken_pipe(print(&freezes.status_json(&account)?))?,

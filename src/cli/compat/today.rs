@@ -97,7 +97,7 @@ impl Today {
 
     /// Fails for a subcommand or option that was added after [`Verb`] was released. `--yes` is dropped, because the
     /// released entry points ask no question.
-    fn of(CommandLine { global, command, short_id, cluster }: CommandLine) -> Result<Self, clap::Error> {
+    fn of(CommandLine { global, command, short_id, cluster, yes: _ }: CommandLine) -> Result<Self, clap::Error> {
         if cluster.is_some() {
             let message = "for this subcommand, --cluster is available only through `cli::wire::program`";
             return Err(Self::command().error(clap::error::ErrorKind::UnknownArgument, message));
@@ -181,9 +181,7 @@ impl Today {
                 CliCommand::Plan { args, display: added.plan, operation: added.planned }
             }
             Verb::Released(Command::Start(args)) => CliCommand::Start { args, operation: added.start },
-            Verb::Released(Command::Rollback(args)) => {
-                CliCommand::Rollback { args, when: added.rollback, unattended: Default::default() }
-            }
+            Verb::Released(Command::Rollback(args)) => CliCommand::Rollback { args, when: added.rollback },
             Verb::Released(Command::Worker(args)) => CliCommand::Worker { args, serve: added.worker },
             Verb::Released(Command::Rehearse(args)) => CliCommand::Rehearse { args, extras: added.rehearse },
             Verb::Released(Command::Sim(args)) => CliCommand::Sim { args, nodes: added.sim, aws: added.aws },
@@ -195,7 +193,7 @@ impl Today {
             Verb::Released(Command::Pause(args)) => CliCommand::Pause(args),
             Verb::Released(Command::Resume(args)) => CliCommand::Resume(args),
             Verb::Released(Command::Cancel(args)) => CliCommand::Cancel(args),
-            Verb::Released(Command::Retry(args)) => CliCommand::Retry { args, unattended: Default::default() },
+            Verb::Released(Command::Retry(args)) => CliCommand::Retry { args },
             Verb::Released(Command::Approve(args)) => CliCommand::Approve(args),
             Verb::Released(Command::Init(args)) => CliCommand::Init(args),
             Verb::Freeze(args) => CliCommand::Freeze(args),
@@ -204,7 +202,7 @@ impl Today {
             Verb::Report(args) => CliCommand::Report(args),
             Verb::Probe(args) => CliCommand::Probe(args),
         };
-        CommandLine { global, command, short_id: added.update, cluster: None }
+        CommandLine { global, command, short_id: added.update, cluster: None, yes: false }
     }
 }
 

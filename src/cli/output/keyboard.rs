@@ -85,17 +85,22 @@ impl Keyboard {
 
     /// Prints `context` and asks, with a time limit. Prints nothing if input is pending.
     pub async fn offer(&self, context: &Screen, question: &str) -> bool {
+        self.answer_to_offer(context, question).await == Some(true)
+    }
+
+    /// Like [`Self::offer`]. Returns `None` if there was no answer.
+    pub async fn answer_to_offer(&self, context: &Screen, question: &str) -> Option<bool> {
         if !self.is_idle() {
-            return false;
+            return None;
         }
         note_screen(context);
         loop {
             match tokio::time::timeout(OFFER_TIMEOUT, self.ask_once(question)).await {
                 Ok(Answer::AlmostYes) => {}
-                Ok(answer) => return answer == Answer::Yes,
+                Ok(answer) => return Some(answer == Answer::Yes),
                 Err(_) => {
                     note(&format!("no answer within {} s", OFFER_TIMEOUT.as_secs()));
-                    return false;
+                    return None;
                 }
             }
         }

@@ -6,6 +6,7 @@ pub(super) mod cluster_polls;
 #[cfg(all(feature = "esdb", feature = "ec2"))]
 pub(super) mod first_write;
 pub mod heard;
+pub(super) mod kept_nodes;
 #[cfg(all(feature = "esdb", feature = "ec2"))]
 pub(super) mod membership;
 #[cfg(all(feature = "esdb", feature = "ec2"))]

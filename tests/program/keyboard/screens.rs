@@ -4,6 +4,13 @@ use super::{CONFIRM, RUN_HERE, Terminal};
 
 const MAX_LINES: usize = 15;
 
+const RESUMED: &str = "\
+Resumed: resize of prod to m6i.xlarge, 1 of 4 nodes left (ID)
+No worker is running it. It can run here, or wait for `apply` or a worker.
+Keep this machine awake and online. Ctrl-C pauses safely.
+
+Run the update here? Type `yes` to confirm: ";
+
 /// Asserts that a command's output fits, and returns it. Warnings, such as the note on `$all`, are not counted.
 #[track_caller]
 fn fits(shown: &str) -> String {
@@ -38,15 +45,19 @@ fn each_everyday_screen_fits_and_ends_with_its_next_step() {
     terminal.types("no\n").exits(2);
 
     let gate = terminal.gate();
-    let stored = fits(&terminal.runs(&format!("approve --answers {gate}")).asks(RUN_HERE));
-    assert!(!stored.contains("Next:") && stored.contains("whatever you answer"), "{stored}");
+    let approved = fits(&terminal.runs(&format!("approve --answers {gate}")).asks(RUN_HERE));
+    assert!(approved.starts_with("Approved: resize of prod") && !approved.contains("Next:"), "{approved}");
     assert!(terminal.types("no\n").exits(0).contains("apply --update"));
-    terminal.runs("pause").exits(0);
+    let id = terminal.latest();
+    let paused = fits(&terminal.runs("pause").exits(0)).replace(&id[..8], "ID");
+    assert_eq!(paused, "Paused: resize of prod to m6i.xlarge, 1 of 4 nodes left (ID)\nNext: esdb-rollout resume ID");
     for command in ["status", "list"] {
         let shown = fits(&terminal.runs(command).exits(0));
         assert!(shown.lines().last().unwrap().contains("Next: esdb-rollout resume"), "{shown}");
     }
-    terminal.runs("resume").confirms(RUN_HERE).exits(0);
+    assert_eq!(fits(&terminal.runs("resume").asks(RUN_HERE)).replace(&id[..8], "ID"), RESUMED);
+    let run = terminal.types("yes\n").exits(0);
+    assert!(!run.contains("Ctrl-C") && !run.contains("running update"), "{run}");
 
     let smaller = fits(&terminal.runs("plan --target-type m6i.large").exits(0));
     assert!(smaller.contains("in use") && smaller.contains("2 vCPUs"), "{smaller}");

@@ -1,10 +1,13 @@
 //! The questions of `rollback` and `retry`. `tests/world/undo.rs` has what the commands store.
 
+use axum::http::StatusCode;
+use axum::http::header::CONTENT_TYPE;
 use serde_json::Value;
 
-use super::{CTRL_C, RESIZE, RUN_HERE, Terminal};
+use super::{CTRL_C, RESIZE, RUN_HERE, Terminal, assert_shows};
 use crate::fixture::process::assert_outcome;
-use crate::fixture::{FILE, wait_until};
+use crate::fixture::simulator::FORM;
+use crate::fixture::{FILE, Fixture, wait_until};
 
 const ROLL_BACK: &str = "Roll back, and run the update here?";
 
@@ -15,7 +18,13 @@ impl Terminal {
         self.latest()
     }
 
-    fn latest(&self) -> String {
+    /// Types the last `apply` command that was `shown`.
+    fn follows(&mut self, shown: &str) -> &mut Self {
+        let (_, options) = shown.rsplit_once("esdb-rollout apply ").expect(shown);
+        self.runs(&format!("apply {}", options.lines().next().unwrap()))
+    }
+
+    pub(super) fn latest(&self) -> String {
         let status: Value = serde_json::from_str(&self.fixture.run_retrying(&["status", "--output", "json"])).unwrap();
         status["update"].as_str().unwrap().to_owned()
     }
@@ -31,7 +40,7 @@ fn a_rollback_that_is_interrupted_and_repeated_goes_back() {
     let undo = terminal.latest();
     assert_eq!(terminal.fixture.run_ok(&["rollback"]).trim(), undo, "a colleague's script");
     terminal.runs("rollback").asks(RUN_HERE);
-    assert!(terminal.types("no\n").exits(0).contains("remains stored"));
+    assert!(terminal.types("no\n").exits(0).contains("apply --update"));
     terminal.runs("rollback").confirms(RUN_HERE).exits(0);
     assert_eq!((terminal.latest(), terminal.resized()), (undo, 0));
 
@@ -50,25 +59,25 @@ fn a_new_update_is_shown_with_the_real_types_before_it_is_stored() {
     let restart = terminal.latest();
     terminal.fixture.world().with(|world| {
         let mut instance = world.describe_instances(&[world.instance_of(3).clone()]).unwrap().remove(0);
-        instance.instance_type = "m6i.2xlarge".into();
+        instance.instance_type = "r6i.xlarge".into();
         world.follow_instance(3, &instance);
     });
     for line in ["rollback".to_owned(), format!("rollback {resize}")] {
         let shown = terminal.runs(&line).asks(ROLL_BACK);
-        let rows = ["esdb-4  m6i.2xlarge  m6i.large", "esdb-1  m6i.large    unchanged", "Requested "];
-        assert!(rows.iter().all(|row| shown.contains(row)), "{shown}");
-        assert!(terminal.types("no\n").exits(2).contains("nothing was stored"));
+        // The later update comes first.
+        assert_shows(&shown, &["restart of prod", "cannot be undone", "Roll back ada's", "r6i.xlarge → m6i.large"]);
+        assert!(terminal.types("no\n").exits(2).contains("nothing was changed"));
     }
     // The user is not prompted for credentials.
     terminal.fixture.write("aws.conf", "[default]\ncredential_process = sh -c 'touch asked; false'\n");
     let shown =
         terminal.types("env -u AWS_ACCESS_KEY_ID AWS_CONFIG_FILE=aws.conf esdb-rollout rollback\n").asks(ROLL_BACK);
-    assert!(shown.contains("m6i.xlarge (recorded)") && !terminal.fixture.exists("asked"), "{shown}");
+    assert!(shown.contains("m6i.xlarge → m6i.large") && !terminal.fixture.exists("asked"), "{shown}");
     terminal.types("\n").exits(2);
     terminal.fixture.world().with(|world| world.shutdown(0));
     wait_until("gossip to report it", 60, || terminal.fixture.outcome(&["status"]).1.contains("DOWN"));
     assert!(terminal.runs("rollback").asks(ROLL_BACK).contains("esdb-1 is DOWN"));
-    terminal.types("\n").exits(2);
+    assert_shows(&terminal.exits(2), &["no answer", &resize[..8], "--yes"]);
     assert_eq!(terminal.latest(), restart);
 }
 
@@ -81,7 +90,7 @@ fn a_rollback_that_may_be_scripted_gets_no_new_question() {
         assert_eq!(terminal.events("UpdateRequested")[0]["data"]["rollbackOf"], *resize);
         terminal.fixture.run_ok(&["cancel"]);
     };
-    terminal.runs(&format!("rollback {resize} --yes")).exits(0);
+    terminal.types(&format!("script -qec 'exec esdb-rollout rollback {resize} --yes' /dev/null\n")).exits(0);
     let first = terminal.latest();
     terminal.fixture.run_ok(&["cancel"]);
 
@@ -116,4 +125,124 @@ fn among_several_clusters_a_command_names_its_cluster_and_refuses_another() {
     assert!(terminal.events("RollbackRequested").is_empty());
     terminal.runs("rollback --cluster prod").confirms(RUN_HERE).exits(0);
     assert_eq!(terminal.resized(), 0);
+}
+
+#[test]
+fn yes_runs_the_update_up_to_its_next_gate_and_the_result_names_what_is_left() {
+    let mut terminal = Terminal::open();
+    terminal.resizes_the_replica();
+    terminal.runs("apply --target-type m6i.xlarge --nodes esdb-1,esdb-2 --gates afterFirst --yes").exits(7);
+    terminal.runs("approve --yes").exits(2);
+    let gate = terminal.gate();
+    terminal.runs(&format!("approve --answers {gate} --yes")).exits(0);
+    let resize = terminal.latest();
+    assert_shows(&terminal.runs("rollback").asks(ROLL_BACK), &["esdb-4 keeps m6i.xlarge"]);
+    terminal.types("no\n").exits(2);
+
+    terminal.runs(&format!("rollback {resize} --yes")).exits(7);
+    assert_eq!(terminal.resized(), 2);
+    terminal.runs("pause --yes").exits(0);
+    terminal.fixture.run_ok(&["approve", "--yes", "--answers", &terminal.gate()]);
+    let left = ["Completed: rollback", "esdb-4 still has m6i.xlarge", "--target-type m6i.large --nodes esdb-4"];
+    assert_shows(&terminal.runs("resume --yes").exits(0), &left);
+    assert_shows(&terminal.runs("status").exits(0), &left);
+    assert_eq!(terminal.resized(), 1);
+}
+
+#[test]
+fn a_refused_plan_stores_nothing_and_gives_the_fix() {
+    let mut terminal = Terminal::open();
+    let resize = terminal.resizes_the_replica();
+    let allowed = terminal.fixture.read(FILE).replace("voters = 3", "voters = 3\nallowed_types = ['m6i.xlarge']");
+    terminal.fixture.write("allowed.toml", allowed);
+    let shown = terminal.runs("rollback --config allowed.toml").exits(3);
+    assert!(shown.contains("allowed_types") && !shown.contains("--target-type"), "{shown}");
+    assert_eq!(terminal.latest(), resize);
+
+    // A retry's command leaves out the finished node.
+    terminal.runs("apply --strategy restart --nodes esdb-1,esdb-4 --gates afterFirst --yes").exits(7);
+    let finished = terminal.events("NodeUpdated")[0]["data"]["node"].clone();
+    let unfinished = if finished == "esdb-4" { "esdb-1" } else { "esdb-4" };
+    terminal.runs("cancel --yes").exits(0);
+    terminal.fixture.world().with(|world| {
+        for instance in &mut world.facts_mut().instances {
+            instance.stop_protected = true;
+        }
+    });
+    let shown = terminal.runs("retry").exits(3);
+    assert_shows(&shown, &[&format!("--nodes {unfinished} "), &format!("--waive stopProtection@{unfinished} ")]);
+    let shown = terminal.runs("rollback").exits(3);
+    assert_shows(&terminal.follows(&shown).asks("Apply this plan?"), &["m6i.xlarge → m6i.large", "WAIVED"]);
+}
+
+#[test]
+fn a_scheduled_update_is_neither_cancelled_nor_started_unasked() {
+    let mut terminal = Terminal::open();
+    let resize = terminal.resizes_the_replica();
+    let _worker = terminal.fixture.worker();
+    let start = "2099-01-03T02:00:00Z";
+    terminal.fixture.run_ok(&["start", "--strategy", "restart", "--nodes", "esdb-4", "--not-before", start]);
+    let restart = terminal.latest();
+    let shown = terminal.runs("rollback").asks("Cancel it?");
+    assert_shows(&shown, &["is no resize", "cancel", &format!("esdb-rollout rollback {}", &resize[..8])]);
+    terminal.types("no\n").exits(2);
+    terminal.runs("rollback --yes").exits(2);
+    assert!(terminal.events("CancelRequested").is_empty());
+
+    let shown = terminal.runs(&format!("rollback {resize}")).exits(3);
+    assert_shows(&shown, &["clusterBusy", "freezes apply"]);
+    terminal.follows(&shown).confirms("Apply this plan?").exits(0);
+    assert_eq!(terminal.resized(), 0);
+
+    let retry = format!("retry {restart}");
+    terminal.fixture.world().with(|world| world.facts_mut().instances[3].stop_protected = true);
+    assert_shows(&terminal.runs(&retry).exits(3), &[&format!("--not-before {start}")]);
+    terminal.fixture.world().with(|world| world.facts_mut().instances[3].stop_protected = false);
+    assert_shows(&terminal.runs(&retry).asks("Retry?"), &["2099", "keeps the start time", "esdb-rollout apply"]);
+    let shown = terminal.types("yes\n").exits(0);
+    assert!(terminal.follows(&shown).asks("Apply this plan?").contains("can start"));
+}
+
+/// Serves EC2 as read-only credentials see it, and returns the URL.
+fn read_only_ec2(fixture: &Fixture) -> String {
+    const DENIAL: &str = "<Response><Errors><Error><Code>UnauthorizedOperation</Code>\
+                          <Message>You are not authorized.</Message></Error></Errors></Response>";
+    let ec2 = fixture.ec2();
+    let http = fixture.http.clone();
+    let respond = move |form: String| async move {
+        if !form.contains("Action=Describe") && !form.contains("Action=Get") {
+            return (StatusCode::FORBIDDEN, DENIAL.to_owned());
+        }
+        let response = http.post(ec2).header(CONTENT_TYPE, FORM).body(form).send().await.unwrap();
+        (response.status(), response.text().await.unwrap())
+    };
+    let listener = fixture.runtime.block_on(tokio::net::TcpListener::bind("127.0.0.1:0")).unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    fixture.runtime.spawn(async { axum::serve(listener, axum::Router::new().fallback(respond)).await });
+    url
+}
+
+#[test]
+fn a_machine_that_cannot_run_the_rollback_leaves_it_to_a_worker() {
+    let mut terminal = Terminal::open();
+    terminal.resizes_the_replica();
+    let fixture = &terminal.fixture;
+    fixture.write("reader.toml", fixture.read(FILE).replace(&fixture.ec2(), &read_only_ec2(fixture)));
+    let replica = fixture.world().with(|world| world.instance_of(3).clone());
+    let shown =
+        terminal.types(&format!("env ESDB_ROLLOUT_OWN_INSTANCE={replica} esdb-rollout rollback\n")).asks("Roll back?");
+    assert_shows(&shown, &["m6i.xlarge → m6i.large", "ownMachine"]);
+    terminal.types("no\n").exits(2);
+    terminal.fixture.world().with(|world| world.facts_mut().denied.insert("DescribeInstances".into()));
+    assert_shows(&terminal.runs("rollback").asks("Roll back?"), &["m6i.xlarge → m6i.large", "ec2Denied"]);
+    terminal.types("no\n").exits(2);
+    terminal.fixture.world().with(|world| world.facts_mut().denied.clear());
+
+    let _worker = terminal.fixture.worker();
+    let shown = terminal.runs("rollback --config reader.toml").asks("Roll back?");
+    assert_shows(&shown, &["m6i.xlarge → m6i.large", "stopDenied"]);
+    terminal.types("yes\n").exits(0);
+    terminal.runs("watch --config reader.toml").exits(0);
+    assert_eq!(terminal.resized(), 0);
+    assert_eq!(terminal.events("UpdateRequested")[0]["data"]["planDigest"], Value::Null);
 }

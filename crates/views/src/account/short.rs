@@ -29,6 +29,7 @@ pub(super) struct ShortFacts {
     awaits_a_requested_approval: bool,
     /// The rest of the wait after a takeover by this process.
     continues_in: Option<Duration>,
+    is_recovering: bool,
 }
 
 /// A resize that has failed because EC2 had no capacity for the new type.
@@ -60,6 +61,7 @@ impl ShortFacts {
             new_leader,
             awaits_a_requested_approval: state.requested_approval().is_some(),
             continues_in: None,
+            is_recovering: false,
         }
     }
 }
@@ -144,10 +146,19 @@ impl Account {
         self.short.continues_in = Some(left);
     }
 
+    /// Records that this process has paused the update only to bring its node back.
+    #[doc(hidden)]
+    pub fn set_recovering(&mut self) {
+        self.short.is_recovering = true;
+    }
+
     /// The first line of the live display.
     #[doc(hidden)]
     pub fn live_headline(&self) -> String {
         let progress = &self.progress;
+        if self.short.is_recovering && progress.is_pausing() {
+            return progress.headline_with(progress.spec.as_ref(), "recovering".to_owned());
+        }
         match self.short.continues_in {
             Some(left) if !left.is_zero() && progress.state() == UpdateState::Running => {
                 let done = match progress.rollback {

@@ -10,7 +10,7 @@ use crate::domain::ids::{InstanceType, NodeName, UpdateId};
 use crate::domain::reason::Code;
 use crate::operation::{planned_erasure, with_arguments};
 use crate::plain;
-use crate::screen::Screen;
+use crate::screen::{Screen, Text};
 use crate::server_versions::ServerVersions;
 use crate::update::event::{Reason, UpdateRequested};
 use crate::update::plan::Assessment;
@@ -148,7 +148,13 @@ impl OperationPlan {
     /// The plan for a terminal.
     #[doc(hidden)]
     pub fn short_screen(&self, usage: &Usage) -> Screen {
-        let mut screen = self.view.render_short(&self.wording(false), usage);
+        self.short_screen_under(self.view.headline(&self.wording(false)).into(), usage)
+    }
+
+    /// The same with another headline than the verdict.
+    #[doc(hidden)]
+    pub fn short_screen_under(&self, headline: Text, usage: &Usage) -> Screen {
+        let mut screen = self.view.render_short(headline, &self.wording(false), usage);
         screen.append(self.afterword());
         screen
     }

@@ -106,7 +106,8 @@ pub(crate) async fn run_task(
     })?;
     let heartbeats =
         Heartbeats::new(Some(cluster.clone()), clock.now()).expecting_a_worker(foreground.expects_a_worker);
-    let (deadline, is_at_keyboard) = (OnceLock::new(), AtomicBool::new(args.is_offered));
+    let deadline = OnceLock::new();
+    let is_at_keyboard = AtomicBool::new(args.is_offered && foreground.keyboard.is_some());
     let apply = Apply { args, config, foreground, cluster, handle, heartbeats, deadline, is_at_keyboard };
     tokio::select! {
         biased;
@@ -291,11 +292,12 @@ impl Apply<'_> {
         let request = state.request.clone().filter(|_| state.end.is_none());
         let is_held = is_paused_by_an_operator(state) && !self.args.start.stay;
         if let Some((request, at)) = request.as_ref().zip(state.requested_at).filter(|_| !is_held) {
-            note(&match self.args.is_offered {
-                true => format!("running update {update}"),
-                false if state.cancelled.is_some() => format!("finishing the cancellation of update {update}"),
-                false => format!("continuing update {update}: {}", self.headline(&tracked)),
-            });
+            if !self.args.is_offered {
+                note(&match state.cancelled {
+                    Some(_) => format!("finishing the cancellation of update {update}"),
+                    None => format!("continuing update {update}: {}", self.headline(&tracked)),
+                });
+            }
             erasure_cut_off(&spec.operation, request, at).iter().for_each(|what| note(&format!("It erases {what}.")));
         }
         let nodes = state.remaining().count() + usize::from(state.in_hand.is_some());
@@ -425,7 +427,9 @@ impl Apply<'_> {
                         note(&warning);
                     }
                 }
-                note(notice::if_interrupted(&spec.operation));
+                if !self.args.is_offered {
+                    note(notice::if_interrupted(&spec.operation));
+                }
             }
         }
     }

@@ -26,18 +26,6 @@ pub(super) fn risk(operation: &Operation, is_certain: bool, form: Form) -> Strin
     format!("{subject} runs the update. If it is killed, {risk} until you run the same command again.")
 }
 
-/// The same before the offer of a control command, which cannot always be repeated.
-#[cfg(all(feature = "esdb", feature = "ec2"))]
-pub(crate) fn risk_of_offer(operation: &Operation) -> Vec<String> {
-    let remedy = "run: esdb-rollout apply --recover";
-    match operation.leaves_the_node_serving() {
-        true => {
-            vec![format!("If this process is killed, the current node's scavenge keeps running until you {remedy}")]
-        }
-        false => vec![risk(operation, true, Form::Short), format!("If this process is killed, {remedy}")],
-    }
-}
-
 /// The effect of Ctrl-C without a standing worker.
 pub(super) fn if_interrupted(operation: &Operation) -> &'static str {
     match operation.leaves_the_node_serving() {

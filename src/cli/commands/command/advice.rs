@@ -4,11 +4,13 @@ use std::fmt;
 
 use crate::app::tracked::Tracked;
 use crate::cli::commands::start::without_a_worker;
-use crate::cli::note;
+use crate::cli::output::status::{at_keyboard, offers_to_run};
 use crate::cli::queries::heard::of_worker;
+use crate::cli::{form, note};
 use crate::exit::Exit;
 use crate::ports::{Clock, EventLog};
-use crate::views::trouble::Heard;
+use crate::views::screen::Form;
+use crate::views::trouble::{Account, Heard};
 use crate::views::{plain, steps};
 
 /// At a keyboard, an offer to run the update replaces the steps.
@@ -50,6 +52,14 @@ impl Advice {
         }
     }
 
+    /// What an update waits for, if that is an operator.
+    pub(super) fn for_an_operator(tracked: &Tracked, heard: &Heard, clock: &dyn Clock) -> Self {
+        let account = tracked.account(heard, clock);
+        let is_brief = form() == Form::Short && tracked.state().parked.is_none();
+        let cause = account.progress.waiting.as_ref().map(|why| if is_brief { why.sentence() } else { why.progress() });
+        Self { findings: Vec::from_iter(cause.as_deref().map(plain)), steps: step_lines(&account) }
+    }
+
     fn of_steps(steps: Vec<String>) -> Self {
         Self { findings: Vec::new(), steps }
     }
@@ -58,14 +68,15 @@ impl Advice {
     fn without_its_worker(tracked: &Tracked, heard: &Heard, clock: &dyn Clock) -> Option<Self> {
         let account = tracked.account(heard, clock);
         let cause = match heard.has_exited() {
-            true => "Its `apply` has exited.".to_owned(),
-            false => plain(&heard.silent.and(account.problem())?.message),
+            true if form() == Form::Short => None,
+            true => Some("Its `apply` has exited.".to_owned()),
+            false => Some(plain(&heard.silent.and(account.problem())?.message)),
         };
         let down = |node| {
             plain(&format!("{node} was NOT RUNNING as last recorded; to check: esdb-rollout status {}", tracked.update))
         };
-        let findings = account.progress.not_running.iter().map(down).chain([cause]).collect();
-        Some(Self { findings, steps: steps::lines(&account.status.steps) })
+        let findings = account.progress.not_running.iter().map(down).collect();
+        Some(Self { findings, steps: cause.into_iter().chain(step_lines(&account)).collect() })
     }
 
     /// Prints the advice, as the last output of a command that has succeeded.
@@ -81,6 +92,10 @@ impl fmt::Display for Advice {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&[&self.findings[..], &self.steps[..]].concat().join("\n"))
     }
+}
+
+fn step_lines(account: &Account) -> Vec<String> {
+    at_keyboard(account).step_lines(form() == Form::Short && offers_to_run())
 }
 
 fn if_killed(tracked: &Tracked, clock: &dyn Clock) -> Vec<String> {

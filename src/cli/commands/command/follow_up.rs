@@ -10,13 +10,14 @@ use crate::aggregate::follow_up::{FollowUp, Instruction, Meaning, Refusal, Verb}
 use crate::app::append::append_command;
 use crate::app::failure::Failure;
 use crate::app::follow_up::{Resolved, Unresolved, prepare};
+use crate::app::kept_nodes::advice_in_advance;
 use crate::app::start::submit;
 use crate::app::tracked::Tracked;
 use crate::cli::commands::start::report_response;
 use crate::cli::failure::ignore_broken_pipe;
 use crate::cli::named::{self, ShortId};
 use crate::cli::queries::heard::{has_only_apply, of_worker};
-use crate::cli::{note, note_screen, print, update_id};
+use crate::cli::{form, note, note_screen, print, update_id};
 use crate::config::Config;
 use crate::domain::ids::{ClusterName, UpdateId};
 use crate::exit::Exit;
@@ -24,10 +25,10 @@ use crate::ports::{Clock, EventLog};
 use crate::update::event::Event;
 use crate::update::window::closed;
 use crate::views::operation::{change_noun, preposition};
+use crate::views::plain;
 use crate::views::plan::not_yet;
-use crate::views::screen::{Screen, Text};
+use crate::views::screen::{Form, Screen, Text};
 use crate::views::trouble::Heard;
-use crate::views::{plain, steps};
 
 /// The text after the options in the help of `retry`.
 pub(crate) const RETRY_HELP: &str = concat!(
@@ -36,9 +37,9 @@ If the update is parked, the failed step is retried. If it is waiting after a fa
 failed node is updated again. Prints the command's revision to a pipe, and waits up to 10 s for the worker's response.
 Exits with code 3 if the worker rejects the command.
 
-If the update has ended, starts a new update with the same request and prints its id. At a keyboard, it first shows each
-node's types, and asks. Nodes that are already updated are skipped, except in a scavenge. Exits with code 3 if that
-would overwrite a later resize.
+If the update has ended, starts a new update with the same request and prints its id. At a keyboard, it first shows the
+plan, and asks. Nodes that are already updated are skipped, except in a scavenge, and a start time that has not passed
+is kept. Exits with code 3 if the plan is refused, or would overwrite a later resize.
 
 ",
     offer_help!(),
@@ -58,15 +59,16 @@ worker's response. Exits with code 3 if the worker rejects the command. A reques
 The rollback starts immediately, even if the update is paused or its maintenance window is closed. With --in-window,
 the update instead ends with every node running, and a new update rolls the nodes back during the same window.
 
-If the resize has ended, starts a new update to the previous types and prints its id. At a keyboard, it first shows each
-node's types and asks, and you can omit the ID of the latest resize. The new update keeps --gates, --hold-capacity and
---max-write-gap, and a change freeze does not block it. Exits with code 3 if that would overwrite a later resize.
+If the resize has ended, starts a new update to the previous types and prints its id. At a keyboard, it first shows the
+plan and asks, and you can omit the ID of the latest resize. The new update keeps --gates, --hold-capacity and
+--max-write-gap, and a change freeze does not block it. Exits with code 3 if the plan is refused, or would overwrite a
+later resize. The result names any node that still has the undone type.
 
 Repeating the command, without an ID or with the resize's, continues that rollback, and prints its id to a pipe. Only
 the rollback's own ID reverses it. Without an ID, the exit code is 2 once it has completed.
 
 A restart, reboot, command or scavenge cannot be undone. For these, `rollback` cancels the update and lists the nodes
-that stay changed. It exits with code 3 if the update has already ended.
+that stay changed. At a keyboard and without an ID, it asks first. It exits with code 3 if the update has already ended.
 
 ",
     offer_help!(),
@@ -109,14 +111,6 @@ pub struct RollbackArgs {
     pub in_window: bool,
 }
 
-/// The option `--yes` of `retry` and `rollback`.
-#[derive(Args, Clone, Copy, Debug, Default)]
-pub(crate) struct Unattended {
-    /// Ask no question, exactly as in a script
-    #[arg(long, short)]
-    pub yes: bool,
-}
-
 /// Retries the step at which an update is waiting. If the update has ended, starts a new one with the same request.
 pub async fn retry(args: AgainArgs, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
     run(&args.retry(), &[], log, clock).await
@@ -134,7 +128,7 @@ pub async fn rollback_when(
 }
 
 /// Carries out an instruction. If it names no update, its subject is in one of `clusters`.
-pub(crate) async fn run(
+pub async fn run(
     instruction: &Instruction,
     clusters: &[ClusterName],
     log: &dyn EventLog,
@@ -164,7 +158,9 @@ pub(crate) async fn resolve(
     }
     let resolved = Resolved::among(instruction, clusters, log, clock, note).await?;
     let resolved = resolved.map_err(|Unresolved(found)| ShortId::TheOnly.no_single_match(&found, clusters, clock))?;
-    named::announce(&resolved.subject);
+    if form() == Form::Full || clusters.len() > 1 {
+        named::announce(&resolved.subject);
+    }
     Ok(resolved)
 }
 
@@ -188,23 +184,25 @@ pub(crate) async fn carry_out(
             subject.update
         ))),
         Meaning::Append(command) => {
-            if let Event::RollbackRequested(_) = command {
-                for sentence in resolved.kept_nodes() {
-                    note(&plain(&sentence));
-                }
-            }
+            note_what_is_kept(resolved);
             Ok((subject.update, append(subject, command, log, clock).await?))
         }
         Meaning::Submit(follow_up) => {
             let update = submit_follow_up(follow_up, log, clock).await?;
-            for caveat in resolved.caveats(follow_up) {
-                note(&plain(&caveat));
+            if let Some(caveat) = resolved.caveat(follow_up) {
+                note(caveat);
             }
-            report_follow_up(subject, follow_up, update, log, clock).await.and(Ok((update, Advice::default())))
+            report_follow_up(resolved, follow_up, update, log, clock).await.and(Ok((update, Advice::default())))
         }
         Meaning::Continue { update, resume } => {
             Ok((*update, continue_update(subject, resolved.update(*update), resume.as_ref(), log, clock).await?))
         }
+    }
+}
+
+fn note_what_is_kept(resolved: &Resolved) {
+    if let Some(kept) = resolved.kept_nodes() {
+        note(&advice_in_advance(&kept));
     }
 }
 
@@ -238,7 +236,7 @@ pub(crate) fn describe(FollowUp { request, spec, .. }: &FollowUp) -> String {
 
 /// Prints the id of a follow-up that was just submitted, and waits for a worker's response.
 pub(crate) async fn report_follow_up(
-    subject: &Tracked,
+    resolved: &Resolved,
     follow_up: &FollowUp,
     update: UpdateId,
     log: &dyn EventLog,
@@ -254,11 +252,37 @@ pub(crate) async fn report_follow_up(
         replaces.unwrap_or_default(),
         later.unwrap_or_default()
     ));
-    if subject.state().end.is_some() && has_only_apply(log, clock, subject.state()).await {
+    let subject = resolved.subject.state();
+    if subject.end.is_some() && has_only_apply(log, clock, subject).await {
         note(&format!("to run it: esdb-rollout apply --update {update}"));
-        return Ok(());
+    } else {
+        report_response(log, clock, &Config::default(), update).await?;
     }
-    report_response(log, clock, &Config::default(), update).await
+    note_what_is_kept(resolved);
+    if request.not_before.is_some() {
+        // Only a request that a worker has picked up can be superseded. Any can be cancelled.
+        let is_picked_up = Tracked::read(log, clock, update).await.is_ok_and(|new| new.state().holder.is_some());
+        note_screen(&start_without_waiting(resolved, follow_up, Some((update, is_picked_up))));
+    }
+    Ok(())
+}
+
+/// Says that a retry keeps its start time, and how to do without. If the retry is `stored`, that is its id, and whether
+/// a worker has picked it up.
+pub(crate) fn start_without_waiting(
+    resolved: &Resolved,
+    follow_up: &FollowUp,
+    stored: Option<(UpdateId, bool)>,
+) -> Screen {
+    let when = if follow_up.request.window.is_some() { "in the next window" } else { "now" };
+    let apply = resolved.apply_command(follow_up);
+    let mut screen = Screen::of_lines([format!("The retry keeps the start time. To start {when} instead:")]);
+    match stored {
+        Some((update, true)) => screen.push(format!("{apply} --supersede {update}")),
+        Some((update, false)) => screen.push_all([format!("esdb-rollout cancel {update}"), apply]),
+        None => screen.push(apply),
+    }
+    screen
 }
 
 /// Reports the update that already does what was asked for, and resumes it if it is paused. A pipe gets what the first
@@ -278,18 +302,19 @@ async fn continue_update(
     }
     let headline = plain(&existing.account(&Heard::default(), clock).progress.headline());
     if let Some(resume) = resume {
-        note(&format!("update {update} does that already, so it is resumed\n{headline}"));
+        if form() == Form::Full {
+            note(&format!("update {update} does that already, so it is resumed\n{headline}"));
+        }
         if let Some(why) = existing.state().paused.as_ref().and_then(|pause| pause.why.as_ref()) {
             note_screen(&Screen::of_lines([Text::from("It was paused: ").then(Text::quoted(why))]));
         }
         let revision = append_command(log, clock, update, resume).await?;
         return await_effect(update, revision, resume, log, clock).await;
     }
-    note(&format!("update {update} does that already, so nothing was stored\n{headline}"));
+    let effect = if form() == Form::Full { ", so nothing was stored" } else { "" };
+    note(&format!("update {update} does that already{effect}\n{headline}"));
     if !existing.state().needs_a_person() {
         return Ok(Advice::to_follow(existing, log, clock).await);
     }
-    let account = existing.account(&of_worker(log, clock, existing.state()).await, clock);
-    let cause = account.progress.waiting.as_ref().map(|why| plain(&why.progress()));
-    Ok(Advice { findings: Vec::from_iter(cause), steps: steps::lines(&account.status.steps) })
+    Ok(Advice::for_an_operator(existing, &of_worker(log, clock, existing.state()).await, clock))
 }

@@ -1,16 +1,20 @@
-//! `retry` and `rollback` at a keyboard. A new update is shown before it is stored, and so is a command for a cluster
-//! that the user did not name.
+//! `retry` and `rollback` at a keyboard. A new update is planned and shown before it is stored. So is a command that the
+//! user may not mean: for a cluster that they did not name, or one that would only cancel an update.
 
-use super::{Accepted, Control, preview};
+use super::{Accepted, Control, preview, risk};
 use crate::aggregate::follow_up::{Instruction, Meaning, Verb};
 use crate::app::follow_up::Resolved;
 use crate::cli::args::by_and_why::ByAndWhy;
-use crate::cli::commands::command::follow_up::{carry_out, report_follow_up, resolve, submit_follow_up};
+use crate::cli::commands::command::follow_up::{
+    carry_out, describe, report_follow_up, resolve, start_without_waiting, submit_follow_up,
+};
 use crate::cli::failure::Failure;
 use crate::cli::named::Selection;
+use crate::cli::note_screen;
 use crate::domain::ids::ClusterName;
 use crate::update::event::Event;
 use crate::views::plain;
+use crate::views::screen::{Screen, Text};
 
 impl Control<'_> {
     pub(super) async fn follow_up(
@@ -21,27 +25,46 @@ impl Control<'_> {
         let Self { log, clock, .. } = *self;
         let asked = ByAndWhy { by: instruction.by.clone(), why: instruction.why.clone() };
         let shown = resolve(instruction, &selection.clusters, log, clock).await?;
-        if !self.asks_first(&shown, selection) {
+        if self.yes && shown.resolution.only_cancels {
+            note_screen(&preview::of(self, &shown).await?.screen);
+            return Err(Failure::usage("--yes does not confirm that, so nothing was changed")
+                .with_remedy(format!("to cancel it: esdb-rollout cancel {}", shown.subject.update)));
+        }
+        if self.yes
+            && let Some(accepted) = self.submit_to_run(&shown, &asked).await?
+        {
+            return Ok(Some(accepted));
+        }
+        if self.yes || !self.asks_first(&shown, selection) {
             let (update, advice) = carry_out(&shown, log, clock).await?;
             return Ok(self.offer(update, asked, advice).await);
         }
-        let (screen, cluster) = tokio::join!(preview::screen(self, &shown), self.cluster_to_run(&shown));
+        let (preview, cluster) = tokio::join!(Box::pin(preview::of(self, &shown)), self.cluster_to_run(&shown));
+        let preview = preview?;
+        let cluster = if preview.can_run_here { cluster } else { None };
         let action = if matches!(instruction.verb, Verb::Retry(_)) { "Retry" } else { "Roll back" };
         let action = match shown.subject.cluster() {
+            _ if shown.resolution.only_cancels => "Cancel it".to_owned(),
             Some(name) if self.settings.config.clusters.len() > 1 => {
                 format!("{action} {}", plain(name.as_str()))
             }
             _ => action.to_owned(),
         };
-        if !self.confirm(&action, screen, &shown.subject, cluster.is_some()).await {
-            return Err(Failure::usage("not confirmed, so nothing was stored"));
+        // "Run the update" would suggest the opposite of a cancellation.
+        let mentions_running = cluster.is_some() && !shown.resolution.only_cancels;
+        let answer = self.confirm(&action, preview.screen, &shown.subject, mentions_running).await;
+        if answer != Some(true) {
+            let failure = Failure::usage("not confirmed, so nothing was changed");
+            let id = if selection.has_id { String::new() } else { format!("{} ", shown.subject.update) };
+            let remedy = format!("to skip the question, add `{id}--yes`");
+            return Err(if answer.is_none() { failure.with_remedy(remedy) } else { failure });
         }
         let confirmed = self.resolve_again(instruction, &shown).await?;
         let update = match &confirmed.resolution.meaning {
             Meaning::Submit(follow_up) => {
                 let update = submit_follow_up(follow_up, log, clock).await?;
                 if cluster.is_none() {
-                    report_follow_up(&confirmed.subject, follow_up, update, log, clock).await?;
+                    report_follow_up(&confirmed, follow_up, update, log, clock).await?;
                 }
                 update
             }
@@ -56,10 +79,30 @@ impl Control<'_> {
         Ok(cluster.map(|cluster| Accepted { update, cluster, asked }))
     }
 
+    /// Submits a new update without a question, if it is no guess, and this process has to run it.
+    async fn submit_to_run(&self, resolved: &Resolved, asked: &ByAndWhy) -> Result<Option<Accepted>, Failure> {
+        let follow_up = match &resolved.resolution.meaning {
+            Meaning::Submit(follow_up) if !resolved.resolution.is_guess => follow_up,
+            _ => return Ok(None),
+        };
+        let Some(cluster) = self.cluster_to_run(resolved).await else { return Ok(None) };
+        let update = submit_follow_up(follow_up, self.log, self.clock).await?;
+        let headline = Text::from(format!("Requested: {} (", describe(follow_up))).then(Text::id(update)).then(")");
+        let mut screen = Screen::of_lines([headline]);
+        screen.push_all(resolved.caveat(follow_up));
+        if follow_up.request.not_before.is_some() {
+            screen.append(start_without_waiting(resolved, follow_up, Some((update, true))));
+        }
+        screen.push(risk(&resolved.subject));
+        note_screen(&screen);
+        Ok(Some(Accepted { update, cluster, asked: asked.clone() }))
+    }
+
     fn asks_first(&self, resolved: &Resolved, selection: &Selection) -> bool {
         let is_cluster_implied = !selection.has_id && selection.clusters.len() > 1;
         let needs_an_answer = match resolved.resolution.meaning {
             Meaning::Submit(_) => true,
+            Meaning::Append(_) if resolved.resolution.only_cancels => true,
             Meaning::Append(_) | Meaning::Continue { resume: Some(_), .. } => is_cluster_implied,
             Meaning::Continue { resume: None, .. } | Meaning::Refuse(_) => false,
         };
@@ -100,7 +143,7 @@ impl Control<'_> {
         let now = resolve(&Instruction { verb, ..instruction.clone() }, &[], self.log, self.clock).await?;
         match &now.resolution.meaning {
             Meaning::Append(_) | Meaning::Submit(_) if now.resolution.meaning != shown.resolution.meaning => {
-                Err(Failure::usage("the update has changed during the question, so nothing was stored")
+                Err(Failure::usage("the update has changed during the question, so this command did nothing")
                     .with_remedy("repeat the command"))
             }
             _ => Ok(now),

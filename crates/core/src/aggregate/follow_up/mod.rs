@@ -3,14 +3,16 @@
 //! An *undo* is the update that rolls back an ended resize. Repeating a rollback continues it, and only the undo's own
 //! id reverses it.
 
+mod kept_nodes;
 mod overwrite;
 mod recent;
 mod request;
 
 use jiff::Timestamp;
 
+pub use self::kept_nodes::KeptNodes;
 pub use self::overwrite::overwrite;
-pub use self::recent::{KeptNodes, Recent, RecentUpdate};
+pub use self::recent::{Recent, RecentUpdate};
 pub use self::request::FollowUp;
 use crate::domain::ids::UpdateId;
 use crate::update::event::{
@@ -41,6 +43,8 @@ pub struct Resolution {
     pub meaning: Meaning,
     /// Whether the subject is only the latest resize, which an operator must confirm.
     pub is_guess: bool,
+    /// Whether a rollback without an id would only cancel its subject, although the operator may mean an ended resize.
+    pub only_cancels: bool,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -89,12 +93,22 @@ pub fn resolve(instruction: &Instruction, recent: Recent<'_>, now: Timestamp) ->
     };
     let subject = recent.get(id).ok_or(Candidates(Vec::new()))?;
     let meaning = match instruction.verb {
-        Verb::Retry(_) => retry(instruction, subject, recent),
+        Verb::Retry(_) => retry(instruction, subject, recent, now),
         Verb::Rollback { of, in_window } => {
             Rollback { instruction, subject, recent, is_named: of.is_some(), in_window, now }.meaning()
         }
     };
-    Ok(Resolution { subject: id, meaning: meaning.unwrap_or_else(Meaning::Refuse), is_guess })
+    let meaning = meaning.unwrap_or_else(Meaning::Refuse);
+    let only_cancels = matches!((instruction.verb, &meaning), (Verb::Rollback { of: None, .. }, Meaning::Append(_)))
+        && (!subject.is_resize() || is_scheduled(subject, now) && recent.undoable_resize().is_some());
+    Ok(Resolution { subject: id, meaning, is_guess, only_cancels })
+}
+
+/// Whether an update waits for its start time or its first window.
+fn is_scheduled(update: RecentUpdate<'_>, now: Timestamp) -> bool {
+    let Some(request) = &update.state().request else { return false };
+    let is_closed = request.window.as_ref().is_some_and(|window| !window::is_open(window, now));
+    update.state().order.is_empty() && (is_closed || request.not_before > Some(now))
 }
 
 /// The subject of a rollback without an id, and whether it is a guess. An undo stands for the resize that it undoes.
@@ -106,14 +120,18 @@ fn select(recent: Recent<'_>) -> Result<(UpdateId, bool), Candidates> {
         [only] => Ok((*only, false)),
         [] => {
             let latest = recent.latest_resize().ok_or(Candidates(Vec::new()))?;
-            let is_repeated = latest.undoes().is_some() && recent.ends_with(latest);
-            Ok((latest.original(), !is_repeated))
+            Ok((latest.original(), !recent.ends_with_undo_of(latest)))
         }
         _ => Err(Candidates(subjects)),
     }
 }
 
-fn retry(instruction: &Instruction, subject: RecentUpdate<'_>, recent: Recent<'_>) -> Result<Meaning, Refusal> {
+fn retry(
+    instruction: &Instruction,
+    subject: RecentUpdate<'_>,
+    recent: Recent<'_>,
+    now: Timestamp,
+) -> Result<Meaning, Refusal> {
     let state = subject.state();
     if state.end.is_none() {
         if state.cancelled.is_some() {
@@ -123,13 +141,15 @@ fn retry(instruction: &Instruction, subject: RecentUpdate<'_>, recent: Recent<'_
         let Instruction { by, why, .. } = instruction.clone();
         return Ok(Meaning::Append(RetryRequested { answers, check: None, node: None, until: None, by, why }.into()));
     }
-    let follow_up = FollowUp::retry(subject, instruction)?;
+    let follow_up = FollowUp::retry(subject, instruction, now)?;
+    let not_before = follow_up.request.not_before;
     let repeats_it = |other: &RecentUpdate<'_>| {
-        let request = other.state().request.as_ref().map(UpdateRequested::comparable);
+        let Some(request) = &other.state().request else { return false };
         other.state().cancelled.is_none()
             && !other.state().rolls_back()
             && *other.update.spec() == follow_up.spec
-            && request == Some(follow_up.request.comparable())
+            && request.not_before <= not_before.or(Some(now))
+            && UpdateRequested { not_before, ..request.comparable() } == follow_up.request.comparable()
     };
     match recent.under_way().find(repeats_it) {
         Some(existing) => Ok(Meaning::Continue { update: existing.id, resume: None }),

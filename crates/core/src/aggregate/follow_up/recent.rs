@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::{is_completed, overwrite};
 use crate::aggregate::{Operation, Update};
-use crate::domain::ids::{ClusterName, InstanceType, NodeName, UpdateId};
+use crate::domain::ids::{ClusterName, UpdateId};
 use crate::update::state::{End, State};
 
 #[derive(Clone, Copy, Debug)]
@@ -18,7 +18,7 @@ impl<'a> RecentUpdate<'a> {
         self.update.state()
     }
 
-    fn cluster(self) -> Option<&'a ClusterName> {
+    pub(super) fn cluster(self) -> Option<&'a ClusterName> {
         Some(&self.state().request.as_ref()?.cluster)
     }
 
@@ -37,21 +37,15 @@ impl<'a> RecentUpdate<'a> {
         state.end.is_some() || state.holder.is_none() && state.cancelled.is_some()
     }
 
-    /// Whether it is a resize or an undo. A resize that was rejected does not count.
+    /// Whether it is a resize that was not rejected, or an undo that has a plan.
     pub fn is_resize(self) -> bool {
-        let is_rejected = matches!(self.state().end, Some(End::Rejected(_)));
-        self.update.spec().operation == Operation::Resize
-            && self.state().request.is_some()
-            && (!is_rejected || self.undoes().is_some())
+        let state = self.state();
+        let counts = match self.undoes() {
+            Some(_) => state.plan.is_some(),
+            None => state.request.is_some() && !matches!(state.end, Some(End::Rejected(_))),
+        };
+        counts && self.update.spec().operation == Operation::Resize
     }
-}
-
-/// Nodes that keep their new type after a rollback, because an earlier attempt of the resize changed them.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct KeptNodes {
-    /// The attempt, which must be rolled back as well.
-    pub attempt: UpdateId,
-    pub types: Vec<(NodeName, InstanceType)>,
 }
 
 /// The recent updates of one or more clusters, with the requests that wait for a worker. Those of each cluster are
@@ -60,14 +54,20 @@ pub struct KeptNodes {
 pub struct Recent<'a>(pub &'a [RecentUpdate<'a>]);
 
 impl<'a> Recent<'a> {
-    pub(super) fn get(self, id: UpdateId) -> Option<RecentUpdate<'a>> {
+    pub fn get(self, id: UpdateId) -> Option<RecentUpdate<'a>> {
         self.0.iter().copied().find(|update| update.id == id)
     }
 
     /// The later updates of the same cluster, oldest first.
-    pub(super) fn after(self, earlier: RecentUpdate<'a>) -> impl Iterator<Item = RecentUpdate<'a>> {
+    pub fn after(self, earlier: RecentUpdate<'a>) -> impl Iterator<Item = RecentUpdate<'a>> {
         let later = self.0.iter().copied().skip_while(move |update| update.id != earlier.id).skip(1);
         later.filter(move |update| update.cluster() == earlier.cluster())
+    }
+
+    /// The earlier updates of the same cluster, newest first.
+    pub(super) fn before(self, later: RecentUpdate<'a>) -> impl Iterator<Item = RecentUpdate<'a>> {
+        let earlier = self.0.iter().copied().rev().skip_while(move |update| update.id != later.id).skip(1);
+        earlier.filter(move |update| update.cluster() == later.cluster())
     }
 
     /// The unfinished updates, except an undo that a worker will reject because of a later resize.
@@ -87,10 +87,17 @@ impl<'a> Recent<'a> {
         by_cluster.into_values().max_by_key(|resize| resize.state().requested_at)
     }
 
-    /// Whether no update follows `last`, and no other cluster has any.
-    pub(super) fn ends_with(self, last: RecentUpdate<'a>) -> bool {
+    /// The latest resize that has ended, unless it has left nothing to roll back.
+    pub fn undoable_resize(self) -> Option<RecentUpdate<'a>> {
+        let resize = self.get(self.latest_resize()?.original())?;
+        (resize.state().left_changed().next().is_some() && !self.is_rolled_back(resize)).then_some(resize)
+    }
+
+    /// Whether the last update undoes the `latest` resize, and no other cluster has any.
+    pub(super) fn ends_with_undo_of(self, latest: RecentUpdate<'a>) -> bool {
+        let last = self.after(latest).last().unwrap_or(latest);
         let mut clusters = self.0.iter().filter_map(|update| update.cluster());
-        self.after(last).next().is_none() && clusters.all(|cluster| Some(cluster) == last.cluster())
+        last.undoes() == Some(latest.original()) && clusters.all(|cluster| Some(cluster) == last.cluster())
     }
 
     /// Whether an ended resize restored its nodes itself, or an undo of it has completed and was not reversed.
@@ -105,28 +112,5 @@ impl<'a> Recent<'a> {
     fn is_reversed(self, undo: RecentUpdate<'a>) -> bool {
         let mut reversals = self.after(undo).filter(|later| later.undoes() == Some(undo.id));
         reversals.any(|reversal| reversal.state().left_changed().next().is_some() && !self.is_rolled_back(reversal))
-    }
-
-    /// The nodes that `resize` skipped, because its unfinished earlier attempts had resized them. Newest attempt first.
-    pub fn kept_nodes(self, resize: RecentUpdate<'a>) -> Vec<KeptNodes> {
-        let state = resize.state();
-        let earlier = self.0.iter().copied().rev().skip_while(|update| update.id != resize.id).skip(1);
-        let resizes = earlier.filter(|update| update.is_resize() && update.cluster() == resize.cluster());
-        let mut kept = Vec::new();
-        for attempt in resizes.take_while(|update| !is_completed(*update) && update.undoes() == resize.undoes()) {
-            let mut types = Vec::new();
-            for node in attempt.state().left_changed() {
-                let Some(member) = state.member(node) else { continue };
-                let was_skipped =
-                    member.new_type == member.old_type && state.plan.iter().any(|p| p.order.contains(node));
-                if was_skipped && attempt.state().types.get(node) == Some(&member.old_type) {
-                    types.push((node.clone(), member.old_type.clone()));
-                }
-            }
-            if !types.is_empty() && !self.is_rolled_back(attempt) {
-                kept.push(KeptNodes { attempt: attempt.id, types });
-            }
-        }
-        kept
     }
 }

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use jiff::Timestamp;
+
 use super::{Instruction, RecentUpdate, Refusal, is_completed};
 use crate::aggregate::{Operation, Spec};
 use crate::domain::ids::{InstanceType, NodeName, UpdateId};
@@ -19,8 +21,9 @@ pub struct FollowUp {
 }
 
 impl FollowUp {
-    /// Repeats an ended update. The plan digest, start time and superseded update do not carry over.
-    pub(super) fn retry(ended: RecentUpdate<'_>, instruction: &Instruction) -> Result<Self, Refusal> {
+    /// Repeats an ended update. The plan digest and the superseded update do not carry over. A start time that has not
+    /// passed does, except to an undo.
+    pub(super) fn retry(ended: RecentUpdate<'_>, instruction: &Instruction, now: Timestamp) -> Result<Self, Refusal> {
         let state = ended.state();
         let spec = ended.update.spec().clone();
         let request = state.request.as_ref().ok_or(Refusal::UnreadableRequest)?;
@@ -30,7 +33,9 @@ impl FollowUp {
         if is_completed(ended) {
             return Err(Refusal::Completed);
         }
-        let mut request = inherited(request, instruction, format!("retry of {}", ended.id));
+        let not_before = if spec.rolls_back.is_none() { request.not_before.filter(|at| *at > now) } else { None };
+        let mut request =
+            UpdateRequested { not_before, ..inherited(request, instruction, format!("retry of {}", ended.id)) };
         let mut resumes = request.resumes.take().unwrap_or_default();
         // After a resize, a node's instance type shows that it is done. Other operations leave no visible trace, so the
         // request lists the finished nodes.

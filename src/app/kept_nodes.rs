@@ -1,0 +1,59 @@
+//! Names the nodes that have the undone type despite a rollback, and the command that changes them.
+
+use std::collections::BTreeMap;
+
+use crate::aggregate::follow_up::{KeptNodes, Recent};
+use crate::app::failure::Failure;
+use crate::app::recent_updates::admitted;
+use crate::app::tracked::Tracked;
+use crate::ports::{Clock, EventLog};
+use crate::views::plain;
+
+/// Reads what an update has left, if it is a rollback that has ended.
+pub(crate) async fn read(
+    tracked: &Tracked,
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+) -> Result<Option<KeptNodes>, Failure> {
+    let Some((resize, cluster)) = tracked.as_recent().ended_rollback_of().zip(tracked.cluster()) else {
+        return Ok(None);
+    };
+    let resize = Tracked::read_if_any(log, clock, resize).await?;
+    if resize.is_empty() {
+        return Ok(None);
+    }
+    let recent = admitted(cluster, Some(&resize), log, clock).await?;
+    let updates = Vec::from_iter(recent.iter().map(Tracked::as_recent));
+    Ok(Recent(&updates).kept_after(tracked.as_recent()))
+}
+
+/// One sentence, for before the rollback.
+pub(crate) fn forecast(kept: &KeptNodes) -> String {
+    format!("{}, from another resize.", nodes_by_type(kept, "keeps", "keep"))
+}
+
+/// One sentence, and the command on a line of its own.
+pub(crate) fn advice(kept: &KeptNodes) -> String {
+    format!("{}. To change {}", nodes_by_type(kept, "still has", "still have"), command(kept, ""))
+}
+
+/// The same for a command that exits before the rollback has ended.
+pub(crate) fn advice_in_advance(kept: &KeptNodes) -> String {
+    format!("{} To change {}", forecast(kept), command(kept, " afterwards"))
+}
+
+fn command(kept: &KeptNodes, when: &str) -> String {
+    let nodes = if kept.types.len() == 1 { "it" } else { "them" };
+    format!("{nodes}{when}:\n{}", plain(&kept.spec.apply_command(&kept.request)))
+}
+
+fn nodes_by_type(kept: &KeptNodes, singular: &str, plural: &str) -> String {
+    let mut by_type: BTreeMap<_, Vec<&str>> = BTreeMap::new();
+    for (node, has) in &kept.types {
+        by_type.entry(has).or_default().push(node.as_str());
+    }
+    let clauses = by_type
+        .iter()
+        .map(|(has, nodes)| format!("{} {} {has}", nodes.join(", "), if nodes.len() == 1 { singular } else { plural }));
+    plain(&Vec::from_iter(clauses).join("; "))
+}

@@ -1,0 +1,44 @@
+//! The line with which a control command confirms its effect at a terminal.
+
+use crate::app::tracked::Tracked;
+use crate::cli::{form, note_screen};
+use crate::domain::words::count;
+use crate::ports::Clock;
+use crate::update::event::Event;
+use crate::views::screen::{Form, Screen, Text};
+
+/// An update's request in words, such as `resize of prod to m6i.xlarge`.
+pub(crate) fn subject(tracked: &Tracked, clock: &dyn Clock) -> String {
+    tracked.progress(clock).subject(Some(tracked.history.update().spec()))
+}
+
+/// Prints what `command` does to the update, unless stdout is a pipe.
+pub(super) fn show(tracked: &Tracked, command: &Event, clock: &dyn Clock) {
+    if form() == Form::Full {
+        return;
+    }
+    let state = tracked.state();
+    let update = tracked.history.update();
+    let effect = match command {
+        Event::PauseRequested(_) if update.node_is_out_of_service() => "Pausing",
+        Event::PauseRequested(_) => "Paused",
+        Event::ResumeRequested(_) => "Resumed",
+        Event::ApprovalGranted(_) => "Approved",
+        Event::RetryRequested(_) => "Retrying",
+        Event::RollbackRequested(_) if update.spec().operation.is_reversible() => "Rollback requested",
+        _ if tracked.as_recent().has_ended() => "Cancelled",
+        _ => "Cancelling",
+    };
+    let rest = match &state.plan {
+        Some(_) if state.rolls_back() && update.spec().operation.is_reversible() => {
+            format!(", going back{}", state.rollback_target())
+        }
+        Some(plan) if state.cancelled.is_none() && state.rollback.is_none() => {
+            let left = plan.order.iter().filter(|node| !state.is_finished(node)).count();
+            format!(", {left} of {} left", count(plan.order.len(), "node"))
+        }
+        Some(_) | None => String::new(),
+    };
+    let line = Text::from(format!("{effect}: {}{rest} (", subject(tracked, clock)));
+    note_screen(&Screen::of_lines([line.then(Text::id(tracked.update)).then(")")]));
+}

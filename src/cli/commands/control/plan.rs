@@ -1,0 +1,56 @@
+//! Plans the new update of `retry` or `rollback` as `apply` would, but never prompts for credentials or waits long.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::{Control, or_no_offer};
+use crate::aggregate::follow_up::FollowUp;
+use crate::app::follow_up_plan::{Outlook, judge};
+use crate::app::plan::make_plan;
+use crate::app::request::Submission;
+use crate::app::unfinished::unfinished_update;
+use crate::app::validation::KnownCommands;
+use crate::cli::commands::worker::own_instance_from_environment;
+use crate::cli::failure::Failure;
+use crate::cli::wire::{OwnInstance, aws_settings, fleet, fleet_failure, handle, neighbours};
+use crate::domain::ids::ClusterName;
+use crate::ports::{Clock, SystemClock};
+use crate::views::plan::OperationPlan;
+use crate::worker::ClusterHandle;
+
+/// A rollback may be urgent, and the worker runs the same checks.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+impl Control<'_> {
+    /// The error says why this machine has no plan.
+    pub(super) async fn plan(&self, follow_up: &FollowUp) -> Result<(OperationPlan, Outlook), Failure> {
+        let planning = async {
+            let name = &follow_up.request.cluster;
+            let cluster = (&self.connect(name).await?, &neighbours(&self.settings.config, name));
+            let submission = Submission { request: follow_up.request.clone(), waivers: Vec::new() };
+            let commands = KnownCommands::of_client(self.settings);
+            let clock: Arc<dyn Clock> = Arc::new(SystemClock::start());
+            let ((plan, _), unfinished) = tokio::join!(
+                make_plan(&submission, &follow_up.spec, &commands, cluster, self.log, &clock, async { None }),
+                unfinished_update(self.log, self.clock, name)
+            );
+            let outlook = judge(plan.view(), follow_up, or_no_offer(unfinished).flatten().as_ref(), self.clock);
+            Ok((plan, outlook))
+        };
+        let planned = tokio::time::timeout(TIMEOUT, Box::pin(planning)).await;
+        planned.map_err(|_| Failure::unreachable(format!("the checks took over {} s", TIMEOUT.as_secs())))?
+    }
+
+    async fn connect(&self, name: &ClusterName) -> Result<ClusterHandle, Failure> {
+        let Some(cluster) = self.settings.config.clusters.get(name) else {
+            return Err(Failure::usage(format!("cluster {name} is not in this configuration")));
+        };
+        if crate::ec2::may_prompt(&aws_settings(cluster)).await {
+            return Err(Failure::usage("the AWS profile may prompt for credentials"));
+        }
+        let fleet = fleet(cluster, self.settings).await.map_err(fleet_failure)?;
+        let own = OwnInstance { configured: own_instance_from_environment()?, ..OwnInstance::default() };
+        let own = own.identify(&fleet).await;
+        handle(cluster, self.settings.cluster_dns(name), fleet.running_on(own))
+    }
+}
