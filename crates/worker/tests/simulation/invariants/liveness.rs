@@ -145,16 +145,18 @@ impl Checker {
         }
         // This operator does not remove a tag that EC2 refused to remove earlier.
         let is_tagged = w.facts().instances.iter().any(|instance| instance.details.tags.contains_key(super::FENCE_TAG));
-        if is_tagged && entry.kind == "UpdateRejected" && entry.list("reasons").all(|reason| reason["code"] == "fence")
+        // A worker that runs on a member plans no update of it, and this operator does not move the worker.
+        let is_on_a_member = entry.incarnation.is_some_and(|worker| self.runs_on.contains_key(&Incarnation(worker)));
+        let is_justified = |code: &str| is_tagged && code == "fence" || is_on_a_member && code == "ownMachine";
+        if entry.kind == "UpdateRejected"
+            && entry.list("reasons").all(|reason| reason["code"].as_str().is_some_and(is_justified))
         {
             return None;
         }
-        // A worker that runs on a member plans no update of it, and this operator does not move the worker.
-        let is_on_a_member = entry.incarnation.is_some_and(|worker| self.runs_on.contains_key(&Incarnation(worker)));
-        if is_on_a_member
-            && entry.kind == "UpdateRejected"
-            && entry.list("reasons").all(|reason| reason["code"] == "ownMachine")
-        {
+        // An undo with a window yields to one of the same resize, which is judged instead.
+        let successor = entry.text("supersededBy").parse::<Uuid>().ok().and_then(|id| self.histories.get(&id));
+        let is_continued = successor.is_some_and(|next| next[0].data["rollbackOf"] == history[0].data["rollbackOf"]);
+        if is_follow_up && is_continued && history[0].data["window"].is_object() {
             return None;
         }
         // No node is stopped beside a member that has joined since the plan.
