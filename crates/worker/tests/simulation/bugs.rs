@@ -447,7 +447,7 @@ impl Bug {
             }
             Bug::StopsItsOwnMachine => Scenario { on_a_node: Some((0, 1)), ..Scenario::calm(seed) },
             Bug::ReversesItsUndo => {
-                let undo = Some(crate::undo::Undo { at: None, times: 3 });
+                let undo = Some(crate::undo::Undo { times: 3, ..Default::default() });
                 Scenario { undo, steered: true, ..Scenario::calm(seed) }
             }
             Bug::TreatsBootingAsServing => {

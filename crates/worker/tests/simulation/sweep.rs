@@ -490,7 +490,7 @@ impl Case {
             s.cued.push((Cue::SecondNode, Duration::from_secs(360), Act::Command(Command::Resume)));
         }
         if self.setup.undone {
-            s.undo = Some(crate::undo::Undo { at: None, times: 4 });
+            s.undo = Some(crate::undo::Undo { times: 4, ..Default::default() });
         }
         if let Some(fault) = self.setup.misleading {
             s.set_size(3, 1);

@@ -1,10 +1,13 @@
-//! The rule for the operator of `../undo.rs`, who always means the types that the instances had at first.
+//! The rule for the operator of `../undo.rs`, who means the types that the instances had at first, or else before a
+//! second resize to another type.
 
+use esdb_rollout_core::aggregate::follow_up::KeptNodes;
+use esdb_rollout_core::domain::ids::UpdateId;
 use esdb_rollout_sim::world::World;
 use uuid::Uuid;
 
 use super::{Checker, Entry};
-use crate::undo::is_undone;
+use crate::undo::{SECOND_TYPE, is_undone, sequel, with_recent};
 
 impl Checker {
     /// Checks the newest event. An update that the operator has rolled back or requested ends on those types, unless it
@@ -14,12 +17,14 @@ impl Checker {
         let is_cancelled = history.iter().any(|e| e.kind == "CancelRequested");
         let has_succeeded = entry.kind == "UpdateCompleted" || entry.kind == "UpdateCancelled" && !is_cancelled;
         if has_succeeded && is_undone(history) {
-            self.check_undone(w, &entry.kind);
+            let kept = with_recent(self, |recent| recent.kept_after(recent.get(UpdateId(update))?));
+            self.check_undone(w, &entry.kind, kept);
         }
     }
 
-    /// Compares each instance's type with the operator's intention, because of a `claim` of success.
-    pub fn check_undone(&mut self, w: &World, claim: &str) {
+    /// Compares each instance's type with the operator's intention, because of a `claim` of success. After a retry, the
+    /// nodes that it reports as `kept` count with the types that its command would give them.
+    pub fn check_undone(&mut self, w: &World, claim: &str, kept: Option<KeptNodes>) {
         for n in 0..self.nodes.len() {
             let name = &self.names[n];
             // The rule `replica` checks that such a replica is down.
@@ -28,8 +33,27 @@ impl Checker {
                     || e.failed_check("replicaLeftOut", name)
             };
             let is_left_out = n >= self.voters && self.histories.values().flatten().any(leaves_out);
-            let has = w.instance_type(n);
-            if has != w.config().instance_type && !self.nodes[n].type_changed_externally && !is_left_out {
+            let mut has = w.instance_type(n).to_owned();
+            let mut intended = w.config().instance_type.as_str();
+            match sequel(self) {
+                Some(second) if second[0].text("targetInstanceType") == SECOND_TYPE => {
+                    let member = second.iter().flat_map(|e| e.list("members")).find(|member| member["node"] == *name);
+                    let Some(before) = member.and_then(|member| member["oldType"].as_str()) else { continue };
+                    intended = before;
+                }
+                Some(_) => {
+                    let node = name.as_str().into();
+                    if let Some(kept) = kept.as_ref().filter(|kept| kept.request.selects(&node)) {
+                        let is_true = has != intended && kept.types.contains(&(node.clone(), has.as_str().into()));
+                        has = match kept.request.wanted_type(&node) {
+                            Some(target) if is_true => target.0,
+                            _ => format!("{has}, and the report is {:?}", kept.types),
+                        };
+                    }
+                }
+                None => {}
+            }
+            if has != intended && !self.nodes[n].type_changed_externally && !is_left_out {
                 self.violation("undo", w.now(), format!("{claim}, but {name} is {has}"));
             }
         }
