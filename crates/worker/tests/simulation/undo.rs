@@ -220,7 +220,7 @@ impl Undoer {
             Meaning::Refuse(refusal @ (Refusal::AlreadyRolledBack | Refusal::NothingChanged)) => {
                 c.note(now, format!("operator is told {refusal:?}"));
                 let kept = with_recent(c, |recent| recent.with_type_of(recent.get(UpdateId(meant.0))?));
-                c.check_undone(w, "nothing is left to roll back", kept);
+                c.check_undone(w, last_rollback(c, meant.0), "nothing is left to roll back", kept);
             }
             Meaning::Submit(_) if is_last || self.typed < self.undo.times && self.random.percent(25) => {
                 c.note(now, "operator declines the rollback");
@@ -230,6 +230,13 @@ impl Undoer {
         }
         appends(meant, Uuid::from_u128(0xabc0_1000 + u128::from(self.typed)))
     }
+}
+
+/// The last undo of a resize that has completed, or else that resize.
+fn last_rollback(c: &Checker, resize: Uuid) -> Uuid {
+    let undos = c.histories.iter().filter(|(_, history)| history[0].data["rollbackOf"] == json!(resize));
+    let ends = undos.filter_map(|(id, history)| Some((history.iter().find(|e| e.kind == "UpdateCompleted")?.at, *id)));
+    ends.max().map_or(resize, |(_, id)| id)
 }
 
 /// The history of the sequel, unless that was rejected.

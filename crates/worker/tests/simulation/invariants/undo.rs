@@ -18,13 +18,13 @@ impl Checker {
         let has_succeeded = entry.kind == "UpdateCompleted" || entry.kind == "UpdateCancelled" && !is_cancelled;
         if has_succeeded && is_undone(history) {
             let kept = with_recent(self, |recent| recent.kept_after(recent.get(UpdateId(update))?));
-            self.check_undone(w, &entry.kind, kept);
+            self.check_undone(w, update, &entry.kind, kept);
         }
     }
 
-    /// Compares each instance's type with the operator's intention, because of a `claim` of success. After a retry, the
-    /// nodes that it reports as `kept` count with the types that its command would give them.
-    pub fn check_undone(&mut self, w: &World, claim: &str, kept: Option<KeptNodes>) {
+    /// Compares each instance's type with the operator's intention, because of a `claim` that `rollback` succeeded.
+    /// After a retry, the nodes that it reports as `kept` count with the types that its command requests.
+    pub fn check_undone(&mut self, w: &World, rollback: Uuid, claim: &str, kept: Option<KeptNodes>) {
         for n in 0..self.nodes.len() {
             let name = &self.names[n];
             // The rule `replica` checks that such a replica is down.
@@ -32,7 +32,7 @@ impl Checker {
                 e.text("node") == name && (e.kind == "ReplicaLeftOut" || e.text("code") == "replicaLeftOut")
                     || e.failed_check("replicaLeftOut", name)
             };
-            let is_left_out = n >= self.voters && self.histories.values().flatten().any(leaves_out);
+            let is_left_out = n >= self.voters && self.histories[&rollback].iter().any(leaves_out);
             let mut has = w.instance_type(n).to_owned();
             let mut intended = w.config().instance_type.as_str();
             match sequel(self) {
