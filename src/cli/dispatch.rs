@@ -65,6 +65,7 @@ pub(super) async fn execute(
     match &command {
         CliCommand::Worker { args, .. } => log_lines::begin(args.log_format, log_lines::OF_WORKERS)?,
         CliCommand::Apply(_) => log_lines::begin(LogFormat::Text, log_lines::OF_APPLY)?,
+        CliCommand::Rehearse { args, extras } => log_lines::begin(LogFormat::Text, extras.log_filter(args.output))?,
         CliCommand::Sim { .. } => log_lines::begin(LogFormat::Text, "warn")?,
         _ if control_keyboard.is_some() => log_lines::begin(LogFormat::Text, log_lines::OF_APPLY)?,
         _ => log_lines::begin(LogFormat::Text, log_lines::OF_COMMANDS)?,

@@ -11,8 +11,9 @@ use crate::cli::commands::rehearse::{RehearsalExtras, RehearseArgs};
 use crate::cli::failure::Failure;
 use crate::cli::note;
 use crate::cli::output::log_format::LogFormat;
-use crate::cli::output::log_lines;
+use crate::cli::output::{log_lines, printed_commands};
 use crate::exit::Exit;
+use crate::views::screen::Form;
 
 const WITHOUT_AWS_NOTE: &str = "built without the AWS client, so EC2 is simulated in process; `cargo run -- rehearse` \
                                 includes the AWS client, but takes longer to build";
@@ -70,6 +71,7 @@ impl FirstLook {
     pub fn read() -> Self {
         let mut command = parsing::customise(Self::command());
         let matches = command.get_matches_mut();
+        printed_commands::remember(&command, &matches);
         Self::from_arg_matches(&matches).unwrap_or_else(|error| error.format(&mut command).exit())
     }
 
@@ -79,8 +81,10 @@ impl FirstLook {
     /// Fails if an option is invalid or the rehearsal cannot produce a report.
     pub async fn run(self) -> Result<Exit, Failure> {
         let OnlyRehearse(args, extras) = self.command;
-        note(WITHOUT_AWS_NOTE);
-        log_lines::begin(LogFormat::Text, log_lines::OF_COMMANDS)?;
+        if extras.form(args.output) == Form::Full {
+            note(WITHOUT_AWS_NOTE);
+        }
+        log_lines::begin(LogFormat::Text, extras.log_filter(args.output))?;
         rehearse::execute(&args, &extras).await
     }
 }

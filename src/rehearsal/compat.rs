@@ -27,7 +27,9 @@ pub async fn run_with(
     beside: &Beside,
     progress: &mut (dyn FnMut(RehearsalProgress<'_>) + Send),
 ) -> Result<Report, RehearsalError> {
-    rehearse(options, &Spec::of(options.strategy, beside.task.clone()), beside, &mut |event, _| progress(event)).await
+    let spec = Spec::of(options.strategy, beside.task.clone());
+    let (report, _) = rehearse(options, &spec, beside, &mut |event, _| progress(event)).await?;
+    Ok(report)
 }
 
 impl Writes {

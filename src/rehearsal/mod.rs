@@ -39,7 +39,8 @@ pub use simulated_cluster::{
     VERSION, Wishes, world_config,
 };
 
-use crate::aggregate::{History, Operation, Spec};
+use crate::aggregate::{Operation, Spec};
+use crate::app::tracked::Tracked;
 use crate::codec::{CHECKPOINT, CheckpointMoved, EncodeError, Writer, encode_command, encode_record};
 use crate::config::DEFAULT_MAX_REPLICATION_DELAY;
 use crate::domain::ids::{CHECKPOINT_STREAM, Incarnation, NodeName, StreamName, UpdateId, WorkerName};
@@ -55,7 +56,8 @@ use crate::update::state::{Body, Recorded, State, WRITE_GAP};
 use crate::update::strategy::{Strategy, wanted_types};
 use crate::update::task::Task;
 use crate::views::canary;
-use crate::worker::{ClusterHandle, Commands, Limits, StartPoint, Stop, Worker, WorkerError, read_entries};
+use crate::views::trouble::{Account, Heard};
+use crate::worker::{ClusterHandle, ClusterPoller, Commands, Limits, StartPoint, Stop, Worker, WorkerError};
 use commands::{Proxy, SimulatedCommands};
 use freeze::RehearsedFreeze;
 use report::Measurements;
@@ -161,6 +163,14 @@ pub struct Look<'a> {
     pub at: jiff::Timestamp,
 }
 
+/// What the released [`Look`] cannot hold.
+pub(crate) struct Reading {
+    /// The full history, including the extension events.
+    pub tracked: Tracked,
+    /// How long the event store has been unreadable.
+    pub outage: Duration,
+}
+
 /// An error that prevented a rehearsal from producing a report.
 #[derive(Debug, thiserror::Error)]
 pub enum RehearsalError {
@@ -209,8 +219,7 @@ pub enum RehearsalError {
 }
 
 /// Rehearses an update with `spec`, which overrides `options.strategy` and `beside.task`.
-///
-/// `progress` also receives the update's full history, including the extension events that a [`Look`] cannot hold.
+/// Returns the report and the update's final status.
 ///
 /// # Errors
 /// Fails if the rehearsal cannot produce a report. A failed update is not an error: it is described in the report.
@@ -218,8 +227,8 @@ pub(crate) async fn rehearse(
     options: &Options,
     spec: &Spec,
     beside: &Beside,
-    progress: &mut (dyn FnMut(RehearsalProgress<'_>, &History) + Send),
-) -> Result<Report, RehearsalError> {
+    progress: &mut (dyn FnMut(RehearsalProgress<'_>, &Reading) + Send),
+) -> Result<(Report, Account), RehearsalError> {
     let stage = Stage::open(&options.wishes).await?;
     if beside.auto_scaling_group {
         stage.add_auto_scaling_group();
@@ -234,8 +243,8 @@ async fn run_update(
     spec: &Spec,
     beside: &Beside,
     stage: &Stage,
-    progress: &mut (dyn FnMut(RehearsalProgress<'_>, &History) + Send),
-) -> Result<Report, RehearsalError> {
+    progress: &mut (dyn FnMut(RehearsalProgress<'_>, &Reading) + Send),
+) -> Result<(Report, Account), RehearsalError> {
     let seed = options.wishes.seed;
     let clock: Arc<dyn Clock> = Arc::new(SystemClock::start());
     // Only the one-time setup runs as admin. The worker has minimal permissions, and the probe has an application's
@@ -255,30 +264,33 @@ async fn run_update(
     let commands = Arc::new(SimulatedCommands { world: stage.world.clone(), proxy });
     let mut worker = RunningWorker::start(options, stage, writer(1), &clock, &commands).await?;
     worker.wait_until_ready(&log, &clock).await;
-    let mut history = History::default();
-    progress(RehearsalProgress::Ready(stage), &history);
+    let update = UpdateId(seeded_id(seed, "update"));
+    let mut reading = Reading { tracked: Tracked::empty(update), outage: Duration::ZERO };
+    progress(RehearsalProgress::Ready(stage), &reading);
 
     let attention_timeout = attention_timeout(&stage.world.with(|w| w.config().faults.clone()));
     let elections_before = stage.world.with(|w| w.elections());
-    let update = UpdateId(seeded_id(seed, "update"));
     let started = clock.now();
     request(options, spec, &log, update).await?;
 
     let mut waits_since = None;
+    let mut read_at = started;
     let mut killed = false;
     let mut freezing = beside.freeze.map(|lasts| RehearsedFreeze::new(lasts, options.time_limit));
     let timed_out = loop {
-        match read_entries(&log, update, history.next_revision(), clock.now()).await {
-            Ok(entries) => history.extend(entries),
+        match reading.tracked.catch_up(&log, &*clock).await {
+            Ok(_) => read_at = clock.now(),
             // Probably a leader election. The next poll retries.
             Err(error @ ReadError::Unavailable { .. }) => tracing::debug!(%error, "the update cannot be read now"),
             Err(source @ (ReadError::Denied { .. } | ReadError::Refused { .. })) => {
                 return Err(RehearsalError::Read { what: "the update", source });
             }
         }
-        let (recorded, state) = (history.recorded(), history.state());
+        reading.outage = clock.now().since(read_at);
+        let recorded = reading.tracked.history.recorded();
+        let state = reading.tracked.state();
         let look = Look { update, history: recorded, state, writes: application.seen(), at: clock.wall() };
-        progress(RehearsalProgress::Looked(look), &history);
+        progress(RehearsalProgress::Looked(look), &reading);
         if let Some(freezing) = &mut freezing {
             freezing.advance((recorded, state), &log, &*clock, &beside.asides).await;
         }
@@ -302,12 +314,14 @@ async fn run_update(
             killed = true;
             worker.kill().await;
             worker = RunningWorker::start(options, stage, writer(2), &clock, &commands).await?;
-            progress(RehearsalProgress::WorkerKilled, &history);
+            progress(RehearsalProgress::WorkerKilled, &reading);
         }
         sleep(POLL_INTERVAL).await;
     };
     let wall = clock.now().since(started);
     let elections = stage.world.with(|w| w.elections()) - elections_before;
+    let status = final_status(&reading.tracked, &cluster_handle(options, stage).await?, &*clock).await;
+    let history = reading.tracked.history;
 
     let writes = application.finish().await?;
     let mut remarks = Vec::new();
@@ -325,7 +339,7 @@ async fn run_update(
         writes,
         timed_out,
     };
-    Ok(Report::new(history.recorded(), history.state(), measured, remarks))
+    Ok((Report::new(history.recorded(), history.state(), measured, remarks), status))
 }
 
 fn seeded_id(seed: u64, what: &str) -> Uuid {
@@ -411,6 +425,34 @@ async fn request(options: &Options, spec: &Spec, log: &EventStoreLog, update: Up
     sent.map(drop).map_err(|source| RehearsalError::Append { what: "the request", source })
 }
 
+async fn cluster_handle(options: &Options, stage: &Stage) -> Result<ClusterHandle, RehearsalError> {
+    let admin = HttpAdmin::new(stage.admin(WORKER))?;
+    let voters = stage.world.with(|w| w.config().voters);
+    Ok(ClusterHandle {
+        seeds: stage.addresses.clone(),
+        voters: u32::try_from(voters).ok().map(Voters),
+        nodes: stage.nodes.clone(),
+        policy: Policy {
+            allowed_types: Vec::new(),
+            max_replication_delay: DEFAULT_MAX_REPLICATION_DELAY,
+            first_answer_timeout: first_answer_timeout(options.wishes.speed),
+            fence: true,
+        },
+        admin: Arc::new(admin),
+        fleet: fleet::of(stage).await?,
+    })
+}
+
+/// The update's status, with a poll of its cluster and without remedies.
+async fn final_status(tracked: &Tracked, cluster: &ClusterHandle, clock: &dyn Clock) -> Account {
+    let mut poller = ClusterPoller::of_handle(cluster);
+    poller.poll(tracked.members(), clock).await;
+    if let Err(error) = poller.describe_silent(tracked.members(), &*cluster.fleet).await {
+        tracing::debug!(%error, "cannot describe the instances of the unresponsive nodes");
+    }
+    tracked.account_with(&Heard::default(), Some(poller.latest()), clock).without_remedies(tracked.history.update())
+}
+
 /// A handle to a worker task.
 struct RunningWorker {
     name: WorkerName,
@@ -427,21 +469,7 @@ impl RunningWorker {
         clock: &Arc<dyn Clock>,
         commands: &Arc<SimulatedCommands>,
     ) -> Result<RunningWorker, RehearsalError> {
-        let admin = HttpAdmin::new(stage.admin(WORKER))?;
-        let voters = stage.world.with(|w| w.config().voters);
-        let handle = ClusterHandle {
-            seeds: stage.addresses.clone(),
-            voters: u32::try_from(voters).ok().map(Voters),
-            nodes: stage.nodes.clone(),
-            policy: Policy {
-                allowed_types: Vec::new(),
-                max_replication_delay: DEFAULT_MAX_REPLICATION_DELAY,
-                first_answer_timeout: first_answer_timeout(options.wishes.speed),
-                fence: true,
-            },
-            admin: Arc::new(admin),
-            fleet: fleet::of(stage).await?,
-        };
+        let handle = cluster_handle(options, stage).await?;
         let name = writer.worker.clone();
         let worker = Worker {
             log: Arc::new(EventStoreLog::new(stage.store(writer.worker.as_str(), WORKER))?),

@@ -80,6 +80,12 @@ pub(crate) fn known_faults() -> impl Iterator<Item = (&'static str, &'static str
 }
 
 impl Wishes {
+    /// One line that announces each fault.
+    pub(crate) fn fault_lines(&self) -> impl Iterator<Item = String> {
+        let injected = known_faults().filter(|(name, _)| self.faults.iter().any(|fault| fault == name));
+        injected.map(|(_, description)| format!("Injected fault: {description}."))
+    }
+
     fn is_overloaded(&self) -> bool {
         self.faults.iter().any(|name| name == OVERLOAD)
     }

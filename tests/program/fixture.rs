@@ -6,6 +6,8 @@
 
 pub mod cluster;
 pub mod process;
+#[cfg(target_os = "linux")]
+pub mod screen;
 pub mod simulator;
 
 use std::collections::BTreeMap;

@@ -1,6 +1,7 @@
 //! Everyday tasks in an interactive shell on a pseudo-terminal, without a standing worker.
 
 mod healthy;
+mod rehearse;
 mod screens;
 mod start;
 mod undo;

@@ -2,6 +2,7 @@
 
 mod full;
 mod short;
+mod without_remedies;
 
 use jiff::Timestamp;
 use serde::Serialize;

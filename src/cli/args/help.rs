@@ -20,8 +20,8 @@ fn everyday_options(command: &str) -> Option<&'static str> {
             "cluster strategy target-type nodes run argument canary gates window why output \
              strict verbose yes update recover wait timeout",
         ),
-        "rehearse" => Some("strategy target-type run nodes replicas fault kill-worker tls speed output"),
-        "sim" => Some("write-config nodes replicas server-version fault tls speed base-ip ec2-ip"),
+        "rehearse" => Some("strategy target-type run nodes replicas fault kill-worker tls speed verbose output"),
+        "sim" => Some("shell write-config nodes replicas server-version fault tls speed base-ip ec2-ip"),
         _ => None,
     }
 }

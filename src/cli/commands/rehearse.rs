@@ -1,38 +1,32 @@
-//! `rehearse`: runs a complete update on a simulated cluster and EC2, and prints its history and a report.
+//! `rehearse`: runs a complete update on a simulated cluster and EC2, and shows its progress and result.
 
-use std::collections::BTreeMap;
-use std::io::IsTerminal;
-use std::sync::Arc;
+mod display;
+mod screens;
+
 use std::time::Duration;
 
 use clap::builder::Resettable;
 use clap::{Arg, ArgMatches, Args, FromArgMatches, Id, ValueEnum};
-use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 
-use crate::aggregate::{History, Operation, Spec};
+use self::display::RehearsalDisplay;
+use crate::aggregate::{Operation, Spec};
 use crate::cli::args::operation::{TaskArgs, named_operation, strategy_parser};
 use crate::cli::args::request::word;
 pub use crate::cli::compat::entry_points::{run_rehearse as run, run_rehearse_with as run_with};
 use crate::cli::failure::{Failure, ignore_broken_pipe};
+use crate::cli::output::display::UpdateDisplay;
+use crate::cli::output::{log_lines, terminal};
 use crate::cli::{Output, duration, fresh_id, note, print, print_screen};
-use crate::config::Settings;
-use crate::domain::ids::{InstanceType, NodeName};
-use crate::esdb::{EventStoreLog, HttpAdmin};
+use crate::domain::ids::InstanceType;
 use crate::exit::{self, Exit};
-use crate::ports::{ClusterAdmin, SystemClock};
 use crate::rehearsal::{
-    Aside, Asides, Beside, Folder, Look, Options, RehearsalError, RehearsalProgress, START_TYPE, Stage, StageError,
-    UPGRADE, VERSION, WORKER, Wishes, first_answer_timeout, known_faults,
+    Beside, Folder, Options, Reading, RehearsalError, RehearsalProgress, START_TYPE, StageError, UPGRADE, VERSION,
+    Wishes, known_faults,
 };
-use crate::serve::{self, Sights};
 use crate::sim::model::Fault;
 use crate::update::event::{OnFailure, OnSilentNode};
-use crate::update::limits::FIRST_ANSWER_TIMEOUT;
 use crate::update::strategy::Strategy;
-use crate::views::plain;
-use crate::views::screen::Screen;
-use crate::views::timeline::Line;
-use crate::views::trouble::{Account, Heard};
+use crate::views::screen::{Form, Screen};
 
 /// Options of `rehearse`.
 #[derive(Args, Debug)]
@@ -106,7 +100,7 @@ impl From<StrategyName> for Strategy {
     }
 }
 
-/// The operation, hook and freeze options of `rehearse`.
+/// The operation, hook, freeze and display options of `rehearse`.
 #[derive(Args, Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RehearsalExtras {
@@ -120,6 +114,9 @@ pub struct RehearsalExtras {
     freeze: Option<Duration>,
     #[command(flatten)]
     group: GroupArgs,
+    /// Print every event, and the time of each phase [default: only in a pipe]
+    #[arg(long)]
+    verbose: bool,
     /// The value of `--strategy`, where [`StrategyName`] cannot hold it.
     #[arg(skip)]
     named: Option<Operation>,
@@ -185,6 +182,22 @@ impl RehearsalExtras {
         self.named = named_operation(options);
     }
 
+    /// The short form is the display and result of `apply`. The full form has the events and the timings.
+    pub(crate) fn form(&self, output: Output) -> Form {
+        match UpdateDisplay::new(output, true) {
+            UpdateDisplay::Live if !self.verbose => Form::Short,
+            _ => Form::Full,
+        }
+    }
+
+    /// The default log filter. The worker's log repeats the problems that the short form shows, with commands to run.
+    pub(crate) fn log_filter(&self, output: Output) -> &'static str {
+        match self.form(output) {
+            Form::Short => "esdb_rollout=error,esdb_rollout_worker=off",
+            Form::Full => log_lines::OF_COMMANDS,
+        }
+    }
+
     /// Builds the spec that `start` would build from the same options.
     fn spec(&self, strategy: StrategyName) -> Result<Spec, Failure> {
         let Self { shared: SharedOptions { run, hold_capacity, max_write_gap, canary }, named, .. } = self.clone();
@@ -220,6 +233,7 @@ If a write was lost or duplicated, an update that completed exits with 1.
 
 Examples:
   esdb-rollout rehearse
+  esdb-rollout rehearse --kill-worker
   esdb-rollout rehearse --tls
   esdb-rollout rehearse --nodes 5 --replicas 0 --target-type r6i.xlarge
   esdb-rollout rehearse --strategy scavenge
@@ -297,16 +311,19 @@ pub(crate) async fn execute(args: &RehearseArgs, added: &RehearsalExtras) -> Res
     };
     let GroupArgs { auto_scaling_group } = added.group;
     let beside = Beside { hooks: added.hooks, freeze: added.freeze, auto_scaling_group, ..Beside::default() };
-    let mut display = RehearsalDisplay::new(args.output, beside.asides.clone());
-    let mut shown = |progress: RehearsalProgress<'_>, history: &History| display.show(progress, history, &options);
-    let report = crate::rehearsal::rehearse(&options, &spec, &beside, &mut shown).await;
-    display.finish();
-    let report = report.map_err(failure)?;
-    match args.output {
-        Output::Table => ignore_broken_pipe(print("").and_then(|()| print_screen(&report.screen())))?,
-        Output::Json => ignore_broken_pipe(print(&report.json().map_err(Failure::other)?.to_string()))?,
-    }
-    ignore_broken_pipe(display.write_error.map_or(Ok(()), Err))?;
+    let form = added.form(args.output);
+    terminal::abbreviate_ids(form == Form::Short);
+    let mut display = RehearsalDisplay::new(form, args.output, beside.asides.clone());
+    let mut shown = |progress: RehearsalProgress<'_>, reading: &Reading| display.show(progress, reading, &options);
+    let rehearsed = crate::rehearsal::rehearse(&options, &spec, &beside, &mut shown).await;
+    let displayed = display.finish();
+    let (report, status) = rehearsed.map_err(failure)?;
+    ignore_broken_pipe(match (args.output, form) {
+        (Output::Table, Form::Short) => print_screen(&screens::result(&status, &report)),
+        (Output::Table, Form::Full) => print("").and_then(|()| print_screen(&report.screen())),
+        (Output::Json, _) => print(&report.json().map_err(Failure::other)?.to_string()),
+    })?;
+    ignore_broken_pipe(displayed)?;
     Ok(report.exit)
 }
 
@@ -315,158 +332,6 @@ fn failure(error: RehearsalError) -> Failure {
         RehearsalError::Stage(StageError::Wish(error)) => Failure::usage(error),
         other => Failure::other(other),
     }
-}
-
-/// Displays progress: the history on stdout in table format, and a live line per node if stderr is a terminal.
-struct RehearsalDisplay {
-    /// Whether the history is printed.
-    lines: bool,
-    shown: usize,
-    asides: Asides,
-    live: Option<Live>,
-    /// The first error from writing to stdout. It is returned after the rehearsal.
-    write_error: Option<Failure>,
-}
-
-struct Live {
-    area: MultiProgress,
-    headline: ProgressBar,
-    writes: ProgressBar,
-    nodes: BTreeMap<NodeName, ProgressBar>,
-}
-
-fn bar(template: &str) -> ProgressBar {
-    let style = ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_spinner());
-    ProgressBar::new_spinner().with_style(style)
-}
-
-impl RehearsalDisplay {
-    fn new(output: Output, asides: Asides) -> Self {
-        let live = std::io::stderr().is_terminal().then(|| {
-            let area = MultiProgress::new();
-            let headline = area.add(bar("{spinner} {wide_msg}"));
-            headline.enable_steady_tick(Duration::from_millis(120));
-            let writes = area.add(bar("  {wide_msg}"));
-            Live { area, headline, writes, nodes: BTreeMap::new() }
-        });
-        Self { lines: output == Output::Table, shown: 0, asides, live, write_error: None }
-    }
-
-    fn show(&mut self, progress: RehearsalProgress<'_>, history: &History, options: &Options) {
-        match progress {
-            RehearsalProgress::Ready(stage) => {
-                self.message(&startup_message(stage, options));
-                match page(stage) {
-                    Ok(link) => self.message(&format!("watch and control the update in a browser: {link}")),
-                    Err(error) => self.message(&format!("cannot serve the web page: {error}")),
-                }
-            }
-            RehearsalProgress::Looked(snapshot) => {
-                for recorded in snapshot.history.iter().skip(self.shown) {
-                    self.print_side_events(recorded.at);
-                    self.line(&Line::in_history(recorded, history).to_string());
-                }
-                self.shown = snapshot.history.len();
-                if let Some(live) = &mut self.live {
-                    live.show_nodes(&snapshot, history);
-                }
-            }
-            RehearsalProgress::WorkerKilled => self.message("killed the worker and started another"),
-        }
-    }
-
-    /// Prints the side events (hook runs and the freeze) up to `moment`.
-    fn print_side_events(&mut self, moment: jiff::Timestamp) {
-        for Aside { at, name, node, told: message, .. } in self.asides.take_until(moment) {
-            let (at, node) = (at.strftime("%H:%M:%SZ"), node.as_ref().map_or("", NodeName::as_str));
-            // Aligned with the history's columns. A side event has no revision.
-            self.line(&format!("{at}  {:>4}  {name:<28}  {node:<10}  {message}", "-"));
-        }
-    }
-
-    /// Prints a line of the history to stdout.
-    fn line(&mut self, text: &str) {
-        if !self.lines {
-            return;
-        }
-        let printed = match &self.live {
-            Some(live) => live.area.suspend(|| print(text)),
-            None => print(text),
-        };
-        if let Err(failure) = printed {
-            self.lines = false;
-            self.write_error.get_or_insert(failure);
-        }
-    }
-
-    /// Prints a message to stderr without corrupting the live display.
-    fn message(&self, text: &str) {
-        match &self.live {
-            Some(live) => live.area.suspend(|| note(text)),
-            None => note(text),
-        }
-    }
-
-    fn finish(&mut self) {
-        self.print_side_events(jiff::Timestamp::MAX);
-        if let Some(Live { area, headline, writes, nodes }) = &self.live {
-            headline.finish_and_clear();
-            writes.finish_and_clear();
-            nodes.values().for_each(ProgressBar::finish_and_clear);
-            // An error means that the terminal is gone, so there is nowhere to report it.
-            drop(area.clear());
-        }
-    }
-}
-
-impl Live {
-    fn show_nodes(&mut self, snapshot: &Look<'_>, history: &History) {
-        let progress = Account::in_history(snapshot.update, history, &Heard::default(), snapshot.at).progress;
-        self.headline.set_message(progress.headline());
-        let gap = snapshot.writes.longest_gap.as_millis();
-        self.writes.set_message(format!("{} writes acknowledged, longest gap {gap} ms", snapshot.writes.acknowledged));
-        for node in &progress.nodes {
-            let line =
-                self.nodes.entry(node.name.clone()).or_insert_with(|| self.area.add(bar("  {prefix} {wide_msg}")));
-            line.set_prefix(format!("{:<10}", plain(node.name.as_str())));
-            line.set_message(node.line());
-            line.tick();
-        }
-    }
-}
-
-/// Serves the worker's web page for the duration of the rehearsal, and returns its URL.
-fn page(stage: &Stage) -> anyhow::Result<String> {
-    let admin: Arc<dyn ClusterAdmin> = Arc::new(HttpAdmin::new(stage.admin(WORKER))?);
-    let sights = Sights {
-        worker: "rehearsal".into(),
-        config: Settings::parse("the rehearsal's configuration".as_ref(), &stage.config_file(WORKER))?.config,
-        log: Arc::new(EventStoreLog::new(stage.store("page", WORKER))?),
-        admins: BTreeMap::from([(stage.cluster(), admin)]),
-        clock: Arc::new(SystemClock::start()),
-    };
-    Ok(serve::for_one(sights, "guest", &fresh_id().simple().to_string())?)
-}
-
-fn startup_message(stage: &Stage, options: &Options) -> String {
-    let Wishes { seed, speed, voters, replicas, faults, .. } = &options.wishes;
-    let addresses: Vec<String> = stage.addresses.iter().map(ToString::to_string).collect();
-    let faults = if faults.is_empty() { String::new() } else { format!(", faults {}", faults.join(", ")) };
-    let timeout = first_answer_timeout(*speed);
-    let shortened = if timeout < FIRST_ANSWER_TIMEOUT {
-        format!(
-            "; a node counts as unresponsive after {} s here, and after {} s in production (first_answer_timeout_seconds)",
-            timeout.as_secs(),
-            FIRST_ANSWER_TIMEOUT.as_secs()
-        )
-    } else {
-        String::new()
-    };
-    format!(
-        "simulated: {voters} voting, {replicas} read-only at {}, EC2 at {}; seed {seed}, speed {speed}{faults}{shortened}",
-        addresses.join(", "),
-        stage.ec2_url()
-    )
 }
 
 #[cfg(all(test, feature = "esdb", feature = "ec2"))]

@@ -77,7 +77,7 @@ pub(crate) fn silence_line(tracked: &Tracked, silence: Duration, now: jiff::Time
 }
 
 /// A headline, any `silence`, the current step or problem, the notices, and one line per node.
-fn live_screen(account: &Account, silence: Option<String>, now: jiff::Timestamp) -> Screen {
+pub(crate) fn live_screen(account: &Account, silence: Option<String>, now: jiff::Timestamp) -> Screen {
     let (Account { progress, status, .. }, problem) = (account, account.problem());
     let failure = progress.task_failure.iter().map(|failure| failure.message.clone());
     let step = match (problem, &progress.waiting) {

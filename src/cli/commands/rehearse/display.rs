@@ -1,0 +1,110 @@
+//! Shows a rehearsal while it runs.
+
+use std::collections::BTreeMap;
+use std::io::{IsTerminal, stderr};
+use std::sync::Arc;
+
+use jiff::Timestamp;
+
+use super::screens;
+use crate::cli::failure::Failure;
+use crate::cli::output::{console, terminal};
+use crate::cli::{Output, fresh_id, note, note_screen, print};
+use crate::config::Settings;
+use crate::domain::ids::{NodeName, WorkerName};
+use crate::esdb::{EventStoreLog, HttpAdmin};
+use crate::ports::{Clock, ClusterAdmin, SystemClock};
+use crate::rehearsal::{Aside, Asides, Look, Options, Reading, RehearsalProgress, Stage, WORKER};
+use crate::serve::{self, Sights};
+use crate::views::screen::Form;
+use crate::views::short_seconds;
+use crate::views::timeline::Line;
+
+/// The live lines if stderr is a terminal, and in the full form also the history on stdout.
+pub(super) struct RehearsalDisplay {
+    form: Form,
+    prints_history: bool,
+    /// The number of events that have been printed.
+    shown: usize,
+    asides: Asides,
+    /// The killed worker and the time of the kill, until another worker continues.
+    killed: Option<(WorkerName, Timestamp)>,
+    /// The first error from writing to stdout.
+    write_error: Option<Failure>,
+}
+
+impl RehearsalDisplay {
+    pub fn new(form: Form, output: Output, asides: Asides) -> Self {
+        let prints_history = form == Form::Full && output == Output::Table;
+        Self { form, prints_history, shown: 0, asides, killed: None, write_error: None }
+    }
+
+    pub fn show(&mut self, progress: RehearsalProgress<'_>, reading: &Reading, options: &Options) {
+        match (progress, self.form) {
+            (RehearsalProgress::Ready(stage), form) => {
+                note_screen(&screens::opening(form, stage, options, page(stage)))
+            }
+            (RehearsalProgress::Looked(snapshot), _) => self.show_snapshot(&snapshot, reading),
+            (RehearsalProgress::WorkerKilled, Form::Full) => note("killed the worker and started another"),
+            (RehearsalProgress::WorkerKilled, Form::Short) => {
+                note(&screens::kill_message(reading.tracked.history.update()));
+                let holder = reading.tracked.state().holder.as_ref();
+                self.killed = holder.map(|holder| (holder.worker.clone(), SystemClock::start().wall()));
+            }
+        }
+    }
+
+    fn show_snapshot(&mut self, snapshot: &Look<'_>, reading: &Reading) {
+        for recorded in snapshot.history.iter().skip(self.shown) {
+            self.print_side_events(recorded.at);
+            self.print_line(&Line::in_history(recorded, &reading.tracked.history).to_string());
+        }
+        self.shown = snapshot.history.len();
+        if let Some(holder) = &snapshot.state.holder
+            && let Some((_, killed_at)) = self.killed.take_if(|(worker, _)| *worker != holder.worker)
+        {
+            let gap = short_seconds(snapshot.at.duration_since(killed_at).as_secs_f64());
+            note(&format!("The other worker continued after {gap}."));
+        }
+        if stderr().is_terminal() {
+            console::draw_live(terminal::fit_screen(&screens::live(snapshot, reading), &stderr()));
+        }
+    }
+
+    /// Prints the side events (hook runs and the freeze) up to `moment`.
+    fn print_side_events(&mut self, moment: Timestamp) {
+        for Aside { at, name, node, told: message, .. } in self.asides.take_until(moment) {
+            let at = at.strftime("%H:%M:%SZ");
+            let node = node.as_ref().map_or("", NodeName::as_str);
+            // Aligned with the history's columns. A side event has no revision.
+            self.print_line(&format!("{at}  {:>4}  {name:<28}  {node:<10}  {message}", "-"));
+        }
+    }
+
+    fn print_line(&mut self, text: &str) {
+        if self.prints_history && self.write_error.is_none() {
+            console::clear_live();
+            self.write_error = print(text).err();
+        }
+    }
+
+    /// Removes the live lines. Fails if the history could not be written.
+    pub fn finish(mut self) -> Result<(), Failure> {
+        self.print_side_events(Timestamp::MAX);
+        console::clear_live();
+        self.write_error.map_or(Ok(()), Err)
+    }
+}
+
+/// Serves the worker's web page for the duration of the rehearsal, and returns its URL.
+fn page(stage: &Stage) -> anyhow::Result<String> {
+    let admin: Arc<dyn ClusterAdmin> = Arc::new(HttpAdmin::new(stage.admin(WORKER))?);
+    let sights = Sights {
+        worker: "rehearsal".into(),
+        config: Settings::parse("the rehearsal's configuration".as_ref(), &stage.config_file(WORKER))?.config,
+        log: Arc::new(EventStoreLog::new(stage.store("page", WORKER))?),
+        admins: BTreeMap::from([(stage.cluster(), admin)]),
+        clock: Arc::new(SystemClock::start()),
+    };
+    Ok(serve::for_one(sights, "guest", &fresh_id().simple().to_string())?)
+}
