@@ -78,7 +78,8 @@ impl Settings {
             Ok(bytes) => Self::decode(&path, bytes)?,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound && overrides.file.is_none() => Self::default(),
             Err(error) => {
-                let remedy = "correct --config or ESDB_ROLLOUT_CONFIG";
+                let remedy =
+                    "correct --config or ESDB_ROLLOUT_CONFIG, or write a new file with `esdb-rollout setup ADDRESS`";
                 return Err(ConfigError::read_failed(&path, &error, remedy));
             }
         };

@@ -3,7 +3,9 @@
 mod healthy;
 mod rehearse;
 mod screens;
+mod sim_shell;
 mod start;
+mod tutorial;
 mod undo;
 
 use std::io::Write;

@@ -44,7 +44,7 @@ const SUBCOMMAND_HINTS: &[(&[&str], &str)] = &[
     #[cfg(all(feature = "esdb", feature = "ec2"))]
     (
         &["demo", "simulate", "try"],
-        "`rehearse` runs an update on a simulated cluster; `sim` serves such a cluster to try commands against",
+        "`rehearse` runs an update on a simulated cluster; `sim --shell` serves such a cluster to try commands against",
     ),
 ];
 

@@ -1,4 +1,6 @@
-//! `sim`: serves a simulated cluster and EC2 until it is interrupted.
+//! `sim`: serves a simulated cluster and EC2 until it is interrupted, or until its shell exits.
+
+mod shell;
 
 use std::io::ErrorKind;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
@@ -98,7 +100,7 @@ pub struct AddedSimArgs {
     pub hardened: bool,
 }
 
-/// The options of `sim` for the initial state of the instances.
+/// The options of `sim` for the initial state of the instances, and for a shell that uses them.
 #[derive(Args, Clone, Copy, Debug, Default)]
 #[non_exhaustive]
 pub struct AwsArgs {
@@ -110,6 +112,9 @@ pub struct AwsArgs {
     pub just_started: bool,
     #[command(flatten)]
     group: GroupArgs,
+    /// Open Bash in a temporary directory, with the simulated AWS instead of your own settings
+    #[arg(long, conflicts_with = "ec2_endpoint")]
+    shell: bool,
 }
 
 fn after_help() -> String {
@@ -119,6 +124,10 @@ Once the cluster is up, prints a configuration file and environment variables fo
 Ctrl-C or SIGTERM. A node refuses connections while its instance is stopped, and keeps its data across restarts. All
 data is discarded on exit.
 
+With --shell, runs until you exit the shell, and then ends its jobs and removes its directory. The shell reads no
+start-up files, and inherits only PATH, USER, and the variables of the terminal and the locale. It therefore has neither
+your configuration nor your AWS credentials. The nodes also serve streams over HTTP.
+
 With --tls, the nodes enforce the permissions of a secure 23.10.5 server: priorities, resignations and statistics need
 $ops or $admins, and reading $all needs $admins unless it is granted to another user. Private keys never leave the
 process, and passwords are generated for each run.
@@ -126,6 +135,9 @@ process, and passwords are generated for each run.
 Faults (see `--fault list`): {}.
 
 Examples:
+  esdb-rollout sim --shell
+  esdb-rollout sim --shell --fault capacity
+Without that shell:
   esdb-rollout sim --write-config sim.toml
 then, in another terminal:
   export AWS_ACCESS_KEY_ID=simulated AWS_SECRET_ACCESS_KEY=simulated
@@ -141,7 +153,7 @@ With TLS, and a worker with minimal permissions:
     )
 }
 
-/// Serves a simulated cluster until SIGTERM or SIGINT.
+/// Serves a simulated cluster until SIGTERM or SIGINT, or until its shell exits.
 pub(crate) async fn execute(args: &SimArgs, added: AddedSimArgs, aws: AwsArgs) -> Result<Exit, Failure> {
     if args.fault.iter().any(|name| name == "list") {
         print_screen(&faults())?;
@@ -164,7 +176,7 @@ pub(crate) async fn execute(args: &SimArgs, added: AddedSimArgs, aws: AwsArgs) -
         fallback_types: Vec::new(),
         faults: current_fault_names(&args.fault),
         tls: args.tls.then(|| args.tls_folder.clone().map_or(Folder::Temporary, Folder::Named)),
-        atom_pub: args.enable_atom_pub_over_http,
+        atom_pub: args.enable_atom_pub_over_http || aws.shell,
     };
     let addresses = addresses(args.base_ip, args.port, args.nodes.saturating_add(args.replicas))?;
     let ec2 = match &args.ec2_endpoint {
@@ -199,6 +211,19 @@ pub(crate) async fn execute(args: &SimArgs, added: AddedSimArgs, aws: AwsArgs) -
                 anyhow::Error::new(e).context(format!("cannot write the configuration to {}", path.display())),
             )
         })?;
+    }
+    if aws.shell {
+        let mut hangup = listen(SignalKind::hangup())?;
+        // Ctrl-C is meant for the shell's command, so `interrupt` is not read.
+        let stop = async {
+            tokio::select! {
+                _ = hangup.recv() => {}
+                _ = terminate.recv() => {}
+            }
+        };
+        let ended = shell::run(&stage, &wishes, &args.tls_user, stop).await;
+        stage.close().await;
+        return ended.map_err(Failure::other);
     }
     print(&startup_message(&stage, &wishes, &config))?;
     tokio::select! {

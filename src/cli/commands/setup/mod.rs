@@ -9,7 +9,7 @@ mod target;
 mod voters;
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueHint};
 
@@ -91,7 +91,7 @@ fn cluster_name(text: &str) -> Result<ClusterName, String> {
 
 /// Discovers the cluster and writes its configuration.
 pub(crate) async fn run(args: &SetupArgs, global: &Global) -> Result<Exit, Failure> {
-    let file = global.config.clone().unwrap_or_else(|| DEFAULT_FILE.into());
+    let file = global.config.as_deref().map_or_else(|| DEFAULT_FILE.into(), shortened);
     let destination = Destination::new(file.clone())?;
     let (cluster, given_store) = (GivenCluster::of(args)?, GivenStore::of(global)?);
     let mut nodes = nodes::discover(&cluster, args.voters).await?;
@@ -119,16 +119,25 @@ pub(crate) async fn run(args: &SetupArgs, global: &Global) -> Result<Exit, Failu
              `auto_scaling_groups` in the configuration (docs/aws.md)"
         )));
     }
-    check_store(file, store.tls).await;
+    check_store(file.clone(), store.tls).await;
     let written: Vec<String> = written.iter().map(|path| path.display().to_string()).collect();
-    let option = |path: &PathBuf| format!(" --config {}", quoted(&path.to_string_lossy()));
-    let config = global.config.as_ref().map(option).unwrap_or_default();
+    let config = if file == Path::new(DEFAULT_FILE) {
+        String::new()
+    } else {
+        format!(" --config {}", quoted(&file.to_string_lossy()))
+    };
     note(&format!(
         "\nWrote {}. Next, check your permissions and preview an update:\n  esdb-rollout{config} doctor\n  \
          esdb-rollout{config} plan --target-type TYPE",
         written.join(" and ")
     ));
     Ok(Exit::Completed)
+}
+
+/// Makes a path below the working directory relative.
+fn shortened(file: &Path) -> PathBuf {
+    let relative = std::env::current_dir().ok().and_then(|directory| file.strip_prefix(directory).ok());
+    relative.filter(|path| path.file_name().is_some()).unwrap_or(file).to_owned()
 }
 
 /// Reports what to settle before the first write, with the written configuration. Any other problem is left to `doctor`.

@@ -1,0 +1,159 @@
+//! Types the `console` blocks of `docs/tutorial.md` into a terminal, and compares each command's screen with the page.
+//!
+//! A command must succeed unless its comment says `exits with N`. The test answers `yes` to every question, and presses
+//! Ctrl-C where a comment says so. A sample that starts or ends with the line `…` is an [`excerpt`].
+//!
+//! `ESDB_ROLLOUT_REFRESH_DOCS=1` rewrites the samples, from a run at the simulator's default speed.
+
+use std::{env, fs, thread};
+
+use regex_lite::Regex;
+
+use super::sim_shell::PROMPT;
+use super::{CONFIRM, CTRL_C, READY, Terminal};
+use crate::fixture::screen::{masked, of_command};
+use crate::fixture::{Fixture, REPOSITORY};
+
+const REFRESH: &str = "ESDB_ROLLOUT_REFRESH_DOCS";
+const OPEN_SHELL: &str = "esdb-rollout sim --shell";
+const CUT: &str = "…\n";
+
+/// The addresses that the page uses.
+const NET: &str = "127.0.10";
+const PORT: u16 = 2113;
+
+/// The sections that need only "Set up". Each starts on its own cluster, so that they run in parallel.
+const INDEPENDENT: [&str; 3] = ["Erase a stream", "Interrupt and continue", "Handle a failure"];
+
+struct Step<'a> {
+    section: &'a str,
+    command: &'a str,
+    sample: &'a str,
+    /// The sample's position in the page.
+    offset: usize,
+}
+
+fn steps(page: &str) -> Vec<Step<'_>> {
+    let mut steps = Vec::new();
+    for (at, _) in page.match_indices("\n$ ") {
+        let command = page[at + 3..].lines().next().unwrap();
+        let end = at + 3 + command.len();
+        let length = ["\n$ ", "\n```"].iter().filter_map(|mark| page[end..].find(mark)).min().unwrap();
+        let section = page[..at].rsplit("\n## ").next().unwrap().lines().next().unwrap();
+        steps.push(Step { section, command, sample: &page[end + 1..][..length], offset: end + 1 });
+    }
+    steps
+}
+
+/// Runs one command, checks its exit code, and returns its screen.
+fn run(terminal: &mut Terminal, command: &str, comment: &str) -> String {
+    terminal.types(&format!("{command}\n"));
+    if command == "exit" {
+        return of_command(&terminal.exits(0));
+    }
+    let mut shown = String::new();
+    if comment.contains("Ctrl-C") {
+        shown += &terminal.until(&["stopping"]);
+        terminal.types(CTRL_C);
+    }
+    shown += &terminal.until(&[CONFIRM, PROMPT, READY]);
+    if shown.ends_with(CONFIRM) {
+        shown += &terminal.types("yes\n").until(&[PROMPT]);
+    }
+    let screen = of_command(&shown);
+    assert!(shown.ends_with(PROMPT), "the shell has ended:\n{screen}");
+    let code = comment.split_once("exits with ").map_or("0", |(_, code)| code);
+    assert_eq!(terminal.simulates("echo $?"), code, "{command}\n{screen}");
+    if command.starts_with(OPEN_SHELL) {
+        // A worker is named after its machine.
+        terminal.simulates("export HOSTNAME=laptop");
+    }
+    screen
+}
+
+/// The part of a screen that a sample shows. After a leading `…`, it starts at the sample's first word. Before a
+/// trailing one, it has as many lines as the sample.
+fn excerpt(screen: &str, sample: &str) -> String {
+    if let Some(rest) = sample.strip_prefix(CUT)
+        && let Some(start) = rest.split(' ').next().and_then(|word| screen.find(&format!("\n{word} ")))
+    {
+        return CUT.to_owned() + &excerpt(&screen[start + 1..], rest);
+    }
+    let lines = screen.lines().map(|line| format!("{line}\n"));
+    match sample.strip_suffix(CUT) {
+        Some(start) => lines.take(start.lines().count()).collect::<String>() + CUT,
+        None => lines.collect(),
+    }
+}
+
+/// Runs steps in one `sim --shell`, after `set_up` unless they start it themselves. Returns a new sample for each.
+fn run_session(set_up: &[Step<'_>], steps: &[Step<'_>], port: u16, refreshes: bool) -> Vec<String> {
+    let set_up = if steps[0].command.starts_with(OPEN_SHELL) { &[] } else { set_up };
+    let simulated = Fixture::new();
+    // Longer addresses would change the layout of a new sample.
+    let net = if refreshes { NET } else { &simulated.net };
+    let speed = if refreshes { "" } else { "--speed 20" };
+    let open_shell =
+        format!("{OPEN_SHELL} --seed 3 {speed} --base-ip {net}.1 --port {port} --ec2-ip {net}.100 --ec2-port {port}");
+    let mut terminal = Terminal::open();
+    let mut samples = Vec::new();
+    for step in set_up.iter().chain(steps) {
+        let (command, comment) = step.command.split_once(" # ").unwrap_or((step.command, ""));
+        let command = command
+            .replace(NET, net)
+            .replace(&format!(":{PORT}"), &format!(":{port}"))
+            .replace(OPEN_SHELL, &open_shell);
+        let screen = run(&mut terminal, &command, comment);
+        if let Some((url, token)) = screen.split_once("#token=") {
+            let request = simulated.http.post(format!("{url}api/plan")).bearer_auth(token);
+            let plan = simulated
+                .send(request.json(&serde_json::json!({ "cluster": "prod", "targetInstanceType": "m6i.2xlarge" })));
+            assert!(plan.as_ref().unwrap().contains("esdb-4"), "the link's token cannot plan: {plan:?}");
+        }
+        samples.push(excerpt(&screen.replace(&format!(":{port}"), &format!(":{PORT}")), step.sample));
+    }
+    samples.split_off(set_up.len())
+}
+
+/// The words of a screen. Its wrapping depends on the addresses, and the voters' order on the elections.
+fn words(screen: &str) -> String {
+    let words = Vec::from_iter(screen.split_whitespace()).join(" ");
+    Regex::new(r"esdb-[123]|^\[1\] \d+$").unwrap().replace_all(&masked(&words), "[any]").into_owned()
+}
+
+#[test]
+fn every_command_prints_what_the_page_shows() {
+    let path = format!("{REPOSITORY}/docs/tutorial.md");
+    let page = fs::read_to_string(&path).unwrap();
+    let steps = steps(&page);
+    assert_eq!(steps[0].command, OPEN_SHELL);
+    let set_up = &steps[..steps.partition_point(|step| step.section == "Set up")];
+    let refreshes = env::var_os(REFRESH).is_some();
+    let samples = thread::scope(|scope| {
+        let sessions =
+            steps.chunk_by(|step, next| step.section == next.section || !INDEPENDENT.contains(&next.section));
+        let start = |(session, port)| scope.spawn(move || run_session(set_up, session, port, refreshes));
+        let running = Vec::from_iter(sessions.zip(PORT + 1..).map(start));
+        Vec::from_iter(running.into_iter().flat_map(|session| session.join().unwrap()))
+    });
+    if refreshes {
+        let mut refreshed = page.clone();
+        for (step, sample) in steps.iter().zip(&samples).rev() {
+            refreshed.replace_range(step.offset..step.offset + step.sample.len(), sample);
+        }
+        return fs::write(&path, refreshed).unwrap();
+    }
+    let mut differences = String::new();
+    for (Step { command, sample, .. }, printed) in steps.iter().zip(&samples) {
+        if words(sample) != words(printed) {
+            differences += &format!("$ {command}\n--- the page shows\n{sample}--- it printed\n{printed}\n");
+        }
+    }
+    assert!(differences.is_empty(), "{differences}If that is intended, rerun this test with {REFRESH}=1");
+}
+
+#[test]
+fn the_page_uses_the_default_address_of_the_simulator() {
+    let help = Fixture::new().run_ok(&["sim", "--help"]);
+    assert!(help.contains(&format!(" {NET}.1]")) && help.contains(&format!(" {PORT}]")), "{help}");
+}
