@@ -11,6 +11,7 @@ impl Account {
     #[must_use]
     pub fn without_remedies(mut self, update: &Update) -> Self {
         self.status.steps.clear();
+        self.if_killed = None;
         let verdict = canary::notice(update);
         for notice in self.status.notices.iter_mut().chain(&mut self.problem) {
             notice.remedy = None;
