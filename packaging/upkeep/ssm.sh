@@ -12,7 +12,7 @@ ssm_usage() {
 
 The esdb-rollout worker runs this script once for each node. Do not run it by hand. Instead, add it to the worker's
 configuration as [commands.NAME], and run: esdb-rollout start --run NAME [--argument KEY=VALUE]...
-For the configuration of each script, see docs/scripts.md.
+For the configuration of each script, see docs/reference/scripts.md.
 USAGE
 }
 

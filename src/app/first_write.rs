@@ -10,7 +10,8 @@ use crate::domain::ids::{ADMISSION_PREFIX, Address, CHECKPOINT_STREAM, ClusterNa
 use crate::ports::{ClusterAdmin, EventLog};
 use crate::worker::{REVIEW_STREAM, freeze_stream, probe_stream};
 
-/// The prefixes of all streams that this program and its projections write. The filter in docs/servers.md lists them.
+/// The prefixes of all streams that this program and its projections write. The filter in
+/// docs/how-to/prepare-applications.md lists them.
 const STREAM_PREFIXES: [&str; 7] = [
     "clusterUpdate",
     ADMISSION_PREFIX,
@@ -29,7 +30,7 @@ pub(crate) type Candidate<'a> = (&'a ClusterName, &'a [Address], Arc<dyn Cluster
 
 /// What readers of `$all` will see, and how to avoid it. As a note, it takes two lines of 80 columns.
 pub(crate) const CONSEQUENCES: &str = "applications that read $all will receive esdb-rollout's events, which cannot be \
-    undone; --store avoids it (docs/servers.md#what-applications-see)";
+    undone; --store avoids it (docs/how-to/prepare-applications.md)";
 
 /// The cluster that is the event store, if none of this program's events is found there. An initialised event store
 /// costs one read, and `clusters` is then not used.

@@ -166,9 +166,17 @@ fn the_list_and_the_history() {
 }
 
 #[test]
-fn the_guide_shows_these_screens() {
-    let guide = read("docs/guide.md");
-    for screen in [completed(), interrupted(), sold_out()].iter().map(status) {
-        assert!(guide.contains(&screen), "docs/guide.md lacks:\n{screen}");
+fn the_manual_shows_these_snapshots() {
+    for (name, page) in [
+        ("completed", "docs/how-to/find-out-what-happened.md"),
+        ("interrupted", "docs/how-to/pause.md"),
+        ("killed", "docs/how-to/pause.md"),
+        ("sold_out", "docs/how-to/sold-out-types.md"),
+        ("voter_down", "docs/troubleshooting.md"),
+        ("history", "docs/how-it-works.md"),
+    ] {
+        let snapshot = read(&format!("src/cli/snapshots/esdb_rollout__cli__screen_tests__{name}.snap"));
+        let (_, screen) = snapshot.split_once("\n---\n").unwrap();
+        assert!(read(page).contains(&format!("\n{screen}```")), "{page} lacks:\n{screen}");
     }
 }

@@ -34,7 +34,7 @@ pub(super) fn unconfigured(config: &Config, what: &str, section: &str) -> Failur
         Some(file) if file == Path::new(SERVICE_FILE) => format!(
             "add {section} to {SERVICE_FILE}, or run `esdb-rollout setup ADDRESS --config ~/{DEFAULT_FILE}` and copy \
              its files to /etc/esdb-rollout, without the line `standing_worker`; then run `sudo esdb-rollout init` and \
-             `sudo systemctl enable --now esdb-rollout` (/usr/share/doc/esdb-rollout/docs/workers.md)"
+             `sudo systemctl enable --now esdb-rollout` (/usr/share/doc/esdb-rollout/docs/how-to/run-workers.md)"
         ),
         Some(file) => format!("add {section} to {}", file.display()),
         None if File::open(SERVICE_FILE).is_err_and(|error| error.kind() == ErrorKind::PermissionDenied) => {

@@ -3,7 +3,7 @@
 // Run `npm ci && npm test` in this directory. Environment variables:
 //   ESDB_ROLLOUT_BINARY       the binary, absolute or relative to the repository (default: target/debug/esdb-rollout)
 //   ESDB_ROLLOUT_CHROMIUM     the browser (default: chromium on PATH)
-//   ESDB_ROLLOUT_SCREENSHOTS  a directory for the manual's screenshots; `npm run screenshots` sets it to docs/
+//   ESDB_ROLLOUT_SCREENSHOTS  a directory for the manual's screenshots; `npm run screenshots` uses docs/images/
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';

@@ -10,7 +10,7 @@ use crate::fixture::process::assert_outcome;
 use crate::fixture::{FILE, Fixture, PLAN, wait_for};
 use crate::support::{VERSION, config};
 
-const MANUAL: &str = include_str!("../../docs/servers.md");
+const MANUAL: &str = include_str!("../../docs/how-to/prepare-applications.md");
 const NOTE: &str = "applications that read $all will receive";
 const RESIZE: [&str; 3] = ["apply", "--target-type", "m6i.xlarge"];
 const CHANNEL: &str = "\n[[notify]]\nname = 'log'\ncommand = ['true']\n";

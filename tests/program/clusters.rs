@@ -240,7 +240,7 @@ fn a_queued_update_names_the_update_ahead_and_does_not_blame_a_live_worker() {
 
 #[test]
 fn setup_and_doctor_explain_that_a_freeze_stays_in_its_event_store() {
-    const GUIDE: &str = "docs/guide.md#several-clusters";
+    const GUIDE: &str = "docs/how-to/several-clusters.md";
     let prod = Fixture::with_cluster(support::config(VERSION));
     assert!(!prod.outcome(&["doctor"]).1.contains(GUIDE));
     let staging = add_cluster(&prod, "staging", 8);
@@ -248,7 +248,6 @@ fn setup_and_doctor_explain_that_a_freeze_stays_in_its_event_store() {
     let note = doctor.lines().find(|line| line.contains(GUIDE)).unwrap_or_else(|| panic!("{doctor}"));
     assert!(note.starts_with("note") && note.contains("is cluster prod") && note.contains("freeze"), "{note}");
     assert_outcome(prod.setup(&[&staging.cluster().addresses[0].to_string()]), 2, &[GUIDE, "freeze"]);
-    assert!(include_str!("../../docs/guide.md").contains("\n## Several clusters\n"));
 }
 
 #[test]

@@ -221,9 +221,9 @@ impl Server {
     }
 }
 
-/// The first code block in `docs/alerts.md` that has the given language and contains the given text.
+/// The first code block in `docs/how-to/alerts.md` that has the given language and contains the given text.
 fn example(language: &str, needle: &str) -> String {
-    let page = include_str!("../../docs/alerts.md");
+    let page = include_str!("../../docs/how-to/alerts.md");
     let begin = format!("```{language}\n");
     let mut blocks = page.split(&begin).skip(1).filter_map(|rest| rest.split("```").next());
     blocks.find(|block| block.contains(needle)).expect("an example").to_owned()

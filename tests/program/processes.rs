@@ -158,7 +158,7 @@ fn curl_starts_steers_and_audits() {
     assert!(seen.iter().any(|f| f == "NodeUpdated") || !seen.iter().any(|f| f == "InstanceStopped"), "{seen:?}");
 }
 
-/// The command line of an example in `docs/events.md`, without its `start`, `pause` or `history` subcommand.
+/// The command line of an example in `docs/reference/events.md`, without its `start`, `pause` or `history` subcommand.
 fn example<'a>(fixture: &'a Fixture, interpreter: &str, script: &str, address: &str) -> Invocation<'a> {
     fixture.program(interpreter, &[&format!("{REPOSITORY}/tests/{script}"), address])
 }

@@ -9,7 +9,7 @@ use tokio::runtime::Runtime;
 use crate::fixture::{EC2_PORT, Fixture, PROGRAM};
 use crate::processes::required_in_ci;
 
-const SCRIPTS: &str = include_str!("../../docs/scripts.md");
+const SCRIPTS: &str = include_str!("../../docs/how-to/patch.md");
 const INSTALL: &str = include_str!("../../docs/install.md");
 
 /// Installs the program as the manual says, and pipes `setup` and the commands into `sim --shell`. Returns its exit code.
@@ -42,7 +42,7 @@ fn the_installed_program_runs_a_script_and_reports_its_failure() {
 fn packaged_patch() -> Option<(String, String)> {
     let python = required_in_ci("ESDB_ROLLOUT_PYTHON")?;
     let aws_cli = Path::new(&python).parent().unwrap().display();
-    let (_, section) = SCRIPTS.split_once("## Patch the operating system").unwrap();
+    let (_, section) = SCRIPTS.split_once("# Patch the operating system").unwrap();
     let block =
         |language: &str| section.split_once(&format!("```{language}\n")).unwrap().1.split_once("```").unwrap().0;
     let config = block("toml").replace("/usr/share/esdb-rollout", concat!(env!("CARGO_MANIFEST_DIR"), "/packaging"));
@@ -50,7 +50,7 @@ fn packaged_patch() -> Option<(String, String)> {
     let environment = format!("{{ PATH = '{aws_cli}:/usr/bin:/bin', AWS_EC2_METADATA_DISABLED = 'true' }}");
     Some((
         format!("cat >> esdb-rollout.toml <<'END'\n{config}environment = {environment}\nEND\n"),
-        format!("{} <<< yes", block("sh").trim()),
+        format!("{} <<< yes", block("console").lines().next().unwrap().strip_prefix("$ ").unwrap()),
     ))
 }
 

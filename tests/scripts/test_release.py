@@ -28,7 +28,7 @@ class Release(unittest.TestCase):
         subprocess.run(["tar", "-xzf", "release.tar.gz"], cwd=node.sandbox, check=True)
         release = node.sandbox / "release"
         subprocess.run([release / "esdb-rollout"], check=True)
-        manual = "".join(page.read_text() for page in release.glob("docs/*.md"))
+        manual = "".join(page.read_text() for page in release.glob("docs/**/*.md"))
         installed = re.findall(r"sudo (?:install|cp) .*?(packaging/\S+)", manual)
         self.assertIn("packaging/debian/esdb-rollout.service", installed)
         self.assertEqual([path for path in installed if not (release / path).exists()], [])

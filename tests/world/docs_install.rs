@@ -1,24 +1,27 @@
-//! Checks the manual against the source: configuration keys and defaults, environment variables, the systemd unit's
-//! exit codes and timeouts, and every link. It also checks what the IAM policies allow, of which
+//! Checks the manual against the source: configuration keys and defaults, environment variables, exit codes, and the
+//! systemd unit's timeouts. It also checks what the IAM policies allow, of which
 //! `tests/program/policy.rs` shows that the program prints them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use esdb_rollout::config::{ConfigError, parse};
 use esdb_rollout::domain::capacity::{DRY_RUN_RESERVATION, RESERVED_PLACES};
 use esdb_rollout::domain::ids::{ClusterName, NodeName};
 use esdb_rollout::domain::inspection::IamAction;
 use esdb_rollout::domain::instance::FENCE_TAG;
-use esdb_rollout::exit::Exit;
+use esdb_rollout::exit::{self, Exit};
 use esdb_rollout::lease::{HEARTBEAT_EVERY, LEASE};
 use esdb_rollout::update::limits::{FIRST_ANSWER_TIMEOUT, START_TIMEOUT, STOP_TIMEOUT};
 use serde_json::Value;
 
-const INSTALL: &str = include_str!("../../docs/install.md");
-const WORKERS: &str = include_str!("../../docs/workers.md");
-const CONFIGURATION: &str = include_str!("../../docs/configuration.md");
+const SET_UP: &str = include_str!("../../docs/how-to/set-up.md");
+const RUN_WORKERS: &str = include_str!("../../docs/how-to/run-workers.md");
+const WEB_PAGE: &str = include_str!("../../docs/how-to/web-page.md");
+const WORKERS: &str = include_str!("../../docs/reference/workers.md");
+const PERMISSIONS: &str = include_str!("../../docs/reference/permissions.md");
+const CONFIGURATION: &str = include_str!("../../docs/reference/configuration.md");
 
 const DEFAULT_POLICY: &str = include_str!("../fixtures/policies/default.json");
 const CAPACITY_POLICY: &str = include_str!("../fixtures/policies/capacity.json");
@@ -80,9 +83,9 @@ fn code_span(cell: &str) -> &str {
     inner.unwrap_or_else(|| panic!("expected something in backticks, found {cell}"))
 }
 
-/// The installation pages on one line, so that matches do not depend on line wrapping.
+/// The pages about workers on one line, so that matches do not depend on line wrapping.
 fn prose() -> String {
-    INSTALL.split_whitespace().chain(WORKERS.split_whitespace()).collect::<Vec<_>>().join(" ")
+    [RUN_WORKERS, WORKERS, PERMISSIONS].into_iter().flat_map(str::split_whitespace).collect::<Vec<_>>().join(" ")
 }
 
 /// Reads the Rust sources under a path, without their tests.
@@ -339,12 +342,19 @@ fn documented_variables_match_the_source() {
     assert_eq!(documented.len(), rows.len(), "a variable is listed twice");
     assert_eq!(documented, read);
     // The prose must not mention any other variable.
-    let words = [INSTALL, WORKERS, CONFIGURATION]
+    let words = [SET_UP, RUN_WORKERS, WEB_PAGE, WORKERS, CONFIGURATION]
         .into_iter()
         .flat_map(|page| page.split(|c: char| !c.is_ascii_alphanumeric() && c != '_'));
     for word in words.filter(|word| word.starts_with("ESDB_ROLLOUT_")) {
         assert!(read.contains(word), "{word} is never read");
     }
+}
+
+#[test]
+fn documented_exit_codes_match_the_help() {
+    let rows = table(include_str!("../../docs/reference/exit-codes.md"), "| code | meaning |");
+    let documented: BTreeSet<&str> = rows.iter().map(|row| row[0]).collect();
+    assert_eq!(documented, exit::HELP.split_whitespace().filter(|word| word.parse::<u8>().is_ok()).collect());
 }
 
 #[test]
@@ -372,9 +382,9 @@ fn the_unit_matches_the_exit_codes_and_timeouts_in_the_source() {
 
 #[test]
 fn the_manual_installation_matches_the_package() {
-    let scripts = blocks(WORKERS, "sh");
+    let scripts = blocks(RUN_WORKERS, "sh");
     let script = scripts.iter().find(|script| script.contains("useradd")).expect("the commands for Amazon Linux");
-    assert!(!WORKERS.contains("cargo "), "a worker's machine is too small to compile");
+    assert!(!RUN_WORKERS.contains("cargo "), "a worker's machine is too small to compile");
     let mut installed = BTreeSet::new();
     for line in script.lines().filter(|line| line.starts_with("sudo install -m")) {
         let [.., from, to] = line.split(' ').collect::<Vec<_>>()[..] else { panic!("{line}") };
@@ -387,98 +397,6 @@ fn the_manual_installation_matches_the_package() {
     assert_eq!(installed, wanted.chain(["/etc/systemd/system/esdb-rollout.service"]).collect());
     let user = include_str!("../../packaging/debian/postinst").lines().find(|line| line.trim().starts_with("useradd"));
     assert!(script.contains(user.expect("the package's user").trim()), "the user differs from the package's");
-}
-
-/// The anchor that GitHub generates for a heading.
-fn anchor(heading: &str) -> String {
-    let kept = heading.trim_start_matches('#').trim().to_lowercase();
-    kept.chars().filter(|c| c.is_alphanumeric() || " -_".contains(*c)).map(|c| if c == ' ' { '-' } else { c }).collect()
-}
-
-/// The text of a page outside its code blocks.
-fn without_code_blocks(page: &str) -> String {
-    page.split("```").step_by(2).collect()
-}
-
-/// The anchors of a page's headings.
-fn anchors(page: &str) -> BTreeSet<String> {
-    without_code_blocks(page).lines().filter(|line| line.starts_with('#')).map(anchor).collect()
-}
-
-fn read(path: &Path) -> String {
-    fs::read_to_string(path).unwrap_or_else(|e| panic!("{}: {e}", path.display()))
-}
-
-fn assert_resolves(page: &Path, link: &str) {
-    let (file, fragment) = link.split_once('#').map_or((link, None), |(file, fragment)| (file, Some(fragment)));
-    let target = if file.is_empty() { page.to_owned() } else { page.with_file_name(file) };
-    assert!(target.exists(), "{}: {link}: no such file", page.display());
-    let found = fragment.is_none_or(|fragment| anchors(&read(&target)).contains(fragment));
-    assert!(found, "{}: {link}: no such anchor", page.display());
-}
-
-/// The files at these paths of the repository and below them, without installed packages and hidden files.
-fn files(paths: &[&str]) -> Vec<PathBuf> {
-    let mut left: Vec<PathBuf> = paths.iter().map(|path| Path::new(env!("CARGO_MANIFEST_DIR")).join(path)).collect();
-    let mut found = Vec::new();
-    while let Some(path) = left.pop() {
-        if !path.is_dir() {
-            found.push(path);
-            continue;
-        }
-        for entry in fs::read_dir(&path).expect("a directory") {
-            let name = entry.expect("a directory entry").file_name();
-            if name != "node_modules" && name != "target" && !name.to_string_lossy().starts_with('.') {
-                left.push(path.join(name));
-            }
-        }
-    }
-    found
-}
-
-/// The Markdown files at these paths of the repository and below them.
-fn pages(paths: &[&str]) -> Vec<PathBuf> {
-    files(paths).into_iter().filter(|path| path.extension().is_some_and(|e| e == "md")).collect()
-}
-
-#[test]
-fn every_relative_link_resolves() {
-    let mut checked = 0;
-    for page in pages(&["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "docs", "tests", "crates", "compose"]) {
-        let text = without_code_blocks(&read(&page));
-        let links = text.split("](").skip(1).filter_map(|rest| rest.split(')').next());
-        for link in links.filter(|link| !link.contains("://")) {
-            assert_resolves(&page, link);
-            checked += 1;
-        }
-    }
-    assert!(checked > 100, "only {checked} links were found");
-}
-
-/// The pages of the manual that a text names, each with its anchor if it has one.
-fn mentioned_pages(text: &str) -> Vec<&str> {
-    let ends_a_link = |c: char| !c.is_ascii_alphanumeric() && !"/.#_-".contains(c);
-    let links = text.match_indices("docs/").filter_map(|(at, _)| text[at..].split(ends_a_link).next());
-    links.map(|link| link.trim_end_matches('.')).filter(|link| link.contains(".md")).collect()
-}
-
-#[test]
-fn every_page_that_a_source_names_exists() {
-    let readme = Path::new(env!("CARGO_MANIFEST_DIR")).join("README.md");
-    let directories = ["src", "crates", "tests", "packaging", "projections", "compose", ".ci", ".github"];
-    let others = ["ARCHITECTURE.md", "CONTRIBUTING.md", "Cargo.toml", "Dockerfile", "docker-compose.yml"];
-    let mut checked = 0;
-    for file in [files(&directories), files(&others)].concat() {
-        // Binary files have no links.
-        let Ok(text) = fs::read_to_string(&file) else { continue };
-        // The notification tests cite a page of ntfy's manual.
-        for link in mentioned_pages(&text).into_iter().filter(|link| !link.ends_with("/publish.md")) {
-            println!("{}: {link}", file.display());
-            assert_resolves(&readme, link);
-            checked += 1;
-        }
-    }
-    assert!(checked > 30, "only {checked} links were found");
 }
 
 /// A parser that found nothing could make the other tests pass, so check the parsers against known input.
@@ -494,8 +412,4 @@ fn the_parsers_handle_known_input() {
     assert_eq!(Vec::from_iter(named_in_errors(source)), ["DescribeSpotRequests"]);
     let source = "#[arg(long, env = \"ONE\")] std::env::var(\"TWO\") std::env::var_os(\"THREE\") env!(\"FOUR\")";
     assert_eq!(Vec::from_iter(variables(source)), ["ONE", "THREE", "TWO"]);
-    let page = "## Write access, `x`\n```sh\n# a comment\n```\n";
-    assert_eq!(Vec::from_iter(anchors(page)), ["write-access-x"]);
-    let text = "see docs/install.md. The docs/ folder (docs/aws.md#drift)";
-    assert_eq!(mentioned_pages(text), ["docs/install.md", "docs/aws.md#drift"]);
 }

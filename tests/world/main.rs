@@ -8,6 +8,7 @@ mod containers;
 mod deleted_streams;
 mod distance;
 mod docs_install;
+mod docs_links;
 mod drift;
 mod ec2_reactions;
 mod freeze;

@@ -760,7 +760,7 @@ async fn a_channel_that_has_missed_many_updates_hears_of_the_last_five() {
 
 #[test]
 fn the_documented_configurations_are_valid() {
-    let page = include_str!("../../docs/alerts.md");
+    let page = concat!(include_str!("../../docs/how-to/alerts.md"), include_str!("../../docs/how-to/monitor.md"));
     let blocks: Vec<&str> = page.split("```toml\n").skip(1).filter_map(|rest| rest.split("```").next()).collect();
     assert!(blocks.len() > 3);
     for block in blocks {

@@ -45,9 +45,9 @@ fn each_code_has_one_entry_and_each_entry_a_code() {
 
 #[test]
 fn each_code_of_a_check_or_rejection_is_in_the_manual() {
-    let page = include_str!("../../docs/checks.md");
+    let page = include_str!("../../docs/reference/checks.md");
     let missing = Vec::from_iter(reason::OF_REQUESTS.iter().filter(|code| !page.contains(&format!("`{code}`"))));
-    assert!(missing.is_empty(), "docs/checks.md lacks {missing:?}");
+    assert!(missing.is_empty(), "docs/reference/checks.md lacks {missing:?}");
 }
 
 /// The heading under which the page lists an error class.

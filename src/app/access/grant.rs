@@ -198,7 +198,7 @@ fn json_of(event: &StoredEvent) -> Result<&Value, Failure> {
     event.is_json.then_some(&event.data).ok_or_else(|| {
         Failure::refused(format!(
             "event {} of {} is not standard JSON, or is too large to edit; append a corrected event, or grant the \
-             permissions manually (docs/install.md)",
+             permissions manually (docs/reference/permissions.md)",
             event.revision, event.stream
         ))
     })

@@ -47,7 +47,7 @@ pub struct TaskArgs {
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
     pub threads: Option<u32>,
     /// Reserve EC2 capacity for the target type and for a rollback before stopping each node. Reservations are billed;
-    /// see docs/guide.md
+    /// see docs/how-to/sold-out-types.md
     #[arg(long, conflicts_with = "run")]
     pub hold_capacity: bool,
     /// Run a write probe during the update to measure write availability

@@ -107,7 +107,7 @@ async fn grant_to(name: &str, scope: Scope, admin: &EventStoreLog, config: &Conf
     {
         return Err(Failure::refused(plain(&format!(
             "user {name} is not in $ops or $admins, so it cannot manage the nodes of cluster {cluster}; add it to $ops \
-             first (docs/install.md)"
+             first (docs/how-to/database-user.md)"
         ))));
     }
     let is_configured = read_all::store_user(config).is_some_and(|user| user == name);
@@ -116,7 +116,7 @@ async fn grant_to(name: &str, scope: Scope, admin: &EventStoreLog, config: &Conf
         && log.rejects_credentials().await
     {
         return Err(Failure::refused(plain(&format!(
-            "{WRONG_CREDENTIALS}; create user {name} (docs/install.md), or correct `credentials_file`"
+            "{WRONG_CREDENTIALS}; create user {name} (docs/how-to/database-user.md), or correct `credentials_file`"
         ))));
     }
     let user = Grantee { name, groups: account.as_ref().map(|account| account.groups.as_slice()) };

@@ -78,7 +78,8 @@ impl Grant<'_> {
             Some(true) => {}
             Some(false) => {
                 return Err(Failure::refused(format!(
-                    "the event store has no user {name}; correct the name, or create the user first (docs/install.md)"
+                    "the event store has no user {name}; correct the name, or create the user first \
+                     (docs/how-to/database-user.md)"
                 )));
             }
             None => note(&format!("cannot verify that user {name} exists in the event store; check the name")),

@@ -65,7 +65,8 @@ pub(crate) async fn execute(args: &NotifyArgs, settings: &Settings, clock: &dyn 
     let names: Vec<&str> = all.iter().map(|to| to.name.as_str()).chain(heartbeat).collect();
     if names.is_empty() {
         return Err(Failure::usage(
-            "no notification channel is configured; add [[notify]] to the configuration file (see docs/alerts.md)",
+            "no notification channel is configured; add [[notify]] to the configuration file \
+             (see docs/how-to/alerts.md)",
         ));
     }
     if let Some(unknown) = args.receivers.iter().find(|name| !names.contains(&name.as_str())) {

@@ -43,8 +43,8 @@ credentials. It changes nothing.
 The output shows whether the update can start, then any errors and warnings with their remedies. It lists the steps in
 order, with expected leader elections and the time out of service estimated from past updates. For a smaller type, it
 compares each node's reported resource usage with that type. --verbose always does, and also shows the options that are
-off, the checks that passed, and the two that cannot be evaluated (restartPolicy, vcpuQuota). docs/checks.md lists
-all checks.
+off, the checks that passed, and the two that cannot be evaluated (restartPolicy, vcpuQuota).
+docs/reference/checks.md lists all checks.
 
 If some nodes do not respond, the command retries for up to 60 s. The plan is refused during a change freeze. Unless the
 configuration has `standing_worker = false`, it is also refused, but still shown, if no worker is running or `init` has

@@ -77,7 +77,7 @@ impl Members {
         let versions = Vec::from_iter(self.versions());
         let is_untested = |version: &&str| !ServerVersion::parse(version).is_some_and(ServerVersion::is_tested);
         if let Some(untested) = versions.iter().copied().find(is_untested) {
-            let remedy = "try the update on a staging cluster first (docs/servers.md)";
+            let remedy = "try the update on a staging cluster first (docs/reference/servers.md)";
             return Some((format!("esdb-rollout is not tested with {untested}"), remedy));
         }
         (versions.len() > 1).then(|| (format!("the nodes run {}", versions.join(" and ")), "finish the server upgrade"))

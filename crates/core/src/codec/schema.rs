@@ -1,5 +1,5 @@
-//! Generates the JSON Schema of the stored events and the lists of `docs/events.md` from the Rust types, and tests
-//! that both files are current.
+//! Generates the JSON Schema of the stored events and the lists of `docs/reference/events.md` from the Rust types, and
+//! tests that both files are current.
 
 mod added;
 
@@ -15,7 +15,7 @@ use crate::update::strategy::Strategy;
 
 const REFRESH: &str = "ESDB_ROLLOUT_REFRESH_DOCS=1 cargo test -p esdb-rollout-core codec::schema";
 const SCHEMA: &str = "docs/events.schema.json";
-const PAGE: &str = "docs/events.md";
+const PAGE: &str = "docs/reference/events.md";
 /// The marker in the page below which the content is generated.
 const MARKER: &str = "<!-- below here: refreshed by crates/core/src/codec/schema.rs -->\n";
 
@@ -268,7 +268,7 @@ fn a_request_for_each_operation_and_option_is_valid_and_a_wrong_one_is_not() {
 fn the_requests_in_the_manual_are_valid_and_show_every_operation() {
     let definitions = definitions();
     let mut operations = BTreeSet::new();
-    for (page, text) in files("docs", ".md") {
+    for (page, text) in ["docs", "docs/how-to", "docs/reference"].into_iter().flat_map(|folder| files(folder, ".md")) {
         let objects = text.match_indices('{').map(|(at, _)| &text[at..]);
         for source in objects.filter(|source| source[1..].trim_start().starts_with("\"cluster\"")) {
             let request = serde_json::Deserializer::from_str(source).into_iter::<Value>().next();

@@ -33,7 +33,7 @@ macro_rules! reasons {
     ) => {
         /// The codes that `docs/troubleshooting.md` explains.
         pub const OF_UPDATES: &[&str] = &[$($name),*];
-        /// The other codes of checks, rejections and refused waivers, which `docs/checks.md` explains.
+        /// The other codes of checks, rejections and refused waivers, which `docs/reference/checks.md` explains.
         pub const OF_REQUESTS: &[&str] = &[$($request),*];
 
         reasons! { $($(#[$doc])* $name = $text,)* $($request = $request_text,)* }

@@ -45,7 +45,7 @@ pub(crate) fn uses_stacks(tool: &str) -> bool {
 #[doc(hidden)]
 pub const STACK_ADVICE: &str = "changing the type in the stack's template can stop all instances at once, and \
     replaces them if the AMI has changed or their Auto Scaling group has an UpdatePolicy. Execute no change set that \
-    replaces a member: first follow docs/aws.md#cloudformation";
+    replaces a member: first follow docs/how-to/cloudformation.md";
 
 /// Facts about the members that are collected once, before the update is planned.
 #[derive(Clone, Debug, Default)]

@@ -156,7 +156,7 @@ fn erasure(state: &State, update: &Update) -> Option<Notice> {
         [] => String::new(),
         nodes => format!("; any secondary indexes on {} keep their entries", names(nodes)),
     };
-    let copies = "backups, snapshots and events that projections emitted keep their copies (docs/scavenge.md)";
+    let copies = "backups, snapshots and events that projections emitted keep their copies (docs/how-to/erase-data.md)";
     Some(info(Code::ERASURE_CUT_OFF, format!("the scavenge {verb} {cut_off}{indexes}; {copies}")))
 }
 

@@ -189,7 +189,7 @@ impl OperationPlan {
         let writes = spec.canary.map(|_| "canary").or(spec.probe.map(|_| "probe")).map(|writer| {
             format!(
                 "The {writer} writes to the cluster, even with a separate event store. Readers of $all receive those \
-                 events (docs/servers.md#what-applications-see)."
+                 events (docs/how-to/prepare-applications.md)."
             )
         });
         subscribers.map(str::to_owned).into_iter().chain(writes).filter(|_| self.view.has_work()).collect()

@@ -1445,7 +1445,7 @@ impl Checker {
         let now = w.now();
         let takes = matches!(call, Call::StopInstance { .. } | Call::Resign { .. });
         // A worker normally asks other nodes whether an unreachable node is serving. A single-node cluster has none to
-        // ask (docs/concepts.md).
+        // ask (docs/reference/rare-cases.md).
         let can_know = self.nodes.len() > 1 || self.noticed_within == NOTICED_WITHIN_RELIABLY;
         if let Call::RebootInstance { .. } = call
             && can_know

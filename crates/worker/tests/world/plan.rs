@@ -606,7 +606,7 @@ const ELSEWHERE: &[(&str, &str)] = &[
     ("ec2Denied", "crates/worker/tests/world/node_discovery.rs"),
 ];
 
-/// Each check that `docs/checks.md` lists: its heading, its code, and its severity if the page gives one.
+/// Each check that `docs/reference/checks.md` lists: its heading, its code, and its severity if the page gives one.
 fn documented_checks(page: &str) -> Vec<(String, &str, &str)> {
     let mut checks = Vec::new();
     for (heading, body) in page.split("\n## ").skip(1).filter_map(|section| section.split_once('\n')) {
@@ -621,7 +621,7 @@ fn documented_checks(page: &str) -> Vec<(String, &str, &str)> {
 #[test]
 fn the_checks_page_matches_the_catalogue_and_checks_tested_elsewhere_exist() {
     let root = std::path::Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."));
-    let page = std::fs::read_to_string(root.join("docs/checks.md")).unwrap();
+    let page = std::fs::read_to_string(root.join("docs/reference/checks.md")).unwrap();
     let mut documented = documented_checks(&page);
     for check in CATALOGUE {
         let severity = match check.severity {
@@ -632,9 +632,9 @@ fn the_checks_page_matches_the_catalogue_and_checks_tested_elsewhere_exist() {
         };
         let entry = (check.theme.to_string(), check.code, severity);
         let found = documented.iter().position(|documented| *documented == entry);
-        documented.remove(found.unwrap_or_else(|| panic!("docs/checks.md lacks {entry:?}")));
+        documented.remove(found.unwrap_or_else(|| panic!("docs/reference/checks.md lacks {entry:?}")));
     }
-    assert!(documented.is_empty(), "docs/checks.md has stale entries: {documented:?}");
+    assert!(documented.is_empty(), "docs/reference/checks.md has stale entries: {documented:?}");
     for (code, file) in ELSEWHERE {
         let source = std::fs::read_to_string(root.join(file)).unwrap();
         assert!(source.contains(&format!("\"{code}\"")), "{file} tests {code}");
@@ -993,8 +993,8 @@ async fn every_kms_key_of_a_nodes_volumes_is_listed() {
     let found = scenario.assess().await;
     let [check] = findings(&found)[..] else { panic!("{:?}", findings(&found)) };
     assert_eq!(check.found, "volumes are encrypted: vol-2 with key/a, vol-1 and vol-4 with key/b");
-    let (remedy, page) = (check.remedy.as_deref().unwrap(), include_str!("../../../../docs/install.md"));
-    assert!(remedy.contains("docs/install.md"), "{remedy}");
+    let (remedy, page) = (check.remedy.as_deref().unwrap(), include_str!("../../../../docs/how-to/aws-permissions.md"));
+    assert!(remedy.contains("docs/how-to/aws-permissions.md"), "{remedy}");
     for right in ["CreateGrant", "Decrypt", "DescribeKey", "GenerateDataKeyWithoutPlaintext", "ReEncrypt*"] {
         assert!(page.contains(&format!("kms:{right}")), "{right}");
     }

@@ -118,7 +118,7 @@ fn check_expiry(certificates: &[(String, Option<Certificate>)], now: Timestamp, 
     let mut all_current = true;
     for (name, certificate) in certificates {
         let fix =
-            "renew it; the nodes reload their certificates without a restart (docs/servers.md#rotate-certificates)";
+            "renew it; the nodes reload their certificates without a restart (docs/how-to/rotate-certificates.md)";
         match certificate.as_ref().map(|found| (found.not_after.duration_since(now), date(found.not_after))) {
             Some((left, _)) if left >= EXPIRY_NOTICE => continue,
             Some((left, end)) if left.is_negative() => {

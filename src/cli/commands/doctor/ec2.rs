@@ -108,7 +108,7 @@ pub(super) async fn check(
         findings.warn(
             "instances",
             format!("updates are refused for members of Auto Scaling group {}", list(groups)),
-            format!("set auto_scaling_groups = \"suspend\" (docs/aws.md), then {APPLY_POLICY}"),
+            format!("set auto_scaling_groups = \"suspend\" (docs/how-to/auto-scaling.md), then {APPLY_POLICY}"),
         );
     }
     check_permissions(&*handle.fleet, &instances, cluster.fence, findings).await;

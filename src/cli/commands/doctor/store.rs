@@ -89,7 +89,8 @@ async fn note_shared_store(settings: &Settings, log: &EventStoreLog, findings: &
     {
         let detail = format!(
             "the event store is cluster {cluster}, so the updates of the other clusters depend on it. A freeze or an \
-             update in another event store, such as a cluster's own, does not apply here (docs/guide.md#several-clusters)"
+             update in another event store, such as a cluster's own, does not apply here \
+             (docs/how-to/several-clusters.md)"
         );
         findings.note("shared store", detail);
     }

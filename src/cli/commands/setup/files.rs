@@ -28,7 +28,7 @@ impl Destination {
         if config.symlink_metadata().is_ok() {
             return Err(write_failure(&config, &ErrorKind::AlreadyExists.into()).with_remedy(
                 "for a second cluster, keep the files separate, because each cluster's freeze and history stay in its \
-                 own event store (docs/guide.md#several-clusters)",
+                 own event store (docs/how-to/several-clusters.md)",
             ));
         }
         let parent = config.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
@@ -125,7 +125,7 @@ fn preamble(store: &ChosenStore, access: &str) -> String {
     let location = if store.is_cluster { ": in the cluster itself" } else { "" };
     format!(
         "\
-# Written by `esdb-rollout setup`. Check it with `esdb-rollout doctor`. All keys: docs/configuration.md
+# Written by `esdb-rollout setup`. Check it with `esdb-rollout doctor`. All keys: docs/reference/configuration.md
 
 # No worker service is expected: `esdb-rollout apply` runs each update in the foreground.
 # Remove this line once you run `esdb-rollout worker` as a service.
@@ -165,7 +165,8 @@ tls = {tls}
         text += &format!("# Credentials for any other account are refused.\naws_account = {account}\n");
     }
     if !instances.groups().is_empty() {
-        text += "# Members of an Auto Scaling group are refused unless you set this. Read docs/aws.md first.\n\
+        text += "# Members of an Auto Scaling group are refused unless you set this.\n\
+                 # Read docs/how-to/auto-scaling.md first.\n\
                  #auto_scaling_groups = \"suspend\"\n";
     }
     let is_matched = |address: &Address| instances.matched.values().any(|member| member.address == *address);

@@ -79,7 +79,7 @@ pub(super) async fn discover(args: &SetupArgs, nodes: &Nodes) -> Result<Instance
                 (
                     format!("EC2 in {region} has no instance with the address or name of any node"),
                     "pass the instances' region with --region, and their account with --profile or --role-arn; for \
-                     nodes behind NAT, write the configuration by hand (docs/configuration.md)",
+                     nodes behind NAT, write the configuration by hand (docs/reference/configuration.md)",
                 )
             }
             Err(error) => match (error.code.as_str(), &cluster.aws.region) {

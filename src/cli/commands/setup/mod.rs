@@ -116,7 +116,7 @@ pub(crate) async fn run(args: &SetupArgs, global: &Global) -> Result<Exit, Failu
     for group in instances.groups() {
         note(&plain(&format!(
             "warning: updates are refused for members of Auto Scaling group {group}; to allow them, uncomment \
-             `auto_scaling_groups` in the configuration (docs/aws.md)"
+             `auto_scaling_groups` in the configuration (docs/how-to/auto-scaling.md)"
         )));
     }
     check_store(file.clone(), store.tls).await;

@@ -146,7 +146,7 @@ async fn log_in(
             _ if !anonymous.tls => {
                 return Err(Failure::usage(format!(
                     "{seed} requires a user but does not use TLS, and setup never sends a password unencrypted; \
-                     enable TLS, or write the configuration by hand (docs/configuration.md)"
+                     enable TLS, or write the configuration by hand (docs/reference/configuration.md)"
                 )));
             }
             (_, None) => format!("{seed} requires a user"),

@@ -91,7 +91,7 @@ impl Problem {
         if self == Self::Denial { Self::Store } else { self }
     }
 
-    /// The time within which the lease holder alerts, according to `docs/alerts.md`.
+    /// The time within which the lease holder alerts, according to `docs/reference/notifications.md`.
     fn alerted_within(self) -> u64 {
         match self {
             Self::Quorum => 30,

@@ -221,7 +221,7 @@ pub const CATALOGUE: &[Check] = &[
     check(Theme::Cluster, Code::SCAVENGE_ARCHIVER, Warn, W, Node(scavenge::archiver), [
         "no archiver",
         "nodes that a scavenge can clean; an archiver skips every chunk that it keeps, and still reports success",
-        "for an erasure, do not count on this node or on the archive (see docs/scavenge.md)"]).only(Scavenges),
+        "for an erasure, do not count on this node or on the archive (see docs/how-to/erase-data.md)"]).only(Scavenges),
     check(Theme::Cluster, Code::SCAVENGE_INDEXES, Info, 0, Node(scavenge::indexes), [
         "no secondary indexes",
         "no secondary indexes; they keep the entries of deleted events",
@@ -305,7 +305,7 @@ pub const CATALOGUE: &[Check] = &[
         "an instance that is not replaced automatically when it stops",
         "set auto_scaling_groups = \"suspend\" for the cluster in the worker's configuration, so that the worker \
          suspends the group during the update, and attach the policy that `esdb-rollout policy` then prints (see \
-         docs/aws.md)"]).only(Restarts),
+         docs/how-to/auto-scaling.md)"]).only(Restarts),
     check(Theme::Instance, Code::AUTO_SCALING_UNREADABLE, Refuse, 0, Cluster(auto_scaling::unreadable), [
         "Auto Scaling groups can be read",
         "a description of each Auto Scaling group, to verify its suspension",
@@ -397,8 +397,8 @@ pub const CATALOGUE: &[Check] = &[
     check(Theme::Instance, Code::ENCRYPTED_VOLUMES, Warn, W | D, Node(instance::encrypted_volumes), [
         "no KMS key is needed to start",
         "volumes that the role that starts the instance can decrypt",
-        "unless the key is AWS managed (aws/ebs), allow the worker's role to use it (see docs/install.md); \
-         otherwise the instance will not start again"]).only(Stops),
+        "unless the key is AWS managed (aws/ebs), allow the worker's role to use it (see \
+         docs/how-to/aws-permissions.md); otherwise the instance will not start again"]).only(Stops),
     check(Theme::Instance, Code::CREDITS_LOST, Warn, W | D, Node(instance::credits_lost), [
         "no CPU credits are lost",
         "CPU credits that persist across a stop",
