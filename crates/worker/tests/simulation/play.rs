@@ -56,6 +56,8 @@ const EXITS_WITHIN: Duration = Duration::from_secs(60);
 pub struct Played {
     pub violations: Vec<Violation>,
     pub trace: String,
+    /// The stored events of each update.
+    pub histories: BTreeMap<Uuid, Vec<Entry>>,
     pub verdict: String,
     pub calls: u64,
     pub lasted: Duration,
@@ -347,6 +349,7 @@ impl Play {
             lasted,
             counted,
             stops: c.stops(),
+            histories: std::mem::take(&mut c.histories),
         })
     }
 

@@ -117,6 +117,24 @@ fn the_same_seed_gives_the_same_bytes() {
     assert_ne!(play(&Scenario::drawn(3), None).trace, play(&Scenario::drawn(17), None).trace);
 }
 
+/// A refactoring must not change this hash. It has no expected value, because any change of behaviour gives another.
+#[cfg(tokio_unstable)]
+#[test]
+#[ignore = "prints a hash, to compare two commits"]
+fn behaviour_hash() {
+    use sha2::{Digest, Sha256};
+
+    const SEEDS: u64 = 100;
+    let by_seed = Mutex::new(BTreeMap::new());
+    play_all(1, SEEDS, |seed, played| {
+        let hash = Sha256::digest(format!("{}{:?}", played.trace, played.histories));
+        by_seed.lock().unwrap().insert(seed, hash);
+    });
+    let hashes: Vec<u8> = by_seed.into_inner().unwrap().into_values().flatten().collect();
+    let hash: String = Sha256::digest(hashes).iter().map(|byte| format!("{byte:02x}")).collect();
+    println!("traces and stored events of {SEEDS} seeds: {hash}");
+}
+
 #[test]
 fn the_documented_rules_match_the_rules_of_the_injected_bugs() {
     let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/simulation/README.md")).unwrap();
