@@ -5,8 +5,8 @@
 use serde_json::Value;
 use uuid::Uuid;
 
-use super::canary_events::*;
 use super::failover_events::*;
+use super::features::canary::events::*;
 use super::group_events::*;
 use super::outage_events::*;
 use super::workload_events::Workloads;

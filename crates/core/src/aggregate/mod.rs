@@ -4,9 +4,6 @@
 //! Tasks, hooks, capacity, Auto Scaling groups, the probe and the canary have their own typed state. The module is pure: no I/O,
 //! clock or randomness. Its types are extensible, and `esdb_rollout` does not re-export them.
 
-mod canary_audit;
-mod canary_events;
-mod canary_watch;
 mod cluster_sizes;
 pub mod codes;
 mod compat;
@@ -16,6 +13,7 @@ mod decision;
 mod end_warnings;
 mod events;
 mod failover_events;
+mod features;
 mod fold;
 #[doc(hidden)]
 pub mod follow_up;
@@ -35,10 +33,6 @@ mod workload_events;
 mod workload_watch;
 
 #[doc(hidden)]
-pub use canary_events::*;
-#[doc(hidden)]
-pub use canary_watch::CanaryWatch;
-#[doc(hidden)]
 pub use cluster_sizes::ClusterSizes;
 #[doc(hidden)]
 pub use current_node::{Activity, CurrentNode, Service, means_down};
@@ -47,7 +41,11 @@ pub use events::*;
 #[doc(hidden)]
 pub use failover_events::*;
 #[doc(hidden)]
-pub use fold::{Canary, Outage};
+pub use features::canary::events::*;
+#[doc(hidden)]
+pub use features::canary::{Canary, CanaryWatch};
+#[doc(hidden)]
+pub use fold::Outage;
 pub use group_events::*;
 #[doc(hidden)]
 pub use group_recovery::{RecoverySuspension, SuspensionPermit};
@@ -93,7 +91,7 @@ pub struct Update {
     capacity: fold::CapacityState,
     groups: fold::GroupsState,
     probe: fold::ProbeState,
-    canary: fold::CanaryState,
+    canary: features::canary::CanaryState,
     failovers: fold::Failovers,
     overrides: fold::Overrides,
     license: fold::LicenseState,

@@ -13,7 +13,7 @@ const FAILURES_MAX: usize = 2;
 
 impl Update {
     /// The diagnosis and what to check, once no further resignation may be made. A rollback keeps all its attempts.
-    pub(super) fn cannot_fail_over(&self) -> Option<(String, String)> {
+    pub(in crate::aggregate) fn cannot_fail_over(&self) -> Option<(String, String)> {
         let failed = &self.failovers.failed;
         if failed.len() < FAILURES_MAX || self.is_rollback() {
             return None;
@@ -30,7 +30,7 @@ impl Update {
 
 impl Deciding<'_> {
     /// The other voters' processes, to record with the resignation of `leader`.
-    pub(super) fn followers(&self, leader: &NodeName) -> Vec<FollowerProcess> {
+    pub(in crate::aggregate) fn followers(&self, leader: &NodeName) -> Vec<FollowerProcess> {
         let others = self.responding_voters().filter(|(voter, _)| voter.node != *leader);
         others.map(|(voter, own)| FollowerProcess { node: voter.node.clone(), process: own.process }).collect()
     }

@@ -18,7 +18,7 @@ use crate::update::state::Step;
 
 /// A step that gates can block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Gated {
+pub(in crate::aggregate) enum Gated {
     /// The selection of the next node.
     Selection,
     /// Continuing with the current node, after its drain or reservation was undone while the update waited.
@@ -117,7 +117,7 @@ impl Deciding<'_> {
     }
 
     /// The first gate that blocks `step`, and the step to take instead.
-    pub(super) fn blocking_gate(&self, step: Gated, node: &NodeName) -> Option<(GateName, Decision)> {
+    pub(in crate::aggregate) fn blocking_gate(&self, step: Gated, node: &NodeName) -> Option<(GateName, Decision)> {
         gates_before(step).find_map(|(gate, check)| Some((gate, check(self, node)?)))
     }
 
@@ -134,7 +134,7 @@ impl Deciding<'_> {
         self.blocked_before_the_stop().is_some_and(|(_, (gate, _))| self.update.parked_gate() == Some(gate))
     }
 
-    pub(super) fn is_overridden(&self, gate: GateName) -> bool {
+    pub(in crate::aggregate) fn is_overridden(&self, gate: GateName) -> bool {
         self.update.overrides.has(gate)
     }
 

@@ -65,7 +65,7 @@ impl Deciding<'_> {
         }
     }
 
-    pub(super) fn hook_name(&self, hook: Hook) -> Option<String> {
+    pub(in crate::aggregate) fn hook_name(&self, hook: Hook) -> Option<String> {
         self.signals.setup.hooks.get(&hook).map(|(run, _)| HookNames::display_name(&run.command))
     }
 
@@ -148,7 +148,7 @@ impl Deciding<'_> {
     }
 
     /// The gate that blocks if the plan names a hook that this worker lacks.
-    pub(super) fn hooks_are_configured(&self, node: &NodeName) -> Option<Decision> {
+    pub(in crate::aggregate) fn hooks_are_configured(&self, node: &NodeName) -> Option<Decision> {
         let missing: Vec<&str> = self.missing_hooks().map(Hook::key).collect();
         let blocks = !missing.is_empty() && !self.is_overridden(GateName::HooksMissing);
         blocks.then(|| self.hooks_are_missing(node, &missing.join(", ")))

@@ -19,7 +19,7 @@ const CLOCK_ERROR_MAX: Duration = Duration::from_secs(6 * 3600);
 
 /// What this process knows about the effect of an intent.
 #[derive(Clone, Copy)]
-pub(super) enum EffectStatus<'a> {
+pub(in crate::aggregate) enum EffectStatus<'a> {
     /// The store has not acknowledged the intent.
     Unacknowledged,
     /// The effect may be executed until this moment.
@@ -106,7 +106,7 @@ impl Update {
 }
 
 impl Deciding<'_> {
-    pub(super) fn status(&self, intent: IntentRecord) -> EffectStatus<'_> {
+    pub(in crate::aggregate) fn status(&self, intent: IntentRecord) -> EffectStatus<'_> {
         self.signals.attempts.status(intent.revision, self.now)
     }
 
@@ -117,7 +117,7 @@ impl Deciding<'_> {
     }
 
     /// The execution of an intent's effect, if that is due.
-    pub(super) fn if_due(
+    pub(in crate::aggregate) fn if_due(
         &self,
         intent: IntentRecord,
         node: &NodeName,

@@ -4,19 +4,18 @@
 //! outcomes, the cleanups, and the gates before a node.
 
 mod account;
-mod canary;
 mod capacity;
 mod command;
 mod data_loss;
 mod delays;
 mod down_members;
 mod failover;
-mod gates;
+pub(super) mod gates;
 mod groups;
 mod handover;
 mod health;
 mod hooks;
-mod intent;
+pub(super) mod intent;
 mod leader_priority;
 mod license;
 mod operation;
@@ -105,15 +104,15 @@ impl Update {
 }
 
 /// Everything that one decision reads.
-struct Deciding<'a> {
-    update: &'a Update,
-    state: &'a State,
-    inputs: &'a Inputs<'a>,
-    observed: &'a Observed<'a>,
-    signals: &'a Signals,
+pub(super) struct Deciding<'a> {
+    pub update: &'a Update,
+    pub state: &'a State,
+    pub inputs: &'a Inputs<'a>,
+    pub observed: &'a Observed<'a>,
+    pub signals: &'a Signals,
     /// What the node lifecycle would do next.
-    proposal: &'a Proposal,
-    now: Moment,
+    pub proposal: &'a Proposal,
+    pub now: Moment,
 }
 
 impl Deciding<'_> {
@@ -132,7 +131,7 @@ impl Deciding<'_> {
         outcome.or_else(|| self.write_gap_violation()).or_else(|| self.health_change())
     }
 
-    fn lifecycle(&self) -> Option<UpdateContext<'_>> {
+    pub(super) fn lifecycle(&self) -> Option<UpdateContext<'_>> {
         UpdateContext::of(self.state, &self.update.spec, None, self.observed, self.now)
     }
 
@@ -175,29 +174,29 @@ impl Deciding<'_> {
     }
 
     /// Whether the update is cancelled or being rolled back.
-    fn is_cancelled_or_rolling_back(&self) -> bool {
+    pub(super) fn is_cancelled_or_rolling_back(&self) -> bool {
         self.state.cancelled.is_some() || self.state.rollback.is_some()
     }
 
     /// The node's current entry in its own gossip.
-    fn own_entry(&self, node: &NodeName) -> Option<&MemberEntry> {
+    pub(super) fn own_entry(&self, node: &NodeName) -> Option<&MemberEntry> {
         self.observed.watch.node(node)?.own(self.now)
     }
 
     /// The voters that respond, each with its own entry.
-    fn responding_voters(&self) -> impl Iterator<Item = (&PlannedMember, &MemberEntry)> {
+    pub(super) fn responding_voters(&self) -> impl Iterator<Item = (&PlannedMember, &MemberEntry)> {
         let members = self.state.plan.iter().flat_map(|plan| &plan.members);
         let voters = members.filter(|member| member.role != Role::ReadOnlyReplica);
         voters.filter_map(|member| Some((member, self.own_entry(&member.node)?)))
     }
 
     /// The voter that reports itself as the leader in the highest epoch.
-    fn leader(&self) -> Option<(&PlannedMember, &MemberEntry)> {
+    pub(super) fn leader(&self) -> Option<(&PlannedMember, &MemberEntry)> {
         self.responding_voters().filter(|(_, own)| own.state == NodeState::Leader).max_by_key(|(_, own)| own.epoch)
     }
 
     /// The URL to which a POST makes this member resign.
-    fn resign_url(&self, member: &PlannedMember) -> String {
+    pub(super) fn resign_url(&self, member: &PlannedMember) -> String {
         let scheme = if self.inputs.nodes_use_tls { "https" } else { "http" };
         format!("{scheme}://{}/admin/node/resign", member.address)
     }
@@ -210,17 +209,17 @@ impl Deciding<'_> {
     }
 
     /// Whether a call from the previous lease holder may still be in flight.
-    fn took_over_recently(&self) -> bool {
+    pub(super) fn took_over_recently(&self) -> bool {
         self.observed.took_over_at.is_some_and(|at| self.now.since(at) < TAKE_OVER_QUIET)
     }
 
-    fn waiting(&self, node: Option<&NodeName>, code: Code, detail: String, delay: bool) -> Waiting {
+    pub(super) fn waiting(&self, node: Option<&NodeName>, code: Code, detail: String, delay: bool) -> Waiting {
         let waiting = waiting_for(self.state, code, detail, vec![], delay);
         Waiting { node: node.cloned().or(waiting.node), ..waiting }
     }
 
     /// A wait that is not recorded in the stream.
-    fn wait(&self, node: Option<&NodeName>, code: Code, detail: String) -> Decision {
+    pub(super) fn wait(&self, node: Option<&NodeName>, code: Code, detail: String) -> Decision {
         Decision::Wait(self.waiting(node, code, detail, false))
     }
 
@@ -240,13 +239,13 @@ impl Deciding<'_> {
         is_recorded && self.state.delayed_seen.is_some_and(|at| self.now.since(at) > duration)
     }
 
-    fn is_parked(&self, gate: Option<GateName>, code: Code) -> bool {
+    pub(super) fn is_parked(&self, gate: Option<GateName>, code: Code) -> bool {
         self.state.parked.as_ref().is_some_and(|parked| parked.code == code.as_str())
             && self.update.parked_gate() == gate
     }
 
     /// Parks the update, which sends an alert. Waits instead if it is already parked with this gate and code.
-    fn park(&self, gate: Option<GateName>, code: Code, found: String, remedy: String) -> Decision {
+    pub(super) fn park(&self, gate: Option<GateName>, code: Code, found: String, remedy: String) -> Decision {
         if self.is_parked(gate, code) {
             return self.wait(None, code, found);
         }

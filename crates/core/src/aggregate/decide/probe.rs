@@ -35,13 +35,13 @@ impl Deciding<'_> {
         is_active.then_some(if is_parked { ProbeRate::Reduced } else { ProbeRate::Normal })
     }
 
-    pub(super) fn unrecorded_writes(&self) -> Option<NewEntry> {
+    pub(in crate::aggregate) fn unrecorded_writes(&self) -> Option<NewEntry> {
         let probe = &self.signals.probe;
         Some(NewEntry::Released(Box::new(probe.unrecorded.clone()?.into()), probe.interval.map(Extension::Probed)))
     }
 
     /// The measurement of a canary's election. It is reported, but the write gap limit does not apply to it.
-    pub(super) fn writes_during_election(&self) -> Option<NewEntry> {
+    pub(in crate::aggregate) fn writes_during_election(&self) -> Option<NewEntry> {
         let (mut probed, interval) = (self.signals.probe.unrecorded.clone()?, self.signals.probe.interval);
         probed.limit_seconds.take_if(|_| probed.writes.harm().is_none());
         Some(NewEntry::Released(Box::new(probed.into()), interval.map(Extension::Probed)))
@@ -74,7 +74,7 @@ impl Deciding<'_> {
     }
 
     /// Parks a canary whose probe has stopped writing.
-    pub(super) fn probe_failure(&self) -> Option<Decision> {
+    pub(in crate::aggregate) fn probe_failure(&self) -> Option<Decision> {
         (self.now.since(self.signals.canary.waiting_since?) > PERSON_AFTER).then(|| self.park_unmeasured_canary())
     }
 

@@ -1,6 +1,5 @@
 //! The parts of an update's state. Each depends only on the stream, and only `lifecycle.rs` changes `State`.
 
-mod canary;
 mod capacity;
 mod current_node;
 mod data_loss;
@@ -21,8 +20,6 @@ mod workloads;
 
 use std::time::Duration;
 
-pub use canary::Canary;
-pub(super) use canary::{CanaryState, Election, PriorityChange};
 pub(super) use capacity::*;
 pub(super) use current_node::*;
 pub(super) use data_loss::*;
@@ -70,7 +67,7 @@ pub(super) struct IntentRecord {
 }
 
 impl Folded<'_> {
-    fn intent_record(&self) -> IntentRecord {
+    pub fn intent_record(&self) -> IntentRecord {
         let Recorded { revision, seen, at, .. } = *self.recorded;
         IntentRecord { revision, seen, at }
     }

@@ -25,7 +25,7 @@ pub struct CanaryWatch {
     /// When each write was first sent, and when it was acknowledged. Oldest first.
     writes: VecDeque<(Moment, Moment)>,
     /// When the write that is in flight was first sent.
-    pub(super) waiting_since: Option<Moment>,
+    pub(in crate::aggregate) waiting_since: Option<Moment>,
     /// The last query of a leader's usage: the node, when it returned, and its result.
     pub(super) usage: Option<(NodeName, Moment, Usage)>,
     /// How late a remote probe's measurement can arrive.

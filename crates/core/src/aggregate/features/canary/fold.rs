@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use jiff::Timestamp;
 
-use super::{Folded, IntentRecord};
+use crate::aggregate::fold::{Folded, IntentRecord};
 use crate::aggregate::{
     CanaryFailed, CanaryReplaced, CanarySelected, CanaryStarted, ElectionPurpose, ElectionRequested, Extension,
     GateName, LeaderMeasured, Outcome, Update,
@@ -39,8 +39,8 @@ pub struct Canary {
     /// The leadership that a pause has interrupted, until the canary is watched again or an election starts.
     pub(in crate::aggregate) interrupted: Option<CanaryStarted>,
     /// When this process first saw the last event that starts a measurement.
-    pub(in crate::aggregate) measuring_seen: Moment,
-    pub(in crate::aggregate) failed_at: Timestamp,
+    pub(super) measuring_seen: Moment,
+    pub(super) failed_at: Timestamp,
     /// How the write gap limit was violated while the canary led.
     pub(in crate::aggregate) violation: Option<String>,
 }

@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
-use super::super::Deciding;
-use super::super::intent::EffectStatus;
-use super::Next;
-use crate::aggregate::fold::Election;
+use super::decide::Next;
+use super::fold::Election;
+use crate::aggregate::decide::Deciding;
+use crate::aggregate::decide::intent::EffectStatus;
 use crate::aggregate::{
     Canary, Decision, EffectReport, ElectionEnded, ElectionPurpose, ElectionRequested, Execution, GateName, Outcome,
     SideEffect,
@@ -63,7 +63,7 @@ impl Deciding<'_> {
     }
 
     /// The priority change or resignation whose intent was just recorded.
-    pub(in crate::aggregate::decide) fn due_election_call(&self) -> Option<Execution> {
+    pub(in crate::aggregate) fn due_election_call(&self) -> Option<Execution> {
         self.due_priority_call().or_else(|| {
             let Election { intent, requested } = self.update.canary.election.as_ref()?;
             self.if_due(*intent, &requested.node, || {

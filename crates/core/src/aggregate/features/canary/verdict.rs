@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use super::super::Deciding;
 use super::election::SETTLES_WITHIN;
+use crate::aggregate::decide::Deciding;
 use crate::aggregate::fold::duration;
 use crate::aggregate::signals::HEALTH_FAILURES_MAX;
 use crate::aggregate::{

@@ -3,12 +3,8 @@
 //!
 //! Whatever the next step is, a changed priority is restored first unless that step is part of an election.
 
-mod election;
-mod priority;
-mod verdict;
-
-use super::Deciding;
-use super::gates::Gated;
+use crate::aggregate::decide::Deciding;
+use crate::aggregate::decide::gates::Gated;
 use crate::aggregate::{Canary, CanaryReplaced, CanarySelected, Decision, ElectionPurpose, resign_by_hand};
 use crate::domain::ids::NodeName;
 use crate::domain::reason::Code;
@@ -18,7 +14,7 @@ use crate::update::react::Proposal;
 use crate::update::state::round_ms;
 
 /// The canary's next step.
-enum Next {
+pub(super) enum Next {
     /// A step of an election, which needs the changed priority.
     Electing(Decision),
     Other(Decision),
@@ -34,17 +30,17 @@ impl Next {
 
 impl Deciding<'_> {
     /// Whether only the canary keeps the update from continuing.
-    pub(super) fn awaits_canary(&self) -> bool {
+    pub(in crate::aggregate) fn awaits_canary(&self) -> bool {
         matches!(self.proposal, Proposal::CanaryDue(_))
     }
 
     /// Whether the canary is being watched as the leader.
-    pub(super) fn canary_leads(&self) -> bool {
+    pub(in crate::aggregate) fn canary_leads(&self) -> bool {
         self.awaits_canary() && self.update.canary().is_some_and(|canary| canary.started.is_some())
     }
 
     /// Selects the canary. The cleanups of its node must have finished.
-    pub(super) fn select_canary(&self) -> Option<Decision> {
+    pub(in crate::aggregate) fn select_canary(&self) -> Option<Decision> {
         if !self.awaits_canary() {
             return None;
         }
@@ -54,7 +50,7 @@ impl Deciding<'_> {
     }
 
     /// The next step of a selected canary, or of what it has left unfinished.
-    pub(super) fn canary_step(&self) -> Option<Decision> {
+    pub(in crate::aggregate) fn canary_step(&self) -> Option<Decision> {
         if self.update.spec.canary.is_none() || self.state.in_hand.is_some() {
             return None;
         }
@@ -126,7 +122,7 @@ impl Deciding<'_> {
     }
 
     /// The gate that needs a cluster that can fail over, an open window, and every approval.
-    pub(super) fn elections_are_allowed(&self, canary: &NodeName) -> Option<Decision> {
+    pub(in crate::aggregate) fn elections_are_allowed(&self, canary: &NodeName) -> Option<Decision> {
         if let Some((found, check)) = self.update.cannot_fail_over() {
             return Some(self.park_elections(found, &check));
         }

@@ -1,6 +1,6 @@
 //! The final check of a canary's resignations. Like `update::audit`, it shares no rule with `decide`.
 
-use super::{Decision, Execution, SideEffect, Update};
+use crate::aggregate::{Decision, Execution, SideEffect, Update};
 use crate::domain::cluster::NodeState;
 use crate::domain::time::Moment;
 use crate::domain::watch::ClusterWatch;
@@ -10,7 +10,7 @@ use crate::update::event::Role;
 impl Update {
     /// A leader may be made to resign between two nodes only in the epoch of the intent, while every other voter
     /// follows it.
-    pub(super) fn audit_election(
+    pub(in crate::aggregate) fn audit_election(
         &self,
         decision: &Decision,
         watch: &ClusterWatch,

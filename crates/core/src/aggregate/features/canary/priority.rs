@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use super::super::Deciding;
-use super::super::intent::EffectStatus;
-use crate::aggregate::fold::PriorityChange;
+use super::fold::PriorityChange;
+use crate::aggregate::decide::Deciding;
+use crate::aggregate::decide::intent::EffectStatus;
 use crate::aggregate::{Decision, ElectionPriorityRequested, ElectionPriorityRestored, Execution, SideEffect};
 use crate::domain::ids::NodeName;
 use crate::domain::instance::InstanceState;
@@ -24,7 +24,7 @@ impl Deciding<'_> {
     }
 
     /// Whether a changed priority must be restored before the update parks. No node is out of service meanwhile.
-    pub(in crate::aggregate::decide) fn must_restore_priority(&self) -> bool {
+    pub(in crate::aggregate) fn must_restore_priority(&self) -> bool {
         self.update.canary.priority.is_some() && self.state.parked.is_none() && self.state.in_hand.is_none()
     }
 

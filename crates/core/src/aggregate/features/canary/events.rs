@@ -1,6 +1,6 @@
-//! The events of a canary leader. **A storage contract**, like `events`.
+//! The events of a canary leader. **A storage contract**, like `aggregate::events`.
 
-use super::{FollowerProcess, Outcome};
+use crate::aggregate::{FollowerProcess, Outcome};
 use crate::domain::ids::{InstanceType, NodeName, ProcessId};
 use crate::domain::stored::stored;
 

@@ -1,0 +1,15 @@
+//! What an update can do beyond taking a node out of service and returning it. Each feature has one folder, with those
+//! of these files that it needs:
+//!
+//! - `mod.rs`: its purpose, its entry points, and its parts in other layers.
+//! - `events.rs`: what it stores.
+//! - `fold.rs`: its part of the update's state.
+//! - `watch.rs`: what this process has observed, which is lost in a crash.
+//! - `decide.rs`: its steps, as methods of `Deciding`. Larger features have more such files.
+//! - `audit.rs`: the last check of its calls. It must use nothing of a decision, which `tests/world/architecture.rs`
+//!   checks.
+//!
+//! The tables in `decide/stages.rs` and `decide/gates.rs` rank the features' steps. An item is `pub(in
+//! crate::aggregate)` only if code outside its folder needs it.
+
+pub(super) mod canary;
