@@ -7,12 +7,13 @@ use uuid::Uuid;
 
 use super::failover_events::*;
 use super::features::canary::events::*;
+use super::features::capacity::events::*;
 use super::group_events::*;
 use super::outage_events::*;
 use super::workload_events::Workloads;
 use crate::domain::data_loss::{DataDoubt, DataLoss};
 use crate::domain::disk::Disk;
-use crate::domain::ids::{InstanceType, NodeName, ProcessId, Revision};
+use crate::domain::ids::{NodeName, ProcessId, Revision};
 use crate::domain::stored::stored;
 pub use crate::domain::survey_details::ManagedNode;
 use crate::update::event::Event;
@@ -455,27 +456,6 @@ stored! {
         scavenge_id: String,
         /// Why the scavenge is stopped.
         reason: StopReason,
-    }
-
-    /// The outcome of a `CapacityRequested`.
-    #[non_exhaustive]
-    struct CapacityReserved {
-        /// The node.
-        node: NodeName,
-        /// Revision of the request.
-        request: Revision,
-        /// The instance type.
-        #[serde(rename = "type")]
-        instance_type: InstanceType,
-        /// Whether there is a reservation.
-        outcome: Outcome,
-        /// The EC2 id of the reservation.
-        reservation_id?: String,
-        /// Why EC2 refused the reservation.
-        reason?: String,
-        /// Whether the refusal is transient and unrelated to the instance type, such as throttling.
-        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-        transient: bool,
     }
 }
 

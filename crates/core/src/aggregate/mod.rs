@@ -44,6 +44,8 @@ pub use failover_events::*;
 pub use features::canary::events::*;
 #[doc(hidden)]
 pub use features::canary::{Canary, CanaryWatch};
+pub use features::capacity::ReservationWatch;
+pub use features::capacity::events::*;
 #[doc(hidden)]
 pub use fold::Outage;
 pub use group_events::*;
@@ -62,8 +64,8 @@ pub use queries::resign_by_hand;
 pub use queries::{LastRun, ProbeResult, Warning};
 pub use recovery_start::RecoveryStart;
 pub use signals::{
-    ActiveFreeze, Attempts, CommandReport, EffectReport, HealthWatch, Inputs, ProbeStatus, ProbeWatch,
-    ReservationWatch, ScavengePoll, Signals, WorkerSetup,
+    ActiveFreeze, Attempts, CommandReport, EffectReport, HealthWatch, Inputs, ProbeStatus, ProbeWatch, ScavengePoll,
+    Signals, WorkerSetup,
 };
 #[doc(hidden)]
 pub use workload_events::*;
@@ -88,7 +90,7 @@ pub struct Update {
     current: fold::CurrentNodeFacts,
     task: fold::TaskState,
     hooks: fold::HookState,
-    capacity: fold::CapacityState,
+    capacity: features::capacity::CapacityState,
     groups: fold::GroupsState,
     probe: fold::ProbeState,
     canary: features::canary::CanaryState,

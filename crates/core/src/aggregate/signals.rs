@@ -3,15 +3,14 @@
 //!
 //! These are kept in memory and lost in a crash. That is safe, because a missing or stale input counts as unknown.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::{
     AdoptedGroup, CanaryWatch, ClusterSizes, CommandTerms, GroupWatch, Hook, OutageWatch, ProbeInterval, RecoveryStart,
-    ResolvedSpec, Update, WorkloadWatch,
+    ReservationWatch, ResolvedSpec, Update, WorkloadWatch,
 };
-use crate::domain::capacity::Reservation;
-use crate::domain::ids::{InstanceType, NodeName, Revision};
+use crate::domain::ids::{NodeName, Revision};
 use crate::domain::scavenge::Scavenged;
 use crate::domain::time::Moment;
 use crate::update::action::CallOutcome;
@@ -311,41 +310,6 @@ pub enum ProbeStatus {
         duration: Duration,
     },
     Writing,
-}
-
-/// The update's capacity reservations, as EC2 lists them.
-#[derive(Debug, Default)]
-pub struct ReservationWatch {
-    /// The latest list, and when it was requested.
-    pub(super) listed: Option<(Moment, Vec<Reservation>)>,
-    /// When the latest poll returned, and its error.
-    pub(super) polled: Option<(Moment, Option<String>)>,
-    pub(super) free_since: BTreeMap<InstanceType, Moment>,
-    /// When each reservation was last listed, by tag.
-    pub(super) last_listed: BTreeMap<String, Moment>,
-    /// Tags of the reservations whose cancellation EC2 accepted.
-    pub(super) cancelled: BTreeSet<String>,
-}
-
-impl ReservationWatch {
-    /// Records the result of a poll that was sent at `asked`.
-    pub fn observe(&mut self, asked: Moment, returned: Moment, answer: Result<Vec<Reservation>, String>) {
-        self.polled = Some((returned, answer.as_ref().err().cloned()));
-        let Ok(listed) = answer else { return };
-        self.last_listed.extend(listed.iter().map(|reservation| (reservation.tag.clone(), asked)));
-        let free = || listed.iter().filter(|reservation| reservation.is_free).map(|r| &r.instance_type);
-        self.free_since.retain(|t, _| free().any(|free| free == t));
-        for t in free() {
-            self.free_since.entry(t.clone()).or_insert(asked);
-        }
-        self.listed = Some((asked, listed));
-    }
-
-    /// Notes that EC2 accepted a cancellation, which makes earlier lists outdated.
-    pub fn note_cancelled(&mut self, reservation: &Reservation) {
-        (self.listed, self.polled) = (None, None);
-        self.cancelled.insert(reservation.tag.clone());
-    }
 }
 
 /// The latest poll of the current node's scavenge.

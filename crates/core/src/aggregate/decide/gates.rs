@@ -72,7 +72,7 @@ const SURVEY_EVERY: Duration = Duration::from_secs(30);
 pub(super) const PREPARED_FOR: Duration = Duration::from_secs(60);
 
 /// How far the proposed node got through the gates.
-pub(super) struct Gates<'a> {
+pub(in crate::aggregate) struct Gates<'a> {
     /// `None`: the lifecycle proposes neither to select a node, nor to continue with one that must pass gates again.
     pub node: Option<&'a NodeName>,
     blocked: Option<(GateName, Decision)>,
@@ -139,7 +139,7 @@ impl Deciding<'_> {
     }
 
     /// Whether to undo the reservation and drain of this node, which has not been selected.
-    pub(super) fn is_abandoned(&self, node: &NodeName, gates: &Gates<'_>) -> bool {
+    pub(in crate::aggregate) fn is_abandoned(&self, node: &NodeName, gates: &Gates<'_>) -> bool {
         let held_since = self.state.holder.as_ref().map_or(self.now, |holder| holder.seen);
         let ready_at = self.signals.next_node_ready_at.map_or(held_since, |at| at.max(held_since));
         let is_stale = !gates.reached(GateName::Capacity) && self.now.since(ready_at) > PREPARED_FOR;

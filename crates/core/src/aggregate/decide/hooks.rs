@@ -179,7 +179,7 @@ impl Deciding<'_> {
     }
 
     /// Whether `before_node` has failed for this node, and is being retried.
-    pub(super) fn before_node_fails(&self, node: &NodeName) -> bool {
+    pub(in crate::aggregate) fn before_node_fails(&self, node: &NodeName) -> bool {
         let fails = |cycle: &HookCycle| cycle.before.failures > 0 && cycle.before.succeeded_at().is_none();
         self.cycle_before(node).is_some_and(fails) && !self.is_overridden(GateName::BeforeNode)
     }

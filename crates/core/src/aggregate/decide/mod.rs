@@ -4,7 +4,6 @@
 //! outcomes, the cleanups, and the gates before a node.
 
 mod account;
-mod capacity;
 mod command;
 mod data_loss;
 mod delays;
@@ -153,7 +152,7 @@ impl Deciding<'_> {
 
     /// Whether the update is paused, outside its window or parked for a precondition, while the current node is in
     /// service with nothing outstanding. That may last for days.
-    fn waits_with_a_serving_node(&self) -> bool {
+    pub(super) fn waits_with_a_serving_node(&self) -> bool {
         let is_halted =
             matches!(self.proposal, Proposal::Halted(halt, _) if *halt == Halt::Window || self.state.paused.is_some());
         self.state.in_hand.as_ref().is_some_and(|current| current.step < Step::Stopping)
@@ -165,7 +164,7 @@ impl Deciding<'_> {
         self.proposed().iter().any(ends_a_node_update)
     }
 
-    fn ends_the_update(&self) -> bool {
+    pub(super) fn ends_the_update(&self) -> bool {
         self.proposed().iter().any(Event::ends_the_update) || self.ends_without_the_task()
     }
 
@@ -224,7 +223,7 @@ impl Deciding<'_> {
     }
 
     /// A wait that is recorded as `StepDelayed`.
-    fn delay(&self, node: Option<&NodeName>, code: Code, detail: String) -> Decision {
+    pub(super) fn delay(&self, node: Option<&NodeName>, code: Code, detail: String) -> Decision {
         Decision::Wait(self.waiting(node, code, detail, true))
     }
 
@@ -234,7 +233,7 @@ impl Deciding<'_> {
     }
 
     /// Whether the recorded delay has this code and has lasted longer than `duration`.
-    fn delayed_for(&self, code: Code, duration: Duration) -> bool {
+    pub(super) fn delayed_for(&self, code: Code, duration: Duration) -> bool {
         let is_recorded = self.state.delayed.as_ref().is_some_and(|delayed| delayed.reason == code.as_str());
         is_recorded && self.state.delayed_seen.is_some_and(|at| self.now.since(at) > duration)
     }

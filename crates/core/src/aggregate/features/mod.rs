@@ -13,3 +13,4 @@
 //! crate::aggregate)` only if code outside its folder needs it.
 
 pub(super) mod canary;
+pub(super) mod capacity;

@@ -1,6 +1,5 @@
 //! The parts of an update's state. Each depends only on the stream, and only `lifecycle.rs` changes `State`.
 
-mod capacity;
 mod current_node;
 mod data_loss;
 mod delays;
@@ -20,7 +19,6 @@ mod workloads;
 
 use std::time::Duration;
 
-pub(super) use capacity::*;
 pub(super) use current_node::*;
 pub(super) use data_loss::*;
 pub(super) use delays::*;

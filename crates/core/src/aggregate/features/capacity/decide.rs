@@ -3,10 +3,11 @@
 
 use std::time::Duration;
 
-use super::Deciding;
-use super::gates::Gates;
-use super::intent::EffectStatus;
-use crate::aggregate::fold::{ReservationRequest, duration};
+use super::fold::ReservationRequest;
+use crate::aggregate::decide::Deciding;
+use crate::aggregate::decide::gates::Gates;
+use crate::aggregate::decide::intent::EffectStatus;
+use crate::aggregate::fold::duration;
 use crate::aggregate::{
     CapacityReserved, Decision, EffectReport, Execution, GateName, NewEntry, Outcome, Query, SideEffect,
 };
@@ -129,21 +130,21 @@ impl Deciding<'_> {
         self.live().filter(|r| !cancelled.contains(&r.tag) && !self.is_awaited(r)).cloned().collect()
     }
 
-    pub(super) fn due_reservation(&self) -> Option<Execution> {
+    pub(in crate::aggregate) fn due_reservation(&self) -> Option<Execution> {
         let request = self.update.capacity.requests.last().filter(|request| request.result.is_none())?;
         let CapacityRequested { node, instance, instance_type, until, .. } = &request.event;
         let place = || WantedPlace::new(instance.clone(), instance_type.clone(), *until, self.tag(request));
         self.if_due(request.announced, node, || Some(SideEffect::Reserve(place())))
     }
 
-    pub(super) fn due_release(&self) -> Option<Execution> {
+    pub(in crate::aggregate) fn due_release(&self) -> Option<Execution> {
         let capacity = &self.update.capacity;
         self.if_due(capacity.release?.0, capacity.node.as_ref()?, || Some(SideEffect::Release(self.uncancelled())))
     }
 
     /// The outcome of a request. It is known once EC2 has refused the request, has listed the reservation as active or
     /// failed, or has had enough time to do so.
-    pub(super) fn reservation_outcome(&self) -> Option<NewEntry> {
+    pub(in crate::aggregate) fn reservation_outcome(&self) -> Option<NewEntry> {
         self.update.capacity.requests.iter().filter(|request| request.result.is_none()).find_map(|request| {
             let mut result = CapacityReserved {
                 node: request.event.node.clone(),
@@ -186,7 +187,7 @@ impl Deciding<'_> {
     }
 
     /// The capacity gate. Nothing is reserved while `before_node` fails, because that may last for days.
-    pub(super) fn capacity_before_selection(&self, node: &NodeName) -> Option<Decision> {
+    pub(in crate::aggregate) fn capacity_before_selection(&self, node: &NodeName) -> Option<Decision> {
         if !self.update.spec.hold_capacity || self.before_node_fails(node) {
             return None;
         }
@@ -197,7 +198,7 @@ impl Deciding<'_> {
 
     /// Reorders the types with which the node may be started after this stop, so that the reserved type comes first.
     /// Until a type is reserved, returns `Err` with the step to take.
-    pub(super) fn with_capacity(
+    pub(in crate::aggregate) fn with_capacity(
         &self,
         mut stop: InstanceStopRequested,
     ) -> Result<InstanceStopRequested, Box<Decision>> {
@@ -339,7 +340,7 @@ impl Deciding<'_> {
     }
 
     /// The cleanup that releases reservations. `None` if nothing is reserved, or the reservations are still needed.
-    pub(super) fn release_capacity(&self, gates: &Gates<'_>) -> Option<Decision> {
+    pub(in crate::aggregate) fn release_capacity(&self, gates: &Gates<'_>) -> Option<Decision> {
         let capacity = &self.update.capacity;
         let node = capacity.node.as_ref()?;
         let is_over = capacity.node_finished || capacity.release.is_some();

@@ -1,6 +1,6 @@
 //! The capacity reservations that were requested and not yet released. Only one node has reservations at a time.
 
-use super::{Folded, IntentRecord};
+use crate::aggregate::fold::{Folded, IntentRecord, ends_a_node_update};
 use crate::aggregate::{CapacityReserved, Extension};
 use crate::domain::ids::NodeName;
 use crate::domain::time::Moment;
@@ -43,7 +43,7 @@ impl CapacityState {
             }
             (Some(Event::CapacityReleaseRequested(e)), _) => self.release = Some((folded.intent_record(), e.attempt)),
             (Some(Event::CapacityReleased(_)), _) => *self = Self::default(),
-            (Some(event), _) if super::ends_a_node_update(event) => self.node_finished = true,
+            (Some(event), _) if ends_a_node_update(event) => self.node_finished = true,
             _ => {}
         }
     }
