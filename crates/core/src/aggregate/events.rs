@@ -6,9 +6,9 @@ use serde_json::Value;
 use uuid::Uuid;
 
 use super::failover_events::*;
+use super::features::auto_scaling::events::*;
 use super::features::canary::events::*;
 use super::features::capacity::events::*;
-use super::group_events::*;
 use super::outage_events::*;
 use super::workload_events::Workloads;
 use crate::domain::data_loss::{DataDoubt, DataLoss};

@@ -17,10 +17,6 @@ mod features;
 mod fold;
 #[doc(hidden)]
 pub mod follow_up;
-mod group_audit;
-mod group_events;
-mod group_recovery;
-mod group_watch;
 mod guard;
 mod history;
 mod outage_events;
@@ -40,6 +36,10 @@ pub use decision::*;
 pub use events::*;
 #[doc(hidden)]
 pub use failover_events::*;
+pub use features::auto_scaling::GroupWatch;
+pub use features::auto_scaling::events::*;
+#[doc(hidden)]
+pub use features::auto_scaling::{RecoverySuspension, SuspensionPermit};
 #[doc(hidden)]
 pub use features::canary::events::*;
 #[doc(hidden)]
@@ -48,10 +48,6 @@ pub use features::capacity::ReservationWatch;
 pub use features::capacity::events::*;
 #[doc(hidden)]
 pub use fold::Outage;
-pub use group_events::*;
-#[doc(hidden)]
-pub use group_recovery::{RecoverySuspension, SuspensionPermit};
-pub use group_watch::GroupWatch;
 pub use guard::StoppedInstances;
 #[doc(hidden)]
 pub use guard::has_leftover_tag;
@@ -91,7 +87,7 @@ pub struct Update {
     task: fold::TaskState,
     hooks: fold::HookState,
     capacity: features::capacity::CapacityState,
-    groups: fold::GroupsState,
+    groups: features::auto_scaling::GroupsState,
     probe: fold::ProbeState,
     canary: features::canary::CanaryState,
     failovers: fold::Failovers,

@@ -123,7 +123,7 @@ impl Deciding<'_> {
 
     /// The same for the current node, if the proposal leads to its first stop or its task. A further stop recovers the
     /// node, and so does the repetition of a task that has left it down.
-    pub(super) fn blocked_before_the_stop(&self) -> Option<(&NodeName, (GateName, Decision))> {
+    pub(in crate::aggregate) fn blocked_before_the_stop(&self) -> Option<(&NodeName, (GateName, Decision))> {
         let current = self.state.in_hand.as_ref().filter(|c| c.step <= Step::Stopping && c.started_type.is_none())?;
         let is_left_down = self.update.task.may_have_run && self.own_entry(&current.node).is_none();
         let advances = self.proposed().iter().any(advances_the_node) && !is_left_down;

@@ -10,7 +10,6 @@ mod delays;
 mod down_members;
 mod failover;
 pub(super) mod gates;
-mod groups;
 mod handover;
 mod health;
 mod hooks;
@@ -32,6 +31,7 @@ mod workloads;
 
 use std::time::Duration;
 
+use super::features::auto_scaling::without_hold_tag;
 use super::fold::{advances_the_node, ends_a_node_update};
 use super::{Decision, Directive, Extension, GateName, Inputs, NewEntry, ParkedFields, Polls, Signals, Update};
 use crate::domain::cluster::{MemberEntry, NodeState};
@@ -48,7 +48,7 @@ impl Update {
     /// Decides the next step. The result depends only on the stream and on `inputs`, so crash recovery needs no
     /// special code.
     pub fn decide(&self, inputs: &Inputs<'_>, now: Moment) -> Directive {
-        let unheld = groups::without_hold_tag(self, &inputs.observed);
+        let unheld = without_hold_tag(self, &inputs.observed);
         let for_lifecycle =
             Observed { instances: unheld.as_ref().unwrap_or(inputs.observed.instances), ..inputs.observed.clone() };
         let refusal = self.current.refusal.as_ref();
@@ -135,7 +135,7 @@ impl Deciding<'_> {
     }
 
     /// The events that the lifecycle proposes.
-    fn proposed(&self) -> &[Event] {
+    pub(super) fn proposed(&self) -> &[Event] {
         self.proposal.events()
     }
 
@@ -252,6 +252,6 @@ impl Deciding<'_> {
     }
 }
 
-fn parked_at(gate: Option<GateName>, parked: UpdateParked) -> NewEntry {
+pub(super) fn parked_at(gate: Option<GateName>, parked: UpdateParked) -> NewEntry {
     NewEntry::Released(Box::new(parked.into()), gate.map(|gate| Extension::Parked(ParkedFields { gate })))
 }

@@ -12,5 +12,6 @@
 //! The tables in `decide/stages.rs` and `decide/gates.rs` rank the features' steps. An item is `pub(in
 //! crate::aggregate)` only if code outside its folder needs it.
 
+pub(super) mod auto_scaling;
 pub(super) mod canary;
 pub(super) mod capacity;

@@ -1,28 +1,12 @@
-//! Updates members of Auto Scaling groups in place. A group terminates a member that is down, unless the group's
-//! [`REQUIRED_PROCESSES`](crate::domain::auto_scaling::REQUIRED_PROCESSES) are suspended. A group in which they are
-//! suspended is called *protected* here.
-//!
-//! - `protect.rs` suspends a group before its first member is selected, and reads the suspension back before every
-//!   call that takes a member down. It also detects a suspension that was *lifted*: resumed outside the update.
-//! - `recovery.rs` allows a suspension while the event store has no leader, and records it afterwards.
-//! - `adopt.rs` takes over what a superseded update left suspended.
-//! - `leaving.rs` keeps a voter up while another one is leaving its group.
-//! - `resume.rs` is the cleanup that resumes the group before the update ends.
-//! - This file has what they share: the polls, and the calls with their outcomes.
-
-mod adopt;
-mod leaving;
-mod protect;
-mod recovery;
-mod resume;
+//! What the decisions about groups share: the polls, and the calls with their outcomes.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::Deciding;
-use super::gates::Gates;
-use super::intent::EffectStatus;
-use crate::aggregate::fold::{GroupCall, GroupState};
+use super::fold::{GroupCall, GroupState};
+use crate::aggregate::decide::Deciding;
+use crate::aggregate::decide::gates::Gates;
+use crate::aggregate::decide::intent::EffectStatus;
 use crate::aggregate::{
     Decision, EffectReport, Execution, GateName, GroupPoll, GroupResumed, GroupSuspended, NewEntry, Outcome, SideEffect,
 };
@@ -33,10 +17,8 @@ use crate::domain::time::Moment;
 use crate::update::action::CallOutcome;
 use crate::update::limits::{EC2_CALL_TIMEOUT, START_RETRY_MAX, TAKE_OVER_QUIET};
 
-pub(super) use protect::without_hold_tag;
-
 /// The polling interval. It bounds how long a lifted suspension goes unnoticed while a node is down.
-const POLL_EVERY: Duration = Duration::from_secs(2);
+pub(super) const POLL_EVERY: Duration = Duration::from_secs(2);
 /// The polling interval while the update is parked or paused with every node in service, which may last for days.
 const IDLE_POLL_EVERY: Duration = Duration::from_secs(10);
 /// A read is stale after this time, which allows for one lost poll at the idle rate.
@@ -50,7 +32,7 @@ impl Deciding<'_> {
     /// The group of a node's instance, if this update must protect the node from that group. Once the update's stream
     /// names any group, every worker must protect the nodes, even a worker whose configuration refuses members of
     /// groups.
-    fn group_of(&self, node: &NodeName) -> Option<&str> {
+    pub(super) fn group_of(&self, node: &NodeName) -> Option<&str> {
         let is_allowed = self.signals.setup.spec.group_access() != GroupAccess::Refuse;
         if !is_allowed && self.update.groups.by_name.is_empty() {
             return None;
@@ -60,17 +42,17 @@ impl Deciding<'_> {
 
     /// The earliest moment from which a read of the group counts. A read must be recent, and must not be older than the
     /// group's latest event.
-    fn read_horizon(&self, name: &str) -> Moment {
+    pub(super) fn read_horizon(&self, name: &str) -> Moment {
         let changed_at = self.update.groups.by_name.get(name).map(|group| group.changed_at);
         Moment(self.now.0.saturating_sub(READ_MAX_AGE)).max(changed_at.unwrap_or_default())
     }
 
-    fn current_description(&self, name: &str) -> Option<&Group> {
+    pub(super) fn current_description(&self, name: &str) -> Option<&Group> {
         self.signals.groups.described_since(name, self.read_horizon(name))
     }
 
     /// The groups to poll in the background.
-    pub(super) fn group_poll(&self, gates: &Gates<'_>) -> Option<GroupPoll> {
+    pub(in crate::aggregate) fn group_poll(&self, gates: &Gates<'_>) -> Option<GroupPoll> {
         let current = self.state.in_hand.as_ref();
         let next = gates.node.filter(|_| gates.reached(GateName::GroupSuspension));
         let node = current.map(|current| &current.node).or(next).into_iter();
@@ -92,7 +74,7 @@ impl Deciding<'_> {
     }
 
     /// The call whose intent was just recorded.
-    pub(super) fn due_group_call(&self) -> Option<Execution> {
+    pub(in crate::aggregate) fn due_group_call(&self) -> Option<Execution> {
         self.update.groups.by_name.iter().find_map(|(name, state)| {
             let call = state.open.as_ref()?;
             self.if_due(call.intent, state.nodes.first()?, || {
@@ -107,7 +89,7 @@ impl Deciding<'_> {
 
     /// The step that a group needs now, whatever the node lifecycle is doing. `None` while the store is unavailable,
     /// because a failing append takes seconds and would delay the start of a stopped node.
-    pub(super) fn group_step(&self) -> Option<Decision> {
+    pub(in crate::aggregate) fn group_step(&self) -> Option<Decision> {
         if self.observed.store.away_since.is_some() {
             return None;
         }
@@ -160,7 +142,7 @@ impl Deciding<'_> {
     }
 
     /// Whether the backoff after a failed call has passed.
-    fn may_call(&self, group: &GroupState) -> bool {
+    pub(super) fn may_call(&self, group: &GroupState) -> bool {
         let backoff =
             |failures: u32| FIRST_BACKOFF.saturating_mul(2_u32.saturating_pow(failures - 1)).min(START_RETRY_MAX);
         group.failures.as_ref().is_none_or(|(failures, _)| self.now.since(group.changed_at) >= backoff(*failures))

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Folded, IntentRecord};
 use crate::aggregate::codes::GROUP_NOT_RESUMED;
+use crate::aggregate::fold::{Folded, IntentRecord};
 use crate::aggregate::{AdoptedGroup, Extension, GateName, Outcome, Update};
 use crate::domain::auto_scaling::protects_members;
 use crate::domain::ids::{NodeName, UpdateId};

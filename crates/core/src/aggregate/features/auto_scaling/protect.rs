@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::super::{Deciding, parked_at};
+use super::fold::GroupState;
 use crate::aggregate::codes::GROUP_SUSPENSION_LIFTED;
-use crate::aggregate::fold::GroupState;
+use crate::aggregate::decide::{Deciding, parked_at};
 use crate::aggregate::{
     Decision, Disruption, Extension, GateName, GroupObserved, GroupSuspendRequested, GroupSuspensionLifted,
     GroupSuspensionRestored, NewEntry, Query, Refusal, Update,
@@ -30,7 +30,7 @@ const READ_RETRY_AFTER: Duration = Duration::from_secs(1);
 /// Returns a copy of the instances in which the current node has no hold tag. The node lifecycle uses this copy after a
 /// suspension was lifted, because the tag would keep the node stopped for minutes. Returns `None` if there is no lifted
 /// suspension or no such tag.
-pub(in crate::aggregate::decide) fn without_hold_tag(
+pub(in crate::aggregate) fn without_hold_tag(
     update: &Update,
     observed: &Observed<'_>,
 ) -> Option<BTreeMap<InstanceId, InstanceSeen>> {
@@ -43,7 +43,7 @@ pub(in crate::aggregate::decide) fn without_hold_tag(
 
 impl Deciding<'_> {
     /// Whether the operation takes its nodes down. A scavenge, for example, does not.
-    pub(in crate::aggregate::decide) fn takes_nodes_down(&self) -> bool {
+    pub(in crate::aggregate) fn takes_nodes_down(&self) -> bool {
         self.signals.setup.spec.disruption() >= Disruption::Process
     }
 
@@ -52,7 +52,7 @@ impl Deciding<'_> {
     }
 
     /// The gate before a node is selected.
-    pub(in crate::aggregate::decide) fn group_gate(&self, node: &NodeName) -> Option<Decision> {
+    pub(in crate::aggregate) fn group_gate(&self, node: &NodeName) -> Option<Decision> {
         let unprotected = self.lift_blocks().or_else(|| self.takes_nodes_down().then(|| self.protect(node))?);
         unprotected.or_else(|| self.leaving_voter_blocks(node))
     }
@@ -65,7 +65,7 @@ impl Deciding<'_> {
 
     /// Returns the step to take instead of recording `event`, if that event would take the current node down while the
     /// node's group is not protected, another voter is leaving its group, or a precondition is unmet.
-    pub(in crate::aggregate::decide) fn group_blocks(&self, current: &InHand, event: &Event) -> Option<Decision> {
+    pub(in crate::aggregate) fn group_blocks(&self, current: &InHand, event: &Event) -> Option<Decision> {
         // Once the instance has been started, a further stop or reboot is part of the node's recovery.
         let is_first = current.started_type.is_none();
         let blocked = match event {
@@ -105,7 +105,7 @@ impl Deciding<'_> {
     /// Confirms, before a call takes the current node down, that its group is still suspended and that no other voter is
     /// leaving. The groups must have been read after the call's intent was recorded. Returns `None` if the call may be
     /// made.
-    pub(in crate::aggregate::decide) fn read_back(&self) -> Option<Decision> {
+    pub(in crate::aggregate) fn read_back(&self) -> Option<Decision> {
         let current = self.state.in_hand.as_ref()?;
         let recorded = current.intent.as_ref()?.seen;
         let confirm = |name: &str, is_safe: &dyn Fn(&Group) -> bool, code, subject: &str| {
@@ -247,7 +247,7 @@ impl Deciding<'_> {
     }
 
     /// Parks the update after a suspension was lifted, until an operator acknowledges the change.
-    pub(in crate::aggregate::decide) fn lift_blocks(&self) -> Option<Decision> {
+    pub(in crate::aggregate) fn lift_blocks(&self) -> Option<Decision> {
         let (name, processes) = self.update.groups.lifted.as_ref()?;
         let UpdateParked { found, remedy, .. } = self.lift_alert(name, processes);
         Some(self.park(Some(GateName::GroupLifted), Code::GROUP_SUSPENSION_LIFTED, found, remedy))
@@ -256,7 +256,7 @@ impl Deciding<'_> {
     /// Parks the update again instead of waiting, if a lifted suspension is still unacknowledged after the current node
     /// has rejoined. The node's recovery clears the park, which would resolve the alert and leave `retry` nothing to
     /// answer.
-    pub(in crate::aggregate::decide) fn with_lift_alert(&self, decision: Decision) -> Decision {
+    pub(in crate::aggregate) fn with_lift_alert(&self, decision: Decision) -> Decision {
         let is_back = self.state.in_hand.as_ref().is_none_or(|current| current.step == Step::Rejoined);
         let may_park = is_back && self.state.parked.is_none() && self.observed.store.away_since.is_none();
         match decision {

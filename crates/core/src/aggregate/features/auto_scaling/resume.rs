@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
-use super::super::Deciding;
-use crate::aggregate::fold::GroupState;
+use super::fold::GroupState;
+use crate::aggregate::decide::Deciding;
 use crate::aggregate::{Decision, GateName, GroupLeftSuspended, GroupResumeRequested};
 use crate::domain::auto_scaling::{HealthProblem, processes_command};
 use crate::domain::ids::InstanceId;
@@ -37,7 +37,7 @@ enum Resumption {
 impl Deciding<'_> {
     /// The next step in resuming the groups, which must be done before the update's final event. `None` if the update
     /// is not about to end, or if nothing is left to do.
-    pub(in crate::aggregate::decide) fn resume_groups(&self) -> Option<Decision> {
+    pub(in crate::aggregate) fn resume_groups(&self) -> Option<Decision> {
         if self.update.groups.by_name.is_empty() || !self.ends_the_update() {
             return None;
         }

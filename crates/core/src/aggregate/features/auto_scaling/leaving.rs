@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::super::Deciding;
+use crate::aggregate::decide::Deciding;
 use crate::aggregate::{Decision, GateName};
 use crate::domain::auto_scaling::Group;
 use crate::domain::ids::NodeName;

@@ -2,7 +2,7 @@
 //! suspends a group again that was resumed from outside. Like the recovery start, it has no intent of its own, and is
 //! recorded afterwards.
 
-use super::{GroupSuspensionRestored, Outcome};
+use crate::aggregate::{GroupSuspensionRestored, Outcome};
 use crate::domain::auto_scaling::{Group, ProcessNames, protects_members};
 use crate::domain::ec2::in_its_words;
 use crate::domain::ids::{InstanceId, UpdateId};
@@ -19,7 +19,7 @@ const PROCESSES: [&str; 3] = ["HealthCheck", "ReplaceUnhealthy", "Terminate"];
 /// store delays that decision for longer than a group needs to terminate a member.
 #[derive(Clone, Debug)]
 pub struct SuspensionPermit {
-    pub(super) update: UpdateId,
+    pub(in crate::aggregate) update: UpdateId,
     /// The current node's instance.
     pub instance: InstanceId,
     /// When the permit takes effect. While the event store responds, the next decision comes sooner.

@@ -1,9 +1,9 @@
-//! Allows [recovery suspensions](crate::aggregate::group_recovery), and records them.
+//! Allows [recovery suspensions](super::recovery_suspension), and records them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::super::Deciding;
+use crate::aggregate::decide::Deciding;
 use crate::aggregate::{Decision, SuspensionPermit};
 
 /// The longest time between two decisions, unless a call is slow.

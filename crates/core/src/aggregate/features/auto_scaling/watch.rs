@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::Update;
-use super::group_recovery::{RecoverySuspension, UnrecordedSuspension};
+use super::recovery_suspension::{RecoverySuspension, UnrecordedSuspension};
+use crate::aggregate::Update;
 use crate::domain::auto_scaling::{Group, HealthProblem};
 use crate::domain::time::Moment;
 
@@ -59,13 +59,13 @@ impl GroupWatch {
         reads.unrecorded = Some(UnrecordedSuspension::after(reads.unrecorded.take(), call));
     }
 
-    pub(super) fn forget_reads(&mut self) {
+    pub(in crate::aggregate) fn forget_reads(&mut self) {
         for reads in self.0.values_mut() {
             *reads = GroupReads { unrecorded: reads.unrecorded.take(), ..GroupReads::default() };
         }
     }
 
-    pub(super) fn age_reads(&mut self, by: Duration) {
+    pub(in crate::aggregate) fn age_reads(&mut self, by: Duration) {
         for reads in self.0.values_mut() {
             if let Some((sent, _)) = &mut reads.described {
                 *sent = sent.before(by);
@@ -77,7 +77,7 @@ impl GroupWatch {
     }
 
     /// Forgets the recovery suspensions that are in the stream.
-    pub(super) fn prune(&mut self, update: &Update) {
+    pub(in crate::aggregate) fn prune(&mut self, update: &Update) {
         for (name, reads) in &mut self.0 {
             let recorded = update.groups.by_name.get(name).and_then(|group| group.restored_at);
             reads.unrecorded.take_if(|unrecorded| Some(unrecorded.event.called_at) == recorded);
@@ -88,7 +88,7 @@ impl GroupWatch {
         self.get(name)?.unrecorded.as_ref()
     }
 
-    pub(super) fn has_unrecorded(&self) -> bool {
+    pub(in crate::aggregate) fn has_unrecorded(&self) -> bool {
         self.0.values().any(|reads| reads.unrecorded.is_some())
     }
 

@@ -1,6 +1,6 @@
-//! The events about Auto Scaling groups. Like those in `events.rs`, they are a storage contract.
+//! The events about Auto Scaling groups. Like those in `aggregate::events`, they are a storage contract.
 
-use super::Outcome;
+use crate::aggregate::Outcome;
 use crate::domain::ids::{NodeName, UpdateId};
 use crate::domain::stored::stored;
 

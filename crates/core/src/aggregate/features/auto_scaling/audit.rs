@@ -1,13 +1,17 @@
 //! The final check of calls that concern an Auto Scaling group. Like `update::audit`, it shares no rule with `decide`.
 
-use super::{Decision, Disruption, SideEffect, Signals, Update};
+use crate::aggregate::{Decision, Disruption, SideEffect, Signals, Update};
 use crate::update::action::Call;
 use crate::update::audit::Violation;
 
 impl Update {
     /// Checks two rules. A member may be taken down only if its group was read after the intent and was suspended in
     /// that read. The update may resume only the processes that it suspended.
-    pub(super) fn audit_groups(&self, decision: &Decision, signals: &Signals) -> Result<(), Vec<Violation>> {
+    pub(in crate::aggregate) fn audit_groups(
+        &self,
+        decision: &Decision,
+        signals: &Signals,
+    ) -> Result<(), Vec<Violation>> {
         let found = match decision {
             Decision::Call(action)
                 if matches!(action.call, Call::StopInstance { .. } | Call::RebootInstance { .. }) =>

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use super::super::Deciding;
-use super::POLL_EVERY;
+use super::decide::POLL_EVERY;
+use crate::aggregate::decide::Deciding;
 use crate::aggregate::{AdoptedGroup, Decision, GroupObserved, NewEntry, Query};
 use crate::domain::reason::Code;
 use crate::domain::time::Moment;
@@ -16,7 +16,7 @@ const UNREADABLE_MAX: Duration = Duration::from_secs(30);
 impl Deciding<'_> {
     /// The groups that the plan adopts, and the observations to record after the plan, from which on they are guarded.
     /// `Err`: the step to take while they are unknown.
-    pub(in crate::aggregate::decide) fn adoption(&self) -> Result<(Vec<AdoptedGroup>, Vec<NewEntry>), Box<Decision>> {
+    pub(in crate::aggregate) fn adoption(&self) -> Result<(Vec<AdoptedGroup>, Vec<NewEntry>), Box<Decision>> {
         let unread = |error| self.wait(None, Code::STORE_AWAY, format!("cannot read the superseded update: {error}"));
         let mut groups = self.signals.groups_to_adopt.clone().unwrap_or(Ok(Vec::new())).map_err(unread)?;
         let (watch, mut observations) = (&self.signals.groups, Vec::new());
