@@ -46,6 +46,8 @@ pub use features::canary::events::*;
 pub use features::canary::{Canary, CanaryWatch};
 pub use features::capacity::ReservationWatch;
 pub use features::capacity::events::*;
+pub use features::scavenge::ScavengePoll;
+pub use features::scavenge::events::*;
 #[doc(hidden)]
 pub use fold::Outage;
 pub use guard::StoppedInstances;
@@ -60,8 +62,8 @@ pub use queries::resign_by_hand;
 pub use queries::{LastRun, ProbeResult, Warning};
 pub use recovery_start::RecoveryStart;
 pub use signals::{
-    ActiveFreeze, Attempts, CommandReport, EffectReport, HealthWatch, Inputs, ProbeStatus, ProbeWatch, ScavengePoll,
-    Signals, WorkerSetup,
+    ActiveFreeze, Attempts, CommandReport, EffectReport, HealthWatch, Inputs, ProbeStatus, ProbeWatch, Signals,
+    WorkerSetup,
 };
 #[doc(hidden)]
 pub use workload_events::*;

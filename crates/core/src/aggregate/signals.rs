@@ -8,10 +8,9 @@ use std::time::Duration;
 
 use super::{
     AdoptedGroup, CanaryWatch, ClusterSizes, CommandTerms, GroupWatch, Hook, OutageWatch, ProbeInterval, RecoveryStart,
-    ReservationWatch, ResolvedSpec, Update, WorkloadWatch,
+    ReservationWatch, ResolvedSpec, ScavengePoll, Update, WorkloadWatch,
 };
 use crate::domain::ids::{NodeName, Revision};
-use crate::domain::scavenge::Scavenged;
 use crate::domain::time::Moment;
 use crate::update::action::CallOutcome;
 use crate::update::event::{Reason, WritesProbed};
@@ -25,9 +24,6 @@ const HEALTH_MAX_AGE: Duration = Duration::from_secs(60);
 /// The number of consecutive `while_out` failures that blocks the next node. A few failures are expected while a node
 /// restarts.
 pub(super) const HEALTH_FAILURES_MAX: u32 = 3;
-
-/// Two polls of a scavenge count as consecutive only if they are at most this far apart.
-const SCAVENGE_POLL_GAP: Duration = Duration::from_secs(30);
 
 /// Everything that [`Update::decide`] reads apart from the update itself.
 #[non_exhaustive]
@@ -310,43 +306,4 @@ pub enum ProbeStatus {
         duration: Duration,
     },
     Writing,
-}
-
-/// The latest poll of the current node's scavenge.
-#[derive(Debug)]
-pub struct ScavengePoll {
-    pub(super) asked: Moment,
-    pub(super) returned: Moment,
-    /// The id of the running scavenge, or the poll's error.
-    pub(super) running: Result<Option<String>, String>,
-    /// Since when `running` has had this value. All errors count as one value.
-    pub(super) since: Moment,
-    /// The result of the update's scavenge, once the node has written it.
-    pub(super) result: Option<Scavenged>,
-    /// The same result from `/admin/scavenge/last`, which needs no access to streams.
-    pub(super) last_result: Option<String>,
-}
-
-impl ScavengePoll {
-    /// Creates the poll result that follows `previous`.
-    pub fn after(
-        previous: Option<&Self>,
-        (asked, returned): (Moment, Moment),
-        running: Result<Option<String>, String>,
-        result: Option<Scavenged>,
-    ) -> Self {
-        // Polling pauses while the node is unresponsive. Reset `since` after such a pause, so that the time without
-        // polls does not count as observed.
-        let same = |previous: &&Self| {
-            previous.running.as_ref().ok() == running.as_ref().ok()
-                && asked.since(previous.returned) <= SCAVENGE_POLL_GAP
-        };
-        let since = previous.filter(same).map_or(asked, |previous| previous.since);
-        Self { asked, returned, since, running, result, last_result: None }
-    }
-
-    /// Adds the result that `/admin/scavenge/last` reports for the update's scavenge.
-    pub fn with_last_result(self, last_result: Option<String>) -> Self {
-        Self { last_result, ..self }
-    }
 }

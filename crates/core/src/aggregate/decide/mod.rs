@@ -22,10 +22,9 @@ mod preconditions;
 mod probe;
 mod reboot;
 mod restart;
-mod scavenge;
 mod stages;
 mod superseding;
-mod task;
+pub(super) mod task;
 mod unresponsive;
 mod workloads;
 

@@ -24,14 +24,14 @@ const REFUSAL_BACKOFF: Duration = Duration::from_secs(10);
 
 /// The current node's task, while it has not ended.
 #[derive(Clone, Copy)]
-pub(super) struct OpenTask<'a> {
+pub(in crate::aggregate) struct OpenTask<'a> {
     pub name: &'a str,
     pub current: &'a InHand,
     pub run: &'a TaskRun,
 }
 
 /// How a run ends: the fields of its `TaskEnded`.
-pub(super) struct RunEnd {
+pub(in crate::aggregate) struct RunEnd {
     pub result: TaskResult,
     code: Option<String>,
     output: Vec<String>,
@@ -78,7 +78,7 @@ impl RunEnd {
 }
 
 impl Deciding<'_> {
-    pub(super) fn open_task(&self) -> Option<OpenTask<'_>> {
+    pub(in crate::aggregate) fn open_task(&self) -> Option<OpenTask<'_>> {
         let current = self.state.in_hand.as_ref().filter(|current| current.has_a_task())?;
         let run = self.update.task.run.as_ref().filter(|run| run.ended.is_none())?;
         Some(OpenTask { name: self.update.spec.operation.task_name()?, current, run })
@@ -136,7 +136,7 @@ impl Deciding<'_> {
     }
 
     /// A wait for the task. The wait is recorded only to replace an earlier delay that no longer applies.
-    pub(super) fn task_waits(&self, task: OpenTask<'_>, how: &str) -> Decision {
+    pub(in crate::aggregate) fn task_waits(&self, task: OpenTask<'_>, how: &str) -> Decision {
         let detail = format!("{} {how} on {}", task.name, task.current.node);
         let replaces = self.state.delayed.as_ref().is_some_and(|delayed| delayed.reason != STORE_AWAY);
         self.during_task(self.waiting(None, Code::TASK_RUNS, detail, replaces))
@@ -162,11 +162,11 @@ impl Deciding<'_> {
         self.own_entry(&current.node).is_some_and(|own| Some(own.process) != current.process_before)
     }
 
-    pub(super) fn end_task(&self, task: OpenTask<'_>, end: RunEnd) -> Decision {
+    pub(in crate::aggregate) fn end_task(&self, task: OpenTask<'_>, end: RunEnd) -> Decision {
         Decision::record(self.task_ended(task, end))
     }
 
-    pub(super) fn task_ended(&self, task: OpenTask<'_>, end: RunEnd) -> NewEntry {
+    pub(in crate::aggregate) fn task_ended(&self, task: OpenTask<'_>, end: RunEnd) -> NewEntry {
         let line = |what| Evidence { what, by: task.name.to_owned(), age_seconds: 0.0 };
         let ended = TaskEnded {
             node: task.current.node.clone(),
@@ -181,6 +181,6 @@ impl Deciding<'_> {
     }
 }
 
-pub(super) fn instance_was_stopped() -> RunEnd {
+pub(in crate::aggregate) fn instance_was_stopped() -> RunEnd {
     RunEnd::unknown("the instance was stopped during the task")
 }

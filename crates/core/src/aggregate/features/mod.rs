@@ -15,3 +15,4 @@
 pub(super) mod auto_scaling;
 pub(super) mod canary;
 pub(super) mod capacity;
+pub(super) mod scavenge;

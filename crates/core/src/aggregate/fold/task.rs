@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use uuid::Uuid;
 
-use super::{Folded, IntentRecord, ScavengeState, ends_a_node_update};
+use super::{Folded, IntentRecord, ends_a_node_update};
+use crate::aggregate::features::scavenge::ScavengeState;
 use crate::aggregate::{CommandTerms, DeclaredRestart, Extension, LastRun, Outcome, TaskResult};
 use crate::domain::ids::{NodeName, ProcessId};
 use crate::domain::time::Moment;

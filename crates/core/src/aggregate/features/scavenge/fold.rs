@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Folded, IntentRecord};
+use crate::aggregate::fold::{Folded, IntentRecord};
 use crate::aggregate::{Extension, Operation, Outcome, ScavengeEnded, ScavengeStep, StopReason, Update};
 use crate::domain::ids::{NodeName, ProcessId};
 use crate::domain::time::Moment;

@@ -6,11 +6,11 @@
 
 use std::time::Duration;
 
-use super::{Step, with_bytes_freed};
+use super::decide::{Step, with_bytes_freed};
+use super::fold::ScavengeRun;
 use crate::aggregate::decide::Deciding;
 use crate::aggregate::decide::intent::EffectStatus;
 use crate::aggregate::decide::task::{OpenTask, RunEnd};
-use crate::aggregate::fold::ScavengeRun;
 use crate::aggregate::{
     Decision, EffectReport, Execution, NewEntry, Operation, Outcome, ScavengeEnded, ScavengePoll, ScavengeStarted,
     ScavengeStep, SideEffect, StopReason, TaskStopRequested,
@@ -40,7 +40,7 @@ const PERMANENT_REFUSALS: [&str; 3] = ["http401", "http403", "http404"];
 
 impl Deciding<'_> {
     /// The start or stop of a run whose intent was just recorded.
-    pub(in crate::aggregate::decide) fn due_scavenge_call(&self) -> Option<Execution> {
+    pub(in crate::aggregate) fn due_scavenge_call(&self) -> Option<Execution> {
         let Operation::Scavenge(options) = self.update.spec.operation else { return None };
         let (name, run) = (&self.open_task()?.current.node, self.update.task.scavenge.run.as_ref()?);
         let node = self.state.member(name)?.address.clone();

@@ -5,13 +5,11 @@
 //! rules out one of these cases for the step after it. This module chooses the next run, and the `run` module follows
 //! it to its end.
 
-mod run;
-
 use std::time::Duration;
 
-use super::Deciding;
-use super::task::{OpenTask, RunEnd, instance_was_stopped};
 use crate::aggregate::codes::SCAVENGE_UNVERIFIED;
+use crate::aggregate::decide::Deciding;
+use crate::aggregate::decide::task::{OpenTask, RunEnd, instance_was_stopped};
 use crate::aggregate::fold::duration;
 use crate::aggregate::{Decision, Operation, Outcome, Query, ScavengePoll, ScavengeRequested, ScavengeStep};
 use crate::domain::catch_up::Behind;
@@ -34,10 +32,10 @@ const POLL_NEW_RUN_EVERY: Duration = Duration::from_secs(1);
 const REPEAT_BACKOFF: Duration = Duration::from_secs(10);
 
 /// The next step. An `Err` is a step too: it lets `?` return early with the step that obtains a missing observation.
-type Step = Result<Decision, Box<Decision>>;
+pub(super) type Step = Result<Decision, Box<Decision>>;
 
 impl Deciding<'_> {
-    pub(super) fn scavenge_step(&self, task: OpenTask<'_>, instance_is_stopped: bool) -> Decision {
+    pub(in crate::aggregate) fn scavenge_step(&self, task: OpenTask<'_>, instance_is_stopped: bool) -> Decision {
         if instance_is_stopped {
             return self.abandon_scavenge(task, instance_was_stopped(), "the instance was stopped");
         }
@@ -109,7 +107,11 @@ impl Deciding<'_> {
 
     /// Returns a fresh poll that was sent at or after `since`, and the id of the scavenge that it found running. Until
     /// there is such a poll, returns `Err` with the step to take.
-    fn poll_since(&self, task: OpenTask<'_>, since: Moment) -> Result<(&ScavengePoll, Option<&str>), Box<Decision>> {
+    pub(super) fn poll_since(
+        &self,
+        task: OpenTask<'_>,
+        since: Moment,
+    ) -> Result<(&ScavengePoll, Option<&str>), Box<Decision>> {
         let (node, run) = (&task.current.node, self.update.task.scavenge.run.as_ref());
         let every = if self.now.since(since) < POLL_EVERY { POLL_NEW_RUN_EVERY } else { POLL_EVERY };
         let is_fresh = |poll: &&ScavengePoll| poll.asked >= since && self.now.since(poll.returned) < every;
@@ -148,17 +150,17 @@ impl Deciding<'_> {
         self.state.request.as_ref().and_then(|request| request.node_timeout_seconds).map_or(SCAVENGE_TIMEOUT, duration)
     }
 
-    fn is_out_of_time(&self, task: OpenTask<'_>) -> bool {
+    pub(super) fn is_out_of_time(&self, task: OpenTask<'_>) -> bool {
         self.now.since(task.run.announced.seen) > self.time_limit()
     }
 
-    fn out_of_time(&self) -> RunEnd {
+    pub(super) fn out_of_time(&self) -> RunEnd {
         RunEnd::failed(format!("its time limit of {} has passed", lasting(self.time_limit())))
     }
 
     /// The failure that replaces `UpdateCompleted` if a selected node was left out, or if a worker of an earlier
     /// release scavenged some of the nodes.
-    pub(super) fn incomplete_scavenge_end(&self, event: &Event) -> Option<Event> {
+    pub(in crate::aggregate) fn incomplete_scavenge_end(&self, event: &Event) -> Option<Event> {
         let Event::UpdateCompleted(UpdateCompleted { seconds, nodes, elections, not_running }) = event.clone() else {
             return None;
         };
@@ -189,7 +191,7 @@ impl Deciding<'_> {
 }
 
 /// Adds the number of bytes reclaimed by all runs of the task to `end`.
-fn with_bytes_freed(mut end: RunEnd, bytes_freed: Option<i64>) -> RunEnd {
+pub(super) fn with_bytes_freed(mut end: RunEnd, bytes_freed: Option<i64>) -> RunEnd {
     end.result.bytes_freed = bytes_freed;
     match end.result.outcome {
         Outcome::Succeeded | Outcome::Suspended => end.with_output(bytes_freed.map(reclaimed).into_iter().collect()),

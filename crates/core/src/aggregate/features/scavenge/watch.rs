@@ -1,0 +1,48 @@
+//! This process's polls of a running scavenge.
+
+use std::time::Duration;
+
+use crate::domain::scavenge::Scavenged;
+use crate::domain::time::Moment;
+
+/// Two polls of a scavenge count as consecutive only if they are at most this far apart.
+const SCAVENGE_POLL_GAP: Duration = Duration::from_secs(30);
+
+/// The latest poll of the current node's scavenge.
+#[derive(Debug)]
+pub struct ScavengePoll {
+    pub(in crate::aggregate) asked: Moment,
+    pub(in crate::aggregate) returned: Moment,
+    /// The id of the running scavenge, or the poll's error.
+    pub(in crate::aggregate) running: Result<Option<String>, String>,
+    /// Since when `running` has had this value. All errors count as one value.
+    pub(in crate::aggregate) since: Moment,
+    /// The result of the update's scavenge, once the node has written it.
+    pub(in crate::aggregate) result: Option<Scavenged>,
+    /// The same result from `/admin/scavenge/last`, which needs no access to streams.
+    pub(super) last_result: Option<String>,
+}
+
+impl ScavengePoll {
+    /// Creates the poll result that follows `previous`.
+    pub fn after(
+        previous: Option<&Self>,
+        (asked, returned): (Moment, Moment),
+        running: Result<Option<String>, String>,
+        result: Option<Scavenged>,
+    ) -> Self {
+        // Polling pauses while the node is unresponsive. Reset `since` after such a pause, so that the time without
+        // polls does not count as observed.
+        let same = |previous: &&Self| {
+            previous.running.as_ref().ok() == running.as_ref().ok()
+                && asked.since(previous.returned) <= SCAVENGE_POLL_GAP
+        };
+        let since = previous.filter(same).map_or(asked, |previous| previous.since);
+        Self { asked, returned, since, running, result, last_result: None }
+    }
+
+    /// Adds the result that `/admin/scavenge/last` reports for the update's scavenge.
+    pub fn with_last_result(self, last_result: Option<String>) -> Self {
+        Self { last_result, ..self }
+    }
+}
