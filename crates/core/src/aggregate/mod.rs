@@ -46,6 +46,7 @@ pub use features::canary::events::*;
 pub use features::canary::{Canary, CanaryWatch};
 pub use features::capacity::ReservationWatch;
 pub use features::capacity::events::*;
+pub use features::commands::events::*;
 pub use features::scavenge::ScavengePoll;
 pub use features::scavenge::events::*;
 #[doc(hidden)]

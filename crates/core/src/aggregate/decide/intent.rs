@@ -129,7 +129,7 @@ impl Deciding<'_> {
 
     /// Handles a command that was started by another process, and returns the moment by which it must have exited. If
     /// it may still be running, returns `Err` with the wall-clock time by which it will have exited.
-    pub(super) fn orphaned_command_exited(
+    pub(in crate::aggregate) fn orphaned_command_exited(
         &self,
         intent: IntentRecord,
         limit: Duration,

@@ -4,7 +4,6 @@
 //! outcomes, the cleanups, and the gates before a node.
 
 mod account;
-mod command;
 mod data_loss;
 mod delays;
 mod down_members;
@@ -21,7 +20,6 @@ mod outages;
 mod preconditions;
 mod probe;
 mod reboot;
-mod restart;
 mod stages;
 mod superseding;
 pub(super) mod task;
@@ -201,7 +199,7 @@ impl Deciding<'_> {
 
     /// The node's own gossip entry, if it was requested after `moment`. A response to an earlier request may describe
     /// the node before `moment`, even if it arrived later.
-    fn own_entry_since(&self, node: &NodeName, moment: Moment) -> Option<&MemberEntry> {
+    pub(super) fn own_entry_since(&self, node: &NodeName, moment: Moment) -> Option<&MemberEntry> {
         let requested = self.observed.watch.node(node)?.view_requested_at?;
         if requested > moment { self.own_entry(node) } else { None }
     }
@@ -227,7 +225,7 @@ impl Deciding<'_> {
     }
 
     /// A wait for a command or hook that this worker's configuration lacks. The update is offered to other workers.
-    fn offer(&self, node: &NodeName, code: Code, detail: String) -> Decision {
+    pub(super) fn offer(&self, node: &NodeName, code: Code, detail: String) -> Decision {
         Decision::Wait(Waiting { for_another: true, ..self.waiting(Some(node), code, detail, true) })
     }
 

@@ -1,5 +1,5 @@
-//! The logic shared by all tasks, from `TaskStarted` to `TaskEnded`. See also `command.rs`, `reboot.rs` and
-//! `scavenge.rs`.
+//! The logic shared by all tasks, from `TaskStarted` to `TaskEnded`. See also `reboot.rs`, and the features `commands`
+//! and `scavenge`.
 
 use std::time::Duration;
 
@@ -151,14 +151,14 @@ impl Deciding<'_> {
     }
 
     /// The outcome is unknown. The task is run again with the same id, unless the update is cancelled.
-    pub(super) fn interrupted(&self, why: &str) -> RunEnd {
+    pub(in crate::aggregate) fn interrupted(&self, why: &str) -> RunEnd {
         let code = if self.is_cancelled_or_rolling_back() { OUTCOME_UNKNOWN } else { reason::INTERRUPTED };
         RunEnd::new(Outcome::Unknown, Some(code.into())).with_output(vec![why.to_owned()])
     }
 
     /// Whether the node's process differs from the one before the task. An unresponsive node does not count as
     /// restarted.
-    pub(super) fn has_restarted(&self, current: &InHand) -> bool {
+    pub(in crate::aggregate) fn has_restarted(&self, current: &InHand) -> bool {
         self.own_entry(&current.node).is_some_and(|own| Some(own.process) != current.process_before)
     }
 

@@ -12,7 +12,7 @@ use crate::update::state::Step;
 impl Deciding<'_> {
     /// The delay that replaces an ordinary wait if the current node of a command is down. Readers cannot infer that from
     /// the step, because a node may keep serving during and after its command.
-    pub(super) fn silence_delay(&self) -> Option<Decision> {
+    pub(in crate::aggregate) fn silence_delay(&self) -> Option<Decision> {
         let (Some(current), Operation::Run(run)) = (&self.state.in_hand, &self.update.spec.operation) else {
             return None;
         };
@@ -24,7 +24,7 @@ impl Deciding<'_> {
     }
 
     /// The wait for a running task, or that delay.
-    pub(super) fn during_task(&self, waiting: Waiting) -> Decision {
+    pub(in crate::aggregate) fn during_task(&self, waiting: Waiting) -> Decision {
         let is_running = self.state.in_hand.as_ref().is_some_and(|current| current.step == Step::Rebooting);
         if is_running && let Some(delay) = self.silence_delay() { delay } else { Decision::Wait(waiting) }
     }

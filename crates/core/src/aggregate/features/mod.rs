@@ -15,4 +15,5 @@
 pub(super) mod auto_scaling;
 pub(super) mod canary;
 pub(super) mod capacity;
+pub(super) mod commands;
 pub(super) mod scavenge;

@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use super::Deciding;
-use super::intent::EffectStatus;
-use super::task::{OpenTask, RunEnd, instance_was_stopped};
+use crate::aggregate::decide::Deciding;
+use crate::aggregate::decide::intent::EffectStatus;
+use crate::aggregate::decide::task::{OpenTask, RunEnd, instance_was_stopped};
 use crate::aggregate::fold::{TaskRun, duration};
 use crate::aggregate::{CommandReport, CommandTerms, Decision, EffectReport, RestartKind};
 use crate::domain::ids::NodeName;
@@ -20,12 +20,12 @@ const OWN_STOP_MAX: Duration = Duration::from_secs(60);
 
 impl Deciding<'_> {
     /// The timeout and the declared restart of the requested command, according to this worker's configuration.
-    pub(super) fn configured_terms(&self) -> Option<CommandTerms> {
+    pub(in crate::aggregate) fn configured_terms(&self) -> Option<CommandTerms> {
         self.signals.setup.command.as_ref()?.as_ref().ok().copied()
     }
 
     /// Blocks while this worker's configuration lacks the request's command.
-    pub(super) fn command_is_configured(&self, node: &NodeName) -> Option<Decision> {
+    pub(in crate::aggregate) fn command_is_configured(&self, node: &NodeName) -> Option<Decision> {
         let reason = self.signals.setup.command.as_ref()?.as_ref().err()?;
         Some(self.offer(node, Code::COMMAND_UNKNOWN, format!("{}; {}", reason.found, reason.remedy)))
     }
@@ -64,7 +64,7 @@ impl Deciding<'_> {
         Err(Box::new(waits))
     }
 
-    pub(super) fn command_step(&self, task: OpenTask<'_>, stopped: Option<&InstanceSeen>) -> Decision {
+    pub(in crate::aggregate) fn command_step(&self, task: OpenTask<'_>, stopped: Option<&InstanceSeen>) -> Decision {
         let restart = self.terms(task.run).and_then(|terms| terms.restart);
         let mut end = match (self.status(task.run.announced), stopped) {
             (EffectStatus::Finished(at, EffectReport::Command(report)), _) => {

@@ -4,7 +4,7 @@
 //! The node may still be serving during the wait, because `shutdown -r +1` returns at once. If the update moved on to
 //! the next voter at that point, both nodes could be down at the same time.
 
-use super::Deciding;
+use crate::aggregate::decide::Deciding;
 use crate::aggregate::fold::{PendingRestart, duration, ends_a_node_update};
 use crate::aggregate::{
     Decision, DeclaredRestart, GateName, OnRestartTimeout, Operation, Outcome, RestartAwaited, RestartKind,
@@ -28,7 +28,7 @@ fn releases_the_node(event: &Event) -> bool {
 
 impl Deciding<'_> {
     /// The step that replaces the proposal while the node's command may still be running or may still restart it.
-    pub(super) fn outstanding_restart(&self) -> Option<Decision> {
+    pub(in crate::aggregate) fn outstanding_restart(&self) -> Option<Decision> {
         let Operation::Run(command) = &self.update.spec.operation else { return None };
         if let Some(decision) =
             self.restart_before_rerun(&command.command).or_else(|| self.command_outlives_instance(&command.command))
