@@ -47,6 +47,8 @@ pub use features::canary::{Canary, CanaryWatch};
 pub use features::capacity::ReservationWatch;
 pub use features::capacity::events::*;
 pub use features::commands::events::*;
+pub use features::hooks::HealthWatch;
+pub use features::hooks::events::*;
 pub use features::scavenge::ScavengePoll;
 pub use features::scavenge::events::*;
 #[doc(hidden)]
@@ -63,8 +65,7 @@ pub use queries::resign_by_hand;
 pub use queries::{LastRun, ProbeResult, Warning};
 pub use recovery_start::RecoveryStart;
 pub use signals::{
-    ActiveFreeze, Attempts, CommandReport, EffectReport, HealthWatch, Inputs, ProbeStatus, ProbeWatch, Signals,
-    WorkerSetup,
+    ActiveFreeze, Attempts, CommandReport, EffectReport, Inputs, ProbeStatus, ProbeWatch, Signals, WorkerSetup,
 };
 #[doc(hidden)]
 pub use workload_events::*;
@@ -88,7 +89,7 @@ pub struct Update {
     state: State,
     current: fold::CurrentNodeFacts,
     task: fold::TaskState,
-    hooks: fold::HookState,
+    hooks: features::hooks::HookState,
     capacity: features::capacity::CapacityState,
     groups: features::auto_scaling::GroupsState,
     probe: fold::ProbeState,

@@ -7,23 +7,16 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::{
-    AdoptedGroup, CanaryWatch, ClusterSizes, CommandTerms, GroupWatch, Hook, OutageWatch, ProbeInterval, RecoveryStart,
-    ReservationWatch, ResolvedSpec, ScavengePoll, Update, WorkloadWatch,
+    AdoptedGroup, CanaryWatch, ClusterSizes, CommandTerms, GroupWatch, HealthWatch, Hook, OutageWatch, ProbeInterval,
+    RecoveryStart, ReservationWatch, ResolvedSpec, ScavengePoll, Update, WorkloadWatch,
 };
-use crate::domain::ids::{NodeName, Revision};
+use crate::domain::ids::Revision;
 use crate::domain::time::Moment;
 use crate::update::action::CallOutcome;
 use crate::update::event::{Reason, WritesProbed};
 use crate::update::limits::backdated;
 use crate::update::observed::{Observed, Survey};
 use crate::update::task::Run;
-
-/// A `while_out` result is stale after this time, which is three poll intervals.
-const HEALTH_MAX_AGE: Duration = Duration::from_secs(60);
-
-/// The number of consecutive `while_out` failures that blocks the next node. A few failures are expected while a node
-/// restarts.
-pub(super) const HEALTH_FAILURES_MAX: u32 = 3;
 
 /// Everything that [`Update::decide`] reads apart from the update itself.
 #[non_exhaustive]
@@ -246,34 +239,6 @@ pub struct CommandReport {
 /// A failure, with the last line of output.
 pub(super) fn with_last_line(failure: &str, output: &[String]) -> String {
     output.last().map_or_else(|| failure.to_owned(), |line| format!("{failure}: {line}"))
-}
-
-/// The results of the `while_out` health check.
-#[derive(Debug, Default)]
-pub struct HealthWatch(Option<HealthAnswer>);
-
-#[derive(Debug)]
-pub(super) struct HealthAnswer {
-    pub at: Moment,
-    pub node: NodeName,
-    /// Consecutive failures.
-    pub failures: u32,
-    pub reason: Option<String>,
-}
-
-impl HealthWatch {
-    /// The latest result, unless it is stale.
-    pub(super) fn fresh(&self, now: Moment) -> Option<&HealthAnswer> {
-        self.0.as_ref().filter(|answer| now.since(answer.at) <= HEALTH_MAX_AGE)
-    }
-
-    /// Records the result of one health check for this node.
-    pub fn observe(&mut self, at: Moment, node: NodeName, report: &CommandReport) {
-        let reason = report.failure.as_ref().map(|failure| with_last_line(failure, &report.output));
-        // Without a recent result, assume that the check has been failing while it was not polled.
-        let failures = self.fresh(at).map_or(HEALTH_FAILURES_MAX, |previous| previous.failures.saturating_add(1));
-        self.0 = Some(HealthAnswer { at, node, failures: if reason.is_some() { failures } else { 0 }, reason });
-    }
 }
 
 /// The measurements of the write probes.

@@ -69,7 +69,7 @@ const SURVEY_MAX_AGE: Duration = Duration::from_secs(60);
 const SURVEY_EVERY: Duration = Duration::from_secs(30);
 
 /// A node's reservation and drain are undone when the node has not been ready for this long.
-pub(super) const PREPARED_FOR: Duration = Duration::from_secs(60);
+pub(in crate::aggregate) const PREPARED_FOR: Duration = Duration::from_secs(60);
 
 /// How far the proposed node got through the gates.
 pub(in crate::aggregate) struct Gates<'a> {

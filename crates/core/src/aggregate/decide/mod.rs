@@ -10,8 +10,6 @@ mod down_members;
 mod failover;
 pub(super) mod gates;
 mod handover;
-mod health;
-mod hooks;
 pub(super) mod intent;
 mod leader_priority;
 mod license;
@@ -113,7 +111,7 @@ pub(super) struct Deciding<'a> {
 
 impl Deciding<'_> {
     /// Whether the next step must wait for the cleanups of the previous node.
-    fn needs_cleanups(&self, gates: &gates::Gates<'_>) -> bool {
+    pub(super) fn needs_cleanups(&self, gates: &gates::Gates<'_>) -> bool {
         gates.node.is_some() || self.ends_the_update() || self.awaits_canary()
     }
 
@@ -137,12 +135,12 @@ impl Deciding<'_> {
     }
 
     /// The node that the lifecycle proposes to select.
-    fn selected_node(&self) -> Option<&NodeName> {
+    pub(super) fn selected_node(&self) -> Option<&NodeName> {
         self.proposed().iter().find_map(|event| if let Event::NodeSelected(e) = event { Some(&e.node) } else { None })
     }
 
     /// The current node, if the lifecycle proposes to continue with it after its drain or reservation was undone.
-    fn resumed_node(&self) -> Option<&NodeName> {
+    pub(super) fn resumed_node(&self) -> Option<&NodeName> {
         let resumes = self.update.current.is_unprepared && self.proposed().iter().any(advances_the_node);
         if resumes { self.state.in_hand.as_ref().map(|current| &current.node) } else { None }
     }

@@ -16,4 +16,5 @@ pub(super) mod auto_scaling;
 pub(super) mod canary;
 pub(super) mod capacity;
 pub(super) mod commands;
+pub(super) mod hooks;
 pub(super) mod scavenge;

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use super::election::SETTLES_WITHIN;
 use crate::aggregate::decide::Deciding;
+use crate::aggregate::features::hooks::HEALTH_FAILURES_MAX;
 use crate::aggregate::fold::duration;
-use crate::aggregate::signals::HEALTH_FAILURES_MAX;
 use crate::aggregate::{
     Canary, CanaryFailed, CanaryFault, CanaryPassed, CanarySelected, CanaryStarted, Decision, GateName, Hook,
     LeaderMeasured, NewEntry, Query,

@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use super::Deciding;
-use super::gates::Gates;
-use crate::aggregate::signals::HEALTH_FAILURES_MAX;
+use super::watch::HEALTH_FAILURES_MAX;
+use crate::aggregate::decide::Deciding;
+use crate::aggregate::decide::gates::Gates;
 use crate::aggregate::{CommandJob, Decision, GateName, HealthChanged, Hook, NewEntry};
 use crate::domain::ids::NodeName;
 use crate::domain::reason::Code;
@@ -14,7 +14,7 @@ use crate::domain::reason::Code;
 const PARKS_AFTER: Duration = Duration::from_secs(5 * 60);
 
 impl Deciding<'_> {
-    pub(super) fn health_poll(&self, gates: &Gates<'_>) -> Option<CommandJob> {
+    pub(in crate::aggregate) fn health_poll(&self, gates: &Gates<'_>) -> Option<CommandJob> {
         let (run, _) = self.signals.setup.hooks.get(&Hook::WhileOut)?;
         let out =
             self.state.in_hand.as_ref().filter(|current| current.step.out_of_service()).map(|current| &current.node);
@@ -23,7 +23,7 @@ impl Deciding<'_> {
         Some(CommandJob { id: self.hook_run_id(Hook::WhileOut, node, 0), run: run.clone(), node: node.clone() })
     }
 
-    pub(super) fn health_change(&self) -> Option<NewEntry> {
+    pub(in crate::aggregate) fn health_change(&self) -> Option<NewEntry> {
         let answer = self.signals.health.fresh(self.now)?;
         let (healthy, command) = (answer.reason.is_none(), self.hook_name(Hook::WhileOut)?);
         let changed = HealthChanged { node: answer.node.clone(), command, healthy, reason: answer.reason.clone() };
@@ -31,7 +31,7 @@ impl Deciding<'_> {
     }
 
     /// The health gate. It does not block a rollback.
-    pub(super) fn health(&self, node: &NodeName) -> Option<Decision> {
+    pub(in crate::aggregate) fn health(&self, node: &NodeName) -> Option<Decision> {
         let name = self.hook_name(Hook::WhileOut)?;
         if self.state.goes_back() || self.is_overridden(GateName::WhileOut) {
             return None;

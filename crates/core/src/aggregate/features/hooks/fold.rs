@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Folded, IntentRecord};
+use crate::aggregate::fold::{Folded, IntentRecord, advances_the_node};
 use crate::aggregate::{Extension, Hook, HookEnded, HookNames, HookStarted, Outcome};
 use crate::domain::ids::NodeName;
 use crate::domain::time::Moment;
@@ -66,7 +66,7 @@ impl HookState {
             (_, Some(Extension::Planned(planned))) => self.required = planned.hooks.clone(),
             (Some(Event::NodeSelected(e)), _) => self.open(&e.node).selected = true,
             // The node continues after a wait in which its cycle was closed.
-            (Some(event), _) if super::advances_the_node(event) && !self.cycle.as_ref().is_some_and(|c| c.selected) => {
+            (Some(event), _) if advances_the_node(event) && !self.cycle.as_ref().is_some_and(|c| c.selected) => {
                 if let Some(current) = &state.in_hand {
                     self.open(&current.node).selected = true;
                 }

@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use uuid::Uuid;
 
-use super::Deciding;
-use super::gates::{Gates, PREPARED_FOR};
-use super::intent::EffectStatus;
-use crate::aggregate::fold::{HookAttempts, HookCycle, duration};
+use super::fold::{HookAttempts, HookCycle};
+use crate::aggregate::decide::Deciding;
+use crate::aggregate::decide::gates::{Gates, PREPARED_FOR};
+use crate::aggregate::decide::intent::EffectStatus;
+use crate::aggregate::fold::duration;
 use crate::aggregate::signals::with_last_line;
 use crate::aggregate::{
     CommandJob, Decision, EffectReport, Execution, GateName, Hook, HookEnded, HookNames, HookSkipped, HookStarted,
@@ -56,7 +57,7 @@ impl HookAttempts {
 
 impl Deciding<'_> {
     /// The hooks in this worker's configuration.
-    pub(super) fn configured_hooks(&self) -> HookNames {
+    pub(in crate::aggregate) fn configured_hooks(&self) -> HookNames {
         let name = |hook| self.hook_name(hook);
         HookNames {
             before_node: name(Hook::BeforeNode),
@@ -86,7 +87,7 @@ impl Deciding<'_> {
         Uuid::new_v5(&self.observed.update.0, format!("{node}\n{hook:?}{cycle}").as_bytes())
     }
 
-    pub(super) fn due_hook(&self) -> Option<Execution> {
+    pub(in crate::aggregate) fn due_hook(&self) -> Option<Execution> {
         let (announced, started) = self.update.hooks.open_attempt()?;
         self.if_due(*announced, &started.node, || {
             let (run, _) = self.signals.setup.hooks.get(&started.hook)?;
@@ -95,7 +96,7 @@ impl Deciding<'_> {
     }
 
     /// The outcome of the open attempt, once it has one.
-    pub(super) fn hook_outcome(&self) -> Option<NewEntry> {
+    pub(in crate::aggregate) fn hook_outcome(&self) -> Option<NewEntry> {
         let (announced, HookStarted { node, hook, command, run, timeout_seconds, .. }) =
             self.update.hooks.open_attempt()?;
         let unknown = |why: &str| (Outcome::Unknown, None, Some(why.to_owned()), vec![]);
@@ -185,7 +186,7 @@ impl Deciding<'_> {
     }
 
     /// The gate that runs `before_node`.
-    pub(super) fn before_node(&self, node: &NodeName) -> Option<Decision> {
+    pub(in crate::aggregate) fn before_node(&self, node: &NodeName) -> Option<Decision> {
         if let Some(waits) = self.hook_is_running() {
             return Some(waits);
         }
@@ -220,7 +221,7 @@ impl Deciding<'_> {
     }
 
     /// The hooks that an operator has overridden for the node that is being selected.
-    pub(super) fn skipped_hooks(&self) -> Vec<NewEntry> {
+    pub(in crate::aggregate) fn skipped_hooks(&self) -> Vec<NewEntry> {
         let Some(node) = self.selected_node().or(self.resumed_node()) else { return Vec::new() };
         let succeeded = self.cycle_before(node).is_some_and(|cycle| cycle.before.succeeded_at().is_some());
         let failed = [(Hook::BeforeNode, GateName::BeforeNode), (Hook::WhileOut, GateName::WhileOut)];
@@ -246,7 +247,7 @@ impl Deciding<'_> {
     }
 
     /// The node whose `after_node` is due while the update waits, if this worker lacks the hook.
-    pub(super) fn node_left_drained(&self, gates: &Gates<'_>) -> Option<&NodeName> {
+    pub(in crate::aggregate) fn node_left_drained(&self, gates: &Gates<'_>) -> Option<&NodeName> {
         let is_lacking = self.state.stands_still() && self.missing_hooks().any(|hook| hook == Hook::AfterNode);
         self.update
             .hooks
@@ -257,13 +258,13 @@ impl Deciding<'_> {
     }
 
     /// Reports a node that stays drained during a pause. Outside the window, the recorded delay must remain that one.
-    pub(super) fn drained_during_pause(&self, gates: &Gates<'_>) -> Option<Decision> {
+    pub(in crate::aggregate) fn drained_during_pause(&self, gates: &Gates<'_>) -> Option<Decision> {
         let node = self.node_left_drained(gates)?;
         if self.state.paused.is_some() { Some(self.hooks_are_missing(node, Hook::AfterNode.key())) } else { None }
     }
 
     /// The cleanup that runs `after_node`. Returns `None` if the hook is not due or has already run.
-    pub(super) fn after_node(&self, gates: &Gates<'_>) -> Option<Decision> {
+    pub(in crate::aggregate) fn after_node(&self, gates: &Gates<'_>) -> Option<Decision> {
         let HookCycle { node, number, after, .. } =
             self.update.hooks.cycle.as_ref().filter(|c| self.is_over(c, gates))?;
         if let Some(waits) = self.hook_is_running() {

@@ -1,0 +1,17 @@
+//! Runs the operator's hooks around each node: `before_node` and `after_node` (`decide.rs`), and the health check
+//! `while_out` (`health.rs`).
+//!
+//! - Stages: `due_hook`, `hook_outcome`, `health_change` and `drained_during_pause`. Gates: `hooks_are_configured`,
+//!   `health` and `before_node`. Cleanup: `after_node`.
+//! - Elsewhere: `driver/hooks_and_effects.rs` in `worker`, and the program's `src/config/hooks.rs` and
+//!   `src/runner/hooks.rs`.
+
+mod decide;
+pub(in crate::aggregate) mod events;
+mod fold;
+mod health;
+mod watch;
+
+pub(in crate::aggregate) use fold::HookState;
+pub(in crate::aggregate) use watch::HEALTH_FAILURES_MAX;
+pub use watch::HealthWatch;

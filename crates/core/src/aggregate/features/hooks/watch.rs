@@ -1,0 +1,43 @@
+//! This process's results of the `while_out` health check.
+
+use std::time::Duration;
+
+use crate::aggregate::CommandReport;
+use crate::aggregate::signals::with_last_line;
+use crate::domain::ids::NodeName;
+use crate::domain::time::Moment;
+
+/// A `while_out` result is stale after this time, which is three poll intervals.
+const HEALTH_MAX_AGE: Duration = Duration::from_secs(60);
+
+/// The number of consecutive `while_out` failures that blocks the next node. A few failures are expected while a node
+/// restarts.
+pub(in crate::aggregate) const HEALTH_FAILURES_MAX: u32 = 3;
+
+/// The results of the `while_out` health check.
+#[derive(Debug, Default)]
+pub struct HealthWatch(Option<HealthAnswer>);
+
+#[derive(Debug)]
+pub(in crate::aggregate) struct HealthAnswer {
+    pub at: Moment,
+    pub node: NodeName,
+    /// Consecutive failures.
+    pub failures: u32,
+    pub reason: Option<String>,
+}
+
+impl HealthWatch {
+    /// The latest result, unless it is stale.
+    pub(in crate::aggregate) fn fresh(&self, now: Moment) -> Option<&HealthAnswer> {
+        self.0.as_ref().filter(|answer| now.since(answer.at) <= HEALTH_MAX_AGE)
+    }
+
+    /// Records the result of one health check for this node.
+    pub fn observe(&mut self, at: Moment, node: NodeName, report: &CommandReport) {
+        let reason = report.failure.as_ref().map(|failure| with_last_line(failure, &report.output));
+        // Without a recent result, assume that the check has been failing while it was not polled.
+        let failures = self.fresh(at).map_or(HEALTH_FAILURES_MAX, |previous| previous.failures.saturating_add(1));
+        self.0 = Some(HealthAnswer { at, node, failures: if reason.is_some() { failures } else { 0 }, reason });
+    }
+}
