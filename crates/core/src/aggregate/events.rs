@@ -10,6 +10,7 @@ use super::features::canary::events::*;
 use super::features::capacity::events::*;
 use super::features::commands::events::*;
 use super::features::hooks::events::*;
+use super::features::probe::events::*;
 use super::features::scavenge::events::*;
 use super::outage_events::*;
 use super::workload_events::Workloads;
@@ -233,16 +234,6 @@ stored! {
     struct Ec2Explanation {
         /// EC2's message for the error code.
         ec2_message: String,
-    }
-
-    /// Added to `WritesProbed`: the interval that the worker's own probe measured.
-    #[derive(Copy)]
-    #[non_exhaustive]
-    struct ProbeInterval {
-        /// Start of the interval.
-        measured_from: jiff::Timestamp,
-        /// End of the interval.
-        measured_until: jiff::Timestamp,
     }
 }
 
@@ -492,14 +483,6 @@ impl TaskFields {
     /// The terms of the task, if it is a command.
     pub fn terms(&self) -> Option<CommandTerms> {
         Some(CommandTerms { timeout_seconds: self.timeout_seconds?, restart: self.restart })
-    }
-}
-
-impl ProbeInterval {
-    /// Creates an interval, rounded to whole milliseconds like event timestamps.
-    pub fn new(from: jiff::Timestamp, until: jiff::Timestamp) -> Self {
-        let rounded = |at: jiff::Timestamp| jiff::Timestamp::from_millisecond(at.as_millisecond()).unwrap_or(at);
-        Self { measured_from: rounded(from), measured_until: rounded(until) }
     }
 }
 

@@ -49,6 +49,8 @@ pub use features::capacity::events::*;
 pub use features::commands::events::*;
 pub use features::hooks::HealthWatch;
 pub use features::hooks::events::*;
+pub use features::probe::events::*;
+pub use features::probe::{ProbeStatus, ProbeWatch};
 pub use features::scavenge::ScavengePoll;
 pub use features::scavenge::events::*;
 #[doc(hidden)]
@@ -64,9 +66,7 @@ pub use outage_watch::OutageWatch;
 pub use queries::resign_by_hand;
 pub use queries::{LastRun, ProbeResult, Warning};
 pub use recovery_start::RecoveryStart;
-pub use signals::{
-    ActiveFreeze, Attempts, CommandReport, EffectReport, Inputs, ProbeStatus, ProbeWatch, Signals, WorkerSetup,
-};
+pub use signals::{ActiveFreeze, Attempts, CommandReport, EffectReport, Inputs, Signals, WorkerSetup};
 #[doc(hidden)]
 pub use workload_events::*;
 #[doc(hidden)]
@@ -92,7 +92,7 @@ pub struct Update {
     hooks: features::hooks::HookState,
     capacity: features::capacity::CapacityState,
     groups: features::auto_scaling::GroupsState,
-    probe: fold::ProbeState,
+    probe: features::probe::ProbeState,
     canary: features::canary::CanaryState,
     failovers: fold::Failovers,
     overrides: fold::Overrides,

@@ -7,13 +7,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::{
-    AdoptedGroup, CanaryWatch, ClusterSizes, CommandTerms, GroupWatch, HealthWatch, Hook, OutageWatch, ProbeInterval,
+    AdoptedGroup, CanaryWatch, ClusterSizes, CommandTerms, GroupWatch, HealthWatch, Hook, OutageWatch, ProbeWatch,
     RecoveryStart, ReservationWatch, ResolvedSpec, ScavengePoll, Update, WorkloadWatch,
 };
 use crate::domain::ids::Revision;
 use crate::domain::time::Moment;
 use crate::update::action::CallOutcome;
-use crate::update::event::{Reason, WritesProbed};
+use crate::update::event::Reason;
 use crate::update::limits::backdated;
 use crate::update::observed::{Observed, Survey};
 use crate::update::task::Run;
@@ -239,36 +239,4 @@ pub struct CommandReport {
 /// A failure, with the last line of output.
 pub(super) fn with_last_line(failure: &str, output: &[String]) -> String {
     output.last().map_or_else(|| failure.to_owned(), |line| format!("{failure}: {line}"))
-}
-
-/// The measurements of the write probes.
-#[derive(Debug, Default)]
-#[non_exhaustive]
-pub struct ProbeWatch {
-    /// Measurements since the last `WritesProbed`.
-    pub unrecorded: Option<WritesProbed>,
-    /// The interval in which this worker's own probe took the measurements in `unrecorded`.
-    pub interval: Option<ProbeInterval>,
-    pub status: ProbeStatus,
-}
-
-/// Whether write availability is known.
-#[derive(Debug, Default)]
-#[non_exhaustive]
-pub enum ProbeStatus {
-    /// This worker's probe is not running.
-    #[default]
-    Off,
-    /// The probe started at this moment, and no write has been acknowledged yet.
-    Starting {
-        name: String,
-        since: Moment,
-        error: Option<String>,
-    },
-    /// A remote probe has stopped reporting.
-    Unresponsive {
-        name: String,
-        duration: Duration,
-    },
-    Writing,
 }

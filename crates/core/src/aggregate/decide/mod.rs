@@ -16,7 +16,6 @@ mod license;
 mod operation;
 mod outages;
 mod preconditions;
-mod probe;
 mod reboot;
 mod stages;
 mod superseding;
@@ -155,7 +154,7 @@ impl Deciding<'_> {
             && (is_halted || self.is_parked_before_the_stop() || self.expired_credentials().is_some())
     }
 
-    fn ends_the_node_update(&self) -> bool {
+    pub(super) fn ends_the_node_update(&self) -> bool {
         self.proposed().iter().any(ends_a_node_update)
     }
 

@@ -17,4 +17,5 @@ pub(super) mod canary;
 pub(super) mod capacity;
 pub(super) mod commands;
 pub(super) mod hooks;
+pub(super) mod probe;
 pub(super) mod scavenge;

@@ -2,7 +2,7 @@
 
 use jiff::Timestamp;
 
-use super::{Folded, ends_a_node_update};
+use crate::aggregate::fold::{Folded, ends_a_node_update};
 use crate::aggregate::{Extension, ProbeResult};
 use crate::domain::time::Moment;
 use crate::update::event::Event;

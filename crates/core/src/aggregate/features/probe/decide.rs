@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use super::Deciding;
-use super::gates::Gates;
 use crate::aggregate::codes::CANARY;
+use crate::aggregate::decide::Deciding;
+use crate::aggregate::decide::gates::Gates;
 use crate::aggregate::fold::duration;
 use crate::aggregate::{Decision, Extension, GateName, NewEntry, ProbeRate, ProbeStatus};
 use crate::domain::reason::Code;
@@ -22,7 +22,7 @@ const IDLE_AFTER: Duration = Duration::from_secs(60);
 const RECORD_EVERY: Duration = Duration::from_secs(1);
 
 impl Deciding<'_> {
-    pub(super) fn probe_rate(&self, gates: &Gates<'_>) -> Option<ProbeRate> {
+    pub(in crate::aggregate) fn probe_rate(&self, gates: &Gates<'_>) -> Option<ProbeRate> {
         self.update.spec.probe?;
         if self.update.due_canary().is_some() && self.state.paused.is_none() || self.update.failed_canary().is_some() {
             let is_delayed = self.state.delayed.as_ref().is_some_and(|delay| delay.reason != CANARY);
@@ -54,7 +54,7 @@ impl Deciding<'_> {
     }
 
     /// A violation is recorded as soon as the store accepts it, so that a crash cannot lose it.
-    pub(super) fn write_gap_violation(&self) -> Option<NewEntry> {
+    pub(in crate::aggregate) fn write_gap_violation(&self) -> Option<NewEntry> {
         let probed = self.signals.probe.unrecorded.as_ref().filter(|_| self.update.canary.election.is_none());
         let probed = probed.filter(|probed| probed.too_much().is_some())?;
         let recorded = &self.update.probe;
@@ -65,7 +65,7 @@ impl Deciding<'_> {
 
     /// The measurement to record together with the proposal. One is due when a node's update ends, and when the whole
     /// update ends.
-    pub(super) fn probe_measurement(&self) -> Option<NewEntry> {
+    pub(in crate::aggregate) fn probe_measurement(&self) -> Option<NewEntry> {
         let probed = self.signals.probe.unrecorded.as_ref()?;
         let ends = self.ends_the_update() && (self.state.in_hand.is_some() || self.is_worse(probed));
         // Record an overridden violation before the selection, so that it does not also block the following node.
@@ -109,7 +109,7 @@ impl Deciding<'_> {
     }
 
     /// The write gap gate. It does not block a rollback.
-    pub(super) fn write_gap(&self) -> Option<Decision> {
+    pub(in crate::aggregate) fn write_gap(&self) -> Option<Decision> {
         self.first_write().or_else(|| self.write_gap_limit())
     }
 

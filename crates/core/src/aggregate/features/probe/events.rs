@@ -1,0 +1,23 @@
+//! The fields that were added to `WritesProbed`. **A storage contract**, like `aggregate::events`.
+
+use crate::domain::stored::stored;
+
+stored! {
+    /// Added to `WritesProbed`: the interval that the worker's own probe measured.
+    #[derive(Copy)]
+    #[non_exhaustive]
+    struct ProbeInterval {
+        /// Start of the interval.
+        measured_from: jiff::Timestamp,
+        /// End of the interval.
+        measured_until: jiff::Timestamp,
+    }
+}
+
+impl ProbeInterval {
+    /// Creates an interval, rounded to whole milliseconds like event timestamps.
+    pub fn new(from: jiff::Timestamp, until: jiff::Timestamp) -> Self {
+        let rounded = |at: jiff::Timestamp| jiff::Timestamp::from_millisecond(at.as_millisecond()).unwrap_or(at);
+        Self { measured_from: rounded(from), measured_until: rounded(until) }
+    }
+}

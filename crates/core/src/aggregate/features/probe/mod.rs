@@ -1,0 +1,13 @@
+//! Measures whether the cluster accepts writes during an update, and blocks the next node after too long a gap.
+//!
+//! - Stage: `write_gap_violation`. Gate: `write_gap`.
+//! - Elsewhere: the released `WritesProbed` in `update/event/`, `update/probing.rs`, and `probe.rs` and
+//!   `driver/probing.rs` in `worker`.
+
+mod decide;
+pub(in crate::aggregate) mod events;
+mod fold;
+mod watch;
+
+pub(in crate::aggregate) use fold::ProbeState;
+pub use watch::{ProbeStatus, ProbeWatch};
