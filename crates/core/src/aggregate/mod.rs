@@ -25,8 +25,6 @@ mod queries;
 mod recovery_start;
 mod signals;
 mod unused_fields;
-mod workload_events;
-mod workload_watch;
 
 #[doc(hidden)]
 pub use cluster_sizes::ClusterSizes;
@@ -54,6 +52,10 @@ pub use features::probe::{ProbeStatus, ProbeWatch};
 pub use features::scavenge::ScavengePoll;
 pub use features::scavenge::events::*;
 #[doc(hidden)]
+pub use features::workloads::events::*;
+#[doc(hidden)]
+pub use features::workloads::{WorkloadError, WorkloadList, WorkloadRead, WorkloadWatch};
+#[doc(hidden)]
 pub use fold::Outage;
 pub use guard::StoppedInstances;
 #[doc(hidden)]
@@ -67,10 +69,6 @@ pub use queries::resign_by_hand;
 pub use queries::{LastRun, ProbeResult, Warning};
 pub use recovery_start::RecoveryStart;
 pub use signals::{ActiveFreeze, Attempts, CommandReport, EffectReport, Inputs, Signals, WorkerSetup};
-#[doc(hidden)]
-pub use workload_events::*;
-#[doc(hidden)]
-pub use workload_watch::{WorkloadError, WorkloadList, WorkloadRead, WorkloadWatch};
 
 use crate::domain::ids::UpdateId;
 #[doc(hidden)]
@@ -104,7 +102,7 @@ pub struct Update {
     silence: fold::RecordedSilence,
     outages: fold::Outages,
     down_members: fold::DownMembers,
-    workloads: fold::RecordedWorkloads,
+    workloads: features::workloads::RecordedWorkloads,
     /// The latest request to supersede this update. `State` keeps only the first cancellation.
     successor: Option<UpdateId>,
     warnings: Vec<Warning>,

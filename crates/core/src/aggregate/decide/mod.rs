@@ -21,7 +21,6 @@ mod stages;
 mod superseding;
 pub(super) mod task;
 mod unresponsive;
-mod workloads;
 
 use std::time::Duration;
 
@@ -162,7 +161,7 @@ impl Deciding<'_> {
         self.proposed().iter().any(Event::ends_the_update) || self.ends_without_the_task()
     }
 
-    fn completes(&self) -> bool {
+    pub(super) fn completes(&self) -> bool {
         self.proposed().iter().any(|event| matches!(event, Event::UpdateCompleted(_)))
     }
 

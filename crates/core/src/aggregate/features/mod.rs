@@ -19,3 +19,4 @@ pub(super) mod commands;
 pub(super) mod hooks;
 pub(super) mod probe;
 pub(super) mod scavenge;
+pub(super) mod workloads;

@@ -11,7 +11,6 @@ mod overrides;
 mod server;
 mod silence;
 mod task;
-mod workloads;
 
 use std::time::Duration;
 
@@ -27,7 +26,6 @@ pub(super) use overrides::*;
 pub(super) use server::*;
 pub(super) use silence::*;
 pub(super) use task::*;
-pub(super) use workloads::*;
 
 use super::Extension;
 use crate::domain::ids::Revision;

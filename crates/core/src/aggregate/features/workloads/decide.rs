@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
-use super::Deciding;
-use crate::aggregate::workload_watch::WorkloadReads;
+use super::watch::WorkloadReads;
+use crate::aggregate::decide::Deciding;
 use crate::aggregate::{
     Decision, Extension, InterruptedWorkloads, NewEntry, WorkloadFields, WorkloadKind, WorkloadList, WorkloadState,
     Workloads,
@@ -32,7 +32,7 @@ const NAMES_BYTES_MAX: usize = 96 * 1024;
 
 impl Deciding<'_> {
     /// Adds the record of the workloads to the last event that can hold it, if that record has changed.
-    pub(super) fn with_workloads(&self, decision: Decision) -> Decision {
+    pub(in crate::aggregate) fn with_workloads(&self, decision: Decision) -> Decision {
         let Decision::Record(mut entries) = decision else { return decision };
         if let Some(at) = entries.iter().rposition(|entry| WorkloadFields::EVENTS.contains(&entry.type_name())) {
             let workloads = match resigning_leader(&entries[at]) {
@@ -46,7 +46,7 @@ impl Deciding<'_> {
     }
 
     /// The wait before a completion, while a workload is missing and still has time. A pause ends it.
-    pub(super) fn await_workloads(&self) -> Option<Decision> {
+    pub(in crate::aggregate) fn await_workloads(&self) -> Option<Decision> {
         let is_over = self.now > self.workloads_due().after(LAST_READ_WITHIN) || self.state.paused.is_some();
         if is_over || !self.completes() {
             return None;
@@ -71,7 +71,7 @@ impl Deciding<'_> {
     }
 
     /// Whether a resignation is near, or a workload has yet to return from one.
-    pub(super) fn needs_fresh_workloads(&self) -> bool {
+    pub(in crate::aggregate) fn needs_fresh_workloads(&self) -> bool {
         let resigns = self.update.canary.priority.is_some()
             || self
                 .state

@@ -1,5 +1,5 @@
 //! The record of the leader's workloads: the continuous projections and persistent subscriptions that must continue
-//! after a leader change. **A storage contract**, like `events`.
+//! after a leader change. **A storage contract**, like `aggregate::events`.
 
 use std::collections::BTreeMap;
 

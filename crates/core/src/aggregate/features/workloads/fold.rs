@@ -1,6 +1,6 @@
 //! The latest record of the leader's workloads, and the time of the last leader change.
 
-use super::Folded;
+use crate::aggregate::fold::Folded;
 use crate::aggregate::{Extension, Update, Workloads};
 use crate::domain::time::Moment;
 use crate::update::event::Event;

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Update, WorkloadKind};
+use crate::aggregate::{Update, WorkloadKind};
 use crate::domain::time::Moment;
 use crate::domain::watch::{is_projection_running, is_projection_stopped};
 
@@ -11,7 +11,7 @@ use crate::domain::watch::{is_projection_running, is_projection_stopped};
 pub struct WorkloadList {
     /// The projections that run, or the groups that have a consumer.
     pub(super) active: BTreeSet<String>,
-    pub(super) stopped: BTreeSet<String>,
+    pub(in crate::aggregate) stopped: BTreeSet<String>,
     /// Whether there are projections, and all of them run.
     pub(super) all_run: bool,
 }
@@ -82,7 +82,7 @@ impl WorkloadWatch {
         reads.listed = Some(WorkloadRead { sent, epoch, found });
     }
 
-    pub(super) fn forget_lists(&mut self) {
+    pub(in crate::aggregate) fn forget_lists(&mut self) {
         for reads in &mut self.0 {
             reads.listed = None;
         }
