@@ -19,8 +19,6 @@ mod fold;
 pub mod follow_up;
 mod guard;
 mod history;
-mod outage_events;
-mod outage_watch;
 mod queries;
 mod recovery_start;
 mod signals;
@@ -47,6 +45,9 @@ pub use features::capacity::events::*;
 pub use features::commands::events::*;
 pub use features::hooks::HealthWatch;
 pub use features::hooks::events::*;
+pub use features::outages::events::*;
+#[doc(hidden)]
+pub use features::outages::{Outage, OutageWatch};
 pub use features::probe::events::*;
 pub use features::probe::{ProbeStatus, ProbeWatch};
 pub use features::scavenge::ScavengePoll;
@@ -55,15 +56,10 @@ pub use features::scavenge::events::*;
 pub use features::workloads::events::*;
 #[doc(hidden)]
 pub use features::workloads::{WorkloadError, WorkloadList, WorkloadRead, WorkloadWatch};
-#[doc(hidden)]
-pub use fold::Outage;
 pub use guard::StoppedInstances;
 #[doc(hidden)]
 pub use guard::has_leftover_tag;
 pub use history::{History, describe_foreign_change};
-pub use outage_events::*;
-#[doc(hidden)]
-pub use outage_watch::OutageWatch;
 #[doc(hidden)]
 pub use queries::resign_by_hand;
 pub use queries::{LastRun, ProbeResult, Warning};
@@ -100,7 +96,7 @@ pub struct Update {
     processes: fold::StartedProcesses,
     delays: fold::RecordedDelays,
     silence: fold::RecordedSilence,
-    outages: fold::Outages,
+    outages: features::outages::Outages,
     down_members: fold::DownMembers,
     workloads: features::workloads::RecordedWorkloads,
     /// The latest request to supersede this update. `State` keeps only the first cancellation.

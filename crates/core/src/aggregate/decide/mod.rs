@@ -14,7 +14,6 @@ pub(super) mod intent;
 mod leader_priority;
 mod license;
 mod operation;
-mod outages;
 mod preconditions;
 mod reboot;
 mod stages;

@@ -17,6 +17,7 @@ pub(super) mod canary;
 pub(super) mod capacity;
 pub(super) mod commands;
 pub(super) mod hooks;
+pub(super) mod outages;
 pub(super) mod probe;
 pub(super) mod scavenge;
 pub(super) mod workloads;

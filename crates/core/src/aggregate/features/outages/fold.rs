@@ -2,7 +2,7 @@
 
 use jiff::Timestamp;
 
-use super::Folded;
+use crate::aggregate::fold::Folded;
 use crate::aggregate::{Extension, Update};
 use crate::domain::ids::NodeName;
 use crate::domain::instance::InstanceState;

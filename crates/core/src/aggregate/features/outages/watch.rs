@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use super::{Extension, NewEntry, Update};
+use crate::aggregate::{Extension, NewEntry, Update};
 use crate::domain::cluster::NodeState;
 use crate::domain::ids::{Address, InstanceId, NodeName};
 use crate::domain::instance::InstanceState;
@@ -102,7 +102,7 @@ impl OutageWatch {
         self.by_subject.iter().map(|(node, observations)| (node.as_ref(), observations))
     }
 
-    pub(super) fn saw_instance_off(&self, node: &NodeName) -> bool {
+    pub(in crate::aggregate) fn saw_instance_off(&self, node: &NodeName) -> bool {
         self.by_subject.get(&Some(node.clone())).is_some_and(|observations| observations.was_off)
     }
 

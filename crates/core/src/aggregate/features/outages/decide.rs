@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 
-use crate::aggregate::outage_watch::Observations;
+use super::watch::Observations;
 use crate::aggregate::{Decision, Inputs, MemberDown, MemberUp, NewEntry, QuorumLost, QuorumRestored, Update};
 use crate::domain::ids::NodeName;
 use crate::domain::instance::InstanceState;
@@ -31,7 +31,12 @@ fn rank(state: Option<InstanceState>) -> u8 {
 
 impl Update {
     /// Replaces a wait, or the end of the update, with the start or end of an outage that the stream lacks.
-    pub(super) fn with_outage_records(&self, decision: Decision, inputs: &Inputs<'_>, now: Moment) -> Decision {
+    pub(in crate::aggregate) fn with_outage_records(
+        &self,
+        decision: Decision,
+        inputs: &Inputs<'_>,
+        now: Moment,
+    ) -> Decision {
         let is_due = match &decision {
             // A failing append takes seconds, and would delay the start of a stopped node.
             Decision::Wait(_) => inputs.observed.store.away_since.is_none() && inputs.heartbeats_fail_since.is_none(),

@@ -1,0 +1,13 @@
+//! Records the outages of members and of the quorum that the update did not cause.
+//!
+//! It has no stage: afterwards, `with_outage_records` may turn a wait into a record. Of all decisions, only the wait
+//! for a starting voter (`decide/down_members.rs`) reads these events.
+
+mod decide;
+pub(in crate::aggregate) mod events;
+mod fold;
+mod watch;
+
+pub use fold::Outage;
+pub(in crate::aggregate) use fold::Outages;
+pub use watch::OutageWatch;
