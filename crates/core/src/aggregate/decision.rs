@@ -14,7 +14,7 @@ use crate::domain::scavenge::Scavenge;
 use crate::domain::time::Moment;
 use crate::update::action::Action;
 use crate::update::event::Event;
-use crate::update::react::{Proposal, Verdict, Waiting};
+use crate::update::lifecycle::{Proposal, Verdict, Waiting};
 use crate::update::task::Run;
 
 /// The next step, and the background polls that are needed meanwhile.

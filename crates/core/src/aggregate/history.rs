@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use super::{Entry, Extension, Refusal, Update, Workloads};
 use crate::domain::ids::{NodeName, Revision};
 use crate::update::event::{Event, ForeignChangeSeen};
+use crate::update::lifecycle::describe_change;
 use crate::update::old_streams::refusal_by_text;
-use crate::update::react::describe_change;
 use crate::update::state::{Body, Recorded, State, side_effect};
 
 /// The events of an update that were read so far, and their fold.

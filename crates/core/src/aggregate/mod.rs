@@ -1,8 +1,11 @@
 //! The aggregate for every operation: one fold ([`Update::evolve`]) and one decision function ([`Update::decide`]).
 //!
-//! The released [`State`] and `react` implement the node lifecycle: order, pre-stop checks, stop, start and catch-up.
-//! Tasks, hooks, capacity, Auto Scaling groups, the probe and the canary have their own typed state. The module is pure: no I/O,
-//! clock or randomness. Its types are extensible, and `esdb_rollout` does not re-export them.
+//! The released [`State`] and `update/lifecycle/` implement the node lifecycle: order, pre-stop checks, stop, start and
+//! catch-up. Each folder of `features/` adds its own events, state and steps. `fold/` and `decide/` have what they
+//! share, and the rules that are too small for a folder.
+//!
+//! The module is pure: no I/O, clock or randomness. Its types are extensible, and `esdb_rollout` does not re-export
+//! them.
 
 mod cluster_sizes;
 pub mod codes;

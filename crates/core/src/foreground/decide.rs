@@ -14,8 +14,8 @@ use crate::domain::ids::Revision;
 use crate::domain::time::Moment;
 use crate::lease::LEASE;
 use crate::update::event::{AssignedBecause, Event};
+use crate::update::lifecycle::answer_command;
 use crate::update::limits::{EC2_CALL_TIMEOUT, TAKE_OVER_QUIET, TICKET_AFTER};
-use crate::update::react::answer_command;
 use crate::update::state::{State, UnansweredCommand};
 
 /// How long the event store may be unavailable. It may be the cluster that is being updated, but no election takes this

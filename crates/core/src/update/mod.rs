@@ -1,6 +1,13 @@
-//! The node lifecycle of an update: its stored events ([`event`]), the state folded from them ([`state`]), the
-//! preflight checks ([`plan`]), the next step ([`react`]), the pre-stop checks ([`safety`]), and the final check of
-//! each call ([`audit`]).
+//! Start here. An update changes a cluster one node at a time, and this module is enough for a plain resize:
+//!
+//! 1. [`event`] has what is stored, and [`state`] folds it.
+//! 2. [`plan`] checks the request, and orders the nodes.
+//! 3. `lifecycle/` proposes each step that takes a node out of service and returns it. Its `mod.rs` follows one node
+//!    through a resize.
+//! 4. [`safety`] says whether the quorum allows a stop, and [`audit`] checks each call again by its own rules.
+//!
+//! The type that a worker runs, [`Update`](crate::aggregate::Update), is in `aggregate/mod.rs`. It contains this
+//! module's state, and adds features such as the canary and hooks. [`react`] is the lifecycle's released API.
 //!
 //! This module is pure: it uses no I/O, clock or randomness, and depends only on [`crate::domain`].
 
@@ -14,6 +21,8 @@ pub mod event;
 #[doc(hidden)]
 pub mod fields;
 mod flags;
+#[doc(hidden)]
+pub mod lifecycle;
 pub mod limits;
 pub mod measurement;
 pub mod observed;

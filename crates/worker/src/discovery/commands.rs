@@ -16,7 +16,7 @@ use crate::ports::Expected;
 use crate::store::{fold_aggregate, recent_admissions};
 use crate::supersede::{AdmissionDecision, decide_admission};
 use crate::update::event::{self, AdmissionEvent, CancelRequested, Event, Reason, UpdateRejected, UpdateRequested};
-use crate::update::react::{answer_command, cancelled_before_plan};
+use crate::update::lifecycle::{answer_command, cancelled_before_plan};
 use crate::update::state::State;
 use crate::{Commands, Worker, resolve_spec};
 

@@ -8,7 +8,7 @@ use crate::aggregate::{Extension, NewEntry, Outcome};
 use crate::domain::ids::NodeName;
 use crate::domain::time::Moment;
 use crate::update::event::Event;
-use crate::update::react::Waiting;
+use crate::update::lifecycle::Waiting;
 use crate::update::state::{CANCELLED, FOREIGN_CHANGE, ROLLED_BACK, State, node_of};
 use crate::views::timeline::extended_essence;
 

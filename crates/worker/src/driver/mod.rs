@@ -33,8 +33,8 @@ use crate::domain::time::Moment;
 use crate::scope::Scope;
 use crate::sleep_watch::{ClockJump, SleepWatch};
 use crate::survey::environment;
+use crate::update::lifecycle::{Verdict, Waiting};
 use crate::update::observed::Observed;
-use crate::update::react::{Verdict, Waiting};
 
 /// The interval at which the update's stream is polled. The subscription reports new events sooner, but can fail.
 const READ_INTERVAL: Duration = Duration::from_secs(1);

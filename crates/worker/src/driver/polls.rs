@@ -13,8 +13,8 @@ use crate::domain::time::Moment;
 use crate::freeze::{Freeze, read_freeze};
 use crate::inspect::has_license;
 use crate::perform::query_node;
+use crate::update::lifecycle::left_to_do;
 use crate::update::limits::{EC2_CALL_TIMEOUT, NODE_CALL_TIMEOUT};
-use crate::update::react::left_to_do;
 
 const HEALTH_HOOK_INTERVAL: Duration = Duration::from_secs(20);
 

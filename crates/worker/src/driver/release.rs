@@ -21,7 +21,7 @@ impl Driver {
                 self.shared.queue.lock().await.forget(&self.cluster);
             }
         }
-        tracing::info!(verdict = crate::update::react::verdict_word(self.aggregate.state()), "update finished");
+        tracing::info!(verdict = crate::update::lifecycle::verdict_word(self.aggregate.state()), "update finished");
         NextIteration::Exit
     }
 

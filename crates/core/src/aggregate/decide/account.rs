@@ -6,7 +6,7 @@ use super::preconditions::PARKS_AFTER;
 use crate::aggregate::Decision;
 use crate::domain::reason::Code;
 use crate::update::event::Event;
-use crate::update::react::{Proposal, answer};
+use crate::update::lifecycle::{Proposal, answer};
 
 impl Deciding<'_> {
     /// The next step of such a worker, while it offers the lease. `None` for any other.

@@ -7,9 +7,9 @@ use crate::aggregate::{Decision, Inputs, Update};
 use crate::domain::reason::Code;
 use crate::domain::time::Moment;
 use crate::update::event::{StepDelayed, UpdateParked};
+use crate::update::lifecycle::{Waiting, waiting_for};
 use crate::update::limits::{DELAY_CALLS_AFTER, HOLD_CALLS_AFTER, SETTLE_AFTER};
 use crate::update::measurement::Measurement;
-use crate::update::react::{Waiting, waiting_for};
 
 /// An audit violation that lasts this long is reported as a delay. By then the nodes have been polled several times.
 const REPORT_VIOLATION_AFTER: Duration = Duration::from_secs(3);

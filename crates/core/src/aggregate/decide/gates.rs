@@ -12,8 +12,8 @@ use crate::domain::ids::NodeName;
 use crate::domain::reason::Code;
 use crate::domain::time::Moment;
 use crate::update::event::{Event, StepDelayed};
+use crate::update::lifecycle::{disrupts_a_node, held_by_checks_for};
 use crate::update::observed::Observed;
-use crate::update::react::{disrupts_a_node, held_by_checks_for};
 use crate::update::state::Step;
 
 /// A step that gates can block.

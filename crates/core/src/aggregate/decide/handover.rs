@@ -3,8 +3,8 @@
 use crate::aggregate::{Inputs, Update};
 use crate::domain::instance::InstanceState;
 use crate::domain::time::Moment;
+use crate::update::lifecycle::serves_unheard;
 use crate::update::limits::LASTING;
-use crate::update::react::serves_unheard;
 
 impl Update {
     /// Whether the worker leaves the update as it is if an operator has released its cluster.

@@ -1,7 +1,7 @@
 //! The one decision function of an update.
 //!
-//! The node lifecycle (`react`) proposes a step. `stages.rs` ranks that proposal against pending effects, their
-//! outcomes, the cleanups, and the gates before a node.
+//! The node lifecycle (`update/lifecycle/`) proposes a step. `stages.rs` ranks that proposal against pending effects,
+//! their outcomes, the cleanups, and the gates before a node (`gates.rs`). Most of those are in `features/`.
 
 mod account;
 mod data_loss;
@@ -31,9 +31,9 @@ use crate::domain::ids::NodeName;
 use crate::domain::reason::Code;
 use crate::domain::time::Moment;
 use crate::update::event::{Event, PlannedMember, Role, UpdateParked};
+use crate::update::lifecycle::{AddedFacts, Halt, Proposal, UpdateContext, Waiting, propose, waiting_for};
 use crate::update::limits::TAKE_OVER_QUIET;
 use crate::update::observed::Observed;
-use crate::update::react::{AddedFacts, Halt, Proposal, UpdateContext, Waiting, propose, waiting_for};
 use crate::update::state::{State, Step};
 
 impl Update {

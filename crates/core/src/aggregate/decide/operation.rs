@@ -18,8 +18,8 @@ use crate::update::event::{
     Event, InstanceStopRequested, NodeFailed, NodeRolledBack, NodeUpdated, TaskStarted, UpdateCancelled,
     UpdateSuperseded,
 };
+use crate::update::lifecycle::{Proposal, ec2_message, unwanted_end};
 use crate::update::plan::{exposure, managed_nodes, seconds_per_node};
-use crate::update::react::{Proposal, ec2_message, unwanted_end};
 use crate::update::state::{FOREIGN_CHANGE, InHand, ROLLED_BACK, Step, round_ms};
 use crate::update::task::run_id;
 

@@ -4,7 +4,7 @@ use super::Deciding;
 use super::gates::Gates;
 use crate::aggregate::Decision;
 use crate::update::action::Call;
-use crate::update::react::{Proposal, answer};
+use crate::update::lifecycle::{Proposal, answer};
 
 type Stage = fn(&Deciding<'_>, &Gates<'_>) -> Option<Decision>;
 

@@ -14,8 +14,8 @@ use crate::domain::instance::InstanceState;
 use crate::domain::reason::{self, Code};
 use crate::domain::time::Moment;
 use crate::update::event::{Evidence, TaskEnded};
+use crate::update::lifecycle::{Proposal, is_put_off};
 use crate::update::observed::InstanceSeen;
-use crate::update::react::{Proposal, is_put_off};
 use crate::update::safety::stop_blockers;
 use crate::update::state::{InHand, NOT_BEGUN, OUTCOME_UNKNOWN, PUT_OFF};
 

@@ -6,7 +6,7 @@ use crate::domain::ids::NodeName;
 use crate::domain::reason::Code;
 use crate::domain::watch::{ClusterWatch, Threshold};
 use crate::update::event::Event;
-use crate::update::react::Waiting;
+use crate::update::lifecycle::Waiting;
 use crate::update::state::Step;
 
 impl Deciding<'_> {

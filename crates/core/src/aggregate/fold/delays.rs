@@ -10,7 +10,7 @@ use crate::domain::ids::{NodeName, Revision};
 use crate::domain::reason::Code;
 use crate::domain::time::Moment;
 use crate::update::event::Event;
-use crate::update::react::Waiting;
+use crate::update::lifecycle::Waiting;
 use crate::update::state::{DWELLING, FROZEN, State, WINDOW_CLOSED};
 
 /// The minimum interval between records of the same delay, unless the update has progressed. Without it, two

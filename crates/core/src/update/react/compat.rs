@@ -2,15 +2,16 @@
 
 use std::time::Duration;
 
-use super::{
-    AddedFacts, Proposal, Verdict, Waiting, describe_change, disrupts_a_node, held_by_checks_for, propose, start_types,
-};
 use crate::domain::ids::{InstanceType, NodeName};
 use crate::domain::reason::Code;
 use crate::domain::time::Moment;
 use crate::update::action::Action;
 use crate::update::event::Number;
 use crate::update::event::{CancelRequested, Event, Reason};
+use crate::update::lifecycle::{
+    AddedFacts, Proposal, Verdict, Waiting, describe_change, disrupts_a_node, held_by_checks_for, node_and_step,
+    propose, start_types,
+};
 use crate::update::observed::Observed;
 use crate::update::old_streams::refusal_by_text;
 use crate::update::plan::ResolvedSpec;
@@ -97,6 +98,6 @@ pub fn not_wanted(cancel: &CancelRequested) -> Reason {
 
 /// Builds a [`Waiting`] for the current node and step.
 pub fn waiting(state: &State, code: &'static str, detail: String, numbers: Vec<Number>, delay: bool) -> Waiting {
-    let (node, step) = super::node_and_step(state);
+    let (node, step) = node_and_step(state);
     Waiting { code, detail, numbers, node, step, delay, for_another: false }
 }

@@ -17,9 +17,9 @@ use crate::domain::ids::{InstanceId, NodeName};
 use crate::domain::instance::HOLD_TAG;
 use crate::domain::reason::Code;
 use crate::update::event::{Event, ForeignChangeSeen, UpdateParked};
+use crate::update::lifecycle::answer;
 use crate::update::limits::PERSON_AFTER;
 use crate::update::observed::{InstanceSeen, Observed};
-use crate::update::react::answer;
 use crate::update::state::{InHand, STOP_NOT_DONE, Step, TURNED_BACK};
 
 /// The update parks after this many failed attempts to suspend a group. With their backoff they span a minute.

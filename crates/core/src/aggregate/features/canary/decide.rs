@@ -9,8 +9,8 @@ use crate::aggregate::{Canary, CanaryReplaced, CanarySelected, Decision, Electio
 use crate::domain::ids::NodeName;
 use crate::domain::reason::Code;
 use crate::update::event::{ApprovalAwaited, Gate};
+use crate::update::lifecycle::Proposal;
 use crate::update::limits::PERSON_AFTER;
-use crate::update::react::Proposal;
 use crate::update::state::round_ms;
 
 /// The canary's next step.

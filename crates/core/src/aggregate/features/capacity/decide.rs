@@ -20,10 +20,10 @@ use crate::update::action::{Again, CallOutcome};
 use crate::update::event::{
     CapacityReleaseRequested, CapacityReleased, CapacityRequested, Evidence, InstanceStopRequested,
 };
+use crate::update::lifecycle::start_types;
 use crate::update::limits::{
     DELAY_CALLS_AFTER, EC2_CALL_TIMEOUT, LASTING, NODE_TIMEOUT, SETTLE_AFTER, TAKE_OVER_QUIET,
 };
-use crate::update::react::start_types;
 use crate::update::state::round_ms;
 
 const POLL_EVERY: Duration = Duration::from_secs(2);

@@ -19,8 +19,8 @@ use crate::domain::reason::{self, Code};
 use crate::domain::scavenge::reclaimed;
 use crate::domain::time::{Moment, lasting};
 use crate::update::event::{Event, NodeResult, UpdateCompleted, UpdateFailed};
+use crate::update::lifecycle::is_put_off;
 use crate::update::limits::{DELAY_CALLS_AFTER, LASTING, SILENT_FOR};
-use crate::update::react::is_put_off;
 use crate::update::spec::SCAVENGE_TIMEOUT;
 
 const POLL_EVERY: Duration = Duration::from_secs(5);

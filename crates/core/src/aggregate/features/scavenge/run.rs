@@ -17,8 +17,8 @@ use crate::aggregate::{
 };
 use crate::domain::time::Moment;
 use crate::update::action::CallOutcome;
+use crate::update::lifecycle::is_put_off;
 use crate::update::limits::TAKE_OVER_QUIET;
-use crate::update::react::is_put_off;
 
 /// The time allowed for a run's result to become readable. The node writes it after the run, through the leader.
 const RESULT_WITHIN: Duration = Duration::from_secs(120);

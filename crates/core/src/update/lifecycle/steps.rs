@@ -1,15 +1,4 @@
-//! The steps of a node update. Start here to learn what the worker does to a node.
-//!
-//! 1. `between_nodes.rs` lists the reasons to wait between two nodes, and `select.rs` selects the next one: read-only
-//!    replicas first, then followers, and the leader last.
-//! 2. While the node is in service (`in_service.rs`), the pre-stop checks run (`pre_stop_checks.rs`) and the instance
-//!    is tagged (`fencing_tag.rs`). A leader's priority is lowered, and it resigns (`leadership.rs`).
-//! 3. The instance is stopped (`stop.rs`), its type is changed, and it is started (`start.rs`).
-//! 4. The node responds again (`unresponsive.rs`) and catches up (`catch_up.rs`).
-//! 5. The tag is removed, and the node is recorded as updated, rolled back or failed (`outcome.rs`).
-//!
-//! A reboot, command or scavenge replaces step 3 (`task.rs`). `external_changes.rs` handles changes made outside the
-//! update.
+//! Dispatches on the step that the current node has reached.
 //!
 //! Every call is recorded as an intent before it is made. [`CALL_STEPS`] lists the calls. They share one implementation
 //! of timeouts and retries: [`NodeContext::follow_intent`] in `intent.rs`, with the delays in `backoff.rs`.

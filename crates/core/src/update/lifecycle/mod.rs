@@ -1,0 +1,220 @@
+//! Decides the next step of the node lifecycle. The decision is level-triggered: it depends on the state and the
+//! observations, never on what woke the worker.
+//!
+//! A resize takes each node through these steps:
+//!
+//! 1. `between_nodes.rs` lists the reasons to wait between two nodes, and `select.rs` selects the next one: read-only
+//!    replicas first, then followers, and the leader last.
+//! 2. While the node is in service (`in_service.rs`), the pre-stop checks run (`pre_stop_checks.rs`) and the instance
+//!    is tagged (`fencing_tag.rs`). A leader's priority is lowered, and it resigns (`leadership.rs`).
+//! 3. `in_service.rs` decides the stop, and `stop.rs` follows it. The type is changed, and the instance is started
+//!    (`start.rs`). If that fails, the fallback types are tried, and finally the old type.
+//! 4. The node responds again (`unresponsive.rs`) and catches up (`catch_up.rs`).
+//! 5. The tag is removed, and the node is recorded as updated, rolled back or failed (`outcome.rs`).
+//!
+//! A reboot, command or scavenge replaces step 3 (`task.rs`). `external_changes.rs` handles changes made outside the
+//! update.
+//!
+//! `steps.rs` lists the calls. The result is only a proposal (`proposal.rs`), which `aggregate/decide/` may postpone.
+
+mod backoff;
+mod between_nodes;
+mod canary;
+mod catch_up;
+mod commands;
+mod context;
+mod end;
+mod external_changes;
+mod fencing_tag;
+mod in_service;
+mod intent;
+mod leadership;
+mod outcome;
+mod parking;
+mod pre_stop_checks;
+mod preflight;
+mod proposal;
+mod replaced;
+mod replica;
+mod request;
+mod result_check;
+mod select;
+mod start;
+mod steps;
+mod stop;
+mod task;
+mod tls;
+mod unresponsive;
+
+use std::fmt;
+
+use super::event::*;
+use super::observed::Observed;
+use super::plan::ResolvedSpec;
+use super::state::{End, State, UNANSWERED_MAX};
+use crate::domain::ids::NodeName;
+use crate::domain::reason::Code;
+use crate::domain::time::Moment;
+use context::NodeContext;
+use end::{await_descriptions_before_end, broken};
+use parking::park_if_delayed_too_long;
+use request::before_plan;
+
+pub use backoff::next_start_after;
+pub(crate) use commands::answer;
+pub use commands::answer_command;
+#[doc(hidden)]
+pub use commands::expected_refusal;
+pub(crate) use context::{UpdateContext, ec2_message};
+pub(crate) use end::unwanted_end;
+#[doc(hidden)]
+pub use external_changes::describe_change;
+pub use preflight::left_to_do;
+pub(crate) use preflight::{disrupts_a_node, held_by_checks_for};
+pub(crate) use proposal::{AddedFacts, Halt, Proposal};
+pub use request::cancelled_before_plan;
+pub(crate) use select::start_types;
+pub use task::is_put_off;
+pub use unresponsive::serves_unheard;
+
+/// The reason for a wait, with the related measurements.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Waiting {
+    pub code: &'static str,
+    pub detail: String,
+    pub numbers: Vec<Number>,
+    pub node: Option<NodeName>,
+    pub step: String,
+    /// Whether the wait is abnormal. An abnormal wait is recorded once, as `StepDelayed`.
+    pub delay: bool,
+    /// Whether another worker should take over, because this one cannot perform the next step.
+    pub for_another: bool,
+}
+
+/// Why this worker has nothing more to do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Verdict {
+    Ended,
+    HeldByAnother,
+}
+
+impl fmt::Display for Waiting {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.code, self.detail)
+    }
+}
+
+impl From<Waiting> for StepDelayed {
+    fn from(waiting: Waiting) -> Self {
+        let Waiting { node, step, code, detail, numbers, .. } = waiting;
+        Self { node, step, reason: code.into(), detail, numbers }
+    }
+}
+
+/// Decides the next step.
+pub(crate) fn propose(
+    state: &State,
+    spec: &ResolvedSpec,
+    added: AddedFacts<'_>,
+    observed: &Observed<'_>,
+    now: Moment,
+) -> Proposal {
+    let next = next_step(state, spec, added, observed, now);
+    match added.due_canary {
+        Some(node) => canary::wait_for_canary(next, state, node),
+        None => next,
+    }
+}
+
+fn next_step(
+    state: &State,
+    spec: &ResolvedSpec,
+    added: AddedFacts<'_>,
+    observed: &Observed<'_>,
+    now: Moment,
+) -> Proposal {
+    let AddedFacts { refusal, no_failover, .. } = added;
+    let Some(holder) = &state.holder else {
+        return wait(state, Code::NOT_ASSIGNED, "no worker is assigned to the update", vec![]);
+    };
+    if holder.incarnation != observed.me {
+        return Proposal::Done(Verdict::HeldByAnother);
+    }
+    let update = UpdateContext::of(state, spec.spec(), refusal, observed, now);
+    let current =
+        state.in_hand.as_ref().zip(update).map(|(current, update)| NodeContext { current, update, no_failover });
+    // Recovering a node comes before acknowledging commands: the event store may refuse the append or be unavailable,
+    // and the commands are already in effect. Parking recovers nothing, so pending commands are acknowledged before it.
+    let next_for_node = match current.map(|current| (current.is_down(), current.react())) {
+        Some((true, next @ Proposal::Act(_))) => return next,
+        Some((true, Proposal::Record(facts, refusal)))
+            if !facts.iter().all(|f| matches!(f, Event::UpdateParked(_))) =>
+        {
+            return Proposal::Record(facts, refusal);
+        }
+        next => next.map(|(_, next)| next),
+    };
+    // A flood of commands must not delay the recovery of a node.
+    let flooded =
+        state.unanswered.len() > UNANSWERED_MAX && state.in_hand.as_ref().is_some_and(|h| h.step.out_of_service());
+    if !flooded && let Some(answer) = answer(state, &observed.update) {
+        return record(answer);
+    }
+    if state.end.is_some() {
+        return Proposal::Done(Verdict::Ended);
+    }
+    if let Some(why) = &state.broken
+        && state.in_hand.as_ref().is_none_or(|h| !h.step.out_of_service())
+    {
+        return broken(state, observed, why, now);
+    }
+    match (next_for_node, update) {
+        (next, Some(update)) => {
+            let next = next.unwrap_or_else(|| update.between_nodes());
+            park_if_delayed_too_long(await_descriptions_before_end(next, &update), state, now)
+        }
+        (Some(next), None) => next,
+        (None, None) => before_plan(state, spec, observed, now),
+    }
+}
+
+/// Builds a [`Waiting`] for the current node and step.
+pub(crate) fn waiting_for(state: &State, code: Code, detail: String, numbers: Vec<Number>, delay: bool) -> Waiting {
+    let (node, step) = node_and_step(state);
+    Waiting { code: code.as_str(), detail, numbers, node, step, delay, for_another: false }
+}
+
+pub(super) fn node_and_step(state: &State) -> (Option<NodeName>, String) {
+    let current = state.in_hand.as_ref();
+    (current.map(|h| h.node.clone()), current.map_or("between nodes", |h| h.step.name()).to_owned())
+}
+
+fn wait(state: &State, code: Code, detail: impl Into<String>, numbers: Vec<Number>) -> Proposal {
+    Proposal::Wait(waiting_for(state, code, detail.into(), numbers, false))
+}
+
+fn delayed(state: &State, code: Code, detail: impl Into<String>, numbers: Vec<Number>) -> Proposal {
+    Proposal::Wait(waiting_for(state, code, detail.into(), numbers, true))
+}
+
+/// Records a single event.
+fn record(fact: impl Into<Event>) -> Proposal {
+    record_all([fact.into()])
+}
+
+/// Records several events in one append.
+fn record_all(facts: impl IntoIterator<Item = Event>) -> Proposal {
+    Proposal::Record(facts.into_iter().collect(), None)
+}
+
+/// The status of an update, as `--output json` reports it in `verdict`.
+pub fn verdict_word(state: &State) -> &'static str {
+    match &state.end {
+        Some(End::Completed(_)) => "completed",
+        Some(End::Failed(_)) => "failed",
+        Some(End::Cancelled(_) | End::Superseded(_)) => "cancelled",
+        Some(End::Rejected(_)) => "rejected",
+        None if state.needs_a_person() => "parked",
+        None => "running",
+    }
+}
