@@ -123,7 +123,7 @@ impl Update {
         }
         let event = if let Body::Event(event) = &recorded.body { Some(&**event) } else { None };
         let folded = fold::Folded { recorded, event, extension: extension.as_ref() };
-        let counts = fold::evolve_lifecycle(&mut self.state, folded);
+        let is_applied = fold::evolve_lifecycle(&mut self.state, folded);
         // Capacity must be released, groups resumed, and measurements and data losses kept even if the history is
         // illegal.
         let retried = self.overrides.retried_gate(folded, &self.state);
@@ -142,7 +142,7 @@ impl Update {
         self.silence.evolve(folded);
         self.workloads.evolve(folded, workloads.as_ref());
         self.outages.evolve(folded, &self.state);
-        if counts {
+        if is_applied {
             if let Some(Extension::Planned(planned)) = extension {
                 self.seconds_per_node = planned.seconds_per_node;
                 self.estimates.clone_from(&planned.estimates);

@@ -50,27 +50,27 @@ const DESCRIPTION_MAX_AGE: Duration = EC2_CALL_TIMEOUT.saturating_add(Duration::
 
 /// Decides the next step. `superseded` is the unfinished update that `update` is waiting to supersede.
 pub fn decide(update: &Update, superseded: Option<&Update>, signals: &Signals, now: Moment) -> Directive {
-    let deciding = Deciding { update, active: superseded.unwrap_or(update), state: update.state(), signals, now };
+    let context = SessionContext { update, active: superseded.unwrap_or(update), state: update.state(), signals, now };
     let (decision, wait) = match signals.goal {
-        Goal::Watch => (deciding.end_of_watch().map_or(Decision::Wait, Decision::Exit), None),
-        Goal::Finish | Goal::Recover | Goal::Guard => deciding.step(),
+        Goal::Watch => (context.end_of_watch().map_or(Decision::Wait, Decision::Exit), None),
+        Goal::Finish | Goal::Recover | Goal::Guard => context.step(),
     };
     Directive {
         decision,
-        waits: wait.into_iter().chain(deciding.operator_wait(wait)).chain(deciding.lease_wait()).collect(),
-        gate_to_ask: deciding.answerable_gate().filter(|_| deciding.reason().is_none() && !is_paused(deciding.state)),
-        holds_lease: deciding.holds_lease(),
-        has_standing_worker: deciding.has_standing_worker(),
-        is_watched_by_another: deciding.has_standing_worker()
-            || deciding.has_another_live_holder()
-            || deciding.has_an_unheard_standing_holder(),
+        waits: wait.into_iter().chain(context.operator_wait(wait)).chain(context.lease_wait()).collect(),
+        gate_to_ask: context.answerable_gate().filter(|_| context.reason().is_none() && !is_paused(context.state)),
+        holds_lease: context.holds_lease(),
+        has_standing_worker: context.has_standing_worker(),
+        is_watched_by_another: context.has_standing_worker()
+            || context.has_another_live_holder()
+            || context.has_an_unheard_standing_holder(),
     }
 }
 
 /// A decision, and what it waits for.
 type Step = (Decision, Option<Wait>);
 
-struct Deciding<'a> {
+struct SessionContext<'a> {
     update: &'a Update,
     /// The update that may have a node out of service: this one, or the one that it supersedes.
     active: &'a Update,
@@ -79,7 +79,7 @@ struct Deciding<'a> {
     now: Moment,
 }
 
-impl Deciding<'_> {
+impl SessionContext<'_> {
     fn end_of_watch(&self) -> Option<Ending> {
         let interruption = self.signals.interruption(self.now).map(|(_, reason)| reason);
         let is_lost = |(since, is_refused): (Moment, bool)| is_refused || self.now.since(since) >= OUTAGE_TIMEOUT;

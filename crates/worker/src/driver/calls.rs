@@ -10,7 +10,7 @@ use crate::update::audit::Violation;
 
 impl Driver {
     /// Audits a decision and, if it passes, makes its call or executes its side effect.
-    pub(super) async fn act(&mut self, decision: Decision) -> NextIteration {
+    pub(super) async fn audit_and_execute(&mut self, decision: Decision) -> NextIteration {
         self.drain_observations();
         let now = self.now();
         let audited = self.aggregate.audit(&decision, &self.inputs(), now);

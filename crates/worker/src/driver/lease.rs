@@ -141,7 +141,7 @@ impl Driver {
     }
 
     /// Offers the update for handover while there is a `node` that requires another worker, or if all do.
-    pub(super) fn offer(&mut self, node: Option<NodeName>, all_nodes: bool) {
+    pub(super) fn offer_lease(&mut self, node: Option<NodeName>, all_nodes: bool) {
         self.shared.slots.offer(self.update, self.worker.writer.incarnation, all_nodes || node.is_some());
         if let Some(node) = node {
             let outcome = self.aggregate.state().results.get(&node).cloned();

@@ -131,7 +131,7 @@ impl Driver {
         let _sampler = self.sleep_watch.spawn_sampler(self.worker.clock.clone());
         loop {
             self.drain_observations();
-            let after = self.advance().await;
+            let after = self.run_iteration().await;
             match after {
                 // Release the cluster of a finished update even when stopping, because no other worker may be running.
                 NextIteration::Again if self.aggregate.state().end.is_some() => continue,
@@ -206,7 +206,9 @@ impl Driver {
         }
     }
 
-    async fn advance(&mut self) -> NextIteration {
+    /// Reads the stream, and carries out at most one decision. The next is made from the fold again, exactly as it
+    /// would be after a crash.
+    async fn run_iteration(&mut self) -> NextIteration {
         if let Some(after) = self.read_new_events().await {
             return after;
         }
@@ -259,12 +261,13 @@ impl Driver {
             return NextIteration::Again;
         }
         let decision = self.decide().await;
+        // The decision may rest on observations from before a sleep, which still look recent.
         if self.reset_after_clock_jump().await.is_some() {
             return NextIteration::Again;
         }
         match decision {
             Decision::Record(entries) => self.record_entries(entries).await,
-            decision @ (Decision::Call(_) | Decision::Execute(_)) => self.act(decision).await,
+            decision @ (Decision::Call(_) | Decision::Execute(_)) => self.audit_and_execute(decision).await,
             Decision::Wait(waiting) => self.wait(&waiting),
             Decision::Done(Verdict::Ended) => self.finish().await,
             _ => NextIteration::Sleep(READ_INTERVAL),
@@ -291,7 +294,7 @@ impl Driver {
                 Decision::Observe(query) if queries < MAX_QUERIES => self.query(query).await,
                 decision => {
                     self.poll(&directive.polls);
-                    self.offer(directive.needs_another_worker, directive.is_in_wrong_account);
+                    self.offer_lease(directive.needs_another_worker, directive.is_in_wrong_account);
                     return decision;
                 }
             }

@@ -314,7 +314,7 @@ impl Observations {
     pub fn collect_survey(&mut self, now: Moment) {
         while let Some(found) = self.running_survey.try_join_next() {
             let (found, groups) = found.unwrap_or_else(|died| std::panic::resume_unwind(died.into_panic()));
-            self.keep(found, groups, now);
+            self.store_survey(found, groups, now);
         }
     }
 
@@ -323,7 +323,7 @@ impl Observations {
         self.unanswered_since.map_or(Duration::ZERO, |since| now.since(since))
     }
 
-    fn keep(&mut self, found: Survey, groups: GroupSurvey, now: Moment) {
+    fn store_survey(&mut self, found: Survey, groups: GroupSurvey, now: Moment) {
         let since = self.unanswered_since.unwrap_or(now);
         let is_incomplete = found.is_worth_another() || groups.values().any(GroupInspection::is_worth_another);
         self.unanswered_since = is_incomplete.then_some(since);
@@ -417,6 +417,6 @@ impl Observations {
         }
         let found = found.or_before(self.survey.take().map(|(_, before)| before));
         let groups = survey_groups(&*handle.fleet, spec, &found).await;
-        self.keep(found, groups, clock.now());
+        self.store_survey(found, groups, clock.now());
     }
 }

@@ -62,7 +62,7 @@ impl Driver {
                         return Some(NextIteration::Sleep(READ_INTERVAL));
                     }
                     if self.aggregate.state().last.is_none() && !self.reading.empty.is_running(now) {
-                        return Some(self.set_aside("the update's stream is empty").await);
+                        return Some(self.abandon_deleted_update("the update's stream is empty").await);
                     }
                     let is_released = |queue: &Queue| queue.is_released(&self.cluster, self.update);
                     if self.aggregate.may_be_abandoned()
@@ -84,7 +84,7 @@ impl Driver {
                     self.note_refused_read(error).await;
                 }
                 Err(error @ ReadError::Refused { .. }) if self.may_stop() => {
-                    return Some(self.set_aside(&error.to_string()).await);
+                    return Some(self.abandon_deleted_update(&error.to_string()).await);
                 }
                 Err(error @ ReadError::Refused { .. }) => {
                     if self.reading.error.is_new(&error) {

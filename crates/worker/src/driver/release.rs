@@ -27,7 +27,7 @@ impl Driver {
 
     /// Abandons an update whose stream was deleted, because nothing more can be recorded for it. It may have left a
     /// node out of service, so its cluster stays locked until an operator releases it. Other clusters are unaffected.
-    pub(super) async fn set_aside(&mut self, found: &str) -> NextIteration {
+    pub(super) async fn abandon_deleted_update(&mut self, found: &str) -> NextIteration {
         if self.aggregate.state().end.is_some() {
             return self.finish().await;
         }

@@ -1,14 +1,14 @@
 //! A lease holder whose credentials belong to another AWS account than the cluster. It makes no call and runs no command
 //! or hook, because that account may have instances with the same addresses, and groups with the same names.
 
-use super::Deciding;
+use super::DecisionContext;
 use super::preconditions::PARKS_AFTER;
 use crate::aggregate::Decision;
 use crate::domain::reason::Code;
 use crate::update::event::Event;
-use crate::update::lifecycle::{Proposal, answer};
+use crate::update::lifecycle::{Proposal, answer_pending_command};
 
-impl Deciding<'_> {
+impl DecisionContext<'_> {
     /// The next step of such a worker, while it offers the lease. `None` for any other.
     pub(super) fn in_wrong_account(&self) -> Option<Decision> {
         let found = self.environment()?.account.mismatch()?;
@@ -18,13 +18,14 @@ impl Deciding<'_> {
         if self.state.plan.is_none() {
             return Some(self.offer_before_rejecting(found));
         }
-        if let Some(entry) =
-            self.unrecorded_outcome().or_else(|| Some(answer(self.state, &self.observed.update)?.into()))
+        if let Some(entry) = self
+            .unrecorded_outcome()
+            .or_else(|| Some(answer_pending_command(self.state, &self.observed.update)?.into()))
         {
             return Some(Decision::record(entry));
         }
         // An update that has nothing to undo can end, so that it can be cancelled without another worker.
-        if let Decision::Record(entries) = self.decide(&self.gates())
+        if let Decision::Record(entries) = self.run_stages(&self.gates())
             && entries.iter().any(|entry| entry.event().is_some_and(Event::ends_the_update))
         {
             return Some(Decision::Record(entries));
@@ -45,7 +46,7 @@ impl Deciding<'_> {
             [Event::UpdateRejected(_)] if known_for.is_some_and(|time| time <= PARKS_AFTER) => {
                 self.wait(None, Code::AWS_ACCOUNT_DIFFERS, found)
             }
-            _ => self.accept(),
+            _ => self.step_without_stages(),
         }
     }
 }

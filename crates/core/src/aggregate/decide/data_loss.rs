@@ -1,14 +1,14 @@
 //! The gate that keeps an update from stopping voters after an earlier update has found a node without its data, or
 //! could not verify it. The same cause, such as a wrong `/etc/fstab`, may affect the other nodes too.
 
-use super::Deciding;
+use super::DecisionContext;
 use crate::aggregate::{Decision, GateName};
 use crate::domain::data_loss::Unreviewed;
 use crate::domain::ids::NodeName;
 use crate::domain::reason::{self, Code};
 use crate::update::event::{Event, Role};
 
-impl Deciding<'_> {
+impl DecisionContext<'_> {
     /// The findings to record in the proposed plan. `Err`: the wait while they are unknown.
     pub(super) fn earlier_data_losses(&self) -> Result<Unreviewed, Box<Decision>> {
         let read = self.signals.setup.spec.data_losses().cloned().unwrap_or(Ok(Unreviewed::default()));

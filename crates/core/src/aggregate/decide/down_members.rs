@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::Deciding;
+use super::DecisionContext;
 use crate::aggregate::{Decision, GateName, LeftOutCause, Operation, ReplicaLeftOut};
 use crate::domain::ec2::attributed;
 use crate::domain::ids::NodeName;
@@ -17,7 +17,7 @@ use crate::update::event::{CheckOutcome, NodeResult, PlannedMember, Role};
 /// How long a voter that was started from outside may take to catch up, before it counts as down and goes first.
 const STARTS_WITHIN: Duration = Duration::from_secs(5 * 60);
 
-impl Deciding<'_> {
+impl DecisionContext<'_> {
     /// The gate for the replicas that cannot be updated.
     pub(super) fn failed_replicas(&self, next: &NodeName) -> Option<Decision> {
         self.down_replicas(next).or_else(|| self.unreachable_replica(next)).or_else(|| {

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use super::Deciding;
+use super::DecisionContext;
 use crate::aggregate::{FailoverFailed, FollowerProcess, NewEntry, Update};
 use crate::domain::ids::NodeName;
 
@@ -28,7 +28,7 @@ impl Update {
     }
 }
 
-impl Deciding<'_> {
+impl DecisionContext<'_> {
     /// The other voters' processes, to record with the resignation of `leader`.
     pub(in crate::aggregate) fn followers(&self, leader: &NodeName) -> Vec<FollowerProcess> {
         let others = self.responding_voters().filter(|(voter, _)| voter.node != *leader);

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use self::Gated::{Baseline, Continuation, Election, Selection, Stop};
-use super::{Deciding, parked_at};
+use super::{DecisionContext, parked_at};
 use crate::aggregate::fold::advances_the_node;
 use crate::aggregate::{Decision, DelayedFields, Extension, GateName, NewEntry, Query};
 use crate::domain::catch_up::{NotCaughtUp, level};
@@ -32,11 +32,11 @@ pub(in crate::aggregate) enum Gated {
 }
 
 /// Returns `None` if the node passes, and otherwise the step to take instead.
-type GateCheck = fn(&Deciding<'_>, &NodeName) -> Option<Decision>;
+type GateCheck = fn(&DecisionContext<'_>, &NodeName) -> Option<Decision>;
 
 /// Read-only gates come first, because a reservation costs money and a drain takes the node out of use.
 const GATES: &[(GateName, &[Gated], GateCheck)] = &[
-    (GateName::GroupLifted, &[Election], |d, _| d.lift_blocks()),
+    (GateName::GroupLifted, &[Election], |d, _| d.lifted_suspension_gate()),
     (GateName::Freeze, &[Selection, Election], |d, _| d.freeze()),
     (GateName::HooksMissing, &[Election], |d, _| d.hooks_are_configured(d.update.due_canary()?)),
     (GateName::ReplicaFailed, &[Selection], |d, node| d.failed_replicas(node)),
@@ -106,7 +106,7 @@ impl Gates<'_> {
     }
 }
 
-impl Deciding<'_> {
+impl DecisionContext<'_> {
     pub(super) fn gates(&self) -> Gates<'_> {
         if let Some((node, blocked)) = self.blocked_before_the_stop() {
             return Gates { node: Some(node), blocked: Some(blocked) };

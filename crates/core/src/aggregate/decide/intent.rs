@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::Deciding;
+use super::DecisionContext;
 use crate::aggregate::fold::IntentRecord;
 use crate::aggregate::{Attempts, Decision, EffectReport, Execution, Inputs, SideEffect, Signals, Update};
 use crate::domain::ids::{NodeName, Revision};
@@ -105,8 +105,8 @@ impl Update {
     }
 }
 
-impl Deciding<'_> {
-    pub(in crate::aggregate) fn status(&self, intent: IntentRecord) -> EffectStatus<'_> {
+impl DecisionContext<'_> {
+    pub(in crate::aggregate) fn effect_status(&self, intent: IntentRecord) -> EffectStatus<'_> {
         self.signals.attempts.status(intent.revision, self.now)
     }
 
@@ -123,7 +123,7 @@ impl Deciding<'_> {
         node: &NodeName,
         effect: impl FnOnce() -> Option<SideEffect>,
     ) -> Option<Execution> {
-        let EffectStatus::Due(deadline) = self.status(intent) else { return None };
+        let EffectStatus::Due(deadline) = self.effect_status(intent) else { return None };
         Some(Execution { intent: intent.revision, deadline, node: node.clone(), effect: effect()? })
     }
 

@@ -1,11 +1,11 @@
 //! Reports an update that ends with a leader of low priority. Servers compare priorities only during an election, and
 //! only among the first voters to respond, so the preferred voter does not take the leadership back by itself.
 
-use super::Deciding;
+use super::DecisionContext;
 use crate::aggregate::{EndFields, Extension, LowPriorityLeader, NewEntry};
 use crate::update::event::{Event, Role};
 
-impl Deciding<'_> {
+impl DecisionContext<'_> {
     /// Adds the leader to a final event, if another voter has a higher priority.
     pub(super) fn noting_leader_priority(&self, entry: NewEntry) -> NewEntry {
         let NewEntry::Released(event, None) = entry else { return entry };

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use super::Deciding;
+use super::DecisionContext;
 use crate::aggregate::{CheckedLicense, Decision, Extension, LicenseStatus, NewEntry, Query};
 use crate::domain::ids::NodeName;
 use crate::domain::reason::{self, Code};
@@ -18,7 +18,7 @@ const VALIDATION_TIMEOUT: Duration = Duration::from_secs(120);
 /// The interval between queries. An older result is not used.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
-impl Deciding<'_> {
+impl DecisionContext<'_> {
     /// The members whose license is checked after their update. In a licensed cluster, this includes a member whose
     /// license could not be read.
     pub(super) fn licensed_members(&self, plan: &UpdatePlanned) -> Vec<NodeName> {

@@ -40,53 +40,55 @@ impl Update {
     /// Decides the next step. The result depends only on the stream and on `inputs`, so crash recovery needs no
     /// special code.
     pub fn decide(&self, inputs: &Inputs<'_>, now: Moment) -> Directive {
-        let unheld = without_hold_tag(self, &inputs.observed);
+        let instances = without_hold_tag(self, &inputs.observed);
         let for_lifecycle =
-            Observed { instances: unheld.as_ref().unwrap_or(inputs.observed.instances), ..inputs.observed.clone() };
+            Observed { instances: instances.as_ref().unwrap_or(inputs.observed.instances), ..inputs.observed.clone() };
         let refusal = self.current.refusal.as_ref();
         let no_failover = self.cannot_fail_over().map(|(found, check)| format!("{found}; {check}"));
         let added = AddedFacts { refusal, no_failover: no_failover.as_deref(), due_canary: self.due_canary() };
         let proposal = propose(&self.state, &inputs.signals.setup.spec, added, &for_lifecycle, now);
         let Inputs { observed, signals, .. } = inputs;
-        let deciding =
-            Deciding { update: self, state: &self.state, inputs, observed, signals, proposal: &proposal, now };
-        let Directive { decision, polls, needs_another_worker, is_in_wrong_account } = self.next_step(&deciding);
+        let context =
+            DecisionContext { update: self, state: &self.state, inputs, observed, signals, proposal: &proposal, now };
+        let Directive { decision, polls, needs_another_worker, is_in_wrong_account } = self.next_step(&context);
         let needs_another_worker = match &decision {
             Decision::Wait(Waiting { for_another: true, node, .. }) => node.clone(),
             // The offer stands between the retries too.
             _ if self.state.is_holder_refused() == Some(true) => self.state.in_hand.as_ref().map(|h| h.node.clone()),
             _ => needs_another_worker,
         };
+        // A wait may become the record of a delay or an outage. These come last, because they only report.
         let decision = self.with_outage_records(self.with_delay_records(decision, inputs, now), inputs, now);
-        Directive { decision: deciding.with_workloads(decision), polls, needs_another_worker, is_in_wrong_account }
+        Directive { decision: context.with_workloads(decision), polls, needs_another_worker, is_in_wrong_account }
     }
 
-    fn next_step(&self, deciding: &Deciding<'_>) -> Directive {
+    fn next_step(&self, context: &DecisionContext<'_>) -> Directive {
         let without_polls = |decision, is_in_wrong_account| Directive {
             decision,
             polls: Polls::default(),
             needs_another_worker: None,
             is_in_wrong_account,
         };
-        if let Some(decision) = deciding.in_wrong_account() {
+        if let Some(decision) = context.in_wrong_account() {
             return without_polls(decision, true);
         }
-        if self.state.plan.is_none() || self.state.end.is_some() || matches!(deciding.proposal, Proposal::Done(_)) {
-            return without_polls(deciding.accept(), false);
+        if self.state.plan.is_none() || self.state.end.is_some() || matches!(context.proposal, Proposal::Done(_)) {
+            return without_polls(context.step_without_stages(), false);
         }
-        let gates = deciding.gates();
+        // The polls depend on how far the next node gets, so the gates are evaluated before any stage.
+        let gates = context.gates();
         let polls = Polls {
-            survey_older_than: deciding.survey_poll(&gates),
-            health: deciding.health_poll(&gates),
-            probe: deciding.probe_rate(&gates),
-            groups: deciding.group_poll(&gates),
+            survey_older_than: context.survey_poll(&gates),
+            health: context.health_poll(&gates),
+            probe: context.probe_rate(&gates),
+            groups: context.group_poll(&gates),
             next_node_is_ready: gates.reached(GateName::Capacity),
-            fresh_workloads: deciding.needs_fresh_workloads(),
+            fresh_workloads: context.needs_fresh_workloads(),
         };
-        let needs_another_worker = deciding.node_left_drained(&gates).cloned();
-        let decision = deciding.with_silence_after_command(deciding.decide(&gates));
+        let needs_another_worker = context.node_left_drained(&gates).cloned();
+        let decision = context.with_silence_after_command(context.run_stages(&gates));
         Directive {
-            decision: deciding.with_lift_alert(decision),
+            decision: context.park_if_suspension_lifted(decision),
             polls,
             needs_another_worker,
             is_in_wrong_account: false,
@@ -94,8 +96,8 @@ impl Update {
     }
 }
 
-/// Everything that one decision reads.
-pub(super) struct Deciding<'a> {
+/// Everything that one decision reads. Each feature adds its steps as methods, so none can keep state of its own.
+pub(super) struct DecisionContext<'a> {
     pub update: &'a Update,
     pub state: &'a State,
     pub inputs: &'a Inputs<'a>,
@@ -106,7 +108,7 @@ pub(super) struct Deciding<'a> {
     pub now: Moment,
 }
 
-impl Deciding<'_> {
+impl DecisionContext<'_> {
     /// Whether the next step must wait for the cleanups of the previous node.
     pub(super) fn needs_cleanups(&self, gates: &gates::Gates<'_>) -> bool {
         gates.node.is_some() || self.ends_the_update() || self.awaits_canary()
@@ -220,7 +222,7 @@ impl Deciding<'_> {
     }
 
     /// A wait for a command or hook that this worker's configuration lacks. The update is offered to other workers.
-    pub(super) fn offer(&self, node: &NodeName, code: Code, detail: String) -> Decision {
+    pub(super) fn offer_lease(&self, node: &NodeName, code: Code, detail: String) -> Decision {
         Decision::Wait(Waiting { for_another: true, ..self.waiting(Some(node), code, detail, true) })
     }
 

@@ -3,7 +3,7 @@
 //! The lifecycle only takes a node out of service and returns it. This module replaces the stop with the operation's
 //! task, and applies the task's outcome to the node's result.
 
-use super::Deciding;
+use super::DecisionContext;
 use crate::aggregate::codes::TASK_FAILED;
 use crate::aggregate::signals::with_last_line;
 use crate::aggregate::{
@@ -23,9 +23,10 @@ use crate::update::plan::{exposure, managed_nodes, seconds_per_node};
 use crate::update::state::{FOREIGN_CHANGE, InHand, ROLLED_BACK, Step, round_ms};
 use crate::update::task::run_id;
 
-impl Deciding<'_> {
-    /// The decision before a plan exists. Adds the extension fields to `UpdateAccepted` and `UpdatePlanned`.
-    pub(super) fn accept(&self) -> Decision {
+impl DecisionContext<'_> {
+    /// The decision before the plan, after the end, and while another worker holds the lease. Adds the extension fields
+    /// to `UpdateAccepted` and `UpdatePlanned`.
+    pub(super) fn step_without_stages(&self) -> Decision {
         // An older worker may have admitted the request.
         if let Some(rejected) = self.update.rejection_for_mistakes() {
             return Decision::record_event(rejected);

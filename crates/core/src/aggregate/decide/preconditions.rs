@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::Deciding;
+use super::DecisionContext;
 use crate::aggregate::{Decision, GateName, Query};
 use crate::domain::environment::{CredentialsState, Environment, SET_THE_CLOCK};
 use crate::domain::ids::NodeName;
@@ -29,7 +29,7 @@ const SIZE_MAX_AGE: Duration = Duration::from_secs(10);
 /// may be unable to authenticate the user.
 const SIZE_UNREADABLE_AFTER: Duration = Duration::from_secs(30);
 
-impl Deciding<'_> {
+impl DecisionContext<'_> {
     pub(super) fn environment(&self) -> Option<&Environment> {
         self.signals.setup.spec.environment()
     }

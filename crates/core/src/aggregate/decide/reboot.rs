@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::Deciding;
+use super::DecisionContext;
 use super::intent::EffectStatus;
 use super::task::{OpenTask, RunEnd};
 use crate::aggregate::{Decision, EffectReport};
@@ -17,9 +17,9 @@ pub(super) fn not_restarted(node: &NodeName) -> String {
     format!("EC2 accepted the reboot, but {node} did not restart")
 }
 
-impl Deciding<'_> {
+impl DecisionContext<'_> {
     pub(super) fn reboot_step(&self, task: OpenTask<'_>) -> Decision {
-        let (called, accepted) = match self.status(task.run.announced) {
+        let (called, accepted) = match self.effect_status(task.run.announced) {
             EffectStatus::Finished(at, EffectReport::Call(CallOutcome::Refused { code, message, again })) => {
                 return match again {
                     Again::Never => self.end_task(task, RunEnd::failed(code).with_output(vec![message.clone()])),

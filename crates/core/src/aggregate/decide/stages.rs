@@ -1,12 +1,12 @@
 //! The stages of a decision, as one ordered list. The first stage that has a step decides.
 
-use super::Deciding;
+use super::DecisionContext;
 use super::gates::Gates;
 use crate::aggregate::Decision;
 use crate::update::action::Call;
-use crate::update::lifecycle::{Proposal, answer};
+use crate::update::lifecycle::{Proposal, answer_pending_command};
 
-type Stage = fn(&Deciding<'_>, &Gates<'_>) -> Option<Decision>;
+type Stage = fn(&DecisionContext<'_>, &Gates<'_>) -> Option<Decision>;
 
 /// ARCHITECTURE.md describes the stages under these names.
 const STAGES: [(&str, Stage); 18] = [
@@ -31,16 +31,16 @@ const STAGES: [(&str, Stage); 18] = [
     ("workloads", |d, _| d.await_workloads()),
 ];
 
-impl Deciding<'_> {
+impl DecisionContext<'_> {
     /// The step of the first stage that has one, or else the lifecycle's proposal.
-    pub(super) fn decide(&self, gates: &Gates<'_>) -> Decision {
+    pub(super) fn run_stages(&self, gates: &Gates<'_>) -> Decision {
         STAGES.iter().find_map(|(_, stage)| stage(self, gates)).unwrap_or_else(|| self.lifecycle_step())
     }
 
     fn lifecycle_call(&self) -> Option<Decision> {
         let Proposal::Act(action) = self.proposal else { return None };
         let takes_down = matches!(action.call, Call::StopInstance { .. } | Call::RebootInstance { .. });
-        if takes_down && let Some(read) = self.read_back() {
+        if takes_down && let Some(read) = self.confirm_suspension() {
             return Some(read);
         }
         Some(Decision::Call(action.clone()))
@@ -49,7 +49,7 @@ impl Deciding<'_> {
     fn side_effect(&self) -> Option<Decision> {
         let execution = self.due_effect()?;
         let takes_down = execution.effect.starts_the_task() && self.takes_nodes_down();
-        if takes_down && let Some(read) = self.read_back() {
+        if takes_down && let Some(read) = self.confirm_suspension() {
             return Some(read);
         }
         Some(Decision::Execute(execution))
@@ -67,7 +67,7 @@ impl Deciding<'_> {
         let step = self.outstanding_restart()?;
         // The lifecycle does not process operators' commands while a node is out of service, so do that here.
         if matches!(step, Decision::Wait(_))
-            && let Some(answer) = answer(self.state, &self.observed.update)
+            && let Some(answer) = answer_pending_command(self.state, &self.observed.update)
         {
             return Some(Decision::record_event(answer));
         }

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::Deciding;
+use super::DecisionContext;
 use super::intent::EffectStatus;
 use crate::aggregate::codes::STORE_AWAY;
 use crate::aggregate::fold::TaskRun;
@@ -77,7 +77,7 @@ impl RunEnd {
     }
 }
 
-impl Deciding<'_> {
+impl DecisionContext<'_> {
     pub(in crate::aggregate) fn open_task(&self) -> Option<OpenTask<'_>> {
         let current = self.state.in_hand.as_ref().filter(|current| current.has_a_task())?;
         let run = self.update.task.run.as_ref().filter(|run| run.ended.is_none())?;
@@ -112,7 +112,7 @@ impl Deciding<'_> {
         if let Operation::Scavenge(_) = self.update.spec.operation {
             return Some(self.scavenge_step(task, self.stopped_instance(task.current).is_some()));
         }
-        match self.status(task.run.announced) {
+        match self.effect_status(task.run.announced) {
             EffectStatus::Unacknowledged | EffectStatus::Due(_) => {
                 return Some(self.task_waits(task, "has not started"));
             }

@@ -1,6 +1,6 @@
 //! Records unresponsive nodes in the stream, so that readers do not have to poll the nodes or parse a delay's message.
 
-use super::Deciding;
+use super::DecisionContext;
 use crate::aggregate::{Decision, DelayedFields, Extension, NewEntry, Operation, UnresponsiveNodes, Update};
 use crate::domain::ids::NodeName;
 use crate::domain::reason::Code;
@@ -9,7 +9,7 @@ use crate::update::event::Event;
 use crate::update::lifecycle::Waiting;
 use crate::update::state::Step;
 
-impl Deciding<'_> {
+impl DecisionContext<'_> {
     /// The delay that replaces an ordinary wait if the current node of a command is down. Readers cannot infer that from
     /// the step, because a node may keep serving during and after its command.
     pub(in crate::aggregate) fn silence_delay(&self) -> Option<Decision> {

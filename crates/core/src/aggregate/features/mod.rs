@@ -5,7 +5,7 @@
 //! - `events.rs`: what it stores.
 //! - `fold.rs`: its part of the update's state.
 //! - `watch.rs`: what this process has observed, which is lost in a crash.
-//! - `decide.rs`: its steps, as methods of `Deciding`. Larger features have more such files.
+//! - `decide.rs`: its steps, as methods of `DecisionContext`. Larger features have more such files.
 //! - `audit.rs`: the last check of its calls. It must use nothing of a decision, which `tests/world/architecture.rs`
 //!   checks.
 //!

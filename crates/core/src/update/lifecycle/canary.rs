@@ -45,7 +45,8 @@ impl UpdateContext<'_> {
 
     /// Like [`Self::resignation_blocked`], and also waits after another voter's restart. Parks after a long delay.
     pub(crate) fn election_blocked(&self, leader: &NodeName) -> Option<Proposal> {
-        let waits = self.resignation_blocked(leader).or_else(|| self.restarted_beside(leader, "the resignation of"))?;
+        let waits =
+            self.resignation_blocked(leader).or_else(|| self.blocked_by_voter_restart(leader, "the resignation of"))?;
         Some(park_if_delayed_too_long(waits, self.state, self.now))
     }
 }

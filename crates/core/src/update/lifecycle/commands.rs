@@ -10,11 +10,11 @@ use crate::domain::reason::Code;
 
 /// Returns the event that acknowledges or refuses the oldest pending command, if one is due now.
 pub fn answer_command(state: &State) -> Option<Event> {
-    answer(state, &"ID")
+    answer_pending_command(state, &"ID")
 }
 
 /// Like [`answer_command`], with the update's `id` in the suggested commands.
-pub(crate) fn answer(state: &State, id: &dyn Display) -> Option<Event> {
+pub(crate) fn answer_pending_command(state: &State, id: &dyn Display) -> Option<Event> {
     state.unanswered.iter().find_map(|command| acknowledge(command, state, id))
 }
 

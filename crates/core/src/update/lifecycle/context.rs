@@ -114,7 +114,7 @@ impl<'a> Deref for NodeContext<'a> {
 }
 
 impl NodeContext<'_> {
-    pub(super) fn react(&self) -> Proposal {
+    pub(super) fn propose(&self) -> Proposal {
         let step = self.current.step;
         if !step.out_of_service()
             && step != Step::CaughtUp

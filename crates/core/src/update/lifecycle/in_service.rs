@@ -28,6 +28,7 @@ impl NodeContext<'_> {
         next
     }
 
+    /// Decides the stop. Reasons to wait or give up come before a resignation, because that interrupts writes.
     fn take_out_of_service(&self) -> Proposal {
         if self.is_abandoned() {
             return self.fail_in_service(Code::CANCELLED, &self.unchanged_remedy());
@@ -83,6 +84,8 @@ impl NodeContext<'_> {
         self.failover_failure().or_else(|| self.is_timed_out().then(|| (Code::NODE_TIMED_OUT, self.timeout_remedy())))
     }
 
+    /// The intent to stop. It holds all that another worker needs to return the node: the types to start it with, and
+    /// the log positions by which to judge its data.
     pub(super) fn request_stop(&self, seen: &InstanceSeen) -> Proposal {
         let Some(request) = &self.state.request else {
             return self.wait(Code::NO_REQUEST, "there is no request", vec![]);

@@ -56,13 +56,13 @@ use crate::domain::ids::NodeName;
 use crate::domain::reason::Code;
 use crate::domain::time::Moment;
 use context::NodeContext;
-use end::{await_descriptions_before_end, broken};
+use end::{after_illegal_history, await_descriptions_before_end};
 use parking::park_if_delayed_too_long;
 use request::before_plan;
 
 pub use backoff::next_start_after;
-pub(crate) use commands::answer;
 pub use commands::answer_command;
+pub(crate) use commands::answer_pending_command;
 #[doc(hidden)]
 pub use commands::expected_refusal;
 pub(crate) use context::{UpdateContext, ec2_message};
@@ -145,7 +145,7 @@ fn next_step(
         state.in_hand.as_ref().zip(update).map(|(current, update)| NodeContext { current, update, no_failover });
     // Recovering a node comes before acknowledging commands: the event store may refuse the append or be unavailable,
     // and the commands are already in effect. Parking recovers nothing, so pending commands are acknowledged before it.
-    let next_for_node = match current.map(|current| (current.is_down(), current.react())) {
+    let next_for_node = match current.map(|current| (current.is_down(), current.propose())) {
         Some((true, next @ Proposal::Act(_))) => return next,
         Some((true, Proposal::Record(facts, refusal)))
             if !facts.iter().all(|f| matches!(f, Event::UpdateParked(_))) =>
@@ -157,7 +157,7 @@ fn next_step(
     // A flood of commands must not delay the recovery of a node.
     let flooded =
         state.unanswered.len() > UNANSWERED_MAX && state.in_hand.as_ref().is_some_and(|h| h.step.out_of_service());
-    if !flooded && let Some(answer) = answer(state, &observed.update) {
+    if !flooded && let Some(answer) = answer_pending_command(state, &observed.update) {
         return record(answer);
     }
     if state.end.is_some() {
@@ -166,7 +166,7 @@ fn next_step(
     if let Some(why) = &state.broken
         && state.in_hand.as_ref().is_none_or(|h| !h.step.out_of_service())
     {
-        return broken(state, observed, why, now);
+        return after_illegal_history(state, observed, why, now);
     }
     match (next_for_node, update) {
         (next, Some(update)) => {

@@ -44,7 +44,7 @@ impl<'a> UpdateContext<'a> {
             return Some(Obstacle::Permanent(Code::UNEXPECTED_MEMBER, self.membership_change_remedy()));
         }
         let Some(first) = blockers.iter().find(|b| !matches!(b, Blocker::Leads | Blocker::CalledLeader)) else {
-            return self.restarted_beside(node, "stopping").map(Obstacle::Transient);
+            return self.blocked_by_voter_restart(node, "stopping").map(Obstacle::Transient);
         };
         if let Some(remedy) = self.termination_remedy() {
             return Some(Obstacle::Permanent(Code::OTHER_INSTANCE_TERMINATED, remedy));
@@ -161,7 +161,7 @@ impl<'a> UpdateContext<'a> {
     }
 
     /// Delays the stop or resignation of `node` while another voter has recently restarted outside this update.
-    pub(super) fn restarted_beside(&self, node: &NodeName, step: &str) -> Option<Proposal> {
+    pub(super) fn blocked_by_voter_restart(&self, node: &NodeName, step: &str) -> Option<Proposal> {
         let restarted = safety::restarted_voters(&self.cluster, node).filter(|found| !self.is_waived(found));
         let found = restarted.min_by_key(|found| found.runs_for)?;
         let minutes = RESTART_REST.as_secs() / 60;

@@ -46,7 +46,7 @@ impl<'a> Candidate<'a> {
         Some(Self { member, seen, standing: Standing::of(member, role, cluster.watch, cluster.max_delay, cluster.now) })
     }
 
-    fn because(&self, rolling_back: bool, is_last: bool, change: &NodeChange) -> String {
+    fn selection_reason(&self, rolling_back: bool, is_last: bool, change: &NodeChange) -> String {
         match (self.standing.lag(), self.standing.role) {
             _ if rolling_back => format!("rolling back to {}", change.new_type),
             _ if is_last => "it is a replica that does not respond, so it goes last in a rollback".to_owned(),
@@ -106,7 +106,7 @@ impl UpdateContext<'_> {
             .or_else(|| self.run_pre_stop_checks(node))
             .unwrap_or_else(|| {
                 let (because, observed) = (
-                    next.because(rolling_back, next.standing.goes_last(self.is_rollback), &change),
+                    next.selection_reason(rolling_back, next.standing.goes_last(self.is_rollback), &change),
                     safety::evidence(cluster),
                 );
                 record(NodeSelected { node: node.clone(), attempt: 1, role: next.standing.role, because, observed })
@@ -135,7 +135,7 @@ impl UpdateContext<'_> {
     /// failed start extends its downtime.
     fn capacity_awaited(&self, next: &Candidate<'_>, change: &NodeChange) -> Option<Proposal> {
         let (node, t) = (&next.member.node, &change.new_type);
-        let ago = change.return_types.first().and_then(|t| lacked(self.state, node, t, self.now))?;
+        let ago = change.return_types.first().and_then(|t| time_since_no_capacity(self.state, node, t, self.now))?;
         let left = CAPACITY_COOLS.checked_sub(ago).filter(|left| !left.is_zero())?;
         let detail = format!("EC2 recently had no capacity for {t} in the zone of the next node, {node}");
         let left = vec![Measurement::SecondsLeft.of(left.as_secs_f64())];
@@ -198,7 +198,7 @@ fn to_be_left_out(replica: &PlannedMember, because: &str) -> Proposal {
 }
 
 /// How long ago EC2 had no capacity for type `t` in the node's zone, unless a start has succeeded since.
-fn lacked(state: &State, node: &NodeName, t: &InstanceType, now: Moment) -> Option<Duration> {
+fn time_since_no_capacity(state: &State, node: &NodeName, t: &InstanceType, now: Moment) -> Option<Duration> {
     let zone = state.member(node)?.zone.clone();
     state.lacked.get(&(t.clone(), zone)).map(|at| now.since(*at))
 }
@@ -244,7 +244,8 @@ pub(super) fn with_scarce_types_last(
 ) -> NodeChange {
     // The last type is known to start, so it stays last as the final fallback.
     if let Some((_, others)) = change.return_types.split_last_mut() {
-        others.sort_by_key(|t| lacked(state, node, t, now).is_some_and(|ago| ago < CAPACITY_REMEMBERED));
+        others
+            .sort_by_key(|t| time_since_no_capacity(state, node, t, now).is_some_and(|ago| ago < CAPACITY_REMEMBERED));
     }
     change
 }

@@ -222,11 +222,11 @@ impl NodeContext<'_> {
             let lasts = self.now.since(self.current.step_seen) > START_TIMEOUT;
             return Proposal::Wait(self.waiting(Code::INSTANCE_STARTING, detail, vec![], lasts));
         }
-        self.runs(seen, true)
+        self.record_started(seen, true)
     }
 
     /// Records `InstanceStarted`, preceded by any external change of type or external start.
-    fn runs(&self, seen: &InstanceSeen, return_ticket: bool) -> Proposal {
+    fn record_started(&self, seen: &InstanceSeen, return_ticket: bool) -> Proposal {
         let ((node, _, instance), attempt) = (self.event_fields(), self.starts_so_far() + 1);
         let (instance_type, ec2) = (seen.instance.instance_type.clone(), self.ec2(seen));
         let observed = self.ec2_evidence(seen);
@@ -336,7 +336,7 @@ impl NodeContext<'_> {
                 format!("EC2 reports the instance as running with type {has}"),
                 vec![],
             )),
-            InstanceState::Running => Some(self.runs(seen, false)),
+            InstanceState::Running => Some(self.record_started(seen, false)),
             InstanceState::Pending if self.intent_age() > START_TIMEOUT => {
                 let found = format!("{} has been pending for {}", seen.instance.id, lasting(self.intent_age()));
                 Some(self.parked(Code::INSTANCE_STARTS_NOT, found, STUCK_HOST))

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::decide::POLL_EVERY;
-use crate::aggregate::decide::Deciding;
+use crate::aggregate::decide::DecisionContext;
 use crate::aggregate::{AdoptedGroup, Decision, GroupObserved, NewEntry, Query};
 use crate::domain::reason::Code;
 use crate::domain::time::Moment;
@@ -13,7 +13,7 @@ const READ_MAX_AGE: Duration = Duration::from_secs(10);
 /// A group that stays unreadable for this long is adopted as it was left, because the update may be an urgent repair.
 const UNREADABLE_MAX: Duration = Duration::from_secs(30);
 
-impl Deciding<'_> {
+impl DecisionContext<'_> {
     /// The groups that the plan adopts, and the observations to record after the plan, from which on they are guarded.
     /// `Err`: the step to take while they are unknown.
     pub(in crate::aggregate) fn adoption(&self) -> Result<(Vec<AdoptedGroup>, Vec<NewEntry>), Box<Decision>> {

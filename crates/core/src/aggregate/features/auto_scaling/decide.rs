@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::fold::{GroupCall, GroupState};
-use crate::aggregate::decide::Deciding;
+use crate::aggregate::decide::DecisionContext;
 use crate::aggregate::decide::gates::Gates;
 use crate::aggregate::decide::intent::EffectStatus;
 use crate::aggregate::{
@@ -28,7 +28,7 @@ const REPORTED_WITHIN: Duration = Duration::from_secs(10);
 /// The backoff after the first failed call. It doubles with each further failure.
 const FIRST_BACKOFF: Duration = Duration::from_secs(2);
 
-impl Deciding<'_> {
+impl DecisionContext<'_> {
     /// The group of a node's instance, if this update must protect the node from that group. Once the update's stream
     /// names any group, every worker must protect the nodes, even a worker whose configuration refuses members of
     /// groups.
@@ -113,7 +113,7 @@ impl Deciding<'_> {
                 false => GroupResumed { group, outcome, processes, reason }.into(),
             })
         };
-        let (settled, was_accepted) = match self.status(call.intent) {
+        let (settled, was_accepted) = match self.effect_status(call.intent) {
             EffectStatus::Unacknowledged | EffectStatus::Due(_) | EffectStatus::Running => return None,
             EffectStatus::Expired => return event(Outcome::NotStarted, vec![], Some("the call was not made in time")),
             EffectStatus::Finished(_, EffectReport::Call(CallOutcome::Refused { code, message, .. })) => {

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use crate::aggregate::decide::Deciding;
+use crate::aggregate::decide::DecisionContext;
 use crate::aggregate::{Decision, GateName};
 use crate::domain::auto_scaling::Group;
 use crate::domain::ids::NodeName;
@@ -15,7 +15,7 @@ use crate::update::plan::LEAVING_REMEDY;
 /// The polling interval for a group that the worker cannot read and needs no permission for.
 const OPTIONAL_POLL_EVERY: Duration = Duration::from_secs(60);
 
-impl Deciding<'_> {
+impl DecisionContext<'_> {
     /// The voters that the quorum depends on while `node` is down, each with its group. Empty for a read-only replica.
     fn other_voters_in_groups(&self, node: &NodeName) -> Vec<(&PlannedMember, &str)> {
         let is_voter = |member: &PlannedMember| member.is_voter(self.observed.watch);

@@ -13,7 +13,7 @@
 //!
 //! The rest of the program uses it as follows.
 //!
-//! - Stages: `due_group_call`, `group_step` and `resume_groups`. Gates: `group_gate` and `lift_blocks`.
+//! - Stages: `due_group_call`, `group_step` and `resume_groups`. Gates: `group_gate` and `lifted_suspension_gate`.
 //! - Elsewhere: `domain/auto_scaling.rs`, the checks in `update/plan/auto_scaling.rs`, `driver/groups.rs` and
 //!   `driver/group_recovery.rs` in `worker`, and `auto_scaling.rs` in `ec2`.
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::fold::GroupState;
 use crate::aggregate::codes::GROUP_SUSPENSION_LIFTED;
-use crate::aggregate::decide::{Deciding, parked_at};
+use crate::aggregate::decide::{DecisionContext, parked_at};
 use crate::aggregate::{
     Decision, Disruption, Extension, GateName, GroupObserved, GroupSuspendRequested, GroupSuspensionLifted,
     GroupSuspensionRestored, NewEntry, Query, Refusal, Update,
@@ -17,7 +17,7 @@ use crate::domain::ids::{InstanceId, NodeName};
 use crate::domain::instance::HOLD_TAG;
 use crate::domain::reason::Code;
 use crate::update::event::{Event, ForeignChangeSeen, UpdateParked};
-use crate::update::lifecycle::answer;
+use crate::update::lifecycle::answer_pending_command;
 use crate::update::limits::PERSON_AFTER;
 use crate::update::observed::{InstanceSeen, Observed};
 use crate::update::state::{InHand, STOP_NOT_DONE, Step, TURNED_BACK};
@@ -41,7 +41,7 @@ pub(in crate::aggregate) fn without_hold_tag(
     Some(instances)
 }
 
-impl Deciding<'_> {
+impl DecisionContext<'_> {
     /// Whether the operation takes its nodes down. A scavenge, for example, does not.
     pub(in crate::aggregate) fn takes_nodes_down(&self) -> bool {
         self.signals.setup.spec.disruption() >= Disruption::Process
@@ -53,7 +53,8 @@ impl Deciding<'_> {
 
     /// The gate before a node is selected.
     pub(in crate::aggregate) fn group_gate(&self, node: &NodeName) -> Option<Decision> {
-        let unprotected = self.lift_blocks().or_else(|| self.takes_nodes_down().then(|| self.protect(node))?);
+        let unprotected =
+            self.lifted_suspension_gate().or_else(|| self.takes_nodes_down().then(|| self.protect(node))?);
         unprotected.or_else(|| self.leaving_voter_blocks(node))
     }
 
@@ -98,14 +99,15 @@ impl Deciding<'_> {
             )));
         }
         // The lifecycle does not process operators' commands while it has an event to record for a node that is down.
-        let command = answer(self.state, &self.observed.update).filter(|_| matches!(blocked, Decision::Wait(_)));
+        let command =
+            answer_pending_command(self.state, &self.observed.update).filter(|_| matches!(blocked, Decision::Wait(_)));
         Some(command.map_or(blocked, Decision::record_event))
     }
 
     /// Confirms, before a call takes the current node down, that its group is still suspended and that no other voter is
     /// leaving. The groups must have been read after the call's intent was recorded. Returns `None` if the call may be
     /// made.
-    pub(in crate::aggregate) fn read_back(&self) -> Option<Decision> {
+    pub(in crate::aggregate) fn confirm_suspension(&self) -> Option<Decision> {
         let current = self.state.in_hand.as_ref()?;
         let recorded = current.intent.as_ref()?.seen;
         let confirm = |name: &str, is_safe: &dyn Fn(&Group) -> bool, code, subject: &str| {
@@ -247,7 +249,7 @@ impl Deciding<'_> {
     }
 
     /// Parks the update after a suspension was lifted, until an operator acknowledges the change.
-    pub(in crate::aggregate) fn lift_blocks(&self) -> Option<Decision> {
+    pub(in crate::aggregate) fn lifted_suspension_gate(&self) -> Option<Decision> {
         let (name, processes) = self.update.groups.lifted.as_ref()?;
         let UpdateParked { found, remedy, .. } = self.lift_alert(name, processes);
         Some(self.park(Some(GateName::GroupLifted), Code::GROUP_SUSPENSION_LIFTED, found, remedy))
@@ -256,11 +258,13 @@ impl Deciding<'_> {
     /// Parks the update again instead of waiting, if a lifted suspension is still unacknowledged after the current node
     /// has rejoined. The node's recovery clears the park, which would resolve the alert and leave `retry` nothing to
     /// answer.
-    pub(in crate::aggregate) fn with_lift_alert(&self, decision: Decision) -> Decision {
+    pub(in crate::aggregate) fn park_if_suspension_lifted(&self, decision: Decision) -> Decision {
         let is_back = self.state.in_hand.as_ref().is_none_or(|current| current.step == Step::Rejoined);
         let may_park = is_back && self.state.parked.is_none() && self.observed.store.away_since.is_none();
         match decision {
-            Decision::Wait(_) if may_park && !self.must_restore_priority() => self.lift_blocks().unwrap_or(decision),
+            Decision::Wait(_) if may_park && !self.must_restore_priority() => {
+                self.lifted_suspension_gate().unwrap_or(decision)
+            }
             _ => decision,
         }
     }

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::aggregate::decide::Deciding;
+use crate::aggregate::decide::DecisionContext;
 use crate::aggregate::{Decision, SuspensionPermit};
 
 /// The longest time between two decisions, unless a call is slow.
 const DECIDES_WITHIN: Duration = Duration::from_secs(1);
 
-impl Deciding<'_> {
+impl DecisionContext<'_> {
     /// The permits, for each group that the update relies on while its node is out of service.
     pub(super) fn suspension_permits(&self) -> BTreeMap<String, SuspensionPermit> {
         let is_allowed = self.may_suspend() && self.update.node_is_out_of_service();

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use super::fold::GroupState;
-use crate::aggregate::decide::Deciding;
+use crate::aggregate::decide::DecisionContext;
 use crate::aggregate::{Decision, GateName, GroupLeftSuspended, GroupResumeRequested};
 use crate::domain::auto_scaling::{HealthProblem, processes_command};
 use crate::domain::ids::InstanceId;
@@ -34,7 +34,7 @@ enum Resumption {
     BlockedByReplicas(String),
 }
 
-impl Deciding<'_> {
+impl DecisionContext<'_> {
     /// The next step in resuming the groups, which must be done before the update's final event. `None` if the update
     /// is not about to end, or if nothing is left to do.
     pub(in crate::aggregate) fn resume_groups(&self) -> Option<Decision> {
@@ -43,7 +43,7 @@ impl Deciding<'_> {
         }
         let completes = self.proposed().iter().any(|event| matches!(event, Event::UpdateCompleted(_)));
         // A lifted suspension may have damaged a member, so an operator must look before the update reports success.
-        if let Some(parked) = self.lift_blocks().filter(|_| completes) {
+        if let Some(parked) = self.lifted_suspension_gate().filter(|_| completes) {
             return Some(parked);
         }
         let mut blocked = None;

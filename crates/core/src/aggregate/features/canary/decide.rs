@@ -3,7 +3,7 @@
 //!
 //! Whatever the next step is, a changed priority is restored first unless that step is part of an election.
 
-use crate::aggregate::decide::Deciding;
+use crate::aggregate::decide::DecisionContext;
 use crate::aggregate::decide::gates::Gated;
 use crate::aggregate::{Canary, CanaryReplaced, CanarySelected, Decision, ElectionPurpose, resign_by_hand};
 use crate::domain::ids::NodeName;
@@ -28,7 +28,7 @@ impl Next {
     }
 }
 
-impl Deciding<'_> {
+impl DecisionContext<'_> {
     /// Whether only the canary keeps the update from continuing.
     pub(in crate::aggregate) fn awaits_canary(&self) -> bool {
         matches!(self.proposal, Proposal::CanaryDue(_))

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::decide::Next;
 use super::fold::Election;
-use crate::aggregate::decide::Deciding;
+use crate::aggregate::decide::DecisionContext;
 use crate::aggregate::decide::intent::EffectStatus;
 use crate::aggregate::{
     Canary, Decision, EffectReport, ElectionEnded, ElectionPurpose, ElectionRequested, Execution, GateName, Outcome,
@@ -20,7 +20,7 @@ use crate::update::state::round_ms;
 /// Writes are not judged for this long after an election, because clients have to find the new leader.
 pub(super) const SETTLES_WITHIN: Duration = Duration::from_secs(5);
 
-impl Deciding<'_> {
+impl DecisionContext<'_> {
     /// The next step towards the leader that `purpose` needs. Nothing may block the leader's resignation.
     pub(super) fn elect(&self, canary: &Canary, purpose: ElectionPurpose) -> Option<Next> {
         let (leader, own) = self.leader()?;
@@ -92,7 +92,7 @@ impl Deciding<'_> {
         let not_held = |outcome, reason| end(&requested.node, outcome, None, Some(reason));
         let winner = leader.filter(|(_, own)| own.epoch > requested.epoch);
         let won_at = winner.and_then(|(_, own)| self.signals.canary.leads_since(own));
-        let status = self.status(*intent);
+        let status = self.effect_status(*intent);
         Some(match (status, winner.zip(won_at)) {
             (EffectStatus::Expired, _) => {
                 not_held(Outcome::NotStarted, "the store was too slow, or the cluster changed")

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::fold::PriorityChange;
-use crate::aggregate::decide::Deciding;
+use crate::aggregate::decide::DecisionContext;
 use crate::aggregate::decide::intent::EffectStatus;
 use crate::aggregate::{Decision, ElectionPriorityRequested, ElectionPriorityRestored, Execution, SideEffect};
 use crate::domain::ids::NodeName;
@@ -15,7 +15,7 @@ use crate::update::limits::{PERSON_AFTER, PRIORITY_TIMEOUT, PRIORITY_TRIES_MAX};
 /// The backoff between restorations once the update is parked for them.
 const PARKED_BACKOFF: Duration = Duration::from_secs(60);
 
-impl Deciding<'_> {
+impl DecisionContext<'_> {
     pub(super) fn due_priority_call(&self) -> Option<Execution> {
         let PriorityChange { node, intent, priority, .. } = self.update.canary.priority.as_ref()?;
         self.if_due(*intent, node, || {
@@ -30,7 +30,7 @@ impl Deciding<'_> {
 
     /// When the latest call for this change returned, or can no longer be made. `None` until then.
     fn priority_call_ended(&self, change: &PriorityChange) -> Option<Moment> {
-        match self.status(change.intent) {
+        match self.effect_status(change.intent) {
             EffectStatus::Unacknowledged | EffectStatus::Due(_) | EffectStatus::Running => None,
             EffectStatus::Finished(at, _) => Some(at),
             EffectStatus::Expired => Some(change.intent.seen),

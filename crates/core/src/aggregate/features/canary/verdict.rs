@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use super::election::SETTLES_WITHIN;
-use crate::aggregate::decide::Deciding;
+use crate::aggregate::decide::DecisionContext;
 use crate::aggregate::features::hooks::HEALTH_FAILURES_MAX;
 use crate::aggregate::fold::duration;
 use crate::aggregate::{
@@ -32,7 +32,7 @@ const PROVISIONAL_OVER: Duration = Duration::from_secs(3);
 
 const USAGE_MAX_AGE: Duration = Duration::from_secs(10);
 
-impl Deciding<'_> {
+impl DecisionContext<'_> {
     /// From when writes count for the current leader.
     fn settled_at(&self) -> Option<Moment> {
         Some(self.signals.canary.leads_since(self.leader()?.1)?.after(SETTLES_WITHIN))

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use super::fold::ReservationRequest;
-use crate::aggregate::decide::Deciding;
+use crate::aggregate::decide::DecisionContext;
 use crate::aggregate::decide::gates::Gates;
 use crate::aggregate::decide::intent::EffectStatus;
 use crate::aggregate::fold::duration;
@@ -78,7 +78,7 @@ fn overdue() -> String {
     format!("the reservation is still pending after {}", lasting(PENDING_MAX))
 }
 
-impl Deciding<'_> {
+impl DecisionContext<'_> {
     fn tag(&self, request: &ReservationRequest) -> String {
         tag_of(self.observed.update, request.announced.revision)
     }
@@ -155,7 +155,7 @@ impl Deciding<'_> {
                 reason: None,
                 transient: false,
             };
-            let listed_by = match self.status(request.announced) {
+            let listed_by = match self.effect_status(request.announced) {
                 EffectStatus::Unacknowledged | EffectStatus::Due(_) | EffectStatus::Running => return None,
                 EffectStatus::Expired => {
                     return Some(CapacityReserved { outcome: Outcome::NotStarted, ..result }.into());
@@ -370,7 +370,7 @@ impl Deciding<'_> {
         if let Some(pending) = self.live().find(|r| self.is_awaited(r)).filter(|_| left.is_empty()) {
             return waits(format!("{} for {node} is pending, and cannot be cancelled yet", pending.id), true);
         }
-        let refusal = capacity.release.and_then(|(announced, _)| match self.status(announced) {
+        let refusal = capacity.release.and_then(|(announced, _)| match self.effect_status(announced) {
             EffectStatus::Finished(_, EffectReport::Call(CallOutcome::Refused { message, .. }))
             | EffectStatus::Finished(_, EffectReport::Call(CallOutcome::Unknown { message })) => Some(message.as_str()),
             _ => None,

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use crate::aggregate::decide::Deciding;
+use crate::aggregate::decide::DecisionContext;
 use crate::aggregate::decide::intent::EffectStatus;
 use crate::aggregate::decide::task::{OpenTask, RunEnd, instance_was_stopped};
 use crate::aggregate::fold::{TaskRun, duration};
@@ -18,7 +18,7 @@ use crate::update::observed::InstanceSeen;
 /// do by stopping and starting the instance.
 const OWN_STOP_MAX: Duration = Duration::from_secs(60);
 
-impl Deciding<'_> {
+impl DecisionContext<'_> {
     /// The timeout and the declared restart of the requested command, according to this worker's configuration.
     pub(in crate::aggregate) fn configured_terms(&self) -> Option<CommandTerms> {
         self.signals.setup.command.as_ref()?.as_ref().ok().copied()
@@ -27,7 +27,7 @@ impl Deciding<'_> {
     /// Blocks while this worker's configuration lacks the request's command.
     pub(in crate::aggregate) fn command_is_configured(&self, node: &NodeName) -> Option<Decision> {
         let reason = self.signals.setup.command.as_ref()?.as_ref().err()?;
-        Some(self.offer(node, Code::COMMAND_UNKNOWN, format!("{}; {}", reason.found, reason.remedy)))
+        Some(self.offer_lease(node, Code::COMMAND_UNKNOWN, format!("{}; {}", reason.found, reason.remedy)))
     }
 
     fn terms(&self, run: &TaskRun) -> Option<CommandTerms> {
@@ -37,7 +37,7 @@ impl Deciding<'_> {
     /// Returns the moment by which the run's command had exited, or `Err` with a wait if it may still be running.
     pub(super) fn command_exited(&self, name: &str, node: &NodeName, run: &TaskRun) -> Result<Moment, Box<Decision>> {
         let still_runs = |detail| self.during_task(self.waiting(None, Code::TASK_RUNS, detail, true));
-        let waits = match (self.status(run.announced), self.terms(run)) {
+        let waits = match (self.effect_status(run.announced), self.terms(run)) {
             (EffectStatus::Finished(at, _), _) => return Ok(at),
             (EffectStatus::Expired, _) => return Ok(run.announced.seen),
             (EffectStatus::OtherProcess, Some(terms)) => {
@@ -66,7 +66,7 @@ impl Deciding<'_> {
 
     pub(in crate::aggregate) fn command_step(&self, task: OpenTask<'_>, stopped: Option<&InstanceSeen>) -> Decision {
         let restart = self.terms(task.run).and_then(|terms| terms.restart);
-        let mut end = match (self.status(task.run.announced), stopped) {
+        let mut end = match (self.effect_status(task.run.announced), stopped) {
             (EffectStatus::Finished(at, EffectReport::Command(report)), _) => {
                 return self.command_ended(task, at, report);
             }

@@ -4,7 +4,7 @@
 //! The node may still be serving during the wait, because `shutdown -r +1` returns at once. If the update moved on to
 //! the next voter at that point, both nodes could be down at the same time.
 
-use crate::aggregate::decide::Deciding;
+use crate::aggregate::decide::DecisionContext;
 use crate::aggregate::fold::{PendingRestart, duration, ends_a_node_update};
 use crate::aggregate::{
     Decision, DeclaredRestart, GateName, OnRestartTimeout, Operation, Outcome, RestartAwaited, RestartKind,
@@ -26,7 +26,7 @@ fn releases_the_node(event: &Event) -> bool {
     }
 }
 
-impl Deciding<'_> {
+impl DecisionContext<'_> {
     /// The step that replaces the proposal while the node's command may still be running or may still restart it.
     pub(in crate::aggregate) fn outstanding_restart(&self) -> Option<Decision> {
         let Operation::Run(command) = &self.update.spec.operation else { return None };

@@ -6,7 +6,7 @@ use std::time::Duration;
 use uuid::Uuid;
 
 use super::fold::{HookAttempts, HookCycle};
-use crate::aggregate::decide::Deciding;
+use crate::aggregate::decide::DecisionContext;
 use crate::aggregate::decide::gates::{Gates, PREPARED_FOR};
 use crate::aggregate::decide::intent::EffectStatus;
 use crate::aggregate::fold::duration;
@@ -55,7 +55,7 @@ impl HookAttempts {
     }
 }
 
-impl Deciding<'_> {
+impl DecisionContext<'_> {
     /// The hooks in this worker's configuration.
     pub(in crate::aggregate) fn configured_hooks(&self) -> HookNames {
         let name = |hook| self.hook_name(hook);
@@ -100,7 +100,7 @@ impl Deciding<'_> {
         let (announced, HookStarted { node, hook, command, run, timeout_seconds, .. }) =
             self.update.hooks.open_attempt()?;
         let unknown = |why: &str| (Outcome::Unknown, None, Some(why.to_owned()), vec![]);
-        let (outcome, exit_code, reason, output) = match self.status(*announced) {
+        let (outcome, exit_code, reason, output) = match self.effect_status(*announced) {
             EffectStatus::Unacknowledged | EffectStatus::Due(_) | EffectStatus::Running => return None,
             EffectStatus::Expired => (Outcome::NotStarted, None, Some("the store was too slow".to_owned()), vec![]),
             EffectStatus::Finished(_, EffectReport::Command(report)) => {
@@ -124,7 +124,7 @@ impl Deciding<'_> {
     fn hook_is_running(&self) -> Option<Decision> {
         let (announced, started) = self.update.hooks.open_attempt()?;
         let (key, command, node) = (started.hook.key(), &started.command, &started.node);
-        if let EffectStatus::OtherProcess = self.status(*announced)
+        if let EffectStatus::OtherProcess = self.effect_status(*announced)
             && let Err(until) = self.orphaned_command_exited(*announced, duration(started.timeout_seconds))
         {
             let until = until.strftime("%H:%M:%S");
@@ -159,7 +159,7 @@ impl Deciding<'_> {
         let found = format!("the update was planned with hooks that this worker's configuration lacks: {keys}");
         let gate = Some(GateName::HooksMissing);
         if !self.delayed_for(Code::HOOKS_MISSING, PERSON_AFTER) || self.is_parked(gate, Code::HOOKS_MISSING) {
-            return self.offer(node, Code::HOOKS_MISSING, found);
+            return self.offer_lease(node, Code::HOOKS_MISSING, found);
         }
         let remedy = format!(
             "add them to the cluster's [hooks] and restart the worker, or start a worker that has them; to skip them for {node}: `esdb-rollout retry {}`",

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use super::watch::HEALTH_FAILURES_MAX;
-use crate::aggregate::decide::Deciding;
+use crate::aggregate::decide::DecisionContext;
 use crate::aggregate::decide::gates::Gates;
 use crate::aggregate::{CommandJob, Decision, GateName, HealthChanged, Hook, NewEntry};
 use crate::domain::ids::NodeName;
@@ -13,7 +13,7 @@ use crate::domain::reason::Code;
 /// A failing check parks the update only after this long, because a monitoring alarm can take minutes to clear.
 const PARKS_AFTER: Duration = Duration::from_secs(5 * 60);
 
-impl Deciding<'_> {
+impl DecisionContext<'_> {
     pub(in crate::aggregate) fn health_poll(&self, gates: &Gates<'_>) -> Option<CommandJob> {
         let (run, _) = self.signals.setup.hooks.get(&Hook::WhileOut)?;
         let out =

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::aggregate::codes::CANARY;
-use crate::aggregate::decide::Deciding;
+use crate::aggregate::decide::DecisionContext;
 use crate::aggregate::decide::gates::Gates;
 use crate::aggregate::fold::duration;
 use crate::aggregate::{Decision, Extension, GateName, NewEntry, ProbeRate, ProbeStatus};
@@ -21,7 +21,7 @@ const IDLE_AFTER: Duration = Duration::from_secs(60);
 /// A growing write gap is recorded again after this interval or after a quarter of the gap, whichever is longer.
 const RECORD_EVERY: Duration = Duration::from_secs(1);
 
-impl Deciding<'_> {
+impl DecisionContext<'_> {
     pub(in crate::aggregate) fn probe_rate(&self, gates: &Gates<'_>) -> Option<ProbeRate> {
         self.update.spec.probe?;
         if self.update.due_canary().is_some() && self.state.paused.is_none() || self.update.failed_canary().is_some() {

@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use crate::aggregate::codes::SCAVENGE_UNVERIFIED;
-use crate::aggregate::decide::Deciding;
+use crate::aggregate::decide::DecisionContext;
 use crate::aggregate::decide::task::{OpenTask, RunEnd, instance_was_stopped};
 use crate::aggregate::fold::duration;
 use crate::aggregate::{Decision, Operation, Outcome, Query, ScavengePoll, ScavengeRequested, ScavengeStep};
@@ -34,7 +34,7 @@ const REPEAT_BACKOFF: Duration = Duration::from_secs(10);
 /// The next step. An `Err` is a step too: it lets `?` return early with the step that obtains a missing observation.
 pub(super) type Step = Result<Decision, Box<Decision>>;
 
-impl Deciding<'_> {
+impl DecisionContext<'_> {
     pub(in crate::aggregate) fn scavenge_step(&self, task: OpenTask<'_>, instance_is_stopped: bool) -> Decision {
         if instance_is_stopped {
             return self.abandon_scavenge(task, instance_was_stopped(), "the instance was stopped");

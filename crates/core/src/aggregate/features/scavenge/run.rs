@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::decide::{Step, with_bytes_freed};
 use super::fold::ScavengeRun;
-use crate::aggregate::decide::Deciding;
+use crate::aggregate::decide::DecisionContext;
 use crate::aggregate::decide::intent::EffectStatus;
 use crate::aggregate::decide::task::{OpenTask, RunEnd};
 use crate::aggregate::{
@@ -38,7 +38,7 @@ const FAILURES_MAX: u32 = 5;
 /// Errors that a retry cannot fix: a missing permission, or a disabled admin endpoint.
 const PERMANENT_REFUSALS: [&str; 3] = ["http401", "http403", "http404"];
 
-impl Deciding<'_> {
+impl DecisionContext<'_> {
     /// The start or stop of a run whose intent was just recorded.
     pub(in crate::aggregate) fn due_scavenge_call(&self) -> Option<Execution> {
         let Operation::Scavenge(options) = self.update.spec.operation else { return None };
@@ -84,7 +84,7 @@ impl Deciding<'_> {
 
     /// Records the id that the node returned, or the end of a run whose id is not known.
     fn await_start(&self, task: OpenTask<'_>, run: &ScavengeRun) -> Step {
-        let (outcome, reason, task_end) = match self.status(run.announced) {
+        let (outcome, reason, task_end) = match self.effect_status(run.announced) {
             EffectStatus::Unacknowledged | EffectStatus::Due(_) | EffectStatus::Running => {
                 return Ok(self.task_waits(task, "is starting"));
             }
@@ -147,7 +147,7 @@ impl Deciding<'_> {
         } else {
             return None;
         };
-        let may_be_stopping = run.stop.is_some_and(|stop| match self.status(stop.announced) {
+        let may_be_stopping = run.stop.is_some_and(|stop| match self.effect_status(stop.announced) {
             EffectStatus::Expired => false,
             EffectStatus::Finished(at, _) => self.now.since(at) < STOPS_WITHIN,
             // The call may have been made, but repeating it does no harm.
@@ -158,7 +158,8 @@ impl Deciding<'_> {
         }
         let attempt = run.stop.map_or(1, |stop| stop.attempt.saturating_add(1));
         // Give up only after a stop call was actually sent and had no effect.
-        let was_called = run.stop.is_some_and(|stop| matches!(self.status(stop.announced), EffectStatus::Finished(..)));
+        let was_called =
+            run.stop.is_some_and(|stop| matches!(self.effect_status(stop.announced), EffectStatus::Finished(..)));
         if attempt > STOP_ATTEMPTS_MAX && was_called {
             let reason = format!("it could not be stopped, and is still running; stop it: DELETE /admin/scavenge/{id}");
             return Some(self.abandon_scavenge(task, RunEnd::failed(&reason), &reason));

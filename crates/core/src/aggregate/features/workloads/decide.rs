@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use super::watch::WorkloadReads;
-use crate::aggregate::decide::Deciding;
+use crate::aggregate::decide::DecisionContext;
 use crate::aggregate::{
     Decision, Extension, InterruptedWorkloads, NewEntry, WorkloadFields, WorkloadKind, WorkloadList, WorkloadState,
     Workloads,
@@ -30,7 +30,7 @@ const BASELINE_MAX_AGE: Duration = Duration::from_secs(30);
 /// The limit on the stored JSON for one kind, which is enough for about 1,500 names.
 const NAMES_BYTES_MAX: usize = 96 * 1024;
 
-impl Deciding<'_> {
+impl DecisionContext<'_> {
     /// Adds the record of the workloads to the last event that can hold it, if that record has changed.
     pub(in crate::aggregate) fn with_workloads(&self, decision: Decision) -> Decision {
         let Decision::Record(mut entries) = decision else { return decision };
