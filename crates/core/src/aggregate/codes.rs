@@ -1,4 +1,6 @@
 //! Reason codes that tasks and hooks add to those of `update::state`. They are stored in events: never rename one.
+//!
+//! These are released aliases. New code uses [`reason`].
 
 use crate::domain::reason;
 

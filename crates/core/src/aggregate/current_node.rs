@@ -5,12 +5,11 @@
 
 use jiff::Timestamp;
 
-use super::codes::INSTANCE_STOPPED;
 use super::{Operation, Outcome, Update};
 use crate::domain::ids::{InstanceId, NodeName};
 use crate::domain::reason;
 use crate::domain::watch::ClusterWatch;
-use crate::update::state::{InHand, NODE_NOT_REACHED, State, Step, TLS_FAILED};
+use crate::update::state::{InHand, NODE_NOT_REACHED, State, Step};
 
 /// What the update is doing to a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,7 +82,7 @@ pub struct CurrentNode<'a> {
 
 /// Whether a delay or park with this code means that the current node is down.
 pub fn means_down(code: &str) -> bool {
-    [reason::NODE_SILENT, INSTANCE_STOPPED].contains(&code)
+    [reason::NODE_SILENT, reason::INSTANCE_STOPPED].contains(&code)
 }
 
 #[doc(hidden)]
@@ -128,7 +127,7 @@ impl<'a> CurrentNode<'a> {
 
 fn service(state: &State, update: &Update, current: &InHand, is_silent: bool) -> Service {
     let own_delay = state.delayed.as_ref().filter(|delay| delay.node.as_ref() == Some(&current.node));
-    let is_unreachable = own_delay.is_some_and(|delay| delay.reason == TLS_FAILED)
+    let is_unreachable = own_delay.is_some_and(|delay| delay.reason == reason::TLS_FAILED)
         || state.parked.as_ref().is_some_and(|parked| parked.code == NODE_NOT_REACHED);
     let has_failed =
         !update.task_is_running() && update.last_run(&current.node).is_some_and(|run| run.outcome == Outcome::Failed);

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use super::codes::{GROUP_NOT_RESUMED, HOOK_SKIPPED};
 use super::fold::Folded;
 use super::{
     DeclaredRestart, Extension, GateName, Hook, HookNames, HookStarted, LowPriorityLeader, ManagedNode, Operation,
@@ -16,7 +15,7 @@ use crate::domain::words::shell_word;
 use crate::domain::writes::ProbedWrites;
 use crate::update::event::{CheckOutcome, Event, NodeResult, PlannedCheck};
 use crate::update::plan::data_stays;
-use crate::update::state::{End, MISSING_MEMBER, OUTCOME_UNKNOWN, Step};
+use crate::update::state::{End, Step};
 
 /// The most warnings that are kept: several for each node of the largest cluster.
 const WARNINGS_MAX: usize = 1000;
@@ -72,7 +71,7 @@ fn warning_of_check(check: &PlannedCheck, operation: &Operation) -> Option<Warni
             let is = if check.outcome == Some(CheckOutcome::Failed) { "is" } else { "may be" };
             (Code::SCAVENGE_ARCHIVER, format!("{node} {is} an archiver, on which a scavenge erases no deleted data"))
         }
-        MISSING_MEMBER => (
+        reason::MISSING_MEMBER => (
             Code::MISSING_MEMBER,
             format!("{node} is left out{} (when planned: {})", data_stays(operation), check.found),
         ),
@@ -214,7 +213,8 @@ impl Update {
     /// Whether `after_node` has undone every `before_node` of this node.
     pub fn before_node_is_undone(&self, node: &NodeName) -> bool {
         let is_due = self.hooks.cycle.as_ref().is_some_and(|cycle| cycle.node == *node);
-        let is_skipped = self.warnings.iter().any(|warning| warning.code == HOOK_SKIPPED && warning.node == *node);
+        let is_skipped =
+            self.warnings.iter().any(|warning| warning.code == reason::HOOK_SKIPPED && warning.node == *node);
         self.before_node_ran(node) && !is_due && !is_skipped
     }
 
@@ -238,7 +238,7 @@ impl Update {
     /// so only at an operator's request, or with a replica down.
     pub fn abandoned_a_group(&self) -> bool {
         let is_incomplete = self.state.end.as_ref().is_some_and(|end| !matches!(end, End::Completed(_)));
-        is_incomplete && self.warnings.iter().any(|warning| warning.code == GROUP_NOT_RESUMED)
+        is_incomplete && self.warnings.iter().any(|warning| warning.code == reason::GROUP_NOT_RESUMED)
     }
 
     /// Whether the update is parked only to send an alert, and will end without an operator if a worker keeps running.
@@ -330,7 +330,7 @@ impl Update {
                 let Some(problem) = checked.problem() else { return };
                 (Code::SERVER_LICENSE, &e.node, format!("{} rejoined, but {problem}; check the node's log", e.node))
             }
-            (Some(Event::TaskEnded(e)), _) if e.code.as_deref() == Some(OUTCOME_UNKNOWN) => (
+            (Some(Event::TaskEnded(e)), _) if e.code.as_deref() == Some(reason::OUTCOME_UNKNOWN) => (
                 Code::OUTCOME_UNKNOWN,
                 &e.node,
                 format!("the outcome of {} on {} is unknown; check the node", e.task, e.node),

@@ -7,7 +7,6 @@ use std::str::FromStr;
 
 use super::event::{Evidence, UpdateParked, UpdatePlanned};
 use super::refusal::Refusal;
-use super::state::FENCED_BY_ANOTHER;
 use crate::domain::disk::{Disk, EVIDENCE_PREFIX};
 use crate::domain::ids::{InstanceId, NodeName};
 use crate::domain::reason;
@@ -18,7 +17,7 @@ pub(crate) fn refusal_by_text(found: &str) -> Refusal {
         "something removes the tag" => (reason::TAG_REMOVED, found),
         _ => found.split_once(": ").unwrap_or((found, "")),
     };
-    let tagged = message.split(' ').next().filter(|_| code == FENCED_BY_ANOTHER);
+    let tagged = message.split(' ').next().filter(|_| code == reason::FENCED_BY_ANOTHER);
     Refusal { tagged_instance: tagged.map(InstanceId::from), ..Refusal::new(code, message) }
 }
 

@@ -2,7 +2,6 @@
 
 use std::fmt;
 
-use super::state::{FENCE_NOT_WRITTEN, FENCED_BY_ANOTHER, INSTANCE_NOT_THE_NODES, STOP_NOT_DONE, TURNED_BACK};
 use crate::domain::ids::InstanceId;
 use crate::domain::reason;
 use crate::domain::stored::stored;
@@ -29,22 +28,22 @@ impl Refusal {
 
     /// Whether a `ForeignChangeSeen` of this kind reports a refusal instead of an external change.
     pub fn is_reported_as(what: &str) -> bool {
-        [STOP_NOT_DONE, FENCE_NOT_WRITTEN].contains(&what)
+        [reason::STOP_NOT_DONE, reason::FENCE_NOT_WRITTEN].contains(&what)
     }
 
     /// Describes the refusal. Returns `None` if `what` is a kind of `ForeignChangeSeen` that has none.
     pub(crate) fn describe(&self, what: &str) -> Option<String> {
         let message = self.message.as_deref().unwrap_or_default();
         Some(match (what, self.code.as_str()) {
-            (STOP_NOT_DONE, TURNED_BACK) => "the stop was aborted; the node is unchanged".to_owned(),
-            (STOP_NOT_DONE, INSTANCE_NOT_THE_NODES) => {
+            (reason::STOP_NOT_DONE, reason::TURNED_BACK) => "the stop was aborted; the node is unchanged".to_owned(),
+            (reason::STOP_NOT_DONE, reason::INSTANCE_NOT_THE_NODES) => {
                 format!("{message}, but the node kept responding: it runs on another machine")
             }
-            (STOP_NOT_DONE, _) => format!("EC2 did not stop the instance: {self}"),
-            (FENCE_NOT_WRITTEN, FENCED_BY_ANOTHER) => {
+            (reason::STOP_NOT_DONE, _) => format!("EC2 did not stop the instance: {self}"),
+            (reason::FENCE_NOT_WRITTEN, reason::FENCED_BY_ANOTHER) => {
                 format!("another update may be running on this cluster: {message}")
             }
-            (FENCE_NOT_WRITTEN, _) => format!("the instance could not be tagged: {self}"),
+            (reason::FENCE_NOT_WRITTEN, _) => format!("the instance could not be tagged: {self}"),
             _ => return None,
         })
     }

@@ -6,10 +6,11 @@ use tracing::Level;
 
 use crate::aggregate::{Extension, NewEntry, Outcome};
 use crate::domain::ids::NodeName;
+use crate::domain::reason;
 use crate::domain::time::Moment;
 use crate::update::event::Event;
 use crate::update::lifecycle::Waiting;
-use crate::update::state::{CANCELLED, FOREIGN_CHANGE, ROLLED_BACK, State, node_of};
+use crate::update::state::{State, node_of};
 use crate::views::timeline::extended_essence;
 
 /// An ordinary wait is logged only after this long, because most waits end within seconds.
@@ -33,7 +34,11 @@ fn log_recorded(entry: &NewEntry) {
 fn level_of_event(event: &Event) -> Level {
     match event {
         Event::UpdateParked(_) | Event::UpdateFailed(_) | Event::NodeFailed(_) => Level::ERROR,
-        Event::NodeRolledBack(e) if [CANCELLED, ROLLED_BACK, FOREIGN_CHANGE].contains(&e.code.as_str()) => Level::INFO,
+        Event::NodeRolledBack(e)
+            if [reason::CANCELLED, reason::ROLLED_BACK, reason::FOREIGN_CHANGE].contains(&e.code.as_str()) =>
+        {
+            Level::INFO
+        }
         Event::NodeRolledBack(_)
         | Event::ApprovalAwaited(_)
         | Event::ForeignChangeSeen(_)

@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use crate::aggregate::codes::STORE_AWAY;
 use crate::aggregate::{Decision, Inputs, Update};
-use crate::domain::reason::Code;
+use crate::domain::reason::{self, Code};
 use crate::domain::time::Moment;
 use crate::update::event::{StepDelayed, UpdateParked};
 use crate::update::lifecycle::{Waiting, waiting_for};
@@ -77,7 +76,7 @@ impl Update {
         }
         let at = |moment| (inputs.observed.wall - now.since(moment)).strftime("%H:%M:%S");
         Some(StepDelayed {
-            reason: STORE_AWAY.into(),
+            reason: reason::STORE_AWAY.into(),
             detail: format!("the worker could not write to the event store from {} to {} UTC", at(from), at(to)),
             numbers: vec![Measurement::Seconds.of(to.since(from).as_secs_f64())],
             ..waiting.clone().into()

@@ -4,7 +4,6 @@
 //! task, and applies the task's outcome to the node's result.
 
 use super::DecisionContext;
-use crate::aggregate::codes::TASK_FAILED;
 use crate::aggregate::signals::with_last_line;
 use crate::aggregate::{
     AcceptedFields, Decision, Ec2Explanation, Extension, LastRun, NewEntry, NodeEstimate, Operation, Outcome,
@@ -12,7 +11,7 @@ use crate::aggregate::{
 };
 use crate::domain::disk::Disk;
 use crate::domain::ids::{InstanceId, NodeName};
-use crate::domain::reason::REPLICA_LEFT_OUT;
+use crate::domain::reason::{self, REPLICA_LEFT_OUT};
 use crate::domain::words::without_code;
 use crate::update::event::{
     Event, InstanceStopRequested, NodeFailed, NodeRolledBack, NodeUpdated, TaskStarted, UpdateCancelled,
@@ -20,7 +19,7 @@ use crate::update::event::{
 };
 use crate::update::lifecycle::{Proposal, ec2_message, unwanted_end};
 use crate::update::plan::{exposure, managed_nodes, seconds_per_node};
-use crate::update::state::{FOREIGN_CHANGE, InHand, ROLLED_BACK, Step, round_ms};
+use crate::update::state::{InHand, Step, round_ms};
 use crate::update::task::run_id;
 
 impl DecisionContext<'_> {
@@ -182,7 +181,7 @@ impl DecisionContext<'_> {
     /// Whether this event would report a node as updated or unchanged, although its task may have run in part.
     fn hides_unfinished_task(&self, event: &Event) -> bool {
         let claims = matches!(event, Event::NodeUpdated(_))
-            || matches!(event, Event::NodeRolledBack(rolled_back) if rolled_back.code == ROLLED_BACK);
+            || matches!(event, Event::NodeRolledBack(rolled_back) if rolled_back.code == reason::ROLLED_BACK);
         claims && self.last_run().is_some_and(|run| matches!(run.outcome, Outcome::Unknown | Outcome::Suspended))
     }
 
@@ -216,7 +215,7 @@ impl DecisionContext<'_> {
             let remedy =
                 format!("{found}; the node is in service; fix the cause, then retry: `esdb-rollout retry {id}`");
             let (node, observed) = (node.clone(), updated.observed.clone());
-            Event::from(NodeFailed { node, attempt: 1, code: TASK_FAILED.into(), remedy, left_in, observed })
+            Event::from(NodeFailed { node, attempt: 1, code: reason::TASK_FAILED.into(), remedy, left_in, observed })
         };
         let failure = match self.last_run() {
             Some(LastRun { outcome: Outcome::Succeeded, .. }) => self.missed_effect(current),
@@ -231,7 +230,7 @@ impl DecisionContext<'_> {
                      `esdb-rollout resume {id}`; to end the update: `esdb-rollout cancel {id}`",
                     without_code(task)
                 );
-                let code = FOREIGN_CHANGE.into();
+                let code = reason::FOREIGN_CHANGE.into();
                 return NodeRolledBack { node, attempt, instance_type, seconds, code, remedy, observed }.into();
             }
             unknown => {

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use super::DecisionContext;
 use super::intent::EffectStatus;
-use crate::aggregate::codes::STORE_AWAY;
 use crate::aggregate::fold::TaskRun;
 use crate::aggregate::{
     CommandJob, Decision, Execution, Extension, NewEntry, Operation, Outcome, SideEffect, TaskResult,
@@ -17,7 +16,7 @@ use crate::update::event::{Evidence, TaskEnded};
 use crate::update::lifecycle::{Proposal, is_put_off};
 use crate::update::observed::InstanceSeen;
 use crate::update::safety::stop_blockers;
-use crate::update::state::{InHand, NOT_BEGUN, OUTCOME_UNKNOWN, PUT_OFF};
+use crate::update::state::InHand;
 
 /// Backoff before a task is retried after a transient refusal.
 const REFUSAL_BACKOFF: Duration = Duration::from_secs(10);
@@ -60,16 +59,16 @@ impl RunEnd {
 
     /// The task was stopped, and resumes with the update.
     pub fn suspended() -> Self {
-        Self::new(Outcome::Suspended, Some(PUT_OFF.into()))
+        Self::new(Outcome::Suspended, Some(reason::PUT_OFF.into()))
     }
 
     pub fn not_started() -> Self {
-        Self::new(Outcome::NotStarted, Some(NOT_BEGUN.into()))
+        Self::new(Outcome::NotStarted, Some(reason::NOT_BEGUN.into()))
     }
 
     /// The outcome is unknown, and the task is not run again during this update of the node.
     pub fn unknown(why: impl Into<String>) -> Self {
-        Self::new(Outcome::Unknown, Some(OUTCOME_UNKNOWN.into())).with_output(vec![why.into()])
+        Self::new(Outcome::Unknown, Some(reason::OUTCOME_UNKNOWN.into())).with_output(vec![why.into()])
     }
 
     pub fn with_output(self, output: Vec<String>) -> Self {
@@ -138,7 +137,7 @@ impl DecisionContext<'_> {
     /// A wait for the task. The wait is recorded only to replace an earlier delay that no longer applies.
     pub(in crate::aggregate) fn task_waits(&self, task: OpenTask<'_>, how: &str) -> Decision {
         let detail = format!("{} {how} on {}", task.name, task.current.node);
-        let replaces = self.state.delayed.as_ref().is_some_and(|delayed| delayed.reason != STORE_AWAY);
+        let replaces = self.state.delayed.as_ref().is_some_and(|delayed| delayed.reason != reason::STORE_AWAY);
         self.during_task(self.waiting(None, Code::TASK_RUNS, detail, replaces))
     }
 
@@ -152,7 +151,7 @@ impl DecisionContext<'_> {
 
     /// The outcome is unknown. The task is run again with the same id, unless the update is cancelled.
     pub(in crate::aggregate) fn interrupted(&self, why: &str) -> RunEnd {
-        let code = if self.is_cancelled_or_rolling_back() { OUTCOME_UNKNOWN } else { reason::INTERRUPTED };
+        let code = if self.is_cancelled_or_rolling_back() { reason::OUTCOME_UNKNOWN } else { reason::INTERRUPTED };
         RunEnd::new(Outcome::Unknown, Some(code.into())).with_output(vec![why.to_owned()])
     }
 

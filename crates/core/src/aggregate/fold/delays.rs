@@ -5,13 +5,12 @@ use std::time::Duration;
 
 use super::{Folded, advances_the_node, ends_a_node_update};
 use crate::aggregate::Extension;
-use crate::aggregate::codes::STORE_AWAY;
 use crate::domain::ids::{NodeName, Revision};
-use crate::domain::reason::Code;
+use crate::domain::reason::{self, Code};
 use crate::domain::time::Moment;
 use crate::update::event::Event;
 use crate::update::lifecycle::Waiting;
-use crate::update::state::{DWELLING, FROZEN, State, WINDOW_CLOSED};
+use crate::update::state::State;
 
 /// The minimum interval between records of the same delay, unless the update has progressed. Without it, two
 /// alternating delays would flood the stream.
@@ -44,10 +43,10 @@ impl RecordedDelays {
             (self.last, self.interrupted) = (None, None);
         }
         let Some(Event::StepDelayed(delay)) = folded.event else { return };
-        if ![WINDOW_CLOSED, DWELLING, FROZEN].contains(&delay.reason.as_str()) {
+        if ![reason::WINDOW_CLOSED, reason::DWELLING, reason::FROZEN].contains(&delay.reason.as_str()) {
             self.last = Some((delay.reason.clone(), seen));
         } else if let Some(last) = self.last.take()
-            && delay.reason == WINDOW_CLOSED
+            && delay.reason == reason::WINDOW_CLOSED
         {
             self.interrupted = self.interrupted.take().filter(|(reason, _)| *reason == last.0).or(Some(last));
         }
@@ -55,7 +54,7 @@ impl RecordedDelays {
             if let Some(Extension::Delayed(fields)) = folded.extension { fields.freeze_revision } else { None };
         self.recent.retain(|_, at| seen.since(*at) < RECORD_INTERVAL);
         self.recent.insert((delay.reason.clone(), delay.node.clone()), seen);
-        if delay.reason == STORE_AWAY {
+        if delay.reason == reason::STORE_AWAY {
             self.outage_seen = Some(seen);
         }
     }

@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use super::{Folded, ends_a_node_update};
-use crate::aggregate::codes::HOOK_FAILED;
 use crate::aggregate::{Extension, GateName, Hook, Outcome};
+use crate::domain::reason;
 use crate::update::event::{Event, UpdateParked};
 use crate::update::old_streams::is_health_hook_by_text;
-use crate::update::state::{State, WRITE_GAP};
+use crate::update::state::State;
 
 #[derive(Clone, Debug, Default)]
 pub(in crate::aggregate) struct Overrides {
@@ -60,9 +60,9 @@ impl Overrides {
 /// Infers the gate from an event of an older worker, which did not record it.
 fn gate_of_older_worker(parked: &UpdateParked) -> Option<GateName> {
     match parked.code.as_str() {
-        WRITE_GAP => Some(GateName::WriteGap),
-        HOOK_FAILED if is_health_hook_by_text(parked) => Some(GateName::WhileOut),
-        HOOK_FAILED => Some(GateName::BeforeNode),
+        reason::WRITE_GAP => Some(GateName::WriteGap),
+        reason::HOOK_FAILED if is_health_hook_by_text(parked) => Some(GateName::WhileOut),
+        reason::HOOK_FAILED => Some(GateName::BeforeNode),
         _ => None,
     }
 }

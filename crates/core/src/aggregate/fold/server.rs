@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::Folded;
 use crate::aggregate::{CheckedLicense, Extension, Update};
 use crate::domain::ids::{NodeName, ProcessId};
+use crate::domain::reason;
 use crate::update::event::{Event, NodeRolledBack, NodeUpdated};
-use crate::update::state::{SERVER_UPGRADED, SERVER_VERSION};
 
 #[derive(Clone, Debug, Default)]
 pub(in crate::aggregate) struct LicenseState {
@@ -46,7 +46,9 @@ impl ChangedVersions {
             Some(Event::NodeUpdated(NodeUpdated { node, .. }) | Event::NodeRolledBack(NodeRolledBack { node, .. })) => {
                 self.0.remove(node);
             }
-            Some(Event::ForeignChangeSeen(e)) if [SERVER_UPGRADED, SERVER_VERSION].contains(&e.what.as_str()) => {
+            Some(Event::ForeignChangeSeen(e))
+                if [reason::SERVER_UPGRADED, reason::SERVER_VERSION].contains(&e.what.as_str()) =>
+            {
                 self.0.insert(e.node.clone(), e.found.clone());
             }
             _ => {}

@@ -8,9 +8,9 @@ use super::{Folded, IntentRecord, ends_a_node_update};
 use crate::aggregate::features::scavenge::ScavengeState;
 use crate::aggregate::{CommandTerms, DeclaredRestart, Extension, LastRun, Outcome, TaskResult};
 use crate::domain::ids::{NodeName, ProcessId};
+use crate::domain::reason;
 use crate::domain::time::Moment;
 use crate::update::event::{Event, TaskEnded};
-use crate::update::state::{NOT_BEGUN, PUT_OFF};
 
 #[derive(Clone, Debug, Default)]
 pub(in crate::aggregate) struct TaskState {
@@ -91,8 +91,8 @@ impl TaskState {
         // Older workers recorded only the code.
         let outcome = result.map(|result| result.outcome).unwrap_or(match e.code.as_deref() {
             None => Outcome::Succeeded,
-            Some(NOT_BEGUN) => Outcome::NotStarted,
-            Some(PUT_OFF) => Outcome::Suspended,
+            Some(reason::NOT_BEGUN) => Outcome::NotStarted,
+            Some(reason::PUT_OFF) => Outcome::Suspended,
             Some(_) => Outcome::Failed,
         });
         self.run.iter_mut().for_each(|run| run.ended = Some(outcome));

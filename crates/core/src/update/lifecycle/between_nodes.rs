@@ -3,9 +3,7 @@
 
 use super::super::event::*;
 use super::super::measurement::Measurement;
-use super::super::state::{
-    DATA_LOST, INSTANCE_NOT_THE_NODES, INSTANCE_TERMINATED, OTHER_OFF, OTHER_TERMINATED, round_ms,
-};
+use super::super::state::round_ms;
 use super::end::{end, not_running};
 use super::{Halt, Proposal, UpdateContext, record};
 use crate::domain::reason::{self, Code};
@@ -33,7 +31,7 @@ impl UpdateContext<'_> {
             if let Some((member, found)) = self.externally_stopped_voter(None) {
                 return self.delayed_by_node(&member.node, Code::OTHER_INSTANCE_OFF, found, vec![]);
             }
-            let was_stopped = state.delayed.as_ref().is_some_and(|delay| delay.reason == OTHER_OFF);
+            let was_stopped = state.delayed.as_ref().is_some_and(|delay| delay.reason == reason::OTHER_INSTANCE_OFF);
             return Proposal::Halted(Halt::Resume, self.waiting(Code::PAUSED, detail, vec![], was_stopped));
         }
         if let Some(changed) = self.changed_between_nodes() {
@@ -81,16 +79,16 @@ impl UpdateContext<'_> {
     /// option is a new update.
     fn hold_remedy(&self, failure: &str) -> String {
         let id = self.observed.update;
-        let is_gone = [INSTANCE_TERMINATED, OTHER_TERMINATED].contains(&failure);
+        let is_gone = [reason::INSTANCE_TERMINATED, reason::OTHER_INSTANCE_TERMINATED].contains(&failure);
         let first = if is_gone || self.terminated_voters().next().is_some() {
             "replace the node whose instance was terminated before you stop any other node"
         } else if failure == reason::UNEXPECTED_MEMBER {
             "identify the new member before you stop or restart any node"
-        } else if failure == INSTANCE_NOT_THE_NODES {
+        } else if failure == reason::INSTANCE_NOT_THE_NODES {
             "correct the node's instance_id and address in the worker's configuration"
         } else {
             let again = match failure {
-                DATA_LOST => "to continue once you know why the node's volume was missing",
+                reason::DATA_LOST => "to continue once you know why the node's volume was missing",
                 reason::CANARY_FAILED => "to try the canary again",
                 _ => "to retry the node",
             };

@@ -4,7 +4,7 @@
 use super::super::event::*;
 use super::super::limits::SETTLE_AFTER;
 use super::super::observed::InstanceSeen;
-use super::super::state::{FOREIGN_START, FOREIGN_STOP, FOREIGN_TYPE, ForeignChange, SERVER_VERSION, State};
+use super::super::state::{ForeignChange, State};
 use super::{Proposal, UpdateContext};
 use crate::domain::ec2::attributed;
 use crate::domain::ids::NodeName;
@@ -16,9 +16,9 @@ use crate::update::event::Role;
 pub fn describe_change(what: &str, found: &str) -> String {
     match what {
         // `found` includes who stopped the instance, if EC2 reports that.
-        FOREIGN_STOP => format!("the instance was found {found}"),
-        FOREIGN_TYPE => format!("the instance type was changed to {found} outside this update"),
-        FOREIGN_START => {
+        reason::INSTANCE_STOPPED => format!("the instance was found {found}"),
+        reason::INSTANCE_TYPE => format!("the instance type was changed to {found} outside this update"),
+        reason::INSTANCE_STARTED => {
             format!("the instance was started outside this update before its change was applied; it is {found}")
         }
         _ => found.to_owned(),
@@ -56,18 +56,22 @@ impl<'a> UpdateContext<'a> {
         let seen = |m: &PlannedMember| self.observed.instances.get(&m.instance);
         let off = member.filter(|m| seen(m).is_some_and(|seen| is_off(seen.instance.state)));
         let advice = match (what.as_str(), off) {
-            (FOREIGN_STOP, Some(member)) => format!(
+            (reason::INSTANCE_STOPPED, Some(member)) => format!(
                 "; this update will not start it; start it before you resume: `aws ec2 start-instances --instance-ids \
                  {}`",
                 member.instance
             ),
-            (FOREIGN_STOP, None) => "; it is running again".to_owned(),
-            (FOREIGN_TYPE, _) => member.and_then(|member| self.restore_advice(member, found)).unwrap_or_default(),
-            (FOREIGN_START, _) => "; if a schedule or a script did that, disable it before you resume".to_owned(),
+            (reason::INSTANCE_STOPPED, None) => "; it is running again".to_owned(),
+            (reason::INSTANCE_TYPE, _) => {
+                member.and_then(|member| self.restore_advice(member, found)).unwrap_or_default()
+            }
+            (reason::INSTANCE_STARTED, _) => {
+                "; if a schedule or a script did that, disable it before you resume".to_owned()
+            }
             (reason::SERVER_LICENSE, _) => {
                 "; check its log, and correct the license before you resume; or roll back a resize".to_owned()
             }
-            (SERVER_VERSION, _) => {
+            (reason::SERVER_VERSION, _) => {
                 let had = member.and_then(|m| m.version.as_deref()).unwrap_or("an older version");
                 return format!(
                     "{node} rejoined with server version {found} instead of {had}; to keep {found}, install it on the \
@@ -108,9 +112,9 @@ impl<'a> UpdateContext<'a> {
             let tried = request.fallback_types.iter().flatten().filter(|_| state.order.contains(&m.node));
             let mut ours = [&m.old_type, &m.new_type].into_iter().chain(tried);
             let (what, found, expected, observed) = if found != had && (settled || !ours.any(|t| t == found)) {
-                (FOREIGN_TYPE, found.to_string(), had.to_string(), self.type_evidence(seen))
+                (reason::INSTANCE_TYPE, found.to_string(), had.to_string(), self.type_evidence(seen))
             } else if settled && is_unrecorded_external_stop(state, m, seen) {
-                (FOREIGN_STOP, attributed(&seen.instance), "running".into(), self.ec2_evidence(seen))
+                (reason::INSTANCE_STOPPED, attributed(&seen.instance), "running".into(), self.ec2_evidence(seen))
             } else {
                 return None;
             };

@@ -13,7 +13,7 @@ use super::super::limits::{ACT_WINDOW, CALL_TRIES_MAX, EC2_CALL_TIMEOUT, FENCE_A
 use super::super::measurement::Measurement;
 use super::super::observed::InstanceSeen;
 use super::super::refusal::Refusal;
-use super::super::state::{FENCED_BY_ANOTHER, Step, round_ms};
+use super::super::state::{Step, round_ms};
 use super::{NodeContext, Proposal, record, record_all};
 use crate::domain::ec2::{CallClass, classify};
 use crate::domain::ids::{InstanceType, Revision};
@@ -112,7 +112,9 @@ impl NodeContext<'_> {
         let since = self.now.since(seen.fence_since);
         if since > FENCE_PATIENCE {
             let tagged_instance = Some(seen.instance.id.clone());
-            return Some(self.not_tagged(Refusal { tagged_instance, ..Refusal::new(FENCED_BY_ANOTHER, &found) }));
+            return Some(
+                self.not_tagged(Refusal { tagged_instance, ..Refusal::new(reason::FENCED_BY_ANOTHER, &found) }),
+            );
         }
         Some(self.delayed(Code::FENCED_BY_ANOTHER, found, vec![Measurement::Seconds.of(since.as_secs_f64())]))
     }

@@ -6,7 +6,7 @@ use super::super::event::*;
 use super::super::limits::NODE_TIMEOUT;
 use super::super::observed::InstanceSeen;
 use super::super::safety::{self, Blocker};
-use super::super::state::{ROLLED_BACK, Step};
+use super::super::state::Step;
 use super::end::{cancelled, failure_end};
 use super::pre_stop_checks::Obstacle;
 use super::select::{change, with_scarce_types_last};
@@ -14,7 +14,7 @@ use super::stop::REPLACE_NODE;
 use super::{Halt, NodeContext, Proposal, record};
 use crate::domain::catch_up::Baseline;
 use crate::domain::instance::InstanceState;
-use crate::domain::reason::Code;
+use crate::domain::reason::{self, Code};
 
 impl NodeContext<'_> {
     /// Decides the next step for a node in service. Until the stop, the node can be abandoned without downtime.
@@ -141,7 +141,7 @@ impl NodeContext<'_> {
         let (node, attempt, observed) = (self.node(), 1, safety::evidence(&self.cluster));
         if self.state.rollback.is_some() && !self.current.rolling_back {
             let (instance_type, seconds) = (self.current.old_type.clone(), self.current.phases(self.observed.wall));
-            let (code, remedy) = (ROLLED_BACK.into(), self.unchanged_remedy());
+            let (code, remedy) = (reason::ROLLED_BACK.into(), self.unchanged_remedy());
             return NodeRolledBack { node, attempt, instance_type, seconds, code, remedy, observed }.into();
         }
         let left_in = match self.description() {

@@ -3,9 +3,7 @@
 use super::super::event::*;
 use super::super::plan::was_dropped;
 use super::super::safety;
-use super::super::state::{
-    CANCELLED, DATA_LOST, FOREIGN_CHANGE, FOREIGN_TYPE, FailedStart, Lowered, ROLLED_BACK, Step,
-};
+use super::super::state::{FailedStart, Lowered, Step};
 use super::external_changes::describe_change;
 use super::{NodeContext, Proposal, record_all};
 use crate::domain::catch_up::{DataJudgement, DataKept};
@@ -87,7 +85,7 @@ impl NodeContext<'_> {
                 format!("{refilled}: {}", lost.how),
             ),
         };
-        let (node, code) = (self.node(), DATA_LOST.into());
+        let (node, code) = (self.node(), reason::DATA_LOST.into());
         NodeFailed { node, attempt: 1, code, remedy, left_in, observed: vec![] }.into()
     }
 
@@ -100,9 +98,9 @@ impl NodeContext<'_> {
         let is_fallback =
             has != current.old_type && request.is_some_and(|r| r.fallback_types.iter().flatten().any(|t| *t == has));
         let unchanged = if current.foreign_type.as_ref() == Some(&has) {
-            Some((FOREIGN_CHANGE, self.external_change_remedy(&has)))
+            Some((reason::FOREIGN_CHANGE, self.external_change_remedy(&has)))
         } else if current.rolling_back && is_wanted {
-            Some((ROLLED_BACK, "the node has its original type again".to_owned()))
+            Some((reason::ROLLED_BACK, "the node has its original type again".to_owned()))
         } else if current.rolling_back && (self.state.cancelled.is_none() || !current.failed_starts.is_empty()) {
             return self.rollback_failure(&has);
         } else if current.rolling_back || is_wanted || is_fallback {
@@ -123,7 +121,8 @@ impl NodeContext<'_> {
 
     fn external_change_remedy(&self, has: &InstanceType) -> String {
         let change = self.state.foreign.as_ref().filter(|change| change.node == self.current.node);
-        let (what, found) = change.map_or((FOREIGN_TYPE, has.as_str()), |change| (&change.what, &change.found));
+        let (what, found) =
+            change.map_or((reason::INSTANCE_TYPE, has.as_str()), |change| (&change.what, &change.found));
         let (changed, id) = (describe_change(what, found), self.observed.update);
         format!(
             "{changed}; to update the node anyway: `esdb-rollout resume {id}`; to leave it as it is: `esdb-rollout \
@@ -158,11 +157,11 @@ impl NodeContext<'_> {
             return (code, format!("{found}; {advice} {again}"));
         }
         if self.state.rollback.is_some() {
-            (ROLLED_BACK, self.unchanged_remedy())
+            (reason::ROLLED_BACK, self.unchanged_remedy())
         } else if self.state.cancelled.is_some() {
-            (CANCELLED, self.unchanged_remedy())
+            (reason::CANCELLED, self.unchanged_remedy())
         } else if self.state.foreign.as_ref().is_some_and(|change| change.node == self.current.node) {
-            (FOREIGN_CHANGE, self.external_change_remedy(has))
+            (reason::FOREIGN_CHANGE, self.external_change_remedy(has))
         } else if self.current.started_by_ticket {
             // Only the process that made a recovery start knows that nobody else started the instance.
             let or = if self.observed.ticket_called.is_some() { "" } else { ", or from outside this update" };

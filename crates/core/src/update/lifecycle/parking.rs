@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use super::super::event::*;
 use super::super::limits::{DELAY_CALLS_AFTER, HOLD_CALLS_AFTER};
-use super::super::state::{DWELLING, State, WINDOW_CLOSED};
+use super::super::state::State;
 use super::{Proposal, record, wait};
-use crate::domain::reason::Code;
+use crate::domain::reason::{self, Code};
 use crate::domain::time::{Moment, lasting};
 
 pub(super) fn park(code: Code, found: String, remedy: &str) -> Proposal {
@@ -31,7 +31,7 @@ pub(super) fn park_if_delayed_too_long(next: Proposal, state: &State, now: Momen
     let held = state.delayed_since().map_or(Duration::ZERO, |since| now.since(since));
     let out = state.in_hand.as_ref().filter(|current| current.step.out_of_service());
     let is_long = held > if out.is_some() { DELAY_CALLS_AFTER } else { HOLD_CALLS_AFTER };
-    let is_intentional = [WINDOW_CLOSED, DWELLING].contains(&waiting.code);
+    let is_intentional = [reason::WINDOW_CLOSED, reason::DWELLING].contains(&waiting.code);
     if !waiting.delay || is_intentional || !is_long || state.parked.is_some() {
         return next;
     }

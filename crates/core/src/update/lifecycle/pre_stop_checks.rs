@@ -9,7 +9,7 @@ use super::super::limits::{LASTING, PERSON_AFTER, RESIGNATION_TIMEOUT, RESTART_R
 use super::super::measurement::Measurement;
 use super::super::observed::{InstanceSeen, Observed};
 use super::super::safety::{self, Blocker, Restarted};
-use super::super::state::{AwaitedApproval, OTHER_OFF, State, VOTER_RESTARTED};
+use super::super::state::{AwaitedApproval, State};
 use super::super::window;
 use super::parking::park;
 use super::{Halt, Proposal, UpdateContext, Waiting};
@@ -57,7 +57,8 @@ impl<'a> UpdateContext<'a> {
     /// start that node, and stops no other until it is running.
     fn blocked_by_external_stop(&self, next: &NodeName) -> Option<Proposal> {
         let (member, found) = self.externally_stopped_voter(Some(next))?;
-        let is_recorded = |d: &StepDelayed| d.reason == OTHER_OFF && d.node.as_ref() == Some(&member.node);
+        let is_recorded =
+            |d: &StepDelayed| d.reason == reason::OTHER_INSTANCE_OFF && d.node.as_ref() == Some(&member.node);
         self.state.foreign_nodes.contains(&member.node).then(|| {
             match self.state.delayed.as_ref().is_some_and(is_recorded) {
                 true => self.park_until_started(member, found),
@@ -184,7 +185,11 @@ impl<'a> UpdateContext<'a> {
     fn is_waived(&self, restarted: &Restarted) -> bool {
         let wall = self.observed.wall;
         self.preceded_the_plan(restarted)
-            && self.state.waivers.iter().any(|waiver| waiver.covers(VOTER_RESTARTED, Some(&restarted.node), wall))
+            && self
+                .state
+                .waivers
+                .iter()
+                .any(|waiver| waiver.covers(reason::VOTER_RESTARTED, Some(&restarted.node), wall))
     }
 
     fn preceded_the_plan(&self, restarted: &Restarted) -> bool {

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use super::{Proposal, UpdateContext, record_all};
-use crate::domain::reason::Code;
+use crate::domain::reason::{self, Code};
 use crate::update::event::{Event, ForeignChangeSeen, PlannedMember, UpdatePaused};
 use crate::update::limits::{PERSON_AFTER, SETTLE_AFTER};
 use crate::update::observed::InstanceSeen;
 use crate::update::spec::Operation;
-use crate::update::state::{FOREIGN_TYPE, ForeignChange};
+use crate::update::state::ForeignChange;
 
 /// Longer than the longest interval between two descriptions.
 const DESCRIPTION_MAX_AGE: Duration = Duration::from_secs(20);
@@ -59,7 +59,7 @@ impl UpdateContext<'_> {
         let changes = Vec::from_iter(changed.into_iter().map(|(member, seen)| ForeignChangeSeen {
             node: member.node.clone(),
             attempt: 1,
-            what: FOREIGN_TYPE.into(),
+            what: reason::INSTANCE_TYPE.into(),
             found: seen.instance.instance_type.to_string(),
             expected: self.state.recorded_type(member).to_string(),
             observed: self.type_evidence(seen),

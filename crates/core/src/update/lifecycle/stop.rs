@@ -7,7 +7,6 @@ use super::super::measurement::Measurement;
 use super::super::observed::InstanceSeen;
 use super::super::refusal::Refusal;
 use super::super::safety::{self, Blocker};
-use super::super::state::{INSTANCE_NOT_THE_NODES, INSTANCE_TERMINATED, TURNED_BACK};
 use super::intent::IntentStatus;
 use super::pre_stop_checks::{Obstacle, closed_window};
 use super::{NodeContext, Proposal, record, record_all};
@@ -28,7 +27,7 @@ impl NodeContext<'_> {
     /// The failure code and remedy for a node that was not stopped.
     pub(super) fn why_not_stopped(&self, refusal: &Refusal) -> (Code, String) {
         let again = self.try_again();
-        if refusal.code == INSTANCE_NOT_THE_NODES {
+        if refusal.code == reason::INSTANCE_NOT_THE_NODES {
             let (instance, node) = (&self.current.instance, &self.current.node);
             let remedy = format!(
                 "{instance} was stopped and started again, but {node} does not run on it; check that its workload has \
@@ -185,7 +184,7 @@ impl NodeContext<'_> {
         if seen.times < 2 {
             return self.wait(Code::INSTANCE_TERMINATED, found, vec![]);
         }
-        let (node, code, remedy) = (self.node(), INSTANCE_TERMINATED.into(), REPLACE_NODE.into());
+        let (node, code, remedy) = (self.node(), reason::INSTANCE_TERMINATED.into(), REPLACE_NODE.into());
         let observed = self.ec2_evidence(seen);
         record(NodeFailed { node, attempt: 1, code, remedy, left_in: found, observed })
     }
@@ -236,7 +235,7 @@ impl NodeContext<'_> {
             return self.stop_for_rollback(seen);
         }
         if self.must_not_stop() {
-            return self.not_stopped(TURNED_BACK, "");
+            return self.not_stopped(reason::TURNED_BACK, "");
         }
         if let Some(next) = self.takeover_quiet_period() {
             return next;
@@ -246,16 +245,16 @@ impl NodeContext<'_> {
             || self.blocked_by_own_instance(&self.current.node).is_some()
             || blockers.contains(&Blocker::Leads)
         {
-            return self.not_stopped(TURNED_BACK, "");
+            return self.not_stopped(reason::TURNED_BACK, "");
         }
         match self.obstacle(&self.current.node, &blockers) {
             Some(Obstacle::Transient(next)) => next,
-            Some(Obstacle::Permanent(..)) => self.not_stopped(TURNED_BACK, ""),
+            Some(Obstacle::Permanent(..)) => self.not_stopped(reason::TURNED_BACK, ""),
             None => match (blockers.first(), self.is_tag_in_place(seen)) {
                 (Some(first), _) => self.blocked(first, "waiting to stop the node"),
                 (None, Some(true)) => self.request_stop(seen),
                 // The node is in service and no call is in flight, so it can be tagged again or abandoned.
-                (None, Some(false)) => self.not_stopped(TURNED_BACK, ""),
+                (None, Some(false)) => self.not_stopped(reason::TURNED_BACK, ""),
                 (None, None) => self.await_tag_confirmation(),
             },
         }

@@ -13,15 +13,13 @@ use super::super::measurement::Measurement;
 use super::super::observed::InstanceSeen;
 use super::super::plan::allows_a_stop;
 use super::super::safety;
-use super::super::state::{
-    INSTANCE_NOT_THE_NODES, NODE_ANSWERS, NODE_NOT_REACHED, NOT_RUNNING, OUTCOME_UNKNOWN, State, Step, TURNED_BACK,
-};
+use super::super::state::{NODE_NOT_REACHED, State, Step};
 use super::intent::IntentStatus;
 use super::{NodeContext, Proposal, record};
 use crate::domain::catch_up::level;
 use crate::domain::ids::NodeName;
 use crate::domain::instance::InstanceState;
-use crate::domain::reason::Code;
+use crate::domain::reason::{self, Code};
 use crate::domain::time::{Moment, lasting};
 use crate::domain::verdict::{MemberVerdict, Uncertainty};
 use crate::domain::watch::{ClusterWatch, FirstSeen, Threshold};
@@ -80,7 +78,7 @@ impl NodeContext<'_> {
         }
         // The node does not run on the instance that was stopped. That instance is running again, and is left alone.
         if self.runs_on_other_machine() && !self.current.ran_on() && seen.instance.state == InstanceState::Running {
-            return self.not_stopped(INSTANCE_NOT_THE_NODES, &format!("{} was stopped", self.current.instance));
+            return self.not_stopped(reason::INSTANCE_NOT_THE_NODES, &format!("{} was stopped", self.current.instance));
         }
         if let Some(next) = self.unreachable().or_else(|| self.tls_failed(seen)) {
             return next;
@@ -176,9 +174,11 @@ impl NodeContext<'_> {
         let Some(seen) = self.description() else { return Some(self.no_description()) };
         let code = match self.intent() {
             IntentStatus::Called => None,
-            IntentStatus::Unresolved { settled } if self.may_have_called() => Some(settled.then_some(OUTCOME_UNKNOWN)?),
-            _ if seen.instance.state != InstanceState::Running => Some(NOT_RUNNING),
-            _ if self.own_entry().is_some() => Some(NODE_ANSWERS),
+            IntentStatus::Unresolved { settled } if self.may_have_called() => {
+                Some(settled.then_some(reason::OUTCOME_UNKNOWN)?)
+            }
+            _ if seen.instance.state != InstanceState::Running => Some(reason::INSTANCE_NOT_RUNNING),
+            _ if self.own_entry().is_some() => Some(reason::NODE_ANSWERS),
             IntentStatus::MayCall | IntentStatus::Refused { .. } | IntentStatus::Unresolved { .. } => return None,
         };
         Some(self.rebooted(code))
@@ -255,7 +255,7 @@ impl NodeContext<'_> {
         let caught_up =
             track.is_some_and(|t| level(t, self.observed.watch.samples(), self.cluster.max_delay, self.now).is_ok());
         if self.current.step == Step::Stopping && caught_up {
-            return self.not_stopped(TURNED_BACK, "");
+            return self.not_stopped(reason::TURNED_BACK, "");
         }
         if let Some(first) = safety::stop_blockers(&self.cluster, &self.current.node).first() {
             return self.blocked(first, "waiting to roll back the node");

@@ -14,7 +14,6 @@ use crate::domain::words::{comma_list, shell_word};
 use crate::update::event::PlannedMember;
 use crate::update::region::{region_of, with_region};
 use crate::update::spec::Operation;
-use crate::update::state::MISSING_MEMBER;
 
 /// The remedy for a check that did not pass, for the cluster or for one node.
 pub(super) fn of(check: &Check, input: &CheckInput<'_>, node: Option<&NodeName>) -> String {
@@ -35,7 +34,7 @@ pub(super) fn of(check: &Check, input: &CheckInput<'_>, node: Option<&NodeName>)
         reason::AUTO_SCALING_LAUNCH_TYPE => stack_advice(input),
         reason::AUTO_SCALING_NOT_SUSPENDED => Some(format!("{}: `{}`", check.remedy, suspend_commands(input))),
         reason::VOTERS_DIFFER => too_many_voters(input).or_else(|| one_voter_missing(input)),
-        MISSING_MEMBER => Some(missing_member_remedy(input, check.remedy)),
+        reason::MISSING_MEMBER => Some(missing_member_remedy(input, check.remedy)),
         reason::MEMBER_DOWN | reason::INSTANCE_STATE if state.is_some_and(InstanceState::is_gone) => {
             Some("a terminated instance cannot be started, so replace the node".into())
         }

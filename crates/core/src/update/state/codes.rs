@@ -1,4 +1,6 @@
 //! The codes in events that decisions depend on. They are stored, so their values never change.
+//!
+//! These are released aliases. New code uses [`reason`].
 
 use crate::domain::reason;
 

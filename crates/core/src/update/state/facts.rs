@@ -1,10 +1,7 @@
 //! Applies the facts about the update as a whole.
 
 use super::super::event::*;
-use super::{
-    ACCOUNT_DIFFERS, AwaitedApproval, DWELLING, End, FOREIGN_TYPE, FROZEN, FirstFailure, ForeignChange, Holder, InHand,
-    Recorded, SERVER_VERSION, State, Step, VOTER_RESTARTED, WINDOW_CLOSED, side_effect,
-};
+use super::{AwaitedApproval, End, FirstFailure, ForeignChange, Holder, InHand, Recorded, State, Step, side_effect};
 use crate::domain::ids::{NodeName, Revision};
 use crate::domain::reason;
 use crate::domain::time::Moment;
@@ -13,7 +10,7 @@ impl State {
     pub(super) fn assign(&mut self, e: &WorkerAssigned, recorded: &Recorded) {
         // These parks describe the previous process.
         self.parked.take_if(|parked| {
-            [ACCOUNT_DIFFERS, reason::CLOCK_DIFFERS, reason::CREDENTIALS_EXPIRING].contains(&&*parked.code)
+            [reason::AWS_ACCOUNT_DIFFERS, reason::CLOCK_DIFFERS, reason::CREDENTIALS_EXPIRING].contains(&&*parked.code)
         });
         self.holder = Some(Holder {
             worker: e.worker.clone(),
@@ -104,7 +101,8 @@ impl State {
         self.parked.take_if(|parked| {
             matches!(
                 (&*parked.code, &*e.reason),
-                (reason::CLOCK_DIFFERS, WINDOW_CLOSED) | (reason::CLUSTER_SIZE_DIFFERS, VOTER_RESTARTED)
+                (reason::CLOCK_DIFFERS, reason::WINDOW_CLOSED)
+                    | (reason::CLUSTER_SIZE_DIFFERS, reason::VOTER_RESTARTED)
             )
         });
     }
@@ -146,7 +144,7 @@ impl State {
         }
         if let Some(note) = side_effect::describe(e) {
             self.note_side_effect(&e.node, note);
-            if e.what == SERVER_VERSION {
+            if e.what == reason::SERVER_VERSION {
                 // The instance itself is unchanged, so it stays out of `foreign_nodes`, and a later change to it is
                 // still reported.
                 self.foreign = Some(ForeignChange::of(e));
@@ -157,7 +155,7 @@ impl State {
             self.foreign = Some(ForeignChange::of(e));
             return Ok(());
         }
-        if e.what == FOREIGN_TYPE {
+        if e.what == reason::INSTANCE_TYPE {
             self.types.insert(e.node.clone(), e.found.as_str().into());
         }
         self.note_external_change(e);
@@ -226,5 +224,5 @@ impl State {
 
 /// Whether an operator asked for this delay: a maintenance window, a delay between nodes or a change freeze.
 pub(super) fn is_intentional(delay: &StepDelayed) -> bool {
-    [WINDOW_CLOSED, DWELLING, FROZEN].contains(&delay.reason.as_str())
+    [reason::WINDOW_CLOSED, reason::DWELLING, reason::FROZEN].contains(&delay.reason.as_str())
 }

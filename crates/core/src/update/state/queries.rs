@@ -3,9 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::super::event::*;
-use super::{
-    AwaitedApproval, DATA_LOST, FOREIGN_TYPE, INSTANCE_TERMINATED, InHand, OTHER_TERMINATED, State, Step, WINDOW_CLOSED,
-};
+use super::{AwaitedApproval, InHand, State, Step};
 use crate::domain::ids::{InstanceType, NodeName, Revision};
 use crate::domain::instance::FenceValue;
 use crate::domain::reason;
@@ -49,7 +47,7 @@ impl State {
     /// cancellation leaves every node as it is.
     pub fn rolls_back(&self) -> bool {
         // After a termination, the quorum cannot spare another voter for a rollback.
-        let by_policy = self.failure.as_ref().is_some_and(|f| f.code != INSTANCE_TERMINATED)
+        let by_policy = self.failure.as_ref().is_some_and(|f| f.code != reason::INSTANCE_TERMINATED)
             && self.on_failure() == OnFailure::RollBackAll;
         let is_wanted = self.rollback.is_some() || by_policy || self.rolls_back_only_the_canary();
         self.cancelled.is_none() && !self.rollback_failed && is_wanted
@@ -66,7 +64,10 @@ impl State {
     /// [`Self::rolls_back`] does not apply this restriction, because it must also accept histories that were written
     /// before the restriction existed.
     pub fn goes_back(&self) -> bool {
-        let weakened = self.failure.as_ref().filter(|f| [DATA_LOST, OTHER_TERMINATED].contains(&&*f.code));
+        let weakened = self
+            .failure
+            .as_ref()
+            .filter(|f| [reason::DATA_LOST, reason::OTHER_INSTANCE_TERMINATED].contains(&&*f.code));
         // A rollback requested before the failure does not count, because the operator did not know of the failure.
         self.rolls_back() && weakened.is_none_or(|f| self.rollback_at > Some(f.revision))
     }
@@ -120,7 +121,7 @@ impl State {
         // what happens to it.
         let is_undecided = self.foreign.is_some() && self.results.values().any(|r| r.result == NodeResult::RolledBack);
         let is_paused_for_a_type =
-            self.paused.is_some() && self.foreign.as_ref().is_some_and(|c| c.what == FOREIGN_TYPE);
+            self.paused.is_some() && self.foreign.as_ref().is_some_and(|c| c.what == reason::INSTANCE_TYPE);
         let is_complete = self.remaining().next().is_none() && !is_undecided && !is_paused_for_a_type;
         let is_unwanted = self.cancelled.is_some() || self.rollback.is_some();
         !self.held() && (self.failure.is_some() || is_unwanted || is_complete)
@@ -168,7 +169,7 @@ impl State {
 
     /// Whether the last recorded delay is a closed maintenance window. The window may have opened since.
     pub(crate) fn is_delayed_by_window(&self) -> bool {
-        self.delayed.as_ref().is_some_and(|delay| delay.reason == WINDOW_CLOSED)
+        self.delayed.as_ref().is_some_and(|delay| delay.reason == reason::WINDOW_CLOSED)
     }
 
     /// Since when the update has been delayed, if it is.

@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::aggregate::codes::GROUP_NOT_RESUMED;
 use crate::aggregate::fold::{Folded, IntentRecord};
 use crate::aggregate::{AdoptedGroup, Extension, GateName, Outcome, Update};
 use crate::domain::auto_scaling::protects_members;
 use crate::domain::ids::{NodeName, UpdateId};
+use crate::domain::reason;
 use crate::domain::time::Moment;
 use crate::update::event::Event;
 
@@ -54,7 +54,7 @@ impl GroupsState {
         match (folded.event, retried) {
             (_, Some(GateName::GroupLifted)) => self.lifted = None,
             (_, Some(GateName::GroupSuspension)) => self.by_name.values_mut().for_each(|group| group.failures = None),
-            (Some(Event::StepDelayed(e)), _) if e.reason == GROUP_NOT_RESUMED => {
+            (Some(Event::StepDelayed(e)), _) if e.reason == reason::GROUP_NOT_RESUMED => {
                 self.resume_delayed_at.get_or_insert(folded.recorded.seen);
             }
             (Some(Event::NodeSelected(_)), _) => self.resume_delayed_at = None,

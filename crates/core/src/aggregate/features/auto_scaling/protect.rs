@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::fold::GroupState;
-use crate::aggregate::codes::GROUP_SUSPENSION_LIFTED;
 use crate::aggregate::decide::{DecisionContext, parked_at};
 use crate::aggregate::{
     Decision, Disruption, Extension, GateName, GroupObserved, GroupSuspendRequested, GroupSuspensionLifted,
@@ -15,12 +14,12 @@ use crate::domain::auto_scaling::{
 };
 use crate::domain::ids::{InstanceId, NodeName};
 use crate::domain::instance::HOLD_TAG;
-use crate::domain::reason::Code;
+use crate::domain::reason::{self, Code};
 use crate::update::event::{Event, ForeignChangeSeen, UpdateParked};
 use crate::update::lifecycle::answer_pending_command;
 use crate::update::limits::PERSON_AFTER;
 use crate::update::observed::{InstanceSeen, Observed};
-use crate::update::state::{InHand, STOP_NOT_DONE, Step, TURNED_BACK};
+use crate::update::state::{InHand, Step};
 
 /// The update parks after this many failed attempts to suspend a group. With their backoff they span a minute.
 const ATTEMPTS_BEFORE_PARKING: u32 = 6;
@@ -88,14 +87,14 @@ impl DecisionContext<'_> {
             let aborted = ForeignChangeSeen {
                 node: current.node.clone(),
                 attempt: current.attempt,
-                what: STOP_NOT_DONE.into(),
-                found: TURNED_BACK.into(),
+                what: reason::STOP_NOT_DONE.into(),
+                found: reason::TURNED_BACK.into(),
                 expected: "a stopping instance".into(),
                 observed: vec![],
             };
             return Some(Decision::record(NewEntry::extended(
                 aborted,
-                Extension::Refused(Refusal::new(TURNED_BACK, "")),
+                Extension::Refused(Refusal::new(reason::TURNED_BACK, "")),
             )));
         }
         // The lifecycle does not process operators' commands while it has an event to record for a node that is down.
@@ -294,6 +293,6 @@ impl DecisionContext<'_> {
              set-instance-health --health-status Healthy --instance-id {first}`); stop whatever resumed the group, such as \
              Terraform (CloudTrail shows the ResumeProcesses call){then}"
         );
-        UpdateParked { code: GROUP_SUSPENSION_LIFTED.into(), found, remedy }
+        UpdateParked { code: reason::GROUP_SUSPENSION_LIFTED.into(), found, remedy }
     }
 }

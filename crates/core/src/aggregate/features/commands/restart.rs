@@ -12,15 +12,15 @@ use crate::aggregate::{
 };
 use crate::domain::cluster::NodeState;
 use crate::domain::ids::NodeName;
-use crate::domain::reason::Code;
+use crate::domain::reason::{self, Code};
 use crate::domain::time::{Moment, lasting};
 use crate::update::event::{Event, TagRequested};
-use crate::update::state::{INSTANCE_TERMINATED, InHand, Step, round_ms};
+use crate::update::state::{InHand, Step, round_ms};
 
 /// Whether the event marks the node as back in service, or ends its update.
 fn releases_the_node(event: &Event) -> bool {
     match event {
-        Event::NodeFailed(failed) => failed.code != INSTANCE_TERMINATED,
+        Event::NodeFailed(failed) => failed.code != reason::INSTANCE_TERMINATED,
         Event::NodeRejoined(_) | Event::CaughtUp(_) | Event::TagRequested(TagRequested { remove: true, .. }) => true,
         _ => ends_a_node_update(event) || event.ends_the_update(),
     }
@@ -55,7 +55,7 @@ impl DecisionContext<'_> {
     fn command_outlives_instance(&self, task: &str) -> Option<Decision> {
         let [Event::NodeFailed(failed)] = self.proposed() else { return None };
         let run = self.update.task.run.as_ref().filter(|run| matches!(run.ended, None | Some(Outcome::Unknown)))?;
-        if failed.code != INSTANCE_TERMINATED || self.command_exited(task, &failed.node, run).is_ok() {
+        if failed.code != reason::INSTANCE_TERMINATED || self.command_exited(task, &failed.node, run).is_ok() {
             return None;
         }
         let found = format!("the instance of {} was terminated; the update fails once {task} has exited", failed.node);

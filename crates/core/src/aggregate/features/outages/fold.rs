@@ -6,7 +6,8 @@ use crate::aggregate::fold::Folded;
 use crate::aggregate::{Extension, Update};
 use crate::domain::ids::NodeName;
 use crate::domain::instance::InstanceState;
-use crate::update::state::{End, INSTANCE_TERMINATED, OTHER_TERMINATED, State};
+use crate::domain::reason;
+use crate::update::state::{End, State};
 
 /// The most outages that are kept. A flapping member has about 250 in a day.
 const OUTAGES_MAX: usize = 1000;
@@ -45,7 +46,7 @@ impl Update {
         let instance = self.open_outage(Some(node)).and_then(|outage| outage.instance_state);
         matches!(instance, Some(InstanceState::ShuttingDown | InstanceState::Terminated))
             || matches!(&self.state.end, Some(End::Failed(end))
-                if [INSTANCE_TERMINATED, OTHER_TERMINATED].contains(&&*end.code) && end.not_running == [node.clone()])
+                if [reason::INSTANCE_TERMINATED, reason::OTHER_INSTANCE_TERMINATED].contains(&&*end.code) && end.not_running == [node.clone()])
     }
 }
 

@@ -2,12 +2,11 @@
 
 use std::time::Duration;
 
-use crate::aggregate::codes::CANARY;
 use crate::aggregate::decide::DecisionContext;
 use crate::aggregate::decide::gates::Gates;
 use crate::aggregate::fold::duration;
 use crate::aggregate::{Decision, Extension, GateName, NewEntry, ProbeRate, ProbeStatus};
-use crate::domain::reason::Code;
+use crate::domain::reason::{self, Code};
 use crate::domain::time::lasting;
 use crate::update::event::WritesProbed;
 use crate::update::limits::PERSON_AFTER;
@@ -25,7 +24,7 @@ impl DecisionContext<'_> {
     pub(in crate::aggregate) fn probe_rate(&self, gates: &Gates<'_>) -> Option<ProbeRate> {
         self.update.spec.probe?;
         if self.update.due_canary().is_some() && self.state.paused.is_none() || self.update.failed_canary().is_some() {
-            let is_delayed = self.state.delayed.as_ref().is_some_and(|delay| delay.reason != CANARY);
+            let is_delayed = self.state.delayed.as_ref().is_some_and(|delay| delay.reason != reason::CANARY);
             let waits = self.state.parked.is_some() || self.state.awaited.is_some() || is_delayed;
             return Some(if waits { ProbeRate::Reduced } else { ProbeRate::Normal });
         }

@@ -7,7 +7,6 @@
 
 use std::time::Duration;
 
-use crate::aggregate::codes::SCAVENGE_UNVERIFIED;
 use crate::aggregate::decide::DecisionContext;
 use crate::aggregate::decide::task::{OpenTask, RunEnd, instance_was_stopped};
 use crate::aggregate::fold::duration;
@@ -185,7 +184,8 @@ impl DecisionContext<'_> {
             unverified.join(", "),
             self.observed.update
         );
-        let failed = UpdateFailed { code: SCAVENGE_UNVERIFIED.into(), remedy, seconds, nodes, elections, not_running };
+        let failed =
+            UpdateFailed { code: reason::SCAVENGE_UNVERIFIED.into(), remedy, seconds, nodes, elections, not_running };
         (!unverified.is_empty()).then(|| failed.into())
     }
 }

@@ -1,10 +1,7 @@
 //! Applies the facts about the instance: this update's calls from the stop to the start, and external changes.
 
 use super::super::super::event::*;
-use super::super::{
-    FENCE_NOT_WRITTEN, FOREIGN_STOP, FOREIGN_TYPE, FailedStart, InHand, NODE_ANSWERS, NOT_BEGUN, NOT_RESTARTED,
-    NOT_RUNNING, OUTCOME_UNKNOWN, PUT_OFF, Recorded, STOP_NOT_DONE, State, Step, TURNED_BACK,
-};
+use super::super::{FailedStart, InHand, NOT_RESTARTED, Recorded, State, Step};
 use crate::domain::ec2::{lacks_capacity, may_pass};
 use crate::domain::ids::{InstanceId, InstanceType};
 use crate::domain::reason;
@@ -94,7 +91,10 @@ impl InHand {
     }
 
     pub(super) fn reboot(&mut self, e: &InstanceRebooted, recorded: &Recorded) {
-        let refused = |code: &&str| !(may_pass(code) || [OUTCOME_UNKNOWN, NOT_RUNNING, NODE_ANSWERS].contains(code));
+        let refused = |code: &&str| {
+            !(may_pass(code)
+                || [reason::OUTCOME_UNKNOWN, reason::INSTANCE_NOT_RUNNING, reason::NODE_ANSWERS].contains(code))
+        };
         self.reboot_refused = e.code.as_deref().filter(refused).map(excerpt);
         self.reach(Step::Started, recorded);
     }
@@ -111,11 +111,11 @@ impl InHand {
     }
 
     pub(super) fn end_task(&mut self, e: &TaskEnded, recorded: &Recorded) {
-        if e.code.as_deref() == Some(PUT_OFF) {
+        if e.code.as_deref() == Some(reason::PUT_OFF) {
             // A suspended task may have run all night. That time does not count towards the node timeout.
             self.selected_seen = self.selected_seen.after(recorded.seen.since(self.step_seen));
         }
-        if matches!(e.code.as_deref(), Some(NOT_BEGUN | PUT_OFF | reason::INTERRUPTED)) {
+        if matches!(e.code.as_deref(), Some(reason::NOT_BEGUN | reason::PUT_OFF | reason::INTERRUPTED)) {
             return self.reach(Step::Selected, recorded);
         }
         // The task counts as the single reboot that an unresponsive node may get.
@@ -130,22 +130,24 @@ impl InHand {
     pub(super) fn apply_external_change(&mut self, e: &ForeignChangeSeen, recorded: &Recorded) {
         match e.what.as_str() {
             // The instance was stopped externally after this update started it. The update must still recover it.
-            FOREIGN_STOP if matches!(self.step, Step::Started | Step::Rejoined) => self.reach(Step::Stopped, recorded),
-            FOREIGN_TYPE => self.foreign_type = Some(e.found.as_str().into()),
-            FENCE_NOT_WRITTEN if self.step < Step::Stopping => {
+            reason::INSTANCE_STOPPED if matches!(self.step, Step::Started | Step::Rejoined) => {
+                self.reach(Step::Stopped, recorded)
+            }
+            reason::INSTANCE_TYPE => self.foreign_type = Some(e.found.as_str().into()),
+            reason::FENCE_NOT_WRITTEN if self.step < Step::Stopping => {
                 self.fence_refused = Some(e.found.clone());
                 self.reach(Step::Selected, recorded);
             }
             // The stop for a rollback did not happen, so the process that is still running is the one that must catch
             // up.
-            STOP_NOT_DONE if self.step == Step::Stopping && self.started_type.is_some() => {
+            reason::STOP_NOT_DONE if self.step == Step::Stopping && self.started_type.is_some() => {
                 self.process_before = None;
-                self.stop_refused = (e.found != TURNED_BACK).then(|| e.found.clone());
+                self.stop_refused = (e.found != reason::TURNED_BACK).then(|| e.found.clone());
                 self.reach(Step::Started, recorded);
             }
             // The stop did not happen, or affected another machine. The node stays in service.
-            STOP_NOT_DONE if matches!(self.step, Step::Stopping | Step::Started) => {
-                self.stop_refused = (e.found != TURNED_BACK).then(|| e.found.clone());
+            reason::STOP_NOT_DONE if matches!(self.step, Step::Stopping | Step::Started) => {
+                self.stop_refused = (e.found != reason::TURNED_BACK).then(|| e.found.clone());
                 self.reach(Step::Selected, recorded);
             }
             _ => {}

@@ -1,10 +1,7 @@
 //! Applies the facts about a node's return to service and its outcome.
 
 use super::super::super::event::*;
-use super::super::{
-    CANCELLED, FOREIGN_CHANGE, FOREIGN_TYPE, ForeignChange, INSTANCE_TERMINATED, InHand, ROLLED_BACK, Recorded, State,
-    Step,
-};
+use super::super::{ForeignChange, InHand, Recorded, State, Step};
 use crate::domain::ids::{ProcessId, Revision};
 use crate::domain::reason;
 
@@ -37,11 +34,11 @@ impl State {
     }
 
     pub(super) fn node_rolled_back(&mut self, e: &NodeRolledBack, revision: Revision) {
-        if e.code == FOREIGN_CHANGE && self.foreign.is_none() {
+        if e.code == reason::FOREIGN_CHANGE && self.foreign.is_none() {
             // An operator who resumed during the node's update has not seen this outcome, so pause again.
-            let (what, found) = (FOREIGN_TYPE.to_owned(), e.instance_type.to_string());
+            let (what, found) = (reason::INSTANCE_TYPE.to_owned(), e.instance_type.to_string());
             self.foreign = Some(ForeignChange { node: e.node.clone(), what, found });
-        } else if ![CANCELLED, ROLLED_BACK, FOREIGN_CHANGE].contains(&e.code.as_str()) {
+        } else if ![reason::CANCELLED, reason::ROLLED_BACK, reason::FOREIGN_CHANGE].contains(&e.code.as_str()) {
             self.fail(&e.code, &e.remedy, revision);
         }
         self.phases.insert(e.node.clone(), e.seconds.clone());
@@ -52,7 +49,8 @@ impl State {
     pub(super) fn node_failed(&mut self, e: &NodeFailed, revision: Revision) {
         // A replica that cannot be restored is no reason to leave the voters unrestored.
         let is_lost = |current: &InHand| {
-            current.role == Role::ReadOnlyReplica && [reason::REPLICA_LEFT_OUT, INSTANCE_TERMINATED].contains(&&*e.code)
+            current.role == Role::ReadOnlyReplica
+                && [reason::REPLICA_LEFT_OUT, reason::INSTANCE_TERMINATED].contains(&&*e.code)
         };
         self.rollback_failed |= self.in_hand.take().is_some_and(|current| current.rolling_back && !is_lost(&current));
         if e.code != reason::REPLICA_LEFT_OUT {

@@ -1,7 +1,8 @@
 //! The legal transitions of a node update.
 
 use super::super::super::event::*;
-use super::super::{INSTANCE_TERMINATED, InHand, Step};
+use super::super::{InHand, Step};
+use crate::domain::reason;
 
 impl InHand {
     /// Whether `event` is legal in the current step. The facts of a recovery start need no intent.
@@ -51,7 +52,7 @@ impl InHand {
             // No call in flight can revive a terminated instance, and its tag disappears with it.
             Event::NodeFailed(e) => {
                 let settled = (self.intent.is_none() || at < Step::Stopping) && !is_tagged;
-                settled || e.code == INSTANCE_TERMINATED
+                settled || e.code == reason::INSTANCE_TERMINATED
             }
             _ => true,
         }
