@@ -1,5 +1,5 @@
-//! Checks the source tree: the dependencies between layers, the use of `compat` modules, the Docker build context, and
-//! that every test file is compiled.
+//! Checks the source tree: the dependencies between layers, the use of `compat` modules, the independence of audits,
+//! the Docker build context, and that every test file is compiled.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -439,6 +439,43 @@ fn nothing_imports_a_compat_module() {
         ("mod compat;\npub use self::compat::{a as run};\nfn f() { status::run(); x.run() }", 0),
     ] {
         assert_eq!(compat_uses("cli/x.rs", source, &released).len(), count, "{source}");
+    }
+}
+
+/// Whether a file of the aggregate takes part in its decision.
+fn is_decision(file: &str) -> bool {
+    let is_other =
+        ["/mod.rs", "/events.rs", "/fold.rs", "/watch.rs", "/audit.rs"].iter().any(|end| file.ends_with(end));
+    file.starts_with("aggregate/decide/") || file.starts_with("aggregate/features/") && !is_other
+}
+
+/// The names of the functions, constants and types that a file shares with other modules of its crate.
+fn shared_names(code: &str) -> impl Iterator<Item = &str> {
+    code.split("pub(").skip(1).filter_map(|rest| {
+        let mut words = rest.split_once(") ")?.1.split(|c| !is_word(c));
+        let is_item = ["fn", "const", "struct", "enum", "type"].contains(&words.next()?);
+        if is_item { words.find(|word| *word != "fn") } else { None }
+    })
+}
+
+/// An audit that shared a rule with a decision would share its bugs. Privacy cannot prevent that within one folder.
+#[test]
+fn no_audit_of_a_feature_uses_the_code_of_a_decision() {
+    let read = |(file, path)| (file, product_code(&fs::read_to_string(path).expect("a source")));
+    let own: Vec<(String, String)> =
+        sources().into_iter().filter(|(file, _)| layer_of(file) == "aggregate").map(read).collect();
+    let decisions = own.iter().filter(|(file, _)| is_decision(file));
+    let forbidden: BTreeSet<&str> = decisions.flat_map(|(_, code)| shared_names(code)).chain(["decide"]).collect();
+    let uses = |code: &str| -> Vec<&str> {
+        forbidden.iter().copied().filter(|name| occurrences(code, name).next().is_some()).collect()
+    };
+    let audits: Vec<_> = own.iter().filter(|(file, _)| file.ends_with("/audit.rs")).collect();
+    assert!(!audits.is_empty(), "no audit was found");
+    for (file, code) in audits {
+        assert!(uses(code).is_empty(), "{file} must not use {:?}, which a decision defines", uses(code));
+    }
+    for code in ["self.cannot_fail_over()", "use super::election::SETTLES_WITHIN;", "fn f(_: &DecisionContext) {}"] {
+        assert_eq!(uses(code).len(), 1, "{code}");
     }
 }
 

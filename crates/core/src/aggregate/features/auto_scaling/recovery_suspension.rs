@@ -19,7 +19,7 @@ const PROCESSES: [&str; 3] = ["HealthCheck", "ReplaceUnhealthy", "Terminate"];
 /// store delays that decision for longer than a group needs to terminate a member.
 #[derive(Clone, Debug)]
 pub struct SuspensionPermit {
-    pub(in crate::aggregate) update: UpdateId,
+    pub(super) update: UpdateId,
     /// The current node's instance.
     pub instance: InstanceId,
     /// When the permit takes effect. While the event store responds, the next decision comes sooner.

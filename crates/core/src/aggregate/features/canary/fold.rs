@@ -37,7 +37,7 @@ pub struct Canary {
     pub failed: Option<CanaryFailed>,
     pub replaced: Option<CanaryReplaced>,
     /// The leadership that a pause has interrupted, until the canary is watched again or an election starts.
-    pub(in crate::aggregate) interrupted: Option<CanaryStarted>,
+    pub(super) interrupted: Option<CanaryStarted>,
     /// When this process first saw the last event that starts a measurement.
     pub(super) measuring_seen: Moment,
     pub(super) failed_at: Timestamp,

@@ -11,14 +11,14 @@ const SCAVENGE_POLL_GAP: Duration = Duration::from_secs(30);
 /// The latest poll of the current node's scavenge.
 #[derive(Debug)]
 pub struct ScavengePoll {
-    pub(in crate::aggregate) asked: Moment,
+    pub(super) asked: Moment,
     pub(in crate::aggregate) returned: Moment,
     /// The id of the running scavenge, or the poll's error.
     pub(in crate::aggregate) running: Result<Option<String>, String>,
     /// Since when `running` has had this value. All errors count as one value.
-    pub(in crate::aggregate) since: Moment,
+    pub(super) since: Moment,
     /// The result of the update's scavenge, once the node has written it.
-    pub(in crate::aggregate) result: Option<Scavenged>,
+    pub(super) result: Option<Scavenged>,
     /// The same result from `/admin/scavenge/last`, which needs no access to streams.
     pub(super) last_result: Option<String>,
 }

@@ -11,7 +11,7 @@ use crate::domain::watch::{is_projection_running, is_projection_stopped};
 pub struct WorkloadList {
     /// The projections that run, or the groups that have a consumer.
     pub(super) active: BTreeSet<String>,
-    pub(in crate::aggregate) stopped: BTreeSet<String>,
+    pub(super) stopped: BTreeSet<String>,
     /// Whether there are projections, and all of them run.
     pub(super) all_run: bool,
 }
