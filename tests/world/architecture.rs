@@ -675,13 +675,3 @@ fn the_checker_accepts_valid_code() {
         assert_eq!(check(file, source), [], "{file}: {source}");
     }
 }
-
-#[test]
-fn the_architecture_page_lists_the_stages_of_a_decision_in_order() {
-    let source = include_str!("../../crates/core/src/aggregate/decide/stages.rs");
-    let stages: Vec<&str> = source.lines().filter_map(|line| line.strip_prefix("    (\"")?.split('"').next()).collect();
-    let rows = include_str!("../../ARCHITECTURE.md").lines().skip_while(|line| !line.starts_with("| stage |")).skip(2);
-    let listed: Vec<&str> = rows.map_while(|row| row.split('|').nth(1)).map(str::trim).collect();
-    assert_eq!(listed, stages);
-    assert!(source.contains(&format!("Stage); {}]", stages.len())), "a stage's name was not found");
-}

@@ -1,5 +1,7 @@
 //! Caches the AWS credentials, and renews them in the background before they expire. The SDK's own cache loads them
 //! within the timeout of a call, and only once they have almost expired. A slow helper would then never finish.
+//!
+//! A failing source is noticed only once a renewal is due.
 
 use std::fmt;
 use std::pin::Pin;

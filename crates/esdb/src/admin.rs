@@ -1,4 +1,7 @@
 //! The HTTP and gRPC transport for calls to individual nodes.
+//!
+//! A request to a node has its own connection, so that a refusal stays distinct from an unknown outcome. That costs
+//! three round trips with TLS.
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! Decides from the nodes' gossip which of them leads the event store.
 //!
 //! The configured hosts define the event store. A member that was only discovered may have left it since, and may lead
-//! a database of its own, so its claim needs a confirmation.
+//! a database of its own, so its claim needs the confirmation of a configured host, or else of most known voters.
 
 use std::collections::BTreeSet;
 

@@ -2,6 +2,9 @@
 //!
 //! The `eventstore` crate asks one seed after another, anonymously, and believes the first that responds. A stopped
 //! machine or a distant one uses up its time. This module asks all nodes concurrently, and gives the client one address.
+//!
+//! The client connects in a background task that outlives a call's timeout. The wait for a node that may be frozen
+//! grows with the fastest node's response time.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;

@@ -1,4 +1,6 @@
 //! Runs independent reads concurrently, because each costs several round trips. Results keep the order of the items.
+//!
+//! Every command must work with a round trip of 300 ms. No limit on the age of an observation depends on the distance.
 
 use futures::{StreamExt, stream};
 

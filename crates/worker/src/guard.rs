@@ -11,6 +11,8 @@
 //!
 //! The guard skips updates whose lease this worker holds, because their drivers have the full history and start the
 //! node themselves. If another worker holds the lease, both may start the node, which is harmless.
+//!
+//! The guard goes through neither `Update::decide` nor the audit.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -5,6 +5,9 @@
 //! Updates are ordered by the position of their admission in `$all`, which is committed in order. A worker that sees
 //! an admission and *then* reads the other admission streams therefore sees every earlier admission. As a result, two
 //! workers that start updates at the same time never exceed the limit, and need no lock.
+//!
+//! An undo without a window (`Update::is_exempt_from_limits`) takes no worker slot. No event records a wait in the
+//! queue, so clients derive its reason from the admissions and heartbeats (the program's `src/app/queue.rs`).
 
 mod compat;
 

@@ -1,4 +1,6 @@
 //! The updates that a worker is responsible for: all updates of its clusters, or a single one.
+//!
+//! `apply` runs a worker for a single update, with the credentials of that update's cluster alone.
 
 use crate::domain::ids::{ClusterName, UpdateId};
 use crate::store::fold_update;

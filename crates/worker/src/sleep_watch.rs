@@ -3,6 +3,11 @@
 //!
 //! A wall clock that is set forward looks the same, and some virtual machines do that every few seconds. A small jump
 //! must therefore not restart any duration, or no wait would ever end there.
+//!
+//! The driver checks after each decision, and again before its call, whether the wall clock has gained over two
+//! seconds. If so, it drops that decision, lets its unexecuted intents expire, and repeats its latest polls
+//! (`driver/waking.rs`). Only a jump of 10 s or more drops every observation. The session, the guard and the recovery
+//! suspension check likewise. A sleep between the last check and a call cannot be detected.
 
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -1,4 +1,5 @@
-//! The event types and fields that were added after [`Event`] was released.
+//! The event types and fields that were added after [`Event`] was released. Those of a feature are declared in its own
+//! `events.rs`, and `extensions!` below lists them.
 //!
 //! **A storage contract**, like `update::event`: types and fields may be added, and none is renamed or reused.
 

@@ -2,6 +2,9 @@
 //!
 //! A *part* is an opening bracket, a colon or a comma. Each can cost 200 bytes of memory, so without a limit a page of
 //! maximum-size events could take 10 GB. The plan for a four-node cluster has about 700.
+//!
+//! Every release must be able to read what a later one writes, so the event store's adapter refuses an append that
+//! exceeds the oldest reader's limits. Before that, the driver shortens such an event (`shorten.rs`).
 
 use serde_json::Value;
 

@@ -1,4 +1,6 @@
 //! Drops optional detail from an event that would be too large to read.
+//!
+//! That is passed checks, the ends of long messages, and some names of projections and subscription groups.
 
 use serde_json::Value;
 

@@ -3,6 +3,8 @@
 //! A starting node adds each of its gossip seeds as a *placeholder*, with a zero process id. A member replaces it only
 //! if it advertises exactly the seed's address, so in many healthy clusters placeholders stay. Their state and liveness
 //! say nothing about any node. A node that was removed also stays in gossip, as a dead entry.
+//!
+//! All gossip passes through `Gossip::from`, which removes the placeholders.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,9 @@
 //! The one verdict on a member, from its own response, its peers' gossip and its instance. Plans, decisions and views
 //! match on it. Only the audit has rules of its own.
+//!
+//! Views take it from one poll. Plans and decisions take it from `ClusterWatch::verdict`, where a member is down after
+//! 10 s if its peers or EC2 confirm that. It is unreachable once its peers have listed it alive for 30 s, with an entry
+//! that it has refreshed meanwhile. A step that must react sooner or later names another `Threshold`.
 
 use super::catch_up::NotCaughtUp;
 use super::cluster::NodeState;

@@ -2,6 +2,10 @@
 //!
 //! `apply`, `start --wait` and `watch` share [`decide`]. Like the decision of an update, it is level-triggered: it
 //! depends on the fold and on timestamped [`Signals`], never on its own earlier results.
+//!
+//! They differ in their goal: `Finish`, `Recover`, `Watch`, or `Guard` until the user has confirmed. At a gate, with a
+//! user at the keyboard, it names the revision to ask about instead of exiting. The answer is an ordinary
+//! `ApprovalGranted`.
 
 mod decide;
 mod members;

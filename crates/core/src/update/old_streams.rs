@@ -2,6 +2,8 @@
 //!
 //! This is the only module of this crate that derives facts from the prose of events. The phrases here must keep
 //! matching what those releases wrote, whatever the current wording is.
+//!
+//! Facts otherwise come from fields. Some texts keep their format, because older workers still read them.
 
 use std::str::FromStr;
 

@@ -2,6 +2,9 @@
 //!
 //! A worker acquires the lease by appending `WorkerAssigned`, and renews it with its heartbeats (`crate::heartbeat`).
 //! The expiry rules are in [`crate::lease`].
+//!
+//! A holder that may not start its node offers the lease, and keeps retrying. A process that has made an offer takes no
+//! other for that node.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;

@@ -1,4 +1,9 @@
 //! Tracks whether the event store is reachable and accepts writes.
+//!
+//! If it is unavailable, the lease holder starts its stopped node after 10 s, and any worker does after a minute
+//! (`guard.rs`). If it denies or refuses the update's calls for a minute, only the lease holder starts the node. That
+//! worker then exits with 9, unless it is a standing worker whose heartbeats still succeed. A denied worker cannot take
+//! over, and starts no other worker's node while the store has a leader.
 
 use std::fmt::Display;
 use std::time::Duration;

@@ -1,5 +1,7 @@
 //! A lease holder whose credentials belong to another AWS account than the cluster. It makes no call and runs no command
 //! or hook, because that account may have instances with the same addresses, and groups with the same names.
+//!
+//! It offers the lease to other workers.
 
 use super::DecisionContext;
 use super::preconditions::PARKS_AFTER;

@@ -1,4 +1,6 @@
 //! The gates for members that are down: a read-only replica that has failed or is unreachable, and a voter that is starting.
+//!
+//! An update waits for a starting voter only once, and a rollback never does.
 
 use std::time::Duration;
 

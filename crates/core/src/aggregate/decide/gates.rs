@@ -1,5 +1,8 @@
 //! The gates before a node's selection and stop, and before a canary's steps, as one ordered table. The first gate that
 //! blocks decides the next step.
+//!
+//! Each row names the steps that it blocks. `retry` overrides only the gate at which the update is parked. A node's
+//! approvals (`--gates`) and the window are not in the table: the lifecycle halts for them.
 
 use std::time::Duration;
 

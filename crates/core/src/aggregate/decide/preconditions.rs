@@ -1,5 +1,8 @@
 //! The gates that must hold from a node's selection until its stop, and before a canary's election: the worker's clock,
 //! its AWS credentials, and the other voters' `ClusterSize`. None of them blocks a node's return to service.
+//!
+//! The credentials must outlast the node's update, which without past updates is assumed to take 12 minutes. If their
+//! source keeps returning the same ones, the update parks a minute after their expiry.
 
 use std::time::Duration;
 

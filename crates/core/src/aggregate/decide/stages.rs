@@ -1,4 +1,12 @@
 //! The stages of a decision, as one ordered list. The first stage that has a step decides.
+//!
+//! If none has, the lifecycle's proposal stands, as `operation.rs` adapts it. The stages are skipped before the plan,
+//! after the end, and while another worker holds the lease. Afterwards, a wait may become a record: of a silent node, a
+//! lifted suspension, a delay or an outage.
+//!
+//! An intent creates an obligation: run `after_node`, release capacity, resume the Auto Scaling group, stop the
+//! scavenge. Any worker finishes it, or records its failure, before the update ends. A paused update, or one outside
+//! its window, runs the first two as well, and repeats their gates when it continues.
 
 use super::DecisionContext;
 use super::gates::Gates;
@@ -8,33 +16,52 @@ use crate::update::lifecycle::{Proposal, answer_pending_command};
 
 type Stage = fn(&DecisionContext<'_>, &Gates<'_>) -> Option<Decision>;
 
-/// ARCHITECTURE.md describes the stages under these names.
-const STAGES: [(&str, Stage); 18] = [
-    ("group call", |d, _| d.due_group_call().map(Decision::Execute)),
-    ("lifecycle call", |d, _| d.lifecycle_call()),
-    ("side effect", |d, _| d.side_effect()),
-    ("group protection", |d, _| d.group_step()),
-    ("node recovery", |d, _| d.node_recovery()),
-    ("outcome", |d, _| d.unrecorded_outcome().map(Decision::record)),
-    ("restart", |d, _| d.restart_step()),
-    ("canary", |d, _| d.canary_step()),
-    ("lifecycle event", |d, gates| d.lifecycle_event(gates)),
-    ("gate query", |_, gates| gates.query().map(Decision::Observe)),
-    ("cleanups", |d, gates| d.cleanups(gates)),
-    ("drained node", |d, gates| d.drained_during_pause(gates)),
-    // After the cleanups, because a node that is still drained may fail the group's health checks.
-    ("group resume", |d, _| d.resume_groups()),
-    ("gates", |_, gates| gates.blocker().cloned()),
-    ("expired credentials", |d, _| d.expired_credentials().filter(|_| d.state.parked.is_none())),
-    ("canary selection", |d, _| d.select_canary()),
-    ("task", |d, _| d.task_step()),
-    ("workloads", |d, _| d.await_workloads()),
+/// Calls come first, because an intent expires within seconds. A stopped node's recovery precedes the gates.
+const STAGES: &[Stage] = &[
+    // Suspend or resume an Auto Scaling group, after the recorded intent.
+    |d, _| d.due_group_call().map(Decision::Execute),
+    // Make the proposed call. Before a stop or reboot, read the node's group again.
+    |d, _| d.lifecycle_call(),
+    // Run the task, hook, election or reservation whose intent was just recorded.
+    |d, _| d.side_effect(),
+    // Record a group call's outcome, and suspend a group that was resumed from outside.
+    |d, _| d.group_step(),
+    // Record the proposed events of a node that is out of service.
+    |d, _| d.node_recovery(),
+    // Record the result of a hook, reservation, failover, write probe or health check.
+    |d, _| d.unrecorded_outcome().map(Decision::record),
+    // Wait for a command that may still run, and for the restart that it declares.
+    |d, _| d.restart_step(),
+    // Measure, elect and judge. A changed priority is restored before anything but an election.
+    |d, _| d.canary_step(),
+    // Record the proposed events, unless they need a gate or a cleanup.
+    |d, gates| d.lifecycle_event(gates),
+    // Read what the blocking gate needs.
+    |_, gates| gates.query().map(Decision::Observe),
+    // Release reserved capacity, and run `after_node`.
+    |d, gates| d.cleanups(gates),
+    // Report a node that stays drained during a pause, because this worker lacks the hook.
+    |d, gates| d.drained_during_pause(gates),
+    // Resume the groups before the update ends. This follows the cleanups, because a node that is still drained may
+    // fail the group's health checks.
+    |d, _| d.resume_groups(),
+    // Wait, park, or prepare the node, as the blocking gate says.
+    |_, gates| gates.blocker().cloned(),
+    // Park if EC2 rejects credentials that their source has not replaced, or any for two minutes. Without EC2, no step
+    // reaches the gates.
+    |d, _| d.expired_credentials().filter(|_| d.state.parked.is_none()),
+    // Select the canary.
+    |d, _| d.select_canary(),
+    // Follow the reboot, command or scavenge to its end.
+    |d, _| d.task_step(),
+    // Before a completion, wait up to 60 s for the projections and subscription groups that a resignation interrupted.
+    |d, _| d.await_workloads(),
 ];
 
 impl DecisionContext<'_> {
     /// The step of the first stage that has one, or else the lifecycle's proposal.
     pub(super) fn run_stages(&self, gates: &Gates<'_>) -> Decision {
-        STAGES.iter().find_map(|(_, stage)| stage(self, gates)).unwrap_or_else(|| self.lifecycle_step())
+        STAGES.iter().find_map(|stage| stage(self, gates)).unwrap_or_else(|| self.lifecycle_step())
     }
 
     fn lifecycle_call(&self) -> Option<Decision> {

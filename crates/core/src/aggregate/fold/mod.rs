@@ -1,4 +1,5 @@
-//! The parts of an update's state. Each depends only on the stream, and only `lifecycle.rs` changes `State`.
+//! The parts of an update's state that belong to no single feature. Each part depends only on the stream, and only
+//! `lifecycle.rs` changes `State`.
 
 mod current_node;
 mod data_loss;

@@ -1,4 +1,8 @@
 //! Waits for a node that is responding again to catch up with the leader.
+//!
+//! A majority must follow that leader. A data loss is detected from the node's log position, its disk and the leader's
+//! replication statistics. After a takeover, it is unknown if the leader reports sending the restarted node less than
+//! half of the writes that it missed.
 
 use std::time::Duration;
 

@@ -1,5 +1,7 @@
 //! Transfers leadership before the leader is stopped: its priority is lowered, and it resigns. If the node is not
 //! restarted after all, its priority is restored.
+//!
+//! An update gives up after two failed resignations, but a rollback does not.
 
 use super::super::action::Call;
 use super::super::event::*;

@@ -1,6 +1,12 @@
 //! The pre-stop checks: everything that blocks taking a node out of service, before or after it is selected. The quorum
 //! and leadership rules are in [`safety`]. This module turns their results into waits or failures, and adds the checks
 //! for takeovers, approvals, maintenance windows and the worker's own instance.
+//!
+//! No node is taken down unless EC2 reports every instance's state, and an unreachable member is not stopped. No voter
+//! is stopped within five minutes of another voter's external restart, unless that check is waived.
+//!
+//! EC2 accepts no fencing token, and a call in flight cannot be revoked. After a takeover, a worker therefore waits 15
+//! s before any call except those that return a node to service.
 
 use std::time::Duration;
 

@@ -1,5 +1,7 @@
 //! Members that no longer have their planned instance. An update changes only the instances in its plan, so it takes a
 //! new update to continue.
+//!
+//! A member has been replaced if it responds although its planned instance is terminated, or unknown to EC2.
 
 use super::{NodeContext, Proposal, UpdateContext, record};
 use crate::domain::reason::{self, Code};

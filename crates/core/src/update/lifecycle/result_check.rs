@@ -1,4 +1,7 @@
 //! Compares each finished node's type with EC2's description, before a resize selects a node or completes.
+//!
+//! For a completion, the description is at most 20 s old. A difference that lasts 30 s is recorded, and pauses the
+//! update. A cancellation or rollback skips the check.
 
 use std::time::Duration;
 

@@ -1,6 +1,9 @@
 //! Selects the next node, and decides whether its update can start now. Read-only replicas go first, then followers,
 //! and the leader last. A voter that is down or lagging goes before all others, because the quorum already has to do
 //! without it.
+//!
+//! Next comes a replica or follower that restarted outside an update in the last five minutes. `plan/order.rs` has the
+//! whole order.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,4 +1,6 @@
 //! Waits for a task (reboot, command or scavenge), which runs instead of an instance stop. `aggregate::decide` runs it.
+//!
+//! The released `State` has no step for a task, and represents it as `Rebooting` (`InHand::has_a_task`).
 
 use super::super::measurement::Measurement;
 use super::super::observed::Observed;

@@ -1,4 +1,7 @@
 //! Preflight checks of the nodes that gossip no longer lists.
+//!
+//! If the node that a plan took for a dropped voter is a replica, or no node responds to confirm its return, the end's
+//! `notRunning` lists the plan's missing members, or else [`UNIDENTIFIED_VOTER`].
 
 use super::check::{CheckInput, NodeFindings, NodeInput};
 use super::finding::Finding;

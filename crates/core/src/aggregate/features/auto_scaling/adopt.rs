@@ -1,4 +1,8 @@
 //! Takes over the processes that a superseded update left suspended.
+//!
+//! A plan adopts the processes that the last planned update left to it, directly or through unplanned successors, if a
+//! fresh read shows them suspended. A group that is unreadable for 30 s is adopted as it was left. Nothing guards it
+//! before that plan.
 
 use std::time::Duration;
 

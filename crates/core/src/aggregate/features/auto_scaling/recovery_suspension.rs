@@ -1,6 +1,9 @@
 //! The recovery suspension. While the current node is out of service and the event store has no leader, the lease holder
 //! suspends a group again that was resumed from outside. Like the recovery start, it has no intent of its own, and is
 //! recorded afterwards.
+//!
+//! It runs in a background task that `decide` permits in advance. If the worker dies before the record, the processes
+//! that the stream does not list as the update's stay suspended.
 
 use crate::aggregate::{GroupSuspensionRestored, Outcome};
 use crate::domain::auto_scaling::{Group, ProcessNames, protects_members};

@@ -2,6 +2,9 @@
 //!
 //! A suspended group runs no health checks. Once it is resumed, it immediately replaces any member that fails them. The
 //! worker therefore queries EC2 and the load balancers itself, and resumes only if every member would pass.
+//!
+//! A cancelled, failed or superseded update that does not resume its group ends after its alert. None waits for a dead
+//! replica that it left out.
 
 use std::time::Duration;
 

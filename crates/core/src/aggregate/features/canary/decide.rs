@@ -1,5 +1,5 @@
-//! The canary: the first resized voter is made the leader, and compared with the previous one, before another voter is
-//! selected. `election.rs` changes the leader, `priority.rs` favours a voter, and `verdict.rs` measures and judges.
+//! The canary's sequence, before another voter is selected: measure the leader, elect the canary, and watch it.
+//! `election.rs` changes the leader, `priority.rs` favours a voter, and `verdict.rs` measures and judges.
 //!
 //! Whatever the next step is, a changed priority is restored first unless that step is part of an election.
 

@@ -1,5 +1,8 @@
 //! The elections of a canary. A server cannot be told whom to elect: a priority only favours a voter among the first
 //! majority that responds, so the leader is made to resign until the wanted voter wins.
+//!
+//! A resumed Auto Scaling group blocks an election until `retry`. The replacement of a failed canary is not given up
+//! after two failed resignations.
 
 use std::time::Duration;
 

@@ -1,5 +1,9 @@
 //! Measures the leader, and judges the canary. A leader that is too small is slow but does not stall, so the median
 //! write shows it, and the longest write does not.
+//!
+//! Medians are weighted by time, and exclude paused time. Write gaps during the canary's elections and the next five
+//! seconds do not fail it. A canary that was made to resign is elected and measured again, and a worker on another
+//! machine measures both leaders again.
 
 use std::time::Duration;
 

@@ -1,5 +1,7 @@
 //! Capacity reservations. A node is selected and stopped only while EC2 has a free reservation for its new type and
 //! one for its old type. Releasing them is a cleanup, and any worker finds them by their tags.
+//!
+//! The worker creates more reservations until one stays free for five seconds, up to `max_reserved_places`.
 
 use std::time::Duration;
 

@@ -1,5 +1,7 @@
 //! The `while_out` hook: a read-only health check that is polled during every operation. A failure blocks the next
 //! node, and never interrupts the current one.
+//!
+//! Its result is recorded only when it changes.
 
 use std::time::Duration;
 

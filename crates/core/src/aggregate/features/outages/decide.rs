@@ -1,4 +1,4 @@
-//! Records the outages that the update did not cause. They are only reported: no step depends on them.
+//! Records the outages that the update did not cause.
 
 use std::time::Duration;
 

@@ -1,5 +1,8 @@
 //! The outages that this process has observed and that the stream does not have in full. They are kept in memory,
 //! because the event store may be the cluster that has lost its quorum.
+//!
+//! A lost quorum is recorded once the store is back, unless the lease holder has died or the update has ended
+//! meanwhile.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;

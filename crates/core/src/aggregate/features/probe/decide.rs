@@ -1,4 +1,6 @@
 //! The write probe: when it runs, when its measurements are recorded, and the gate that blocks after a write gap.
+//!
+//! With a canary, no node is stopped before the probe's first write succeeds.
 
 use std::time::Duration;
 

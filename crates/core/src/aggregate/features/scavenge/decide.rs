@@ -4,6 +4,9 @@
 //! The result does not distinguish these cases from a full run. The [`ScavengeStep`]s therefore run in order, and each
 //! rules out one of these cases for the step after it. This module chooses the next run, and the `run` module follows
 //! it to its end.
+//!
+//! Each node gets two `syncOnly` runs, and the first node then a plain run, which creates the new point. No run starts
+//! while the node lags, and a restart repeats its runs.
 
 use std::time::Duration;
 
