@@ -61,7 +61,7 @@
 //! # Layout
 //!
 //! The rules ([`domain`], [`update`], [`lease`]) are pure functions. All I/O goes through the traits in [`ports`].
-//! `ARCHITECTURE.md` describes each module, and `tests/world/architecture.rs` checks their dependencies.
+//! `ARCHITECTURE.md` gives an overview, and `tests/world/architecture.rs` checks their dependencies.
 
 #[cfg(not(unix))]
 compile_error!(
