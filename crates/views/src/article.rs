@@ -5,7 +5,6 @@
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::{members, spans};
 use crate::aggregate::{CanarySpec, History, Operation, ProbeSpec, Spec};
 use crate::domain::ids::{ClusterName, InstanceId, InstanceType, NodeName};
 use crate::domain::scavenge::Scavenge;
@@ -14,6 +13,7 @@ use crate::update::limits::NODE_TIMEOUT;
 use crate::update::state::{End, InHand, Recorded, State, Step};
 use crate::update::strategy::Strategy;
 use crate::update::task::Run;
+use crate::{members, spans};
 
 /// Seconds between two iterations of the article's state machine.
 const ITERATION_SECONDS: f64 = 5.0;
@@ -346,8 +346,8 @@ fn reached(current: &InHand) -> StatusDetail {
 mod tests {
     use serde_json::json;
 
-    use super::super::test_history::HistoryBuilder;
     use super::*;
+    use crate::test_history::HistoryBuilder;
     use crate::update::event::{NodeFailed, RollbackRequested};
     use crate::update::state::fold;
 

@@ -2,65 +2,54 @@
 //!
 //! Every view is computed from the update's event history, at a time that the caller passes in. Views make no
 //! decisions, and the crate is pure: no I/O, no clock, no randomness.
+//!
+//! | folder | contents |
+//! | --- | --- |
+//! | `status/` | what is happening now: progress, problems, notices and next steps |
+//! | `plan/` | what an update would do |
+//! | `timeline/` | what has happened, as one line per event |
+//! | `text/` | screens, tables, and the wording that those three share |
+//! | `compat/` | released items that the program no longer uses |
+//!
+//! Other crates import the modules of `status/` and `text/` from this root, where they were released.
+//!
+//! Facts come from the fields of events, except in [`old_streams`]. A view may add notes to a stored message, or
+//! rebuild an outdated one from fields, but never edits its text.
 
 use esdb_rollout_core::{aggregate, domain, foreground, lease, update};
 
-#[doc(hidden)]
-pub mod absence;
-mod account;
-mod ansi;
 pub mod article;
 #[doc(hidden)]
-pub mod canary;
-#[doc(hidden)]
 pub mod compat;
-pub mod current_node;
-pub mod drift;
-#[doc(hidden)]
-pub mod final_alerts;
-#[doc(hidden)]
-pub mod final_incident;
-pub mod gate;
-pub mod hearing;
-#[doc(hidden)]
-pub mod inventory;
-#[doc(hidden)]
-pub mod members;
-mod notices;
 pub mod old_streams;
-pub mod operation;
-#[doc(hidden)]
-pub mod operator_actions;
-pub mod overview;
 pub mod plan;
-pub mod progress;
-mod reclaimed;
-#[doc(hidden)]
-pub mod screen;
-mod server_versions;
-mod start_error;
 #[doc(hidden)]
 pub mod status;
-#[doc(hidden)]
-pub mod steps;
-pub mod task_failure;
 #[cfg(test)]
 mod test_history;
+mod text;
 pub mod timeline;
-pub mod trouble;
-mod unattended;
-pub mod unfinished;
-#[doc(hidden)]
-pub mod update_state;
-pub mod why;
 
 use std::collections::BTreeMap;
 
 use serde::Deserialize;
 
 pub use self::compat::projected;
+pub use self::status::nodes::current_node;
 #[doc(hidden)]
-pub use self::notices::{notice, update_notices};
+pub use self::status::nodes::{absence, inventory, members};
+#[doc(hidden)]
+pub use self::status::notices::{notice, update_notices};
+pub use self::status::outcome::{drift, task_failure, unfinished};
+#[doc(hidden)]
+pub use self::status::outcome::{final_alerts, final_incident};
+pub use self::status::{hearing, overview, progress, trouble, why};
+#[doc(hidden)]
+pub use self::status::{operator_actions, steps, update_state};
+#[doc(hidden)]
+pub use self::text::{canary, screen};
+pub use self::text::{columns, gate, operation, plain, quoted, short_seconds};
+use self::text::{length, names};
 use crate::domain::ids::NodeName;
 use crate::update::event::{Event, PlannedMember};
 use crate::update::state::{Body, Recorded, State, node_of};
@@ -113,78 +102,7 @@ fn members(state: &State) -> impl Iterator<Item = &PlannedMember> {
     state.order.iter().chain(others).filter_map(move |node| state.member(node))
 }
 
-/// Joins node names with commas.
-fn names(nodes: &[NodeName]) -> String {
-    nodes.iter().map(NodeName::as_str).collect::<Vec<_>>().join(", ")
-}
-
 /// Seconds from `a` to `b`. The result is clamped at zero because the clocks of different writers can disagree.
 fn seconds_between(a: jiff::Timestamp, b: jiff::Timestamp) -> f64 {
     crate::update::state::round_ms(b.duration_since(a).as_secs_f64().max(0.0))
-}
-
-/// Makes text safe for one line of a terminal: removes ANSI escape sequences and replaces other control characters with
-/// `·`. Anyone who can append an event could otherwise control the terminal that shows it.
-pub fn plain(text: &str) -> String {
-    ansi::strip(text).chars().map(|c| if c.is_control() { '·' } else { c }).collect()
-}
-
-/// Quotes a word for a POSIX shell, if it needs quoting.
-pub fn quoted(word: &str) -> String {
-    domain::words::shell_word(word)
-}
-
-/// Formats rows as aligned columns that are two spaces apart, without trailing whitespace.
-pub fn columns(rows: &[Vec<String>]) -> String {
-    let rows: Vec<Vec<String>> = rows.iter().map(|row| row.iter().map(|cell| plain(cell)).collect()).collect();
-    let mut widths: Vec<usize> = Vec::new();
-    for row in &rows {
-        for (i, cell) in row.iter().enumerate() {
-            let width = cell.chars().count();
-            match widths.get_mut(i) {
-                Some(known) => *known = (*known).max(width),
-                None => widths.push(width),
-            }
-        }
-    }
-    let mut text = String::new();
-    for row in &rows {
-        let line: Vec<String> = row.iter().zip(&widths).map(|(cell, width)| format!("{cell:<width$}")).collect();
-        text.push_str(line.join("  ").trim_end());
-        text.push('\n');
-    }
-    text
-}
-
-/// Formats a duration compactly: `42s`, `3m07s`, `2h05m`.
-pub fn short_seconds(seconds: f64) -> String {
-    let whole = seconds.max(0.0).round() as u64;
-    match (whole / 3600, whole / 60 % 60, whole % 60) {
-        (0, 0, s) => format!("{s}s"),
-        (0, m, s) => format!("{m}m{s:02}s"),
-        (h, m, _) => format!("{h}h{m:02}m"),
-    }
-}
-
-/// Formats the time from `since` to `until`. With `or_earlier`, the period may have begun before `since`.
-fn length(since: jiff::Timestamp, or_earlier: bool, until: jiff::Timestamp) -> String {
-    format!("{}{}", if or_earlier { "at least " } else { "" }, short_seconds(seconds_between(since, until)))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn columns_are_aligned_without_escape_sequences_and_with_other_control_characters_as_dots() {
-        let rows = [vec!["NODE".into(), "ROLE".into()], vec!["esdb-\u{1b}[31m1\u{7}".into(), "é".into()]];
-        assert_eq!(columns(&rows), "NODE     ROLE\nesdb-1·  é\n");
-    }
-
-    #[test]
-    fn durations_are_formatted_compactly() {
-        for (seconds, text) in [(0.4, "0s"), (59.6, "1m00s"), (187.0, "3m07s"), (7500.0, "2h05m"), (-3.0, "0s")] {
-            assert_eq!(short_seconds(seconds), text);
-        }
-    }
 }

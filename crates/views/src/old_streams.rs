@@ -3,9 +3,9 @@
 //! This is the only module of this crate that derives facts from the prose of events. The phrases here must keep
 //! matching what those releases wrote, whatever the current wording is.
 
-use super::events;
 use crate::aggregate::{Extension, History};
 use crate::domain::ids::NodeName;
+use crate::events;
 use crate::update::event::{Event, Evidence};
 use crate::update::plan::foretold;
 use crate::update::state::State;

@@ -8,10 +8,10 @@ use super::{PlanView, Usage, Wording, node_label, schedule};
 use crate::aggregate::{Disruption, Hook, HookNames, Operation, ResolvedSpec, Update};
 use crate::domain::ids::{InstanceType, NodeName, UpdateId};
 use crate::domain::reason::Code;
-use crate::operation::{planned_erasure, with_arguments};
 use crate::plain;
-use crate::screen::{Screen, Text};
-use crate::server_versions::ServerVersions;
+use crate::text::operation::{planned_erasure, with_arguments};
+use crate::text::screen::{Screen, Text};
+use crate::text::server_versions::ServerVersions;
 use crate::update::event::{Reason, UpdateRequested};
 use crate::update::plan::Assessment;
 use crate::update::state::FROZEN;
@@ -224,7 +224,7 @@ impl OperationPlan {
             option("hooks", hooks, "none in this configuration"),
             option("probe", probe, "off"),
             if is_freeze_a_finding { None } else { freeze },
-            spec.canary.map(crate::canary::planned),
+            spec.canary.map(crate::text::canary::planned),
         ];
         lines.iter().flatten().map(|line| plain(line)).collect()
     }
@@ -280,8 +280,8 @@ impl Serialize for OperationPlan {
 mod tests {
     use super::*;
     use crate::aggregate::Spec;
-    use crate::operation::erasure_cut_off;
     use crate::test_history::request;
+    use crate::text::operation::erasure_cut_off;
     use crate::update::event::Window;
 
     #[test]

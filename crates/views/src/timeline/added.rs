@@ -5,13 +5,13 @@ use crate::aggregate::codes::INTERRUPTED;
 use crate::aggregate::{
     CapacityReserved, ElectionPurpose, Extension, History, Hook, HookEnded, Operation, Outcome, StopReason, TaskResult,
 };
-use crate::canary::measurement;
 use crate::domain::ids::Revision;
 use crate::domain::scavenge::reclaimed;
-use crate::drift::tools;
-use crate::gate::gate_name;
-use crate::operation::{options, run_name, with_arguments};
 use crate::short_seconds;
+use crate::status::outcome::drift::tools;
+use crate::text::canary::measurement;
+use crate::text::gate::gate_name;
+use crate::text::operation::{options, run_name, with_arguments};
 use crate::update::event::{Event, TaskEnded};
 use crate::update::state::OUTCOME_UNKNOWN;
 

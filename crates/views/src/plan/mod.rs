@@ -1,0 +1,716 @@
+//! The output of `plan`: whether the update can start, the findings of the preflight checks, and the steps in order.
+
+mod operation_plan;
+mod schedule;
+
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+
+pub use self::operation_plan::{OperationPlan, PlannedFreeze};
+#[doc(hidden)]
+pub use self::schedule::past_start;
+use crate::aggregate::Operation;
+use crate::domain::ids::{Address, ClusterName, InstanceId, InstanceType, NodeName};
+use crate::domain::reason::{self, Code};
+use crate::status::nodes::members::role_word;
+use crate::text::operation::{preposition, with_arguments};
+use crate::text::screen::{Form, Screen, Text, node_lines};
+use crate::update::event::{CheckOutcome, PlannedCheck, Reason, Role, Severity, UpdateRequested};
+use crate::update::plan::{Assessment, Check, NO_HISTORY, find as catalogued};
+use crate::update::state::{ACCOUNT_DIFFERS, FROZEN};
+use crate::update::strategy::Strategy;
+use crate::update::window;
+use crate::{plain, short_seconds};
+
+/// Describes when the update will start, if its maintenance window or `notBefore` delays it.
+pub fn not_yet(request: &UpdateRequested, now: jiff::Timestamp) -> Option<String> {
+    let earliest = request.not_before.map_or(now, |at| at.max(now));
+    match &request.window {
+        Some(window) if !window::is_open(window, earliest) => {
+            let at = window::next_opening(window, earliest)?;
+            Some(format!("no node is updated until the maintenance window opens: {}", window::in_words(&at, now)))
+        }
+        _ if earliest > now => {
+            let at = earliest.to_zoned(jiff::tz::TimeZone::UTC);
+            Some(format!("the update starts {}", window::in_words(&at, now)))
+        }
+        _ => None,
+    }
+}
+
+/// The planned update of one node.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct PlannedStep {
+    /// The node's name.
+    pub node: NodeName,
+    /// The node's current role.
+    pub role: Role,
+    /// The ID of the node's instance.
+    pub instance: InstanceId,
+    /// The node's advertised address.
+    pub address: Address,
+    /// The instance's Availability Zone.
+    pub zone: Option<String>,
+    /// The current instance type.
+    pub from_type: InstanceType,
+    /// The instance type after the update.
+    pub to_type: InstanceType,
+    /// The number of leader elections that this step causes.
+    pub elections: u32,
+    /// Predicted seconds out of service, or `None` if there is no history to predict from.
+    pub out_of_service_seconds: Option<f64>,
+    /// Why the node is skipped, if it is.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub already: Option<String>,
+}
+
+impl PlannedStep {
+    fn types(&self, verbose: bool) -> String {
+        match &self.already {
+            Some(why) if verbose => format!("{} ({why})", self.from_type),
+            Some(_) => format!("{} (skipped)", self.from_type),
+            None if self.from_type == self.to_type => self.from_type.to_string(),
+            None => format!("{} → {}", self.from_type, self.to_type),
+        }
+    }
+}
+
+/// A plan, for display as text or JSON.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct PlanView {
+    /// `ready`, `readyWithWarnings` or `refused`.
+    pub verdict: &'static str,
+    /// The name of the cluster to update.
+    pub cluster: ClusterName,
+    /// The operation on each node.
+    pub strategy: Strategy,
+    /// The target type of a resize.
+    pub target_instance_type: Option<InstanceType>,
+    /// The plan digest, or `None` if the plan is incomplete.
+    pub digest: Option<String>,
+    /// The number of voters.
+    pub voters: Option<u32>,
+    /// The steps, in order.
+    pub steps: Vec<PlannedStep>,
+    /// The total number of leader elections.
+    pub elections: u32,
+    /// Predicted total seconds with one node out of service, or `None` if there is no history to predict from.
+    pub exposure_seconds: Option<f64>,
+    /// Why the update would be rejected.
+    pub reasons: Vec<Reason>,
+    /// The result of every check, in its stored form.
+    pub checks: Vec<PlannedCheck>,
+}
+
+impl PlanView {
+    /// Builds the view of an assessment. `refused` lists additional reasons to reject the request.
+    pub fn of(request: &UpdateRequested, found: &Assessment, refused: Vec<Reason>) -> Self {
+        let mut reasons = refused;
+        reasons.extend(found.reasons.iter().cloned());
+        if found.reasons.is_empty() && !found.missing.is_empty() {
+            reasons.push(Reason::of(
+                Code::CLUSTER_NOT_OBSERVABLE,
+                found.missing.join(", "),
+                "a response from every expected member, and its instance's state from EC2",
+                "repair the cluster or the network connection to it, and try again",
+            ));
+        }
+        let verdict = match (reasons.is_empty(), found.warnings().next().is_none()) {
+            (false, _) => "refused",
+            (true, false) => "readyWithWarnings",
+            (true, true) => "ready",
+        };
+        let steps: Vec<PlannedStep> = steps(found);
+        let exposure = steps.iter().map(|s| s.out_of_service_seconds).sum::<Option<f64>>();
+        Self {
+            verdict,
+            cluster: request.cluster.clone(),
+            strategy: request.strategy,
+            target_instance_type: request.target_instance_type.clone(),
+            digest: found.plan.as_ref().filter(|_| found.missing.is_empty()).map(|p| p.digest.clone()),
+            voters: found.plan.as_ref().map(|p| p.voters.0),
+            elections: steps.iter().map(|s| s.elections).sum(),
+            exposure_seconds: exposure.filter(|_| !steps.is_empty()),
+            steps,
+            reasons,
+            checks: found.checks.clone(),
+        }
+    }
+}
+
+fn steps(found: &Assessment) -> Vec<PlannedStep> {
+    let member = |node: &NodeName| found.plan.iter().flat_map(|p| &p.members).find(|m| &m.node == node);
+    let step = |s: &crate::update::plan::ForetoldStep| {
+        let m = member(&s.node)?;
+        Some(PlannedStep {
+            node: m.node.clone(),
+            role: m.role,
+            instance: m.instance.clone(),
+            address: m.address.clone(),
+            zone: m.zone.clone(),
+            from_type: m.old_type.clone(),
+            to_type: m.new_type.clone(),
+            elections: s.elections,
+            out_of_service_seconds: s.out_of_service,
+            already: s.already.clone(),
+        })
+    };
+    found.steps.iter().filter_map(step).collect()
+}
+
+/// The title of a check that passed, and its finding if it has one.
+pub fn passed_parts(check: &PlannedCheck) -> (&str, Option<&str>) {
+    let known = catalogued(&check.code);
+    let found = known.is_none_or(Check::pass_has_a_finding).then_some(check.found.as_str());
+    (known.map_or(&check.code, |known| known.holds), found)
+}
+
+fn passed_line(check: &PlannedCheck) -> String {
+    match passed_parts(check) {
+        (title, Some(found)) => format!("{title}: {found}"),
+        (title, None) => title.to_owned(),
+    }
+}
+
+/// The status of a check in the output, in display order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum CheckStatus {
+    Refused,
+    /// The update would be accepted, and would then wait.
+    Blocked,
+    Warning,
+    Waived,
+    Note,
+    Passed,
+}
+
+impl CheckStatus {
+    fn of(check: &PlannedCheck) -> Self {
+        let passed = check.outcome.is_none_or(|o| o == CheckOutcome::Passed);
+        match (passed, check.waived_by.is_some(), check.severity) {
+            (true, _, _) => Self::Passed,
+            (false, true, _) => Self::Waived,
+            (false, false, Some(Severity::Refuse)) => Self::Refused,
+            (false, false, Some(Severity::Warn) | None) => Self::Warning,
+            (false, false, Some(Severity::Info)) => Self::Note,
+        }
+    }
+
+    fn label(self) -> &'static str {
+        match self {
+            Self::Refused => "REFUSED",
+            Self::Blocked => "BLOCKED",
+            Self::Warning => "warning",
+            Self::Waived => "WAIVED",
+            Self::Note => "note",
+            Self::Passed => "passed",
+        }
+    }
+}
+
+/// The checks whose subject no API reports, so that they are unknown even on a healthy cluster.
+const NEVER_EVALUATED: [&str; 2] = [reason::RESTART_POLICY, reason::VCPU_QUOTA];
+
+/// Whether two results are the same problem on different nodes, and are therefore shown together.
+fn are_alike(a: &&PlannedCheck, b: &&PlannedCheck) -> bool {
+    let key =
+        |c: &PlannedCheck| (CheckStatus::of(c), c.code.clone(), c.remedy.clone(), c.waived_by.clone(), c.why.clone());
+    CheckStatus::of(a) != CheckStatus::Passed && key(a) == key(b)
+}
+
+/// The node to show before a finding, unless the finding names it.
+pub fn node_label(check: &PlannedCheck) -> Option<&str> {
+    let has_failed = check.outcome == Some(CheckOutcome::Failed);
+    let is_named = has_failed && catalogued(&check.code).is_some_and(Check::failure_names_its_node);
+    check.node.as_ref().filter(|_| !is_named).map(NodeName::as_str)
+}
+
+/// Formats the findings, grouping nodes that have the same text.
+fn findings(alike: &[&PlannedCheck]) -> Vec<String> {
+    let mut groups: Vec<(String, Vec<&str>)> = Vec::new();
+    for check in alike {
+        let unknown = if check.outcome == Some(CheckOutcome::Unknown) { "unknown: " } else { "" };
+        let found = format!("{unknown}{}", check.found);
+        let node = node_label(check);
+        match groups.iter_mut().find(|(known, _)| *known == found) {
+            Some((_, nodes)) => nodes.extend(node),
+            None => groups.push((found, node.into_iter().collect())),
+        }
+    }
+    let line = |(found, nodes): (String, Vec<&str>)| {
+        if nodes.is_empty() { found } else { format!("{}: {found}", nodes.join(", ")) }
+    };
+    groups.into_iter().map(line).collect()
+}
+
+/// What a terminal shows if a node gets a smaller type.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default)]
+pub struct Usage {
+    /// The resources that each node uses now.
+    pub by_node: BTreeMap<NodeName, String>,
+    /// The resources of the target types.
+    pub capacity: Option<String>,
+}
+
+/// The parts of a plan's text that depend on the operation.
+pub(crate) struct Wording {
+    /// The update, as the subject of the headline.
+    update: String,
+    /// Whether every node stays in service.
+    keeps_serving: bool,
+    /// Whether a warning makes the plan not ready.
+    is_strict: bool,
+    /// Whether a canary replaces the election of the leader's step with its own.
+    has_canary: bool,
+    /// The node that must be back before the update can start.
+    awaited_node: Option<NodeName>,
+    /// Lines below the steps.
+    details: Vec<String>,
+    /// The last lines: the effects on applications.
+    notes: Vec<String>,
+}
+
+impl Wording {
+    /// The wording for an operation that takes each node out of service, without details.
+    pub(crate) fn new(view: &PlanView, operation: &Operation) -> Self {
+        let article = if matches!(operation, Operation::Run(_)) { "" } else { "a " };
+        let target = view.target_instance_type.as_ref().filter(|_| *operation == Operation::Resize);
+        let target = target.map(|target| format!(" to {target}")).unwrap_or_default();
+        let update =
+            format!("{article}{} {} {}{target}", with_arguments(operation), preposition(operation), view.cluster);
+        Self {
+            update,
+            keeps_serving: false,
+            is_strict: false,
+            has_canary: false,
+            awaited_node: None,
+            details: Vec::new(),
+            notes: Vec::new(),
+        }
+    }
+}
+
+impl PlanView {
+    /// Formats the verdict, the findings with their remedies, the steps and their impact. With `verbose`, also shows
+    /// every check and its requirement.
+    pub(crate) fn render(&self, wording: &Wording, verbose: bool) -> Screen {
+        let findings = self.finding_lines(verbose, Form::Full);
+        let mut screen = Screen::of_lines([self.headline(wording)]);
+        screen.push_all(findings);
+        if self.shows_steps(verbose) {
+            screen.push("");
+            screen.push_all(self.account_line());
+            screen.append(self.table(wording, verbose));
+            if self.has_work() {
+                screen.push_all(wording.details.clone());
+                screen.push_all(self.impact(wording, verbose));
+            }
+        }
+        if verbose {
+            screen.push_all(self.digest.as_ref().map(|digest| format!("digest: {digest}")));
+        }
+        screen
+    }
+
+    /// The same for a terminal, where the findings and their remedies come last.
+    pub(crate) fn render_short(&self, headline: Text, wording: &Wording, usage: &Usage) -> Screen {
+        let mut screen = Screen::of_lines([headline]);
+        let findings = self.finding_lines(false, Form::Short);
+        if self.shows_steps(false) {
+            screen.push_all(self.account_line());
+            screen.append(self.step_lines(usage));
+            screen.push_all(usage.capacity.clone());
+            if self.has_work() {
+                screen.push_all(wording.details.clone());
+            }
+            if self.has_work() && self.verdict != "refused" {
+                screen.push_all(self.impact(wording, false));
+            }
+            if !findings.is_empty() {
+                screen.push("");
+            }
+        }
+        screen.push_all(findings);
+        screen
+    }
+
+    /// The steps of a refused plan are not useful yet.
+    fn shows_steps(&self, verbose: bool) -> bool {
+        !self.steps.is_empty()
+            && (verbose || self.verdict != "refused" || self.only_frozen() || self.only_lacks_a_worker())
+    }
+
+    fn account_line(&self) -> Option<String> {
+        let is_account = |c: &&PlannedCheck| c.code == ACCOUNT_DIFFERS && CheckStatus::of(c) == CheckStatus::Passed;
+        self.checks.iter().find(is_account).map(passed_line)
+    }
+
+    /// Whether at least one node would be updated. Also true if the steps are unknown.
+    pub fn has_work(&self) -> bool {
+        self.steps.is_empty() || self.steps.iter().any(|s| s.already.is_none())
+    }
+
+    /// Whether the only obstacle is that no worker would pick up the request, so that the steps are valid.
+    pub fn only_lacks_a_worker(&self) -> bool {
+        matches!(self.reasons.as_slice(), [only] if [reason::NO_WORKER, reason::STORE_NOT_INITIALISED].contains(&only.code.as_str()))
+    }
+
+    /// Whether a change freeze is the only obstacle.
+    fn only_frozen(&self) -> bool {
+        matches!(self.reasons.as_slice(), [only] if only.code == FROZEN)
+    }
+
+    fn headline(&self, Wording { update, is_strict, awaited_node, .. }: &Wording) -> String {
+        let outlook = match awaited_node {
+            _ if !self.has_work() => "would change nothing: no node needs updating".to_owned(),
+            Some(node) => format!("would wait until {node} is back"),
+            None => "can start".to_owned(),
+        };
+        plain(&match self.verdict {
+            "refused" if self.only_frozen() => format!("NOT READY: {update} would wait, because the cluster is frozen"),
+            "refused" => format!("NOT READY: {update} would be rejected"),
+            "ready" => format!("READY: {update} {outlook}"),
+            _ if *is_strict => format!("NOT READY: {update} has warnings, and --strict accepts none"),
+            _ => format!("READY, with warnings: {update} {outlook}"),
+        })
+    }
+
+    fn finding_lines(&self, verbose: bool, form: Form) -> Vec<Text> {
+        let mut lines = Vec::new();
+        let mut push = |status: CheckStatus, found: &[String], details: Vec<Text>| {
+            let mut label = status.label();
+            for text in found.iter().map(|text| Text::from(text.as_str())).chain(details) {
+                lines.push(Text::from(format!("{label:<7}  ")).then(text));
+                label = "";
+            }
+        };
+        for r in self.reasons.iter().filter(|r| !self.checks.iter().any(|c| c.code == r.code)) {
+            let mut details = vec![format!("fix: {}", r.remedy).into()];
+            if form == Form::Full || r.code != FROZEN {
+                details.insert(0, format!("required: {}", r.wanted).into());
+            }
+            let status = if r.code == FROZEN { CheckStatus::Blocked } else { CheckStatus::Refused };
+            push(status, &[format!("{}: {}", r.code, r.found)], details);
+        }
+        // A refusal often makes other checks unknown, for example if the target type does not exist. Their details are
+        // hidden until the refusal is fixed.
+        let is_moot = |c: &PlannedCheck| {
+            self.verdict == "refused"
+                && !self.only_frozen()
+                && !self.only_lacks_a_worker()
+                && c.outcome == Some(CheckOutcome::Unknown)
+                && c.waived_by.is_none()
+        };
+        // The checks that need a member that is down are listed under its warning.
+        let is_down = |node: &NodeName| {
+            self.checks.iter().any(|c| c.code == reason::MEMBER_DOWN && c.node.as_ref() == Some(node))
+        };
+        let needs_a_down_member = |c: &PlannedCheck| {
+            !verbose
+                && c.code != reason::MEMBER_DOWN
+                && c.outcome == Some(CheckOutcome::Unknown)
+                && CheckStatus::of(c) == CheckStatus::Warning
+                && c.node.as_ref().is_some_and(is_down)
+        };
+        let is_shown = |c: &&PlannedCheck| {
+            let is_routine = match CheckStatus::of(c) {
+                CheckStatus::Note => NEVER_EVALUATED.contains(&c.code.as_str()),
+                status => status == CheckStatus::Passed,
+            };
+            // The estimated time out of service is shown below the steps.
+            verbose || !(is_routine || c.code == reason::EXPOSURE || is_moot(c) || needs_a_down_member(c))
+        };
+        let mut checks: Vec<&PlannedCheck> = self.checks.iter().filter(is_shown).collect();
+        checks.sort_by_key(|c| CheckStatus::of(c));
+        for alike in checks.chunk_by(are_alike) {
+            let Some(first) = alike.first() else { continue };
+            let status = CheckStatus::of(first);
+            if status == CheckStatus::Passed {
+                push(status, &[passed_line(first)], Vec::new());
+                continue;
+            }
+            let mut found = findings(alike);
+            if let Some(text) = found.first_mut() {
+                *text = format!("{}: {text}", first.code);
+            }
+            let mut details: Vec<Text> = Vec::new();
+            let is_unchecked = |c: &&PlannedCheck| {
+                needs_a_down_member(c)
+                    && !is_moot(c)
+                    && alike.iter().any(|down| down.code == reason::MEMBER_DOWN && down.node == c.node)
+            };
+            let mut unchecked: Vec<&str> = self.checks.iter().filter(is_unchecked).map(|c| c.code.as_str()).collect();
+            unchecked.dedup();
+            details
+                .extend((!unchecked.is_empty()).then(|| format!("not checked there: {}", unchecked.join(", ")).into()));
+            if let Some(by) = &first.waived_by {
+                let until = first.until.map(|at| format!(", until {at}")).unwrap_or_default();
+                let why = first.why.as_deref().unwrap_or("no reason given");
+                details.push(Text::from("waived by ").then(Text::quoted(&format!("{by}: {why}"))).then(until));
+            } else {
+                let wanted = first.wanted.iter().filter(|_| verbose || status == CheckStatus::Refused);
+                details.extend(wanted.map(|wanted| format!("required: {wanted}").into()));
+                details.extend(first.remedy.iter().map(|remedy| format!("fix: {remedy}").into()));
+            }
+            push(status, &found, details);
+        }
+        let moot = |c: &&PlannedCheck| !verbose && is_moot(c) && c.severity != Some(Severity::Info);
+        let mut codes: Vec<&str> = self.checks.iter().filter(moot).map(|c| c.code.as_str()).collect();
+        codes.dedup();
+        if !codes.is_empty() {
+            let titled = |code: &&str| catalogued(code).map_or(code.to_string(), |c| format!("{} ({code})", c.holds));
+            let titles: Vec<String> = codes.iter().map(titled).collect();
+            lines.push(format!("not checked yet: {}", titles.join(", ")).into());
+        }
+        lines
+    }
+
+    /// The steps for a terminal, without the instances.
+    fn step_lines(&self, usage: &Usage) -> Screen {
+        let row = |(n, s): (usize, &PlannedStep)| {
+            let uses = usage.by_node.get(&s.node).cloned().unwrap_or_default();
+            vec![(n + 1).to_string(), s.node.to_string(), role_word(s.role).to_owned(), s.types(false), uses]
+        };
+        Screen::of_lines(node_lines(&Vec::from_iter(self.steps.iter().enumerate().map(row))))
+    }
+
+    fn table(&self, wording: &Wording, verbose: bool) -> Screen {
+        let mut titles = vec!["STEP", "NODE", "ROLE", "INSTANCE", "TYPE"];
+        if verbose {
+            titles.extend(["OUT OF SERVICE", "ELECTIONS", "ZONE", "ADDRESS"]);
+        }
+        let mut rows = Vec::new();
+        for (n, s) in self.steps.iter().enumerate() {
+            let types = s.types(verbose);
+            let mut row =
+                vec![(n + 1).to_string(), s.node.to_string(), s.role.to_string(), s.instance.to_string(), types];
+            if verbose {
+                row.push(match &s.already {
+                    Some(_) => "skipped".into(),
+                    None if wording.keeps_serving => "no".into(),
+                    None => about(s.out_of_service_seconds),
+                });
+                let zone = s.zone.clone().unwrap_or_else(|| "?".into());
+                row.extend([s.elections.to_string(), zone, s.address.to_string()]);
+            }
+            rows.push(row);
+        }
+        Screen::of_table(&titles, rows)
+    }
+
+    /// The lines on leader elections and the time out of service.
+    fn impact(&self, wording: &Wording, verbose: bool) -> impl Iterator<Item = String> {
+        let elections = match self.elections {
+            _ if wording.has_canary => Some(crate::text::canary::planned_elections()),
+            0 => verbose.then(|| "No leader election is planned.".into()),
+            1 => Some("One leader election pauses writes for a second or two.".into()),
+            n => Some(format!("{n} leader elections pause writes for a second or two each.")),
+        };
+        let unknown =
+            self.checks.iter().find(|c| c.code == reason::EXPOSURE && c.outcome == Some(CheckOutcome::Unknown));
+        let out_of_service = match self.exposure_seconds {
+            _ if wording.keeps_serving => Some("Every node stays in service.".into()),
+            Some(seconds) => {
+                Some(format!("One node at a time is out of service, for {} in total.", about(Some(seconds))))
+            }
+            None => unknown
+                .filter(|c| verbose || !c.found.starts_with(NO_HISTORY))
+                .map(|c| format!("The time out of service cannot be estimated: {}.", plain(&c.found))),
+        };
+        elections.into_iter().chain(out_of_service).chain(wording.notes.clone())
+    }
+}
+
+fn about(seconds: Option<f64>) -> String {
+    seconds.map_or_else(|| "unknown".into(), |s| format!("about {}", short_seconds(s)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::test_history::request;
+    use crate::update::event::Window;
+
+    fn check(code: &str, outcome: CheckOutcome, severity: Severity) -> PlannedCheck {
+        let (wanted, remedy) = (Some("better".into()), Some("repair it".into()));
+        let (outcome, severity) = (Some(outcome), Some(severity));
+        PlannedCheck {
+            code: code.into(),
+            found: "x".into(),
+            outcome,
+            severity,
+            wanted,
+            remedy,
+            ..PlannedCheck::default()
+        }
+    }
+
+    fn found(checks: Vec<PlannedCheck>) -> Assessment {
+        Assessment { checks, reasons: vec![], missing: vec![], plan: None, steps: vec![], cluster_id: String::new() }
+    }
+
+    #[test]
+    fn the_label_of_a_finding_does_not_depend_on_its_text() {
+        for (code, outcome, label) in [
+            ("creditsLost", CheckOutcome::Failed, None),
+            ("creditsLost", CheckOutcome::Unknown, Some("a")),
+            ("burstableType", CheckOutcome::Failed, Some("a")),
+            ("ofANewerRelease", CheckOutcome::Failed, Some("a")),
+        ] {
+            let (node, found) = (Some("a".into()), "t3.large is a burstable type".into());
+            let check = PlannedCheck { node, found, ..check(code, outcome, Severity::Warn) };
+            assert_eq!(node_label(&check), label, "{code}");
+        }
+    }
+
+    #[test]
+    fn a_member_that_is_down_has_one_warning() {
+        let of = |node: &str, code, outcome| PlannedCheck {
+            node: Some(node.into()),
+            ..check(code, outcome, Severity::Warn)
+        };
+        let checks = vec![
+            of("a", reason::MEMBER_DOWN, CheckOutcome::Failed),
+            of("a", "scavengeRunning", CheckOutcome::Unknown),
+            of("a", "inMemoryDatabase", CheckOutcome::Unknown),
+            of("b", "inMemoryDatabase", CheckOutcome::Unknown),
+        ];
+        let request = serde_json::from_value(serde_json::json!({ "cluster": "prod" })).unwrap();
+        let text = Screen::of_lines(PlanView::of(&request, &found(checks), vec![]).finding_lines(false, Form::Full))
+            .to_string();
+        assert!(text.contains("not checked there: scavengeRunning, inMemoryDatabase"), "{text}");
+        assert!(text.matches("warning").count() == 2 && text.contains("inMemoryDatabase: b: unknown"), "{text}");
+    }
+
+    #[test]
+    fn the_verdict_precedes_the_findings_and_remedies() {
+        let mut waived = check("stopProtection", CheckOutcome::Failed, Severity::Refuse);
+        (waived.waived_by, waived.why) = (Some("ada".into()), Some("lifted at noon".into()));
+        let mut surveyed = check("oneInstanceTwoNodes", CheckOutcome::Passed, Severity::Refuse);
+        surveyed.found = "no instance matches two members".into();
+        let of = |node: &str, found: &str| PlannedCheck {
+            node: Some(node.into()),
+            found: found.into(),
+            ..check("memoryShrinks", CheckOutcome::Failed, Severity::Warn)
+        };
+        let checks = vec![
+            check("ownMachine", CheckOutcome::Passed, Severity::Refuse),
+            surveyed,
+            check("restartPolicy", CheckOutcome::Unknown, Severity::Info),
+            check("diskUnknown", CheckOutcome::Unknown, Severity::Info),
+            waived,
+            check("vcpuQuota", CheckOutcome::Unknown, Severity::Warn),
+            of("esdb-1", "8 MiB to 2 MiB"),
+            of("esdb-2", "8 MiB to 2 MiB"),
+            of("esdb-3", "4 MiB to 2 MiB"),
+        ];
+        let view = PlanView::of(&request(), &found(checks.clone()), vec![]);
+        assert_eq!(
+            view.to_string(),
+            "\
+READY, with warnings: a resize of prod to m6i.xlarge can start
+warning  vcpuQuota: unknown: x
+         fix: repair it
+warning  memoryShrinks: esdb-1, esdb-2: 8 MiB to 2 MiB
+         esdb-3: 4 MiB to 2 MiB
+         fix: repair it
+WAIVED   stopProtection: x
+         waived by ada: lifted at noon
+note     diskUnknown: unknown: x
+         fix: repair it
+"
+        );
+        let all = view.text(true);
+        for line in [
+            "passed   worker runs on a separate machine: x",
+            "passed   no instance matches two members",
+            "         required: better",
+            "note     restartPolicy: unknown: x",
+        ] {
+            assert!(all.lines().any(|l| l == line), "{line} in {all}");
+        }
+        // After a refusal, unknown checks are only listed.
+        let refused =
+            [check("spotInstance", CheckOutcome::Failed, Severity::Refuse)].into_iter().chain(checks).collect();
+        let reason = |code: &str| Reason {
+            code: code.into(),
+            found: "x".into(),
+            wanted: "better".into(),
+            remedy: "repair it".into(),
+        };
+        let reasons = vec![reason("spotInstance")];
+        let view = PlanView::of(&request(), &Assessment { reasons, ..found(refused) }, vec![]);
+        let text = view.to_string();
+        let begins = "NOT READY: a resize of prod to m6i.xlarge would be rejected\nREFUSED  spotInstance: x\n         required: better\n         fix: repair it\n";
+        assert!(text.starts_with(begins), "{text}");
+        assert!(
+            text.ends_with("not checked yet: enough vCPU quota (vcpuQuota)\n") && !text.contains("diskUnknown"),
+            "{text}"
+        );
+    }
+
+    #[test]
+    fn a_missing_estimate_is_mentioned_only_if_the_history_could_not_be_read() {
+        for (reason, is_shown) in [(format!("{NO_HISTORY} update"), false), ("access denied".into(), true)] {
+            let exposure = PlannedCheck {
+                found: reason.clone(),
+                ..check(reason::EXPOSURE, CheckOutcome::Unknown, Severity::Info)
+            };
+            let view = PlanView::of(&request(), &found(vec![exposure]), vec![]);
+            let has_reason = |verbose| {
+                view.impact(&Wording::new(&view, &Operation::Resize), verbose).any(|line| line.contains(&reason))
+            };
+            assert_eq!((has_reason(false), has_reason(true)), (is_shown, true), "{reason}");
+        }
+    }
+
+    #[test]
+    fn a_delayed_start_is_shown_with_its_time() {
+        let now: jiff::Timestamp = "2026-12-21T12:00:00Z".parse().unwrap();
+        let window = |cron: &str| Some(Window { cron: cron.into(), minutes: 180, time_zone: "Europe/Madrid".into() });
+        let at = |text: &str| Some(text.parse::<jiff::Timestamp>().unwrap());
+        let opens = |when: &str| Some(format!("no node is updated until the maintenance window opens: {when}"));
+        let rows = [
+            (None, None, None),
+            (window("0 * * * *"), None, None),
+            (None, at("2026-12-21T11:00:00Z"), None),
+            (
+                None,
+                at("2026-12-22T02:00:00Z"),
+                Some("the update starts Tue 22 Dec 02:00 (UTC), in 14 hours".to_owned()),
+            ),
+            (window("0 2 * * SAT"), None, opens("Sat 26 Dec 02:00 (Europe/Madrid), in 5 days")),
+            (
+                window("0 2 * * SAT"),
+                at("2026-12-27T00:00:00Z"),
+                opens("Sat 2 Jan 2027 02:00 (Europe/Madrid), in 12 days"),
+            ),
+        ];
+        for (window, not_before, expected) in rows {
+            assert_eq!(not_yet(&UpdateRequested { window, not_before, ..request() }, now), expected);
+        }
+    }
+
+    #[test]
+    fn verdicts() {
+        let passed = || vec![check("ownMachine", CheckOutcome::Passed, Severity::Refuse)];
+        let warned = vec![check("vcpuQuota", CheckOutcome::Unknown, Severity::Warn)];
+        assert_eq!(PlanView::of(&request(), &found(passed()), vec![]).verdict, "ready");
+        assert_eq!(PlanView::of(&request(), &found(warned), vec![]).verdict, "readyWithWarnings");
+        let unseen = Assessment { missing: vec!["esdb-1 has not responded".into()], ..found(passed()) };
+        let view = PlanView::of(&request(), &unseen, vec![]);
+        assert_eq!((view.verdict, view.reasons[0].code.as_str()), ("refused", "clusterNotObservable"));
+        assert!(view.to_string().contains("\nREFUSED  clusterNotObservable: esdb-1 has not responded\n"));
+        let reason = |code: &str| Reason { code: code.into(), ..view.reasons[0].clone() };
+        let codes: Vec<String> = PlanView::of(&request(), &unseen, vec![reason("clusterBusy")])
+            .reasons
+            .into_iter()
+            .map(|r| r.code)
+            .collect();
+        assert_eq!(codes, ["clusterBusy", "clusterNotObservable"], "both reasons are reported");
+    }
+}

@@ -1,0 +1,350 @@
+//! An update's status as a terminal shows it: what happened, the nodes, and then what to do.
+
+use std::time::Duration;
+
+use super::Account;
+use crate::aggregate::{History, Operation};
+use crate::domain::ec2::lacks_capacity;
+use crate::domain::ids::NodeName;
+use crate::domain::reason;
+use crate::domain::words::count;
+use crate::status::nodes::members::{Member, role_word};
+use crate::status::operator_actions::gates_line;
+use crate::status::progress::NodeProgress;
+use crate::status::steps::{self, Action, Step};
+use crate::status::update_state::UpdateState;
+use crate::text::screen::{self, Form, Screen, Text, ago};
+use crate::update::event::{Event, Gate, NodeResult, Role, UpdateRequested};
+use crate::{events, short_seconds};
+
+/// What only the short screen needs from the history.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(super) struct ShortFacts {
+    /// The requested gates that the update has not passed.
+    gates: Vec<Gate>,
+    sold_out: Option<SoldOut>,
+    /// The leader after the last resignation. A canary's elections may have replaced it.
+    new_leader: Option<NodeName>,
+    /// Whether it waits for an approval that `approve` can ask for.
+    awaits_a_requested_approval: bool,
+    /// The rest of the wait after a takeover by this process.
+    continues_in: Option<Duration>,
+    is_recovering: bool,
+}
+
+/// A resize that has failed because EC2 had no capacity for the new type.
+#[derive(Clone, Debug, PartialEq)]
+struct SoldOut {
+    cause: String,
+    /// The same request, with other types to try.
+    command: String,
+}
+
+impl ShortFacts {
+    pub(super) fn of(history: &History) -> Self {
+        let state = history.state();
+        let was_reached = |gate: Gate| {
+            events(history.recorded()).any(|(_, event)| matches!(event, Event::ApprovalAwaited(e) if e.gate == gate))
+        };
+        let mut gates = Vec::new();
+        if state.end.is_none() && state.awaited.is_none() && state.cancelled.is_none() && !state.goes_back() {
+            gates.extend(state.request.iter().flat_map(|request| request.gates.iter().flatten()));
+            gates.retain(|gate| *gate == Gate::EachNode || !was_reached(*gate));
+        }
+        let new_leader = events(history.recorded()).rev().find_map(|(_, event)| match event {
+            Event::LeadershipTransferred(transfer) => Some(transfer.new_leader.clone()),
+            _ => None,
+        });
+        Self {
+            gates,
+            sold_out: SoldOut::of(history),
+            new_leader,
+            awaits_a_requested_approval: state.requested_approval().is_some(),
+            continues_in: None,
+            is_recovering: false,
+        }
+    }
+}
+
+impl SoldOut {
+    fn of(history: &History) -> Option<Self> {
+        let state = history.state();
+        let spec = history.update().spec();
+        let failure = state.failure.as_ref()?;
+        let is_resize = spec.operation == Operation::Resize && spec.rolls_back.is_none();
+        if !is_resize || state.end.is_none() || state.rollback_failed || !lacks_capacity(&failure.code) {
+            return None;
+        }
+        let mut earlier = events(history.recorded()).rev().filter(|(recorded, _)| recorded.revision < failure.revision);
+        let node = earlier.find_map(|(_, event)| match event {
+            Event::InstanceStartFailed(start) => Some(&start.node),
+            _ => None,
+        })?;
+        let member = state.member(node)?;
+        let request = state.request.as_ref()?;
+        let fallbacks =
+            if request.fallback_types.iter().flatten().next().is_some() { " or a fallback type" } else { "" };
+        let zone = member.zone.as_ref().map(|zone| format!(" in {zone}")).unwrap_or_default();
+        Some(Self {
+            cause: format!("EC2 had no capacity for {}{fallbacks}{zone} [{}]", member.new_type, failure.code),
+            command: spec
+                .apply_command(&UpdateRequested { fallback_types: Some(vec!["TYPE".into()]), ..request.clone() }),
+        })
+    }
+}
+
+impl Account {
+    /// Everything but [`Self::next_steps`]. No node that is down, warning or skipped safeguard is left out.
+    #[doc(hidden)]
+    pub fn short_screen(&self) -> Screen {
+        let mut progress = self.remainder();
+        let mut screen = self.short_heading();
+        screen.append(self.task_failure());
+        screen.push_all(self.sold_out().map(|sold_out| sold_out.cause.clone()));
+        let gate = self.requested_gate();
+        screen.push_all(self.status.problem_lines(if gate.is_some() { None } else { self.leading_problem() }));
+        screen.push_all(gate);
+        screen.push_all(self.other_problems());
+        if self.status.steps.is_empty()
+            && let Some(waiting) = &mut progress.waiting
+        {
+            waiting.remedy = None;
+        }
+        let form = if self.progress.is_wait_routine() { Form::Short } else { Form::Full };
+        screen.push_all(progress.waiting_lines(progress.state_word(), form));
+        screen.push_all(self.node_lines());
+        screen.push_all(self.leader_change().or_else(|| self.status.headline.clone()));
+        screen.push_all(progress.not_running_line());
+        screen.push_all(progress.waiver_lines());
+        screen.push_all(progress.versions_of_note());
+        screen.append(progress.afterword(self.other_notices()));
+        screen.push_all(self.upcoming_approval());
+        screen.push_all(self.action_lines());
+        screen
+    }
+
+    /// The approval that the request asked for, if nothing else needs attention. It is no problem, so it has no code.
+    #[doc(hidden)]
+    pub fn requested_gate(&self) -> Option<&str> {
+        let problem = self.problem().filter(|problem| problem.code == reason::APPROVAL_AWAITED)?;
+        self.only_awaits_approval().then_some(&problem.message)
+    }
+
+    /// Removes `--answers` from the step that approves a requested gate, for a user whom `approve` can ask.
+    #[doc(hidden)]
+    pub fn omit_answers(&mut self) {
+        for step in &mut self.status.steps {
+            if self.short.awaits_a_requested_approval && matches!(step.action, Action::Approve { .. }) {
+                step.command = Some(format!("esdb-rollout approve {}", self.progress.update));
+            }
+        }
+    }
+
+    /// Records how long this process still waits after its takeover.
+    #[doc(hidden)]
+    pub fn set_continues_in(&mut self, left: Duration) {
+        self.short.continues_in = Some(left);
+    }
+
+    /// Records that this process has paused the update only to bring its node back.
+    #[doc(hidden)]
+    pub fn set_recovering(&mut self) {
+        self.short.is_recovering = true;
+    }
+
+    /// The first line of the live display.
+    #[doc(hidden)]
+    pub fn live_headline(&self) -> String {
+        let progress = &self.progress;
+        if self.short.is_recovering && progress.is_pausing() {
+            return progress.headline_with(progress.spec.as_ref(), "recovering".to_owned());
+        }
+        match self.short.continues_in {
+            Some(left) if !left.is_zero() && progress.state() == UpdateState::Running => {
+                let done = match progress.rollback {
+                    Some(_) => "rolling back".to_owned(),
+                    None => progress.node_counts(progress.operation().is_none_or(Operation::is_reversible)),
+                };
+                let seconds = left.as_secs_f64().ceil();
+                progress.headline_with(progress.spec.as_ref(), format!("continues in {seconds} s, {done}"))
+            }
+            Some(_) | None => progress.headline(),
+        }
+    }
+
+    /// What to do. If control commands `offer` to run the update, one of them suffices.
+    #[doc(hidden)]
+    pub fn next_steps(&self, offer: bool) -> Screen {
+        let progress = self.remainder();
+        let steps = &self.status.steps;
+        let mut screen = Screen::of_lines(progress.rejection_lines());
+        match self.sold_out() {
+            Some(sold_out) => screen.push_all([
+                format!("Next: {}", sold_out.command),
+                format!("Or: once there is capacity: esdb-rollout retry {}", progress.update),
+            ]),
+            None => screen.push_all(progress.failure_line()),
+        }
+        if steps.is_empty() {
+            screen.push_all(progress.waiting.iter().flat_map(|why| &why.remedy).map(|fix| format!("Next: {fix}")));
+        }
+        screen.push_all(self.step_lines(offer));
+        screen
+    }
+
+    /// One line for each step. If control commands `offer` to run the update, none is followed by `apply`.
+    #[doc(hidden)]
+    pub fn step_lines(&self, offer: bool) -> Vec<String> {
+        let is_control = |step: &Step| matches!(step.action, Action::Resume | Action::Approve { .. });
+        let mut lines = match self.status.steps.split_last() {
+            Some((Step { action: Action::Apply, text: None, .. }, earlier)) if offer => match earlier {
+                [] if self.progress.state() == UpdateState::Paused => {
+                    vec![format!("Next: esdb-rollout resume {}", self.progress.update)]
+                }
+                [_, ..] if earlier.iter().all(is_control) => steps::lines(earlier),
+                _ => steps::lines(&self.status.steps),
+            },
+            _ => steps::lines(&self.status.steps),
+        };
+        lines.extend(self.if_killed.clone());
+        lines
+    }
+
+    /// One indented line for each node: a mark for its result, its role, its types, its time and its phase.
+    #[doc(hidden)]
+    pub fn node_lines(&self) -> Vec<String> {
+        screen::node_lines(&Vec::from_iter(self.progress.shown_nodes().iter().map(|node| self.node_cells(node))))
+    }
+
+    fn node_cells(&self, node: &NodeProgress) -> Vec<String> {
+        let progress = &self.progress;
+        let mark = match node.result {
+            NodeResult::Updated | NodeResult::Skipped => '✓',
+            NodeResult::RolledBack if progress.state() != UpdateState::Failed && progress.rollback.is_some() => '✓',
+            NodeResult::RolledBack | NodeResult::Failed => '✗',
+            NodeResult::Pending if progress.in_hand.as_ref() == Some(&node.name) => '▶',
+            NodeResult::Pending => '·',
+        };
+        let is_due = node.result == NodeResult::Pending && progress.is_unfinished();
+        let has_changed = node.instance_type != node.from_type;
+        let types = if has_changed && (is_due || mark == '✓') {
+            format!("{} → {}", node.from_type, node.instance_type)
+        } else if is_due && node.from_type != node.to_type {
+            format!("{} → {}", node.from_type, node.to_type)
+        } else {
+            node.instance_type.to_string()
+        };
+        let time = if node.seconds.total > 0.0 { short_seconds(node.seconds.total) } else { String::new() };
+        let mut phase = match &node.left_in {
+            Some(left) => format!("{}: {left}", node.phase),
+            None if ["updated", "not started"].contains(&node.phase.as_str()) => String::new(),
+            None => node.phase.clone(),
+        };
+        let (role, condition) = self.role_and_condition(node);
+        if let Some(condition) = condition {
+            phase = if phase.is_empty() { condition } else { format!("{phase}, {condition}") };
+        }
+        vec![format!("{mark} {}", node.name), role, types, time, phase]
+    }
+
+    /// The node's role, and what is wrong with it unless that replaces the role. An ended update has the plan's roles,
+    /// which explain its order. Any other has the present ones, as far as they are known.
+    fn role_and_condition(&self, node: &NodeProgress) -> (String, Option<String>) {
+        let members = self.polled_members();
+        let member = members.iter().find(|member| member.address == node.address);
+        let is_down = self.absences.iter().any(|of| of.node == node.name && of.is_down && !of.is_out_of_service);
+        let condition = match member {
+            Some(member) if member.role_word().is_some() => None,
+            Some(member) => Some(member.summary(self.status.at)),
+            None if members.is_empty() => is_down.then(|| "DOWN".to_owned()),
+            None => Some("no member".to_owned()),
+        };
+        if !self.progress.is_unfinished() {
+            (role_word(node.planned_role).to_owned(), condition)
+        } else if !members.is_empty() {
+            (member.and_then(Member::role_word).map(str::to_owned).or(condition).unwrap_or_default(), None)
+        } else if self.progress.elections > 0 || self.has_canary() {
+            (String::new(), condition)
+        } else {
+            (role_word(node.role_at_selection.unwrap_or(node.planned_role)).to_owned(), condition)
+        }
+    }
+
+    fn has_canary(&self) -> bool {
+        self.progress.spec.as_ref().is_some_and(|spec| spec.canary.is_some())
+    }
+
+    /// The cluster's line after the end, if the plan's leader no longer leads.
+    fn leader_change(&self) -> Option<String> {
+        if self.progress.is_unfinished() {
+            return None;
+        }
+        let former = self.progress.nodes.iter().find(|node| node.planned_role == Role::Leader)?;
+        let cluster = self.progress.cluster.as_ref()?;
+        let moved = |leader: &NodeName| format!("the leader moved from {} to {leader}", former.name);
+        if self.status.headline.is_none() && !self.has_canary() {
+            let leader = self.short.new_leader.as_ref().filter(|leader| **leader != former.name)?;
+            return Some(format!("{cluster}: {}", moved(leader)));
+        }
+        let (serving, all) = self.status.in_service?;
+        let leader = self.status.members.iter().find(|member| self.status.leader.as_ref() == Some(&member.name))?;
+        (leader.address != former.address && leader.name != former.name)
+            .then(|| format!("{cluster}: {serving} of {} in service; {}", count(all, "node"), moved(&leader.name)))
+    }
+
+    /// The state and the request, and who made that request.
+    #[doc(hidden)]
+    pub fn short_heading(&self) -> Screen {
+        Screen::of_lines([self.short_headline()].into_iter().chain(self.requested_by()))
+    }
+
+    /// Says where the update will wait for an approval.
+    #[doc(hidden)]
+    pub fn upcoming_approval(&self) -> Option<String> {
+        gates_line(&self.short.gates)
+    }
+
+    fn short_headline(&self) -> Text {
+        let progress = &self.progress;
+        let mut line = format!("{}: {}", progress.state_word(), progress.subject(progress.spec.as_ref()));
+        line[..1].make_ascii_uppercase();
+        if !progress.is_unfinished() && progress.seconds > 0.0 {
+            line.push_str(&format!(", after {}", short_seconds(progress.seconds)));
+        } else if progress.is_unfinished() && progress.rollback.is_some() {
+            line.push_str(", rolling back");
+        } else if progress.is_being_cancelled() && progress.state() != UpdateState::Cancelled {
+            line.push_str(", cancelling");
+        }
+        Text::from(line + &progress.other_types_text() + &progress.time_left())
+            .then(" (")
+            .then(Text::id(progress.update))
+            .then(")")
+    }
+
+    fn requested_by(&self) -> Option<Text> {
+        let progress = &self.progress;
+        let when = ago(progress.requested_at?, self.status.at);
+        let by = progress.by.as_ref().map(|by| format!(" by {by}")).unwrap_or_default();
+        let why = progress.why.as_ref().map(|why| format!(": {why}")).unwrap_or_default();
+        Some(Text::from(format!("Requested {when}")).then(Text::quoted(&(by + &why))))
+    }
+
+    /// A node that is down has a remedy of its own.
+    fn sold_out(&self) -> Option<&SoldOut> {
+        if self.progress.not_running.is_empty() { self.short.sold_out.as_ref() } else { None }
+    }
+
+    /// The last command, and each recent one that has skipped a safeguard.
+    fn action_lines(&self) -> Vec<Text> {
+        let shows_the_pause = self.progress.waiting.as_ref().is_some_and(|why| why.code == reason::PAUSED);
+        let mut lines = Vec::new();
+        for (number, action) in self.operator_actions.iter().enumerate() {
+            let is_last = number + 1 == self.operator_actions.len();
+            let is_repeated = action.is_pause && shows_the_pause;
+            if action.skips_a_safeguard || is_last && !is_repeated && !action.is_by_apply() {
+                lines.push(action.line(self.status.at));
+            }
+        }
+        lines
+    }
+}

@@ -1,0 +1,396 @@
+//! The status of a cluster: a headline, the members, and the notices. The terminal, the API, the page, the report,
+//! alerts and metrics all render this value.
+
+mod text;
+
+use std::time::Duration;
+
+use jiff::Timestamp;
+use serde::Serialize;
+
+use crate::aggregate::{Activity, History};
+use crate::domain::availability::{Availability, ClusterPoll};
+use crate::domain::cluster::NodeState;
+use crate::domain::ids::{ClusterName, InstanceId, NodeName};
+use crate::domain::instance::InstanceState;
+use crate::domain::reason::{self, Code};
+use crate::domain::words::count;
+use crate::status::nodes::members::{self, Member};
+use crate::status::notices::notice::{Notice, Severity};
+use crate::status::notices::update_notices::began_unwatched;
+use crate::status::steps::{self, Step};
+use crate::update::state::State;
+use crate::{names, plain, seconds_between, short_seconds};
+
+pub const QUORUM_LOST: &str = reason::QUORUM_LOST;
+pub const VOTER_DOWN: &str = reason::VOTER_DOWN;
+
+/// A lost quorum is certain once a second poll has confirmed it.
+const QUORUM_DELAY: Duration = Duration::from_secs(3);
+
+/// Whether a notice with this code describes the cluster, and not an update. It resolves itself.
+pub fn is_of_the_cluster(code: &str) -> bool {
+    [QUORUM_LOST, VOTER_DOWN, reason::REPLICA_DOWN, reason::NODE_UNREACHABLE, reason::NO_LEADER].contains(&code)
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Status {
+    /// The cluster's state in one line. `None` if its nodes were not polled.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub headline: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub leader: Option<NodeName>,
+    /// Empty if the nodes were not polled.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub members: Vec<Member>,
+    /// Most urgent first.
+    pub notices: Vec<Notice>,
+    /// What to do, in order.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub steps: Vec<Step>,
+    /// The members that are down, although no update has taken them out of service.
+    #[serde(skip)]
+    pub(crate) down: Vec<Member>,
+    /// The number of nodes in service and of all nodes, if any node responds.
+    #[serde(skip)]
+    pub(crate) in_service: Option<(usize, usize)>,
+    #[serde(skip)]
+    pub(crate) at: Timestamp,
+}
+
+impl Status {
+    /// The status of a cluster, from a poll of its nodes and its latest planned update. `history` may be empty.
+    pub fn of(cluster: &ClusterName, poll: Option<&ClusterPoll>, history: &History, now: Timestamp) -> Self {
+        let members = members::of(poll, history);
+        let facts = Facts { members: &members, poll, history, now };
+        let leader = members.iter().find(|member| member.state == Some(NodeState::Leader));
+        let mut status = Self {
+            headline: poll.map(|_| plain(&format!("{cluster}: {}", facts.summary(leader)))),
+            leader: leader.map(|leader| leader.name.clone()),
+            down: facts.unexpectedly_down().cloned().collect(),
+            in_service: facts.has_a_response().then(|| facts.in_service()),
+            at: now,
+            ..Self::default()
+        };
+        let quorum = facts.lost_quorum().or_else(|| facts.no_leader().filter(|_| leader.is_none()));
+        status.add(quorum.into_iter().chain(members.iter().filter_map(|member| facts.notice(member))));
+        status.add(facts.missing_voters().or_else(|| facts.no_response()));
+        status.steps = steps::of(&mut status, None, None);
+        Self { members: if poll.is_some() { members } else { Vec::new() }, ..status }
+    }
+
+    /// Adds notices after those that are at least as urgent.
+    pub fn add(&mut self, notices: impl IntoIterator<Item = Notice>) {
+        self.notices.extend(notices);
+        self.notices.sort_by_key(|notice| notice.severity);
+    }
+
+    /// The notices for which an operator is needed.
+    pub fn alerts(&self) -> impl Iterator<Item = &Notice> {
+        self.notices.iter().filter(|notice| notice.severity == Severity::Alert)
+    }
+
+    /// Whether an operator should check the cluster: a member is down or cannot be verified, or no node responds.
+    pub fn is_impaired(&self) -> bool {
+        let is_serious =
+            |n: &Notice| n.severity == Severity::Alert || n.code == reason::NODE_UNREACHABLE && n.node.is_none();
+        self.members.iter().chain(&self.down).any(Member::needs_attention)
+            || self.notices.iter().any(|notice| is_of_the_cluster(&notice.code) && is_serious(notice))
+    }
+
+    /// The notice that no process watches the cluster.
+    #[doc(hidden)]
+    pub fn unwatched(&self) -> Option<&Notice> {
+        self.notices.iter().find(|notice| notice.code == reason::NOT_WATCHED)
+    }
+
+    /// The notice about a member that is down, although no update has stopped it.
+    pub(crate) fn outage_of(&self, node: &NodeName) -> Option<&Notice> {
+        let is_outage = |notice: &&Notice| [VOTER_DOWN, reason::REPLICA_DOWN].contains(&notice.code.as_str());
+        self.notices.iter().filter(is_outage).find(|notice| notice.node.as_ref() == Some(node))
+    }
+
+    /// The one command to run next.
+    pub fn next_command(&self) -> Option<&str> {
+        steps::next_command(&self.steps)
+    }
+
+    /// The cluster's health in a few words, with its most urgent problem. `None` if its nodes were not polled.
+    pub fn brief(&self) -> Option<String> {
+        self.headline.as_ref()?;
+        let problem = self.notices.iter().find(|notice| is_of_the_cluster(&notice.code)).map(|notice| {
+            match (&notice.title, &notice.node) {
+                (Some(title), _) => title.clone(),
+                (None, Some(node)) => format!("{node} is unreachable"),
+                (None, None) => "NO LEADER".to_owned(),
+            }
+        });
+        Some(match (self.in_service, problem) {
+            (Some((serving, all)), Some(problem)) => format!("{serving} of {all} in service; {problem}"),
+            (Some((serving, all)), None) => format!("{serving} of {all} in service"),
+            (None, problem) => problem.unwrap_or_else(|| "no node responds".to_owned()),
+        })
+    }
+}
+
+pub(crate) fn start_command(poll: Option<&ClusterPoll>, state: &State, instances: &[&str]) -> String {
+    let region = poll.and_then(|poll| poll.region.as_ref()).map(|region| format!(" --region {region}"));
+    format!(
+        "aws ec2 start-instances{} --instance-ids {}",
+        region.unwrap_or_else(|| state.region_option()),
+        instances.join(" ")
+    )
+}
+
+/// What the headline and the cluster's notices are derived from.
+struct Facts<'a> {
+    members: &'a [Member],
+    poll: Option<&'a ClusterPoll>,
+    history: &'a History,
+    now: Timestamp,
+}
+
+impl Facts<'_> {
+    fn has_a_response(&self) -> bool {
+        self.poll.is_some_and(ClusterPoll::has_a_response)
+    }
+
+    fn is_unfinished(&self) -> bool {
+        self.history.state().plan.is_some() && self.history.state().end.is_none()
+    }
+
+    fn unexpectedly_down(&self) -> impl Iterator<Item = &Member> {
+        self.members.iter().filter(|member| member.is_down() && !member.restart_expected)
+    }
+
+    fn voters(&self) -> usize {
+        members::expected_voters(self.poll, self.history).unwrap_or_else(|| self.listed_voters())
+    }
+
+    fn listed_voters(&self) -> usize {
+        self.members.iter().filter(|member| member.voter).count()
+    }
+
+    /// How many voters neither gossip nor a plan lists.
+    fn unlisted_voters(&self) -> usize {
+        if self.has_a_response() { self.voters().saturating_sub(self.listed_voters()) } else { 0 }
+    }
+
+    fn in_service(&self) -> (usize, usize) {
+        (self.members.iter().filter(|m| m.serves).count(), self.members.len() + self.unlisted_voters())
+    }
+
+    fn summary(&self, leader: Option<&Member>) -> String {
+        if !self.has_a_response() {
+            let age = self.history.state().last_at.map(|at| short_seconds(seconds_between(at, self.now)));
+            let recorded = age.map(|age| format!("; the last recorded state is {age} old")).unwrap_or_default();
+            return format!("this machine cannot reach any node{recorded}");
+        }
+        let (serving, all) = self.in_service();
+        if leader.is_none() && self.is_leader_unreachable() {
+            return format!("{serving} of {} in service, and this machine cannot reach the leader", count(all, "node"));
+        }
+        // No node has its role during an election, which needs a majority of the voters.
+        let up = || self.members.iter().filter(|member| member.availability == Availability::Up);
+        let voters = || up().filter(|member| member.voter);
+        if leader.is_none() && 2 * voters().count() > self.voters() && voters().any(|voter| !voter.serves) {
+            return format!("{} of {} up, electing a leader", up().count(), count(all, "node"));
+        }
+        let leader = leader.map_or_else(|| "NO LEADER".to_owned(), |leader| format!("leader {}", leader.name));
+        format!("{serving} of {} in service, {leader}", count(all, "node"))
+    }
+
+    fn lost_quorum(&self) -> Option<Notice> {
+        let down = Vec::from_iter(self.members.iter().filter(|m| m.voter && !m.is_role_unknown && m.is_down()));
+        let (voters, missing) = (self.voters(), self.unlisted_voters());
+        let spare = voters.saturating_sub(1) / 2;
+        // A cluster of one or two voters loses its quorum by plan, which the operator has accepted.
+        let is_unplanned = missing > 0 || down.iter().any(|member| !member.restart_expected);
+        let recorded = self.history.update().open_outage(None).filter(|_| self.is_unfinished());
+        // Without a poll, a member that was recorded as down may be back: the event store needs a quorum to say so.
+        let is_observed = self.poll.is_some() && down.len() + missing > spare && is_unplanned;
+        let is_recorded = recorded.is_some_and(|outage| outage.is_flapping || !self.has_a_response());
+        if !is_observed && !is_recorded {
+            return None;
+        }
+        let mut starts: Vec<Option<Timestamp>> = down.iter().map(|member| member.since).collect();
+        starts.sort_by_key(|since| (since.is_none(), *since));
+        let since =
+            recorded.map(|outage| outage.since).or(starts.get(spare.saturating_sub(missing)).copied().flatten());
+        let nodes: Vec<NodeName> = down.iter().map(|member| member.name.clone()).collect();
+        let (title, message) = if !is_observed && recorded.is_some_and(|outage| outage.is_flapping) {
+            ("the cluster keeps losing its QUORUM", "it has accepted no writes several times".to_owned())
+        } else {
+            let which = if nodes.is_empty() { String::new() } else { format!(" ({})", names(&nodes)) };
+            let lost = (down.len() + missing).max(spare + 1);
+            ("the cluster has NO QUORUM", format!("{lost} of {voters} voters are down{which}, so it accepts no writes"))
+        };
+        // While a majority runs, the update's own node needs no help.
+        let to_repair: Vec<&Member> =
+            down.into_iter().filter(|member| is_observed || !member.restart_expected).collect();
+        let (remedy, command) = self.repair(&to_repair);
+        let notice = Notice::new(Severity::Alert, Code::QUORUM_LOST, None, message).since(since, self.now);
+        let or_earlier = recorded.is_some_and(|outage| began_unwatched(outage, self.history));
+        Some(Notice {
+            or_earlier,
+            title: Some(title.to_owned()),
+            remedy: Some(remedy),
+            command,
+            delay: QUORUM_DELAY,
+            ..notice
+        })
+    }
+
+    /// Whether a node follows a leader, which may be a voter that only this machine cannot reach.
+    fn is_leader_unreachable(&self) -> bool {
+        let follows = |m: &Member| m.serves || matches!(m.state, Some(NodeState::CatchingUp | NodeState::Clone));
+        let is_unreachable = |m: &Member| m.voter && m.availability == Availability::Unreachable;
+        self.members.iter().any(follows) && self.members.iter().any(is_unreachable)
+    }
+
+    fn no_leader(&self) -> Option<Notice> {
+        let message = "no node that responds is the leader; an election takes a few seconds".to_owned();
+        (self.has_a_response() && !self.is_leader_unreachable())
+            .then(|| Notice::new(Severity::Warning, Code::NO_LEADER, None, message))
+    }
+
+    /// The notice that no node responds, unless the update, EC2 or a TLS error explains that for every member.
+    fn no_response(&self) -> Option<Notice> {
+        let is_unexplained = |m: &Member| !m.is_down() && !m.restart_expected && m.tls_error.is_none();
+        let poll = self.poll.filter(|poll| !poll.has_a_response() && self.members.iter().any(is_unexplained))?;
+        let cause = if poll.nodes.iter().all(|node| node.has_timed_out) { "every request timed out, so " } else { "" };
+        let message = format!("{cause}it is unknown whether they are running");
+        let remedy = "check this machine's network, such as its VPN, and the cluster's instances".to_owned();
+        Some(Notice {
+            title: Some("no node responds".to_owned()),
+            remedy: Some(remedy),
+            ..Notice::new(Severity::Warning, Code::NODE_UNREACHABLE, None, message)
+        })
+    }
+
+    fn missing_voters(&self) -> Option<Notice> {
+        let missing = Some(self.unlisted_voters()).filter(|missing| *missing > 0)?;
+        let mut message = format!("gossip lists only {} of {} voters", self.listed_voters(), self.voters());
+        let absent = self.poll.iter().flat_map(|poll| &poll.absent);
+        for node in absent.filter(|node| self.members.iter().all(|member| member.address != node.address)) {
+            let name = node.name.as_ref().map_or_else(|| format!("seed {}", node.address), ToString::to_string);
+            message += &format!("; {name} is missing");
+            let instance = node.instance.as_ref().zip(node.instance_state);
+            message.extend(instance.map(|(id, state)| format!(", and its instance {id} is {state}")));
+        }
+        Some(Notice {
+            title: Some(format!("{} DOWN", if missing == 1 { "a voter is" } else { "voters are" })),
+            remedy: Some("check the cluster's instances, and `voters` in the configuration".to_owned()),
+            ..Notice::new(Severity::Alert, Code::VOTER_DOWN, None, message)
+        })
+    }
+
+    /// The notice about a member that is down or unreachable, unless the update has taken it out of service.
+    fn notice(&self, member: &Member) -> Option<Notice> {
+        let node = &member.name;
+        let flapping = self.history.update().open_outage(Some(node)).filter(|o| o.is_flapping && self.is_unfinished());
+        let is_down = member.is_down() && !member.restart_expected;
+        if !is_down && flapping.is_none() {
+            return self.unreachable(member);
+        }
+        let cause = match member.instance_state {
+            _ if !is_down => "it has been down several times within minutes".to_owned(),
+            Some(InstanceState::Running) => "its instance is running, but its process does not respond".to_owned(),
+            Some(state) => format!("its instance is {state}"),
+            None => "it does not respond, and its peers report it dead".to_owned(),
+        };
+        let by = self.attribution(node);
+        let (severity, code) = match (member.is_role_unknown, member.voter) {
+            (true, _) => (Severity::Alert, Code::NODE_UNREACHABLE),
+            (false, true) => (Severity::Alert, Code::VOTER_DOWN),
+            (false, false) => (Severity::Warning, Code::REPLICA_DOWN),
+        };
+        // Without the roles, the quorum may need any of the nodes that are down.
+        let to_repair = if member.is_role_unknown { self.unexpectedly_down().collect() } else { vec![member] };
+        let (remedy, command) = self.repair(&to_repair);
+        // The update is the repair, and a start from outside would interfere with it.
+        let is_advised = !self.is_restarting(node);
+        let since = flapping.map(|outage| outage.since).or(member.since);
+        Some(Notice {
+            title: Some(format!("{node} {}", if is_down { "is DOWN" } else { "keeps going DOWN" })),
+            remedy: is_advised.then_some(remedy),
+            command: command.filter(|_| is_advised),
+            or_earlier: member.or_earlier,
+            ..Notice::new(severity, code, Some(node), format!("{cause}{by}")).since(since, self.now)
+        })
+    }
+
+    fn is_restarting(&self, node: &NodeName) -> bool {
+        let current = self.history.update().current_node().filter(|_| self.is_unfinished());
+        current.is_some_and(|current| current.node == node && current.activity == Activity::Restarting)
+    }
+
+    /// Whether the update stopped a node that is down, to follow the cause. The stream may be older than the poll: by a
+    /// moment, in which the current node can be stopped, or by any time if this machine is cut off.
+    fn attribution(&self, node: &NodeName) -> &'static str {
+        let (update, state) = (self.history.update(), self.history.state());
+        let is_about_to_stop = update.current_node().is_some_and(|current| current.node == node)
+            && !state.stands_still()
+            && state.parked.is_none();
+        let may_be_unread = (is_about_to_stop || !self.has_a_response()) && update.open_outage(Some(node)).is_none();
+        if !self.is_unfinished() {
+            ""
+        } else if self.is_restarting(node) {
+            "; it was down before this update began to restart it"
+        } else if may_be_unread && !update.spec().operation.leaves_the_node_serving() {
+            "; it is unknown whether this update stopped it"
+        } else {
+            "; this update did not stop it"
+        }
+    }
+
+    fn unreachable(&self, member: &Member) -> Option<Notice> {
+        let is_informative = self.has_a_response() && !member.restart_expected || member.tls_error.is_some();
+        let (node, address) = (&member.name, &member.address);
+        let has_timed_out = self.poll.and_then(|poll| poll.node(address)).is_some_and(|node| node.has_timed_out);
+        let cause = if has_timed_out { " (the request timed out)" } else { "" };
+        let message = match &member.tls_error {
+            Some(error) => format!("this machine cannot verify {node}: {error}"),
+            None => format!("this machine cannot reach {node} at {address}{cause}, but its peers report it alive"),
+        };
+        let remedy =
+            member.tls_error.as_ref().map(|_| "check that `ca_file` has the CA of the node's certificate".into());
+        (member.availability == Availability::Unreachable && is_informative)
+            .then(|| Notice { remedy, ..Notice::new(Severity::Warning, Code::NODE_UNREACHABLE, Some(node), message) })
+    }
+
+    fn repair(&self, down: &[&Member]) -> (String, Option<String>) {
+        let down = down.iter().map(|member| (&member.name, member.instance.as_ref(), member.instance_state));
+        repair(&Vec::from_iter(down), self.poll, self.history.state())
+    }
+}
+
+/// The remedy and the command for nodes that are down, each with its instance and that instance's state.
+pub(crate) fn repair(
+    down: &[(&NodeName, Option<&InstanceId>, Option<InstanceState>)],
+    poll: Option<&ClusterPoll>,
+    state: &State,
+) -> (String, Option<String>) {
+    const STOPPED: [InstanceState; 2] = [InstanceState::Stopped, InstanceState::Stopping];
+    let with = |states: [InstanceState; 2]| down.iter().find(|(.., found)| found.is_some_and(|s| states.contains(&s)));
+    if with(STOPPED).is_some() {
+        // EC2 may not have been asked about the others yet, and starting a running instance does nothing.
+        let stopped = down.iter().filter(|(.., found)| found.is_none_or(|found| STOPPED.contains(&found)));
+        let stopped: Vec<&str> = stopped.filter_map(|(_, instance, _)| instance.map(InstanceId::as_str)).collect();
+        let command = start_command(poll, state, &stopped);
+        return match stopped.len() {
+            0 => ("start the instance".to_owned(), None),
+            count => (format!("start {}: `{command}`", if count == 1 { "it" } else { "them" }), Some(command)),
+        };
+    }
+    let remedy = match with([InstanceState::Terminated, InstanceState::ShuttingDown]) {
+        Some((gone, ..)) => format!("a terminated instance cannot be started, so replace {gone}"),
+        None if !down.is_empty() && down.iter().all(|(.., found)| *found == Some(InstanceState::Pending)) => {
+            "wait for EC2 to finish the start".to_owned()
+        }
+        None => "check that the instance and the server's service are running, and read the node's log".to_owned(),
+    };
+    (remedy, None)
+}

@@ -1,0 +1,51 @@
+//! Determines how, and since when, an update has had a node out of service, for every kind of operation.
+
+use jiff::Timestamp;
+
+use crate::aggregate::{Activity, History, Operation, Service, Update};
+pub use crate::compat::condition::Condition;
+use crate::domain::ids::NodeName;
+use crate::events;
+use crate::text::operation::noun;
+use crate::update::event::Event;
+use crate::update::state::{Recorded, State, Step};
+
+/// The current node, if the update has to finish it before it can pause.
+pub(crate) fn under_way(state: &State) -> Option<&NodeName> {
+    state.in_hand.as_ref().filter(|current| Activity::of(current).is_under_way()).map(|current| &current.node)
+}
+
+/// The time at which a node was taken out of service after its last selection: its first stop request or, if it was not
+/// stopped, the last start of its task.
+pub(crate) fn out_since(history: &[Recorded], node: &NodeName) -> Option<Timestamp> {
+    let is_selected = |event: &Event| matches!(event, Event::NodeSelected(e) if e.node == *node);
+    let node_events = || events(history).rev().take_while(|(_, event)| !is_selected(event));
+    let stop =
+        node_events().filter(|(_, event)| matches!(event, Event::InstanceStopRequested(e) if e.node == *node)).last();
+    let task = || node_events().find(|(_, event)| matches!(event, Event::TaskStarted(e) if e.node == *node));
+    stop.or_else(task).map(|(recorded, _)| recorded.at)
+}
+
+/// The time since which this update has had a node out of service.
+///
+/// A node may keep serving during a command or scavenge. For those operations, the result is the time at which the
+/// worker found the node down or, failing that, the end of the task.
+pub fn down_since(history: &History, node: &NodeName) -> Option<Timestamp> {
+    let (state, operation) = (history.state(), &history.update().spec().operation);
+    let may_have_served = !operation.stops_the_instance() && *operation != Operation::Reboot;
+    let current = state.in_hand.as_ref().filter(|current| may_have_served && current.node == *node);
+    let silent_since = history.update().current_node().and_then(|current| current.silent_since);
+    let found_down = current.and_then(|current| silent_since.or(current.marks.get(&Step::Started).copied()));
+    found_down.or_else(|| out_since(history.recorded(), node))
+}
+
+/// What the stream shows about a node that a worker has yet to return to service.
+#[doc(hidden)]
+pub fn last_known(update: &Update, node: &NodeName) -> String {
+    match update.current_node().filter(|current| current.node == node).map(|current| current.service) {
+        Some(Service::InTask) => format!("the {} on {node} was unfinished", noun(&update.spec().operation)),
+        Some(Service::AwaitsRestart) => format!("{node} was about to restart"),
+        Some(Service::Up) => format!("{node} was catching up"),
+        _ => format!("{node} was out of service"),
+    }
+}

@@ -1,0 +1,58 @@
+//! The failure of a reboot, command or scavenge. Every view shows it first, because it is usually the root cause.
+
+use std::fmt;
+
+use serde::Serialize;
+
+use crate::aggregate::{Outcome, Update};
+use crate::domain::ids::NodeName;
+use crate::text::operation::{noun, preposition};
+use crate::text::screen::{Screen, Text};
+use crate::update::event::NodeResult;
+
+/// An unsuccessful last run of a node's task.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct TaskFailure {
+    /// The node on which the task ran.
+    pub node: NodeName,
+    /// One line that states what failed, where and why.
+    pub message: String,
+    /// The last lines of the task's output, oldest first.
+    pub output: Vec<String>,
+}
+
+impl TaskFailure {
+    /// Returns the failure of the current node's task, or else that of the most recent node whose task failed. A new
+    /// run on a node replaces its earlier failure.
+    pub(crate) fn of(update: &Update) -> Option<Self> {
+        let (state, operation) = (update.state(), &update.spec().operation);
+        let current = state.in_hand.as_ref().map(|current| &current.node);
+        let has_failed = |node: &NodeName| state.results.get(node).is_some_and(|r| r.result == NodeResult::Failed);
+        let ended = state.order.iter().rev().filter(|node| Some(*node) != current);
+        current.filter(|_| !update.task_is_running()).into_iter().chain(ended).find_map(|node| {
+            let run = update.last_run(node)?;
+            let verb = match run.outcome {
+                Outcome::Failed => "failed",
+                Outcome::Unknown if has_failed(node) => "ended with an unknown outcome",
+                _ => return None,
+            };
+            let reason = run.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
+            let message = format!("{} {} {node} {verb}{reason}", noun(operation), preposition(operation));
+            Some(Self { node: node.clone(), message, output: run.output.clone() })
+        })
+    }
+
+    pub(crate) fn screen(&self) -> Screen {
+        let mut screen = Screen::of_lines([self.message.as_str()]);
+        screen.push_all(self.output.iter().map(|line| Text::from("  | ").then(Text::quoted(line))));
+        screen
+    }
+}
+
+impl fmt::Display for TaskFailure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.screen().fmt(f)
+    }
+}

@@ -1,0 +1,544 @@
+//! Extends [`Progress`] with the operation, rollback progress, warnings, write availability and the estimated time
+//! left.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::ops::{Deref, DerefMut};
+use std::time::Duration;
+
+use serde::{Serialize, Serializer};
+
+use crate::aggregate::{History, Operation, Spec, Warning};
+use crate::domain::ids::{InstanceType, NodeName};
+use crate::domain::time::lasting;
+use crate::domain::writes::ProbedWrites;
+use crate::old_streams::{estimate_by_text, lacks_added_fields};
+use crate::status::nodes::current_node::under_way;
+use crate::status::nodes::members::Member;
+use crate::status::notices::update_notices;
+use crate::status::outcome::drift::Drift;
+use crate::status::outcome::reclaimed;
+use crate::status::outcome::task_failure::TaskFailure;
+use crate::status::progress::{NodeProgress, Progress};
+use crate::status::trouble::WORKER_KEEPS_ENDING;
+use crate::status::update_state::UpdateState;
+use crate::status::why::NO_WORKER;
+use crate::text::operation::{change_noun, options, possibly_changed, rollback_limits, short_target};
+use crate::text::screen::Screen;
+use crate::text::server_versions::ServerVersions;
+use crate::update::event::{Event, NodeResult, WritesProbed};
+use crate::update::state::{End, Recorded, State};
+use crate::{events, plain, short_seconds};
+
+/// The progress of a rollback.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Rollback {
+    /// The instance types that are being restored.
+    pub to: BTreeSet<InstanceType>,
+    /// The number of nodes that have been rolled back.
+    pub done: usize,
+    /// The total number of nodes to roll back.
+    pub of: usize,
+    #[serde(skip)]
+    nodes: Vec<NodeName>,
+}
+
+impl Rollback {
+    /// The running or finished rollback, whether an operator requested it or the failure policy triggered it.
+    pub(crate) fn of(state: &State) -> Option<Self> {
+        let ended = match &state.end {
+            Some(End::Cancelled(_) | End::Failed(_)) => state.to_roll_back().next().is_none(),
+            Some(End::Completed(_) | End::Rejected(_) | End::Superseded(_)) => false,
+            None => true,
+        };
+        if !(ended && state.goes_back()) {
+            return None;
+        }
+        let back = state.results.values().filter(|r| r.result == NodeResult::RolledBack).map(|r| &r.node);
+        let back: BTreeSet<&NodeName> = back.collect();
+        let current = state.in_hand.iter().map(|current| &current.node);
+        let all: BTreeSet<&NodeName> = back.iter().copied().chain(state.to_roll_back()).chain(current).collect();
+        let to = all.iter().filter_map(|node| state.member(node)).map(|member| member.old_type.clone());
+        Some(Self { to: to.collect(), done: back.len(), of: all.len(), nodes: all.into_iter().cloned().collect() })
+    }
+}
+
+/// A [`Progress`] with the update's operation, warnings and rollback.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+#[serde(remote = "Self", rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Overview {
+    /// The update's progress.
+    #[serde(flatten)]
+    pub progress: Progress,
+    state: UpdateState,
+    /// The rollback, if one is running or has finished.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub rollback: Option<Rollback>,
+    /// The nodes that were or may have been changed, if a rollback was requested and the operation cannot be undone.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub not_undone: Option<Vec<NodeName>>,
+    /// The operation and its options, or `None` if the request is unreadable.
+    #[serde(flatten)]
+    pub spec: Option<Spec>,
+    /// The name of the task that runs on each node instead of an instance stop.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub task: Option<String>,
+    /// The most recent task failure.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub task_failure: Option<TaskFailure>,
+    /// Problems that did not stop the update.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<Warning>,
+    /// The Auto Scaling groups that the running update has suspended.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub suspended_groups: Vec<String>,
+    /// What to change in infrastructure code or a launch template, if one of them also defines the instance types.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub drift: Option<Drift>,
+    /// Write availability during the update, if a probe measured it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub writes: Option<ProbedWrites>,
+    /// Describes the measurement that exceeded the request's limit, if any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub writes_warning: Option<String>,
+    /// Seconds of node updates for which the requested probe recorded no measurement.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unmeasured_seconds: Option<f64>,
+    /// The estimated seconds left, based on the finished nodes or on past updates.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub seconds_left: Option<f64>,
+    /// When the update ended. Absent without the update's history.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ended_at: Option<jiff::Timestamp>,
+    /// The disk space that a scavenge has reclaimed on all nodes, if every run reported it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reclaimed_bytes: Option<i64>,
+    /// The last recorded server version of each member. Empty before the plan, and without the update's history.
+    #[serde(skip_serializing_if = "ServerVersions::is_empty")]
+    server_versions: ServerVersions,
+    #[serde(skip)]
+    reclaimed: Option<String>,
+    #[serde(skip)]
+    all_running: bool,
+    #[serde(skip)]
+    possibly_changed: Vec<NodeName>,
+    /// Whether a rollback request is cancelling the update, because its operation cannot be undone.
+    #[serde(skip)]
+    rollback_cancels: bool,
+    #[serde(skip)]
+    is_node_under_way: bool,
+}
+
+/// Serializes the derived fields and overwrites `strategy`, because [`Progress`] has no value for a reboot, command or
+/// scavenge.
+impl Serialize for Overview {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut json = Overview::serialize(self, serde_json::value::Serializer).map_err(serde::ser::Error::custom)?;
+        json["strategy"] = self.strategy_name().into();
+        json.serialize(serializer)
+    }
+}
+
+/// The minimum estimate of the current node's time left, as a fraction of the average time per node. It applies when
+/// the node takes longer than the average.
+const MIN_REMAINING_SHARE: f64 = 0.1;
+
+/// Estimates the time left, unless the update is blocked. The time per node is the average of the finished nodes. Until
+/// a node has finished, the plan's `estimate` is used instead.
+fn seconds_left(progress: &Progress, state: &State, estimate: Option<f64>) -> Option<f64> {
+    let is_blocked = progress.paused
+        || state.expected_pause().is_some()
+        || progress.cancelling
+        || progress.stuck
+        || state.awaited.is_some();
+    let reason = progress.waiting.as_ref().map(|why| why.code.as_str());
+    let lacks_a_worker = matches!(reason, Some(NO_WORKER | WORKER_KEEPS_ENDING));
+    if progress.verdict != "running" || is_blocked || lacks_a_worker || state.goes_back() {
+        return None;
+    }
+    let done = progress.nodes.iter().filter(|node| node.result == NodeResult::Updated && node.seconds.total > 0.0);
+    let done: Vec<f64> = done.map(|node| node.seconds.total).collect();
+    let each = match done.len() {
+        0 => estimate?,
+        some => done.iter().sum::<f64>() / some as f64,
+    };
+    let delay = state.request.as_ref().and_then(|request| request.dwell_seconds).unwrap_or(0.0);
+    let pending = progress.nodes.iter().filter(|node| node.result == NodeResult::Pending);
+    let left = pending.map(|node| match &progress.in_hand {
+        Some(current) if *current == node.name => (each - node.seconds.total).max(each * MIN_REMAINING_SHARE),
+        Some(_) | None => each + delay,
+    });
+    let left: f64 = left.sum();
+    let step = if left < 120.0 { 10.0 } else { 60.0 };
+    Some((left / step).ceil() * step).filter(|left| *left > 0.0)
+}
+
+impl Overview {
+    pub(crate) fn with_spec(progress: Progress, state: &State, spec: Option<Spec>, estimate: Option<f64>) -> Self {
+        let operation = spec.as_ref().map(|spec| &spec.operation);
+        let is_reversible = operation.is_none_or(Operation::is_reversible);
+        let is_updated = |node: &&NodeName| state.results.get(*node).is_some_and(|r| r.result == NodeResult::Updated);
+        let rollback = Rollback::of(state).filter(|_| is_reversible);
+        Self {
+            state: UpdateState::of(state, progress.waiting.as_ref(), rollback.is_some()),
+            rollback,
+            not_undone: (!is_reversible && state.goes_back())
+                .then(|| state.order.iter().filter(is_updated).cloned().collect()),
+            task: operation.and_then(Operation::task_name).map(str::to_owned),
+            task_failure: None,
+            warnings: Vec::new(),
+            suspended_groups: Vec::new(),
+            drift: None,
+            writes: None,
+            writes_warning: None,
+            unmeasured_seconds: None,
+            seconds_left: seconds_left(&progress, state, estimate),
+            server_versions: ServerVersions::default(),
+            ended_at: None,
+            reclaimed_bytes: None,
+            reclaimed: None,
+            all_running: progress.not_running.is_empty(),
+            possibly_changed: Vec::new(),
+            rollback_cancels: !is_reversible && state.rollback.is_some() && state.end.is_none(),
+            is_node_under_way: under_way(state).is_some(),
+            spec,
+            progress,
+        }
+    }
+
+    /// Builds an overview from the full history.
+    pub(crate) fn in_history(progress: Progress, state: &State, history: &History) -> Self {
+        let update = history.update();
+        let spec = state.request.as_ref().map(|_| update.spec().clone());
+        let estimate = if lacks_added_fields(history) { estimate_by_text(state) } else { update.seconds_per_node() };
+        let mut overview = Self::with_spec(progress, state, spec, estimate).with_writes(history.recorded());
+        if let Some(changed) = &mut overview.not_undone {
+            *changed = update.changed_nodes().cloned().collect();
+            overview.possibly_changed = possibly_changed(update);
+        }
+        overview.server_versions = ServerVersions::of(state.plan.as_ref(), |node| update.changed_version(node));
+        let reclaimed = reclaimed::totals(history);
+        overview.reclaimed_bytes = reclaimed.as_ref().and_then(|(_, bytes)| *bytes);
+        overview.reclaimed = reclaimed.map(|(totals, _)| totals);
+        let is_end = |event: &Event| event.ends_the_update() || matches!(event, Event::UpdateRejected(_));
+        let end = events(history.recorded()).find(|(_, event)| is_end(event)).filter(|_| state.end.is_some());
+        overview.ended_at = end.map(|(recorded, _)| recorded.at);
+        overview.drift = Drift::of(update);
+        overview.task_failure = TaskFailure::of(update);
+        overview.suspended_groups = update.suspended_groups().map(str::to_owned).collect();
+        overview.warnings = update.warnings().to_vec();
+        overview.unmeasured_seconds =
+            update.probe_result().map(|result| result.unmeasured_seconds).filter(|seconds| *seconds > 0.0);
+        overview
+    }
+
+    /// The operation, or `None` if the request is unreadable.
+    pub fn operation(&self) -> Option<&Operation> {
+        self.spec.as_ref().map(|spec| &spec.operation)
+    }
+
+    /// The value of `strategy` that requests this operation.
+    pub fn strategy_name(&self) -> Option<&'static str> {
+        self.operation().map(Operation::strategy_name)
+    }
+
+    /// If a rollback could not undo the operation, explains that and names the affected nodes.
+    pub fn not_undone_in_words(&self) -> Option<String> {
+        let limits = rollback_limits(self.operation()?, self.not_undone.as_deref()?, &self.possibly_changed);
+        Some(format!("nothing was undone, because {limits}"))
+    }
+
+    /// Adds the write probe's results. The warning describes the worst measurement that exceeded the request's limit.
+    pub(crate) fn with_writes(mut self, history: &[Recorded]) -> Self {
+        let probed = events(history).filter_map(|(_, event)| match event {
+            Event::WritesProbed(probed) => Some(probed),
+            _ => None,
+        });
+        let probed: Vec<&WritesProbed> = probed.collect();
+        let mut writes = ProbedWrites::default();
+        probed.iter().for_each(|probed| _ = writes.add(&probed.writes));
+        self.writes = (!probed.is_empty() && !writes.is_unmeasured()).then_some(writes);
+        let worst = probed.iter().max_by(|a, b| a.writes.longest_gap_seconds.total_cmp(&b.writes.longest_gap_seconds));
+        let worst = worst.and_then(|probed| probed.too_much());
+        self.writes_warning = worst.or_else(|| probed.iter().find_map(|probed| probed.too_much()));
+        self
+    }
+
+    /// A one-line summary of write availability, if a probe was requested or ran.
+    pub fn writes_in_words(&self) -> Option<String> {
+        const AS_SEEN: &str = "(as seen from the probe's machine, including its reconnection)";
+        let warning = self.writes_warning.as_ref().map(|warning| format!("WARNING: {warning}"));
+        let measured = warning.or_else(|| self.writes.as_ref().map(ToString::to_string));
+        let line = match (measured, self.unmeasured_seconds.map(short_seconds)) {
+            (Some(measured), Some(gap)) => format!("{measured} while the probe ran {AS_SEEN}; NOT MEASURED for {gap}"),
+            (None, Some(gap)) => format!("writes were NOT MEASURED for {gap}"),
+            (measured, None) => format!("{} {AS_SEEN}", measured?),
+        };
+        Some(plain(&line))
+    }
+
+    /// The disk space that a scavenge has reclaimed so far, for the cluster and for each node.
+    pub fn reclaimed_in_words(&self) -> Option<&str> {
+        self.reclaimed.as_deref()
+    }
+
+    /// A short description of the request, such as `resize to m6i.xlarge`.
+    pub fn what(&self) -> String {
+        match (&self.spec, &self.target_instance_type) {
+            (Some(spec), Some(target)) if spec.operation == Operation::Resize => {
+                format!("{} to {}", change_noun(spec), short_target(spec, target))
+            }
+            (Some(spec), _) => change_noun(spec),
+            (None, _) => "unreadable request".into(),
+        }
+    }
+
+    #[doc(hidden)]
+    pub fn state(&self) -> UpdateState {
+        self.state
+    }
+
+    /// Whether a pause waits for the current node to be finished.
+    #[doc(hidden)]
+    pub fn is_pausing(&self) -> bool {
+        self.state == UpdateState::Paused && self.is_node_under_way
+    }
+
+    /// The state, as people read it.
+    #[doc(hidden)]
+    pub fn state_word(&self) -> &'static str {
+        if self.is_pausing() { "pausing" } else { self.state.word() }
+    }
+
+    /// The nodes as people read them: each phase is in words, and a rollback's types are in its own direction.
+    #[doc(hidden)]
+    pub fn shown_nodes(&self) -> Vec<NodeProgress> {
+        let shown = |node: &NodeProgress| {
+            let has = &node.instance_type;
+            let (from, to) = match &self.rollback {
+                None => (&node.from_type, &node.to_type),
+                Some(rollback) if !rollback.nodes.contains(&node.name) => (has, has),
+                // It was released before its stop.
+                Some(_) if node.result == NodeResult::RolledBack && node.left_in.is_some() => (has, has),
+                Some(_) => (if *has == node.from_type { &node.to_type } else { has }, &node.from_type),
+            };
+            let is_due = self.rollback.is_some() && node.result == NodeResult::Updated && from != to;
+            let (result, phase) =
+                if is_due { (NodeResult::Pending, "to roll back") } else { (node.result, node.standing()) };
+            NodeProgress { from_type: from.clone(), to_type: to.clone(), result, phase: phase.into(), ..node.clone() }
+        };
+        self.nodes.iter().map(shown).collect()
+    }
+
+    /// The verdict for display. During and after a rollback, `running` and `cancelled` become `rolling back` and
+    /// `rolled back`.
+    pub fn standing(&self) -> &'static str {
+        match (&self.rollback, self.verdict) {
+            (Some(_), "running") => "rolling back",
+            (Some(_), "cancelled") => "rolled back",
+            _ => self.progress.standing(),
+        }
+    }
+
+    /// A one-line summary of the update.
+    pub fn headline(&self) -> String {
+        let state = self.state_word();
+        let Some(Rollback { to, done, of, .. }) = &self.rollback else {
+            let status = self.status_text(state, self.operation().is_none_or(Operation::is_reversible));
+            let cancelling = if self.rollback_cancels && !self.cancelling { ", cancelling" } else { "" };
+            return self.headline_with(self.spec.as_ref(), status + &self.time_left()) + cancelling;
+        };
+        let (status, took) = (state, short_seconds(self.seconds));
+        let to: Vec<&str> = to.iter().map(InstanceType::as_str).collect();
+        let to = if to.is_empty() { String::new() } else { format!(" to {}", to.join(" and ")) };
+        let run = if self.all_running { ", all nodes running" } else { "" };
+        let how = match self.verdict {
+            "running" | "parked" => format!("{status} after {took}, rolling back{to}: {done} of {of} done"),
+            "failed" if *of == 0 => format!("{status} after {took}{run}"),
+            "failed" if *of == 1 => format!("{status} after {took} and rolled one node back{to}{run}"),
+            "failed" => format!("{status} after {took} and rolled back{to}{run}"),
+            _ => format!("{status}{to} after {took}{run}"),
+        };
+        self.headline_with(self.spec.as_ref(), how)
+    }
+}
+
+impl Deref for Overview {
+    type Target = Progress;
+
+    fn deref(&self) -> &Progress {
+        &self.progress
+    }
+}
+
+impl DerefMut for Overview {
+    fn deref_mut(&mut self) -> &mut Progress {
+        &mut self.progress
+    }
+}
+
+impl Overview {
+    /// The status with these notices. `members` are the nodes as they are now, if they were polled.
+    pub(crate) fn screen(&self, members: (&[Member], jiff::Timestamp), notices: Vec<String>) -> Screen {
+        let options = self.spec.as_ref().map(options).unwrap_or_default();
+        let mut head = vec![self.headline()];
+        head.extend(self.ended_at.map(|at| at.strftime("ended: %F %T UTC").to_string()));
+        if !options.is_empty() {
+            head.push(format!("options: {}", options.join(", ")));
+        }
+        head.extend(self.server_versions.line());
+        let shown = Progress { nodes: self.shown_nodes(), ..self.progress.clone() };
+        let mut screen = shown.screen((head, self.state_word()), members);
+        screen.append(self.afterword(notices));
+        screen
+    }
+
+    /// The notices, what was not undone, the probe's result, and the drift.
+    pub(crate) fn afterword(&self, notices: Vec<String>) -> Screen {
+        let mut screen = Screen::of_lines(notices);
+        screen.push_all(self.not_undone_in_words());
+        screen.push_all(self.writes_in_words());
+        screen.push_all(self.drift.as_ref().map(Drift::to_string).unwrap_or_default().lines());
+        screen
+    }
+
+    /// The server versions, if they differ or a command may have changed them.
+    pub(crate) fn versions_of_note(&self) -> Option<String> {
+        let is_of_note = self.server_versions.differ() || matches!(self.operation(), Some(Operation::Run(_)));
+        if is_of_note { self.server_versions.line() } else { None }
+    }
+
+    /// A clause such as `, about 3 min left`, or nothing.
+    pub(crate) fn time_left(&self) -> String {
+        let left = self.seconds_left.and_then(|left| Duration::try_from_secs_f64(left).ok());
+        left.map(|left| format!(", about {} left", lasting(left))).unwrap_or_default()
+    }
+
+    pub(crate) fn is_being_cancelled(&self) -> bool {
+        self.cancelling || self.rollback_cancels
+    }
+}
+
+impl fmt::Display for Overview {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.task_failure.iter().try_for_each(|failure| write!(f, "{failure}"))?;
+        let notices = update_notices::of_overview(self).map(|notice| notice.line(jiff::Timestamp::default()));
+        self.screen(Default::default(), notices.collect()).fmt(f)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::domain::reason::Code;
+    use crate::test_history::{self, HistoryBuilder, phases};
+    use crate::update::event::*;
+    use crate::update::state::{Body, fold};
+
+    fn of(builder: &HistoryBuilder) -> Progress {
+        Progress::of(test_history::UPDATE, &fold(&builder.history), &builder.history, builder.now())
+    }
+
+    #[test]
+    fn time_left_is_estimated_from_finished_nodes_unless_the_update_is_blocked() {
+        let overview = |builder: &HistoryBuilder| Overview::new(of(builder), &fold(&builder.history));
+        let mut builder = HistoryBuilder::planned();
+        assert_eq!(overview(&builder).seconds_left, None);
+        for node in ["esdb-2", "esdb-3"] {
+            builder.select(node, Role::Follower).change(node);
+        }
+        let (headline, left) = (overview(&builder).headline(), overview(&builder).seconds_left);
+        assert!(headline.ends_with("2 of 4 nodes updated, about 3 min left"), "{headline}");
+        assert_eq!(left, Some(180.0));
+        // The third node takes longer than the first two.
+        builder.select("esdb-4", Role::ReadOnlyReplica).stop("esdb-4").advance(200);
+        assert_eq!(overview(&builder).seconds_left, Some(100.0));
+        let mut stalled = of(&builder);
+        stalled.waiting = Some(crate::status::why::Why::of(Code::NO_WORKER, "no heartbeat"));
+        assert_eq!(Overview::new(stalled, &fold(&builder.history)).seconds_left, None);
+        builder.push(UpdatePaused { by: None, why: None });
+        assert_eq!(overview(&builder).seconds_left, None);
+    }
+
+    #[test]
+    fn the_last_line_shows_write_availability() {
+        let probed = |gap: f64, limit_seconds| {
+            let mut writes = ProbedWrites::default();
+            (writes.acknowledged, writes.longest_gap_seconds) = (100, gap);
+            WritesProbed { by: "web-1".into(), writes, limit_seconds }
+        };
+        let last = |builder: &HistoryBuilder| {
+            let overview = Overview::new(of(builder), &fold(&builder.history)).with_writes(&builder.history);
+            overview.to_string().lines().last().unwrap().to_owned()
+        };
+        let mut builder = HistoryBuilder::planned();
+        assert!(!last(&builder).contains("write"));
+        builder.push(probed(1.2, None)).push(probed(0.3, None));
+        assert!(last(&builder).contains("1.2 s") && !last(&builder).contains("WARNING"), "{}", last(&builder));
+        builder.push(probed(7.0, Some(5.0))).push(probed(0.3, Some(5.0)));
+        let warning = format!("WARNING: {} (as seen from", probed(7.0, Some(5.0)).too_much().unwrap());
+        assert!(last(&builder).starts_with(&warning), "{}", last(&builder));
+    }
+
+    #[test]
+    fn time_left_is_estimated_from_past_updates_at_first() {
+        let mut builder = HistoryBuilder::planned();
+        let Body::Event(event) = &mut builder.history.last_mut().unwrap().body else { panic!("a plan") };
+        let Event::UpdatePlanned(plan) = &mut **event else { panic!("a plan") };
+        let found = "one node short for 4.0 minutes in all, 1.0 at the longest, as in 8 changes before".into();
+        plan.checks.push(PlannedCheck { code: "exposure".into(), found, ..PlannedCheck::default() });
+        builder.select("esdb-4", Role::ReadOnlyReplica).stop("esdb-4").advance(20);
+        let now = Overview::new(of(&builder), &fold(&builder.history));
+        assert!(now.headline().ends_with("0 of 4 nodes updated, about 4 min left"), "{}", now.headline());
+    }
+
+    #[test]
+    fn the_headline_shows_a_running_and_a_finished_rollback() {
+        let overview = |builder: &HistoryBuilder| Overview::new(of(builder), &fold(&builder.history));
+        let mut builder = HistoryBuilder::planned();
+        for node in ["esdb-2", "esdb-3"] {
+            builder.select(node, Role::Follower).change(node);
+        }
+        builder.push(RollbackRequested::default());
+        let begun = overview(&builder);
+        let expected = "Resize of prod to m6i.xlarge: running after 2m48s, rolling back to m6i.large: 0 of 2 done";
+        assert!(begun.headline().starts_with(expected), "{begun}");
+        let json = serde_json::to_value(&begun).unwrap();
+        assert_eq!((json["verdict"].as_str(), json["rollback"]["of"].as_u64()), (Some("running"), Some(2)), "{json}");
+        let back = |node: &str| NodeRolledBack {
+            node: node.into(),
+            attempt: 1,
+            instance_type: "m6i.large".into(),
+            seconds: phases(84.0),
+            code: crate::update::state::ROLLED_BACK.into(),
+            remedy: String::new(),
+            observed: vec![],
+        };
+        builder.select("esdb-2", Role::Follower).stop("esdb-2");
+        assert!(overview(&builder).headline().contains("0 of 2 done"), "{}", overview(&builder));
+        let mut builder = HistoryBuilder::planned();
+        builder.select("esdb-2", Role::Follower).push(RollbackRequested::default()).push(back("esdb-2"));
+        let (by, why) = (None, None);
+        builder.push(UpdateCancelled { by, why, seconds: 8.0, nodes: vec![], elections: 0, not_running: vec![] });
+        let ended = overview(&builder);
+        let expected_line = "\nResize of prod to m6i.xlarge: rolled back to m6i.large after 8s, all nodes running\n";
+        assert!(ended.to_string().contains(expected_line), "{ended}");
+        assert_eq!((ended.standing(), ended.verdict), ("rolled back", "cancelled"));
+    }
+
+    #[test]
+    fn a_rollback_of_an_irreversible_operation_is_shown_as_cancelling() {
+        let headline = |builder: &HistoryBuilder| {
+            let (state, spec) = (fold(&builder.history), Spec::new(Operation::Reboot));
+            Overview::with_spec(of(builder), &state, Some(spec), None).headline()
+        };
+        let mut builder = HistoryBuilder::planned();
+        builder.select("esdb-2", Role::Follower);
+        assert_eq!(headline(&builder), "Reboot of prod: running after 1s, 0 of 4 nodes updated");
+        builder.push(RollbackRequested::default());
+        assert_eq!(headline(&builder), "Reboot of prod: running after 1s, 0 of 4 nodes updated, cancelling");
+    }
+}

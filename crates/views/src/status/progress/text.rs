@@ -1,0 +1,109 @@
+//! The lines of an update's progress.
+
+use super::{NodeProgress, Progress, types};
+use crate::domain::reason;
+use crate::short_seconds;
+use crate::status::nodes::members::Member;
+use crate::text::screen::{Form, Screen, Text};
+
+/// The delays that a healthy run records.
+const ROUTINE_DELAYS: [&str; 7] = [
+    reason::NOT_BEFORE,
+    reason::WINDOW_CLOSED,
+    reason::DWELLING,
+    reason::CANARY,
+    reason::TASK_RUNS,
+    reason::RESTART_AWAITED,
+    reason::GROUP_NOT_RESUMED,
+];
+
+impl Progress {
+    /// `members` are the nodes as they are at `now`, if they were polled. Their states then replace the recorded roles.
+    pub(crate) fn screen(
+        &self,
+        (head, state): (Vec<String>, &str),
+        (members, now): (&[Member], jiff::Timestamp),
+    ) -> Screen {
+        let mut screen = Screen::of_lines([format!("update {}", self.update)]);
+        screen.push_all(head);
+        for (label, text) in [("by: ", &self.by), ("why: ", &self.why)] {
+            screen.push_all(text.as_ref().map(|text| Text::from(label).then(Text::quoted(text))));
+        }
+        match (self.silence(), &self.worker) {
+            (Some(silence), _) => screen.push(format!("NO HEARTBEAT: {silence}")),
+            (None, Some(worker)) => screen.push(format!("worker: {worker}")),
+            (None, None) => {}
+        }
+        if !self.nodes.is_empty() {
+            let role = if members.is_empty() { "ROLE BEFORE" } else { "NOW" };
+            let recorded_type = if self.is_unfinished() { "CURRENT" } else { "LEFT AS" };
+            let rows = self.nodes.iter().map(|node| node.cells(members, now));
+            screen.append(Screen::of_table(&["NODE", role, "TYPE", recorded_type, "PHASE", "TIME"], rows));
+        }
+        screen.push_all(self.waiver_lines());
+        screen.push_all(self.waiting_lines(state, Form::Full));
+        screen.push_all(self.rejection_lines());
+        screen.push_all(self.failure_line());
+        screen.push_all(self.not_running_line());
+        screen
+    }
+
+    pub(crate) fn waiver_lines(&self) -> Vec<Text> {
+        self.waivers.iter().map(|waiver| Text::from("WAIVED: ").then(Text::quoted(&waiver.to_string()))).collect()
+    }
+
+    /// Whether the present wait is part of a healthy run, so that a terminal omits its code.
+    #[doc(hidden)]
+    pub fn is_wait_routine(&self) -> bool {
+        self.waiting
+            .as_ref()
+            .is_some_and(|why| why.remedy.is_none() && (!self.stuck || ROUTINE_DELAYS.contains(&&*why.code)))
+    }
+
+    /// What the update waits for, and any remedy.
+    pub(crate) fn waiting_lines(&self, state: &str, form: Form) -> Vec<Text> {
+        let Some(waiting) = &self.waiting else { return Vec::new() };
+        let reason = if waiting.code == state || waiting.quotes_a_pause() {
+            waiting.text()
+        } else if waiting.remedy.is_some() || self.verdict == "parked" {
+            format!("{state}: {}", waiting.what()).into()
+        } else if form == Form::Short {
+            format!("{state}: {}", waiting.sentence()).into()
+        } else {
+            format!("{state}: {}", waiting.progress()).into()
+        };
+        let remedy = waiting.remedy.as_ref().map(|remedy| format!("         {remedy}").into());
+        [reason].into_iter().chain(remedy).collect()
+    }
+
+    pub(crate) fn rejection_lines(&self) -> Vec<String> {
+        self.reasons.iter().map(|reason| format!("rejected: {reason}")).collect()
+    }
+
+    pub(crate) fn failure_line(&self) -> Option<String> {
+        self.code.as_ref().map(|code| format!("failed: {code}: {}", self.remedy.as_deref().unwrap_or_default()))
+    }
+
+    /// The warning about a missing heartbeat already lists these nodes.
+    pub(crate) fn not_running_line(&self) -> Option<String> {
+        let is_due = self.worker_silent_seconds.is_none() && self.warns_of_down_nodes();
+        is_due.then(|| format!("NOT RUNNING: {}", self.down_names()))
+    }
+}
+
+impl NodeProgress {
+    fn cells(&self, members: &[Member], now: jiff::Timestamp) -> Vec<String> {
+        vec![
+            self.name.to_string(),
+            match members.iter().find(|member| member.address == self.address) {
+                Some(member) => member.summary(now),
+                None if members.is_empty() => self.role_at_selection.unwrap_or(self.planned_role).to_string(),
+                None => "no member".to_owned(),
+            },
+            types(&self.from_type, &self.to_type),
+            self.instance_type.to_string(),
+            self.left_in.as_ref().map_or(self.standing().to_owned(), |left| format!("{}: {left}", self.phase)),
+            if self.seconds.total > 0.0 { short_seconds(self.seconds.total) } else { String::new() },
+        ]
+    }
+}

@@ -1,0 +1,243 @@
+//! The live observations from which an update's problem is diagnosed, and the released form of that problem.
+
+use std::time::Duration;
+
+use jiff::Timestamp;
+use serde::Serialize;
+
+use crate::aggregate::Activity;
+pub use crate::compat::down_since;
+use crate::domain::availability::ClusterPoll;
+use crate::domain::ids::{Address, NodeName};
+use crate::domain::reason;
+use crate::lease::Elders;
+use crate::length;
+pub use crate::status::account::Account;
+use crate::status::notices::notice::{self, Notice};
+use crate::status::why::{NO_WORKER, Why};
+use crate::update::event::{PlannedMember, Role};
+use crate::update::limits::TICKET_AFTER;
+use crate::update::state::State;
+
+/// The code for an update whose worker is in a crash loop.
+pub const WORKER_KEEPS_ENDING: &str = reason::WORKER_KEEPS_ENDING;
+
+/// The code for an event store that is unavailable while a node is out of service.
+pub const STORE_AWAY: &str = reason::STORE_AWAY;
+
+/// Whether a problem with this code comes from live observations, and not from the update's history.
+#[doc(hidden)]
+pub fn is_observed(code: &str) -> bool {
+    [NO_WORKER, WORKER_KEEPS_ENDING, STORE_AWAY].contains(&code)
+}
+
+/// Live observations that supplement an update's history.
+#[derive(Clone, Debug, Default, PartialEq)]
+#[non_exhaustive]
+pub struct Heard {
+    /// The reason why no worker can pick up the update, if the streams of other updates show one.
+    pub held_back: Option<Why>,
+    /// Seconds since the lease holder's last heartbeat, if it is unresponsive.
+    pub silent: Option<f64>,
+    /// The lease holder's recent restarts, if it is in a crash loop.
+    pub restarts: Option<Restarts>,
+    /// Seconds for which the event store has been unavailable for reads or writes.
+    pub store_away: Option<f64>,
+    /// The voters that are unresponsive during the event store's outage, although the update has not stopped them.
+    pub mute: Vec<NodeName>,
+    /// Whether the caller has just polled the current node and got no response.
+    pub current_node_unresponsive: bool,
+    /// The event store's error, if it responds during `store_away` and denies access.
+    pub(crate) denial: Option<String>,
+    /// Whether the last heartbeat is too old to show that the outage is only an election.
+    pub(crate) may_outlast_an_election: bool,
+    pub(crate) poll: Option<ClusterPoll>,
+    /// The nodes that a poll found in service.
+    pub(crate) serving: Vec<Address>,
+    pub(crate) is_foreground: bool,
+    pub(crate) has_exited: bool,
+    /// Whether the lease holder has missed a heartbeat, so that it may be dead.
+    pub(crate) is_overdue: bool,
+}
+
+impl Heard {
+    /// The observations when the event store has been unavailable for this long and nothing else is known.
+    pub fn with_store_away(duration: Duration) -> Self {
+        Self { store_away: Some(duration.as_secs_f64()), ..Self::default() }
+    }
+
+    /// The observations when the event store has denied access to the update for this long.
+    #[doc(hidden)]
+    pub fn with_denial(duration: Duration, error: String) -> Self {
+        Self { denial: Some(error), ..Self::with_store_away(duration) }
+    }
+
+    /// Adds the age of the last heartbeat. It does not date the outage, because the worker may have ended earlier.
+    #[doc(hidden)]
+    pub fn with_heartbeat_age(self, age: Duration) -> Self {
+        Self { may_outlast_an_election: age >= STORE_AWAY_AFTER, ..self }
+    }
+
+    /// The seconds for which the event store was seen to be unavailable, unless an election explains that.
+    #[doc(hidden)]
+    pub fn store_outage(&self) -> Option<f64> {
+        self.store_away.filter(|seconds| *seconds >= STORE_AWAY_AFTER.as_secs_f64() || self.may_outlast_an_election)
+    }
+
+    /// Whether the lease holder is an `apply`.
+    #[doc(hidden)]
+    pub fn is_foreground(&self) -> bool {
+        self.is_foreground
+    }
+
+    /// Whether that `apply` has exited and released the lease.
+    #[doc(hidden)]
+    pub fn has_exited(&self) -> bool {
+        self.has_exited
+    }
+
+    /// The observations once the `apply` that runs the update has exited, and no other process is left.
+    #[doc(hidden)]
+    pub fn after_exit(self) -> Self {
+        Self { is_foreground: true, has_exited: true, silent: self.silent.or(Some(0.0)), ..self }
+    }
+
+    /// Adds a poll of the cluster's nodes. Only the cluster's latest update may be given one.
+    #[doc(hidden)]
+    pub fn with_poll(mut self, state: &State, poll: Option<&ClusterPoll>) -> Self {
+        let current = state.in_hand.as_ref().and_then(|current| poll?.node(&state.member(&current.node)?.address));
+        self.current_node_unresponsive |= current.is_some_and(|node| node.verdict().is_down());
+        Self { poll: poll.cloned(), ..self.with_serving(poll) }
+    }
+
+    /// Adds a poll for any update. An ended one takes from it only which nodes serve, because a later update may have
+    /// stopped others.
+    #[doc(hidden)]
+    pub fn with_later_poll(self, state: &State, poll: Option<&ClusterPoll>) -> Self {
+        if state.plan.is_some() && state.end.is_none() { self.with_poll(state, poll) } else { self.with_serving(poll) }
+    }
+
+    /// Whether a poll found this planned member in service.
+    pub(crate) fn serves(&self, state: &State, node: &NodeName) -> bool {
+        state.member(node).is_some_and(|member| self.serving.contains(&member.address))
+    }
+
+    fn with_serving(self, poll: Option<&ClusterPoll>) -> Self {
+        let serving = poll.iter().flat_map(|poll| &poll.nodes).filter(|node| node.serves());
+        Self { serving: serving.map(|node| node.address.clone()).collect(), ..self }
+    }
+
+    /// Records which nodes of the event store respond. If none of them is a member of the updated cluster, the store
+    /// runs on another cluster or is unreachable, so no node is marked as unresponsive.
+    pub fn answered_by(mut self, state: &State, answering: &[Address]) -> Self {
+        let members = || state.plan.iter().flat_map(|plan| &plan.members);
+        let responds = |member: &&PlannedMember| answering.contains(&member.address);
+        let out_of_service =
+            state.in_hand.as_ref().filter(|current| Activity::of(current).is_under_way()).map(|current| &current.node);
+        if members().any(|member| responds(&member)) {
+            // Read-only replicas are ignored: they do not serve without a leader, and cannot restore the quorum.
+            let votes = |member: &&PlannedMember| member.role != Role::ReadOnlyReplica;
+            let unresponsive =
+                members().filter(votes).filter(|member| !responds(member) && Some(&member.node) != out_of_service);
+            self.mute = unresponsive.map(|member| member.node.clone()).collect();
+        }
+        self
+    }
+}
+
+/// An outage of the event store that lasts this long is not just a leader election.
+pub const STORE_AWAY_AFTER: Duration = TICKET_AFTER;
+
+/// A worker's crash loop.
+#[derive(Clone, Copy, Debug, PartialEq)]
+#[non_exhaustive]
+pub struct Restarts {
+    /// The number of restarts.
+    pub times: usize,
+    /// The period in which they happened, in seconds.
+    pub within: f64,
+    /// The approximate uptime of the longest-running of those processes, in seconds.
+    pub lived: f64,
+}
+
+/// Only restarts within this period are counted.
+const CRASH_LOOP_WINDOW: Duration = Duration::from_secs(10 * 60);
+
+/// This many restarts are a crash loop rather than a deployment.
+const CRASH_LOOP_RESTARTS: usize = 5;
+
+/// A process that ran for longer than this is considered stable.
+const STABLE_UPTIME: Duration = Duration::from_secs(60);
+
+impl Restarts {
+    /// Detects a crash loop from the previous incarnations that a worker's latest heartbeat lists.
+    pub fn of(elders: &Elders) -> Option<Self> {
+        let mut silent: Vec<Duration> = elders.iter().map(|(_, silent)| silent).collect();
+        silent.sort();
+        // Walk back from the current process until one is found that was stable.
+        let (mut times, mut after, mut lived) = (0, Duration::ZERO, Duration::ZERO);
+        for silent in silent.into_iter().take_while(|silent| *silent <= CRASH_LOOP_WINDOW) {
+            let apart = silent.saturating_sub(after);
+            if apart > STABLE_UPTIME {
+                break;
+            }
+            lived = if times == 0 { lived } else { lived.max(apart) };
+            (times, after) = (times + 1, silent);
+        }
+        let (within, lived) = (after.as_secs_f64(), lived.as_secs_f64());
+        (times >= CRASH_LOOP_RESTARTS).then_some(Self { times, within, lived })
+    }
+}
+
+/// A problem that needs an operator's attention.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct Trouble {
+    /// A short title, such as `esdb-4 is DOWN`.
+    pub title: String,
+    /// The affected node.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub node: Option<NodeName>,
+    /// When the update took the node out of service.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub since: Option<Timestamp>,
+    /// When the instance start is next retried. While a retry is in progress, this time is not in the future.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub next_try: Option<Timestamp>,
+    /// The cause and the remedy.
+    #[serde(flatten)]
+    pub why: Why,
+    /// Identifies the problem for deduplication. It stays the same across retries.
+    #[serde(skip)]
+    pub key: String,
+    /// How long the problem had existed when it was detected, or zero if that is unknown.
+    #[serde(skip)]
+    pub lasted: Duration,
+    /// The time of the diagnosis.
+    #[serde(skip)]
+    at: Timestamp,
+}
+
+impl Trouble {
+    /// The released form of an alert.
+    pub(crate) fn of(alert: &Notice, at: Timestamp) -> Self {
+        let Notice { node, title, since, next_try, key, lasted, .. } = alert.clone();
+        Self { title: title.unwrap_or_default(), node, since, next_try, why: alert.why(), key, lasted, at }
+    }
+
+    /// The first line of the status, such as `esdb-4 is DOWN (1m20s); next attempt at 20:26:10 UTC`.
+    pub fn headline(&self) -> String {
+        notice::headline(&self.title, self.since.map(|since| length(since, false, self.at)), self.next_try, self.at)
+    }
+
+    /// The headline, cause and remedy in one line.
+    pub fn line(&self) -> String {
+        format!("{}: {}", self.headline(), self.why.line())
+    }
+
+    /// Whether the problem comes from live observations and is not recorded in the update's history.
+    pub fn is_heard(&self) -> bool {
+        is_observed(&self.why.code)
+    }
+}

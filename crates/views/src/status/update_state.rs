@@ -1,0 +1,104 @@
+//! The state of an update, in the one word that every output for people uses.
+
+use serde::{Serialize, Serializer};
+
+use crate::aggregate::Update;
+use crate::domain::reason;
+use crate::status::cluster::is_of_the_cluster;
+use crate::status::nodes::current_node::under_way;
+use crate::status::overview::Rollback;
+use crate::status::trouble::{STORE_AWAY, is_observed};
+use crate::status::why::Why;
+use crate::update::event::Gate;
+use crate::update::state::{End, State, WINDOW_CLOSED};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum UpdateState {
+    /// No worker has picked it up.
+    Queued,
+    /// Its start time or its first window has not come.
+    Scheduled,
+    Running,
+    /// It continues once an approval, a window, a worker or the cluster allows that.
+    Waiting,
+    /// It needs `resume`.
+    Paused,
+    /// It needs an operator to resolve a problem.
+    Parked,
+    Completed,
+    Failed,
+    Cancelled,
+    RolledBack,
+    Superseded,
+    Rejected,
+}
+
+impl UpdateState {
+    /// The state of an update that has ended.
+    pub fn of_ended(update: &Update) -> Self {
+        Self::of(
+            update.state(),
+            None,
+            update.spec().operation.is_reversible() && Rollback::of(update.state()).is_some(),
+        )
+    }
+
+    pub(crate) fn of(state: &State, waiting: Option<&Why>, has_rollback: bool) -> Self {
+        match &state.end {
+            Some(End::Completed(_)) => Self::Completed,
+            Some(End::Failed(_)) => Self::Failed,
+            Some(End::Cancelled(_)) if has_rollback => Self::RolledBack,
+            Some(End::Cancelled(_)) => Self::Cancelled,
+            Some(End::Superseded(_)) => Self::Superseded,
+            Some(End::Rejected(_)) => Self::Rejected,
+            None if state.broken.is_some() || state.parked.is_some() || state.was_parked_for_its_node() => Self::Parked,
+            // No worker may ever record its end.
+            None if state.holder.is_none() && state.cancelled.is_some() => Self::Cancelled,
+            None if state.holder.is_none() => Self::Queued,
+            None => Self::of_assigned(state, waiting.map_or("", |why| &why.code)),
+        }
+    }
+
+    /// `reason` is the code of what the update waits for.
+    fn of_assigned(state: &State, reason: &str) -> Self {
+        let is_wanted = state.cancelled.is_none();
+        let is_working = under_way(state).is_some();
+        let is_delayed = state.delayed.as_ref().is_some_and(|delay| delay.reason == reason);
+        match state.awaited.as_ref().filter(|_| is_wanted).map(|awaited| awaited.gate) {
+            _ if state.expected_pause().is_some() && is_wanted => Self::Paused,
+            Some(Gate::DataUnknown) => Self::Parked,
+            Some(_) => Self::Waiting,
+            None if reason == reason::NOT_BEFORE || reason == WINDOW_CLOSED && state.order.is_empty() => {
+                Self::Scheduled
+            }
+            // An outage of the event store is recorded when it is over.
+            None if is_delayed && reason == STORE_AWAY => Self::Running,
+            None if is_observed(reason) || !is_working && (is_delayed || is_of_the_cluster(reason)) => Self::Waiting,
+            None => Self::Running,
+        }
+    }
+
+    pub fn word(self) -> &'static str {
+        match self {
+            Self::Queued => "queued",
+            Self::Scheduled => "scheduled",
+            Self::Running => "running",
+            Self::Waiting => "waiting",
+            Self::Paused => "paused",
+            Self::Parked => "parked",
+            Self::Completed => "completed",
+            Self::Failed => "failed",
+            Self::Cancelled => "cancelled",
+            Self::RolledBack => "rolled back",
+            Self::Superseded => "superseded",
+            Self::Rejected => "rejected",
+        }
+    }
+}
+
+impl Serialize for UpdateState {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(self.word())
+    }
+}

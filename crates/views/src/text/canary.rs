@@ -1,0 +1,123 @@
+//! Wording for a canary leader: what it waits for, what was measured, and its verdict.
+
+use jiff::Timestamp;
+
+use crate::aggregate::{Canary, CanarySpec, ElectionPurpose, History, LeaderMeasured, Update, resign_by_hand};
+use crate::domain::disk::gigabytes;
+use crate::domain::ids::UpdateId;
+use crate::domain::reason::Code;
+use crate::domain::writes::milliseconds;
+use crate::status::notices::notice::{Notice, Severity};
+use crate::status::why::Why;
+use crate::update::event::Event;
+use crate::update::limits::CANARY_RESIGNATIONS_MAX;
+use crate::update::measurement::Measurement;
+use crate::update::state::End;
+use crate::{events, names, seconds_between, short_seconds};
+
+/// The line of a plan.
+pub(crate) fn planned(spec: CanarySpec) -> String {
+    let time = short_seconds(spec.seconds);
+    format!("canary: the first voter that has a new type leads for {time} before another is stopped")
+}
+
+/// A plan's line about elections. Their winner is not certain, so their number is not either.
+pub(crate) fn planned_elections() -> String {
+    format!(
+        "Electing the canary takes up to {CANARY_RESIGNATIONS_MAX} leader elections, as does replacing it if it fails. \
+         Each pauses writes for a second or two."
+    )
+}
+
+/// The seconds that are still to be measured, including the baseline. Zero after the verdict.
+pub(crate) fn seconds_left(history: &History, now: Timestamp) -> f64 {
+    let update = history.update();
+    let Some(spec) = update.spec().canary else { return 0.0 };
+    let period = spec.period().as_secs_f64();
+    let Some(canary) = update.canary() else { return period + spec.seconds };
+    // A new worker has none of the previous one's writes, and starts the period again.
+    let assigned = events(history.recorded()).rfind(|(_, event)| matches!(event, Event::WorkerAssigned(_)));
+    let since = assigned.map_or(canary.measuring_since, |(recorded, _)| recorded.at.max(canary.measuring_since));
+    // A period counts only once it is recorded, which a worker that has died never does.
+    let unrecorded = seconds_between(since, now).min(period);
+    match (&canary.baseline, &canary.started) {
+        _ if !canary.is_undecided() => 0.0,
+        (_, Some(_)) => (spec.seconds - canary.measured_seconds - unrecorded).max(0.0),
+        (Some(_), None) => (spec.seconds - canary.measured_seconds).max(0.0),
+        (None, None) => period - unrecorded + spec.seconds,
+    }
+}
+
+/// What the update is doing for its canary.
+pub(crate) fn activity(history: &History, now: Timestamp) -> Option<Why> {
+    let update = history.update();
+    if let Some(canary) = update.failed_canary() {
+        return Some(Why::of(Code::CANARY, format!("the canary {} has failed, and resigns", canary.selected.node)));
+    }
+    let node = update.due_canary()?;
+    let canary = update.canary().filter(|canary| canary.is_undecided());
+    let detail = match (update.canary_election(), canary) {
+        (Some(election), _) => {
+            let wanted = match election.purpose {
+                ElectionPurpose::Baseline => format!("a leader to compare the canary {node} with"),
+                _ => format!("the canary {node}"),
+            };
+            format!("electing {wanted} (attempt {} of {CANARY_RESIGNATIONS_MAX})", election.attempt)
+        }
+        (None, Some(Canary { started: Some(_), .. })) => format!("measuring the canary {node} as the leader"),
+        (None, Some(Canary { baseline: Some(_), .. })) => format!("electing the canary {node}"),
+        (None, _) => format!("measuring the leader, to compare the canary {node} with it"),
+    };
+    let left = Measurement::SecondsLeft.of(seconds_left(history, now).ceil());
+    Some(Why { numbers: vec![left], ..Why::of(Code::CANARY, detail) })
+}
+
+/// Such as `median write 10 ms, load 3.1, memory 10.7 GB`.
+pub(crate) fn measurement(measured: &LeaderMeasured) -> String {
+    let load = measured.load.map(|load| format!(", load {load:.1}")).unwrap_or_default();
+    let memory = measured.memory_bytes.map(|bytes| format!(", memory {}", gigabytes(bytes))).unwrap_or_default();
+    let so_far = if measured.provisional { " in the first seconds" } else { "" };
+    format!("median write {}{so_far}{load}{memory}", milliseconds(measured.median_seconds))
+}
+
+/// The canary, if the stream shows that it may lead without having passed.
+pub(crate) fn unproven_leader(update: &Update) -> Option<&Canary> {
+    let may_lead =
+        |canary: &&Canary| canary.is_elected || canary.started.is_some() || update.canary_election().is_some();
+    let was_stopped = |canary: &Canary| {
+        let (state, node) = (update.state(), &canary.selected.node);
+        state.types.get(node) != Some(&canary.selected.instance_type) || state.in_hand.is_some()
+    };
+    update.canary().filter(may_lead).filter(|c| !c.has_passed && c.replaced.is_none() && !was_stopped(c))
+}
+
+/// The verdict, and both leaders' measurements.
+pub fn notice(update: &Update) -> Option<Notice> {
+    let (canary, state) = (update.canary()?, update.state());
+    let (node, measured) = (&canary.selected.node, short_seconds(canary.measured_seconds));
+    let (code, verdict) = match &canary.failed {
+        Some(failed) => (Code::CANARY_FAILED, format!("FAILED: {}", failed.found)),
+        None if canary.has_passed => (Code::CANARY_PASSED, format!("passed after {measured} as the leader")),
+        None => (Code::CANARY_UNDECIDED, "has no verdict".to_owned()),
+    };
+    let recovered = canary.replaced.as_ref().map(|e| format!("{} led {:.1} s later", e.node, e.seconds));
+    let own = canary.slowest.as_ref().filter(|_| !canary.is_undecided()).or(canary.latest.as_ref());
+    let leaders = own.into_iter().chain(&canary.baseline).map(|of| format!("{}: {}", of.node, measurement(of)));
+    let is_watched = state.end.is_none() && state.paused.is_none();
+    let by_hand = unproven_leader(update).filter(|_| !is_watched).map(|c| resign_by_hand(&c.selected.resign_url).0);
+    let by_hand = by_hand.map(|advice| format!("it was left as the leader; {advice}"));
+    let severity = if by_hand.is_some() || canary.failed.is_some() { Severity::Warning } else { Severity::Info };
+    let verdict = format!("the canary {node} ({}) {verdict}", canary.selected.instance_type);
+    let parts: Vec<String> = [verdict].into_iter().chain(recovered).chain(leaders).chain(by_hand).collect();
+    Some(Notice::new(severity, code, Some(node), parts.join("; ")))
+}
+
+/// [`notice`], and how to roll back the nodes that a failed canary has left resized.
+pub(crate) fn notice_with_rollback(id: UpdateId, update: &Update) -> Option<Notice> {
+    let (mut notice, state) = (notice(update)?, update.state());
+    let left = Vec::from_iter(state.left_changed().cloned());
+    if update.canary()?.failed.is_some() && matches!(state.end, Some(End::Failed(_))) && !left.is_empty() {
+        notice.message += &format!("; {} kept the new type; to roll back: `esdb-rollout rollback {id}`", names(&left));
+    }
+    Some(notice)
+}

@@ -1,0 +1,139 @@
+//! Wording for operations and their options.
+
+use crate::aggregate::{Operation, Outcome, ScavengeStep, Spec, Update};
+use crate::domain::ids::{InstanceType, NodeName};
+use crate::update::event::{CheckOutcome, PlannedCheck, UpdatePlanned, UpdateRequested};
+use crate::update::state::MISSING_MEMBER;
+use crate::update::strategy::wanted_types;
+use crate::{names, quoted, short_seconds};
+
+/// The operation as a noun, without arguments: `reboot`, ``command `upgrade` ``.
+pub fn noun(operation: &Operation) -> String {
+    match operation {
+        Operation::Run(run) => format!("command `{}`", run.command),
+        _ => operation.name().to_owned(),
+    }
+}
+
+/// Like [`with_arguments`], but an update that undoes a resize is a rollback.
+#[doc(hidden)]
+pub fn change_noun(spec: &Spec) -> String {
+    match spec.operation {
+        Operation::Resize if spec.rolls_back.is_some() => "rollback".to_owned(),
+        _ => with_arguments(&spec.operation),
+    }
+}
+
+/// The target of a resize, for a title. That of a rollback to mixed types would list every node.
+pub(crate) fn short_target<'a>(spec: &Spec, target: &'a InstanceType) -> &'a str {
+    let is_mixed = wanted_types(target.as_str()).len() > 1;
+    if is_mixed && spec.rolls_back.is_some() { "the previous types" } else { target.as_str() }
+}
+
+/// The operation with its arguments: ``command `upgrade version=24.10.14` ``, `scavenge (throttle 20%)`.
+pub fn with_arguments(operation: &Operation) -> String {
+    match operation {
+        Operation::Run(run) => {
+            let arguments = run.arguments.iter().map(|(name, value)| format!(" {name}={}", quoted(value)));
+            let expected = run.expect_version.as_ref().map(|version| format!(" (expects version {version})"));
+            format!("command `{}{}`{}", run.command, arguments.collect::<String>(), expected.unwrap_or_default())
+        }
+        Operation::Scavenge(scavenge) => {
+            let throttle = scavenge.throttle_percent.map(|percent| format!("throttle {percent}%"));
+            let threshold = scavenge.server_threshold().map(|threshold| format!("threshold {threshold}"));
+            let threads = scavenge.threads.map(|threads| match scavenge.threads_used() {
+                used if used < threads => format!("threads {threads}, of which the server uses {used}"),
+                _ => format!("threads {threads}"),
+            });
+            let options: Vec<String> = throttle.into_iter().chain(threshold).chain(threads).collect();
+            let skips_chunks = scavenge.server_threshold().is_some_and(i64::is_positive);
+            let caveat = if skips_chunks { "; deleted data may remain" } else { "" };
+            if options.is_empty() { noun(operation) } else { format!("scavenge ({}{caveat})", options.join(", ")) }
+        }
+        _ => noun(operation),
+    }
+}
+
+/// What a scavenge that is requested `at` this time erases, worded to follow "erases". `None` for other operations.
+#[doc(hidden)]
+pub fn erasure_cut_off(operation: &Operation, request: &UpdateRequested, at: jiff::Timestamp) -> Option<String> {
+    planned_erasure(operation, request, None, at)
+}
+
+/// Like [`erasure_cut_off`], and names the nodes that the plan reaches if a configured one is missing.
+#[doc(hidden)]
+pub fn planned_erasure(
+    operation: &Operation,
+    request: &UpdateRequested,
+    plan: Option<&UpdatePlanned>,
+    at: jiff::Timestamp,
+) -> Option<String> {
+    let Operation::Scavenge(scavenge) = operation else { return None };
+    let is_missing = |check: &PlannedCheck| check.code == MISSING_MEMBER && check.outcome == Some(CheckOutcome::Failed);
+    let nodes = match plan.filter(|plan| plan.checks.iter().any(is_missing)) {
+        Some(plan) => format!(", only on {}", crate::names(&plan.order)),
+        None if request.nodes.is_some() => ", on the selected nodes only".to_owned(),
+        None => String::new(),
+    };
+    let skips_chunks = scavenge.server_threshold().is_some_and(i64::is_positive);
+    let chunks = if skips_chunks { ", except in chunks below the threshold" } else { "" };
+    Some(format!(
+        "what was deleted before {}{nodes}{chunks}; an erasure needs a hard delete, because a soft delete leaves a \
+         stream's last event",
+        at.strftime("%F %T UTC")
+    ))
+}
+
+/// The name of a scavenge run. The two sync runs are only numbered, because either of them may do the node's work.
+pub(crate) fn run_name(step: ScavengeStep) -> &'static str {
+    match step {
+        ScavengeStep::FinishStopped => "sync run 1 of 2",
+        ScavengeStep::ReachLatestPoint => "sync run 2 of 2",
+        _ => "run with a new scavenge point",
+    }
+}
+
+/// The preposition that joins the operation to a cluster or node: "reboot of", but "command on".
+pub fn preposition(operation: &Operation) -> &'static str {
+    if matches!(operation, Operation::Run(_)) { "on" } else { "of" }
+}
+
+/// Explains that the update's operation cannot be rolled back, and names the nodes that it has or may have changed.
+pub fn cannot_roll_back(update: &Update) -> String {
+    let changed: Vec<NodeName> = update.changed_nodes().cloned().collect();
+    rollback_limits(&update.spec().operation, &changed, &possibly_changed(update))
+}
+
+/// The nodes whose task is still running, failed, was stopped, or has an unknown outcome.
+pub(crate) fn possibly_changed(update: &Update) -> Vec<NodeName> {
+    let running = update.state().in_hand.as_ref().filter(|_| update.task_is_running()).map(|current| &current.node);
+    let is_uncertain = |node: &&NodeName| {
+        running == Some(*node) || update.last_run(node).is_some_and(|run| run.outcome != Outcome::Succeeded)
+    };
+    update.changed_nodes().filter(is_uncertain).cloned().collect()
+}
+
+/// Explains that the operation cannot be rolled back, and names the changed nodes. `uncertain` is the subset of
+/// `changed` for which the change is not confirmed.
+pub(crate) fn rollback_limits(operation: &Operation, changed: &[NodeName], uncertain: &[NodeName]) -> String {
+    let certain: Vec<NodeName> = changed.iter().filter(|node| !uncertain.contains(node)).cloned().collect();
+    let certain = match certain.as_slice() {
+        [] => uncertain.is_empty().then(|| "it has not run on any node".to_owned()),
+        nodes => Some(format!("it has already run on {}", names(nodes))),
+    };
+    let uncertain = (!uncertain.is_empty()).then(|| format!("it may have run on {}", names(uncertain)));
+    let nodes: Vec<String> = certain.into_iter().chain(uncertain).collect();
+    format!("the {} cannot be rolled back: {}", noun(operation), nodes.join("; "))
+}
+
+/// The options of a spec, one phrase each.
+pub fn options(spec: &Spec) -> Vec<String> {
+    let capacity = spec.hold_capacity.then(|| "with reserved capacity".to_owned());
+    let probe = spec.probe.map(|probe| match probe.max_write_gap_seconds {
+        Some(limit) => format!("with a write probe (limit {limit} s)"),
+        None => "with a write probe".to_owned(),
+    });
+    let undone = spec.rolls_back.map(|update| format!("rolls back update {update}"));
+    let canary = spec.canary.map(|canary| format!("with a canary leader for {}", short_seconds(canary.seconds)));
+    capacity.into_iter().chain(probe).chain(canary).chain(undone).collect()
+}

@@ -1,0 +1,44 @@
+//! The server version of each node, as `plan` and `status` show it.
+
+use std::collections::BTreeMap;
+
+use serde::Serialize;
+
+use crate::domain::ids::NodeName;
+use crate::update::event::UpdatePlanned;
+use crate::{names, plain};
+
+/// The server version of each member, or `None` for a member that reports none.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub(crate) struct ServerVersions(BTreeMap<NodeName, Option<String>>);
+
+impl ServerVersions {
+    /// The versions in a plan. If `changed` returns a version for a node, that version replaces the planned one.
+    pub fn of<'a>(plan: Option<&UpdatePlanned>, changed: impl Fn(&NodeName) -> Option<&'a str>) -> Self {
+        let members = plan.iter().flat_map(|plan| &plan.members);
+        Self(members.map(|m| (m.node.clone(), changed(&m.node).map(str::to_owned).or(m.version.clone()))).collect())
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub fn differ(&self) -> bool {
+        self.0.values().min() != self.0.values().max()
+    }
+
+    /// A line such as `server version: 26.0.3`. It names the nodes only if their versions differ.
+    pub fn line(&self) -> Option<String> {
+        let mut nodes_by_version: BTreeMap<&str, Vec<NodeName>> = BTreeMap::new();
+        for (node, version) in &self.0 {
+            nodes_by_version.entry(version.as_deref().unwrap_or("unknown")).or_default().push(node.clone());
+        }
+        let line = if nodes_by_version.len() > 1 {
+            let groups = nodes_by_version.iter().map(|(version, nodes)| format!("{version} on {}", names(nodes)));
+            format!("server versions: {}", groups.collect::<Vec<_>>().join("; "))
+        } else {
+            format!("server version: {}", nodes_by_version.keys().next()?)
+        };
+        Some(plain(&line))
+    }
+}
