@@ -9,7 +9,7 @@ use crate::cli::Global;
 use crate::cli::args::{help, hints, operation, parsing, yes};
 #[cfg(all(feature = "esdb", feature = "ec2"))]
 use crate::cli::commands::{apply, completions, doctor, nodes, policy, projections, setup, sim};
-use crate::cli::commands::{command, freeze, history, init, list, plan, start, status, watch, worker};
+use crate::cli::commands::{freeze, history, init, list, plan, start, status, steer, watch, worker};
 #[cfg(feature = "store")]
 use crate::cli::commands::{notify, probe, rehearse, report};
 use crate::cli::named::{self, ShortId};
@@ -96,39 +96,39 @@ pub(crate) enum CliCommand {
     /// Pause an update before the next node
     ///
     /// The current node finishes first. Use `resume` to continue the update, or `cancel` to end it.
-    Pause(command::PauseArgs),
+    Pause(steer::PauseArgs),
     /// Resume a paused update
     ///
     /// An update is paused by `pause`, or by an external change to an instance. If it is parked or waits for approval,
     /// `status` names the next step.
-    Resume(command::ResumeArgs),
+    Resume(steer::ResumeArgs),
     /// Cancel an update, once its current node is back
     ///
     /// The current node is returned to service first, and no other node is changed. Updated nodes keep their new
     /// instance type. To restore their previous type as well, use `rollback`.
-    Cancel(command::CancelArgs),
+    Cancel(steer::CancelArgs),
     /// Retry a parked or failed update
     ///
     /// Fix the cause of the failure first. If the update is paused, use `resume`. To abandon it, use `cancel` or
     /// `rollback`.
-    #[command(after_help = command::follow_up::RETRY_HELP)]
+    #[command(after_help = steer::follow_up::RETRY_HELP)]
     Retry {
         #[command(flatten)]
-        args: command::AgainArgs,
+        args: steer::AgainArgs,
     },
     /// Roll back updated nodes to their previous instance type
     ///
     /// Works while the update is running and after it has ended. To end an update and keep the changes made so far,
     /// use `cancel`.
-    #[command(after_help = command::follow_up::ROLLBACK_HELP)]
+    #[command(after_help = steer::follow_up::ROLLBACK_HELP)]
     Rollback {
         #[command(flatten)]
-        args: command::AgainArgs,
+        args: steer::AgainArgs,
         #[command(flatten)]
-        when: command::RollbackArgs,
+        when: steer::RollbackArgs,
     },
     /// Approve an update that is waiting at an approval gate
-    Approve(command::ApproveArgs),
+    Approve(steer::ApproveArgs),
     /// Run a standing worker, which executes the requested updates
     Worker {
         #[command(flatten)]

@@ -11,10 +11,10 @@ use crate::app::unknown_cluster::unknown_cluster;
 use crate::app::validation::KnownCommands;
 use crate::cli::command_line::{CliCommand, CommandLine};
 use crate::cli::commands::apply::notice::Expiry;
-use crate::cli::commands::control::{Accepted, Control, is_control};
+use crate::cli::commands::steer::interactive::{Accepted, Control, is_control};
 use crate::cli::commands::{
-    admin_commands, apply, command, completions, doctor, freeze, history, list, nodes, notify, plan, policy, probe,
-    projections, rehearse, report, setup, sim, start, status, watch, worker,
+    admin_commands, apply, completions, doctor, freeze, history, list, nodes, notify, plan, policy, probe, projections,
+    rehearse, report, setup, sim, start, status, steer, watch, worker,
 };
 use crate::cli::failure::Failure;
 use crate::cli::output::keyboard::Keyboard;
@@ -151,15 +151,15 @@ pub(super) async fn execute(
         CliCommand::History(args) => history::run(args, log().await?, &clock).await,
         CliCommand::List(args) => list::execute(args, config, Some(&settings), log().await?, &clock).await,
         CliCommand::Projections(args) => projections::run(&args, &store_projections(config)?).await,
-        CliCommand::Pause(args) => command::pause(args, log().await?, &clock).await,
-        CliCommand::Resume(args) => command::resume(args, log().await?, &clock).await,
-        CliCommand::Cancel(args) => command::cancel(args, log().await?, &clock).await,
-        CliCommand::Retry { args } => command::retry(args, log().await?, &clock).await,
+        CliCommand::Pause(args) => steer::pause(args, log().await?, &clock).await,
+        CliCommand::Resume(args) => steer::resume(args, log().await?, &clock).await,
+        CliCommand::Cancel(args) => steer::cancel(args, log().await?, &clock).await,
+        CliCommand::Retry { args } => steer::retry(args, log().await?, &clock).await,
         CliCommand::Rollback { args, when } => {
             let instruction = args.rollback(when, selection.has_id);
-            command::follow_up::run(&instruction, &selection.clusters, log().await?, &clock).await
+            steer::follow_up::run(&instruction, &selection.clusters, log().await?, &clock).await
         }
-        CliCommand::Approve(args) => command::approve(args, log().await?, &clock).await,
+        CliCommand::Approve(args) => steer::approve(args, log().await?, &clock).await,
         CliCommand::Worker { args, serve } => run_worker(&args, &serve, &settings, clock).await,
         CliCommand::Init(args) => admin_commands::init(&args, config, &clock).await,
         CliCommand::Grant(args) => admin_commands::grant(&args, config).await,

@@ -21,7 +21,9 @@ mod service;
 pub mod wire;
 
 pub use self::args::request;
-pub use self::commands::{apply, command, follow, freeze, history, init, list, plan, start, status, watch, worker};
+pub use self::commands::{
+    apply, follow, freeze, history, init, list, plan, start, status, steer as command, watch, worker,
+};
 #[cfg(feature = "store")]
 pub use self::commands::{notify, probe, rehearse, report};
 #[cfg(all(feature = "esdb", feature = "ec2"))]

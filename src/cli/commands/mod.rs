@@ -3,11 +3,8 @@
 #[cfg(all(feature = "esdb", feature = "ec2"))]
 pub(super) mod admin_commands;
 pub mod apply;
-pub mod command;
 #[cfg(all(feature = "esdb", feature = "ec2"))]
 pub(super) mod completions;
-#[cfg(all(feature = "esdb", feature = "ec2"))]
-pub(super) mod control;
 #[cfg(all(feature = "esdb", feature = "ec2"))]
 pub(super) mod doctor;
 pub mod follow;
@@ -37,5 +34,6 @@ pub(super) mod setup;
 pub mod sim;
 pub mod start;
 pub mod status;
+pub mod steer;
 pub mod watch;
 pub mod worker;

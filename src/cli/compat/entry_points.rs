@@ -8,7 +8,6 @@ use super::{Cli, today::Today};
 use crate::app::access::Grantee;
 use crate::app::validation::KnownCommands;
 use crate::cli::args::request::{RequestArgs, Wish};
-use crate::cli::commands::command::{self, AgainArgs, RollbackArgs};
 use crate::cli::commands::grant::Grant;
 use crate::cli::commands::init::{self, InitArgs};
 use crate::cli::commands::list::{self, ListArgs};
@@ -16,6 +15,7 @@ use crate::cli::commands::plan::{self, AddedArgs, PlanArgs, PlanContext};
 #[cfg(all(feature = "esdb", feature = "ec2"))]
 use crate::cli::commands::sim;
 use crate::cli::commands::start::{self, StartArgs, TaskArgs};
+use crate::cli::commands::steer::{self, AgainArgs, RollbackArgs};
 use crate::cli::commands::worker::{self, WorkerArgs};
 #[cfg(feature = "store")]
 use crate::cli::commands::{notify, rehearse};
@@ -136,7 +136,7 @@ pub async fn run_init(args: InitArgs, log: &dyn EventLog, clock: &dyn Clock) -> 
 
 /// Rolls back an update. If it has ended, requests a new update that restores the previous instance types.
 pub async fn rollback(args: AgainArgs, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
-    command::rollback_when(args, RollbackArgs::default(), log, clock).await
+    steer::rollback_when(args, RollbackArgs::default(), log, clock).await
 }
 
 /// Prints an update's progress.

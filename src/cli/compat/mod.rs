@@ -12,7 +12,7 @@ use clap::builder::Resettable;
 use clap::{CommandFactory, Parser, Subcommand};
 
 use crate::cli::command_line::{AFTER_HELP, CommandLine};
-use crate::cli::commands::{command, history, init, list, plan, start, status, watch, worker};
+use crate::cli::commands::{history, init, list, plan, start, status, steer, watch, worker};
 #[cfg(all(feature = "esdb", feature = "ec2"))]
 use crate::cli::commands::{projections, rehearse, sim};
 use crate::cli::failure::Failure;
@@ -51,17 +51,17 @@ pub enum Command {
     #[cfg(all(feature = "esdb", feature = "ec2"))]
     Projections(projections::ProjectionsArgs),
     /// Pause an update before the next node
-    Pause(command::PauseArgs),
+    Pause(steer::PauseArgs),
     /// Resume a paused update
-    Resume(command::ResumeArgs),
+    Resume(steer::ResumeArgs),
     /// Cancel an update, once its current node is back
-    Cancel(command::CancelArgs),
+    Cancel(steer::CancelArgs),
     /// Retry a parked or failed update
-    Retry(command::AgainArgs),
+    Retry(steer::AgainArgs),
     /// Roll back updated nodes to their previous instance type
-    Rollback(command::AgainArgs),
+    Rollback(steer::AgainArgs),
     /// Approve an update that is waiting at an approval gate
-    Approve(command::ApproveArgs),
+    Approve(steer::ApproveArgs),
     /// Run a standing worker, which executes the requested updates
     Worker(worker::WorkerArgs),
     /// Initialise the event store

@@ -9,7 +9,7 @@ use crate::cli::Global;
 use crate::cli::command_line::{CliCommand, CommandLine};
 #[cfg(all(feature = "esdb", feature = "ec2"))]
 use crate::cli::commands::sim;
-use crate::cli::commands::{command, freeze, plan, start};
+use crate::cli::commands::{freeze, plan, start, steer};
 #[cfg(feature = "store")]
 use crate::cli::commands::{notify, probe, rehearse, report};
 use crate::cli::named::ShortId;
@@ -64,7 +64,7 @@ pub struct Added {
     #[cfg(feature = "store")]
     pub rehearse: rehearse::RehearsalExtras,
     /// The scheduling options of `rollback`.
-    pub rollback: command::RollbackArgs,
+    pub rollback: steer::RollbackArgs,
     /// The HTTP server options of `worker`.
     #[cfg(all(feature = "esdb", feature = "ec2"))]
     pub worker: serve::ServeArgs,

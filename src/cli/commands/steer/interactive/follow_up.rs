@@ -5,7 +5,7 @@ use super::{Accepted, Control, preview, risk};
 use crate::aggregate::follow_up::{Instruction, Meaning, Verb};
 use crate::app::follow_up::Resolved;
 use crate::cli::args::by_and_why::ByAndWhy;
-use crate::cli::commands::command::follow_up::{
+use crate::cli::commands::steer::follow_up::{
     carry_out, describe, report_follow_up, resolve, start_without_waiting, submit_follow_up,
 };
 use crate::cli::failure::Failure;

@@ -12,8 +12,8 @@ use crate::app::tracked::Tracked;
 use crate::app::unfinished::only_needs_to_end;
 use crate::cli::args::by_and_why::ByAndWhy;
 use crate::cli::command_line::CliCommand;
-use crate::cli::commands::command::advice::Advice;
-use crate::cli::commands::command::{self, ApproveArgs, CancelArgs, ResumeArgs};
+use crate::cli::commands::steer::advice::Advice;
+use crate::cli::commands::steer::{self, ApproveArgs, CancelArgs, ResumeArgs};
 use crate::cli::failure::Failure;
 use crate::cli::named::Selection;
 use crate::cli::output::display::approval_screen;
@@ -29,6 +29,9 @@ use crate::update::event::ApprovalGranted;
 use crate::views::screen::Screen;
 use crate::views::trouble::Heard;
 use crate::worker::session::Heartbeats;
+
+/// The released target, which JSON logs show and `RUST_LOG` filters on.
+const LOG_TARGET: &str = "esdb_rollout::cli::commands::control";
 
 /// An update that the user has agreed to run in this process. The command for it is stored.
 pub(crate) struct Accepted {
@@ -72,7 +75,7 @@ impl Control<'_> {
             }
             _ => unreachable!("the caller checks `is_control`"),
         };
-        let advice = command::store(id, steering, answers.map(Revision), asked.clone(), log, clock).await?;
+        let advice = steer::store(id, steering, answers.map(Revision), asked.clone(), log, clock).await?;
         Ok(self.offer(id, asked, advice).await)
     }
 
@@ -182,14 +185,14 @@ impl Control<'_> {
             append_command(log, clock, update, &granted.into()).await?;
             return Ok(Some(Accepted { update, cluster, asked }));
         }
-        command::store(update, SteeringCommand::Approve, confirmed, asked, log, clock).await?.show();
+        steer::store(update, SteeringCommand::Approve, confirmed, asked, log, clock).await?.show();
         Ok(None)
     }
 }
 
 /// A read that only an offer needs does not change the command's result.
 fn or_no_offer<T>(read: Result<T, Failure>) -> Option<T> {
-    read.inspect_err(|error| tracing::debug!(%error, "cannot prepare the question")).ok()
+    read.inspect_err(|error| tracing::debug!(target: LOG_TARGET, %error, "cannot prepare the question")).ok()
 }
 
 /// What to know before this process runs the update.

@@ -1,10 +1,13 @@
 //! The steering subcommands: `pause`, `resume`, `cancel`, `retry`, `rollback` and `approve`.
 //!
 //! Each appends a command to a running update. `retry` and `rollback` can also start or continue another update.
+//! This module runs them for a script, and `interactive` adds the questions that a person at a keyboard gets.
 
 pub(crate) mod advice;
 pub(crate) mod follow_up;
 pub(crate) mod headline;
+#[cfg(all(feature = "esdb", feature = "ec2"))]
+pub(crate) mod interactive;
 
 use std::io::IsTerminal;
 use std::time::Duration;
@@ -58,6 +61,9 @@ code is then that of `apply`, or 0 for a finished cancellation or rollback."
     };
 }
 use offer_help;
+
+/// The released target, which JSON logs show and `RUST_LOG` filters on.
+const LOG_TARGET: &str = "esdb_rollout::cli::commands::command";
 
 /// Options of `pause`.
 #[derive(Args, Debug)]
@@ -207,7 +213,7 @@ async fn report_cancellation(update: UpdateId, command: &Event, log: &dyn EventL
         }
         // The command is stored. Only the check of the worker's heartbeat failed.
         Err(error) => {
-            tracing::debug!(%error, "cannot read the worker's heartbeat");
+            tracing::debug!(target: LOG_TARGET, %error, "cannot read the worker's heartbeat");
             Advice::default()
         }
     }
@@ -306,7 +312,7 @@ async fn await_effect(
         tokio::time::sleep(POLL_INTERVAL).await;
         if let Err(error) = tracked.catch_up(log, clock).await {
             // The command is stored. Only reading the response failed.
-            tracing::debug!(%error, "cannot read the response yet");
+            tracing::debug!(target: LOG_TARGET, %error, "cannot read the response yet");
         }
     }
 }
