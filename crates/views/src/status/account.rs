@@ -14,8 +14,7 @@ use crate::domain::reason::{self, Code};
 use crate::status::cluster::{Status, is_of_the_cluster};
 use crate::status::nodes::absence::{self, Absence};
 use crate::status::notices::notice::{Notice, Severity};
-use crate::status::notices::update_notices;
-use crate::status::notices::{problem, workloads};
+use crate::status::notices::{changed_types, problem, update_notices, workloads};
 use crate::status::operator_actions::{self, OperatorAction};
 use crate::status::overview::Overview;
 use crate::status::progress::Progress;
@@ -82,83 +81,57 @@ impl Account {
         heard: &Heard,
         now: Timestamp,
     ) -> Self {
-        // Without a worker, a pause or resumption may stay unread for days. `paused` remains what was recorded.
-        let lacks_a_worker = state.end.is_none() && (heard.silent.is_some() || heard.is_overdue);
-        let expected = lacks_a_worker.then(|| with_pending_pauses(state)).flatten();
+        let expected = expected_state(state, heard);
         if let Some(expected) = &expected {
+            // `paused` remains what was recorded.
             progress =
                 Progress { paused: progress.paused, ..Progress::in_history(progress.update, expected, history, now) };
         }
         let state = expected.as_ref().unwrap_or(state);
-        // An `apply` exits by design while its update waits for an operator.
-        let is_node_out = CurrentNode::of(state, history.update()).is_some_and(|current| current.is_restart_expected);
-        let is_unwatched = heard.has_exited && !is_node_out && state.end.is_none() && waits_for_an_operator(state);
-        let heard = &Heard { silent: heard.silent.filter(|_| !is_unwatched), ..heard.clone() };
-        let mut absences = absence::of_update(state, history, heard, now);
-        progress.not_running = absence::not_running(&absences);
-        report_unresponsive(&mut progress, state, history, heard);
-        count_down(&mut progress, history, now);
-        progress.worker_silent_seconds = heard.silent;
-        progress.waiting = heard.held_back.clone().or(progress.waiting);
-        let cluster = progress.cluster.clone().unwrap_or_else(|| ClusterName::from("an unknown cluster"));
-        let mut status = Status::of(&cluster, heard.poll.as_ref(), history, now);
-        // A poll that did not ask EC2 knows less about a node that was left down than the stream does.
-        for outage in status.notices.iter_mut().filter(|n| n.code == reason::VOTER_DOWN && n.command.is_none()) {
-            let left = absences.iter().find(|absence| outage.node.as_ref() == Some(&absence.node));
-            outage.remedy = left.and_then(|left| left.remedy.clone()).or(outage.remedy.take());
-        }
+        let is_unwatched = has_exited_by_design(state, history, heard);
+        let heard = &Heard { silent: if is_unwatched { None } else { heard.silent }, ..heard.clone() };
         let situation = Situation { update: progress.update, state, history, heard };
+
+        // The observations come first, because the diagnosis reads them.
+        let mut absences = absence::of_update(state, history, heard, now);
+        add_observations(&mut progress, &absences, situation, now);
+        let mut status = cluster_status(&progress, &absences, situation, now);
+
         let diagnosis = problem::of(&progress, state, history, heard, (&status, &absences), now);
-        let mut problem = diagnosis.as_ref().map(|diagnosis| situation.advise(diagnosis));
-        let own = problem.clone().filter(|problem| !problem::is_covered(problem, &status));
+        let own_problem = diagnosis.as_ref().map(|diagnosis| situation.advise(diagnosis));
+        let mut problem = own_problem.clone();
+        // An outage in the cluster is the update's problem only until the update ends.
         if state.end.is_none() {
             let outage = status.alerts().next();
-            let blames_another = progress.waiting.as_ref().is_some_and(|why| NEED_ALL_VOTERS.contains(&&*why.code));
-            let cause = outage.filter(|_| blames_another).map(|outage| Why {
-                detail: format!("{}: {}", outage.title.as_deref().unwrap_or_default(), outage.message),
-                ..outage.why()
-            });
-            progress.waiting = problem.as_ref().map(Notice::why).or(cause).or(progress.waiting);
+            explain_wait(&mut progress, own_problem.as_ref(), outage);
             absence::add_members(&mut absences, &status.down);
             progress.not_running = absence::not_running(&absences);
             progress.stuck |= outage.is_some();
             problem = problem.or(outage.cloned());
         }
-        let mut progress = Overview::in_history(progress, state, history);
-        progress.warnings.extend(workloads::warnings(history, heard.poll.as_ref().map(|poll| poll.uses_tls)));
-        let id = progress.update;
-        progress.warnings.extend(crate::status::notices::changed_types::warnings(id, history.update()));
-        let with_canary = |left: f64| left + canary::seconds_left(history, now).ceil();
-        progress.seconds_left = progress.seconds_left.filter(|_| !heard.is_overdue).map(with_canary);
-        // A missing worker is the most urgent problem, unless its `apply` has exited and left no node out of service.
-        let is_stalled =
-            heard.silent.is_some() && (!heard.has_exited || absences.iter().any(|absence| absence.is_out_of_service));
-        let (first, last) = if is_stalled { (own, None) } else { (None, own) };
-        let of_cluster = std::mem::take(&mut status.notices);
-        status.add(first.into_iter().chain(of_cluster).chain(last));
-        let is_the_problem = |notice: &Notice| {
-            notice.severity == Severity::Info && problem.as_ref().is_some_and(|problem| problem.code == notice.code)
-        };
-        status.add(update_notices::of(&progress, state, history).into_iter().filter(|notice| !is_the_problem(notice)));
+        let progress = overview(progress, situation, now);
+
+        // The steps come last, because they replace the remedies of notices.
+        if let Some(own_problem) = own_problem {
+            add_own_problem(&mut status, own_problem, &absences, heard);
+        }
+        let notices = update_notices::of(&progress, state, history);
+        status.add(notices.into_iter().filter(|notice| !only_repeats(notice, problem.as_ref())));
         status.add(is_unwatched.then(|| update_notices::unwatched(progress.update)));
         status.steps = steps::of(&mut status, Some(situation), diagnosis.as_ref());
-        let only_needs_apply = situation.only_needs_apply(&status.steps);
-        let if_killed = situation.if_killed(&status.steps);
-        let operator_actions = operator_actions::latest(history.recorded());
-        let trouble = problem.as_ref().map(|problem| Trouble::of(problem, now));
-        let is_at_a_requested_gate =
-            state.requested_approval().is_some() && state.paused.as_ref().and(state.foreign.as_ref()).is_none();
+
+        let is_paused_externally = state.paused.is_some() && state.foreign.is_some();
         Self {
+            trouble: problem.as_ref().map(|problem| Trouble::of(problem, now)),
+            operator_actions: operator_actions::latest(history.recorded()),
+            only_needs_apply: situation.only_needs_apply(&status.steps),
+            if_killed: situation.if_killed(&status.steps),
+            is_at_a_requested_gate: state.requested_approval().is_some() && !is_paused_externally,
+            short: ShortFacts::of(history),
             progress,
-            trouble,
             status,
             absences,
-            operator_actions,
-            only_needs_apply,
-            if_killed,
             problem,
-            is_at_a_requested_gate,
-            short: ShortFacts::of(history),
         }
     }
 
@@ -209,6 +182,85 @@ impl Account {
         }
         self.status = latest;
     }
+}
+
+/// The state after the pauses and resumptions that no worker is there to read, which may stay unread for days.
+fn expected_state(state: &State, heard: &Heard) -> Option<State> {
+    let lacks_a_worker = state.end.is_none() && (heard.silent.is_some() || heard.is_overdue);
+    if lacks_a_worker { with_pending_pauses(state) } else { None }
+}
+
+/// An `apply` exits while its update waits for an operator. Its missing heartbeats are then no problem.
+fn has_exited_by_design(state: &State, history: &History, heard: &Heard) -> bool {
+    let is_node_out = CurrentNode::of(state, history.update()).is_some_and(|current| current.is_restart_expected);
+    heard.has_exited && !is_node_out && state.end.is_none() && waits_for_an_operator(state)
+}
+
+/// Adds what the poll, the heartbeats and the clock show beyond the stream.
+fn add_observations(progress: &mut Progress, absences: &[Absence], situation: Situation<'_>, now: Timestamp) {
+    let Situation { state, history, heard, .. } = situation;
+    progress.not_running = absence::not_running(absences);
+    report_unresponsive(progress, state, history, heard);
+    count_down(progress, history, now);
+    progress.worker_silent_seconds = heard.silent;
+    if let Some(held_back) = &heard.held_back {
+        progress.waiting = Some(held_back.clone());
+    }
+}
+
+/// The status of the update's cluster, without the notices about the update.
+fn cluster_status(progress: &Progress, absences: &[Absence], situation: Situation<'_>, now: Timestamp) -> Status {
+    let cluster = progress.cluster.clone().unwrap_or_else(|| ClusterName::from("an unknown cluster"));
+    let mut status = Status::of(&cluster, situation.heard.poll.as_ref(), situation.history, now);
+    // A poll that did not ask EC2 knows less about a node that was left down than the stream does.
+    for outage in status.notices.iter_mut().filter(|n| n.code == reason::VOTER_DOWN && n.command.is_none()) {
+        let left = absences.iter().find(|absence| outage.node.as_ref() == Some(&absence.node));
+        outage.remedy = left.and_then(|left| left.remedy.clone()).or(outage.remedy.take());
+    }
+    status
+}
+
+/// Replaces the reason for a wait with its cause: the update's own problem, or else an outage that prolongs the wait.
+fn explain_wait(progress: &mut Progress, own_problem: Option<&Notice>, outage: Option<&Notice>) {
+    let needs_all_voters = progress.waiting.as_ref().is_some_and(|why| NEED_ALL_VOTERS.contains(&&*why.code));
+    if let Some(problem) = own_problem {
+        progress.waiting = Some(problem.why());
+    } else if needs_all_voters && let Some(outage) = outage {
+        let detail = format!("{}: {}", outage.title.as_deref().unwrap_or_default(), outage.message);
+        progress.waiting = Some(Why { detail, ..outage.why() });
+    }
+}
+
+/// Completes the progress with its warnings and the time left.
+fn overview(progress: Progress, situation: Situation<'_>, now: Timestamp) -> Overview {
+    let Situation { update, state, history, heard } = situation;
+    let mut overview = Overview::in_history(progress, state, history);
+    overview.warnings.extend(workloads::warnings(history, heard.poll.as_ref().map(|poll| poll.uses_tls)));
+    overview.warnings.extend(changed_types::warnings(update, history.update()));
+    if heard.is_overdue {
+        overview.seconds_left = None;
+    } else if let Some(left) = &mut overview.seconds_left {
+        *left += canary::seconds_left(history, now).ceil();
+    }
+    overview
+}
+
+/// Adds the update's problem before or after the cluster's notices of the same severity, unless they cover it.
+fn add_own_problem(status: &mut Status, own_problem: Notice, absences: &[Absence], heard: &Heard) {
+    if problem::is_covered(&own_problem, status) {
+        return;
+    }
+    // A missing worker is the most urgent problem, unless its `apply` has exited and left no node out of service.
+    let is_stalled =
+        heard.silent.is_some() && (!heard.has_exited || absences.iter().any(|absence| absence.is_out_of_service));
+    let mut notices = std::mem::take(&mut status.notices);
+    notices.insert(if is_stalled { 0 } else { notices.len() }, own_problem);
+    status.add(notices);
+}
+
+/// Whether a notice is the informational form of the problem.
+fn only_repeats(notice: &Notice, problem: Option<&Notice>) -> bool {
+    notice.severity == Severity::Info && problem.is_some_and(|problem| problem.code == notice.code)
 }
 
 /// Updates the time left of a delay, which the stream records only once.
