@@ -1,4 +1,7 @@
 //! Queries of a cluster's recent updates.
+//!
+//! An ended stream does not say what became of its resize. That follows from the later updates: an *undo* names the
+//! resize that it rolls back, and a *reversal* is the undo of an undo.
 
 use std::collections::BTreeMap;
 
@@ -7,6 +10,7 @@ use crate::aggregate::{Operation, Update};
 use crate::domain::ids::{ClusterName, UpdateId};
 use crate::update::state::{End, State};
 
+/// An update with its id.
 #[derive(Clone, Copy, Debug)]
 pub struct RecentUpdate<'a> {
     pub id: UpdateId,
@@ -40,11 +44,22 @@ impl<'a> RecentUpdate<'a> {
     /// Whether it is a resize that was not rejected, or an undo that has a plan.
     pub fn is_resize(self) -> bool {
         let state = self.state();
-        let counts = match self.undoes() {
+        if self.update.spec().operation != Operation::Resize {
+            return false;
+        }
+        match self.undoes() {
             Some(_) => state.plan.is_some(),
             None => state.request.is_some() && !matches!(state.end, Some(End::Rejected(_))),
-        };
-        counts && self.update.spec().operation == Operation::Resize
+        }
+    }
+
+    fn left_a_node_changed(self) -> bool {
+        self.state().left_changed().next().is_some()
+    }
+
+    /// Whether it was rolled back while it ran, and so needs no undo.
+    fn restored_its_nodes(self) -> bool {
+        self.is_resize() && self.state().rolls_back() && !self.left_a_node_changed()
     }
 }
 
@@ -70,30 +85,42 @@ impl<'a> Recent<'a> {
         earlier.filter(move |update| update.cluster() == later.cluster())
     }
 
-    /// The unfinished updates, except an undo that a worker will reject because of a later resize.
-    pub(super) fn under_way(self) -> impl Iterator<Item = RecentUpdate<'a>> {
-        self.0.iter().copied().filter(move |update| {
-            let Some(request) = &update.state().request else { return false };
-            let overwrites = |undone| overwrite(undone, request, update.update.spec(), self).is_some();
-            let is_obsolete = || update.state().plan.is_none() && update.undoes().is_some_and(overwrites);
-            !update.has_ended() && !is_obsolete()
-        })
+    /// The updates that undo `undone`, oldest first.
+    fn undos_of(self, undone: RecentUpdate<'a>) -> impl Iterator<Item = RecentUpdate<'a>> {
+        self.after(undone).filter(move |later| later.undoes() == Some(undone.id))
     }
 
-    /// The ended resize or undo that was the last of its cluster, and of those the one that was requested last.
+    /// The unfinished updates that a worker can run.
+    pub(super) fn under_way(self) -> impl Iterator<Item = RecentUpdate<'a>> {
+        let readable = self.0.iter().copied().filter(|update| update.state().request.is_some());
+        readable.filter(move |update| !update.has_ended() && !self.is_obsolete_undo(*update))
+    }
+
+    /// Whether a worker will reject this undo when it plans it, because it would overwrite a later resize.
+    fn is_obsolete_undo(self, undo: RecentUpdate<'a>) -> bool {
+        let Some(undone) = undo.undoes() else { return false };
+        let Some(request) = &undo.state().request else { return false };
+        undo.state().plan.is_none() && overwrite(undone, request, undo.update.spec(), self).is_some()
+    }
+
+    /// The latest resize or undo that has ended.
     pub(super) fn latest_resize(self) -> Option<RecentUpdate<'a>> {
-        let resizes = self.0.iter().copied().filter(|update| update.is_resize() && update.has_ended());
-        let by_cluster: BTreeMap<_, _> = resizes.map(|resize| (resize.cluster(), resize)).collect();
-        by_cluster.into_values().max_by_key(|resize| resize.state().requested_at)
+        let mut last_of_cluster = BTreeMap::new();
+        for resize in self.0.iter().filter(|update| update.is_resize() && update.has_ended()) {
+            last_of_cluster.insert(resize.cluster(), *resize);
+        }
+        // The list is ordered only within each cluster, so the time of the request decides between clusters.
+        last_of_cluster.into_values().max_by_key(|resize| resize.state().requested_at)
     }
 
     /// The latest resize that has ended, unless it has left nothing to roll back.
     pub fn undoable_resize(self) -> Option<RecentUpdate<'a>> {
         let resize = self.get(self.latest_resize()?.original())?;
-        (resize.state().left_changed().next().is_some() && !self.is_rolled_back(resize)).then_some(resize)
+        (resize.left_a_node_changed() && !self.is_rolled_back(resize)).then_some(resize)
     }
 
-    /// Whether the last update undoes the `latest` resize, and no other cluster has any.
+    /// Whether the last update undoes the `latest` resize, and no other cluster has any. A `rollback` without an id
+    /// then repeats that undo, so its subject is no guess.
     pub(super) fn ends_with_undo_of(self, latest: RecentUpdate<'a>) -> bool {
         let last = self.after(latest).last().unwrap_or(latest);
         let mut clusters = self.0.iter().filter_map(|update| update.cluster());
@@ -102,15 +129,12 @@ impl<'a> Recent<'a> {
 
     /// Whether an ended resize restored its nodes itself, or an undo of it has completed and was not reversed.
     pub fn is_rolled_back(self, resize: RecentUpdate<'a>) -> bool {
-        let state = resize.state();
-        let restored_itself = resize.is_resize() && state.rolls_back() && state.left_changed().next().is_none();
-        let mut undos = self.after(resize).filter(|undo| undo.undoes() == Some(resize.id));
-        restored_itself || undos.any(|undo| is_completed(undo) && !self.is_reversed(undo))
+        resize.restored_its_nodes() || self.undos_of(resize).any(|undo| is_completed(undo) && !self.is_reversed(undo))
     }
 
-    /// Whether a rollback of `undo` has left a node with the type that `undo` took from it.
+    /// Whether a rollback of `undo` has left a node with the type that `undo` took from it. A reversal can be rolled
+    /// back in turn. The recursion ends because each level reads only later updates.
     fn is_reversed(self, undo: RecentUpdate<'a>) -> bool {
-        let mut reversals = self.after(undo).filter(|later| later.undoes() == Some(undo.id));
-        reversals.any(|reversal| reversal.state().left_changed().next().is_some() && !self.is_rolled_back(reversal))
+        self.undos_of(undo).any(|reversal| reversal.left_a_node_changed() && !self.is_rolled_back(reversal))
     }
 }
