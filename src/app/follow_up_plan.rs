@@ -1,5 +1,7 @@
 //! Judges the plan of a retry or rollback. Another machine may run that update, or plan it later, so not every refusal
 //! on this machine predicts a rejection.
+//!
+//! Only a refusal that any worker would repeat prevents the request.
 
 use std::collections::BTreeSet;
 

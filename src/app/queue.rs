@@ -1,4 +1,6 @@
 //! Explains what an admitted update waits for while it has no worker.
+//!
+//! No event records a wait in the queue, so its reason is derived from the admissions and the heartbeats.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,4 +1,6 @@
 //! The command line's definition: every subcommand with its options, and the parser that reads it.
+//!
+//! It is parsed once, into private types, because the released ones cannot grow.
 
 use std::ffi::OsString;
 

@@ -1,4 +1,7 @@
 //! Whole screens at 80 columns, from recorded streams and a fixed clock. `INSTA_UPDATE=always` rewrites the snapshots.
+//!
+//! The manual takes its samples from them. In `tests/program/keyboard/`, `screens.rs` counts each screen's lines in a
+//! terminal, and `healthy.rs` checks that a healthy run shows no code, lease or revision.
 
 use std::fs;
 use std::path::Path;

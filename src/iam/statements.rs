@@ -1,4 +1,6 @@
 //! The IAM statements that each feature needs. `esdb-rollout policy` prints them.
+//!
+//! This table is the only source of every policy.
 
 use Condition::{
     FenceTag, GrantForAwsResource, InstanceType, OnCreation, SingleReservation, TaggedByUpdate, Unconditional, ViaEc2,

@@ -1,6 +1,8 @@
 //! The notification checkpoint: what a channel has been sent, and which notification is due next.
 //!
 //! The due notification is found by comparing the checkpoint with the update's snapshot, so a worker crash loses none.
+//!
+//! It keeps the incidents of ended updates until a later update shows the repair (`views::final_incident`).
 
 use std::time::Duration;
 

@@ -1,4 +1,7 @@
 //! Detects that the event store denies this process the access that an update needs. No event can record that.
+//!
+//! A denial shows in the notifier's own reads, or in an append that expects an unreachable revision and so writes
+//! nothing.
 
 use std::time::Duration;
 

@@ -1,5 +1,8 @@
 //! The evidence that resolves an incident. A missing notice is none, because a notice also disappears when this process
 //! can no longer see the problem.
+//!
+//! An incident is resolved once its notice is gone and its subject has been seen healthy for `RECOVERY_DELAY`. If a
+//! worker alerts without the event store and dies before the store is back, only an operator can resolve that incident.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

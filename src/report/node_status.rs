@@ -1,4 +1,6 @@
 //! A node's part in an update, as a label and a colour. The page's cards, the timeline and the report all show this.
+//!
+//! The colour of each state is in `src/serve/page/page.css`, which the page and the report share.
 
 use serde::Serialize;
 

@@ -1,4 +1,6 @@
 //! Follows an update until it ends or needs attention. `watch`, `start --wait` and `apply` share this display.
+//!
+//! The session only publishes a `View`. The live lines are redrawn from it every second, even while a read hangs.
 
 use std::sync::OnceLock;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The subcommands, each with its own options.
+//! The subcommands, each with its own options. None imports the dispatcher.
 
 #[cfg(all(feature = "esdb", feature = "ec2"))]
 pub(super) mod admin_commands;

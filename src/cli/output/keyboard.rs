@@ -1,4 +1,6 @@
 //! Questions that only a person at a terminal gets. A script never sees them, and its input never answers them.
+//!
+//! Such a question needs a `Keyboard`, which only `main` provides.
 
 use std::fs::File;
 use std::io::{self, ErrorKind, IsTerminal, Read};

@@ -1,4 +1,4 @@
-//! What several subcommands read from the event store and the nodes.
+//! What several subcommands read from the event store and the nodes. Nothing here imports a subcommand.
 
 #[cfg(all(feature = "esdb", feature = "ec2"))]
 pub(super) mod certificate;

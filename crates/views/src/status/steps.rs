@@ -1,4 +1,6 @@
 //! What an operator should do next, in order. The terminal, alerts, the API, the page and the report render this list.
+//!
+//! The steps follow from the status, and from who runs the update. The fault simulation's operator carries them out.
 
 use jiff::SignedDuration;
 use serde::Serialize;

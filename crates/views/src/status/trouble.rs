@@ -1,4 +1,7 @@
 //! The live observations from which an update's problem is diagnosed, and the released form of that problem.
+//!
+//! Two released names differ from today's terms: [`Trouble`] is a problem that needs attention, and [`Heard`] has the
+//! liveness of the worker.
 
 use std::time::Duration;
 

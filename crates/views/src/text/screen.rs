@@ -1,5 +1,8 @@
 //! Text as data: lines and tables, with users' words apart from ours. A terminal lays it out without parsing it, and
 //! `Display` gives the text of a pipe.
+//!
+//! The plan, `status`, `list`, `history` and the tables are each a [`Screen`]. A terminal colours our words and
+//! completes the commands in them. Pass users' words as [`Text::quoted`], so that they are only wrapped.
 
 use std::fmt;
 

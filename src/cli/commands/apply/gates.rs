@@ -1,4 +1,7 @@
 //! Asks for the approvals of `--gates`, while the session and its worker keep running.
+//!
+//! At a gate, `foreground::decide` names the revision to ask about instead of exiting. The answer is an ordinary
+//! `ApprovalGranted`.
 
 use tokio::sync::watch;
 

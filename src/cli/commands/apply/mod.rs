@@ -1,4 +1,11 @@
 //! `apply`: plans an update, asks for confirmation, and runs the ordinary worker for it in the foreground.
+//!
+//! The worker's `Scope` is that one update, and it has only the credentials of that update's cluster. The pure
+//! `foreground::decide` says when it runs, pauses and exits. This folder asks the questions and words the result.
+//!
+//! With `standing_worker = false`, `apply` listens for a standing worker only if the event store's last 10,000 events
+//! include a heartbeat of one. Of two equal commands at once, the second is rejected, or follows the first and takes
+//! over if that dies.
 
 mod args;
 mod attendance;

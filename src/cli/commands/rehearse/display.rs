@@ -1,4 +1,6 @@
 //! Shows a rehearsal while it runs.
+//!
+//! It draws the same live lines as `apply`, but without a session.
 
 use std::collections::BTreeMap;
 use std::io::{IsTerminal, stderr};

@@ -1,4 +1,6 @@
 //! Finds the nodes that have the undone type despite a rollback, which restores only what its own resize has changed.
+//!
+//! No event records these nodes. They are derived from the neighbouring resizes.
 
 use std::collections::{BTreeMap, BTreeSet};
 

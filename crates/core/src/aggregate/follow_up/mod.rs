@@ -2,6 +2,10 @@
 //!
 //! An *undo* is the update that rolls back an ended resize. Repeating a rollback continues it, and only the undo's own
 //! id reverses it.
+//!
+//! A rollback that is queued or running needs no command. If it is parked or at a gate, the front end names its next
+//! step. `rollback` is refused while the resize or its undo is being cancelled. After a completed undo, the resize's id
+//! starts another, which skips the restored nodes.
 
 mod kept_nodes;
 mod overwrite;

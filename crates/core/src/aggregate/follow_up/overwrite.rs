@@ -1,4 +1,6 @@
 //! Keeps the retry or rollback of an ended resize from overwriting a later resize.
+//!
+//! A stored request may wait for days, so the worker repeats this check when it plans one that has `rollbackOf`.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,7 @@
 //! What runs where in a cluster: one row for each member, and the cause of every value that is unknown.
+//!
+//! It combines a `ClusterPoll`, the survey's matching of instances, and each node's `/stats`. Each of those reads can
+//! fail alone.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

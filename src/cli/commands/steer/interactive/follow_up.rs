@@ -1,5 +1,7 @@
 //! `retry` and `rollback` at a keyboard. A new update is planned and shown before it is stored. So is a command that the
 //! user may not mean: for a cluster that they did not name, or one that would only cancel an update.
+//!
+//! The instruction is resolved again after the question, and nothing is stored if its meaning has changed.
 
 use super::{Accepted, Control, preview, risk};
 use crate::aggregate::follow_up::{Instruction, Meaning, Verb};

@@ -1,5 +1,7 @@
 //! The control commands at a keyboard. Each stores its command as it does for a script, and offers to run the update if
 //! no other process would. None asks more than one question.
+//!
+//! If the user accepts, the dispatcher runs the session of `apply --update`.
 
 mod follow_up;
 mod plan;
