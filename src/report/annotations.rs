@@ -13,7 +13,6 @@ use super::worker_gaps::WorkerGap;
 use crate::aggregate::{Activity, Extension, History, Operation, Outcome, Refusal, describe_foreign_change};
 use crate::domain::ids::{InstanceType, NodeName, Revision, UpdateId};
 use crate::domain::reason;
-use crate::foreground::BY_APPLY;
 use crate::update::event::{AssignedBecause, Event, Role, StepDelayed, UpdateRequested};
 use crate::update::measurement::Measurement;
 use crate::update::state::{Body, CANCELLED, DWELLING, FROZEN, ROLLED_BACK, Recorded, State, WINDOW_CLOSED};
@@ -25,6 +24,7 @@ use crate::views::short_seconds;
 use crate::views::timeline::Line;
 use crate::views::trouble::STORE_AWAY;
 use crate::views::update_notices::outage_in_words;
+use crate::views::why::PAUSED_BY_APPLY;
 use crate::views::why::blocker;
 
 /// The reason why the update was waiting.
@@ -125,7 +125,7 @@ fn paused(state: &State) -> Markup {
         state.paused.as_ref().map(|paused| (paused.by.as_deref(), paused.why.as_deref())).unwrap_or_default();
     html! {
         @if state.foreign.is_some() { "The update paused automatically" @if let Some(why) = why { ": " (why) } }
-        @else if by == Some(BY_APPLY) { "Paused" @if let Some(why) = why { ": " bdi { (why) } } }
+        @else if by == Some(PAUSED_BY_APPLY) { "Paused" @if let Some(why) = why { ": " bdi { (why) } } }
         @else { "Paused by " (who(by)) @if let Some(why) = why { ": " (quotation(why)) } }
     }
 }

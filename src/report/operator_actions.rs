@@ -7,10 +7,10 @@ use maud::{Markup, html};
 
 use super::text::{quotation, remedy, since, words};
 use crate::domain::ids::Revision;
-use crate::foreground::BY_APPLY;
 use crate::update::event::{Event, Reason};
 use crate::update::state::{Body, Recorded};
 use crate::views::operator_actions::{OperatorAction, gate_position};
+use crate::views::why::PAUSED_BY_APPLY;
 
 struct ActionRow<'a> {
     at: Timestamp,
@@ -37,7 +37,7 @@ fn action_of_apply(event: &Event) -> Option<(Markup, Option<String>)> {
         _ => return None,
     };
     let what = html! { "The update was " (action) @if let Some(why) = why { ": " bdi { (why) } } };
-    (by.as_deref() == Some(BY_APPLY)).then_some((what, None))
+    (by.as_deref() == Some(PAUSED_BY_APPLY)).then_some((what, None))
 }
 
 /// Describes an event that makes the update wait for an operator. Returns `None` for other events.
