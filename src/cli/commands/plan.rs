@@ -241,8 +241,11 @@ pub(crate) async fn with_progress<T>(
 pub fn cluster_of<'a>(submission: &Submission, config: &'a Config) -> Result<&'a crate::config::Cluster, Failure> {
     let name = &submission.request.cluster;
     config.clusters.get(name).ok_or_else(|| {
+        let configured = Vec::from_iter(config.clusters.keys().map(|known| known.as_str())).join(", ");
+        let others = if configured.is_empty() { String::new() } else { format!(", which has {configured}") };
         Failure::usage(format!(
-            "cluster {name} is not in this configuration; run `plan` on the worker's host, or add [clusters.{name}]"
+            "cluster {name} is not in this configuration{others}; correct the name, run `plan` on the worker's host, \
+             or add [clusters.{name}]"
         ))
     })
 }

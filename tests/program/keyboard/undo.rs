@@ -190,7 +190,7 @@ fn a_scheduled_update_is_neither_cancelled_nor_started_unasked() {
     assert!(terminal.events("CancelRequested").is_empty());
 
     let shown = terminal.runs(&format!("rollback {resize}")).exits(3);
-    assert_shows(&shown, &["clusterBusy", "freezes apply"]);
+    assert_shows(&shown, &["clusterBusy", "--supersede cancels that update", "freezes apply"]);
     terminal.follows(&shown).confirms("Apply this plan?").exits(0);
     assert_eq!(terminal.resized(), 0);
 

@@ -13,6 +13,7 @@ use crate::cli::failure::Failure;
 use crate::cli::note_screen;
 use crate::cli::queries::cluster_polls::ClusterPolls;
 use crate::domain::ids::ClusterName;
+use crate::domain::reason;
 use crate::domain::words::count;
 use crate::ports::Clock;
 use crate::update::event::{Event, UpdateRequested};
@@ -78,6 +79,9 @@ async fn of_new_update(control: &Control<'_>, resolved: &Resolved, follow_up: &F
         Ok((plan, Outlook::Accepted)) => Ok(plan),
         Ok((plan, Outlook::Rejected { options })) => {
             screen.append(plan.short_screen_under(headline, &Usage::default()));
+            if plan.view().reasons.iter().any(|found| found.code == reason::CLUSTER_BUSY) {
+                screen.push("--supersede cancels that update. If it is still needed, request it again later.");
+            }
             note_screen(&screen);
             return Err(refusal(resolved, follow_up, options));
         }
