@@ -37,7 +37,9 @@ fn a_problem_is_shown_without_a_command_to_run() {
 
 #[test]
 fn an_overloaded_canary_is_rolled_back_after_a_freeze() {
-    let shown = Terminal::open().runs(&format!("{REHEARSE} --fault overload --canary 10s --freeze 3s")).exits(4);
+    // On a busy machine, the default type is only just slow enough to fail.
+    let options = "--fault overload --target-type m6i.large --canary 10s --freeze 3s";
+    let shown = Terminal::open().runs(&format!("{REHEARSE} {options}")).exits(4);
     assert!(shown.contains("a change freeze blocks the next node"), "{shown}");
     assert_suggests_nothing(&shown);
     let result = of_command(&shown);

@@ -90,8 +90,9 @@ fn excerpt(screen: &str, sample: &str) -> String {
 fn run_session(set_up: &[Step<'_>], steps: &[Step<'_>], port: u16, refreshes: bool) -> Vec<String> {
     let set_up = if steps[0].command.starts_with(OPEN_SHELL) { &[] } else { set_up };
     let simulated = Fixture::new();
-    // Longer addresses would change the layout of a new sample.
-    let net = if refreshes { NET } else { &simulated.net };
+    // The fixture's addresses can be longer, which would change the layout of a table.
+    let own_net = format!("127.0.{}", 20 + std::process::id() % 80);
+    let net = if refreshes { NET } else { &own_net };
     let speed = if refreshes { "" } else { "--speed 20" };
     let open_shell =
         format!("{OPEN_SHELL} --seed 3 {speed} --base-ip {net}.1 --port {port} --ec2-ip {net}.100 --ec2-port {port}");
@@ -115,7 +116,7 @@ fn run_session(set_up: &[Step<'_>], steps: &[Step<'_>], port: u16, refreshes: bo
     samples.split_off(set_up.len())
 }
 
-/// The words of a screen. Its wrapping depends on the addresses, and the voters' order on the elections.
+/// The words of a screen. Its wrapping depends on the times, and the voters' order on the elections.
 fn words(screen: &str) -> String {
     let words = Vec::from_iter(screen.split_whitespace()).join(" ");
     Regex::new(r"esdb-[123]|^\[1\] \d+$").unwrap().replace_all(&masked(&words), "[any]").into_owned()
