@@ -4,6 +4,7 @@
 
 pub mod access;
 pub mod bomb;
+pub mod logs;
 pub mod seeded;
 pub mod tap;
 

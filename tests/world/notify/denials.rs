@@ -3,6 +3,7 @@
 use esdb_rollout::sim::model::WorldConfig;
 use esdb_rollout::update::event::{ApprovalGranted, Gate, UpdateRequested};
 use esdb_rollout::update::state::fold;
+use esdb_rollout_rig::logs::LoggedErrors;
 use tokio::time::sleep;
 
 use super::link::{Denial, Link};
@@ -80,13 +81,11 @@ async fn each_error_of_a_denial_is_logged_once() {
         // The second denial is a new one, although its errors are the same.
         for stops in [1, 2] {
             rig.until("InstanceStopRequested", stops).await;
-            let file = tempfile::NamedTempFile::new().unwrap();
-            let log = tracing_subscriber::fmt().without_time().with_max_level(tracing::Level::ERROR);
-            let _guard = tracing::subscriber::set_default(log.with_writer(file.reopen().unwrap()).finish());
+            let errors = LoggedErrors::capture();
             link.deny(denial);
             sleep(Duration::from_secs(50)).await;
             link.repair();
-            let log = std::fs::read_to_string(file.path()).unwrap();
+            let log = errors.text();
             assert!(log.contains("heartbeat failed") && log.contains("refused this update's events"), "{log}");
             assert_eq!(log.lines().count(), BTreeSet::from_iter(log.lines()).len(), "{log}");
         }

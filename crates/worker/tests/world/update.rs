@@ -1,7 +1,5 @@
 //! Complete updates, from request to result: the normal path, steering commands, and invalid or concurrent requests.
 
-use std::io::Write;
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use esdb_rollout_core::codec::encode_command;
@@ -16,6 +14,7 @@ use esdb_rollout_views::article;
 use esdb_rollout_worker::{StartPoint, Stop};
 
 use crate::golden::golden;
+use esdb_rollout_rig::logs::LoggedErrors;
 use esdb_rollout_rig::{Rig, lines, outline, quick_world, request, world};
 
 const LIMIT: Duration = Duration::from_secs(3600);
@@ -114,27 +113,10 @@ fn resumed(document: &serde_json::Value) -> UpdateRequested {
     input.into_request("prod".into())
 }
 
-/// Captures the log output of the current thread.
-#[derive(Clone, Default)]
-struct Log(Arc<Mutex<Vec<u8>>>);
-
-impl Write for Log {
-    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-        self.0.lock().unwrap().extend_from_slice(bytes);
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> std::io::Result<()> {
-        Ok(())
-    }
-}
-
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
 async fn a_request_in_a_stream_without_a_lowercase_uuid_is_logged_once() {
-    let (log, rig) = (Log::default(), Rig::new(quick_world(9)));
-    let writer = log.clone();
-    let lines = tracing_subscriber::fmt().with_ansi(false).with_writer(move || writer.clone());
-    let _guard = tracing::subscriber::set_default(lines.finish());
+    let rig = Rig::new(quick_world(9));
+    let log = LoggedErrors::capture();
     let stream = StreamName(rig.update.stream().0.to_uppercase().replace("CLUSTERUPDATE", "clusterUpdate"));
     assert_ne!(stream, rig.update.stream());
     let id = |n: u128| uuid::Uuid::from_u128(n);
@@ -144,8 +126,8 @@ async fn a_request_in_a_stream_without_a_lowercase_uuid_is_logged_once() {
     }
     let (history, state) = rig.run(request("m6i.xlarge"), LIMIT).await;
     assert!(matches!(state.end, Some(End::Completed(_))), "{}", esdb_rollout_rig::lines(&history));
-    let logged = String::from_utf8(log.0.lock().unwrap().clone()).unwrap();
-    let errors: Vec<&str> = logged.lines().filter(|l| l.contains("ERROR") && l.contains(stream.as_str())).collect();
+    let logged = log.text();
+    let errors: Vec<&str> = logged.lines().filter(|l| l.contains(stream.as_str())).collect();
     assert_eq!(errors.len(), 1, "{logged}");
     assert!(errors[0].contains("lowercase, hyphenated UUID"), "{errors:?}");
 }
