@@ -146,9 +146,25 @@ impl Serialize for Overview {
 /// the node takes longer than the average.
 const MIN_REMAINING_SHARE: f64 = 0.1;
 
+/// The unfinished nodes, except those that will be skipped because they need no change.
+fn nodes_left<'a>(progress: &'a Progress, state: &State, operation: Option<&Operation>) -> Vec<&'a NodeProgress> {
+    let needs_a_change = |node: &NodeProgress| match operation {
+        Some(Operation::Resize) => node.instance_type != node.to_type,
+        Some(Operation::Scavenge(_)) | None => true,
+        Some(_) => state.request.as_ref().and_then(|request| request.resumed(&node.name)).is_none_or(|run| !run.done),
+    };
+    let pending = progress.nodes.iter().filter(|node| node.result == NodeResult::Pending);
+    pending.filter(|node| progress.in_hand.as_ref() == Some(&node.name) || needs_a_change(node)).collect()
+}
+
 /// Estimates the time left, unless the update is blocked. The time per node is the average of the finished nodes. Until
 /// a node has finished, the plan's `estimate` is used instead.
-fn seconds_left(progress: &Progress, state: &State, estimate: Option<f64>) -> Option<f64> {
+fn seconds_left(
+    progress: &Progress,
+    state: &State,
+    operation: Option<&Operation>,
+    estimate: Option<f64>,
+) -> Option<f64> {
     let is_blocked = progress.paused
         || state.expected_pause().is_some()
         || progress.cancelling
@@ -166,8 +182,7 @@ fn seconds_left(progress: &Progress, state: &State, estimate: Option<f64>) -> Op
         some => done.iter().sum::<f64>() / some as f64,
     };
     let delay = state.request.as_ref().and_then(|request| request.dwell_seconds).unwrap_or(0.0);
-    let pending = progress.nodes.iter().filter(|node| node.result == NodeResult::Pending);
-    let left = pending.map(|node| match &progress.in_hand {
+    let left = nodes_left(progress, state, operation).into_iter().map(|node| match &progress.in_hand {
         Some(current) if *current == node.name => (each - node.seconds.total).max(each * MIN_REMAINING_SHARE),
         Some(_) | None => each + delay,
     });
@@ -195,7 +210,7 @@ impl Overview {
             writes: None,
             writes_warning: None,
             unmeasured_seconds: None,
-            seconds_left: seconds_left(&progress, state, estimate),
+            seconds_left: seconds_left(&progress, state, operation, estimate),
             server_versions: ServerVersions::default(),
             ended_at: None,
             reclaimed_bytes: None,
@@ -411,6 +426,12 @@ impl Overview {
         if is_of_note { self.server_versions.line() } else { None }
     }
 
+    /// The number of nodes that the update has yet to change.
+    #[doc(hidden)]
+    pub fn nodes_left(&self, state: &State) -> usize {
+        nodes_left(&self.progress, state, self.operation()).len()
+    }
+
     /// A clause such as `, about 3 min left`, or nothing.
     pub(crate) fn time_left(&self) -> String {
         let left = self.seconds_left.and_then(|left| Duration::try_from_secs_f64(left).ok());
@@ -461,6 +482,20 @@ mod tests {
         assert_eq!(Overview::new(stalled, &fold(&builder.history)).seconds_left, None);
         builder.push(UpdatePaused { by: None, why: None });
         assert_eq!(overview(&builder).seconds_left, None);
+    }
+
+    #[test]
+    fn time_left_omits_a_node_that_already_has_the_type() {
+        let mut builder = HistoryBuilder::planned();
+        let Body::Event(event) = &mut builder.history.last_mut().unwrap().body else { panic!("a plan") };
+        let Event::UpdatePlanned(plan) = &mut **event else { panic!("a plan") };
+        plan.members[0].old_type = plan.members[0].new_type.clone();
+        for node in ["esdb-2", "esdb-3"] {
+            builder.select(node, Role::Follower).change(node);
+        }
+        let state = fold(&builder.history);
+        let overview = Overview::new(of(&builder), &state);
+        assert_eq!((overview.nodes_left(&state), overview.seconds_left), (1, Some(90.0)));
     }
 
     #[test]

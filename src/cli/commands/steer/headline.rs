@@ -6,6 +6,7 @@ use crate::domain::words::count;
 use crate::ports::Clock;
 use crate::update::event::Event;
 use crate::views::screen::{Form, Screen, Text};
+use crate::views::trouble::Heard;
 
 /// An update's request in words, such as `resize of prod to m6i.xlarge`.
 pub(crate) fn subject(tracked: &Tracked, clock: &dyn Clock) -> String {
@@ -34,7 +35,7 @@ pub(super) fn show(tracked: &Tracked, command: &Event, clock: &dyn Clock) {
             format!(", going back{}", state.rollback_target())
         }
         Some(plan) if state.cancelled.is_none() && state.rollback.is_none() => {
-            let left = plan.order.iter().filter(|node| !state.is_finished(node)).count();
+            let left = tracked.account(&Heard::default(), clock).progress.nodes_left(state);
             format!(", {left} of {} left", count(plan.order.len(), "node"))
         }
         Some(_) | None => String::new(),
