@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use uuid::Uuid;
 
 use super::commands::list;
+use super::output::display::live_screen;
 use super::output::terminal::Layout;
 use crate::aggregate::{Entry, History, ResolvedSpec};
 use crate::domain::availability::{ClusterPoll, PolledNode};
@@ -157,6 +158,24 @@ fn the_status() {
     let killed = account(&resize_until("InstanceStopped"), Heard::default().after_exit(), "esdb-2", &["esdb-4"]);
     insta::assert_snapshot!("killed", status(&killed));
     insta::assert_snapshot!("voter_down", status(&account(&recorded(RESIZE), Heard::default(), "esdb-3", &["esdb-1"])));
+}
+
+#[test]
+fn the_live_display_has_no_estimate_while_it_is_out_of_date() {
+    let running = account(&resize_until("NodeUpdated"), Heard::default(), "esdb-2", &[]);
+    for silence in [None, Some("unreadable".to_owned())] {
+        let shown = TERMINAL.screen(&live_screen(&running, silence.clone(), START));
+        assert_eq!(shown.contains(" left"), silence.is_none(), "{shown}");
+    }
+}
+
+#[test]
+fn the_pause_of_a_recovery_is_shown_as_recovering() {
+    let events = with_pause(resize_until("InstanceStopped"), "apply", "recovery");
+    let mut recovering = account(&events, Heard::default(), "esdb-2", &["esdb-4"]);
+    assert!(recovering.live_headline().contains(": pausing"));
+    recovering.set_recovering();
+    assert_eq!(recovering.live_headline(), "Resize of prod to m6i.xlarge: recovering");
 }
 
 #[test]

@@ -93,8 +93,12 @@ pub(crate) fn live_screen(account: &Account, silence: Option<String>, now: jiff:
     };
     let is_repeated = |notice: &&Notice| problem.is_some() && notice.severity == Severity::Alert;
     let notices = status.notices.iter().filter(is_news).filter(|n| !is_repeated(n)).map(|notice| notice.advice(now));
+    let mut shown = account.clone();
+    if silence.is_some() {
+        shown.progress.seconds_left = None;
+    }
     let details = silence.into_iter().chain(failure).map(Text::from).chain(step).chain(notices.map(Text::from));
-    progress_screen(account, details)
+    progress_screen(&shown, details)
 }
 
 /// What a user should see before approving: the notices, the nodes and the gate.
