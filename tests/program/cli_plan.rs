@@ -341,7 +341,8 @@ const SCHEDULED: [&str; 4] = ["--target-type", "m6i.2xlarge", "--not-before", "2
 #[test]
 fn a_superseding_request_that_would_be_rejected_cancels_nothing() {
     let fixture = with_worker();
-    let (_, old, _) = fixture.run(&[&["start"], &SCHEDULED[..]].concat());
+    let (_, old, stderr) = fixture.run(&[&["start"], &SCHEDULED[..]].concat());
+    assert!(!stderr.contains("scheduled: scheduled"), "{stderr}");
     let (code, _, stderr) = fixture.run(&["start", "--target-type", "r7g.large", "--supersede", old.trim()]);
     assert!(code == 3 && stderr.contains("architectureDiffers") && stderr.contains("nothing was started"), "{stderr}");
     let (code, _, stderr) = fixture.run(&["start", "--target-type", "r6i.large", "--supersede", old.trim()]);

@@ -28,7 +28,7 @@ use crate::cli::queries::waiting_requests::unattended;
 use crate::cli::{Output, duration, form, note, print};
 use crate::config::{Config, Settings};
 use crate::domain::ids::{ClusterName, UpdateId};
-use crate::domain::reason::NOT_BEGUN;
+use crate::domain::reason::{NOT_BEFORE, NOT_BEGUN};
 use crate::exit::{self, Exit};
 use crate::ports::{Clock, EventLog};
 use crate::update::event::{Reason, UpdateRequested};
@@ -262,13 +262,17 @@ pub(crate) async fn report_response(
     let state = overview.state().word();
     let omits_code = form() == Form::Short && wait_reason.is_none() && overview.is_wait_routine();
     let wait_reason = if started { None } else { wait_reason.or(overview.progress.waiting) };
-    let wait_reason = wait_reason.map(|why| plain(&if omits_code { why.sentence() } else { why.progress() }));
-    note(&match (&tracked.state().holder, wait_reason) {
+    let waiting = wait_reason.map(|why| {
+        let reason = plain(&if omits_code { why.sentence() } else { why.progress() });
+        // The reason for a start time already names the state.
+        if why.code == NOT_BEFORE { reason } else { format!("{state}: {reason}") }
+    });
+    note(&match (&tracked.state().holder, waiting) {
         (Some(holder), None) => format!("worker {} picked up the update. {follow}", holder.worker),
-        (Some(holder), Some(wait_reason)) => {
-            format!("worker {} picked up the update, which is {state}: {wait_reason}. {follow}", holder.worker)
+        (Some(holder), Some(waiting)) => {
+            format!("worker {} picked up the update, which is {waiting}. {follow}", holder.worker)
         }
-        (None, Some(wait_reason)) => format!("update requested and {state}: {wait_reason}. {follow}"),
+        (None, Some(waiting)) => format!("update requested and {waiting}. {follow}"),
         (None, None) => format!("update requested. {follow}\n{}", without_a_worker(update)),
     });
     Ok(())
