@@ -322,6 +322,21 @@ mod tests {
     }
 
     #[test]
+    fn an_alert_that_another_worker_may_have_resolved_is_due_again_after_a_merge() {
+        let with = |keys: &[&str], troubles_over| {
+            let (alert, _) = alert_with(keys.iter().map(ToString::to_string));
+            Checkpoint { trouble: Some(alert), troubles_over, ..Checkpoint::default() }
+        };
+        let behind = with(&["quorumLost", "storeAway"], 0);
+        let ahead = with(&["storeAway"], 1);
+        for merged in [behind.merge(&ahead), ahead.merge(&behind)] {
+            assert!(merged.has_sent("storeAway") && !merged.has_sent("quorumLost"), "{merged:?}");
+            assert_eq!(merged.open_keys().count(), 2, "{merged:?}");
+        }
+        assert!(behind.merge(&with(&["storeAway"], 0)).has_sent("quorumLost"));
+    }
+
+    #[test]
     fn either_worker_resolves_the_alerts_that_both_sent_independently() {
         let (ours, theirs) = (alert_with(["storeAway".to_owned()]), alert_with(["noWorker w1".to_owned()]));
         let both = ours.0.merge(&theirs.0);
