@@ -19,7 +19,7 @@ pub const ACT_WINDOW: Duration = Duration::from_secs(5);
 /// Moves the time of an intent back so far that its [`ACT_WINDOW`] has ended.
 #[doc(hidden)]
 pub fn backdated(sent: Moment) -> Moment {
-    Moment(sent.0.saturating_sub(ACT_WINDOW + Duration::from_millis(1)))
+    sent.before(ACT_WINDOW + Duration::from_millis(1))
 }
 
 /// The timeout of an EC2 call. The control plane responds in well under a second, so a timeout means that the response

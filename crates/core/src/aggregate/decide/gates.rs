@@ -194,7 +194,7 @@ impl DecisionContext<'_> {
     /// Returns a moment if a survey is needed: any survey made before that moment must be repeated. A survey is needed
     /// before a node is touched, and is also made in advance while the previous node catches up.
     pub(super) fn survey_poll(&self, gates: &Gates<'_>) -> Option<Moment> {
-        let aged = Moment(self.now.0.saturating_sub(SURVEY_EVERY));
+        let aged = self.now.before(SURVEY_EVERY);
         // A survey that EC2 rejects at the expiry would still fail the checks once the credentials have been replaced.
         let awaits_credentials = matches!(gates.blocked, Some((GateName::Credentials, _)));
         if disrupts_a_node(self.state, self.proposed()) && !gates.is_frozen() && !awaits_credentials {

@@ -139,7 +139,7 @@ impl DecisionContext<'_> {
         // The wall clock can step in either direction, or differ from that of the other process.
         let age = Duration::try_from(self.observed.wall.duration_since(intent.at)).unwrap_or_default();
         match age.checked_sub(lifetime + CLOCK_ERROR_MAX) {
-            Some(overdue) => Ok(Moment(self.now.0.saturating_sub(overdue)).min(exits)),
+            Some(overdue) => Ok(self.now.before(overdue).min(exits)),
             None if exits <= self.now => Ok(exits),
             None => Err(self.observed.wall.checked_add(exits.since(self.now)).unwrap_or(jiff::Timestamp::MAX)),
         }

@@ -41,7 +41,7 @@ pub(super) fn before_plan(state: &State, spec: &ResolvedSpec, observed: &Observe
     // For a scheduled update, the timeout of the inspection counts from `notBefore`.
     let since = request.not_before.map_or(taken, |at| {
         let due_for = observed.wall.duration_since(at).unsigned_abs();
-        taken.max(Moment(now.0.saturating_sub(due_for)))
+        taken.max(now.before(due_for))
     });
     match plan::plan_for(spec, request, survey, &state.waivers, observed, since, now) {
         Planning::Ready(plan, cluster_id) => {

@@ -10,7 +10,6 @@ use super::decide::POLL_EVERY;
 use crate::aggregate::decide::DecisionContext;
 use crate::aggregate::{AdoptedGroup, Decision, GroupObserved, NewEntry, Query};
 use crate::domain::reason::Code;
-use crate::domain::time::Moment;
 
 /// The maximum age of the read on which an adoption is based. It allows for slow reads of several groups.
 const READ_MAX_AGE: Duration = Duration::from_secs(10);
@@ -25,7 +24,7 @@ impl DecisionContext<'_> {
         let mut groups = self.signals.groups_to_adopt.clone().unwrap_or(Ok(Vec::new())).map_err(unread)?;
         let (watch, mut observations) = (&self.signals.groups, Vec::new());
         for AdoptedGroup { group, nodes, processes } in &mut groups {
-            let Some(read) = watch.described_since(group, Moment(self.now.0.saturating_sub(READ_MAX_AGE))) else {
+            let Some(read) = watch.described_since(group, self.now.before(READ_MAX_AGE)) else {
                 self.read_for_adoption(group).map_or(Ok(()), Err)?;
                 continue;
             };

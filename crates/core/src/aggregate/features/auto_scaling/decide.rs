@@ -44,7 +44,7 @@ impl DecisionContext<'_> {
     /// group's latest event.
     pub(super) fn read_horizon(&self, name: &str) -> Moment {
         let changed_at = self.update.groups.by_name.get(name).map(|group| group.changed_at);
-        Moment(self.now.0.saturating_sub(READ_MAX_AGE)).max(changed_at.unwrap_or_default())
+        self.now.before(READ_MAX_AGE).max(changed_at.unwrap_or_default())
     }
 
     pub(super) fn current_description(&self, name: &str) -> Option<&Group> {
