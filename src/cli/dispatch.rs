@@ -25,8 +25,9 @@ use crate::cli::queries::certificate::PROBE_CANNOT_CONNECT;
 use crate::cli::queries::cluster_polls::ClusterPolls;
 use crate::cli::queries::{first_write, read_all};
 use crate::cli::wire::{
-    Fleets, OwnInstance, add_clusters, aws_settings, build_worker, client, clients, fleet, fleet_failure, handle,
-    load_credentials, neighbours, notifier, store, store_projections, warn_if_temporary, worker_without_clusters,
+    Fleets, OwnInstance, add_clusters, build_worker, client, clients, fleet, fleet_failure, fleet_without_prompt,
+    handle, load_credentials, neighbours, notifier, store, store_projections, warn_if_temporary,
+    worker_without_clusters,
 };
 use crate::cli::{cluster_or_only, form, named, note, service, settings};
 use crate::config::{Config, Settings};
@@ -175,11 +176,7 @@ pub(super) async fn execute(
 
 /// Gives `start` access to a cluster. `start` needs no AWS credentials, so it never prompts for them.
 async fn connect(name: ClusterName, settings: &Settings) -> Result<(ClusterHandle, Arc<dyn Clock>), String> {
-    let cluster = settings.config.clusters.get(&name).ok_or("it is not in this configuration")?;
-    if crate::ec2::may_prompt(&aws_settings(cluster)).await {
-        return Err("the AWS profile may prompt for credentials".into());
-    }
-    let fleet = fleet(cluster, settings).await.map_err(|error| error.message)?;
+    let (cluster, fleet) = fleet_without_prompt(&name, settings).await.map_err(|error| error.to_string())?;
     let handle = handle(cluster, settings.cluster_dns(&name), fleet).map_err(|error| error.to_string())?;
     Ok((handle, Arc::new(SystemClock::start())))
 }

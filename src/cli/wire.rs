@@ -210,6 +210,20 @@ pub(super) async fn fleet(cluster: &Cluster, settings: &Settings) -> Result<Ec2F
     Ok(Ec2Fleet::connect(aws_settings(cluster)).await?.in_account(account.map(|(_, id)| id.clone())))
 }
 
+/// A cluster's settings and its EC2 client, for a command that can do without them and so must never prompt.
+pub(super) async fn fleet_without_prompt<'a>(
+    name: &ClusterName,
+    settings: &'a Settings,
+) -> Result<(&'a Cluster, Ec2Fleet), Failure> {
+    let Some(cluster) = settings.config.clusters.get(name) else {
+        return Err(Failure::usage(format!("cluster {name} is not in this configuration")));
+    };
+    if crate::ec2::may_prompt(&aws_settings(cluster)).await {
+        return Err(Failure::usage("the AWS profile may prompt for credentials"));
+    }
+    Ok((cluster, fleet(cluster, settings).await.map_err(fleet_failure)?))
+}
+
 /// Waits for the AWS credentials, so that a slow helper does not use up the time of the calls that need them.
 pub(super) async fn load_credentials(fleet: &Ec2Fleet) {
     if tokio::time::timeout(CREDENTIALS_NOTE_AFTER, fleet.load_credentials()).await.is_err() {

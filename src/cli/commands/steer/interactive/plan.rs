@@ -12,7 +12,7 @@ use crate::app::unfinished::unfinished_update;
 use crate::app::validation::KnownCommands;
 use crate::cli::commands::worker::own_instance_from_environment;
 use crate::cli::failure::Failure;
-use crate::cli::wire::{OwnInstance, aws_settings, fleet, fleet_failure, handle, neighbours};
+use crate::cli::wire::{OwnInstance, fleet_without_prompt, handle, neighbours};
 use crate::domain::ids::ClusterName;
 use crate::ports::{Clock, SystemClock};
 use crate::views::plan::OperationPlan;
@@ -42,13 +42,7 @@ impl Control<'_> {
     }
 
     async fn connect(&self, name: &ClusterName) -> Result<ClusterHandle, Failure> {
-        let Some(cluster) = self.settings.config.clusters.get(name) else {
-            return Err(Failure::usage(format!("cluster {name} is not in this configuration")));
-        };
-        if crate::ec2::may_prompt(&aws_settings(cluster)).await {
-            return Err(Failure::usage("the AWS profile may prompt for credentials"));
-        }
-        let fleet = fleet(cluster, self.settings).await.map_err(fleet_failure)?;
+        let (cluster, fleet) = fleet_without_prompt(name, self.settings).await?;
         let own = OwnInstance { configured: own_instance_from_environment()?, ..OwnInstance::default() };
         let own = own.identify(&fleet).await;
         handle(cluster, self.settings.cluster_dns(name), fleet.running_on(own))
