@@ -529,6 +529,10 @@ impl Case {
             // A lift needs an operator.
             (s.heal_at, s.ends_within) = (Duration::from_secs(150), ENDS_WITHIN);
         }
+        if self.setup.sleeps && self.setup.group && self.steering == Some((Command::Rollback, Cue::Crash)) {
+            // After a late crash, two processes each update every node, and sleep for 34 minutes in total.
+            s.heal_at += Duration::from_secs(5 * 60);
+        }
         if self.setup.mistaken {
             // The superseding request may follow a cancellation, just before the repair.
             s.ends_within = Duration::from_secs(60);
