@@ -153,8 +153,10 @@ fn nodes_left<'a>(progress: &'a Progress, state: &State, operation: Option<&Oper
         Some(Operation::Scavenge(_)) | None => true,
         Some(_) => state.request.as_ref().and_then(|request| request.resumed(&node.name)).is_none_or(|run| !run.done),
     };
-    let pending = progress.nodes.iter().filter(|node| node.result == NodeResult::Pending);
-    pending.filter(|node| progress.in_hand.as_ref() == Some(&node.name) || needs_a_change(node)).collect()
+    let is_left = |node: &&NodeProgress| {
+        progress.in_hand.as_ref() == Some(&node.name) || !state.is_finished(&node.name) && needs_a_change(node)
+    };
+    progress.nodes.iter().filter(is_left).collect()
 }
 
 /// Estimates the time left, unless the update is blocked. The time per node is the average of the finished nodes. Until
