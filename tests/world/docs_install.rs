@@ -386,7 +386,8 @@ fn the_manual_installation_matches_the_package() {
     let script = scripts.iter().find(|script| script.contains("useradd")).expect("the commands for Amazon Linux");
     assert!(!RUN_WORKERS.contains("cargo "), "a worker's machine is too small to compile");
     let mut installed = BTreeSet::new();
-    for line in script.lines().filter(|line| line.starts_with("sudo install -m")) {
+    let commands = script.lines().map(|line| line.trim().trim_end_matches(" &&"));
+    for line in commands.filter(|line| line.starts_with("sudo install -m")) {
         let [.., from, to] = line.split(' ').collect::<Vec<_>>()[..] else { panic!("{line}") };
         let is_there = Path::new(env!("CARGO_MANIFEST_DIR")).join(from).is_file();
         assert!(from == "esdb-rollout" || is_there, "{line}");
