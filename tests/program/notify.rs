@@ -131,8 +131,8 @@ fn teams_violations(message: &Value) -> Vec<String> {
 /// Renders an ntfy template. Supports only the forms that the manual's examples use.
 fn ntfy_text(template: &str, body: &Value) -> Option<String> {
     let inner = template.strip_prefix("{{")?.strip_suffix("}}")?;
-    let (max, field) = match inner.strip_prefix(r#"printf "%."#) {
-        Some(rest) => rest.split_once(r#"s" ."#).and_then(|(max, field)| Some((max.parse().ok()?, field)))?,
+    let (max, field) = match inner.strip_prefix("trunc ") {
+        Some(rest) => rest.split_once(" .").and_then(|(max, field)| Some((max.parse().ok()?, field)))?,
         None => (usize::MAX, inner.strip_prefix('.')?),
     };
     Some(body[field].as_str()?.chars().take(max).collect())
@@ -354,6 +354,7 @@ command = ["python3", "{dir}/mail.py", "{relay}", "esdb@example.com", "oncall@ex
     let actions: Vec<&Value> = events.iter().map(|event| &event["event_action"]).collect();
     assert_eq!(actions, ["trigger", "resolve"], "the test incident is resolved");
     assert_eq!(events[0]["dedup_key"], events[1]["dedup_key"]);
+    assert_eq!(events[0]["payload"]["severity"], "info");
 
     // Failures are reported without revealing secrets.
     write("slack.url", &format!("{at}/gone"));
