@@ -1,4 +1,4 @@
-# Checks whose result can change without a commit. They are separate from .ci/run, so that they block no change.
+# Checks that are slow, or whose result can change without a commit. They are separate from .ci/run, so that they block no change.
 name: scheduled
 on:
   schedule:
@@ -47,6 +47,35 @@ jobs:
           export ESDB_ROLLOUT_ALERT_SEED=$((100000000 + GITHUB_RUN_NUMBER * ESDB_ROLLOUT_ALERT_SEEDS))
           echo "ESDB_ROLLOUT_ALERT_SEED=$ESDB_ROLLOUT_ALERT_SEED ESDB_ROLLOUT_ALERT_SEEDS=$ESDB_ROLLOUT_ALERT_SEEDS"
           cargo most --locked --no-fail-fast --test world -- --include-ignored
+
+  aws:
+    name: The IAM policy and the Terraform modules
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install 1.95.0 --profile minimal && rustup default 1.95.0
+      - uses: hashicorp/setup-terraform@b9cd54a3c349d3f38e8881555d616ced269862dd # v3.1.2
+        with:
+          terraform_version: 1.15.5
+          terraform_wrapper: false # The test sends signals to Terraform, and reads its exit codes
+      - name: Build
+        id: build
+        run: cargo build --locked --package esdb-rollout
+      - name: Test the IAM policy
+        working-directory: tests/iam
+        run: |
+          npm ci --include dev --ignore-scripts --no-audit --no-fund
+          npm test
+          npm run lint
+      - name: Test the Terraform modules
+        if: ${{ !cancelled() && steps.build.outcome == 'success' }}
+        run: |
+          python3 -m venv target/python
+          target/python/bin/pip install --quiet -r tests/python/requirements.txt
+          target/python/bin/python tests/terraform/run.py
 
   dependencies:
     name: Advisories, licenses and sources of the dependencies
