@@ -15,8 +15,11 @@ export LC_ALL=C PATH=$PATH:/usr/sbin:/sbin
 # The tests keep a node's files in this directory.
 root=${ESDB_ROLLOUT_TEST_ROOT:-}
 declare -A counts=([FAILED]=0 [warning]=0 [unknown]=0 [passed]=0) reported=()
+# The targets in fstab that were checked as mounts of the data. No other check may give their lines a second fix.
+declare -A data_targets=()
 
-# report RESULT FINDING [FIX]: prints a finding once, even if the database and the index share it.
+# report RESULT FINDING [FIX]: prints a finding once, even if the database and the index share it. An unknown result
+# may be a healthy node's, so its fix says what to check, and gives a change only with its condition.
 report() {
     [ -z "${reported[$2]}" ] || return 0
     reported[$2]=yes
@@ -28,11 +31,24 @@ report() {
 # contents FILE...: prints those files that exist, without their comments.
 contents() { grep -hsIvE '^\s*[#;]' "$@" /dev/null; }
 
+# contents_with_scripts FILE: prints a file, and the scripts that it names.
+contents_with_scripts() {
+    local text path
+    text=$(contents "$1" | grep -v '^Description=')
+    echo "$text"
+    while read -r path; do
+        [[ ! -f $root$path || ! -x $root$path ]] || contents "$root$path"
+    done < <(echo "$text" | grep -oE '/[A-Za-z0-9_./-]+' | sort -u)
+}
+
 # is_within PATH DIRECTORY
 is_within() { [[ $1/ == "${2%/}"/* ]]; }
 
 # has_option OPTIONS PATTERN
 has_option() { [[ ,$1, =~ ,($2), ]]; }
+
+# replace_option OPTIONS OLD NEW: keeps the other options, and does not repeat the new one.
+replace_option() { echo "$1" | tr , '\n' | sed "s/^$2\$/$3/" | awk '!seen[$0]++' | paste -sd ,; }
 
 # is_at_least VERSION MINIMUM
 is_at_least() { printf '%s\n' "$2" "$1" | sort --check=quiet --version-sort; }
@@ -78,6 +94,7 @@ service_of() {
     echo "$service"
 }
 
+# check_start_at_boot [CONDITION]: the condition precedes the fix.
 check_start_at_boot() {
     local state name fix
     state=$(unit_file_state "$unit")
@@ -97,14 +114,40 @@ check_start_at_boot() {
         return
         ;;
     esac
-    report FAILED "$unit would not start at boot: it is $state" "$fix"
+    report FAILED "$unit would not start at boot: it is $state" "$1$fix"
+}
+
+# starts_after UNIT OTHER: whether systemd orders the unit after the other, directly or through services that it starts.
+starts_after() {
+    local names=("$1") next name
+    for ((next = 0; next < ${#names[@]}; next++)); do
+        for name in $(property After "${names[next]}"); do
+            [ "$name" != "$2" ] || return 0
+            [[ $name == *.service || $name == cloud-init.target ]] || continue
+            [[ " ${names[*]} " == *" $name "* || $(property WantedBy,RequiredBy "$name") != *.* ]] || names+=("$name")
+        done
+    done
+    return 1
+}
+
+# A target waits for the units that it wants, unless they name it in After. cloud-final.service waits for the target.
+check_order() {
+    local server=$unit unit target=multi-user.target
+    starts_after "$server" $target || return
+    for unit in $(property After $target); do
+        if [[ $unit == *.service ]] && starts_after "$unit" $target; then
+            report FAILED "$unit is ordered both before and after $target, and systemd skips a unit of that cycle" \
+                "$(drop_in_command order '[Unit]' After=$target)"
+        fi
+    done
 }
 
 check_restart() {
     local policy
     policy=$(property Restart)
     if [[ -z $policy || $(property NeedDaemonReload) == yes ]]; then
-        report unknown "systemd has not loaded the current files of $unit" 'sudo systemctl daemon-reload'
+        report unknown "systemd has not loaded the current files of $unit" \
+            "check them with systemctl cat $(quoted "$unit"); if they are right, run: sudo systemctl daemon-reload"
     elif [[ " $(property RestartPreventExitStatus) " == *' 0 '* ]]; then
         report warning "$unit would not restart after exit code 0, because of RestartPreventExitStatus" \
             "$(drop_in_command restart '[Service]' Restart=always RestartPreventExitStatus=)"
@@ -118,6 +161,9 @@ check_restart() {
 
 # ---- Block devices. A DEVICE is the kernel's name, such as nvme1n1p1 or dm-0.
 
+# is_device SOURCE: whether a source in fstab names a block device.
+is_device() { [[ $1 =~ ^(/dev/|(PART)?(UUID|LABEL)=) ]]; }
+
 # devices_of SOURCE: prints the devices that a source in fstab names now. blkid must not write its cache.
 devices_of() {
     local path
@@ -129,10 +175,13 @@ devices_of() {
     done
 }
 
+# tag_of DEVICE UUID|TYPE
+tag_of() { blkid --cache-file /dev/null --output value --match-tag "$2" "/dev/$1"; }
+
 # stable_name DEVICE
 stable_name() {
     local uuid
-    uuid=$(blkid --cache-file /dev/null --output value --match-tag UUID "/dev/$1")
+    uuid=$(tag_of "$1" UUID)
     echo "UUID=${uuid:-ITS-UUID}"
 }
 
@@ -159,7 +208,8 @@ check_encryption() {
         grep -qs ^CRYPT- "$layer/dm/uuid" || continue
         name=$(<"$layer/dm/name")
         contents "$root/etc/crypttab" | grep -vw noauto | grep -qE "^\s*$name\s+\S+\s+/" ||
-            report unknown "the encrypted volume $name may stay locked at boot" 'name its key file in /etc/crypttab'
+            report unknown "the encrypted volume $name may stay locked at boot" \
+                'check that it is unlocked at boot without a passphrase; if not, name its key file in /etc/crypttab'
     done < <(layers_of "$1")
 }
 
@@ -174,9 +224,16 @@ storage_of() {
     fi
 }
 
+# is_named_array SOURCE: whether mdadm's configuration names this array. For mdadm, /dev/md0 is also /dev/md/0 and 0.
+is_named_array() {
+    contents "$root"/etc/{mdadm/,}mdadm.conf{,.d/*.conf} | awk 'toupper($1) ~ /^ARR/ { print $2 }' |
+        sed -E 's,^/dev/md/?,,' | grep -qxF -- "$(echo "$1" | sed -E 's,^/dev/md/?,,; s/([0-9])p[0-9]+$/\1/')"
+}
+
 # require_stable_name FILE SOURCE TARGET FIX: reports a source that can change its name, and then fails.
 require_stable_name() {
-    [[ $2 =~ ^/dev/(nvme[0-9][^/]*|xvd[^/]+|disk/by-path/.*)$ ]] || return 0
+    [[ $2 =~ ^/dev/(nvme[0-9][^/]*|xvd[^/]+|disk/by-path/.*|md[0-9/].*)$ ]] || return 0
+    [[ $2 != /dev/md* ]] || ! is_named_array "$2" || return 0
     report warning "$1 mounts $3 as $2, a name that can change at any start" "$4"
     return 1
 }
@@ -190,9 +247,11 @@ fstab() {
         findmnt --fstab --tab-file "$root/etc/fstab" --raw --noheadings --output SOURCE,TARGET,FSTYPE,OPTIONS
 }
 
-# Reads a line of `fstab` into the caller's `entry`.
+# Reads a line of `fstab` into the caller's `entry`. If mount rejects the line, `fault` says why, and `options` are the
+# corrected ones. `effective` are always those that systemd sees.
 read_entry() {
-    local source target type options
+    local source target type options effective fault=''
+    local common='defaults?|nofail|noauto|nobootwait|(no|rel|lazy|nodir)a?time|nouuid|discard|r[wo]|_netdev|x-.*|.*=.*'
     read -r source target type options || return
     printf -v source %b "$source"
     printf -v target %b "$target"
@@ -201,8 +260,23 @@ read_entry() {
         target=$(realpath --canonicalize-missing "$root$target")
         target=${target#"$root"}
     fi
-    entry=([source]=$source [target]=${target:-/} [type]=$type [options]=$options)
+    effective=$options
+    if [[ $type == [0-9] ]]; then
+        fault='no type' type=auto options=defaults
+    elif has_option "$type" "$common"; then
+        printf -v options %b "$type"
+        fault='no type' type=auto
+    fi
+    # The kernel checks a file system's options, but not those of a bind mount or of swap space.
+    if [ "$type" != swap ] && ! has_option "$options" 'r?bind' && has_option "$options" 'nobootwait|default'; then
+        fault=${fault:-the option ${BASH_REMATCH[1]}}
+        options=$(replace_option "$(replace_option "$options" nobootwait nofail)" default defaults)
+    fi
+    entry=([source]=$source [target]=${target:-/} [type]=$type [options]=$options [effective]=$effective [fault]=$fault)
 }
+
+# Whether the machine does not finish booting without `entry`.
+is_required() { ! has_option "${entry[effective]}" 'nofail|noauto|x-systemd.automount'; }
 
 # fstab_line SOURCE TARGET TYPE OPTIONS
 fstab_line() {
@@ -243,15 +317,17 @@ line_for_mount() {
 
 # Prints a file that may create `mount` at boot, itself or through a script that it names.
 find_mounting_script() {
-    local file text path
+    local file text name required=()
+    for name in ${unit:+$(property Requires,BindsTo,Wants)}; do
+        [[ $name != *.service ]] || required+=("$root"/{usr/local/,usr/,}lib/systemd/system/"$name")
+    done
     for file in "$root"/etc/{rc.local,rc.d/rc.local,crontab,cron.d/*,init.d/*,systemd/system/*.service{,.d/*.conf}} \
-        "$root"/var/spool/cron/{,crontabs/}root "$root"/var/lib/cloud/{scripts/per-boot/*,instance/user-data.txt}; do
-        text=$(contents "$file" | grep -v '^Description=')
+        "$root"/var/spool/cron/{,crontabs/}root "$root"/var/lib/cloud/{scripts/per-boot/*,instance/user-data.txt} \
+        "${required[@]}"; do
+        [ -f "$file" ] || continue
         # Other user data runs only at the first boot.
         [[ $file != */user-data.txt ]] || grep -qsE 'bootcmd|cloud-boothook|scripts.user, *always' "$file" || continue
-        while read -r path; do
-            [[ ! -f $root$path || ! -x $root$path ]] || text+=$'\n'$(contents "$root$path")
-        done < <(echo "$text" | grep -oE '/[A-Za-z0-9_./-]+' | sort -u)
+        text=$(contents_with_scripts "$file")
         if [[ $text =~ (^|[^.[:alnum:]])mount[\ ,] && " $text " == *[![:alnum:]]"${mount[target]}"[![:alnum:]_.-]* ]]; then
             echo "${file#"$root"}"
             return
@@ -260,11 +336,13 @@ find_mounting_script() {
     return 1
 }
 
-# report_unmounted CAUSE FIX
+# report_unmounted CAUSE FIX: sets the caller's `script` if one may create the mount. Such a script can fail if the
+# volume is already mounted. It does not help if the caller's `entry` keeps the machine from booting.
 report_unmounted() {
-    local script
-    if script=$(find_mounting_script); then
-        report unknown "${mount[target]} is mounted at boot only if $script does that: $1" "$2"
+    if { [ -z "${entry[target]}" ] || ! is_required; } && script=$(find_mounting_script); then
+        report unknown "${mount[target]} is mounted at boot only if $script does that: $1" \
+            "check that it does so at every boot, and that the server starts only once it has succeeded; if it does\
+ not mount ${mount[target]} at all: $2"
     else
         report FAILED "${mount[target]} would not be mounted at boot: $1" "$2"
     fi
@@ -296,11 +374,12 @@ check_source() {
         report unknown "$1 mounts $target from $2, which is not a block device" 'check that it is available at boot'
         return
     fi
-    report FAILED "$target would not be mounted at boot: $1 names $2, which is not what is mounted now" "$4"
+    report_unmounted "$1 names $2, which is not what is mounted now" "$4"
 }
 
 # check_mount_unit MOUNT_UNIT STATE
 check_mount_unit() {
+    local -A entry=()
     local name directives source options
     name=$(quoted "$1")
     if [ "$2" = masked ]; then
@@ -324,10 +403,16 @@ check_mount_in_fstab() {
     # Of two entries for one directory, systemd uses the first.
     while read_entry; do
         [ "${entry[target]}" = "${mount[target]}" ] || continue
-        options=$(echo "${entry[options]}" | sed -E 's/\bnoauto\b/nofail/')
-        fix="change its line in /etc/fstab to: $(line_for_mount "$options")"
-        if has_option "${entry[options]}" noauto && ! has_option "${entry[options]}" x-systemd.automount &&
+        data_targets[${entry[target]}]=yes
+        options=${entry[options]}
+        if has_option "$options" noauto && ! has_option "$options" x-systemd.automount &&
             ! depends_on "$1" Requires,BindsTo,Wants; then
+            options=$(replace_option "$options" noauto nofail)
+        fi
+        fix="change its line in /etc/fstab to: $(line_for_mount "$options")"
+        if [ -n "${entry[fault]}" ]; then
+            report_unmounted "mount rejects its line in /etc/fstab, which has ${entry[fault]}" "$fix"
+        elif [ "$options" != "${entry[options]}" ]; then
             report_unmounted '/etc/fstab has noauto for it' "$fix"
         elif [[ ${entry[type]} =~ ^(ext.|xfs|btrfs)$ && ${entry[type]} != "${mount[type]}" ]] &&
             ! has_option "${entry[options]}" 'r?bind'; then
@@ -339,6 +424,7 @@ check_mount_in_fstab() {
             ! has_option "${entry[options]}" 'nofail|noauto|_netdev|x-systemd.(wanted|required)-by=[^,]*'
         return
     done < <(fstab)
+    entry=()
     # The file may not end with a newline.
     fix="printf '\\n%s\\n' $(quoted "$(line_for_mount)") | sudo tee -a /etc/fstab && sudo systemctl daemon-reload"
     report_unmounted 'it is not in /etc/fstab' "$fix"
@@ -358,17 +444,40 @@ check_mount_dependency() {
         "$(drop_in_command "${1%.mount}-mount" '[Unit]' "RequiresMountsFor=$path")"
 }
 
+# A server that starts without its volume creates an empty database on the root volume, and then looks healthy.
+check_unmounted_volumes() {
+    local -A entry
+    local directory device automounted=' '
+    while read_entry; do
+        ! has_option "${entry[effective]}" x-systemd.automount || automounted+="$(devices_of "${entry[source]}") "
+    done < <(fstab)
+    for directory in "$root"/sys/class/block/*; do
+        device=${directory##*/}
+        if [[ $automounted == *[[:space:]]"$device"[[:space:]]* ]] || compgen -G "$directory/holders/*" >/dev/null ||
+            mounts MAJ:MIN | grep -qwF "$(<"$directory/dev")" ||
+            compgen -G "$root/sys/fs/btrfs/*/devices/$device" >/dev/null; then
+            continue
+        fi
+        [ "$(storage_of "$device")" = ebs ] || continue
+        [[ $(tag_of "$device" TYPE) =~ ^(ext.|xfs|btrfs|LVM2_member|linux_raid_member|crypto_LUKS)$ ]] || continue
+        report warning "the data is on the root volume, while /dev/$device on EBS is formatted but not mounted" \
+            "if it has the real data (see lsblk -f), stop the server, mount the volume where the data belongs, start\
+ the server, and run this script again"
+    done
+}
+
 # check_mount PATH: checks that the same file system would hold this path after a boot.
 check_mount() {
     local -A mount entry
-    local mount_unit state
+    local mount_unit state script=''
     find_mount "$1"
     while read_entry; do
         if is_within "$1" "${entry[target]}" && ! is_within "${mount[target]}" "${entry[target]}" &&
             ! has_option "${entry[options]}" noauto; then
+            data_targets[${entry[target]}]=yes
             report FAILED "${entry[target]} is in /etc/fstab but is not mounted, so at boot it would hide the data" \
-                "if that volume has the real data, stop the server and run: sudo mount $(quoted "${entry[target]}");\
- otherwise remove that line"
+                "if that volume has the real data, ${entry[fault]:+correct that line, which has ${entry[fault]}, }stop\
+ the server and run: sudo mount $(quoted "${entry[target]}"); otherwise remove that line"
             return
         fi
     done < <(fstab)
@@ -376,6 +485,7 @@ check_mount() {
         require_stable_name 'the kernel' "$(contents "$root/proc/cmdline" | tr ' ' '\n' | sed -n 's/^root=//p')" / \
             "set root=$(stable_name "${mount[device]}") in the boot loader's configuration" &&
             report passed '/ is mounted at boot, as the root volume'
+        check_unmounted_volumes
         return
     elif [ "${mount[type]}" = zfs ]; then
         report unknown "${mount[target]} is on ZFS, which mounts its own file systems" \
@@ -389,7 +499,8 @@ check_mount() {
     enabled* | disabled | static | linked | masked) check_mount_unit "$mount_unit" "$state" ;;
     *) check_mount_in_fstab "$mount_unit" && return ;;
     esac
-    check_mount_dependency "$mount_unit"
+    # RequiresMountsFor has no effect on a mount that only a script creates.
+    [ -n "$script" ] || check_mount_dependency "$mount_unit"
 }
 
 # check_data database|index DESCRIPTOR FILE: checks the directory in which the server holds that file open.
@@ -410,6 +521,7 @@ check_data() {
     storage=$(storage_of "${mount[device]}")
     if [[ $storage == instance-store || ${mount[type]} =~ ^(tmpfs|ramfs)$ ]]; then
         [ "$storage" = instance-store ] && storage='an instance store' || storage=${mount[type]}
+        data_targets[${mount[target]}]=yes
         report FAILED "the $1 in $directory is on $storage, which a stop erases" \
             "attach an EBS volume, stop the server, copy ${mount[target]} to it with cp -a, and mount it there by UUID"
         return
@@ -424,14 +536,46 @@ check_data() {
     check_mount "$directory"
 }
 
+# check_required_entry DEVICE: checks `entry`, which needs this device, or a missing one. Fails unless it is on EBS.
+check_required_entry() {
+    local -A mount
+    local volume=$1 source=${entry[source]} type=${entry[type]} options=${entry[options]} condition='' storage fix
+    local finding="/etc/fstab needs $source to boot"
+    storage=${1:+$(storage_of "$1")}
+    if [ -n "${data_targets[${entry[target]}]}" ]; then
+        [ "$storage" = ebs ]
+        return
+    fi
+    # The name in the file may have passed to another volume, so the fix prefers the one that is mounted.
+    if is_device "$source" && find_mount "${entry[target]}" && [[ ${mount[target]} == "${entry[target]}" ]]; then
+        volume=${mount[device]:-$1} type=${mount[type]}
+    elif [[ $source == /dev/* && $storage == ebs ]]; then
+        condition="if $source is the right volume, "
+    fi
+    if [[ -z $volume || $(storage_of "$volume") != ebs ]]; then
+        options+=,nofail
+    elif is_device "$source"; then
+        source=$(stable_name "$volume")
+    fi
+    fix="${condition}change its line to: $(fstab_line "$source" "${entry[target]}" "$type" "$options")"
+    case ${entry[fault]:+rejected}$storage in
+    rejected*) report FAILED "$finding, but mount rejects its line, which has ${entry[fault]}" "$fix" ;;
+    ebs) require_stable_name /etc/fstab "${entry[source]}" "${entry[target]}" "$fix" ;;
+    instance-store) report FAILED "$finding, but a stop erases that instance store" "$fix" ;;
+    unknown) report unknown "$finding, which may be an instance store" "check in the EC2 console; if it is one, $fix" ;;
+    '') report FAILED "$finding, but that device does not exist" "$fix" ;;
+    esac
+    [ "$storage" = ebs ]
+}
+
 # Checks the entries without which the machine does not finish booting.
 check_required_mounts() {
     local -A entry mount
-    local device finding fix is_sound=yes
+    local device is_sound=yes
     while read_entry; do
         [[ ! ${entry[target]} =~ ^/(boot(/efi)?)?$ ]] || continue
-        ! has_option "${entry[options]}" 'nofail|noauto|x-systemd.automount' || continue
-        if [[ ${entry[source]} =~ ^(/dev/|(PART)?(UUID|LABEL)=) ]]; then
+        is_required || continue
+        if is_device "${entry[source]}"; then
             device=$(devices_of "${entry[source]}" | head -n 1)
         elif [[ ${entry[source]} == /* ]] && find_mount "${entry[source]}"; then
             # A swap file or a bind mount.
@@ -440,20 +584,7 @@ check_required_mounts() {
         else
             continue
         fi
-        finding="/etc/fstab needs ${entry[source]} to boot"
-        fix=$(fstab_line "${entry[source]}" "${entry[target]}" "${entry[type]}" "${entry[options]},nofail")
-        fix="change its line to: $fix"
-        case ${device:+$(storage_of "$device")} in
-        ebs)
-            fix=$(fstab_line "$(stable_name "$device")" "${entry[target]}" "${entry[type]}" "${entry[options]}")
-            require_stable_name /etc/fstab "${entry[source]}" "${entry[target]}" "change its line to: $fix"
-            continue
-            ;;
-        instance-store) report FAILED "$finding, but a stop erases that instance store" "$fix" ;;
-        unknown) report unknown "$finding, which may be an instance store" "unless it is an EBS volume, $fix" ;;
-        '') report FAILED "$finding, but that device does not exist" "$fix" ;;
-        esac
-        is_sound=no
+        check_required_entry "$device" || is_sound=no
     done < <(fstab)
     [ $is_sound = no ] || report passed '/etc/fstab needs no instance store to boot'
 }
@@ -473,28 +604,45 @@ check_server() {
     fi
     if unit=$(service_of "$1"); then
         check_start_at_boot
+        check_order
         check_restart
     else
         report unknown "the server (process $1) has no systemd service of its own, so it may not start at boot" \
-            "run it as a service; to see what started it: systemctl status $1"
+            "check what started it, with systemctl status $1; if that does not run at every boot, give it a service"
     fi
     check_data database "$(descriptors writer.chk "$process/fd" | head -n 1)" writer.chk
     check_data index "$(descriptors $index_file "$process/fd" | head -n 1)" $index_file
 }
 
-# Without a process, only the packages' units can be recognised. If both exist, either may be the one in use.
+# Prints the services, other than the packages', that name a server's program, themselves or in a script.
+own_units() {
+    local file
+    for file in "$root"/etc/systemd/system/{,*.wants/}*.service; do
+        [[ ! ${file##*/} =~ ^(kurrentdb|eventstore)\.service$ ]] || continue
+        if contents_with_scripts "$file" | grep -qE '(eventstored|kurrentd|EventStore\.ClusterNode|/KurrentDB)\b'; then
+            echo "${file##*/}"
+        fi
+    done | sort -u
+}
+
+# Without a process, the unit in use is known only if a package's is the sole candidate.
 check_stopped_server() {
-    local unit installed=() fix='start the server, and run this script again'
+    local unit own installed=() fix='check that its volume is mounted (lsblk)'
     for unit in kurrentdb.service eventstore.service; do
         [ "$(property LoadState)" != loaded ] || installed+=("$unit")
     done
-    if ((${#installed[@]} == 1)); then
+    own=$(own_units)
+    if [ -n "$own" ]; then
+        fix+=", and read the log of its unit (perhaps ${own//$'\n'/ or })"
+    elif ((${#installed[@]} == 1)); then
         unit=${installed[0]}
-        check_start_at_boot
+        check_start_at_boot 'unless another unit runs the server: '
+        check_order
         check_restart
-        fix="read its log (sudo journalctl -b -u $unit), check that its volume is mounted (lsblk), $fix"
+        fix+=", and read its log (sudo journalctl -b -u $unit)"
     fi
-    report unknown 'no running server has a database open, so its data is not checked' "$fix"
+    report unknown 'no running server has a database open, so its data is not checked' \
+        "$fix; if the volume is mounted, start the server, and run this script again"
 }
 
 check_servers() {
@@ -601,7 +749,8 @@ check_nvme() {
         fix="echo nvme | sudo tee -a /etc/initramfs-tools/modules && sudo update-initramfs -u -k $kernel"
     fi
     if ! is_built_in nvme && ! files=$($list "$root$image" 2>/dev/null); then
-        report unknown "the initramfs of kernel $kernel cannot be read, and may lack the nvme driver" "$fix"
+        report unknown "the initramfs of kernel $kernel cannot be read, and may lack the nvme driver" \
+            "check that the image which boots has nvme.ko; if not: $fix"
     elif is_built_in nvme || [[ $files == */nvme.ko* ]]; then
         report passed "kernel $kernel has the nvme driver at boot"
     else

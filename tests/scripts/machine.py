@@ -32,6 +32,8 @@ class Machine:
         self.disk("nvme0n1/nvme0n1p1")
         self.disk("nvme1n1", EBS)
         self.mount("/", "nvme0n1p1", source="/dev/root" if system == "ubuntu" else "")
+        self.disk("nvme0n1/nvme0n1p15")
+        self.write("dev/nvme0n1p15", "TYPE=vfat", "a")
         self.mount("/data", "nvme1n1")
         self.write("routes", "default via 10.0.1.1 dev ens5 proto dhcp src 10.0.1.11 metric 100")
         self.write("sys/class/net/ens5/address", MAC)
@@ -94,6 +96,7 @@ class Machine:
             self.write(f"{directory}/device/model", model)
         for member in members:
             self.link(f"{directory}/slaves/{member}", self.root / "sys/class/block" / member)
+            self.link(f"sys/class/block/{member}/holders/{name}", self.root / directory)
         self.link(f"sys/class/block/{name}", self.root / directory)
         self.link(f"sys/dev/block/{number}", self.root / directory)
         self.write(f"dev/{name}", f"UUID=of-{name}")
@@ -105,6 +108,12 @@ class Machine:
         number = self.numbers.get(device, "0:50")
         lines.append(f"{30 + len(lines)} 1 {number} {subtree} {target} rw - {kind} {source or '/dev/' + device} rw")
         self.write("proc/1/mountinfo", "\n".join(lines))
+        if device:
+            self.write(f"dev/{device}", f"UUID=of-{device}\nTYPE={kind}")
+
+    def unmount(self, target: str) -> None:
+        lines = (self.root / "proc/1/mountinfo").read_text().splitlines()
+        self.write("proc/1/mountinfo", "\n".join(line for line in lines if line.split()[4] != target))
 
     def fstab(self, *lines: str) -> None:
         self.write("etc/fstab", "\n".join([self.system_fstab, *lines]))

@@ -17,7 +17,7 @@ case "${0##*/} $*" in
 'systemctl cat '*) cat "units/$last/text" ;;
 'systemd-escape --path --suffix mount '*) echo "${last#/}.mount" | sed 's/-/\\x2d/g; s/ /\\x20/g; s,/,-,g' ;;
 'blkid --cache-file /dev/null --output device --match-token '*) grep -rlxF "$last" dev | sort | sed 's,^,/,' ;;
-'blkid --cache-file /dev/null --output value --match-tag UUID '*) sed -n 's/^UUID=//p' ".$last" ;;
+'blkid --cache-file /dev/null --output value --match-tag '*) sed -n "s/^$6=//p" ".$last" ;;
 'modinfo -k '*) cat "lib/modules/$2/$last/version" ;;
 lsinitramfs\ */initrd.img-* | lsinitrd\ */initramfs-*) cat "$1" ;;
 lsinit*) exit 1 ;;

@@ -31,6 +31,10 @@ class CheckNode(unittest.TestCase):
         for finding, pattern in zip(found, expected, strict=True):
             self.assertRegex(finding, f"(?s)^{pattern}")
             self.assertIn(" fix: ", finding)
+            if finding.startswith("unknown"):
+                # It says what to verify, and a change follows its condition.
+                self.assertRegex(finding, r" fix: (check|run this script again)\b")
+                self.assertNotRegex(finding.split("; if ")[0], "sudo (?!journalctl)|change its line")
         results = {pattern.split()[0] for pattern in expected}
         self.assertEqual(ran.returncode, int("FAILED" in results))
         self.assertEqual("\nREADY" in ran.stdout, results <= {"warning"}, ran.stdout)
@@ -83,6 +87,38 @@ class CheckNode(unittest.TestCase):
         node.unit("kurrentdb.service", LoadState="loaded", UnitFileState="disabled")
         self.assert_finds(node, "unknown .*no running server")
 
+    def test_stopped_server_with_its_own_unit_is_not_given_the_packaged_one(self) -> None:
+        node = self.machine()
+        node.remove("proc/700")
+        node.unit("kurrentdb.service", LoadState="loaded", UnitFileState="disabled", Restart="on-failure")
+        node.write("opt/start", "exec /usr/bin/kurrentd --db /data/db").chmod(0o755)
+        for program in ["/usr/bin/kurrentd --db /data/db", "/opt/start"]:
+            node.write(f"etc/systemd/system/{UNIT}", f"[Service]\nExecStart={program}")
+            self.assertNotIn("enable kurrentdb", self.assert_finds(node, f"unknown .*no running server.*{UNIT}"))
+        node.write(f"etc/systemd/system/{UNIT}", "[Service]\nExecStart=/opt/backup /var/lib/kurrentdb")
+        self.assert_finds(node, "FAILED .*unless another unit.*enable kurrentdb", "warning ", "unknown .*no running")
+
+    def test_unit_must_not_be_in_an_ordering_cycle(self) -> None:
+        node = self.machine()
+        node.unit("multi-user.target", After=f"basic.target ssh.service {UNIT}")
+        for name in ["cloud-final.service", "cloud-init.target"]:
+            node.unit(name, After="multi-user.target", WantedBy="cloud-init.target")
+            node.unit(UNIT, After=f"data.mount {name}")
+            self.assert_finds(node, f"FAILED +{UNIT} .*cycle.*After=multi-user.target.*{UNIT}.d/")
+        # With that fix, the target no longer waits for the unit.
+        node.unit(UNIT, After="data.mount cloud-final.service multi-user.target")
+        node.unit("multi-user.target", After="basic.target ssh.service")
+        self.assert_finds(node)
+        node.unit("multi-user.target", After=f"keys.service {UNIT}")
+        node.unit("keys.service", After="cloud-final.service", RequiredBy=UNIT)
+        node.unit(UNIT, After="data.mount keys.service")
+        self.assert_finds(node, "FAILED +keys.service .*cycle", f"FAILED +{UNIT} .*cycle")
+        # There is no cycle if cloud-init does not start, or does not wait for the target.
+        node.unit("cloud-final.service", WantedBy="")
+        self.assert_finds(node)
+        node.unit("cloud-final.service", After="network-online.target", WantedBy="cloud-init.target")
+        self.assert_finds(node)
+
     def test_other_users_are_refused(self) -> None:
         node = self.machine()
         node.write("uid", "1000")
@@ -100,6 +136,69 @@ class CheckNode(unittest.TestCase):
         self.assert_finds(node)
         node.unit(UNIT, Requires="")
         self.assert_finds(node, "FAILED .*noauto", "warning .*can start without")
+
+    def test_fstab_must_have_a_line_that_mount_accepts(self) -> None:
+        node = self.machine()
+        for fields, cause, options in [
+            ("xfs defaults,nofail,nobootwait,noatime 0 2", "nobootwait", "defaults,nofail,noatime"),
+            ("xfs nobootwait,logbsize=256k", "nobootwait", "nofail,logbsize=256k"),
+            ("xfs default,noauto 0 0", "option default", "defaults,noauto"),
+            ("noatime,nofail 0 2", "no type", "noatime,nofail"),
+            ("defaults", "no type", "defaults"),
+            ("0 0", "no type", "defaults"),
+        ]:
+            node.fstab(f"UUID=of-nvme1n1 /data {fields}")
+            self.assert_finds(node, f"FAILED +/data .*{cause}.*: UUID=of-nvme1n1 /data xfs {options} 0 0$")
+        for fields in ["auto defaults", "ext4,xfs nofail", "xfs nofail,x-default,comment=nobootwait,future=1"]:
+            node.fstab(f"UUID=of-nvme1n1 /data {fields}")
+            self.assert_finds(node)
+        node.disk("nvme2n1", EBS)
+        node.mount("/logs", "nvme2n1")
+        node.fstab(DATA, "UUID=of-nvme2n1 /logs default,noatime 0 0", "/data/logs /srv none bind,default")
+        self.assert_finds(node, "FAILED .*no type.*: UUID=of-nvme2n1 /logs xfs defaults,noatime 0 0$")
+
+    def test_stale_device_name_gets_one_fix_with_the_mounted_volume(self) -> None:
+        node = self.machine()
+        node.disk("nvme2n1", EBS)
+        node.disk("nvme3n1", INSTANCE_STORE)
+        node.disk("nvme4n1", EBS)
+        node.mount("/logs", "nvme4n1")
+        for stale, result in [("nvme2n1", "warning"), ("nvme3n1", "FAILED"), ("nvme9n1", "FAILED")]:
+            node.fstab(f"/dev/{stale} /data xfs noatime")
+            self.assert_finds(node, "FAILED +/data .*: UUID=of-nvme1n1 /data xfs noatime 0 0$")
+            node.fstab(DATA, f"/dev/{stale} /logs xfs noatime")
+            self.assert_finds(node, f"{result} .*: UUID=of-nvme4n1 /logs xfs noatime 0 0$")
+        node.fstab(DATA, "/dev/nvme2n1 /spare xfs noatime")
+        self.assert_finds(node, "warning .*fix: if /dev/nvme2n1 is the right volume.*UUID=of-nvme2n1 /spare")
+
+    def test_data_on_the_root_volume_is_suspect_while_another_is_not_mounted(self) -> None:
+        node = self.machine()
+        node.unmount("/data")
+        node.fstab()
+        self.assert_finds(node, "warning .*/dev/nvme1n1 .*not mounted.*fix: if .*stop the server")
+        node.fstab("UUID=of-nvme1n1 /backup xfs x-systemd.automount")
+        self.assert_finds(node)
+        node.fstab()
+        node.write("dev/nvme1n1", "TYPE=linux_raid_member")
+        self.assert_finds(node, "warning .*/dev/nvme1n1 ")
+        node.disk("md127", members=("nvme1n1",))
+        node.write("dev/md127", "TYPE=ext4")
+        self.assert_finds(node, "warning .*/dev/md127 ")
+        node.write("dev/md127", "TYPE=swap")
+        node.disk("nvme2n1", INSTANCE_STORE)
+        node.write("dev/nvme2n1", "TYPE=xfs")
+        self.assert_finds(node)
+
+    def test_array_should_be_mounted_by_a_name_that_it_keeps(self) -> None:
+        node = self.machine()
+        node.disk("md0", members=("nvme1n1",))
+        node.mount("/data", "md0")
+        node.fstab("/dev/md0 /data xfs defaults")
+        node.write("etc/mdadm/mdadm.conf", "# ARRAY /dev/md0 UUID=1\nARRAY /dev/md01 UUID=2")
+        self.assert_finds(node, "warning .*/dev/md0, a name that can change.*UUID=of-md0 /data xfs defaults")
+        for name in ["/dev/md0", "/dev/md/0"]:
+            node.write("etc/mdadm.conf", f"ARRAY {name} metadata=1.2 UUID=1")
+            self.assert_finds(node)
 
     def test_index_on_its_own_volume_is_checked(self) -> None:
         node = self.machine()
@@ -137,6 +236,18 @@ class CheckNode(unittest.TestCase):
         node.mount("/data", kind="zfs", source="tank/data")
         self.assert_finds(node, MAY_BE_ERASED[0], "unknown .*ZFS", MAY_BE_ERASED[1])
 
+    def test_volume_that_a_script_mounts_is_changed_only_on_a_condition(self) -> None:
+        for directory, line in [("etc", ""), ("usr/lib", ""), ("etc", "/dev/sdf /data xfs nofail")]:
+            node = self.machine()
+            node.fstab(line)
+            node.write("opt/attach", "mount /dev/sdf /data").chmod(0o755)
+            node.write(f"{directory}/systemd/system/attach.service", "[Service]\nExecStart=/opt/attach")
+            node.unit(UNIT, Requires="attach.service", After="attach.service")
+            self.assert_finds(node, "unknown .*attach.service.*fix: check .*; if it does not mount /data.*/etc/fstab")
+        # Without nofail, the boot fails whatever the script does.
+        node.fstab("/dev/sdf /data xfs defaults")
+        self.assert_finds(node, "FAILED +/data .*UUID=of-nvme1n1")
+
     def test_data_must_not_be_on_an_instance_store_beneath_lvm_and_raid(self) -> None:
         node = self.machine()
         node.disk("nvme2n1", EBS)
@@ -153,6 +264,7 @@ class CheckNode(unittest.TestCase):
         node.write("etc/crypttab", "vault UUID=1 /etc/vault.key luks")
         self.assert_finds(node)
         node.disk("nvme2n1", INSTANCE_STORE)
+        node.fstab("/dev/mapper/vg-data /data xfs defaults")
         self.assert_finds(node, "FAILED .*database .* instance store", "FAILED .*index .* instance store")
 
     def test_fstab_needs_nofail_for_an_instance_store(self) -> None:
