@@ -3,6 +3,8 @@
 # With the option --remove, it removes the setting instead. Name a nested setting as Section:Key.
 #
 # If the node does not become healthy with the change, the previous configuration is restored.
+#
+# For its configuration, see docs/how-to/change-a-setting.md.
 source "$(dirname "$0")/ssm.sh"
 
 [[ $# == 0 || $* == --remove ]] || refuse "unknown option '$*'; the only option is --remove"

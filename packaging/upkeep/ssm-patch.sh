@@ -2,6 +2,8 @@
 # Installs the patches that the node's patch baseline approves, and reboots the node if it installed any.
 #
 # If the baseline approves every package, hold the server's package with apt-mark, or the server is upgraded too.
+#
+# For its configuration, see docs/how-to/patch.md.
 source "$(dirname "$0")/ssm.sh"
 
 (($# == 0)) || refuse "unknown option '$1'; this script takes none"

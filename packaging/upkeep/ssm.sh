@@ -12,7 +12,6 @@ ssm_usage() {
 
 The esdb-rollout worker runs this script once for each node. Do not run it by hand. Instead, add it to the worker's
 configuration as [commands.NAME], and run: esdb-rollout start --run NAME [--argument KEY=VALUE]...
-For the configuration of each script, see docs/reference/scripts.md.
 USAGE
 }
 
@@ -199,9 +198,29 @@ ssm_wait() {
     exit 1
 }
 
+# ssm_explain_failure LAST_LINE: summarizes a document that has failed, in the 200 characters that the worker stores.
+# The path takes 99 of them.
+ssm_explain_failure() {
+    local status cause=$1
+    status=$(sed -n 's/^failed to run commands: exit status //p' <<<"$output" | tail -n 1)
+    # That line is the last of the errors, so it may have been truncated.
+    [ -n "$status" ] || status=$(invocation "CommandPlugins[?Status!='Success'].ResponseCode" 2>/dev/null) || true
+    if [[ $output =~ ---(Output|Error)\ truncated--- ]]; then
+        [[ ! $cause =~ ^---(Output|Error)\ truncated ]] || cause='Systems Manager truncated the output before the cause'
+        cause="${cause:0:64}; see /var/lib/amazon/ssm/$ESDB_ROLLOUT_INSTANCE/document/orchestration/$command"
+    fi
+    if [[ $status =~ ^[1-9][0-9]*$ ]]; then
+        echo "exit status $status on the node${cause:+: $cause}"
+    elif [ -z "$cause" ]; then
+        echo "command $command ended on the node with the status $(invocation StatusDetails || echo "$state")"
+    elif [ "$cause" != "$1" ]; then
+        echo "$cause"
+    fi
+}
+
 # on_node DOCUMENT PARAMETERS: runs a document, prints its output, and fails unless it succeeded.
 on_node() {
-    local state output
+    local state output text
     ssm_documents=$((ssm_documents + 1))
     ssm_label=$ESDB_ROLLOUT_RUN_ID
     ((ssm_documents == 1)) || ssm_label+=-$ssm_documents
@@ -219,13 +238,13 @@ on_node() {
     fi
     # `status` shows the last line, so the cause of a failure comes last, without the lines that the agent adds.
     echo "command $command: $state"
-    output=$(grep -vE "^($ended|-+ERROR-+|failed to run commands: exit status [0-9]+|\s*)\$" <<<"$output") || true
-    [ -z "$output" ] || printf '%s\n' "$output"
-    if [[ $state != Success && ($state != Failed || -z $output) ]]; then
+    text=$(grep -vE "^($ended|-+ERROR-+|failed to run commands: exit status [0-9]+|\s*)\$" <<<"$output") || true
+    [ -z "$text" ] || printf '%s\n' "$text"
+    if [[ $state != Success && $state != Failed ]]; then
         echo "command $command ended on the node with the status $(invocation StatusDetails || echo "$state")"
-    elif [[ $state == Failed && $output =~ ---(Output|Error)\ truncated-+$ ]]; then
-        echo "command $command failed, and Systems Manager truncated its output before the cause; read the rest" \
-            "on the node, under /var/lib/amazon/ssm/$ESDB_ROLLOUT_INSTANCE/document/orchestration/$command"
+    # A script of `shell_on_node` that has ended by itself prints its own cause.
+    elif [[ $state == Failed && (-z $text || $output != *"$ended"*) ]]; then
+        ssm_explain_failure "${text##*$'\n'}"
     fi
     [ "$state" = Success ]
 }

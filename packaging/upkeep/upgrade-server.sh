@@ -4,6 +4,8 @@
 # The vendor's package repository must be configured on the node.
 # The upgrade cannot be rolled back once the new server has started. Try it on a staging cluster first.
 # Never purge the package that 24.10 replaces: that can delete files that the new server needs.
+#
+# For its configuration, see docs/how-to/upgrade-the-server.md.
 source "$(dirname "$0")/ssm.sh"
 
 (($# == 0)) || refuse "unknown option '$1'; this script takes none"

@@ -4,6 +4,8 @@
 # KurrentDB has another package, unit, user and configuration file. The database stays in its directory.
 # The vendor's kurrent-lts repository must be configured on the node.
 # The upgrade cannot be rolled back once the new server has started. Try it on a staging cluster first.
+#
+# For its configuration, see docs/how-to/upgrade-to-kurrentdb.md.
 source "$(dirname "$0")/ssm.sh"
 
 (($# == 0)) || refuse "unknown option '$1'; this script takes none"

@@ -73,7 +73,7 @@ elif operation == "send-command":
     status, text = "Success", world.get("patch_output", "")
     if options["--document-name"] == "AWS-RunShellScript":
         status, text = run_shell_script("\n".join(parameters.pop("commands")))
-    name = f"command-{len(commands)}"
+    name = world.get("command_id", f"command-{len(commands)}")
     states = world["states"] or ["", status]
     commands[name] = {"comment": options["--comment"], "parameters": parameters, "output": text, "states": states}
     # The CLI sends a request again if its response is lost.
@@ -84,6 +84,8 @@ elif operation == "list-command-invocations":
     sent = commands[options["--command-id"]]
     if options["--query"].endswith("Output"):
         finish(sent["output"])
+    if options["--query"].endswith("ResponseCode"):
+        finish(world.get("response_code", "-1"))
     # While a command is in progress, each poll stands for ten minutes.
     if sent["states"][0] == "InProgress":
         with open(f"{SANDBOX}/clock", "w") as clock:

@@ -1,5 +1,6 @@
 """Tests of `ssm.sh` and `ssm-patch.sh`: delivery, polling, cancellation, credentials and output."""
 
+import re
 import unittest
 
 from sandbox import BASE, SCRIPTS, UPDATE, Node, Result, write
@@ -72,6 +73,12 @@ class SystemsManager(unittest.TestCase):
                 self.assertIn("esdb-rollout start --run NAME", result.output)
                 self.assertEqual(result.succeeded, bool(options))
         self.assertEqual(self.count("send-command"), 0)
+
+    def test_help_names_the_page_with_the_scripts_configuration(self) -> None:
+        for script in [PATCH, "change-setting.sh", "upgrade-server.sh", "upgrade-to-kurrentdb.sh"]:
+            usage = self.node.run(script, "--help", env={"ESDB_ROLLOUT_RUN_ID": ""}).output
+            (page,) = re.findall(r"docs/\S+[.]md", usage)
+            self.assertIn(f'upkeep/{script}"', (SCRIPTS.parents[1] / page).read_text(), page)
 
     def test_missing_aws_cli_is_explained_without_a_wait(self) -> None:
         directory = self.node.sandbox / "without-aws"
@@ -162,15 +169,24 @@ class SystemsManager(unittest.TestCase):
         result = self.own_script("""shell_on_node 'x="a\tb"' <<<'seq 2000; echo "disk full: $x" >&2; false; echo no'""")
         self.assertEqual((result.succeeded, result.last_line), (False, "disk full: a\tb"))
 
-    def test_failed_patch_with_truncated_output_reports_where_the_cause_is(self) -> None:
-        errors = "\n----------ERROR-------\n"
-        for output, cause in [
-            (f"Loading\n---Output truncated---{errors}failed to run commands: exit status 1", "/var/lib/amazon/ssm"),
-            (f"Loading{errors}Traceback\n---Error truncated----", "/var/lib/amazon/ssm"),
-            (f"Loading\n---Output truncated---{errors}E: dpkg was interrupted", "E: dpkg was interrupted"),
+    def test_failed_patch_reports_its_exit_status_and_where_the_cause_is(self) -> None:
+        errors, cut = "\n----------ERROR-------\n", "Loading\n---Output truncated---"
+        status = "failed to run commands: exit status 196"
+        log = f"/var/lib/amazon/ssm/i-0123456789abcdef0/document/orchestration/{UPDATE}"
+        for output, parts in [
+            (f"{cut}{errors}{status}", [log]),
+            (f"Loading{errors}Traceback\n---Error truncated----", [log]),
+            (f"{cut}{errors}E: dpkg was interrupted{', again' * 40}\n{status}", ["E: dpkg was interrupted", log]),
+            (f"No space left{errors}{status}", ["No space left"]),
+            (f"{errors}{status}", []),
         ]:
-            self.node.aws(states=["Failed"], patch_output=output)
-            self.assert_unknown(self.node.run(PATCH), cause)
+            with self.subTest(output):
+                self.node.aws(states=["Failed"], patch_output=output, command_id=UPDATE, response_code="196")
+                result = self.node.run(PATCH)
+                self.assert_unknown(result, "exit status 196")
+                # The worker stores 200 characters of each line.
+                for part in parts:
+                    self.assertIn(part, result.last_line[:200])
 
     def test_users_script_sends_each_document_and_must_opt_in_to_the_signal(self) -> None:
         result = self.own_script("shell_on_node x=1 <<<'shutdown -c'\nshell_on_node x=1 <<<'shutdown -r +$x'")
