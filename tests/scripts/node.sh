@@ -168,8 +168,9 @@ change_owner() {
     esac
     case $from in '') return ;; :*) column=3 ;; *) column=2 ;; esac
     [ "$column$recursive" != 21 ] || step chown "$to" "${1#"$DPKG_ROOT"}"
+    from=$(uid_of "${from#:}") to=$(uid_of "${to#:}")
     for path; do
-        awk -v path="${path#"$DPKG_ROOT"}" -v recursive="$recursive" -v c=$column -v from="${from#:}" -v to="${to#:}" \
+        awk -v path="${path#"$DPKG_ROOT"}" -v recursive="$recursive" -v c=$column -v from="$from" -v to="$to" \
             '($1 == path || (recursive && index($1, path "/") == 1)) && $c == from { $c = to } 1' \
             "$SANDBOX/owners" >"$SANDBOX/owners.new"
         /bin/mv "$SANDBOX/owners.new" "$SANDBOX/owners"
@@ -186,7 +187,7 @@ apt_get() {
     case $1 in
     update) ;;
     download)
-        cp "$PACKAGES/${2%=*}_${2#*=}.deb" . 2>/dev/null ||
+        cp "$PACKAGES/${2%=*}_${2#*=}.deb" "${2%=*}_${2#*=}_all.deb" 2>/dev/null ||
             { echo "E: Version '${2#*=}' for '${2%=*}' was not found" >&2 && exit 100; }
         ;;
     satisfy)
@@ -265,6 +266,7 @@ boot)
 journalctl) cat "$SANDBOX/journal" ;;
 curl) http_get "$@" ;;
 apt-get) apt_get "$@" ;;
+apt-mark) echo "$2 $1" | real_dpkg --set-selections ;;
 dpkg)
     case "$*" in *--install* | *--remove* | *--set-selections*) step dpkg "$@" ;; esac
     real_dpkg "$@"

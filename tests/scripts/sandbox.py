@@ -22,10 +22,10 @@ SCRIPTS = HERE.parents[1] / "packaging/upkeep"
 UPDATE = "0198c0de-0000-7000-8000-000000000001"
 CONFIG = "# production\nDb: /data/db\nCertificatePrivateKeyFile: /etc/eventstore/node.key\nClusterSize: 3\n"
 
-STAND_INS = """apt-get boot chown curl date dpkg dpkg-query id journalctl maintainer-script mv run-job-unit runuser
-    shutdown sleep sync systemctl timeout usermod""".split()
+STAND_INS = """apt-get apt-mark boot chown curl date dpkg dpkg-query id journalctl maintainer-script mv run-job-unit
+    runuser shutdown sleep sync systemctl timeout usermod""".split()
 UTILITIES = """awk bash cat chmod cmp cp diff dirname dpkg-deb dpkg-split env find flock grep ln mkdir mktemp openssl
-    perl readlink realpath rm sed seq setsid sh sort stat tail tar tr wc""".split()
+    perl readlink realpath rm sed seq setsid sh sort stat tail tar tee touch tr wc""".split()
 
 # Holds the programs, the packages and every node.
 BASE = Path(tempfile.mkdtemp(prefix="esdb-rollout-scripts-")).resolve()

@@ -1,10 +1,12 @@
-"""Tests of `upgrade-server.sh` and `upgrade-to-kurrentdb.sh`."""
+"""Tests of `upgrade-server.sh` and `upgrade-to-kurrentdb.sh`, and of the manual's steps for undoing them."""
 
 import json
+import re
+import shutil
 import unittest
 from contextlib import ExitStack
 
-from sandbox import BASE, CONFIG, Node, Result, write
+from sandbox import BASE, CONFIG, SCRIPTS, Node, Result, write
 
 UPGRADE, MOVE = "upgrade-server.sh", "upgrade-to-kurrentdb.sh"
 OSS, EE = "eventstore-oss_23.10.5", "eventstoredb-ee_24.10.13"
@@ -320,3 +322,78 @@ class Upgrade(unittest.TestCase):
         self.assertEqual((result.succeeded, node.opened()), (False, ["23.10.5", "24.10.14"]))
         (node.sandbox / "crashes-24.10.14").unlink()
         self.assert_upgrades(node, UPGRADE, "eventstoredb-ee", "24.10.14")
+
+
+def blocks(page: str, heading: str) -> list[str]:
+    """The shell commands in a section of the manual."""
+    text = (SCRIPTS.parents[1] / "docs/how-to" / page).read_text().split(f"\n## {heading}\n")[1].split("\n## ")[0]
+    return re.findall(r"```sh\n(.*?)```", text, re.DOTALL)
+
+
+class Undo(unittest.TestCase):
+    def setUp(self) -> None:
+        self.names, *self.steps = blocks("upgrade-the-server.md", "Undo an upgrade")
+
+    def upgraded(self, package: str, script: str, version: str) -> Node:
+        node = Node.running(package)
+        shutil.copytree(node.root / "data", node.sandbox / "backup")
+        self.assertTrue(node.run(script, version=version).succeeded)
+        return node
+
+    def paste(self, node: Node, block: str) -> bool:
+        """Runs a block with its absolute paths inside the node. Returns whether it printed OK."""
+        commands = re.sub(r"""(?<=[\s=("'])/(?=\w)""", f"{node.root}/", self.names + block)
+        return node.call("bash", "-c", commands + "\ntrue").endswith("OK\n")
+
+    def restore_backup(self, node: Node) -> None:
+        self.assertEqual(list((node.sandbox / "running").iterdir()), [], "a server has the volume open")
+        self.assertEqual(len(node.opened()), 2, f"a server opened the upgraded database: {node.opened()}")
+        shutil.rmtree(node.root / "data")
+        shutil.copytree(node.sandbox / "backup", node.root / "data")
+        write(node.sandbox / "opened", "")
+
+    def test_old_server_opens_only_the_restored_database(self) -> None:
+        patch = "old=kurrentdb old_unit=kurrentdb old_version=26.0.2 new=kurrentdb new_unit=kurrentdb db=/data/db\n"
+        for names, package, script, version in [
+            (self.names, OSS, UPGRADE, "24.10.14"),
+            (blocks("upgrade-to-kurrentdb.md", "If it fails")[0], EE, MOVE, "26.0.3"),
+            (patch, "kurrentdb_26.0.2", UPGRADE, "26.0.3"),
+        ]:
+            with self.subTest(package):
+                self.names, node = names, self.upgraded(package, script, version)
+                name, old = package.split("_")
+                unit = "kurrentdb" if name == "kurrentdb" else "eventstore"
+                stop, *others = [step for step in self.steps if script == MOVE or "chown" not in step]
+                self.assertTrue(self.paste(node, stop))
+                loaded = node.read("loaded/eventstore") + node.read("loaded/kurrentdb")
+                self.assertIn("[Unit]\nConditionPathExists=!/\n", loaded)
+                self.restore_backup(node)
+                for step in others:
+                    node.call("boot")
+                    self.assertEqual(node.opened(), [])
+                    self.assertTrue(self.paste(node, step), step)
+                self.assertEqual((node.opened(), node.serving()), ([old], old), node.read("journal"))
+                self.assertEqual(node.packages(), [f"{name} {old} hold ok installed"])
+                self.assertEqual(node.config(unit).read_text(), CONFIG)
+                enabled = {file.name for file in node.sandbox.glob("enabled/*")}
+                self.assertEqual(enabled & {"eventstore", "kurrentdb"}, {unit})
+                # Nothing is left that would keep the next upgrade from starting its server.
+                self.assertTrue(node.run(script, version=version).succeeded, node.read("journal"))
+
+    def test_later_steps_do_nothing_after_one_that_failed_or_was_skipped(self) -> None:
+        def paste_all() -> list[bool]:
+            printed = [self.paste(node, step) for step in self.steps if "chown" not in step]
+            node.call("boot")
+            self.assertEqual(node.opened().count("23.10.5"), 1, "the old server opened the upgraded database")
+            return printed
+
+        node = self.upgraded(OSS, UPGRADE, "24.10.14")
+        node.fail("^apt-get download")
+        self.assertEqual((paste_all(), node.serving()), ([False, False, False], "24.10.14"))
+        node.fail()
+        job = node.root / "var/lib/esdb-rollout-maintenance/job/run"
+        write(job, "")
+        self.assertEqual((paste_all(), node.serving()), ([False, False, False], "24.10.14"))
+        job.unlink()
+        # The database is not replaced.
+        self.assertEqual((paste_all(), node.serving()), ([True, False, False], None))
