@@ -129,8 +129,8 @@ impl NodeContext<'_> {
                 Code::STOP_UNRESOLVED,
                 format!("{node} is not responding, although {id} is running; it is not known whether EC2 restarted it"),
                 &format!(
-                    "check the node's log and start its process; or stop the instance, and the update starts it again: \
-                     `aws ec2 stop-instances --instance-ids {id}`"
+                    "check the node's log and that its data volume is mounted, then start its process; or stop the \
+                     instance, and the update starts it again: `aws ec2 stop-instances --instance-ids {id}`"
                 ),
             ));
         }

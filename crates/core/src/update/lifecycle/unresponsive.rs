@@ -296,8 +296,8 @@ impl NodeContext<'_> {
             return remedy;
         }
         if !allows_a_stop(self.cluster.plan, &self.current.node) {
-            return "check the node's log, and start its process if it has exited; the preflight checks found that \
-                 stopping its instance is unsafe"
+            return "check the node's log and that its data volume is mounted, then start its process if it has \
+                 exited; the preflight checks found that stopping its instance is unsafe"
                 .into();
         }
         let or = self.rollback_hint(seen).unwrap_or_else(|| {
@@ -307,7 +307,9 @@ impl NodeContext<'_> {
                 --instance-ids {id}`"
             )
         });
-        format!("check the node's log, and start its process if it has exited; or {or}")
+        format!(
+            "check the node's log and that its data volume is mounted, then start its process if it has exited; or {or}"
+        )
     }
 
     /// Suggests the rollback command, if this update has changed the instance's type.

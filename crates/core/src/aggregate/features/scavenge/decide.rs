@@ -141,8 +141,8 @@ impl DecisionContext<'_> {
         let silent = self.observed.watch.polls_failed_for(node, self.now);
         let found = format!("{node} does not respond during its scavenge");
         if silent > DELAY_CALLS_AFTER {
-            let remedy =
-                "check the node's log, and start its process if it has ended; the update continues automatically";
+            let remedy = "check the node's log and that its data volume is mounted, then start its process if it has \
+                ended; the update continues automatically";
             return self.park(None, Code::NODE_SILENT, format!("{found}, for {}", lasting(silent)), remedy.into());
         }
         Decision::Wait(self.waiting(None, Code::NODE_SILENT, found, silent > SILENT_FOR))
