@@ -5,6 +5,7 @@ mod decisions;
 mod folding;
 mod on_hold;
 mod pre_stop_checks;
+mod precedence;
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,0 +1,414 @@
+//! Tests the order of the stages and gates of `Update::decide`, where another order would put a node at risk.
+//!
+//! Each case shows the step that one row takes alone, and that a competing row comes before it.
+
+use esdb_rollout_core::aggregate::{
+    ActiveFreeze, CommandReport, Decision, Entry, Extension, Hook, Inputs, NewEntry, ProbeStatus, ResolvedSpec,
+    Signals, Update,
+};
+use esdb_rollout_core::domain::auto_scaling::{Group, GroupAccess, REPLACING_PROCESSES};
+use esdb_rollout_core::domain::environment::{CredentialsState, Environment};
+use esdb_rollout_core::domain::inspection::Inspection;
+use esdb_rollout_core::domain::quorum::Voters;
+use esdb_rollout_core::ports::StoredEvent;
+use esdb_rollout_core::update::event::Reason;
+use esdb_rollout_core::update::observed::Survey;
+use esdb_rollout_core::update::task::Run;
+
+use super::decisions::{Fact, done_of, selected};
+use super::*;
+
+const GROUP: &str = "esdb-prod";
+
+/// An update of esdb-1 and then esdb-3, with everything that its worker knows.
+struct Case {
+    scenario: Scenario,
+    signals: Signals,
+    survey: Survey,
+    environment: Environment,
+    is_in_group: bool,
+}
+
+impl Case {
+    /// A planned resize whose first node passes every gate.
+    fn planned() -> Self {
+        let mut scenario = Scenario { fence: false, tags: [None, None], intent: None, ..valid() };
+        scenario.events.truncate(4);
+        scenario.events[3].1["order"] = json!([name(0), name(2)]);
+        // A plan's added fields are read only if it has this one.
+        scenario.events[3].1["hooks"] = json!({});
+
+        let survey = Survey {
+            voters: Some(Voters(3)),
+            members: BTreeMap::new(),
+            types: BTreeMap::new(),
+            present_types: BTreeMap::new(),
+            inspection: Inspection::default(),
+            scavenges: BTreeMap::new(),
+            past: Ok(vec![]),
+            absent: vec![],
+            reasons: vec![],
+            missing: vec![],
+        };
+
+        let mut signals = Signals::default();
+        signals.freeze = Some(Ok(None));
+
+        let mut case = Self { scenario, signals, survey, environment: Environment::default(), is_in_group: false };
+        (0..3).for_each(|n| case.report_cluster_size(n, 3));
+        case
+    }
+
+    /// Appends events. Those that name no node are about esdb-1.
+    fn record(&mut self, facts: &[Fact]) {
+        // `calling` adds the common fields, and puts its own five events first.
+        self.scenario.events.extend(calling(stop(0), 0, facts).events.into_iter().skip(5));
+    }
+
+    /// Appends an intent of this worker, and returns its revision. Its effect is then due.
+    fn record_intent(&mut self, intent: Fact) -> Revision {
+        let revision = Revision(self.scenario.events.len() as u64);
+        self.record(&[intent]);
+        self.signals.attempts.appended(revision, ago(1));
+        self.signals.attempts.acknowledged(revision);
+        self.scenario.intent =
+            Some(IntentInHand { revision, first_sent: ago(1), acknowledged: Some(ago(1)), called: None });
+        revision
+    }
+
+    /// Replaces the request, both as it was submitted and as it was accepted.
+    fn request(&mut self, request: Value) {
+        self.scenario.events[2].1["request"] = request.clone();
+        self.scenario.events[0].1 = request;
+    }
+
+    /// Records the update of esdb-1 up to its stop.
+    fn stop_the_node(&mut self) {
+        let facts = done_of(0);
+        let stopped = facts.iter().position(|(fact, _)| *fact == "InstanceStopped").unwrap();
+        self.record(&facts[..=stopped]);
+        self.scenario.instance_state = InstanceState::Stopped;
+        self.scenario.silent = vec![0];
+    }
+
+    fn finish_the_node(&mut self) {
+        self.record(&done_of(0));
+        self.scenario.has = "a.new";
+    }
+
+    fn configure(&mut self, hook: Hook, command: &str) {
+        self.signals.setup.hooks.insert(hook, (Run::of(command), Duration::from_secs(60)));
+    }
+
+    fn fail_the_health_check(&mut self) {
+        let mut report = CommandReport::default();
+        report.failure = Some("exit code 1".into());
+        self.configure(Hook::WhileOut, "alarm");
+        self.signals.health.observe(NOW, name(0), &report);
+    }
+
+    fn report_cluster_size(&mut self, n: usize, size: u32) {
+        let process = ProcessId(Uuid::from_u128(n as u128 + 1));
+        self.signals.cluster_sizes.observe(name(n), process, NOW, Some(Some(size)));
+    }
+
+    /// Reports that the nodes are in an Auto Scaling group whose members are healthy.
+    fn report_group(&mut self, suspended: &[&str]) {
+        let mut group = Group::default();
+        group.name = GROUP.into();
+        group.suspended = suspended.iter().map(|process| process.to_string()).collect();
+        self.signals.groups.observe(GROUP, NOW, Ok(group));
+        self.signals.groups.observe_health(GROUP, NOW, vec![]);
+        self.is_in_group = true;
+    }
+
+    fn join_the_group(&mut self) {
+        self.record(&[("GroupObserved", json!({ "group": GROUP, "nodes": [name(0)], "suspended": [] }))]);
+        self.report_group(&[]);
+    }
+
+    fn suspend_the_group(&mut self) {
+        let suspended = json!({ "group": GROUP, "processes": REPLACING_PROCESSES, "outcome": "succeeded" });
+        self.record(&[suspension_intent(), ("GroupSuspended", suspended)]);
+        self.report_group(&REPLACING_PROCESSES);
+    }
+
+    fn require_capacity(&mut self) {
+        let strategy = "Ec2InstanceTypeUpdateWithCapacity";
+        self.request(json!({ "cluster": "prod", "targetInstanceType": "a.new", "strategy": strategy }));
+        self.signals.setup.max_reservations = 1;
+        self.signals.reservations.observe(NOW, NOW, Ok(vec![]));
+    }
+
+    fn fold(&self) -> Update {
+        let mut update = Update::default();
+        for ((event_type, data), revision) in self.scenario.events.iter().zip(0..) {
+            let stored = StoredEvent {
+                stream: UPDATE.stream(),
+                revision: Revision(revision),
+                position: None,
+                id: Uuid::from_u128(revision.into()),
+                event_type: event_type.to_string(),
+                data: data.clone(),
+                metadata: json!({ "incarnation": ME }),
+                is_json: true,
+                created: jiff::Timestamp::UNIX_EPOCH,
+            };
+            let entry = Entry::decode(&stored, ago(1));
+            assert!(matches!(entry.recorded.body, Body::Event(_)) || entry.extension.is_some(), "{entry:?}");
+            update.evolve(&entry);
+        }
+        assert_eq!(update.state().broken, None);
+        update
+    }
+
+    /// The outline of the next step.
+    fn next(&mut self) -> String {
+        let update = self.fold();
+        self.signals.setup.spec = ResolvedSpec::from(update.spec().clone()).with_group_access(GroupAccess::Suspend);
+        self.signals.setup.spec.set_environment(self.environment.clone());
+
+        let scenario = &self.scenario;
+        let watch = scenario.watch(&scenario.observations(None), ago(scenario.polls - 1));
+        scenario.evaluate_with(update.state(), &watch, |_, observed| {
+            // The scenario describes only the first node's instance.
+            let described = |n: usize| {
+                let running =
+                    InstanceSeen::first(instance::instance(id(n), "a.old".into(), InstanceState::Running), NOW);
+                let mut seen = if n == 0 { observed.instances[&id(0)].clone() } else { running };
+                seen.instance.auto_scaling_group = self.is_in_group.then(|| GROUP.into());
+                (id(n), seen)
+            };
+            let instances = (0..4).map(described).collect();
+
+            let mut inputs = Inputs::new(Observed { instances: &instances, ..observed.clone() }, &self.signals);
+            inputs.survey = Some((NOW, &self.survey));
+            outline(&update.decide(&inputs, NOW).decision)
+        })
+    }
+}
+
+fn outline(decision: &Decision) -> String {
+    match decision {
+        Decision::Record(entries) => entries.iter().map(entry_outline).collect::<Vec<_>>().join(", "),
+        Decision::Call(action) => action.call.to_string(),
+        Decision::Execute(execution) => execution.effect.to_string(),
+        other => format!("{other:?}"),
+    }
+}
+
+fn entry_outline(entry: &NewEntry) -> String {
+    match (entry.event(), entry.extension()) {
+        (Some(Event::StepDelayed(delayed)), _) => format!("StepDelayed {}", delayed.reason),
+        (Some(Event::UpdateParked(parked)), _) => format!("UpdateParked {}", parked.code),
+        (_, Some(Extension::HookStarted(started))) => format!("HookStarted {} {}", started.command, started.node),
+        _ => entry.type_name().to_owned(),
+    }
+}
+
+fn suspension_intent() -> Fact {
+    ("GroupSuspendRequested", json!({ "group": GROUP, "processes": REPLACING_PROCESSES }))
+}
+
+fn hook_intent(hook: Hook, command: &str) -> Fact {
+    ("HookStarted", json!({ "hook": hook, "command": command, "run": Uuid::nil(), "timeoutSeconds": 60.0 }))
+}
+
+/// esdb-1 is stopped, in a group that the update has suspended.
+fn stopped_in_a_group() -> Case {
+    let mut case = Case::planned();
+    case.join_the_group();
+    case.suspend_the_group();
+    case.stop_the_node();
+    case
+}
+
+const LIFT_RECORDED: &str = "GroupSuspensionLifted, GroupSuspendRequested, UpdateParked groupSuspensionLifted";
+
+/// A group that was resumed from outside terminates a stopped member within seconds.
+#[test]
+fn recording_a_lifted_suspension_precedes_the_recovery_of_a_stopped_node() {
+    let mut case = stopped_in_a_group();
+    assert_eq!(case.next(), "TypeModificationRequested");
+
+    case.report_group(&[]);
+    assert_eq!(case.next(), LIFT_RECORDED);
+}
+
+/// The intent could expire during an append, and the group would then stay active.
+#[test]
+fn suspending_the_group_again_precedes_the_recovery_of_a_stopped_node() {
+    let mut case = stopped_in_a_group();
+    case.report_group(&[]);
+    case.record(&[("GroupSuspensionLifted", json!({ "group": GROUP, "processes": REPLACING_PROCESSES }))]);
+    let intent = case.record_intent(suspension_intent());
+    assert_eq!(case.next(), format!("suspend {} of group {GROUP}", REPLACING_PROCESSES.join(", ")));
+
+    case.signals.attempts.executing(intent);
+    assert_eq!(case.next(), "TypeModificationRequested");
+}
+
+/// An append may take longer than the intent lasts, and the node would then stay down.
+#[test]
+fn a_due_start_precedes_recording_a_lifted_suspension() {
+    let mut case = stopped_in_a_group();
+    case.report_group(&[]);
+    assert_eq!(case.next(), LIFT_RECORDED);
+
+    let new_type = json!({ "type": "a.new" });
+    case.record(&[("TypeModificationRequested", new_type.clone()), ("TypeModified", new_type.clone())]);
+    case.scenario.has = "a.new";
+    case.record_intent(("InstanceStartRequested", new_type));
+    assert_eq!(case.next(), Call::StartInstance { instance: id(0) }.to_string());
+}
+
+/// A check that keeps changing its result must not keep the node down.
+#[test]
+fn the_recovery_of_a_stopped_node_precedes_recording_a_health_check() {
+    let mut case = Case::planned();
+    case.fail_the_health_check();
+    assert_eq!(case.next(), "HealthChanged");
+
+    case.stop_the_node();
+    assert_eq!(case.next(), "TypeModificationRequested");
+}
+
+/// The intent could expire during the append, and the node would then stay drained.
+#[test]
+fn a_due_hook_precedes_recording_a_health_check() {
+    let mut case = Case::planned();
+    case.configure(Hook::AfterNode, "undrain");
+    case.finish_the_node();
+    case.fail_the_health_check();
+    assert_eq!(case.next(), "HealthChanged");
+
+    case.record_intent(hook_intent(Hook::AfterNode, "undrain"));
+    assert_eq!(case.next(), "run hook `undrain`");
+}
+
+/// The node still serves, but its restart could coincide with the next voter's.
+#[test]
+fn awaiting_a_declared_restart_precedes_the_return_of_the_node() {
+    let mut case = Case::planned();
+    case.request(json!({ "cluster": "prod", "strategy": "Command", "run": { "command": "patch" } }));
+    let process = Uuid::from_u128(1);
+    let started = json!({ "task": "patch", "run": Uuid::nil(), "baseline": null, "process": process });
+    let ended = json!({ "task": "patch", "run": Uuid::nil(), "outcome": "succeeded", "restarted": false });
+    case.record(&[selected(0), ("TaskStarted", started), ("TaskEnded", ended)]);
+    assert_eq!(case.next(), "NodeRejoined");
+
+    let (_, ended) = case.scenario.events.last_mut().unwrap();
+    ended["restartPending"] = json!({ "kind": "process", "waitSeconds": 600.0, "onTimeout": "park" });
+    assert_eq!(case.next(), "StepDelayed restartAwaited");
+}
+
+/// A pause may last for days, during which the canary would win every election.
+#[test]
+fn restoring_the_priority_of_a_canary_precedes_a_pause() {
+    let mut case = Case::planned();
+    case.request(json!({ "cluster": "prod", "targetInstanceType": "a.new", "canary": { "seconds": 10 } }));
+    case.finish_the_node();
+    let canary = json!({ "type": "a.new", "resignUrl": "" });
+    case.record(&[("CanarySelected", canary), ("PauseRequested", json!({}))]);
+    assert_eq!(case.next(), "UpdatePaused");
+
+    case.record(&[("ElectionPriorityRequested", json!({ "priority": 1, "original": 0 }))]);
+    assert_eq!(case.next(), "ElectionPriorityRequested");
+}
+
+/// Otherwise two nodes would be drained at once.
+#[test]
+fn undraining_a_node_precedes_draining_the_next() {
+    let mut case = Case::planned();
+    case.configure(Hook::BeforeNode, "drain");
+    case.finish_the_node();
+    assert_eq!(case.next(), "HookStarted drain esdb-3");
+
+    case.configure(Hook::AfterNode, "undrain");
+    assert_eq!(case.next(), "HookStarted undrain esdb-1");
+}
+
+/// A drained node may fail the group's health checks, and be replaced.
+#[test]
+fn undraining_the_last_node_precedes_resuming_its_group() {
+    let mut case = Case::planned();
+    case.scenario.events[3].1["order"] = json!([name(0)]);
+    case.join_the_group();
+    case.suspend_the_group();
+    case.finish_the_node();
+    assert_eq!(case.next(), "GroupResumeRequested");
+
+    case.configure(Hook::AfterNode, "undrain");
+    assert_eq!(case.next(), "HookStarted undrain esdb-1");
+}
+
+/// A change to a case, and the step that its gate then takes.
+type Gate = (fn(&mut Case), &'static str);
+
+/// The gates that prepare a node, in their order.
+const PREPARATIONS: [Gate; 3] = [
+    (Case::join_the_group, "GroupSuspendRequested"),
+    (Case::require_capacity, "CapacityRequested"),
+    (|case| case.configure(Hook::BeforeNode, "drain"), "HookStarted drain esdb-1"),
+];
+
+/// A suspension may be refused and capacity may be lacking for days. Nothing is billed or drained meanwhile.
+#[test]
+fn a_suspension_precedes_a_reservation_which_precedes_a_drain() {
+    let mut case = Case::planned();
+    assert_eq!(case.next(), "NodeSelected");
+
+    for (require, step) in PREPARATIONS.into_iter().rev() {
+        require(&mut case);
+        assert_eq!(case.next(), step);
+    }
+}
+
+/// While the node may not be stopped, no group is suspended, no capacity is billed, and the node stays in use.
+#[test]
+fn a_gate_that_only_reads_precedes_every_preparation() {
+    fn freeze(case: &mut Case) {
+        case.signals.freeze = Some(Ok(Some(ActiveFreeze::new(Revision(0), "frozen".into()))));
+    }
+    fn expire_the_credentials(case: &mut Case) {
+        let at = jiff::Timestamp::UNIX_EPOCH + Duration::from_secs(60);
+        case.environment.credentials = CredentialsState::Expiring { at, remedy: String::new() };
+    }
+    fn fail_a_check(case: &mut Case) {
+        let denied = json!({ "code": "ec2Denied", "found": "", "wanted": "", "remedy": "" });
+        case.survey.reasons.push(serde_json::from_value::<Reason>(denied).unwrap());
+    }
+    fn find_a_data_loss(case: &mut Case) {
+        let loss = json!({ "node": name(2), "update": OTHER, "at": jiff::Timestamp::UNIX_EPOCH });
+        case.scenario.events[3].1["dataLosses"] = json!([loss]);
+    }
+    fn lose_the_probe(case: &mut Case) {
+        case.scenario.events[0].1["probe"] = json!({ "maxWriteGapSeconds": 5.0 });
+        case.signals.probe.status = ProbeStatus::Unresponsive { name: "web".into(), duration: Duration::from_secs(60) };
+    }
+    fn record_a_failing_health_check(case: &mut Case) {
+        case.fail_the_health_check();
+        case.record(&[("HealthChanged", json!({ "command": "alarm", "healthy": false }))]);
+    }
+    let gates: [Gate; 8] = [
+        (freeze, "StepDelayed frozen"),
+        (expire_the_credentials, "StepDelayed credentialsExpiring"),
+        (fail_a_check, "StepDelayed ec2Denied"),
+        (find_a_data_loss, "UpdateParked earlierDataLoss"),
+        (|case| case.report_cluster_size(2, 5), "StepDelayed clusterSizeDiffers"),
+        (|case| case.scenario.events[3].1["hooks"] = json!({ "afterNode": "undrain" }), "StepDelayed hooksMissing"),
+        (lose_the_probe, "UpdateParked writeGap"),
+        (record_a_failing_health_check, "StepDelayed hookFailed"),
+    ];
+
+    for (block, blocked) in gates {
+        for (require, preparation) in PREPARATIONS {
+            let mut case = Case::planned();
+            require(&mut case);
+            assert_eq!(case.next(), preparation);
+
+            block(&mut case);
+            assert_eq!(case.next(), blocked);
+        }
+    }
+}
