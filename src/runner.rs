@@ -18,6 +18,8 @@ use self::aws::AwsEnvironment;
 pub(crate) use self::programs::find_program;
 pub(crate) use self::programs::{Launcher, is_executable};
 pub(crate) use self::ssm::WithheldSecret;
+#[cfg(all(feature = "esdb", feature = "ec2"))]
+pub(crate) use self::ssm::is_used_by as uses_ssm;
 use crate::config::Settings;
 use crate::config::commands::{ConfiguredCommand, Hooks, RestartPolicy};
 use crate::domain::auto_scaling::GroupAccess;

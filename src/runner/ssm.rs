@@ -145,9 +145,15 @@ fn profile_keys(file: &Path, profile: &str) -> Vec<String> {
 }
 
 /// Whether a command runs a script that mentions `ssm.sh`, as the packaged ones and their copies do.
-pub(super) fn is_used_by(command: &ConfiguredCommand) -> bool {
-    let files = command.line.iter().map(Path::new).filter(|file| file.is_file());
-    files.filter_map(|file| text::read(file).ok()).any(|script| String::from_utf8_lossy(&script).contains("/ssm.sh"))
+pub(crate) fn is_used_by(command: &ConfiguredCommand) -> bool {
+    command.line.iter().map(Path::new).any(|file| {
+        if file.is_file() {
+            return text::read(file).is_ok_and(|script| String::from_utf8_lossy(&script).contains("/ssm.sh"));
+        }
+
+        // The packaged scripts may be installed only on the workers' machines.
+        file.parent().is_some_and(|directory| directory.ends_with("esdb-rollout/upkeep"))
+    })
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use uuid::Uuid;
 
 use crate::fixture::process::Output;
-use crate::fixture::{AWS_KEYS, FILE, Fixture};
+use crate::fixture::{AWS_KEYS, FILE, Fixture, REPOSITORY};
 use crate::support::{Cluster, VERSION, config};
 
 /// A cluster that is never contacted.
@@ -187,6 +187,26 @@ fn a_policy_that_may_lack_a_key_or_is_too_long_has_a_note() {
     assert!(note(0).contains("add --kms-key ARN"));
     assert_eq!(note(1), "");
     assert!(note(100).contains("IAM allows 10240"));
+}
+
+#[test]
+fn a_policy_without_ssm_has_a_note_if_a_packaged_script_is_configured() {
+    let configuration = format!(
+        "{OFFLINE}[clusters.test]\nseeds = ['127.0.0.1:2']\naws.region = 'eu-west-1'\n\
+         [commands.patch]\ncommand = ['{REPOSITORY}/packaging/upkeep/ssm-patch.sh']\nrestarts = 'machine'\n\
+         clusters = ['prod']\n\
+         [commands.set]\ncommand = ['/absent/esdb-rollout/upkeep/change-setting.sh']\nrestarts = 'process'\n\
+         clusters = ['prod']\n\
+         [commands.own]\ncommand = ['/bin/true']\nrestarts = 'nothing'\n"
+    );
+    let note = |options: &str| {
+        let (code, stdout, stderr) = run(&configuration, &format!("{WITHOUT_DISCOVERY} --kms-key {KEY} {options}"));
+        assert!(code == 0 && serde_json::from_str::<Value>(&stdout).is_ok(), "{stdout}\n{stderr}");
+        stderr
+    };
+    assert!(note("").contains("to run `patch`, `set`; add --ssm"), "{}", note(""));
+    assert_eq!(note("--ssm"), "");
+    assert_eq!(note("--cluster test"), "");
 }
 
 #[test]

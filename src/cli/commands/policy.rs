@@ -15,6 +15,7 @@ use crate::exit::Exit;
 use crate::iam::statements::Feature;
 use crate::iam::{ClusterAccess, PolicyDocument, Selection, Tag};
 use crate::ports::Fleet;
+use crate::runner::uses_ssm;
 use crate::views::{plain, quoted};
 use crate::worker::{Neighbours, survey_members};
 
@@ -127,10 +128,13 @@ pub(crate) async fn run(args: &PolicyArgs, settings: &Settings) -> Result<Exit, 
             ));
         }
         let mut all = Vec::new();
-        for (name, cluster) in clusters {
+        for &(name, cluster) in &clusters {
             let features = args.features(cluster, settings.group_access.get(name).copied().unwrap_or_default());
             let access = access(args, name, cluster, settings, features).await;
             all.push(access.map_err(|e| e.during(format!("cluster {name}")))?);
+        }
+        if !args.ssm {
+            warn_if_ssm_is_needed(&clusters, settings);
         }
         for role in roles {
             note(&plain(&format!("attach this policy to {role}; `policy --assume-roles` prints the worker's own")));
@@ -256,6 +260,25 @@ async fn volume_keys(fleet: &Ec2Fleet, ids: &BTreeSet<InstanceId>) -> Result<Vec
         }
     }
     Ok(keys)
+}
+
+/// Names the clusters' commands that a policy without `--ssm` would break.
+fn warn_if_ssm_is_needed(clusters: &[(&ClusterName, &Cluster)], settings: &Settings) {
+    let mut names = Vec::new();
+    for (name, command) in &settings.commands {
+        let is_allowed =
+            command.clusters.is_empty() || clusters.iter().any(|(cluster, _)| command.clusters.contains(*cluster));
+        if is_allowed && uses_ssm(command) {
+            names.push(format!("`{name}`"));
+        }
+    }
+
+    if !names.is_empty() {
+        note(&plain(&format!(
+            "this policy does not allow Systems Manager, which is needed to run {}; add --ssm",
+            names.join(", ")
+        )));
+    }
 }
 
 fn warn_if_untagged(members: &[Instance], Tag { key, value }: &Tag, region: &str) {
