@@ -14,7 +14,7 @@ use crate::ec2::Ec2Fleet;
 use crate::ports::{CallClass, Fleet};
 use crate::worker::{ClusterHandle, instance_at, survey_with_stale_entries};
 
-const APPLY_POLICY: &str = "attach the policy that `esdb-rollout policy` prints";
+const APPLY_POLICY: &str = "attach the policy that `esdb-rollout policy` prints, with any options that you used before";
 const REPLACE_NODE: &str = "replace the node, and correct its address in the configuration";
 
 /// Creates the cluster's EC2 client, or reports why that fails.
