@@ -163,6 +163,11 @@ fn an_update_runs_end_to_end_from_the_command_line() {
     let list = fixture.run_ok(&["list", "--output", "json"]);
     let ids: Vec<String> = list.lines().map(|l| json(l)["update"].as_str().expect("an id").to_owned()).collect();
     assert_eq!(ids, [third.as_str(), &second, &id], "newest first, without requests from before `init`");
+    // Two updates were admitted, and the rejected request is counted separately.
+    let (code, stdout, stderr) = fixture.run(&["list", "--limit", "1"]);
+    assert_eq!((code, stdout.contains(&id), stderr.contains("cut at --limit 1")), (0, false, true), "{stderr}");
+    let (_, stdout, stderr) = fixture.run(&["list", "--limit", "2"]);
+    assert!(stdout.contains(&id) && !stderr.contains("--limit"), "{stdout}\n{stderr}");
     // An ended update that was deleted is left out.
     let leader = fixture.world().with(|w| w.leader()).expect("a leader");
     let stream = format!("clusterUpdate-{id}");

@@ -82,11 +82,13 @@ pub(crate) async fn execute(
         None => config.clusters.keys().cloned().collect(),
     };
     let total_limit = args.limit.saturating_mul(clusters.len());
-    let (unassigned, rejected) = tokio::try_join!(
+    // One more than the limit is read, to tell whether the list is cut.
+    let (unassigned, mut rejected) = tokio::try_join!(
         unassigned_requests(log, clock, &clusters, note),
-        rejected_requests(log, clock, &clusters, total_limit, note)
+        rejected_requests(log, clock, &clusters, total_limit.saturating_add(1), note)
     )?;
-    let mut listed = UpdateList::default();
+    let mut listed = UpdateList { is_cut: rejected.len() > total_limit, ..UpdateList::default() };
+    rejected.truncate(total_limit);
     let (unassigned, limit) = (&unassigned, args.limit);
     let of_cluster = |cluster| async move {
         let mut part = UpdateList::default();
@@ -97,6 +99,7 @@ pub(crate) async fn execute(
     while let Some(part) = parts.next().await.transpose()? {
         listed.updates.extend(part.updates);
         listed.is_incomplete |= part.is_incomplete;
+        listed.is_cut |= part.is_cut;
     }
     let mut accounts = listed.accounts(&ClusterPolls { config, clients, clock }, log).await?;
     for tracked in rejected {
@@ -135,6 +138,9 @@ pub(crate) async fn execute(
             scheduled_events(log, clock, &clusters).await.iter().for_each(|line| note(line));
         }
     }
+    if listed.is_cut {
+        note(&format!("the list is cut at --limit {limit}; raise that limit to see older updates"));
+    }
     Ok(if listed.is_incomplete { Exit::Other } else { Exit::Completed })
 }
 
@@ -144,6 +150,8 @@ struct UpdateList {
     updates: Vec<Tracked>,
     /// Whether the event store denied or refused any read.
     is_incomplete: bool,
+    /// Whether the limit left older updates unread.
+    is_cut: bool,
 }
 
 impl UpdateList {
@@ -157,11 +165,11 @@ impl UpdateList {
         log: &dyn EventLog,
         clock: &dyn Clock,
     ) -> Result<(), Failure> {
-        let Admissions { active, ever, .. } =
-            match read_recent_admissions(log, cluster, limit.saturating_add(DELETED_MAX)).await {
-                Ok(events) => Admissions::fold(&events),
-                Err(error) => return self.skip(error, format!("the updates of {cluster}")),
-            };
+        let admissions_max = limit.saturating_add(DELETED_MAX);
+        let Admissions { active, ever, .. } = match read_recent_admissions(log, cluster, admissions_max).await {
+            Ok(events) => Admissions::fold(&events),
+            Err(error) => return self.skip(error, format!("the updates of {cluster}")),
+        };
         let superseding = match active {
             Some(active) => heir(log, clock, active, cluster)
                 .await
@@ -171,6 +179,7 @@ impl UpdateList {
         let is_unassigned =
             |f: &&Tracked| f.is_for(cluster) && superseding != Some(f.update) && !ever.contains(&f.update);
         self.updates.extend(unassigned.iter().rev().filter(is_unassigned).take(limit).cloned());
+        self.is_cut |= unassigned.iter().filter(is_unassigned).count() > limit || ever.len() >= admissions_max;
         let admitted = ever.into_iter().rev().filter(|update| superseding != Some(*update));
         let mut candidates = Vec::from_iter(superseding.into_iter().chain(admitted)).into_iter();
         let mut wanted = limit;
@@ -196,6 +205,7 @@ impl UpdateList {
                 }
             }
         }
+        self.is_cut |= candidates.next().is_some();
         Ok(())
     }
 
