@@ -267,6 +267,8 @@ fn plan_and_start_validate_a_command_if_the_configuration_has_commands() {
         assert_eq!((planned, plan["reasons"][0]["code"].as_str()), (3, Some(refused)), "{line:?}");
         assert!(started == 3 && id.is_empty() && stderr.contains(refused), "{line:?}: {stderr}");
     }
+    let (_, unknown) = json_plan(&fixture, &["--run", "nosuch"]);
+    assert!(unknown["reasons"][0]["remedy"].as_str().unwrap().contains("must be restarted"), "{unknown}");
     let (code, plan) = json_plan(&fixture, &upgrade);
     assert_eq!((code, &plan["verdict"], &plan["digest"]), (0, &"ready".into(), &unchecked["digest"]));
     assert_eq!(plan["strategy"], "Command");

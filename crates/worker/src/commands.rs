@@ -223,6 +223,10 @@ pub fn unknown(run: &Run, known: &[&str]) -> Reason {
             [] => "a command defined in the worker's configuration (none is defined)".into(),
             known => format!("a command defined in the worker's configuration: {}", known.join(", ")),
         },
-        format!("correct the name, or add [commands.{}] to the configuration of every worker", run.command),
+        format!(
+            "correct the name, or add [commands.{}] to the configuration of every worker; a running worker must be \
+             restarted to read it",
+            run.command
+        ),
     )
 }
