@@ -1,5 +1,5 @@
-//! Tests against moto, a third-party EC2 emulator: a complete update with separate processes, and the script that
-//! starts and stops a container's node with its instance.
+//! Tests against moto, a third-party EC2 emulator: a complete update with separate processes, the script that
+//! starts and stops a container's node with its instance, and the manual's backup and restore.
 //!
 //! These tests prove nothing where moto is more lenient than AWS. It has no `stopping` or `pending` state, changes the
 //! type of a running instance, has capacity for every type, keeps the launch time across a stop, accepts loopback
@@ -14,6 +14,7 @@ use std::process::Stdio;
 use serde_json::Value;
 
 use crate::fixture::{EC2_PORT, Fixture, REPOSITORY, wait_until};
+use crate::processes::required_in_ci;
 
 const NODES: [&str; 4] = ["esdb-1", "esdb-2", "esdb-3", "esdb-4"];
 
@@ -95,6 +96,13 @@ fn an_update_completes_with_moto_as_ec2() {
         let now = boto(&fixture, &format!("i = named('{name}'); print(i['InstanceType'], i['State']['Name'])"));
         assert_eq!(now.trim(), "m6i.xlarge running", "{name}");
     }
+}
+
+#[test]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
+fn the_manual_restores_a_backup_or_leaves_the_old_volume_attached() {
+    let Some(python) = required_in_ci("ESDB_ROLLOUT_PYTHON") else { return };
+    Fixture::new().program(&python, &[&format!("{REPOSITORY}/tests/python/backup_and_restore.py")]).run_ok();
 }
 
 #[test]
