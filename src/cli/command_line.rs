@@ -86,7 +86,7 @@ pub(crate) enum CliCommand {
     Nodes(nodes::NodesArgs),
     /// Show the status of an update
     Status(status::StatusArgs),
-    /// Watch an update until it ends
+    /// Watch an update until it ends, reaches a gate or needs attention
     Watch(watch::WatchArgs),
     /// Show the events of an update
     History(history::HistoryArgs),

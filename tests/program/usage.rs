@@ -47,11 +47,21 @@ fn an_option_or_value_in_another_form_gets_a_tip() {
         ("rollback a;b", Some("`--cluster 'a;b'`")),
         ("nodes prod", Some("`--cluster prod`")),
         ("freeze 2h", Some("`--until 2h`")),
+        ("plan --profile prod", Some("AWS_PROFILE")),
         ("pause --json", None),
         ("rollback --dry-run", None),
         ("rollback m6i.large", None),
         ("apply --dwell soon", None),
     ]);
+}
+
+#[test]
+fn the_long_help_starts_with_the_examples_and_the_common_options() {
+    let fixture = Fixture::new();
+    let help = fixture.run_ok(&["apply", "--help"]);
+    let parts = ["\nExamples:", "\nUsage:", " --target-type <", "-y, --yes", " --gates <", " --throttle <"];
+    assert!(parts.map(|part| help.find(part).unwrap()).is_sorted(), "{help}");
+    assert!(fixture.run_ok(&["watch", "--help"]).lines().next().unwrap().contains("gate"));
 }
 
 #[test]

@@ -13,12 +13,13 @@ const GROUPS: [(&str, &[&str]); 5] = [
     ("Test", &["rehearse", "sim", "probe", "notify"]),
 ];
 
-/// The options that `-h` shows for a command that has too many. The other commands show all of theirs.
+/// The options that `-h` shows for a command that has too many, and with which `--help` starts. The other commands
+/// show all of theirs.
 fn everyday_options(command: &str) -> Option<&'static str> {
     match command {
         "plan" | "apply" | "start" => Some(
-            "cluster strategy target-type nodes run argument canary gates window why output \
-             strict verbose yes update recover wait timeout",
+            "target-type strategy run argument cluster nodes yes why gates window canary \
+             update recover wait timeout strict verbose output",
         ),
         "rehearse" => Some("strategy target-type run nodes replicas fault kill-worker tls speed verbose output"),
         "sim" => Some("shell write-config nodes replicas server-version fault tls speed base-ip ec2-ip"),
@@ -43,20 +44,37 @@ pub(crate) fn group_commands(program: Command) -> Command {
     program.help_template(template).override_usage(usage)
 }
 
-/// Moves the details of a command and its subcommands to `--help`. The first examples also stay in `-h`.
+/// Moves the details of a command and its subcommands to `--help`, which starts with the examples. The first of them
+/// also stay in `-h`.
 pub(crate) fn split(command: Command) -> Command {
     let everyday = everyday_options(command.get_name());
-    let is_everyday = |option: &Arg| {
-        everyday.zip(option.get_long()).is_none_or(|(names, long)| names.split(' ').any(|name| name == long))
-    };
-    let command = command.mut_subcommands(split).mut_args(|option| {
-        let is_hidden = !is_everyday(&option);
-        summarise(option).hide_short_help(is_hidden)
+    let command = command.mut_subcommands(split).mut_args(|option| match everyday {
+        Some(everyday) => rank(summarise(option), everyday),
+        None => summarise(option),
     });
     let Some(details) = command.get_after_help().map(|text| paragraphs(&text.to_string())) else { return command };
     let more = if everyday.is_some() { "More options and details: --help" } else { "Details: --help" };
-    let summary = examples(&details).map_or(more.to_owned(), |examples| format!("{examples}\n\n{more}"));
-    command.after_help(summary).after_long_help(details)
+    let (examples, rest): (Vec<&str>, Vec<&str>) = details.split("\n\n").partition(|text| text.starts_with("Example"));
+    if examples.is_empty() {
+        return command.after_help(more).after_long_help(details);
+    }
+
+    let examples = examples.join("\n\n");
+    let about = command.get_long_about().or(command.get_about()).map(ToString::to_string).unwrap_or_default();
+    command
+        .after_help(format!("{}\n\n{more}", first_examples(&examples)))
+        .long_about(format!("{about}\n\n{examples}"))
+        .after_long_help(rest.join("\n\n"))
+}
+
+/// Lists an option first if it is one of the `everyday` ones, and otherwise only in `--help`, under a heading.
+fn rank(option: Arg, everyday: &str) -> Arg {
+    let Some(long) = option.get_long() else { return option };
+    match everyday.split(' ').position(|name| name == long) {
+        Some(position) => option.help_heading(None::<&str>).display_order(position),
+        None if option.get_help_heading().is_some() => option.hide_short_help(true),
+        None => option.help_heading("Other options").hide_short_help(true),
+    }
 }
 
 /// Shortens an option's text in `-h` to its first sentence and its default.
@@ -68,13 +86,13 @@ fn summarise(option: Arg) -> Arg {
     option.help(format!("{first}{default}")).long_help(long)
 }
 
-/// The heading and the first complete commands of the examples in a help text.
-fn examples(details: &str) -> Option<String> {
-    let mut lines = details.lines().skip_while(|line| !["Example:", "Examples:"].contains(line));
-    let heading = lines.next()?;
+/// The heading and the first complete commands of the examples.
+fn first_examples(examples: &str) -> String {
+    let mut lines = examples.lines();
+    let heading = lines.next().unwrap_or_default();
     let mut lines: Vec<&str> = lines.take_while(|line| line.starts_with(' ')).take(EXAMPLE_LINES).collect();
     while lines.pop_if(|line| line.ends_with('\\')).is_some() {}
-    Some(format!("{heading}\n{}", lines.join("\n")))
+    format!("{heading}\n{}", lines.join("\n"))
 }
 
 /// Joins the lines of each paragraph, so that clap can wrap them to the terminal's width. Indented lines are tables or
@@ -117,7 +135,9 @@ mod tests {
             for subcommand in command.get_subcommands().map(Command::get_name) {
                 assert_eq!(short.matches(&format!("\n  {subcommand} ")).count(), 1, "{subcommand} in {short}");
             }
-            for line in command.get_after_long_help().map(ToString::to_string).unwrap_or_default().lines() {
+            assert!(long.find("\nExample") < long.find("\nUsage:"), "{long}");
+            let texts = [command.get_long_about(), command.get_after_long_help()];
+            for line in texts.into_iter().flatten().map(|text| format!("{text}\n")).collect::<String>().lines() {
                 assert!(!line.starts_with(' ') || line.chars().count() <= 80, "too wide for a table in {name}: {line}");
             }
         }

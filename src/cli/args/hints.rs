@@ -37,7 +37,7 @@ const SUBCOMMAND_HINTS: &[(&[&str], &str)] = &[
     (&["show", "info", "state"], "`status` shows the status of an update"),
     (&["ls", "updates"], "`list` shows the updates"),
     (&["log", "logs", "events"], "`history` shows every event of an update"),
-    (&["follow", "tail", "wait"], "`watch` follows an update until it ends"),
+    (&["follow", "tail", "wait"], "`watch` follows an update until it ends or needs you"),
     (&["check", "preview", "dry-run", "diff"], "`plan` runs the preflight checks and shows what an update would do"),
     (&["serve", "server", "daemon", "agent"], "`worker` runs the process that executes updates"),
     (&["install", "prepare"], "`init` initialises the event store"),
@@ -54,6 +54,12 @@ const OPTION_HINTS: &[(&[&str], &str, &str)] = &[
     (&["--json", "--format", "-o"], "output", " json"),
     (&["--auto-approve", "--no-confirm", "-y"], "yes", ""),
     (&["--reason", "--message", "-m"], "why", " TEXT"),
+];
+
+/// Options of the AWS CLI, each with the setting that replaces it.
+const AWS_HINTS: [(&str, &str); 2] = [
+    ("--profile", "set AWS_PROFILE, or `aws.profile` in the cluster's configuration"),
+    ("--region", "set `aws.region` in the cluster's configuration"),
 ];
 
 const DRY_RUN_OPTIONS: [&str; 4] = ["--dry-run", "--dryrun", "--check", "--preview"];
@@ -100,6 +106,9 @@ fn for_option(command: &Command, typed: &str) -> Option<String> {
             "plan" => Some("omit it, because `plan` changes nothing".to_owned()),
             _ => None,
         };
+    }
+    if let Some((_, hint)) = AWS_HINTS.iter().find(|(option, _)| *option == typed) {
+        return Some((*hint).to_owned());
     }
     let (_, long, value) = OPTION_HINTS.iter().find(|(words, ..)| words.contains(&typed))?;
     option(command, long).map(|_| format!("use `--{long}{value}`"))

@@ -164,8 +164,13 @@ fn window(text: &str) -> Result<Window, String> {
     let minutes = (1..parts.len()).rev().find_map(|at| {
         Some((at, whole_minutes(parts.get(at)?)?)).filter(|_| parts[..at].join("/").split_whitespace().count() == 5)
     });
+    let example = "such as '0 2 * * SAT/3h/Europe/Madrid'";
+    let has_a_length = parts.iter().skip(1).any(|part| whole_minutes(part).is_some());
+    if text.trim_start().starts_with("cron(") || minutes.is_none() && has_a_length {
+        return Err(format!("expected a cron expression of five fields, without `cron()` or a year, {example}"));
+    }
     let Some((at, minutes)) = minutes else {
-        return Err("expected CRON/DURATION/ZONE in whole minutes, such as '0 2 * * SAT/3h/Europe/Madrid'".into());
+        return Err(format!("expected CRON/DURATION/ZONE in whole minutes, {example}"));
     };
     let window =
         Window { cron: with_short_names(&parts[..at].join("/")), minutes, time_zone: parts[at + 1..].join("/") };
@@ -344,6 +349,19 @@ mod tests {
         );
         for invalid in ["--dwell=soon", "--node-timeout=-1m", "--window=0 2 * * SAT/90s/UTC"] {
             assert!(CommandLine::read_from(["x", "start", invalid]).is_err(), "{invalid}");
+        }
+    }
+
+    #[test]
+    fn the_error_of_a_window_names_the_part_that_is_wrong() {
+        for (text, expected) in [
+            ("cron(0 21 ? * TUE#2 *)/3h/UTC", "five fields, without `cron()` or a year"),
+            ("cron(0 21 * * TUE)/3h/UTC", "five fields"),
+            ("0 21 * * TUE 2030/3h/UTC", "five fields"),
+            ("0 21 * * TUE/90s/UTC", "whole minutes"),
+        ] {
+            let error = window(text).unwrap_err();
+            assert!(error.contains(expected), "{text}: {error}");
         }
     }
 

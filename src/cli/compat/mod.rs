@@ -41,7 +41,7 @@ pub enum Command {
     Start(start::StartArgs),
     /// Show the status of an update
     Status(status::StatusArgs),
-    /// Watch an update until it ends
+    /// Watch an update until it ends, reaches a gate or needs attention
     Watch(watch::WatchArgs),
     /// Show the events of an update
     History(history::HistoryArgs),
