@@ -290,3 +290,16 @@ fn bash_completes_subcommands_and_options() {
     let completed = Fixture::new().program("bash", &["-c", complete, PROGRAM]).outcome();
     assert_eq!(completed, (0, "doctor\n--ca-file\nscavenge\n".to_owned()));
 }
+
+#[test]
+fn doctor_notes_a_zone_that_the_quorum_depends_on() {
+    // The simulator has three zones.
+    for (voters, is_noted) in [(3, false), (4, true)] {
+        let mut fixture = Fixture::with_sim(&format!("--seed 5 --speed 20 --nodes {voters}"));
+        fixture.set_aws_env();
+        let (_, output) = fixture.outcome(&["doctor"]);
+        let note = output.lines().find(|line| line.contains("voters are in eu-west-1a"));
+        assert!(output.contains("esdb-4 on i-"), "{output}");
+        assert_eq!(note.map(|line| line.starts_with("note ")), is_noted.then_some(true), "{output}");
+    }
+}

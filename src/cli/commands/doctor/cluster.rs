@@ -22,10 +22,10 @@ pub(super) async fn check(name: &ClusterName, settings: &Settings, clock: &dyn C
     let mut findings = Findings::of(format!("clusters.{name}"));
     let cluster = &settings.config.clusters[name];
     let database = check_database(cluster, settings.cluster_dns(name), clock.wall(), &mut findings).await;
-    let (responsive, admin) = database.ok().unzip();
+    let (nodes, admin) = database.ok().unzip();
     let fleet = ec2::connect(cluster, settings, &mut findings).await;
     if let Some(fleet) = fleet.clone() {
-        ec2::check(name, settings, fleet, responsive, &mut findings).await;
+        ec2::check(name, settings, fleet, nodes, &mut findings).await;
     }
     match ClockOffset::of(clock.wall(), fleet.and_then(|f| f.aws_time()), admin.and_then(|a| a.node_time())) {
         Some(offset) if offset.is_excessive() => {
@@ -39,13 +39,19 @@ pub(super) async fn check(name: &ClusterName, settings: &Settings, clock: &dyn C
     findings
 }
 
-/// Returns the nodes that respond and their client, or an error if the user cannot list or manage them.
+/// The addresses of a cluster's nodes.
+pub(super) struct Nodes {
+    pub responsive: Vec<Address>,
+    pub voters: Vec<Address>,
+}
+
+/// Returns the nodes and their client, or an error if the user cannot list or manage them.
 async fn check_database(
     cluster: &Cluster,
     cluster_dns: Option<&str>,
     now: Timestamp,
     findings: &mut Findings,
-) -> Result<(Vec<Address>, HttpAdmin), Reported> {
+) -> Result<(Nodes, HttpAdmin), Reported> {
     let credentials = load_credentials(cluster.login.as_ref(), findings);
     let config = AdminConfig {
         tls: cluster.tls,
@@ -78,7 +84,9 @@ async fn check_database(
                 Some((problem, fix)) => findings.warn("versions", problem, fix),
                 None => findings.ok("versions", list(members.versions())),
             }
-            allowed.map(|()| (responsive, admin))
+            let voters = members.all().filter(|member| !member.is_read_only_replica);
+            let voters = voters.map(|member| member.address.clone()).collect();
+            allowed.map(|()| (Nodes { responsive, voters }, admin))
         }
         // Gossip can require authentication, and the problem with the user has already been reported.
         Err(NodeError::Status { status: 401 | 403, .. }) if allowed.is_err() => Err(Reported),

@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::cluster::Nodes;
 use super::findings::{Findings, list};
+use super::zones::shared_zone;
 use crate::cli::wire::{fleet, handle, load_credentials, neighbours};
 use crate::config::{Cluster, Settings};
 use crate::domain::auto_scaling::GroupAccess;
@@ -34,13 +36,12 @@ pub(super) async fn connect(cluster: &Cluster, settings: &Settings, findings: &m
     None
 }
 
-/// Runs the checks. `responsive` lists the nodes that respond, and is `None` if the members cannot be listed. In that
-/// case only the credentials are checked.
+/// Runs the checks. `nodes` is `None` if the members cannot be listed. In that case only the credentials are checked.
 pub(super) async fn check(
     name: &ClusterName,
     settings: &Settings,
     fleet: Ec2Fleet,
-    responsive: Option<Vec<Address>>,
+    nodes: Option<Nodes>,
     findings: &mut Findings,
 ) {
     let config = &settings.config;
@@ -63,7 +64,7 @@ pub(super) async fn check(
         Ok(handle) => note_instance_states(handle, &region, findings).await,
         Err(_) => Vec::new(),
     };
-    let Some(seeds) = responsive else {
+    let Some(Nodes { responsive, voters }) = nodes else {
         return findings.warn(
             "instances",
             "not checked, nor are the IAM permissions",
@@ -75,7 +76,7 @@ pub(super) async fn check(
         Err(error) => return findings.fail("instances", error, "correct the cluster's section"),
     };
     // Unresponsive seeds are already reported, and each would delay the survey.
-    handle.seeds = seeds;
+    handle.seeds = responsive;
     let (survey, stale) = survey_with_stale_entries(&handle, &neighbours(config, name)).await;
     for reason in &survey.reasons {
         findings.fail("instances", &reason.found, &reason.remedy);
@@ -103,6 +104,10 @@ pub(super) async fn check(
         }
     }
     findings.ok("instances", list(survey.members.iter().map(|(node, m)| format!("{node} on {}", m.instance.id))));
+    let zone_of = |voter: &Address| survey.members.values().find(|m| m.address == *voter)?.instance.zone.as_deref();
+    if let Some(note) = shared_zone(&Vec::from_iter(voters.iter().map(zone_of))) {
+        findings.note("zones", note);
+    }
     let groups: BTreeSet<&str> = instances.iter().filter_map(|i| i.auto_scaling_group.as_deref()).collect();
     if !groups.is_empty() && settings.group_access.get(name).is_none_or(|access| *access == GroupAccess::Refuse) {
         findings.warn(

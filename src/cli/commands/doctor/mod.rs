@@ -9,6 +9,7 @@ mod findings;
 mod machine;
 mod stopped;
 mod store;
+mod zones;
 
 use clap::Args;
 use futures::{StreamExt, stream};
