@@ -3,6 +3,8 @@
 //! The manual takes its samples from them. In `tests/program/keyboard/`, `screens.rs` counts each screen's lines in a
 //! terminal, and `healthy.rs` checks that a healthy run shows no code, lease or revision.
 
+mod live;
+
 use std::fs;
 use std::path::Path;
 
@@ -13,13 +15,13 @@ use uuid::Uuid;
 use super::commands::list;
 use super::output::display::live_screen;
 use super::output::terminal::Layout;
-use crate::aggregate::{Entry, History, ResolvedSpec};
+use crate::aggregate::{Entry, History, ResolvedSpec, Spec};
 use crate::domain::availability::{ClusterPoll, PolledNode};
 use crate::domain::cluster::NodeState;
 use crate::domain::ids::{Revision, UpdateId};
 use crate::domain::time::Moment;
 use crate::ports::StoredEvent;
-use crate::update::event::{Gate, Role};
+use crate::update::event::{Gate, Role, UpdatePlanned};
 use crate::update::plan::{Assessment, ForetoldStep};
 use crate::views::plan::OperationPlan;
 use crate::views::screen::{Form, Screen};
@@ -121,12 +123,13 @@ fn everyday(screen: &Screen) -> String {
     text
 }
 
-#[test]
-fn the_plan() {
+/// The plan of the resize with this spec, after a `change`.
+fn plan(spec: Spec, change: impl FnOnce(&mut UpdatePlanned)) -> OperationPlan {
     let history = history(&resize_until("UpdatePlanned"));
     let mut request = history.state().request.clone().unwrap();
     request.gates = Some(vec![Gate::BeforeLeader]);
-    let plan = history.state().plan.clone().unwrap();
+    let mut plan = history.state().plan.clone().unwrap();
+    change(&mut plan);
     let step = |node| ForetoldStep {
         elections: u32::from(history.state().member(&node).unwrap().role == Role::Leader),
         node,
@@ -141,9 +144,42 @@ fn the_plan() {
         plan: Some(plan),
         cluster_id: String::new(),
     };
-    let spec = ResolvedSpec::from(history.update().spec().clone());
-    let plan = OperationPlan::new((&request, spec), &found, Vec::new(), Default::default(), None, START);
+    OperationPlan::new((&request, ResolvedSpec::from(spec)), &found, Vec::new(), Default::default(), None, START)
+}
+
+#[test]
+fn the_plan() {
+    let plan = plan(Spec::default(), |_| ());
     insta::assert_snapshot!("plan", everyday(&plan.short_screen(&Default::default())));
+    assert!(plan.text(false).contains("pauses writes for a few seconds"));
+}
+
+#[test]
+fn the_plan_says_that_a_canary_of_low_priority_stays_the_leader() {
+    let canary = || Spec::take(&mut json!({ "canary": { "seconds": 60 } })).unwrap();
+    // The order is esdb-4, esdb-1, esdb-3 and esdb-2.
+    for (spec, low, resized, is_noted) in [
+        (canary(), "esdb-1", "", true),
+        (canary(), "esdb-3", "", false),
+        (canary(), "esdb-4", "", false),
+        (canary(), "esdb-3", "esdb-3", true),
+        (canary(), "esdb-1", "esdb-3", false),
+        (Spec::default(), "esdb-1", "", false),
+    ] {
+        let plan = plan(spec, |plan| {
+            for member in &mut plan.members {
+                member.priority = if member.node.as_str() == low { -10 } else { 0 };
+                if member.node.as_str() == resized {
+                    member.old_type = member.new_type.clone();
+                }
+            }
+        });
+        let text = plan.text(false);
+        assert_eq!((text.contains("priority (-10)"), plan.view().verdict), (is_noted, "ready"), "{text}");
+        if is_noted && resized.is_empty() {
+            insta::assert_snapshot!("plan_of_a_canary", TERMINAL.screen(&plan.short_screen(&Default::default())));
+        }
+    }
 }
 
 #[test]

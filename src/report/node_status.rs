@@ -26,6 +26,9 @@ impl NodeStatus {
         let current = history.state().in_hand.as_ref().filter(|current| current.node == node.name);
         let is_unfinished = Unfinished::of(history.update(), &node.name, node.result).is_some();
         let outcome = result(node, false, history);
+        if let Some(returning) = progress.returning_type(&node.name) {
+            return Self { label: format!("{returning}, {}", node.phase), state: UpdateState::Failed };
+        }
         let (label, state) = match (current, node.result) {
             (Some(current), _) => {
                 let retries_start = !current.failed_starts.is_empty() && current.step < Step::Started;

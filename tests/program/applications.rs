@@ -44,7 +44,9 @@ fn a_shared_store_is_announced_and_the_manuals_filter_hides_it() {
     assert_outcome(setup(&fixture, &[]), 0, &[NOTE, "cannot be undone", "--store"]);
     assert_outcome(fixture.outcome(&["doctor"]), 0, &[NOTE, "0 warnings"]);
     let (code, typo) = fixture.outcome(&["plan", "--target-type", "m6i.xlarg"]);
-    assert!(code == 3 && !typo.contains(NOTE), "{typo}");
+    assert!(code == 3 && !typo.contains(NOTE) && typo.contains("fix: did you mean m6i.xlarge?"), "{typo}");
+    let (_, json) = fixture.outcome(&["plan", "--target-type", "m6i.xlarg", "--output", "json"]);
+    assert!(json.contains("unknownInstanceType") && !json.contains("did you mean"), "{json}");
     let strict = [&PLAN[..], &["--strict"]].concat();
     let (code, plan, notes) = fixture.run(&strict);
     assert!(code == 0 && notes.contains(NOTE) && plan.contains("must resubscribe"), "{plan}{notes}");

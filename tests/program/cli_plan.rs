@@ -369,6 +369,7 @@ fn a_scheduled_request_is_checked_at_once_if_ec2_can_be_asked() {
     let misspelt = [&["start", "--target-type", "r6i.xlrage"], &SCHEDULED[2..]].concat();
     let (code, id, stderr) = fixture.run(&misspelt);
     assert!(code == 3 && id.is_empty() && stderr.contains("r6i.xlrage"), "{stderr}");
+    assert!(stderr.contains("did you mean r6i.xlarge?"), "{stderr}");
     let (code, _, stderr) = fixture.command(&misspelt).env_remove("AWS_ACCESS_KEY_ID").run();
     assert!(code == 0 && stderr.contains("may be rejected at its start time"), "{stderr}");
 }

@@ -58,7 +58,7 @@ fn an_update_runs_end_to_end_from_the_command_line() {
     let old = fixture.run_ok(&["start", "--cluster", "prod", "--target-type", "m6i.xlarge"]);
     let (code, set, stderr) = fixture.run(&["init"]);
     assert_eq!(code, 0, "{stderr}");
-    assert!(set.starts_with("Initialised the event store. Workers") && !set.contains("$maxCount"), "{set}");
+    assert!(set.starts_with("The event store is ready, and keeps its data") && !set.contains("$maxCount"), "{set}");
     assert!(set.contains(old.trim()) && stderr.contains("Found 1 "), "the earlier request is listed: {set}{stderr}");
     let again = fixture.run_ok(&["init"]);
     assert_eq!(again.trim(), "The event store is already initialised.", "the first run has limited the stream");

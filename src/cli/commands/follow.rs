@@ -128,6 +128,8 @@ pub(crate) fn store_lost(view: &View, clock: &dyn Clock) -> Failure {
 pub(crate) struct Follower {
     pub tracked: Tracked,
     pub display: UpdateDisplay,
+    /// Whether this process has said why it pauses the update.
+    pub is_pause_announced: bool,
     output: Output,
     /// The number of events that have been displayed.
     shown: usize,
@@ -199,7 +201,19 @@ impl Follower {
     pub fn new(how: Follow, tracked: Tracked) -> Self {
         let (supersede, monitor, problems, live) = Default::default();
         let (output, display) = (how.output, UpdateDisplay::new(how.output, how.events_are_data));
-        Self { tracked, display, output, shown: 0, has_outage: false, supersede, queue: None, monitor, problems, live }
+        Self {
+            tracked,
+            display,
+            is_pause_announced: false,
+            output,
+            shown: 0,
+            has_outage: false,
+            supersede,
+            queue: None,
+            monitor,
+            problems,
+            live,
+        }
     }
 
     /// A follower for `apply`, which shows only the events that come after `tracked`.
@@ -304,7 +318,10 @@ impl Follower {
             false => observe(&self.tracked, &mut self.supersede, &mut self.queue, &mut self.monitor, log, clock).await,
         };
         let observed = if is_left_unattended { observed.after_exit() } else { observed };
-        let account = self.tracked.account_with(&observed, poll, clock);
+        let mut account = self.tracked.account_with(&observed, poll, clock);
+        if self.is_pause_announced {
+            account.set_pause_announced();
+        }
         ignore_broken_pipe(show_summary(&account, self.output))?;
         if !self.has_outage {
             note_kept_nodes(&self.tracked, log, clock).await;

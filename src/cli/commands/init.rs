@@ -58,17 +58,27 @@ pub struct InitArgs {
 
 /// Initialises the event store, unless it already has a checkpoint. Does not handle `--worker-user`.
 pub(crate) async fn execute(args: &InitArgs, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
-    set_checkpoint(args.dry_run, args.look_back, print_screen, log, clock).await?;
+    let is_new = set_checkpoint(args.dry_run, log, clock).await?;
+    print_screen(&Screen::of_lines([match (is_new, args.dry_run) {
+        (false, _) => "The event store is already initialised.",
+        (true, true) => "Would initialise the event store. Workers would process later requests.",
+        (true, false) => "The event store is ready, and keeps its data. Workers process later requests.",
+    }]))?;
+    finish_initialisation(is_new, args.dry_run, args.look_back, print_screen, log, clock).await?;
     Ok(Exit::Completed)
 }
 
-/// Initialises the event store for `apply`, which reports on stderr and never grants a permission.
+/// Initialises the event store for `apply`, which reports only ignored requests, and never grants a permission.
 pub(crate) async fn initialise(log: &dyn EventLog, clock: &dyn Clock) -> Result<(), Failure> {
     let report = |screen: &Screen| {
         note_screen(screen);
         Ok(())
     };
-    set_checkpoint(false, DEFAULT_LOOK_BACK, report, log, clock).await.map_err(|failure| match failure.exit() {
+    let initialising = async {
+        let is_new = set_checkpoint(false, log, clock).await?;
+        finish_initialisation(is_new, false, DEFAULT_LOOK_BACK, report, log, clock).await
+    };
+    initialising.await.map_err(|failure| match failure.exit() {
         Exit::Unreachable => failure,
         _ => Failure::other(anyhow::anyhow!(
             "{failure}; an admin can initialise the event store instead: \
@@ -80,43 +90,44 @@ pub(crate) async fn initialise(log: &dyn EventLog, clock: &dyn Clock) -> Result<
 /// Prints one line of a command's result.
 type Report = fn(&Screen) -> Result<(), Failure>;
 
-/// Sets the checkpoint unless there is one, and lists the requests that precede a new checkpoint.
-async fn set_checkpoint(
-    dry_run: bool,
-    look_back: usize,
-    report: Report,
-    log: &dyn EventLog,
-    clock: &dyn Clock,
-) -> Result<(), Failure> {
+/// Sets the checkpoint unless there is one. Returns whether it is new, or would be.
+async fn set_checkpoint(dry_run: bool, log: &dyn EventLog, clock: &dyn Clock) -> Result<bool, Failure> {
     let stream = StreamName::from(CHECKPOINT_STREAM);
     let mut conflicts = 0;
-    let fresh = loop {
+    loop {
         let (revision, existing) = checkpoint(log).await?;
         if existing.is_some() {
-            report(&Screen::of_lines(["The event store is already initialised."]))?;
-            break false;
+            return Ok(false);
         }
         let position = log.end_of_log().await.map_err(may_not_read_all)?.unwrap_or(Position { commit: 0, prepare: 0 });
         if dry_run {
-            report(&Screen::of_lines(["Would initialise the event store. Workers would process later requests."]))?;
-            break true;
+            return Ok(true);
         }
         let writer = Writer { worker: default_worker_name(), incarnation: Incarnation(fresh_id()) };
         let record = CheckpointMoved::from(position);
         let event =
             encode_record(&stream, CHECKPOINT, &record, revision, &writer, clock.wall()).map_err(Failure::other)?;
         match log.append(&stream, Expected::after(revision), vec![event]).await {
-            Ok(_) => {
-                report(&Screen::of_lines(["Initialised the event store. Workers process requests from now on."]))?;
-                break true;
-            }
+            Ok(_) => return Ok(true),
             Err(AppendError::Conflict { .. }) if conflicts < MAX_CONFLICTS => conflicts += 1,
             Err(error) => return Err(Failure::from(error).during("setting the checkpoint")),
         }
-    };
+    }
+}
+
+/// Limits the checkpoint's stream, and lists the requests that precede a checkpoint that `is_new`.
+async fn finish_initialisation(
+    is_new: bool,
+    dry_run: bool,
+    look_back: usize,
+    report: Report,
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+) -> Result<(), Failure> {
     // The limit is part of an initialisation, and is worth a line only if it is added later.
-    limit_checkpoint_stream(dry_run, &stream, if fresh { |_| Ok(()) } else { report }, log).await?;
-    if fresh {
+    let stream = StreamName::from(CHECKPOINT_STREAM);
+    limit_checkpoint_stream(dry_run, &stream, if is_new { |_| Ok(()) } else { report }, log).await?;
+    if is_new {
         list_unprocessed(look_back, report, log, clock).await?;
     }
     Ok(())

@@ -144,7 +144,8 @@ pub(crate) async fn show(
     if let Some(text) = first_write
         && view.verdict != "refused"
     {
-        note(&format!("note: {text}"));
+        let gap = if form() == Form::Short { "\n" } else { "" };
+        note(&format!("note: {text}{gap}"));
     }
     let is_ready = view.verdict == "ready" || view.verdict == "readyWithWarnings" && !args.strict;
     ignore_broken_pipe(match args.output {

@@ -1,9 +1,11 @@
 //! `start`: submits an update request, and reports the worker's response.
 
+use std::io::IsTerminal;
 use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
+use futures::FutureExt;
 use jiff::{SignedDuration, Timestamp};
 
 use crate::aggregate::Spec;
@@ -14,6 +16,7 @@ use crate::app::request::Submission;
 use crate::app::start::{await_response, rejection, submit};
 use crate::app::supersede::{is_planned_later, lasting_refusals};
 use crate::app::tracked::Tracked;
+use crate::app::unfinished::unfinished_update;
 use crate::app::validation::{KnownCommands, validate};
 use crate::app::waiting_requests::is_initialized;
 pub use crate::cli::args::operation::TaskArgs;
@@ -22,18 +25,19 @@ use crate::cli::commands::follow::{Follow, follow_with, show_account};
 use crate::cli::commands::watch::JSON_HELP;
 pub use crate::cli::compat::entry_points::{run_start as run, run_start_with as run_with};
 use crate::cli::failure::ignore_broken_pipe;
+use crate::cli::output::busy;
 use crate::cli::output::keyboard::Keyboard;
 use crate::cli::queries::cluster_polls::ClusterPolls;
 use crate::cli::queries::waiting_requests::unattended;
 use crate::cli::{Output, duration, form, note, print};
 use crate::config::{Config, Settings};
 use crate::domain::ids::{ClusterName, UpdateId};
-use crate::domain::reason::{NOT_BEFORE, NOT_BEGUN};
+use crate::domain::reason::{CLUSTER_BUSY, NOT_BEFORE, NOT_BEGUN};
 use crate::exit::{self, Exit};
 use crate::ports::{Clock, EventLog};
 use crate::update::event::{Reason, UpdateRequested};
 use crate::views::plain;
-use crate::views::plan::{not_yet, past_start};
+use crate::views::plan::{not_yet, past_start, with_nearest_size};
 use crate::views::screen::{Form, Screen, ago};
 use crate::views::trouble::Heard;
 use crate::views::why::NO_WORKER;
@@ -85,7 +89,7 @@ pub struct StartArgs {
     /// The request to submit.
     #[command(flatten)]
     pub request: RequestArgs,
-    /// Follow the update until it ends, and exit with its exit code
+    /// Follow the update as `watch` does, and exit with its exit code
     #[arg(long)]
     pub wait: bool,
     /// With --wait, stop waiting after this duration, such as 90, 15m or 2h
@@ -126,7 +130,7 @@ pub(crate) async fn execute<Access: Future<Output = Result<(ClusterHandle, Arc<d
             Err(error) => Err(error),
         };
         match checked {
-            Ok(reasons) => refuse(&reasons)?,
+            Ok(reasons) => refuse(&reasons, &submission.request)?,
             Err(error) => note(&plain(&format!("the request was not checked against the cluster ({error}); {risk}"))),
         }
     }
@@ -146,25 +150,28 @@ pub(crate) async fn execute<Access: Future<Output = Result<(ClusterHandle, Arc<d
     if let Some(keyboard) = keyboard {
         confirm_past_start(&submission.request, keyboard, clock.wall()).await?;
     }
-    let later = not_yet(&submission.request, clock.wall());
+    let mut delays = Vec::from_iter(not_yet(&submission.request, clock.wall()));
     let update = submit(&submission, &spec, log, clock).await?;
     if args.output == Output::Table {
         ignore_broken_pipe(print(&update.to_string()))?;
     }
-    if let Some(when) = later {
-        note(&when);
-    }
     if let Ok(Some(freeze)) = frozen(log, &cluster, clock.wall()).await {
-        note(&plain(&format!("no node will be updated yet: {}", freeze.told(&cluster, clock.wall()))));
+        delays.push(plain(&format!("no node will be updated yet: {}", freeze.told(&cluster, clock.wall()))));
     }
     if args.wait {
         let StartArgs { timeout, stay, output, .. } = args;
         let polls = ClusterPolls { config, clients: None, clock };
-        return follow_with(&polls, log, Follow { update, timeout, stay, output, events_are_data: false }).await;
+        let announcing = Box::pin(announce_after_response(&delays, log, clock, update));
+        return tokio::select! {
+            biased;
+            never = announcing.then(|()| std::future::pending()) => never,
+            exit = follow_with(&polls, log, Follow { update, timeout, stay, output, events_are_data: false }) => exit,
+        };
     }
     let response = if initialized {
-        report_response(log, clock, config, update).await
+        report_response_with(&delays, log, clock, config, update).await
     } else {
+        delays.iter().for_each(|delay| note(delay));
         note(&format!("update requested. Follow it with: esdb-rollout watch {update}"));
         Ok(())
     };
@@ -173,6 +180,18 @@ pub(crate) async fn execute<Access: Future<Output = Result<(ClusterHandle, Arc<d
         ignore_broken_pipe(show_account(&account, Output::Json))?;
     }
     response.map(|()| Exit::Completed)
+}
+
+/// Says why an update will not start at once, unless a worker rejects it.
+async fn announce_after_response(delays: &[String], log: &dyn EventLog, clock: &dyn Clock, update: UpdateId) {
+    if delays.is_empty() {
+        return;
+    }
+    // Following the update reports a read error.
+    let response = await_response(log, clock, update, RESPONSE_TIMEOUT).await;
+    if !response.is_ok_and(|tracked| rejection(tracked.state()).is_some()) {
+        delays.iter().for_each(|delay| note(delay));
+    }
 }
 
 /// Asks before a mistyped date starts an update at once. A command in a pasted block is not asked.
@@ -201,12 +220,34 @@ pub(crate) async fn refuse_if_invalid(
     log: &dyn EventLog,
     clock: &dyn Clock,
 ) -> Result<(), Failure> {
-    refuse(&validate(submission, spec, commands, log, clock).await)
+    refuse(&validate(submission, spec, commands, log, clock).await, &submission.request)
 }
 
-fn refuse(reasons: &[Reason]) -> Result<(), Failure> {
-    let reasons: Vec<String> = reasons.iter().map(ToString::to_string).collect();
-    if reasons.is_empty() { Ok(()) } else { Err(Failure::refused(reasons.join("\n")).during("nothing was started")) }
+fn refuse(reasons: &[Reason], request: &UpdateRequested) -> Result<(), Failure> {
+    if reasons.is_empty() { Ok(()) } else { Err(refusal(reasons, Some(request)).during("nothing was started")) }
+}
+
+/// One line for each reason.
+fn refusal(reasons: &[Reason], request: Option<&UpdateRequested>) -> Failure {
+    let types = request.map(UpdateRequested::types_to_try).unwrap_or_default();
+    let lines = reasons.iter().map(|reason| with_nearest_size(reason, types.iter().cloned()).to_string());
+    Failure::refused(Vec::from_iter(lines).join("\n"))
+}
+
+/// The error for a request that a worker has rejected.
+async fn rejected(tracked: &Tracked, reasons: &[Reason], log: &dyn EventLog, clock: &dyn Clock) -> Failure {
+    let request = tracked.state().request.as_ref();
+    let context = format!("update {} was rejected", tracked.update);
+    if let ([only], Some(UpdateRequested { cluster, .. })) = (reasons, request)
+        && only.code == CLUSTER_BUSY
+        // The stored reason is the fallback if the other update has just ended, or cannot be read.
+        && let Ok(Some(other)) = Box::pin(unfinished_update(log, clock, cluster)).await
+    {
+        let busy = busy::refusal(cluster, &other, &[], clock);
+        // A log needs the code. At a terminal, a second id would be taken for the other update's.
+        return if std::io::stderr().is_terminal() { busy } else { busy.during(CLUSTER_BUSY).during(context) };
+    }
+    refusal(reasons, request).during(context)
 }
 
 /// Waits for the worker's response to a request, and prints it with the command to run next.
@@ -214,6 +255,17 @@ fn refuse(reasons: &[Reason]) -> Result<(), Failure> {
 /// # Errors
 /// The request was rejected.
 pub(crate) async fn report_response(
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+    config: &Config,
+    update: UpdateId,
+) -> Result<(), Failure> {
+    report_response_with(&[], log, clock, config, update).await
+}
+
+/// Like [`report_response`]. Unless the request was rejected, it first prints the `delays` of its start.
+async fn report_response_with(
+    delays: &[String],
     log: &dyn EventLog,
     clock: &dyn Clock,
     config: &Config,
@@ -229,6 +281,7 @@ pub(crate) async fn report_response(
             Ok(tracked) => tracked,
             Err(_) if !remaining.is_zero() => continue,
             Err(error) => {
+                delays.iter().for_each(|delay| note(delay));
                 note(&format!("update requested, but cannot check whether a worker picked it up: {error}. {follow}"));
                 return Ok(());
             }
@@ -254,9 +307,9 @@ pub(crate) async fn report_response(
         }
     };
     if let Some(reasons) = rejection(tracked.state()) {
-        let reasons: Vec<String> = reasons.iter().map(ToString::to_string).collect();
-        return Err(Failure::refused(reasons.join("\n")).during(format!("update {update} was rejected")));
+        return Err(rejected(&tracked, reasons, log, clock).await);
     }
+    delays.iter().for_each(|delay| note(delay));
     let started = tracked.state().plan.is_some();
     let overview = tracked.account(&Default::default(), clock).progress;
     let state = overview.state().word();

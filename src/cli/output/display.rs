@@ -76,7 +76,7 @@ pub(crate) fn silence_line(tracked: &Tracked, silence: Duration, now: jiff::Time
     }
 }
 
-/// A headline, any `silence`, the current step or problem, the notices, and one line per node.
+/// The table of nodes, then any `silence`, the current step or problem, and the notices.
 pub(crate) fn live_screen(account: &Account, silence: Option<String>, now: jiff::Timestamp) -> Screen {
     let (Account { progress, status, .. }, problem) = (account, account.problem());
     let failure = progress.task_failure.iter().map(|failure| failure.message.clone());
@@ -89,7 +89,8 @@ pub(crate) fn live_screen(account: &Account, silence: Option<String>, now: jiff:
             [why.text()].into_iter().chain(why.remedy.clone().map(Text::from)).collect()
         }
         (None, Some(why)) if !progress.is_wait_routine() => vec![why.progress().into()],
-        (None, why) => why.iter().map(|why| why.text()).collect(),
+        (None, Some(why)) => vec![account.after_other_type().map_or_else(|| why.text(), Text::from)],
+        (None, None) => Vec::new(),
     };
     let is_repeated = |notice: &&Notice| problem.is_some() && notice.severity == Severity::Alert;
     let notices = status.notices.iter().filter(is_news).filter(|n| !is_repeated(n)).map(|notice| notice.advice(now));
@@ -116,11 +117,10 @@ fn is_news(notice: &&Notice) -> bool {
     notice.severity != Severity::Info || notice.code == OUTAGE || notice.code.starts_with("canary")
 }
 
-/// A headline, the `details`, and one line per node.
+/// The table of nodes, and below it the `details`.
 fn progress_screen(account: &Account, details: impl Iterator<Item = Text>) -> Screen {
     let writes = account.progress.writes_warning.iter().map(|warning| Text::from(format!("WARNING: {warning}")));
-    let mut screen = Screen::of_lines([account.live_headline()]);
-    screen.push_all(details.chain(writes).map(|line| Text::from("  ").then(line)));
-    screen.push_all(account.node_lines());
+    let mut screen = account.live_table();
+    screen.push_all(details.chain(writes));
     screen
 }

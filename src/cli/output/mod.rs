@@ -1,6 +1,7 @@
 //! The terminal and the log: layout, live progress and questions. Nothing here imports a subcommand.
 
 pub(super) mod advice;
+pub(super) mod busy;
 pub(super) mod console;
 pub(super) mod display;
 pub(super) mod keyboard;

@@ -2,7 +2,8 @@
 
 use regex_lite::Regex;
 
-use super::{CONFIRM, CTRL_C, Terminal};
+use super::{CONFIRM, CTRL_C, RESIZE, Terminal};
+use crate::fixture::screen::render;
 
 /// The output from the last `start` to the shell's prompt, without the values that differ between runs.
 #[track_caller]
@@ -34,10 +35,28 @@ impl Terminal {
 fn the_note_on_the_first_write_takes_two_lines() {
     let mut terminal = Terminal::open();
     let plan = terminal.runs("plan --target-type m6i.xlarge").exits(0);
-    let note = &plan[plan.find("note: ").unwrap()..plan.find("READY").unwrap()];
+    let note = plan[plan.find("note: ").unwrap()..plan.find("READY").unwrap()].trim_end();
     insta::assert_snapshot!("first_write", note);
     assert!(terminal.runs("doctor").exits(0).contains(note));
-    assert!(terminal.runs("apply --target-type m6i.xlarge").until(&[CONFIRM]).contains(note));
+}
+
+#[test]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
+fn the_first_apply_is_interrupted_refuses_another_request_and_continues() {
+    let mut terminal = Terminal::open();
+    let first = terminal.runs(RESIZE).until(&[CONFIRM]);
+    insta::assert_snapshot!("first_apply", screen(&first, "READY"));
+
+    let mut shown = terminal.types("yes\n").until(&["stopping"]);
+    shown += &terminal.types(CTRL_C).exits(130);
+    assert!(!shown.contains("nitialise"), "{shown}");
+    insta::assert_snapshot!("interrupted", screen(&render(&shown), "interrupted by Ctrl-C;"));
+
+    let refused = terminal.runs("apply --strategy reboot --window '0 2 * * SAT/1h/UTC'").exits(3);
+    insta::assert_snapshot!("busy", screen(&refused, "error: "));
+
+    let continued = terminal.runs(RESIZE).asks("Continue this update?");
+    insta::assert_snapshot!("continued", screen(&continued, "continuing update"));
     terminal.types("no\n").exits(3);
 }
 

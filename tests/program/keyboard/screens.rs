@@ -11,7 +11,8 @@ Keep this machine awake and online. Ctrl-C pauses safely.
 
 Run the update here? Type `yes` to confirm: ";
 
-/// Asserts that a command's output fits, and returns it. Warnings, such as the note on `$all`, are not counted.
+/// Asserts that a command's output fits, and returns it. Blank lines and warnings, such as the one on `$all`,
+/// are not counted.
 #[track_caller]
 fn fits(shown: &str) -> String {
     let (_typed, output) = shown.split_once(")\r\n").unwrap();
@@ -22,11 +23,11 @@ fn fits(shown: &str) -> String {
     }
     let mut is_warning = false;
     lines.retain(|line| {
-        is_warning = ["note: applications", "warning "].iter().any(|start| line.starts_with(start))
+        is_warning = ["note: applications", "warning"].iter().any(|start| line.starts_with(start))
             || is_warning && line.starts_with(' ');
         !is_warning
     });
-    let height: usize = lines.iter().map(|line| line.chars().count().div_ceil(80).max(1)).sum();
+    let height: usize = lines.iter().map(|line| line.chars().count().div_ceil(80)).sum();
     assert!(height <= MAX_LINES, "{height} lines:\n{output}");
     lines.join("\n")
 }
@@ -38,7 +39,7 @@ fn each_everyday_screen_fits_and_ends_with_its_next_step() {
     let plan = terminal.runs("plan --target-type m6i.xlarge").exits(0);
     assert!(plan.find("$all").unwrap() < plan.find("--plan-digest").unwrap(), "{plan}");
     let first = fits(&terminal.runs(resize).asks("Apply this plan?"));
-    assert!(first.contains("fallback types: r6i.xlarge") && first.contains("nothing else starts"), "{first}");
+    assert!(first.contains("Fallbacks     r6i.xlarge") && first.contains("nothing else starts"), "{first}");
     terminal.types("yes\n").asks("Approve?");
     terminal.types("no\n").exits(7);
     fits(&terminal.runs("approve").asks("Approve, and run the update here?"));

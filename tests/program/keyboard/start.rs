@@ -1,12 +1,31 @@
-//! `start` with a start time that has passed.
+//! `start` with a start time that has passed, and beside another update.
 
 use esdb_rollout::ports::{Clock, SystemClock};
 use jiff::SignedDuration;
 
 use super::Terminal;
+use crate::fixture::screen::{masked, of_command};
+use crate::fixture::wait_until;
 
 /// The request was stored, and no worker has run it.
 const TIMED_OUT: i32 = 8;
+
+#[test]
+fn a_window_is_announced_only_for_a_request_that_is_not_rejected() {
+    let later = SystemClock::start().wall() + SignedDuration::from_hours(48);
+    let window = format!("--window '0 2 * * {}/1h/UTC'", later.strftime("%w"));
+    let mut terminal = Terminal::open();
+    terminal.fixture.run_retrying(&["init"]);
+    let _worker = terminal.fixture.worker();
+    let first = terminal.runs(&format!("start --target-type m6i.xlarge {window}")).exits(0);
+    assert!(first.contains("until the maintenance window opens"), "{first}");
+    wait_until("the window's delay", 60, || terminal.fixture.outcome(&["status"]).1.contains("scheduled"));
+
+    let second = format!("start --strategy reboot {window}");
+    insta::assert_snapshot!("busy", masked(&of_command(&terminal.runs(&second).exits(3))));
+    let followed = terminal.runs(&format!("{second} --wait")).exits(3);
+    assert!(!followed.contains("window opens"), "{followed}");
+}
 
 #[test]
 fn only_a_person_is_asked_about_a_start_time_that_passed_over_a_day_ago() {

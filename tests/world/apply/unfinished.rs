@@ -22,7 +22,7 @@ async fn a_new_request_first_finishes_a_cancellation() {
     fixture.rig.append(CancelRequested::default().into(), 1).await;
 
     let (exit, refusal) = fixture.apply("--target-type m6i.2xlarge").result().await.unwrap_err();
-    assert!(exit == Exit::Refused && refusal.contains("To finish the cancellation"), "{refusal}");
+    assert!(exit == Exit::Refused && refusal.contains("Next: finish the cancellation"), "{refusal}");
     assert_eq!(fixture.state().await.end, None, "nothing was confirmed");
 
     assert_eq!(fixture.apply("--target-type m6i.2xlarge --yes").result().await, Ok(Exit::Completed));

@@ -1,5 +1,7 @@
 //! The output of `plan`: whether the update can start, the findings of the preflight checks, and the steps in order.
 
+mod fact;
+mod nearest_size;
 mod operation_plan;
 mod schedule;
 
@@ -7,6 +9,11 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
+pub(crate) use self::fact::Fact;
+#[doc(hidden)]
+pub use self::fact::labelled;
+#[doc(hidden)]
+pub use self::nearest_size::with_nearest_size;
 pub use self::operation_plan::{OperationPlan, PlannedFreeze};
 #[doc(hidden)]
 pub use self::schedule::past_start;
@@ -269,9 +276,9 @@ pub(crate) struct Wording {
     /// The node that must be back before the update can start.
     awaited_node: Option<NodeName>,
     /// Lines below the steps.
-    details: Vec<String>,
+    details: Vec<Fact>,
     /// The last lines: the effects on applications.
-    notes: Vec<String>,
+    notes: Vec<Fact>,
 }
 
 impl Wording {
@@ -303,11 +310,11 @@ impl PlanView {
         screen.push_all(findings);
         if self.shows_steps(verbose) {
             screen.push("");
-            screen.push_all(self.account_line());
+            screen.push_all(self.account().map(|fact| fact.sentence));
             screen.append(self.table(wording, verbose));
             if self.has_work() {
-                screen.push_all(wording.details.clone());
-                screen.push_all(self.impact(wording, verbose));
+                screen.push_all(wording.details.iter().map(|fact| fact.sentence.as_str()));
+                screen.push_all(self.impact(wording, verbose).map(|fact| fact.sentence));
             }
         }
         if verbose {
@@ -321,15 +328,21 @@ impl PlanView {
         let mut screen = Screen::of_lines([headline]);
         let findings = self.finding_lines(false, Form::Short);
         if self.shows_steps(false) {
-            screen.push_all(self.account_line());
-            screen.append(self.step_lines(usage));
-            screen.push_all(usage.capacity.clone());
+            let mut facts = Vec::from_iter(self.account());
+            facts.extend(usage.capacity.iter().map(|capacity| Fact::option("New size", capacity)));
             if self.has_work() {
-                screen.push_all(wording.details.clone());
+                facts.extend(wording.details.clone());
             }
             if self.has_work() && self.verdict != "refused" {
-                screen.push_all(self.impact(wording, false));
+                facts.extend(self.impact(wording, false));
             }
+
+            screen.push("");
+            screen.append(self.step_lines(usage));
+            if !facts.is_empty() {
+                screen.push("");
+            }
+            screen.push_all(facts.into_iter().map(|fact| fact.labelled));
             if !findings.is_empty() {
                 screen.push("");
             }
@@ -344,9 +357,10 @@ impl PlanView {
             && (verbose || self.verdict != "refused" || self.only_frozen() || self.only_lacks_a_worker())
     }
 
-    fn account_line(&self) -> Option<String> {
+    fn account(&self) -> Option<Fact> {
         let is_account = |c: &&PlannedCheck| c.code == ACCOUNT_DIFFERS && CheckStatus::of(c) == CheckStatus::Passed;
-        self.checks.iter().find(is_account).map(passed_line)
+        let check = self.checks.iter().find(is_account)?;
+        Some(Fact::new("AWS account", &check.found, &passed_line(check)))
     }
 
     /// Whether at least one node would be updated. Also true if the steps are unknown.
@@ -503,25 +517,48 @@ impl PlanView {
     }
 
     /// The lines on leader elections and the time out of service.
-    fn impact(&self, wording: &Wording, verbose: bool) -> impl Iterator<Item = String> {
-        let elections = match self.elections {
-            _ if wording.has_canary => Some(crate::text::canary::planned_elections()),
-            0 => verbose.then(|| "No leader election is planned.".into()),
-            1 => Some("One leader election pauses writes for a second or two.".into()),
-            n => Some(format!("{n} leader elections pause writes for a second or two each.")),
-        };
-        let unknown =
-            self.checks.iter().find(|c| c.code == reason::EXPOSURE && c.outcome == Some(CheckOutcome::Unknown));
-        let out_of_service = match self.exposure_seconds {
-            _ if wording.keeps_serving => Some("Every node stays in service.".into()),
-            Some(seconds) => {
-                Some(format!("One node at a time is out of service, for {} in total.", about(Some(seconds))))
-            }
-            None => unknown
-                .filter(|c| verbose || !c.found.starts_with(NO_HISTORY))
-                .map(|c| format!("The time out of service cannot be estimated: {}.", plain(&c.found))),
-        };
+    fn impact(&self, wording: &Wording, verbose: bool) -> impl Iterator<Item = Fact> {
+        let elections = self.write_pauses(wording, verbose);
+        let out_of_service = self.time_out_of_service(wording, verbose);
         elections.into_iter().chain(out_of_service).chain(wording.notes.clone())
+    }
+
+    fn write_pauses(&self, wording: &Wording, verbose: bool) -> Option<Fact> {
+        let writes = |text: &str, sentence: &str| Some(Fact::new("Writes", text, sentence));
+        match self.elections {
+            _ if wording.has_canary => Some(crate::text::canary::planned_elections()),
+            0 if verbose => writes("do not pause", "No leader election is planned."),
+            0 => None,
+            1 => writes("pause once, for a few seconds", "One leader election pauses writes for a few seconds."),
+            n => writes(
+                &format!("pause {n} times, for a few seconds each"),
+                &format!("{n} leader elections pause writes for a few seconds each."),
+            ),
+        }
+    }
+
+    fn time_out_of_service(&self, wording: &Wording, verbose: bool) -> Option<Fact> {
+        let nodes = |text: &str, sentence: &str| Some(Fact::new("Nodes", text, sentence));
+        if wording.keeps_serving {
+            return nodes("all stay in service", "Every node stays in service.");
+        }
+        if self.exposure_seconds.is_some() {
+            let total = about(self.exposure_seconds);
+            return nodes(
+                &format!("are out of service one at a time, for {total} in total"),
+                &format!("One node at a time is out of service, for {total} in total."),
+            );
+        }
+
+        let is_unknown = |c: &&PlannedCheck| c.code == reason::EXPOSURE && c.outcome == Some(CheckOutcome::Unknown);
+        let cause = &self.checks.iter().find(is_unknown)?.found;
+        if !verbose && cause.starts_with(NO_HISTORY) {
+            return None;
+        }
+        nodes(
+            &format!("are out of service for an unknown time: {cause}"),
+            &format!("The time out of service cannot be estimated: {cause}."),
+        )
     }
 }
 
@@ -662,7 +699,8 @@ note     diskUnknown: unknown: x
             };
             let view = PlanView::of(&request(), &found(vec![exposure]), vec![]);
             let has_reason = |verbose| {
-                view.impact(&Wording::new(&view, &Operation::Resize), verbose).any(|line| line.contains(&reason))
+                view.impact(&Wording::new(&view, &Operation::Resize), verbose)
+                    .any(|fact| fact.sentence.contains(&reason))
             };
             assert_eq!((has_reason(false), has_reason(true)), (is_shown, true), "{reason}");
         }

@@ -1,16 +1,18 @@
 //! Adds the operation's details to a plan: the steps on each node, the hooks, the write probe and the change freeze.
 
+use std::collections::BTreeSet;
+
 use jiff::Timestamp;
 use serde::{Serialize, Serializer};
 use serde_json::json;
 
-use super::{PlanView, Usage, Wording, node_label, schedule};
+use super::{Fact, PlanView, Usage, Wording, node_label, schedule, with_nearest_size};
 use crate::aggregate::{Disruption, Hook, HookNames, Operation, ResolvedSpec, Update};
 use crate::domain::ids::{InstanceType, NodeName, UpdateId};
 use crate::domain::reason::Code;
-use crate::plain;
+use crate::text::canary;
 use crate::text::operation::{planned_erasure, with_arguments};
-use crate::text::screen::{Screen, Text};
+use crate::text::screen::{Form, Screen, Text};
 use crate::text::server_versions::ServerVersions;
 use crate::update::event::{Reason, UpdateRequested};
 use crate::update::plan::Assessment;
@@ -25,10 +27,12 @@ capacity is reserved for each node from before its stop until it has caught up:
   - the reservations are open, so any matching launch in the account can still use them before the node starts
 ";
 
-const ALL_SUBSCRIBERS: &str = "Subscribers must resubscribe when their node restarts or resigns.";
+/// What happens to all subscribers.
+const ALL_SUBSCRIBERS: &str = "must resubscribe when their node restarts or resigns";
 
+/// What happens to consumers if no node restarts.
 const PERSISTENT_SUBSCRIBERS: &str =
-    "Consumers of persistent subscriptions are disconnected when the leader resigns, and must resubscribe.";
+    "of persistent subscriptions are disconnected when the leader resigns, and must resubscribe";
 
 /// A change freeze, as shown in a plan.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -73,6 +77,9 @@ pub struct OperationPlan {
     erases: Option<String>,
     schedule: Option<String>,
     fallback_types: Vec<InstanceType>,
+    /// The target types and the fallback types.
+    requested_types: BTreeSet<InstanceType>,
+    low_priority_canary: Option<Fact>,
     awaited_node: Option<NodeName>,
     /// Whether the text calls a plan with warnings not ready.
     #[doc(hidden)]
@@ -93,12 +100,16 @@ impl OperationPlan {
         refused.extend(binding.and_then(|freeze| freeze.blocks(request, now)));
         let server_versions = ServerVersions::of(found.plan.as_ref(), |_| None);
         let erases = planned_erasure(spec.operation(), request, found.plan.as_ref(), now);
+        let has_canary = spec.spec().canary.is_some();
+        let low_priority_canary = if has_canary { found.plan.as_ref().and_then(canary::low_priority) } else { None };
         let mut found = found.clone();
         found.checks.extend(schedule::past_start(request, now));
         Self {
             view: PlanView::of(request, &found, refused),
             schedule: schedule::line(request, now),
             fallback_types: request.fallback_types.clone().unwrap_or_default(),
+            requested_types: request.types_to_try(),
+            low_priority_canary,
             spec,
             hooks,
             freeze,
@@ -140,7 +151,7 @@ impl OperationPlan {
 
     #[doc(hidden)]
     pub fn screen(&self, verbose: bool) -> Screen {
-        let mut screen = self.view.render(&self.wording(verbose), verbose);
+        let mut screen = self.shown_view().render(&self.wording(verbose), verbose);
         screen.append(self.afterword());
         screen
     }
@@ -154,9 +165,28 @@ impl OperationPlan {
     /// The same with another headline than the verdict.
     #[doc(hidden)]
     pub fn short_screen_under(&self, headline: Text, usage: &Usage) -> Screen {
-        let mut screen = self.view.render_short(headline, &self.wording(false), usage);
+        let mut screen = self.shown_view().render_short(headline, &self.wording(false), usage);
         screen.append(self.afterword());
         screen
+    }
+
+    /// Whether the short screen ends with a labelled line, so that further ones need no blank line before them.
+    #[doc(hidden)]
+    pub fn ends_with_a_label(&self) -> bool {
+        self.view.finding_lines(false, Form::Short).is_empty() && self.afterword().blocks().is_empty()
+    }
+
+    /// The view with the remedies that are only displayed. JSON has the ones that a worker would store.
+    fn shown_view(&self) -> PlanView {
+        let mut view = self.view.clone();
+        for refusal in &self.view.reasons {
+            let shown = with_nearest_size(refusal, self.requested_types.iter().cloned());
+            if shown != *refusal {
+                let checks = view.checks.iter_mut().filter(|check| check.code == refusal.code);
+                checks.for_each(|check| check.remedy = Some(shown.remedy.clone()));
+            }
+        }
+        view
     }
 
     fn wording(&self, verbose: bool) -> Wording {
@@ -180,23 +210,37 @@ impl OperationPlan {
     }
 
     /// What the cluster's applications will notice. Neither the verdict nor the digest depends on it.
-    fn notes(&self) -> Vec<String> {
+    fn notes(&self) -> Vec<Fact> {
+        let mut notes = Vec::new();
+        if !self.view.has_work() {
+            return notes;
+        }
+
+        if self.spec.disruption() != Disruption::None {
+            notes.push(Fact::new("Subscribers", ALL_SUBSCRIBERS, &format!("Subscribers {ALL_SUBSCRIBERS}.")));
+        } else if self.view.elections > 0 {
+            notes.push(Fact::new("Consumers", PERSISTENT_SUBSCRIBERS, &format!("Consumers {PERSISTENT_SUBSCRIBERS}.")));
+        }
+
         let spec = self.spec.spec();
-        let subscribers = match self.spec.disruption() == Disruption::None {
-            true => (self.view.elections > 0).then_some(PERSISTENT_SUBSCRIBERS),
-            false => Some(ALL_SUBSCRIBERS),
-        };
-        let writes = spec.canary.map(|_| "canary").or(spec.probe.map(|_| "probe")).map(|writer| {
-            format!(
-                "The {writer} writes to the cluster, even with a separate event store. Readers of $all receive those \
-                 events (docs/how-to/prepare-applications.md)."
-            )
-        });
-        subscribers.map(str::to_owned).into_iter().chain(writes).filter(|_| self.view.has_work()).collect()
+        if spec.canary.is_some() || spec.probe.is_some() {
+            let writer = if spec.canary.is_some() { "canary" } else { "probe" };
+            let manual = "(docs/how-to/prepare-applications.md)";
+            notes.push(Fact::new(
+                "Readers",
+                &format!("of $all receive the {writer}'s writes, even with a separate event store {manual}"),
+                &format!(
+                    "The {writer} writes to the cluster, even with a separate event store. Readers of $all receive \
+                     those events {manual}."
+                ),
+            ));
+        }
+        notes.extend(self.low_priority_canary.clone());
+        notes
     }
 
     /// The lines below the steps. What is off, or the same in most plans, needs `verbose`.
-    fn details(&self, verbose: bool) -> Vec<String> {
+    fn details(&self, verbose: bool) -> Vec<Fact> {
         let spec = self.spec.spec();
         let named = |hook: Hook| Some(format!("{} = {}", hook.key(), self.hooks.get(hook)?));
         let hooks: Vec<String> =
@@ -210,23 +254,28 @@ impl OperationPlan {
             None => "measures write availability".into(),
             Some(limit) => format!("a write that waits longer than {limit} s blocks the next node"),
         });
-        let option = |name: &str, value: Option<String>, off: &str| {
-            Some(format!("{name}: {}", value.as_deref().or(verbose.then_some(off))?))
+        let option = |label: &str, value: Option<String>, off: &str| {
+            Some(Fact::option(label, value.as_deref().or(verbose.then_some(off))?))
         };
         let fallbacks = Vec::from_iter(self.fallback_types.iter().map(InstanceType::as_str)).join(", ");
         let is_freeze_a_finding = self.view.reasons.iter().any(|reason| reason.code == FROZEN);
-        let freeze = option("freeze", self.freeze.as_ref().map(|freeze| freeze.message.clone()), "none");
+        let freeze = option("Freeze", self.freeze.as_ref().map(|freeze| freeze.message.clone()), "none");
         let lines = [
-            (!fallbacks.is_empty()).then(|| format!("fallback types: {fallbacks}")),
-            self.schedule.clone(),
-            self.server_versions.line().filter(|_| verbose || self.server_versions.differ()),
-            (verbose || has_custom_steps).then(|| format!("each node: {}", self.node_steps().join(", "))),
-            option("hooks", hooks, "none in this configuration"),
-            option("probe", probe, "off"),
+            (!fallbacks.is_empty())
+                .then(|| Fact::new("Fallbacks", &fallbacks, &format!("fallback types: {fallbacks}"))),
+            self.schedule.as_ref().map(|schedule| Fact::option("Schedule", schedule)),
+            if verbose || self.server_versions.differ() { self.versions() } else { None },
+            (verbose || has_custom_steps).then(|| Fact::option("Each node", &self.node_steps().join(", "))),
+            option("Hooks", hooks, "none in this configuration"),
+            option("Probe", probe, "off"),
             if is_freeze_a_finding { None } else { freeze },
-            spec.canary.map(crate::text::canary::planned),
+            spec.canary.map(canary::planned),
         ];
-        lines.iter().flatten().map(|line| plain(line)).collect()
+        lines.into_iter().flatten().collect()
+    }
+
+    fn versions(&self) -> Option<Fact> {
+        Some(Fact::new("Versions", &self.server_versions.list()?, &self.server_versions.line()?))
     }
 
     /// The steps performed on each node, in order.
@@ -268,7 +317,7 @@ impl Serialize for OperationPlan {
         json["spec"] = json!(self.spec.spec());
         json["nodeSteps"] = json!(self.node_steps());
         json["serverVersions"] = json!(self.server_versions);
-        json["notes"] = json!(self.notes());
+        json["notes"] = json!(Vec::from_iter(self.notes().into_iter().map(|fact| fact.sentence)));
         json["hooks"] = json!(self.hooks);
         json["freeze"] = json!(self.freeze);
         self.erases.iter().for_each(|cut_off| json["erases"] = json!(cut_off));

@@ -25,7 +25,7 @@ pub(super) fn line(request: &UpdateRequested, now: Timestamp) -> Option<String> 
     let dwell = request.dwell_seconds.map(|seconds| format!("{} between nodes", exactly(seconds)));
     let timeout = request.node_timeout_seconds.map(|seconds| format!("each node times out after {}", exactly(seconds)));
     let parts: Vec<String> = [start, window, gates, dwell, timeout].into_iter().flatten().collect();
-    (!parts.is_empty()).then(|| format!("schedule: {}", parts.join("; ")))
+    (!parts.is_empty()).then(|| parts.join("; "))
 }
 
 /// Formats a duration without rounding it: `2m 30s`.

@@ -1,12 +1,14 @@
 //! The full status of an update: its progress, its problem, and the status of its cluster.
 
 mod full;
+mod live;
 mod short;
 mod without_remedies;
 
 use jiff::Timestamp;
 use serde::Serialize;
 
+use self::live::LiveFacts;
 use self::short::ShortFacts;
 use crate::aggregate::{Activity, CurrentNode, History};
 use crate::domain::ids::{ClusterName, UpdateId};
@@ -61,6 +63,8 @@ pub struct Account {
     is_at_a_requested_gate: bool,
     #[serde(skip)]
     short: ShortFacts,
+    #[serde(skip)]
+    live: LiveFacts,
 }
 
 /// The waits that also last while another voter is down, so that their own reason would blame a healthy node.
@@ -128,6 +132,7 @@ impl Account {
             if_killed: situation.if_killed(&status.steps),
             is_at_a_requested_gate: state.requested_approval().is_some() && !is_paused_externally,
             short: ShortFacts::of(history),
+            live: LiveFacts::default(),
             progress,
             status,
             absences,

@@ -15,6 +15,7 @@ use crate::domain::writes::ProbedWrites;
 use crate::old_streams::{estimate_by_text, lacks_added_fields};
 use crate::status::nodes::current_node::under_way;
 use crate::status::nodes::members::Member;
+use crate::status::nodes::other_type::OtherType;
 use crate::status::notices::update_notices;
 use crate::status::outcome::drift::Drift;
 use crate::status::outcome::reclaimed;
@@ -130,6 +131,8 @@ pub struct Overview {
     rollback_cancels: bool,
     #[serde(skip)]
     is_node_under_way: bool,
+    #[serde(skip)]
+    pub(crate) other_type: Option<OtherType>,
 }
 
 /// Serializes the derived fields and overwrites `strategy`, because [`Progress`] has no value for a reboot, command or
@@ -221,6 +224,7 @@ impl Overview {
             possibly_changed: Vec::new(),
             rollback_cancels: !is_reversible && state.rollback.is_some() && state.end.is_none(),
             is_node_under_way: under_way(state).is_some(),
+            other_type: OtherType::of(state),
             spec,
             progress,
         }
@@ -324,10 +328,27 @@ impl Overview {
         self.state == UpdateState::Paused && self.is_node_under_way
     }
 
+    /// Whether the current node is returning with its previous type, which will fail the update.
+    #[doc(hidden)]
+    pub fn is_failing(&self) -> bool {
+        self.other_type.as_ref().is_some_and(OtherType::fails_the_update)
+    }
+
+    /// Such as `back to m6i.large`, if this is the node of an update that [`Self::is_failing`].
+    #[doc(hidden)]
+    pub fn returning_type(&self, node: &NodeName) -> Option<String> {
+        let other = self.other_type.as_ref()?;
+        (other.fails_the_update() && other.node == *node).then(|| format!("back to {}", other.instance_type))
+    }
+
     /// The state, as people read it.
     #[doc(hidden)]
     pub fn state_word(&self) -> &'static str {
-        if self.is_pausing() { "pausing" } else { self.state.word() }
+        match self.state {
+            _ if self.is_pausing() => "pausing",
+            UpdateState::Running if self.is_failing() => "failing",
+            state => state.word(),
+        }
     }
 
     /// The nodes as people read them: each phase is in words, and a rollback's types are in its own direction.
@@ -336,7 +357,7 @@ impl Overview {
         let shown = |node: &NodeProgress| {
             let has = &node.instance_type;
             let (from, to) = match &self.rollback {
-                None => (&node.from_type, &node.to_type),
+                None => (&node.from_type, self.expected_type(node)),
                 Some(rollback) if !rollback.nodes.contains(&node.name) => (has, has),
                 // It was released before its stop.
                 Some(_) if node.result == NodeResult::RolledBack && node.left_in.is_some() => (has, has),
@@ -348,6 +369,15 @@ impl Overview {
             NodeProgress { from_type: from.clone(), to_type: to.clone(), result, phase: phase.into(), ..node.clone() }
         };
         self.nodes.iter().map(shown).collect()
+    }
+
+    /// The type that a node is expected to end with, unless the update is rolled back.
+    fn expected_type<'a>(&'a self, node: &'a NodeProgress) -> &'a InstanceType {
+        match &self.other_type {
+            Some(other) if other.node == node.name => &other.instance_type,
+            Some(other) if other.fails_the_update() && node.result == NodeResult::Pending => &node.from_type,
+            Some(_) | None => &node.to_type,
+        }
     }
 
     /// The verdict for display. During and after a rollback, `running` and `cancelled` become `rolling back` and
@@ -436,6 +466,9 @@ impl Overview {
 
     /// A clause such as `, about 3 min left`, or nothing.
     pub(crate) fn time_left(&self) -> String {
+        if self.is_failing() {
+            return String::new();
+        }
         let left = self.seconds_left.and_then(|left| Duration::try_from_secs_f64(left).ok());
         left.map(|left| format!(", about {} left", lasting(left))).unwrap_or_default()
     }

@@ -203,7 +203,9 @@ impl Source {
                 notes::rollback_request(state).into_iter().chain(notes::start_error(state, history)).collect()
             }
             Self::Operator => notes::unfinished_work(state, history),
-            Self::Delay | Self::Step => notes::start_error(state, history).into_iter().collect(),
+            Self::Delay | Self::Step => {
+                notes::other_type(state).into_iter().chain(notes::start_error(state, history)).collect()
+            }
             Self::IllegalHistory | Self::Hook | Self::Task | Self::Request | Self::Canary | Self::Ending => Vec::new(),
         }
     }
@@ -399,9 +401,7 @@ fn current_step(state: &State, now: jiff::Timestamp) -> Option<Why> {
     let node = &current.node;
     let (code, what) = match current.step {
         Step::Selected | Step::Tagged => (Code::SAFE_TO_STOP_AWAITED, format!("running pre-stop checks for {node}")),
-        Step::LoweringPriority => {
-            (Code::PRIORITY_AWAITED, format!("lowering the priority of leader {node} so that another node is elected"))
-        }
+        Step::LoweringPriority => (Code::PRIORITY_AWAITED, format!("lowering the election priority of leader {node}")),
         Step::PriorityLowered => (Code::SAFE_TO_STOP_AWAITED, format!("waiting until leader {node} can resign safely")),
         Step::Resigning => (Code::RESIGNATION_AWAITED, format!("transferring leadership from {node} to another node")),
         Step::Transferred => (Code::SAFE_TO_STOP_AWAITED, format!("running pre-stop checks for former leader {node}")),
@@ -409,13 +409,10 @@ fn current_step(state: &State, now: jiff::Timestamp) -> Option<Why> {
         Step::Stopping => (Code::STOP_AWAITED, format!("stopping {node}")),
         Step::Stopped => (Code::TYPE_AWAITED, format!("{node} is stopped")),
         Step::Modifying => (Code::TYPE_AWAITED, format!("changing the instance type of {node}")),
-        Step::Modified => (Code::TYPE_AWAITED, format!("{node} has its new instance type and is about to be started")),
+        Step::Modified => (Code::TYPE_AWAITED, format!("{node} is about to be started")),
         Step::Starting => (Code::START_AWAITED, format!("starting {node}")),
         Step::StartFailed => (Code::START_AWAITED, format!("{node} failed to start; retrying")),
-        Step::Started => (
-            Code::ANSWER_AWAITED,
-            format!("{node} is booting: the instance is running but the node is not responding yet"),
-        ),
+        Step::Started => (Code::ANSWER_AWAITED, format!("{node} is booting, and is not responding yet")),
         Step::Rebooting => (Code::ANSWER_AWAITED, format!("rebooting {node} because it did not respond")),
         Step::Rejoined => (Code::CATCH_UP_AWAITED, format!("{node} is catching up with the leader")),
         Step::CaughtUp => (Code::CATCH_UP_AWAITED, format!("{node} has caught up")),

@@ -44,13 +44,16 @@ impl Override {
     pub fn of(gate: GateName, node: Option<&NodeName>) -> Option<Self> {
         let node = node.map_or("the next node", NodeName::as_str);
         let (skips, effect) = match gate {
-            GateName::BeforeNode => ("before_node", format!("{node} is updated although the hook has not prepared it")),
-            GateName::AfterNode => ("after_node", format!("the update continues, and {node} may stay drained")),
-            GateName::WhileOut => ("while_out", format!("{node} is updated although the health check is failing")),
-            GateName::WriteGap => {
-                ("the write gap limit", format!("{node} is updated although this may cause another long write gap"))
+            GateName::BeforeNode => {
+                ("before_node", format!("{node} will be updated although the hook has not prepared it"))
             }
-            GateName::HooksMissing => ("the missing hooks", format!("{node} is updated without them")),
+            GateName::AfterNode => ("after_node", format!("the update continues, and {node} may stay drained")),
+            GateName::WhileOut => ("while_out", format!("{node} will be updated although the health check is failing")),
+            GateName::WriteGap => (
+                "the write gap limit",
+                format!("{node} will be updated although this may cause another long write gap"),
+            ),
+            GateName::HooksMissing => ("the missing hooks", format!("{node} will be updated without them")),
             GateName::Restart => (
                 "the wait for the restart",
                 format!("the update continues, and {node} may restart while another node is down"),
@@ -72,7 +75,7 @@ impl Override {
             ),
             GateName::Credentials => (
                 "the check of the AWS credentials",
-                format!("{node} is updated, and stays down if they expire before it has started"),
+                format!("{node} will be updated, and will stay down if they expire before it has started"),
             ),
             _ => return None,
         };

@@ -27,18 +27,21 @@ impl ServerVersions {
         self.0.values().min() != self.0.values().max()
     }
 
-    /// A line such as `server version: 26.0.3`. It names the nodes only if their versions differ.
+    /// A line such as `server version: 26.0.3`.
     pub fn line(&self) -> Option<String> {
+        Some(format!("server version{}: {}", if self.differ() { "s" } else { "" }, self.list()?))
+    }
+
+    /// The versions. It names the nodes only if their versions differ.
+    pub fn list(&self) -> Option<String> {
         let mut nodes_by_version: BTreeMap<&str, Vec<NodeName>> = BTreeMap::new();
         for (node, version) in &self.0 {
             nodes_by_version.entry(version.as_deref().unwrap_or("unknown")).or_default().push(node.clone());
         }
-        let line = if nodes_by_version.len() > 1 {
-            let groups = nodes_by_version.iter().map(|(version, nodes)| format!("{version} on {}", names(nodes)));
-            format!("server versions: {}", groups.collect::<Vec<_>>().join("; "))
-        } else {
-            format!("server version: {}", nodes_by_version.keys().next()?)
-        };
-        Some(plain(&line))
+        if !self.differ() {
+            return nodes_by_version.keys().next().map(|version| plain(version));
+        }
+        let groups = nodes_by_version.iter().map(|(version, nodes)| format!("{version} on {}", names(nodes)));
+        Some(plain(&Vec::from_iter(groups).join("; ")))
     }
 }

@@ -171,6 +171,7 @@ impl<'a> Attendance<'a> {
         // A pipe's status of a completed update has no lines about the cluster.
         let poll = if ending == Ending::Completed && form() == Form::Full { None } else { self.session.poll() };
         let mut shown = None;
+        self.follower.is_pause_announced = self.waits.has_announced_pause;
         if is_shown {
             match Box::pin(self.follower.finish(poll, !view.is_watched_by_another, log, clock)).await {
                 Ok(account) if self.apply.args.start.output == Output::Table => shown = Some(account),

@@ -57,12 +57,12 @@ use crate::update::state::State;
 use crate::views::operation::erasure_cut_off;
 use crate::views::plain;
 use crate::views::plan::PlanView;
-use crate::views::screen::Screen;
+use crate::views::screen::{Form, Screen};
 use crate::views::status::Status;
 use crate::views::trouble::Heard;
 use crate::views::update_state::UpdateState;
 use crate::worker::session::{Heartbeats, MemberCheck, POLL_INTERVAL};
-use crate::worker::{ClusterHandle, checkpoint, neighbours};
+use crate::worker::{ClusterHandle, ClusterPoller, checkpoint, neighbours};
 
 const NOTHING_STARTED: &str = "nothing was started";
 const CHECKING_MEMBERS: &str = "checking for up to 10 s whether every member is running";
@@ -251,12 +251,16 @@ impl Apply<'_> {
         let expiry = (self.foreground.credentials_expiry)(self.cluster.clone()).await;
         let (plan, sizes) = plan::with_progress(Box::pin(planning), &self.cluster, waits::OBSERVATION, false).await;
         self.show(&plan::screen(&plan, &sizes, self.args.display.verbose))?;
+        let ends_with_a_label = plan.ends_with_a_label() && !self.args.display.verbose;
         let plan = plan.view().clone();
         if plan.verdict == "refused" || !plan.has_work() {
             if self.args.start.output == Output::Json {
                 ignore_broken_pipe(print(&serde_json::to_string(&plan).map_err(Failure::other)?))?;
             }
             return Ok(if plan.verdict == "refused" { Confirmation::Refused } else { Confirmation::NothingToDo });
+        }
+        if form() == Form::Short && !ends_with_a_label {
+            note("");
         }
         known_commands.local_warnings(spec, &self.cluster).iter().for_each(|warning| note(warning));
         if let Some(warning) = self.foreground.probe_warnings.get(&self.cluster).filter(|_| spec.probe.is_some()) {
@@ -267,11 +271,11 @@ impl Apply<'_> {
         let mut announcing = std::pin::pin!(self.announce_runner(spec));
         let is_announced = announcing.as_mut().now_or_never().is_some();
         if checkpoint(log).await?.1.is_none() {
-            note("This command will first initialise the event store, which records the update.");
             let clusters: Vec<Candidate<'_>> =
                 worker.clusters.iter().map(|(name, handle)| (name, &*handle.seeds, handle.admin.clone())).collect();
             if untouched_cluster(log, clusters.into_iter()).await.is_some() {
-                note(&format!("note: {CONSEQUENCES}"));
+                let label = if form() == Form::Short { "\nwarning" } else { "note" };
+                note(&format!("{label}: {CONSEQUENCES}"));
             }
         }
         self.confirm("Apply this plan?", NOTHING_STARTED).await?;
@@ -332,7 +336,8 @@ impl Apply<'_> {
                 return Ok((attendance, ending));
             }
             let unchanged = format!("update {update} was not continued");
-            let question = announce.then(|()| self.confirm("Continue this update?", &unchanged));
+            let status = Box::pin(self.show_nodes_and_health(attendance.tracked().clone()));
+            let question = status.then(|()| announce).then(|()| self.confirm("Continue this update?", &unchanged));
             let answer = tokio::select! {
                 biased;
                 answer = attendance.guard_during(question) => Some(answer),
@@ -349,6 +354,17 @@ impl Apply<'_> {
         }
         let ending = beside(announce_runner, Box::pin(attendance.pursue(Goal::Finish))).await;
         Ok((attendance, ending))
+    }
+
+    /// Shows what the user needs to know before continuing an update. Anything may have happened since it last ran.
+    async fn show_nodes_and_health(&self, tracked: Tracked) {
+        let clock = self.foreground.clock();
+        let mut poller = ClusterPoller::of_handle(self.handle);
+        let poll = poller.poll(tracked.members(), clock).await;
+        let mut screen = Screen::of_lines([""]);
+        screen.append(tracked.account_with(&Heard::default(), Some(poll), clock).nodes_and_health());
+        screen.push("");
+        note_screen(&screen);
     }
 
     /// Brings back the node of the cluster's unfinished update, if there is one, and pauses that update.
@@ -435,7 +451,7 @@ impl Apply<'_> {
                     }
                 }
                 if !self.args.is_offered {
-                    note(notice::if_interrupted(&spec.operation));
+                    note(&notice::if_interrupted(&spec.operation, form()));
                 }
             }
         }

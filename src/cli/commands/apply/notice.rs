@@ -9,14 +9,22 @@ use crate::aggregate::Operation;
 use crate::update::event::UpdateRequested;
 use crate::update::plan::expected_node_seconds;
 use crate::update::window::{date, is_open, next_opening};
+use crate::views::plan::labelled;
 use crate::views::screen::Form;
 
 /// The risk of running an update without a standing worker. One may be running unless that `is_certain`.
 pub(super) fn risk(operation: &Operation, is_certain: bool, form: Form) -> String {
     let keeps_serving = operation.leaves_the_node_serving();
     if form == Form::Short && !keeps_serving {
-        let request = if is_certain { "Keep" } else { "Unless a standing worker is running, keep" };
-        return format!("{request} this machine awake and online: nothing else starts a stopped node.");
+        let reason =
+            if is_certain { ": nothing else starts a stopped node" } else { ", unless a standing worker is running" };
+        return labelled("This machine", &format!("must stay awake and online{reason}"));
+    }
+    if form == Form::Short {
+        let risk = "runs the update. If it is killed, the current node's scavenge keeps running until you run the \
+                    same command again";
+        let exception = if is_certain { "" } else { ", unless a standing worker is running" };
+        return labelled("This process", &format!("{risk}{exception}"));
     }
     let subject = if is_certain { "This process" } else { "Unless a standing worker is running, this process" };
     let risk = match keeps_serving {
@@ -27,10 +35,12 @@ pub(super) fn risk(operation: &Operation, is_certain: bool, form: Form) -> Strin
 }
 
 /// The effect of Ctrl-C without a standing worker.
-pub(super) fn if_interrupted(operation: &Operation) -> &'static str {
-    match operation.leaves_the_node_serving() {
-        true => "Ctrl-C stops the current node's scavenge, and pauses the update.",
-        false => "Ctrl-C is safe: it returns the current node to service, and pauses.",
+pub(super) fn if_interrupted(operation: &Operation, form: Form) -> String {
+    match (operation.leaves_the_node_serving(), form) {
+        (true, Form::Short) => labelled("Ctrl-C", "stops the current node's scavenge, and pauses"),
+        (true, Form::Full) => "Ctrl-C stops the current node's scavenge, and pauses the update.".to_owned(),
+        (false, Form::Short) => labelled("Ctrl-C", "returns the current node to service, and pauses"),
+        (false, Form::Full) => "Ctrl-C is safe: it returns the current node to service, and pauses.".to_owned(),
     }
 }
 

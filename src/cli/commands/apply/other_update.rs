@@ -8,13 +8,13 @@ use crate::app::request_differences::differences;
 use crate::app::tracked::Tracked;
 use crate::app::unfinished::{is_same_request, only_needs_to_end, recover_command};
 use crate::cli::failure::{Failure, ignore_broken_pipe};
+use crate::cli::output::busy;
 use crate::cli::output::status::show_next_steps;
 use crate::cli::{form, note};
 use crate::exit::Exit;
 use crate::foreground::Goal;
 use crate::update::event::UpdateRequested;
 use crate::views::current_node::last_known;
-use crate::views::plain;
 use crate::views::screen::{Form, Screen};
 
 impl Apply<'_> {
@@ -67,30 +67,20 @@ impl Apply<'_> {
 
     /// The refusal of a request that differs from the cluster's unfinished update.
     pub(super) fn different_request(&self, unfinished: &Tracked, request: &UpdateRequested, spec: &Spec) -> Failure {
-        let (update, state, headline) = (unfinished.update, unfinished.state(), self.headline(unfinished));
-        let recovery = unfinished.history.update().node_out_of_service().map_or_else(String::new, |node| {
-            let known = plain(&last_known(unfinished.history.update(), node));
-            format!("\nAs last recorded, {known}. To bring it back: {}", recover_command(&self.cluster))
-        });
-        let waiting = state.request.as_ref().filter(|_| state.holder.is_none());
-        let replace = match waiting.and_then(|request| request.supersedes) {
-            // Only one replacement can be pending.
-            Some(old) => format!("run `esdb-rollout cancel {update}`, and then use: --supersede {old}"),
-            None => format!("add: --supersede {update}"),
-        };
-        let (found, goal) = if state.cancelled.is_some() {
-            ("is cancelled, but has not ended".to_owned(), "finish the cancellation")
-        } else {
-            let lines = [headline].into_iter().chain(differences(unfinished, request, spec));
-            let lines = Vec::from_iter(lines.map(|line| plain(&line))).join("\n  ");
-            let goal = if state.rollback.is_some() { "finish the rollback" } else { "continue it" };
-            (format!("has a different request, and has not finished: {lines}"), goal)
-        };
-        Failure::refused(format!(
-            "update {update} {found}{recovery}\n\
-             To {goal}: esdb-rollout apply --update {update}\n\
-             To replace it, {replace}"
-        ))
-        .during(NOTHING_STARTED)
+        // The options matter only if the user may take the two requests for the same.
+        let stored = unfinished.state().request.as_ref();
+        let is_same_change = unfinished.history.update().spec().operation.name() == spec.operation.name()
+            && stored.is_some_and(|stored| stored.target_instance_type == request.target_instance_type);
+        let mut details = Vec::new();
+        if is_same_change && unfinished.state().cancelled.is_none() {
+            details.extend(differences(unfinished, request, spec).iter().map(|line| format!("  {line}")));
+        }
+
+        let update = unfinished.history.update();
+        if let Some(node) = update.node_out_of_service() {
+            let known = last_known(update, node);
+            details.push(format!("As last recorded, {known}. To bring it back: {}", recover_command(&self.cluster)));
+        }
+        busy::refusal(&self.cluster, unfinished, &details, self.foreground.clock())
     }
 }

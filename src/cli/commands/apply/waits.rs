@@ -38,11 +38,20 @@ pub(super) struct WaitReporter {
     is_brief: bool,
     held_lease: bool,
     had_standing_worker: bool,
+    /// Whether it has reported a signal or a timeout, which pauses the update.
+    pub has_announced_pause: bool,
 }
 
 impl WaitReporter {
     pub fn new(update: UpdateId, is_brief: bool) -> Self {
-        Self { update, waits: Vec::new(), is_brief, held_lease: false, had_standing_worker: false }
+        Self {
+            update,
+            waits: Vec::new(),
+            is_brief,
+            held_lease: false,
+            had_standing_worker: false,
+            has_announced_pause: false,
+        }
     }
 
     /// Reports each wait once.
@@ -88,6 +97,10 @@ impl WaitReporter {
     }
 
     fn report_waits(&mut self, view: &View, now: Moment) {
+        // These waits are reported at once.
+        let is_interruption = |wait: &Wait| matches!(wait, Wait::Node(Reason::Interrupted(_) | Reason::TimedOut));
+        self.has_announced_pause |= view.waits.iter().any(is_interruption);
+
         let waits = view.waits.iter().copied().map(|wait| {
             let first = now.after(match wait {
                 Wait::Node(_) => Duration::ZERO,

@@ -68,7 +68,7 @@ pub(super) fn live(snapshot: &Look<'_>, Reading { tracked, outage }: &Reading) -
     let silence = (*outage >= MIN_OUTAGE).then(|| silence_line(tracked, *outage, snapshot.at));
     let mut screen = live_screen(&status.without_remedies(tracked.history.update()), silence, snapshot.at);
     screen.push(format!(
-        "  writes: {} acknowledged; {}",
+        "writes: {} acknowledged; {}",
         snapshot.writes.acknowledged,
         longest_wait(snapshot.writes.longest_gap)
     ));

@@ -16,6 +16,7 @@ use anstream::{AutoStream, ColorChoice};
 use regex_lite::Regex;
 
 use super::printed_commands::complete;
+use crate::domain::ids::UpdateId;
 use crate::views::columns;
 use crate::views::screen::{Block, Kind, Part, Screen, Text};
 
@@ -34,6 +35,11 @@ pub(crate) fn abbreviate_ids(has_clusters: bool) {
 /// Returns a message as it is to be written to `stream`.
 pub(crate) fn fit(text: &str, stream: &(impl AsFd + IsTerminal + RawStream)) -> String {
     Layout::of(stream).text(text)
+}
+
+/// An update's id as a message on stderr shows it.
+pub(crate) fn shown_id(update: UpdateId) -> String {
+    fit_screen(&Screen::of_lines([Text::id(update)]), &std::io::stderr())
 }
 
 /// Returns a screen as it is to be written to `stream`, without the last newline.

@@ -26,7 +26,11 @@ static VERBATIM: LazyLock<Regex> = LazyLock::new(|| {
 /// The words to mark as bad, waiting or good. One that is not in upper case is a state only at the start or after a colon.
 static MARKED: LazyLock<[(Regex, Style); 3]> = LazyLock::new(|| {
     [
-        ("DOWN|FAILED|REFUSED|NO QUORUM|NO HEARTBEAT|NOT RUNNING|NOT READY", "error|[Ff]ailed|[Rr]ejected|down|✗", BAD),
+        (
+            "DOWN|FAILED|REFUSED|NO QUORUM|NO HEARTBEAT|NOT RUNNING|NOT READY",
+            "error|[Ff]ailed|[Ff]ailing|[Rr]ejected|down|✗",
+            BAD,
+        ),
         ("WARNING|BLOCKED|WAIVED", "warning|[Ww]aiting|[Qq]ueued|[Ss]cheduled|[Pp]aused|[Pp]arked|▶", WAITING),
         ("^READY", "[Cc]ompleted|updated$|ok|✓", GOOD),
     ]

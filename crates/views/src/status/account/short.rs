@@ -1,13 +1,13 @@
 //! An update's status as a terminal shows it: what happened, the nodes, and then what to do.
 
-use std::time::Duration;
-
 use super::Account;
 use crate::aggregate::{History, Operation};
 use crate::domain::ec2::lacks_capacity;
 use crate::domain::ids::NodeName;
 use crate::domain::reason;
 use crate::domain::words::count;
+use crate::foreground::BY_APPLY;
+use crate::status::nodes::leader;
 use crate::status::nodes::members::{Member, role_word};
 use crate::status::operator_actions::gates_line;
 use crate::status::progress::NodeProgress;
@@ -16,6 +16,18 @@ use crate::status::update_state::UpdateState;
 use crate::text::screen::{self, Form, Screen, Text, ago};
 use crate::update::event::{Event, Gate, NodeResult, Role, UpdateRequested};
 use crate::{events, short_seconds};
+
+/// The width of a node's time in the live display, which fits `59m59s`.
+const TIME_WIDTH: usize = 6;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Columns {
+    PlannedRoles,
+    /// The roles of the latest poll.
+    PresentRoles,
+    /// The plan's roles, and a fixed width for the time, so that a redraw moves nothing.
+    Steady,
+}
 
 /// What only the short screen needs from the history.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -27,9 +39,10 @@ pub(super) struct ShortFacts {
     new_leader: Option<NodeName>,
     /// Whether it waits for an approval that `approve` can ask for.
     awaits_a_requested_approval: bool,
-    /// The rest of the wait after a takeover by this process.
-    continues_in: Option<Duration>,
-    is_recovering: bool,
+    pub(super) leader: Option<NodeName>,
+    is_paused_by_apply: bool,
+    /// Whether this process has already said why it pauses the update.
+    is_pause_announced: bool,
 }
 
 /// A resize that has failed because EC2 had no capacity for the new type.
@@ -60,8 +73,9 @@ impl ShortFacts {
             sold_out: SoldOut::of(history),
             new_leader,
             awaits_a_requested_approval: state.requested_approval().is_some(),
-            continues_in: None,
-            is_recovering: false,
+            leader: leader::last_recorded(history).cloned(),
+            is_paused_by_apply: state.paused.as_ref().is_some_and(|pause| pause.by.as_deref() == Some(BY_APPLY)),
+            is_pause_announced: false,
         }
     }
 }
@@ -102,7 +116,12 @@ impl Account {
         screen.append(self.task_failure());
         screen.push_all(self.sold_out().map(|sold_out| sold_out.cause.clone()));
         let gate = self.requested_gate();
-        screen.push_all(self.status.problem_lines(if gate.is_some() { None } else { self.leading_problem() }));
+        let is_pause_repeated = self.is_pause_repeated();
+        if is_pause_repeated {
+            progress.waiting = None;
+        }
+        let problem = if gate.is_some() || is_pause_repeated { None } else { self.leading_problem() };
+        screen.push_all(self.status.problem_lines(problem));
         screen.push_all(gate);
         screen.push_all(self.other_problems());
         if self.status.steps.is_empty()
@@ -113,7 +132,7 @@ impl Account {
         let form = if self.progress.is_wait_routine() { Form::Short } else { Form::Full };
         screen.push_all(progress.waiting_lines(progress.state_word(), form));
         screen.push_all(self.node_lines());
-        screen.push_all(self.leader_change().or_else(|| self.status.headline.clone()));
+        screen.push_all(self.cluster_line());
         screen.push_all(progress.not_running_line());
         screen.push_all(progress.waiver_lines());
         screen.push_all(progress.versions_of_note());
@@ -121,6 +140,33 @@ impl Account {
         screen.push_all(self.upcoming_approval());
         screen.push_all(self.action_lines());
         screen
+    }
+
+    /// The nodes and the cluster's health, for a question about an update that no process may be running.
+    #[doc(hidden)]
+    pub fn nodes_and_health(&self) -> Screen {
+        let mut screen = Screen::of_lines(self.node_lines());
+        screen.push_all(self.cluster_line());
+        screen.push_all(self.status.problem_lines(None));
+        screen
+    }
+
+    /// The cluster's health and its leader, as far as they are known.
+    fn cluster_line(&self) -> Option<String> {
+        let recorded = if self.progress.is_unfinished() { self.leader_line() } else { None };
+        self.leader_change().or_else(|| self.status.headline.clone()).or(recorded)
+    }
+
+    /// Records that this process has said why it pauses the update.
+    #[doc(hidden)]
+    pub fn set_pause_announced(&mut self) {
+        self.short.is_pause_announced = true;
+    }
+
+    /// Whether the reason for the wait would only repeat that announcement.
+    fn is_pause_repeated(&self) -> bool {
+        let is_the_wait = self.progress.waiting.as_ref().is_some_and(|why| why.quotes_a_pause());
+        is_the_wait && self.short.is_paused_by_apply && self.short.is_pause_announced
     }
 
     /// The approval that the request asked for, if nothing else needs attention. It is no problem, so it has no code.
@@ -137,38 +183,6 @@ impl Account {
             if self.short.awaits_a_requested_approval && matches!(step.action, Action::Approve { .. }) {
                 step.command = Some(format!("esdb-rollout approve {}", self.progress.update));
             }
-        }
-    }
-
-    /// Records how long this process still waits after its takeover.
-    #[doc(hidden)]
-    pub fn set_continues_in(&mut self, left: Duration) {
-        self.short.continues_in = Some(left);
-    }
-
-    /// Records that this process has paused the update only to bring its node back.
-    #[doc(hidden)]
-    pub fn set_recovering(&mut self) {
-        self.short.is_recovering = true;
-    }
-
-    /// The first line of the live display.
-    #[doc(hidden)]
-    pub fn live_headline(&self) -> String {
-        let progress = &self.progress;
-        if self.short.is_recovering && progress.is_pausing() {
-            return progress.headline_with(progress.spec.as_ref(), "recovering".to_owned());
-        }
-        match self.short.continues_in {
-            Some(left) if !left.is_zero() && progress.state() == UpdateState::Running => {
-                let done = match progress.rollback {
-                    Some(_) => "rolling back".to_owned(),
-                    None => progress.node_counts(progress.operation().is_none_or(Operation::is_reversible)),
-                };
-                let seconds = left.as_secs_f64().ceil();
-                progress.headline_with(progress.spec.as_ref(), format!("continues in {seconds} s, {done}"))
-            }
-            Some(_) | None => progress.headline(),
         }
     }
 
@@ -211,12 +225,19 @@ impl Account {
     }
 
     /// One indented line for each node: a mark for its result, its role, its types, its time and its phase.
-    #[doc(hidden)]
-    pub fn node_lines(&self) -> Vec<String> {
-        screen::node_lines(&Vec::from_iter(self.progress.shown_nodes().iter().map(|node| self.node_cells(node))))
+    fn node_lines(&self) -> Vec<String> {
+        // The plan's roles explain the order. The present ones matter only while the update can still act on them.
+        let has_present_roles = self.progress.is_unfinished() && !self.polled_members().is_empty();
+        let columns = if has_present_roles { Columns::PresentRoles } else { Columns::PlannedRoles };
+        self.node_lines_with(columns)
     }
 
-    fn node_cells(&self, node: &NodeProgress) -> Vec<String> {
+    pub(super) fn node_lines_with(&self, columns: Columns) -> Vec<String> {
+        let nodes = self.progress.shown_nodes();
+        screen::node_lines(&Vec::from_iter(nodes.iter().map(|node| self.node_cells(node, columns))))
+    }
+
+    fn node_cells(&self, node: &NodeProgress, columns: Columns) -> Vec<String> {
         let progress = &self.progress;
         let mark = match node.result {
             NodeResult::Updated | NodeResult::Skipped => '✓',
@@ -227,7 +248,10 @@ impl Account {
         };
         let is_due = node.result == NodeResult::Pending && progress.is_unfinished();
         let has_changed = node.instance_type != node.from_type;
-        let types = if has_changed && (is_due || mark == '✓') {
+        let is_falling_back = progress.other_type.as_ref().is_some_and(|other| other.node == node.name);
+        let types = if let Some(returning) = progress.returning_type(&node.name) {
+            returning
+        } else if has_changed && !is_falling_back && (is_due || mark == '✓') {
             format!("{} → {}", node.from_type, node.instance_type)
         } else if is_due && node.from_type != node.to_type {
             format!("{} → {}", node.from_type, node.to_type)
@@ -235,21 +259,21 @@ impl Account {
             node.instance_type.to_string()
         };
         let time = if node.seconds.total > 0.0 { short_seconds(node.seconds.total) } else { String::new() };
+        let time = if columns == Columns::Steady { format!("{time:>TIME_WIDTH$}") } else { time };
         let mut phase = match &node.left_in {
             Some(left) => format!("{}: {left}", node.phase),
             None if ["updated", "not started"].contains(&node.phase.as_str()) => String::new(),
             None => node.phase.clone(),
         };
-        let (role, condition) = self.role_and_condition(node);
+        let (role, condition) = self.role_and_condition(node, columns);
         if let Some(condition) = condition {
             phase = if phase.is_empty() { condition } else { format!("{phase}, {condition}") };
         }
         vec![format!("{mark} {}", node.name), role, types, time, phase]
     }
 
-    /// The node's role, and what is wrong with it unless that replaces the role. An ended update has the plan's roles,
-    /// which explain its order. Any other has the present ones, as far as they are known.
-    fn role_and_condition(&self, node: &NodeProgress) -> (String, Option<String>) {
+    /// The node's role, and what is wrong with it unless that replaces the role.
+    fn role_and_condition(&self, node: &NodeProgress, columns: Columns) -> (String, Option<String>) {
         let members = self.polled_members();
         let member = members.iter().find(|member| member.address == node.address);
         let is_down = self.absences.iter().any(|of| of.node == node.name && of.is_down && !of.is_out_of_service);
@@ -259,14 +283,10 @@ impl Account {
             None if members.is_empty() => is_down.then(|| "DOWN".to_owned()),
             None => Some("no member".to_owned()),
         };
-        if !self.progress.is_unfinished() {
-            (role_word(node.planned_role).to_owned(), condition)
-        } else if !members.is_empty() {
+        if columns == Columns::PresentRoles {
             (member.and_then(Member::role_word).map(str::to_owned).or(condition).unwrap_or_default(), None)
-        } else if self.progress.elections > 0 || self.has_canary() {
-            (String::new(), condition)
         } else {
-            (role_word(node.role_at_selection.unwrap_or(node.planned_role)).to_owned(), condition)
+            (role_word(node.planned_role).to_owned(), condition)
         }
     }
 

@@ -8,5 +8,7 @@ pub mod absence;
 pub mod current_node;
 #[doc(hidden)]
 pub mod inventory;
+pub(crate) mod leader;
 #[doc(hidden)]
 pub mod members;
+pub(crate) mod other_type;

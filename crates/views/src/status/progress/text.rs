@@ -2,9 +2,11 @@
 
 use super::{NodeProgress, Progress, types};
 use crate::domain::reason;
+use crate::plan::with_nearest_size;
 use crate::short_seconds;
 use crate::status::nodes::members::Member;
 use crate::text::screen::{Form, Screen, Text};
+use crate::update::strategy::wanted_types;
 
 /// The delays that a healthy run records.
 const ROUTINE_DELAYS: [&str; 7] = [
@@ -77,7 +79,9 @@ impl Progress {
     }
 
     pub(crate) fn rejection_lines(&self) -> Vec<String> {
-        self.reasons.iter().map(|reason| format!("rejected: {reason}")).collect()
+        let targets = wanted_types(self.target_instance_type.as_ref().map_or("", |target| target.as_str()));
+        let shown = |reason| with_nearest_size(reason, targets.iter().map(|(_, target)| target.clone()));
+        self.reasons.iter().map(|reason| format!("rejected: {}", shown(reason))).collect()
     }
 
     pub(crate) fn failure_line(&self) -> Option<String> {

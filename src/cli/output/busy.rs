@@ -1,0 +1,47 @@
+//! Explains that a request was refused because its cluster has an unfinished update.
+
+use super::terminal::shown_id;
+use crate::app::tracked::Tracked;
+use crate::app::unfinished::only_needs_to_end;
+use crate::cli::failure::Failure;
+use crate::domain::ids::ClusterName;
+use crate::ports::Clock;
+use crate::views::overview::Overview;
+use crate::views::plain;
+use crate::views::trouble::Heard;
+use crate::views::update_state::UpdateState;
+
+/// The `other` update and its state, any `details`, and the next command.
+pub(crate) fn refusal(cluster: &ClusterName, other: &Tracked, details: &[String], clock: &dyn Clock) -> Failure {
+    let id = shown_id(other.update);
+    let progress = other.account(&Heard::default(), clock).progress;
+    let owner = progress.by.as_ref().map_or("the".to_owned(), |by| format!("{by}'s"));
+    let mut lines = vec![format!("{cluster} is busy: {owner} {} {} ({id})", progress.what(), state(other, &progress))];
+    lines.extend_from_slice(details);
+
+    // Only one replacement can be pending.
+    let pending = if other.state().holder.is_none() { other.state().request.as_ref() } else { None };
+    let replacement = match pending.and_then(|request| request.supersedes) {
+        Some(old) => format!("To replace it, cancel it, and then add --supersede {}.", shown_id(old)),
+        None => format!("--supersede {id} would cancel that update."),
+    };
+    if only_needs_to_end(other) {
+        lines.push("Nothing was changed.".to_owned());
+        lines.push(format!("Next: finish the cancellation: esdb-rollout apply --update {id}"));
+    } else {
+        lines.push(format!("Nothing was changed. {replacement}"));
+        lines.push(format!("Next: esdb-rollout status {id}"));
+    }
+    Failure::refused(Vec::from_iter(lines.iter().map(|line| plain(line))).join("\n"))
+}
+
+fn state(other: &Tracked, progress: &Overview) -> String {
+    match progress.state() {
+        _ if other.state().cancelled.is_some() => "is being cancelled".to_owned(),
+        UpdateState::Waiting if other.state().requested_approval().is_some() => "awaits approval".to_owned(),
+        UpdateState::Running if progress.rollback.is_some() => "is being rolled back".to_owned(),
+        // The stream alone does not show whether a process is running it.
+        UpdateState::Running => "is unfinished".to_owned(),
+        state => format!("is {}", state.word()),
+    }
+}
