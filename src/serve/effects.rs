@@ -11,7 +11,7 @@ use crate::views::operation::{noun, with_arguments};
 use crate::views::operator_actions::gates_line;
 
 /// The impact of a leader election, as measured on clusters with three voters.
-const ELECTION_IMPACT: &str = "writes pause for 1 to 2 s";
+const ELECTION_IMPACT: &str = "writes pause for a few seconds";
 
 /// The facts that a description needs in addition to the update's state.
 #[derive(Clone, Copy, Debug)]
@@ -38,21 +38,21 @@ fn verb<'a>(nodes: &[&NodeName], one: &'a str, more: &'a str) -> &'a str {
     if nodes.len() == 1 { one } else { more }
 }
 
-/// Describes the update of one node, such as `esdb-2 is resized to m6i.xlarge.`
+/// Describes the update of one node, such as `esdb-2 will be resized to m6i.xlarge.`
 fn node_update(state: &State, node: &NodeName, context: EffectContext<'_>) -> String {
     let member = state.member(node);
     let to = member.map(|member| if state.goes_back() { &member.old_type } else { &member.new_type });
     let done = match (context.operation, to) {
-        (Operation::Resize, Some(to)) => format!("is resized to {to}"),
-        (Operation::Resize, None) => "is resized".to_owned(),
-        (Operation::Restart, _) => "is stopped and started".to_owned(),
-        (Operation::Reboot, _) => "is rebooted".to_owned(),
-        (operation, _) => format!("runs the {}", with_arguments(operation)),
+        (Operation::Resize, Some(to)) => format!("be resized to {to}"),
+        (Operation::Resize, None) => "be resized".to_owned(),
+        (Operation::Restart, _) => "be stopped and started".to_owned(),
+        (Operation::Reboot, _) => "be rebooted".to_owned(),
+        (operation, _) => format!("run the {}", with_arguments(operation)),
     };
     if context.leader == Some(node) {
-        format!("{node} resigns as leader ({ELECTION_IMPACT}), and then {done}.")
+        format!("{node} will resign as leader ({ELECTION_IMPACT}), and then {done}.")
     } else {
-        format!("{node} {done}.")
+        format!("{node} will {done}.")
     }
 }
 
@@ -66,26 +66,26 @@ fn next(state: &State) -> Option<&NodeName> {
 fn abandon(current: &InHand, operation: &Operation) -> String {
     let node = &current.node;
     match current.step {
-        step if step < Step::Stopping => format!("{node} is in service and stays unchanged. "),
+        step if step < Step::Stopping => format!("{node} is in service and will stay unchanged. "),
         _ if Activity::of(current) == Activity::Task && operation.leaves_the_node_serving() => {
-            format!("The {} of {node} is stopped. ", noun(operation))
+            format!("The {} of {node} will be stopped. ", noun(operation))
         }
-        step if step < Step::Starting => format!("{node} is started again as {} first. ", current.old_type),
-        _ => format!("{node} is returned to service first. "),
+        step if step < Step::Starting => format!("{node} will be started again as {} first. ", current.old_type),
+        _ => format!("{node} will be returned to service first. "),
     }
 }
 
 fn pause_effect(state: &State, context: EffectContext<'_>) -> String {
     let first = match &state.in_hand {
         Some(current) if Activity::of(current) == Activity::Task && context.operation.leaves_the_node_serving() => {
-            format!("The {} of {} is suspended. ", noun(context.operation), current.node)
+            format!("The {} of {} will be suspended. ", noun(context.operation), current.node)
         }
-        Some(current) if current.step >= Step::Stopping => format!("{} is finished first. ", current.node),
-        Some(current) => format!("{} is in service and is not stopped. ", current.node),
+        Some(current) if current.step >= Step::Stopping => format!("{} will be finished first. ", current.node),
+        Some(current) => format!("{} is in service and will not be stopped. ", current.node),
         None => String::new(),
     };
     let next = next(state).filter(|_| state.in_hand.is_none()).map(|next| format!(" {next} would be next."));
-    format!("{first}No other node is changed until the update is resumed.{}", next.unwrap_or_default())
+    format!("{first}No other node will be changed until the update is resumed.{}", next.unwrap_or_default())
 }
 
 fn rollback_effect(state: &State, context: EffectContext<'_>) -> String {
@@ -94,20 +94,20 @@ fn rollback_effect(state: &State, context: EffectContext<'_>) -> String {
     let first = state.in_hand.as_ref().map(|current| abandon(current, context.operation)).unwrap_or_default();
     let back = match steps {
         [] => String::new(),
-        [one] => format!("{} is rolled back to {}. ", one.node, one.to_type),
+        [one] => format!("{} will be rolled back to {}. ", one.node, one.to_type),
         [one, others @ ..] => {
             let is_mixed = others.iter().any(|other| other.to_type != one.to_type);
             let types = if is_mixed { "their previous types" } else { one.to_type.as_str() };
-            format!("{} nodes are rolled back to {types}, one at a time. ", steps.len())
+            format!("{} nodes will be rolled back to {types}, one at a time. ", steps.len())
         }
     };
     let leader = steps.iter().find(|step| step.role == Some(Role::Leader));
     let leader = leader
-        .map(|step| format!("When its turn comes, {} resigns as leader ({ELECTION_IMPACT}). ", step.node))
+        .map(|step| format!("When its turn comes, {} will resign as leader ({ELECTION_IMPACT}). ", step.node))
         .unwrap_or_default();
     let has_window = state.request.as_ref().is_some_and(|request| request.window.is_some());
-    let window = if has_window { "The rollback ignores the maintenance window. " } else { "" };
-    let end = if has_ended { "A separate update does this." } else { "Then the update ends." };
+    let window = if has_window { "The rollback will ignore the maintenance window. " } else { "" };
+    let end = if has_ended { "A separate update will do this." } else { "Then the update will end." };
     let outage =
         context.outage.map(|outage| format!("The rollback may wait or pause while {outage}. ")).unwrap_or_default();
     // Only a separate update stops at the request's gates.
@@ -120,28 +120,28 @@ fn rollback_effect(state: &State, context: EffectContext<'_>) -> String {
 
 fn cancel_effect(state: &State, context: EffectContext<'_>) -> String {
     if state.plan.is_none() {
-        return "The update is cancelled before it starts.".to_owned();
+        return "The update will be cancelled before it starts.".to_owned();
     }
     let changed: Vec<&NodeName> = state.left_changed().collect();
     let untouched: Vec<&NodeName> = state.remaining().collect();
-    let sentence = |nodes: &[&NodeName], one: &str, more: &str| match nodes {
+    let sentence = |nodes: &[&NodeName], predicate: &str| match nodes {
         [] => String::new(),
-        some => format!("{} {}. ", list(some), verb(some, one, more)),
+        some => format!("{} will {predicate}. ", list(some)),
     };
     format!(
-        "{}{}{}Then the update ends.",
+        "{}{}{}Then the update will end.",
         state.in_hand.as_ref().map(|current| abandon(current, context.operation)).unwrap_or_default(),
-        sentence(&changed, "keeps the new type", "keep the new type"),
-        sentence(&untouched, "stays unchanged", "stay unchanged")
+        sentence(&changed, "keep the new type"),
+        sentence(&untouched, "stay unchanged")
     )
 }
 
 fn retry_effect(state: &State, operation: &Operation) -> String {
     if state.end.is_some() && state.plan.is_none() {
-        return "The same request is submitted again.".to_owned();
+        return "The same request will be submitted again.".to_owned();
     }
     if state.end.is_some() && matches!(operation, Operation::Scavenge(_)) {
-        return "A new update scavenges every selected node, including those that this one finished.".to_owned();
+        return "A new update will scavenge every selected node, including those that this one finished.".to_owned();
     }
     let of = |results: &[NodeResult]| {
         let has = |node: &&NodeName| state.results.get(*node).is_some_and(|found| results.contains(&found.result));
@@ -154,37 +154,34 @@ fn retry_effect(state: &State, operation: &Operation) -> String {
         let done = if done.is_empty() {
             String::new()
         } else {
-            format!(
-                " {} {} already updated and {} skipped.",
-                list(&done),
-                verb(&done, "is", "are"),
-                verb(&done, "is", "are")
-            )
+            format!(" {} {} already updated, and will be skipped.", list(&done), verb(&done, "is", "are"))
         };
-        return format!("A new update continues with {}.{done}", list(&left));
+        return format!("A new update will continue with {}.{done}", list(&left));
     }
     match &state.in_hand {
-        Some(current) => format!("The current step is retried on {}.", current.node),
-        None if failed.is_empty() => "The current step is retried.".to_owned(),
-        None => format!("{} {} retried. Then the update continues.", list(&failed), verb(&failed, "is", "are")),
+        Some(current) => format!("The current step will be retried on {}.", current.node),
+        None if failed.is_empty() => "The current step will be retried.".to_owned(),
+        None => format!("{} will be retried. Then the update will continue.", list(&failed)),
     }
 }
 
 /// Describes what `command` would do in the update's current state.
 pub(super) fn describe_effect(command: SteeringCommand, state: &State, context: EffectContext<'_>) -> String {
     let continues = |node: Option<&NodeName>, context: EffectContext<'_>| match (context.outage, context.canary, node) {
-        (Some(outage), ..) => format!("The update continues, but stops no healthy voter while {outage}."),
+        (Some(outage), ..) => format!("The update will continue, but will stop no healthy voter while {outage}."),
         (None, Some(canary), _) => {
-            format!("The canary {canary} is tried as the leader. At each election, {ELECTION_IMPACT}.")
+            format!("The canary {canary} will be tried as the leader. At each election, {ELECTION_IMPACT}.")
         }
         (None, None, Some(node)) => node_update(state, node, context),
-        (None, None, None) => "The update continues.".to_owned(),
+        (None, None, None) => "The update will continue.".to_owned(),
     };
     match command {
         SteeringCommand::Pause => pause_effect(state, context),
         SteeringCommand::Resume => {
-            let accepts =
-                state.foreign.as_ref().map(|change| format!("The external change to {} is accepted. ", change.node));
+            let accepts = state
+                .foreign
+                .as_ref()
+                .map(|change| format!("The external change to {} will be accepted. ", change.node));
             let approval =
                 if state.awaited.is_some() { "The update still needs the approval. After that: " } else { "" };
             format!("{}{approval}{}", accepts.unwrap_or_default(), continues(next(state), context))
@@ -197,14 +194,14 @@ pub(super) fn describe_effect(command: SteeringCommand, state: &State, context: 
             let leader = if gate == Some(Gate::BeforeLeader) { node } else { context.leader };
             let unverified: Vec<&NodeName> = state.data_unknown.iter().map(|(_, node)| node).collect();
             let assumption = if gate == Some(Gate::DataUnknown) {
-                format!("{} {} assumed to have intact data. ", list(&unverified), verb(&unverified, "is", "are"))
+                format!("{} will be assumed to have intact data. ", list(&unverified))
             } else {
                 String::new()
             };
             let pause =
-                state.expected_pause().map_or("", |_| "The update stays paused until it is resumed. After that: ");
+                state.expected_pause().map_or("", |_| "The update will stay paused until it is resumed. After that: ");
             let releases_more = gate == Some(Gate::AfterFirst) && state.remaining().any(|other| Some(other) != node);
-            let rest = if releases_more { " The remaining nodes follow, up to any further gate." } else { "" };
+            let rest = if releases_more { " The remaining nodes will follow, up to any further gate." } else { "" };
             format!("{assumption}{pause}{}{rest}", continues(node, EffectContext { leader, ..context }))
         }
         SteeringCommand::Retry => {

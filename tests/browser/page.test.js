@@ -93,6 +93,33 @@ async function assertFirstScreen(/** @type {Page} */ page) {
   assert.equal(new Set([...cards, ...(await colours('#past .badge'))]).size, 3, 'updated, pending and waiting');
 }
 
+/** Checks on a phone that a gate is one sentence with its button, above one row of other buttons. */
+async function assertGate(/** @type {Page} */ page) {
+  await page.setViewportSize(PHONE);
+  const approve = page.locator('#alerts').getByRole('button', { name: 'Approve…' });
+  await approve.waitFor();
+  const banner = await page.locator('#alerts').innerText();
+  assert.match(banner, /^Approval required before esdb-\d \(gate beforeLeader\)\.\s+Approve…$/);
+
+  const buttons = page.locator('#commands button:visible');
+  assert.deepEqual(await buttons.allTextContents(), ['Pause…', 'Roll back…', 'More']);
+  const tops = await buttons.evaluateAll((all) => all.map((button) => button.getBoundingClientRect().top));
+  assert.equal(new Set(tops).size, 1, 'one row');
+  const more = page.getByRole('button', { name: 'More' });
+  await clickUntil(more, page.getByRole('button', { name: 'Cancel the update…' }));
+  await more.click();
+
+  const dialog = page.getByRole('dialog');
+  await clickUntil(approve, dialog);
+  assert.match(
+    await dialog.innerText(),
+    /will resign as leader \(writes pause for a few seconds\), and then be resized/,
+  );
+  assert.ok(await dialog.getByLabel('Reason (required').isVisible());
+  await dialog.getByRole('button', { name: 'Close' }).click();
+  await page.setViewportSize(DESKTOP);
+}
+
 /** Plans a resize with a canary and fallback types, and then a restart, which has neither. */
 async function assertResizeOptions(/** @type {Page} */ page) {
   const dialog = page.getByRole('dialog');
@@ -211,7 +238,7 @@ async function assertActions(/** @type {Page} */ page, /** @type {Cluster} */ cl
   assert.deepEqual(await types(), [NEW_TYPE, NEW_TYPE, OLD_TYPE]);
   const banner = page.locator('#alerts:not(:empty)');
   assert.equal(await banner.getAttribute('data-state'), 'waiting', 'a requested approval must not look like a fault');
-  assert.match(await banner.innerText(), /Next: Choose “Approve”\.$/);
+  await assertGate(page);
   await assertFirstScreen(page);
 
   const announced = await rollbackSteps(page);

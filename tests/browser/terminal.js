@@ -4,7 +4,7 @@ import { fileURLToPath } from 'node:url';
 import { Cluster } from './cluster.js';
 
 const COMMAND = 'apply --target-type m6i.xlarge';
-const SIZE = { cols: 88, rows: 21 };
+const SIZE = { cols: 88, rows: 25 };
 
 /** @returns {Promise<string>} What `apply` has written by the time that its third node is out of service. */
 async function record() {

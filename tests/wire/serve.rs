@@ -276,15 +276,18 @@ async fn the_api_shows_a_stopped_node_and_accepts_commands() {
     let down = cluster["outOfService"][0]["node"].as_str().expect("a node is down");
     assert_eq!(cluster["update"]["inHand"], down);
     let does = &cluster["update"]["does"];
-    let finished = format!("{down} is finished first. No other node is changed until the update is resumed.");
+    let finished = format!("{down} will be finished first. No other node will be changed until the update is resumed.");
     assert_eq!(does["pause"], finished);
     let cancel = does["cancel"].as_str().unwrap();
     assert!(
-        cancel.starts_with(&format!("{down} is ")) && cancel.ends_with(" stay unchanged. Then the update ends."),
+        cancel.starts_with(&format!("{down} will ")) && cancel.ends_with(" stay unchanged. Then the update will end."),
         "{does}"
     );
     let back = served.json(&format!("/api/updates/{}", first.update)).await["does"]["rollback"].to_string();
-    assert!(back.contains(" are rolled back to m6i.large, one at a time. A separate update does this."), "{back}");
+    assert!(
+        back.contains(" will be rolled back to m6i.large, one at a time. A separate update will do this."),
+        "{back}"
+    );
     let node = cluster["nodes"].as_array().unwrap().iter().find(|node| node["name"] == down).unwrap();
     assert_eq!((&node["state"], &node["serves"]), (&Value::Null, &json!(false)));
     let leaders = cluster["nodes"].as_array().unwrap().iter().filter(|node| node["state"] == "Leader").count();

@@ -179,11 +179,28 @@ const continuesWith = { paused: 'resume', approvalAwaited: 'approve' };
 const styles = { alert: ['failed', '▲ '], approval: ['waiting', '● '] };
 
 /**
+ * Whether the current node is returning with its previous type, which will fail the update.
+ * @param {{ inHand?: string, nodeStatus: Record<string, { state: string }> }} update
+ * @returns {boolean}
+ */
+const isFailing = ({ inHand, nodeStatus }) => Boolean(inHand) && nodeStatus[inHand]?.state === 'failed';
+
+/**
+ * Whether the update is expected to change its remaining nodes.
+ * @param {{ inHand?: string, nodeStatus: Record<string, { state: string }>, rollback?: object, cancelling: boolean }} update
+ * @returns {boolean}
+ */
+const goesForward = update => !update.rollback && !update.cancelling && !isFailing(update);
+
+/**
  * An update's state, as its summary words it.
- * @param {{ state: string, pausing?: boolean }} update
+ * @param {{ state: string, pausing?: boolean, inHand?: string, nodeStatus: Record<string, { state: string }> }} update
  * @returns {string}
  */
-const stateWord = ({ state, pausing }) => pausing ? 'pausing' : state;
+function stateWord(update) {
+  if (update.pausing) return 'pausing';
+  return update.state === 'running' && isFailing(update) ? 'failing' : update.state;
+}
 
 /**
  * A cluster in a few words: its most urgent alert, or else its update's state, or else its headline.
@@ -227,7 +244,7 @@ function lead(update, waiting) {
   if (waiting && waiting.code !== 'frozen') {
     parts.push(sentence(update.waitingNumbers ? `${waiting.detail} (${update.waitingNumbers})` : waiting.detail));
   }
-  if (update?.upcomingApproval) parts.push(update.upcomingApproval);
+  if (update?.upcomingApproval && !isFailing(update)) parts.push(update.upcomingApproval);
   if (update?.code) parts.push(`Failure code: ${update.code}.`);
   return parts.join(' ');
 }
@@ -331,16 +348,16 @@ const startUpdate = starter({ ask, post, el, remedy, sentence, showError, took, 
 
 /**
  * A node's instance type. Without one from EC2, it is the update's record, which may be out of date after its end.
- * @param {{ type?: string, toType?: string, result?: string }} node
+ * @param {{ type?: string, fromType?: string, toType?: string, result?: string }} node
  * @param {string | undefined} current The type that EC2 reports.
  * @param {{ verdict: string, rollback?: object, cancelling: boolean }} [update]
  * @returns {string}
  */
-function typeOf({ type, toType, result }, current, update) {
+function typeOf({ type, fromType, toType, result }, current, update) {
   if (!type) return current ?? 'type unknown';
   if (ended.includes(update.verdict)) return current ?? `this update left it as ${type}`;
   const now = current ?? type;
-  return result === 'pending' && type !== toType && !update.rollback && !update.cancelling ? `${now} → ${toType}` : now;
+  return result === 'pending' && type === fromType && type !== toType && goesForward(update) ? `${now} → ${toType}` : now;
 }
 
 function nodeTile({ name, live, status, type }) {
@@ -365,12 +382,12 @@ function showNodes(cluster, update, isPast) {
   };
   show('nodes', rows.map(tile), tiles => tiles.map(nodeTile));
   show('cluster', update && cluster.headline || 'Nodes', text => [text]);
-  const next = (cluster.attention === 'alert' ? [] : update?.next ?? []).map(name => planned.find(node => node.name === name) ?? { name });
+  const next = (cluster.attention !== 'alert' && update && goesForward(update) ? update.next : []).map(name => planned.find(node => node.name === name) ?? { name });
   const role = node => live.find(n => n.name === node.name)?.state ?? node.plannedRole;
   show('next', next.map(node => [node.name, role(node)]), names => {
     if (names.length === 0) return [];
     if (update.canary) return [`Remaining: ${names.map(([name]) => name).join(', ')}.`];
-    const leader = names.some(([, role]) => role === 'Leader') ? ' The leader’s resignation pauses writes for 1 to 2 seconds.' : '';
+    const leader = names.some(([, role]) => role === 'Leader') ? ' The leader’s resignation pauses writes for a few seconds.' : '';
     return [`Next node: ${names.map(([name]) => name).join(', then ')}.${leader}`];
   });
 }
@@ -428,27 +445,80 @@ function rollbackLines({ rollbackSteps = [] }, cluster) {
   });
 }
 
+/**
+ * A command, the label of its button, what it would do, and the nodes that it would change.
+ * @typedef {[string, string, string?, [string, string][]?]} Action
+ */
+
+/**
+ * @param {string} command One of the update's commands.
+ * @param {{ does: Record<string, string> }} update
+ * @param {object} cluster
+ * @returns {Action}
+ */
+const actionOf = (command, update, cluster) => [command, labelOf(command, update, cluster), update.does[command], command === 'rollback' ? rollbackLines(update, cluster) : []];
+
+/**
+ * The button that opens the dialog of an action.
+ * @param {Action} action
+ * @param {{ name: string }} cluster
+ * @param {{ update: string, awaits?: number, recommended?: string }} [update]
+ * @param {string[]} [permissions] Only a new update needs them.
+ * @returns {HTMLElement}
+ */
+function actionButton([command, word, does, steps = []], cluster, update, permissions) {
+  const button = el('button', { type: 'button', class: command === update?.recommended && 'first' }, `${word}…`);
+  button.addEventListener('click', () => {
+    if (command === 'start') return startUpdate(cluster.name, permissions);
+    const isOfCluster = ['freeze', 'thaw'].includes(command);
+    const path = isOfCluster ? `api/clusters/${encodeURIComponent(cluster.name)}/${command}` : `api/updates/${update.update}/${command}`;
+    const answers = ['approve', 'retry'].includes(command) && { answers: update.awaits };
+    askWhy({ title: `${word}?`, text: does, steps, word, isOptional: needsNoReason.includes(command), isUntil: command === 'freeze' },
+      said => ask(path, post({ ...said, ...answers })));
+  });
+  return button;
+}
+
+/** The commands that go under “More” if there are more buttons than fit one row of a phone. */
+const rareCommands = ['cancel', 'freeze'];
+const BUTTONS_IN_A_ROW = 3;
+let showsRareCommands = false;
+
+/**
+ * The button that shows and hides the list items of the rare commands.
+ * @param {HTMLElement[]} items
+ * @returns {HTMLElement}
+ */
+function moreButton(items) {
+  const button = el('button', { type: 'button' }, 'More');
+  const apply = () => {
+    button.setAttribute('aria-expanded', String(showsRareCommands));
+    for (const item of items) item.hidden = !showsRareCommands;
+  };
+  button.addEventListener('click', () => {
+    showsRareCommands = !showsRareCommands;
+    apply();
+  });
+  apply();
+  return button;
+}
+
 /** The buttons for the update and its cluster. Each opens a dialog that says what it would do now. */
 function showCommands(cluster, update, offered, seen) {
   const isUnderWay = cluster.update && !ended.includes(cluster.update.verdict);
-  const ofUpdate = offered.map(command => [command, labelOf(command, update, cluster), update.does[command], command === 'rollback' ? rollbackLines(update, cluster) : []]);
-  const ofCluster = [
+  const actions = [
+    ...offered.map(command => actionOf(command, update, cluster)),
     seen.mayPlan && !cluster.isLoading && !isUnderWay && ['start', 'New update'],
-    seen.maySteer && !cluster.frozen && ['freeze', 'Freeze', `Set a change freeze on ${cluster.name}. No node update starts until the time that you choose.`],
+    seen.maySteer && !cluster.frozen && ['freeze', 'Freeze', `Set a change freeze on ${cluster.name}. No node update will start until the time that you choose.`],
     seen.maySteer && cluster.frozen && ['thaw', 'Thaw', `End the change freeze of ${cluster.name} now, so that updates can continue.`],
   ].filter(Boolean);
-  show('commands', [cluster.name, update?.update, update?.awaits, update?.recommended, ofUpdate, ofCluster, seen.may], () => [...ofUpdate, ...ofCluster].map(([command, word, does, steps = []]) => {
-    const button = el('button', { type: 'button', class: command === update?.recommended && 'first' }, `${word}…`);
-    button.addEventListener('click', () => {
-      if (command === 'start') return startUpdate(cluster.name, seen.may);
-      const isOfCluster = ['freeze', 'thaw'].includes(command);
-      const path = isOfCluster ? `api/clusters/${encodeURIComponent(cluster.name)}/${command}` : `api/updates/${update.update}/${command}`;
-      const answers = ['approve', 'retry'].includes(command) && { answers: update.awaits };
-      askWhy({ title: `${word}?`, text: does, steps, word, isOptional: needsNoReason.includes(command), isUntil: command === 'freeze' },
-        said => ask(path, post({ ...said, ...answers })));
-    });
-    return el('li', {}, button);
-  }));
+  show('commands', [cluster.name, update?.update, update?.awaits, update?.recommended, actions, seen.may], () => {
+    const item = action => el('li', {}, actionButton(action, cluster, update, seen.may));
+    const rare = actions.filter(([command]) => rareCommands.includes(command));
+    if (actions.length <= BUTTONS_IN_A_ROW || rare.length < 2) return actions.map(item);
+    const folded = rare.map(item);
+    return [...actions.filter(action => !rare.includes(action)).map(item), el('li', {}, moreButton(folded)), ...folded];
+  });
 }
 
 /** Says what is about to be done, asks why, and does it. */
@@ -464,7 +534,7 @@ function askWhy({ title, text, steps, word, isOptional, isUntil }, act) {
   $('ask-until').hidden = !isUntil;
   $('until').required = isUntil;
   $('until').value = '';
-  $('why-label').textContent = isOptional ? 'Reason (optional)' : 'Reason (recorded in the history)';
+  $('why-label').textContent = isOptional ? 'Reason (optional)' : 'Reason (required; recorded in the history)';
   $('ask').showModal();
   $('why').focus();
 }
@@ -625,10 +695,24 @@ async function look() {
 /** The update's state, request and progress. A cluster without an update shows its headline instead. */
 function showHeading(cluster, update) {
   const [title, progress] = update ? splitSummary(update) : [!cluster.isLoading && cluster.headline || 'Loading cluster status…', ''];
-  $('update').dataset.state = update?.state ?? '';
-  show('title', [title, update && stateWord(update)], () => [...update ? [badge(update.state, stateWord(update)), ' '] : [], ...renderRequest(title)]);
+  const word = update && stateWord(update);
+  const colour = word === 'failing' ? 'failed' : update?.state ?? '';
+  $('update').dataset.state = colour;
+  show('title', [title, word], () => [...update ? [badge(colour, word), ' '] : [], ...renderRequest(title)]);
   show('summary', progress, text => [text].filter(Boolean));
   show('progress', update?.nodes.map(({ name }) => update.nodeStatus[name].state) ?? [], states => states.map(state => el('i', { 'data-state': state })));
+}
+
+/**
+ * The notice of an approval that the request asked for, if nothing is wrong. The banner then has the button.
+ * @param {{ attention?: string }} cluster
+ * @param {{ waiting?: { code: string } } | undefined} update
+ * @param {{ notices: Notice[] }} status
+ * @returns {Notice | undefined}
+ */
+function requestedGate(cluster, update, status) {
+  if (cluster.attention !== 'approval' || update?.waiting?.code !== 'approvalAwaited') return undefined;
+  return status.notices.find(notice => notice.code === 'approvalAwaited' && notice.severity === 'alert');
 }
 
 /** The notices and next steps of `status`, which is the cluster's or a past update's, and what the update waits for. */
@@ -638,11 +722,14 @@ function showAdvice(cluster, update, status, offered, you) {
   const notices = status.notices.filter(notice => notice.severity !== 'info' || !isWait(notice));
   const waiting = notices.some(notice => notice.severity === 'alert' && isWait(notice)) ? undefined : update?.waiting;
   const buttons = Object.fromEntries(offered.map(command => [command, labelOf(command, update, cluster)]));
+  const gate = requestedGate(cluster, update, status);
   const stepsIn = notices.some(notice => notice.severity === 'alert') ? 'alerts' : 'notices';
   for (const [id, isInfo] of [['alerts', false], ['notices', true]]) {
-    const items = notices.filter(notice => (notice.severity === 'info') === isInfo).map(notice => ({ ...worded(notice), fix: remedyOf(notice, offered, you) }));
-    const steps = id === stepsIn && status.steps || [];
-    show(id, [items, steps, buttons], () => [
+    const items = notices.filter(notice => (notice.severity === 'info') === isInfo && notice !== gate).map(notice => ({ ...worded(notice), fix: remedyOf(notice, offered, you) }));
+    const approval = !isInfo && gate && { text: sentence(gate.message), action: offered.includes('approve') && actionOf('approve', update, cluster) };
+    const steps = (id === stepsIn && status.steps || []).filter(step => !(approval?.action && step.action === 'approve'));
+    show(id, [items, steps, buttons, approval, approval && [update.update, update.awaits]], () => [
+      ...approval ? [el('div', { class: 'heading' }, el('strong', {}, approval.text), approval.action ? actionButton(approval.action, cluster, update) : '')] : [],
       ...items.flatMap(({ label, text, fix }) => [el('p', {}, label && el('strong', {}, `${label}: `), withCode(splitCode(text))), ...fix ? remedy(fix) : []]),
       ...renderSteps(steps, buttons, you),
     ]);
@@ -679,7 +766,8 @@ function render(seen, cluster, update, isPast) {
   showAdvice(cluster, update, isPast ? update : isLive ? cluster : { notices: [] }, offered, seen.you);
   show('about', [update?.update, update?.verdict, update?.worker], () => about(update));
   show('not-current', isPast && cluster.name, name => name ? [el('strong', {}, 'This is not the cluster’s current update. '), el('a', { href: `#${encodeURIComponent(name)}` }, `Show ${name} now`)] : []);
-  showCommands(cluster, update, offered, seen);
+  const isInBanner = command => command === 'approve' && isLive && requestedGate(cluster, update, cluster);
+  showCommands(cluster, update, offered.filter(command => !isInBanner(command)), seen);
   show('frozen', cluster.frozen ?? null, frozen => frozen ? [`${frozen.by ?? 'An unknown user'} has frozen ${cluster.name} until `, clock(frozen.until, true), frozen.why ? `: “${frozen.why}”.` : '.', ' No node update starts before then.'] : []);
   show('announced', cluster.awsEvents ?? [], events => events.flatMap(({ what, command }) => [el('p', {}, `${sentence(what)} To do so at a time of your choice:`), copyable(command)]));
   show('refused', [past.updates[0], update?.update], ([last, current]) => refusal([last], current));

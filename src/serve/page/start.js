@@ -98,7 +98,7 @@ export function starter({ ask, post, el, remedy, sentence, showError, took, star
         el('ol', { class: 'planned' }, plan.steps.map(step)),
         wanted.fallbackTypes && el('p', {}, `Fallback types, in order: ${wanted.fallbackTypes.join(', ')}.`),
         wanted.gates && plan.elections > 0 && el('p', {}, `The update waits for ${mayApprove ? 'an' : 'someone else’s'} approval before the leader.`),
-        plan.elections > 0 && el('p', {}, `${elections} writes for 1 to 2 seconds.`),
+        plan.elections > 0 && el('p', {}, `${elections} writes for a few seconds.`),
         ...plan.notes.map(note => el('p', {}, note)),
         plan.opens.length > 0 ? el('p', {}, `Nodes are stopped only during the maintenance window, which opens ${plan.opens.join('; ')}.`) : plan.begins && el('p', {}, sentence(plan.begins)),
         plan.queued && el('p', {}, sentence(plan.queued.message)),

@@ -129,7 +129,7 @@ async fn the_page_recommends_no_resume_and_draws_the_outage_while_a_voter_is_dow
     sleep(Duration::from_secs(200)).await;
     let cluster = running.open_page().await;
     let update = &cluster["update"];
-    assert_lacks(update["does"]["resume"].as_str().unwrap(), &["is resized"]);
+    assert_lacks(update["does"]["resume"].as_str().unwrap(), &["be resized"]);
     assert_eq!(json!([cluster["attention"], update["state"], update["recommended"]]), json!(["alert", "paused", null]));
     assert_contains(&running.text("/api/updates/ID/timeline").await, &["<rect class=\"down\"", "m6i.large, 3m2"]);
 }
@@ -145,7 +145,7 @@ async fn the_page_says_that_a_pause_at_a_gate_needs_both_commands() {
     let (update, does) = (&cluster["update"], &cluster["update"]["does"]);
     assert_eq!(json!([cluster["attention"], update["recommended"]]), json!(["approval", "resume"]));
     assert_contains(does["resume"].as_str().unwrap(), &["still needs the approval"]);
-    assert_contains(does["approve"].as_str().unwrap(), &["stays paused", "remaining nodes"]);
+    assert_contains(does["approve"].as_str().unwrap(), &["will stay paused", "remaining nodes"]);
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
@@ -161,5 +161,8 @@ async fn a_rollback_lists_each_nodes_types_in_the_order_of_the_current_roles() {
     expected.push(step(&leader, "Leader", "m6i.xlarge"));
     let update = &running.open_page().await["update"];
     assert_eq!(update["rollbackSteps"], json!(expected));
-    assert_contains(update["does"]["rollback"].as_str().unwrap(), &[&format!("When its turn comes, {leader} resigns")]);
+    assert_contains(
+        update["does"]["rollback"].as_str().unwrap(),
+        &[&format!("When its turn comes, {leader} will resign")],
+    );
 }
