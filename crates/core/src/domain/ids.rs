@@ -149,18 +149,26 @@ impl Address {
     /// The host without the trailing dot of an absolute name.
     #[doc(hidden)]
     pub fn bare_host(&self) -> &str {
-        self.host.strip_suffix('.').unwrap_or(&self.host)
+        without_trailing_dot(&self.host)
     }
 
     /// Whether `name` is this host, in any letter case, and with or without a trailing dot.
     #[doc(hidden)]
     pub fn has_host(&self, name: &str) -> bool {
-        self.bare_host().eq_ignore_ascii_case(name.strip_suffix('.').unwrap_or(name))
+        self.bare_host().eq_ignore_ascii_case(without_trailing_dot(name))
     }
 
-    /// The key for ordering and hashing.
-    fn key(&self) -> (String, u16) {
-        (self.bare_host().to_ascii_lowercase(), self.port)
+    /// The bytes of the host, for ordering.
+    fn lowercase_host(&self) -> impl Iterator<Item = u8> {
+        self.bare_host().bytes().map(|byte| byte.to_ascii_lowercase())
+    }
+}
+
+/// Every poll compares many addresses, and `strip_suffix` is slow without full optimisation.
+fn without_trailing_dot(name: &str) -> &str {
+    match name.as_bytes() {
+        [rest @ .., b'.'] => &name[..rest.len()],
+        _ => name,
     }
 }
 
@@ -175,7 +183,7 @@ impl Eq for Address {}
 
 impl Ord for Address {
     fn cmp(&self, other: &Self) -> Ordering {
-        self.key().cmp(&other.key())
+        self.lowercase_host().cmp(other.lowercase_host()).then(self.port.cmp(&other.port))
     }
 }
 
@@ -187,7 +195,7 @@ impl PartialOrd for Address {
 
 impl Hash for Address {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        self.key().hash(state);
+        (self.bare_host().to_ascii_lowercase(), self.port).hash(state);
     }
 }
 

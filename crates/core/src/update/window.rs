@@ -1,5 +1,8 @@
 //! Maintenance windows, defined by a cron pattern, a time zone and a duration.
 
+use std::cell::RefCell;
+use std::rc::Rc;
+
 use croner::Cron;
 use croner::parser::{CronParser, Seconds};
 use jiff::tz::{TimeZone, TimeZoneDatabase};
@@ -96,10 +99,35 @@ fn never_opens(openings: &[Cron]) -> bool {
     next(openings, &Timestamp::UNIX_EPOCH.to_zoned(TimeZone::UTC)).is_none()
 }
 
+/// A pattern and its openings.
+struct Parsed {
+    cron: String,
+    openings: Rc<[Cron]>,
+}
+
+/// The result of [`parse_openings`]. Every decision asks for the same window, so the latest result is kept.
+fn openings(window: &Window) -> Result<Rc<[Cron]>, String> {
+    thread_local! {
+        static LATEST: RefCell<Option<Parsed>> = const { RefCell::new(None) };
+    }
+
+    LATEST.with_borrow_mut(|latest| {
+        if let Some(parsed) = latest
+            && parsed.cron == window.cron
+        {
+            return Ok(Rc::clone(&parsed.openings));
+        }
+
+        let openings: Rc<[Cron]> = parse_openings(window)?.into();
+        *latest = Some(Parsed { cron: window.cron.clone(), openings: Rc::clone(&openings) });
+        Ok(openings)
+    })
+}
+
 /// Splits the pattern into one pattern per time of day. The `croner` crate handles daylight saving time only for such
 /// patterns: it postpones an opening in a skipped hour, and opens once in a repeated hour. A pattern with `*` as its
 /// hour or minute needs no such handling, and is kept whole.
-fn openings(window: &Window) -> Result<Vec<Cron>, String> {
+fn parse_openings(window: &Window) -> Result<Vec<Cron>, String> {
     let parser = CronParser::builder().seconds(Seconds::Disallowed).build();
     let parse = |text: &str| parser.parse(text).map_err(|e| e.to_string());
     let whole = parse(&window.cron)?;
