@@ -160,6 +160,7 @@ async fn appends_and_reads() {
 
 /// Other applications' events can be megabytes each. The read returns what it scanned before the timeout, not an error.
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn read_back_ends_in_time_where_events_are_large() {
     let store = store().await;
     let s = stream("large");

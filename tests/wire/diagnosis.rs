@@ -341,6 +341,7 @@ async fn all_outputs_agree_on_a_problem_while_it_lasts() {
 
 /// The worker never runs long enough to act on a healthy node, and its supervisor restarts it silently.
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn crash_looping_worker_is_reported_and_alerted() {
     for lives in [7, 11] {
         let rig = Rig::new(world(32));

@@ -18,6 +18,7 @@ fn run(module: &str) {
 }
 
 #[test]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 fn commands_are_delivered_once_and_report_their_cause() {
     run("test_ssm");
 }

@@ -71,6 +71,7 @@ async fn a_whole_update_costs_one_election_and_no_write() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_type_that_no_zone_supports_fails_with_every_node_running() {
     let report = run(&options(2, &["start-unsupported"]), &mut |_| ()).await.unwrap();
     assert_eq!((report.verdict, report.exit), (RehearsalVerdict::Failed, Exit::Failed), "{}", report.text());

@@ -202,6 +202,7 @@ fn assert_names(reading: &Reading, names: &[&str], document: &Value) {
 }
 
 #[tokio::test]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn every_entry_point_reads_the_same_request_or_names_the_field() {
     let rig = Rig::new(quick_world(76));
     let store = Arc::new(Capture(rig.log.clone(), Mutex::default()));

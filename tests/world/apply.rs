@@ -266,6 +266,7 @@ async fn recover_brings_the_node_back_and_touches_no_other() {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_park_ends_the_command_only_when_no_node_is_down() {
     let silent = Some(Duration::from_secs(1500));
     let mut fixture = Fixture::new((0..3).map(|node| Fault::StaysSilent { node, for_: silent }).collect()).await;
@@ -280,6 +281,7 @@ async fn a_park_ends_the_command_only_when_no_node_is_down() {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_cancelled_update_is_ended_although_its_group_cannot_be_resumed() {
     let mut fixture = Fixture::new(vec![]).await;
     fixture.rig.world.with(|w| {

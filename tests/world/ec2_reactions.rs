@@ -274,21 +274,25 @@ fn every_named_fault_has_a_row_with_its_listed_outcome() {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn named_start_faults() {
     check_rows(named().into_iter().take(8)).await;
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn named_api_stop_and_process_faults() {
     check_rows(named().into_iter().skip(8).take(7)).await;
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn named_leader_store_and_external_faults() {
     check_rows(named().into_iter().skip(15)).await;
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn request_options_change_the_outcome() {
     let (n, c) = (Row::named, Row::calls);
     check_rows([
@@ -318,6 +322,7 @@ async fn request_options_change_the_outcome() {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn transient_errors_only_delay_the_update() {
     let c = Row::calls;
     check_rows([
@@ -376,6 +381,7 @@ async fn a_call_is_attempted_at_most_ten_times() {
 const MARKETPLACE: &str = "waiting: instanceWillNotStart: i-0000000000000000d cannot start as m6i.large: the account must accept the terms of the image's product (OptInRequired); EC2 error: \"In order to use this AWS Marketplace";
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn permanent_errors_roll_back_or_alert() {
     let c = Row::calls;
     let falls = |reason: &'static str, times, verdict, exit, expected| Row {
@@ -417,6 +423,7 @@ async fn permanent_errors_roll_back_or_alert() {
 
 /// After a zone runs out of a type, its next node skips that type. If a retry succeeds, all nodes get the target type.
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_type_that_a_zone_lacks_is_not_tried_first_by_the_next_node_there() {
     // There are three zones, and the first has two nodes.
     for (times, failed, spare) in [(u32::MAX, 3 * 3, 4), (2, 2, 0)] {
@@ -509,6 +516,7 @@ async fn a_member_unknown_to_ec2_can_be_excluded_but_counts_for_the_quorum() {
 
 /// While a zone is impaired, EC2 cannot describe all instances in one call. No further node may be stopped.
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_stopped_node_is_restarted_while_another_zone_is_impaired() {
     let zone = "eu-west-1b";
     for step in [InstanceState::Stopping, InstanceState::Stopped] {
@@ -538,6 +546,7 @@ async fn a_stopped_node_is_restarted_while_another_zone_is_impaired() {
 
 /// Other automation starts the stopped instance before its type is changed. The update pauses until it is resumed.
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn an_external_start_is_reported_as_an_external_change() {
     for (fields, then) in [(json!({}), "completed"), (json!({ "nodes": ["esdb-4"] }), "completed")] {
         let rig = Rig::new(config());

@@ -271,6 +271,7 @@ fn healthy(rig: &Rig, name: &str, number: u128, mailbox: &Mailbox) -> Process {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn an_alert_names_the_node_the_time_the_cause_and_the_remedy() {
     let (code, for_) = ("InsufficientInstanceCapacity".to_owned(), Duration::from_secs(600));
     let rig = with(31, Fault::EveryStartFails { code, for_ });
@@ -386,6 +387,7 @@ async fn a_node_that_goes_down_after_its_update_is_not_dated_by_its_planned_stop
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_cancelled_update_leaves_an_incident_open_for_a_group_problem() {
     type Change = fn(&mut World);
     let rows: [(Change, &[&str]); 3] = [
@@ -529,6 +531,7 @@ async fn a_crash_during_delivery_loses_nothing_and_causes_at_most_one_duplicate(
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn another_worker_continues_after_a_crash_during_delivery() {
     // The lease moves to the second worker while EC2 rejects all calls, so the first does not send every message.
     let (points, repeats) = crash_at_each_point("w2", true).await;
@@ -613,6 +616,7 @@ async fn an_undelivered_alert_is_retried_every_five_minutes() {
 
 /// The worst case: the event store runs on the cluster that is being updated.
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn an_alert_is_sent_from_memory_while_the_store_is_unavailable() {
     let world = Rig::new(quick_world(35));
     let away = Arc::new(Away::default());

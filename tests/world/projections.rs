@@ -190,6 +190,7 @@ fn as_fixture(name: &str, mut generated: Vec<Record>) -> Vec<Record> {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn the_projection_handles_every_added_event_type() {
     let (mut types, mut phases, mut warnings) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
     for name in operations::OPERATIONS {
@@ -303,6 +304,7 @@ fn released_streams_agree_with_the_fold_and_name_their_phases() {
 }
 
 #[test]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 fn added_types_and_fields_are_trusted_only_if_they_decode() {
     let (command, restart) = (released_stream("command"), released_stream("restart-with-hooks"));
     let mut run = engine(UPDATE_STATE, false);
@@ -406,6 +408,7 @@ fn clusters_have_an_active_update_a_last_result_and_a_stream_of_links() {
 }
 
 #[test]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 fn malformed_events_are_odd_and_fault_neither_projection() {
     let good = json!({ "cluster": "prod" }).to_string();
     let deep = format!("{{\"cluster\":\"prod\",\"x\":{}1{}}}", "[".repeat(120), "]".repeat(120));
@@ -475,6 +478,7 @@ fn an_update_that_is_cancelled_before_its_plan_is_not_odd() {
 const STATE_SIZE_LIMIT: usize = 16 << 20;
 
 #[test]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 fn oversized_events_keep_the_state_within_the_servers_limit() {
     let long = "ü".repeat(120_000);
     let request = recorded("completed").remove(0);
@@ -611,6 +615,7 @@ fn resume(run: &mut Run, before: &Option<Value>) {
 }
 
 #[test]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 fn an_event_that_does_not_decode_is_never_trusted() {
     let (mut tried, mut trusted, mut seen) = (0, 0, BTreeSet::new());
     let mut run = engine(UPDATE_STATE, false);

@@ -213,6 +213,7 @@ async fn on_failure_hold_waits_for_a_retry() {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn an_unresponsive_node_is_rebooted_once_if_allowed_and_otherwise_alerts() {
     for (policy, reboots) in [("hold", 0), ("reboot", 1)] {
         let mut config = quick_world(14);
@@ -350,10 +351,11 @@ async fn cancelling_a_rollback_is_not_a_failure() {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn no_node_is_selected_outside_the_window() {
     let rig = Rig::new(quick_world(16));
     // The simulation starts at midnight.
-    let window = json!({ "window": { "cron": "0 2 * * *", "minutes": 60, "timeZone": "UTC" } });
+    let window = json!({ "window": { "cron": "5 1 * * *", "minutes": 60, "timeZone": "UTC" } });
     rig.append(request_with(window).into(), 1).await;
     let (worker, stop) = rig.spawn(0);
     rig.until("StepDelayed", 1).await;
@@ -364,7 +366,7 @@ async fn no_node_is_selected_outside_the_window() {
     let shown = lines(&history);
     assert!(matches!(state.end, Some(End::Completed(_))), "{shown}");
     let started = history.iter().find(|r| matches!(&r.body, Body::Event(e) if matches!(**e, Event::NodeSelected(_))));
-    assert!(started.unwrap().at >= "2026-01-01T02:00:00Z".parse().unwrap(), "{shown}");
+    assert!(started.unwrap().at >= "2026-01-01T01:05:00Z".parse().unwrap(), "{shown}");
     stop.send(Stop::AtSafePoint).unwrap();
     worker.await.unwrap().unwrap();
 }
@@ -506,6 +508,7 @@ async fn admitted(rig: &Rig, n: usize) -> UpdateId {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_pause_suspends_resignation_requests_and_the_node_timeout() {
     let mut config = quick_world(17);
     config.faults.push(Fault::ResignationsIgnored { times: u32::MAX });
@@ -613,6 +616,7 @@ fn stops(history: &[Recorded]) -> Vec<i64> {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_rollback_starts_immediately_or_in_the_window_as_requested() {
     capture_output();
     for in_window in [false, true] {
@@ -664,6 +668,7 @@ async fn an_automatic_rollback_respects_the_window() {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_closed_window_suspends_the_current_node_and_its_timeout() {
     let mut config = quick_world(22);
     config.faults.push(Fault::ResignationsIgnored { times: 2 });
@@ -694,6 +699,7 @@ async fn a_closed_window_suspends_the_current_node_and_its_timeout() {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_current_node_that_becomes_leader_waits_at_the_leader_gate() {
     let rig = Rig::new(quick_world(23));
     let truth = rig.watch_truth();

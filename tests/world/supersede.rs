@@ -171,6 +171,7 @@ struct Waiting {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_waiting_update_ends_immediately() {
     let fails = Fault::FallsBackToStopped { node: Some(1), reason: "Client.InternalError".into(), times: 1 };
     let table = [
@@ -289,6 +290,7 @@ async fn cancelling_a_waiting_superseding_request_leaves_the_old_update_cancelle
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_node_without_capacity_starts_with_the_superseding_updates_type() {
     for has_capacity in [true, false] {
         let mut config = quick_world(29);
@@ -390,6 +392,7 @@ async fn crashes_at(at: usize, when: When) -> bool {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_crash_at_any_append_of_the_handover_loses_and_duplicates_nothing() {
     for when in [When::Before, When::After] {
         // Covers the takeover of the old update up to the plan of the new one. The rest is an ordinary update.
@@ -400,6 +403,7 @@ async fn a_crash_at_any_append_of_the_handover_loses_and_duplicates_nothing() {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn the_first_superseding_request_in_the_log_wins() {
     for seed in 30..36 {
         let rig = Rig::new(quick_world(seed));

@@ -221,6 +221,7 @@ async fn a_resize_whose_undo_was_reversed_is_not_rolled_back() {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn an_immediate_rollback_replaces_one_that_waits_for_its_window() {
     for (has_ended, has_a_worker) in [(true, true), (true, false), (false, true), (false, false)] {
         let rig = world(505).await;

@@ -205,6 +205,7 @@ fn command(name: &str) -> Value {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_command_that_fails_with_its_node_down_is_named_and_its_failure_comes_first() {
     let mut running = Running::start(Rig::new(quick_world(501)), command("crash"), None).await;
     let during = running.status_at("nodeSilent").await;

@@ -216,6 +216,7 @@ async fn status_names_what_parks_a_rollback_after_its_apply_has_exited() {
 
 #[cfg(feature = "esdb")]
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn the_status_accounts_for_commands_that_no_process_has_read() {
     use esdb_rollout::update::event::{ApprovalGranted, PauseRequested, ResumeRequested, RollbackRequested};
 

@@ -20,6 +20,7 @@ impl Fixture {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn supersede_tries_its_type_on_a_node_that_cannot_start() {
     for (is_cancelled, killed_after) in [(false, None), (true, None), (false, Some(5)), (false, Some(25))] {
         let (fixture, _) = Fixture::without_capacity().await;
@@ -37,6 +38,7 @@ async fn supersede_tries_its_type_on_a_node_that_cannot_start() {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_supersede_that_is_refused_or_withdrawn_keeps_starting_the_node() {
     for (target, exit) in [("m6i.nonesuch", Exit::Refused), ("m6i.2xlarge", Exit::Cancelled)] {
         let (fixture, down) = Fixture::without_capacity().await;
@@ -72,6 +74,7 @@ async fn an_update_that_waits_for_an_operator_exits_with_5_if_a_voter_is_down() 
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_parked_update_can_be_cancelled_although_a_stopped_member_keeps_its_group_suspended() {
     for node in [0, 3] {
         let fixture = Fixture::of(quick_world(49)).await;

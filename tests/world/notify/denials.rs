@@ -52,6 +52,7 @@ async fn no_all_clear_is_sent_while_the_update_cannot_be_read() {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_denial_between_two_nodes_is_alerted() {
     for denial in Denial::ALL {
         let rig = Rig::new(quick_world(70));

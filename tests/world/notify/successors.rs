@@ -23,6 +23,7 @@ async fn supersede(old: &Rig, request: UpdateRequested) -> Rig {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn the_incident_of_a_suspended_group_is_resolved_with_its_resumption_despite_a_crash() {
     for at in 0.. {
         let (rig, mailbox, crash) = (Rig::new(quick_world(3)), Mailbox::default(), CrashPoint::new(Some(at)));

@@ -13,6 +13,7 @@ use crate::scenario::{Act, Command, FaultKind, Planned, Scenario, Side, Site};
 use crate::{apply, canary, groups, maintenance, shapes};
 
 #[test]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 fn a_cluster_with_every_kind_of_stale_gossip_entry_is_updated() {
     on_all_processors(0, 6, |seed| {
         let played = play(&Scenario { shape: shapes::hardest(), ..Scenario::calm(seed) }, None);
@@ -47,6 +48,7 @@ fn a_worker_that_reaches_no_node_reports_the_voter_that_the_plan_found_missing()
 }
 
 #[test]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 fn a_canary_of_the_right_size_passes_and_one_that_is_too_small_is_rolled_back() {
     on_all_processors(0, 12, |seed| {
         let (mut s, is_small) = (Scenario::calm(seed), seed % 4 == 0);
@@ -150,6 +152,7 @@ fn a_node_that_is_stopped_and_resized_externally_during_its_task_keeps_the_new_t
 }
 
 #[test]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 fn a_node_is_drained_once_and_selected_when_the_window_opens_again() {
     let mut s = Scenario { hooks: maintenance::Hooks::ALL, steered: true, ..Scenario::calm(5) };
     maintenance::add_option(&mut s, "WithCapacity");
@@ -185,6 +188,7 @@ fn the_steps_alone_lead_from_a_killed_apply_to_the_end_of_its_update() {
 }
 
 #[test]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 fn a_restart_waiver_covers_only_restarts_from_before_the_update() {
     let new_cluster = Scenario { ran_before: Duration::from_secs(30), steered: true, ..Scenario::calm(5) };
     let waived = Scenario { waivers: vec!["voterRestarted"], heal_at: Duration::from_secs(600), ..new_cluster.clone() };
@@ -200,6 +204,7 @@ fn a_restart_waiver_covers_only_restarts_from_before_the_update() {
 
 /// The command restarts the service just before it returns, so the old process's last response arrives after that.
 #[test]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 fn a_late_response_of_the_old_process_does_not_end_the_wait_for_a_reboot() {
     on_all_processors(1, 8, |seed| {
         let mut s = Scenario { script: maintenance::Script::PATCH, ..Scenario::calm(seed) };
@@ -229,6 +234,7 @@ fn the_restart_rule_applies_to_a_new_cluster_without_a_waiver() {
 }
 
 #[test]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 fn a_group_that_is_resumed_from_outside_causes_an_alert_and_no_further_stop() {
     let alerts = AtomicU64::new(0);
     on_all_processors(1, 8, |seed| {
@@ -243,6 +249,7 @@ fn a_group_that_is_resumed_from_outside_causes_an_alert_and_no_further_stop() {
 
 /// A worker that has seen a lease expire does not restart its wait when the event store fails to respond.
 #[test]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 fn a_lost_takeover_is_retried_immediately() {
     let mut s = Scenario::calm(5);
     (s.workers, s.worker_starts) = (2, vec![Duration::ZERO, Duration::from_secs(5)]);

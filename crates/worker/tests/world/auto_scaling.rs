@@ -154,6 +154,7 @@ async fn without_the_permission_to_suspend_no_node_is_stopped_until_the_owner_su
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_lift_while_a_node_is_stopped_is_undone_and_stops_the_update() {
     let hold = |w: &mut World| _ = w.facts_mut().instances[3].details.tags.insert(HOLD_TAG.into(), "1".into());
     let resize = Resize::start(GroupAccess::Suspend, hold).await;
@@ -184,6 +185,7 @@ async fn the_alert_of_a_lift_stays_open_until_it_is_acknowledged() {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_lift_stops_a_canarys_elections_and_parks_with_the_priority_restored() {
     for (event, count) in [("InstanceStopped", 2), ("ElectionPriorityRequested", 1)] {
         let mut request = request();
@@ -268,6 +270,7 @@ async fn a_lift_just_before_the_stop_prevents_it() {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_group_with_an_unhealthy_member_is_left_suspended_with_an_alert() {
     type Fault = fn(&mut World);
     let faults: [(Fault, &str, &str); 4] = [
@@ -298,6 +301,7 @@ async fn a_group_with_an_unhealthy_member_is_left_suspended_with_an_alert() {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn no_voter_is_stopped_once_another_is_leaving_its_group() {
     for access in [GroupAccess::ReadOnly, GroupAccess::Refuse] {
         let resize = Resize::start(access, |w| suspend(w, &BY_OWNER)).await;

@@ -93,6 +93,7 @@ async fn cancel_and_rollback_restore_the_old_type_of_an_unresponsive_node() {
 
 /// A restart keeps the type, so the only possible recovery is another start, on another host.
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn cancelling_a_restart_stops_and_starts_an_unresponsive_node_once_more() {
     let mut config = quick_world(81);
     config.faults.push(Fault::StaysSilent { node: 3, for_: None });
@@ -193,6 +194,7 @@ fn request_with(more: serde_json::Value) -> UpdateRequested {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn an_update_with_an_unresponsive_node_can_be_superseded() {
     let rig = unresponsive_with_new_type(83, 1);
     let truth = rig.watch_truth();
@@ -239,6 +241,7 @@ async fn a_rollback_is_superseded_only_by_a_request_that_covers_its_nodes() {
 
 /// The latest command wins: a rollback clears an earlier pause, and a later pause suspends the rollback.
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_rollback_of_a_paused_update_starts_immediately_and_can_itself_be_paused() {
     let rig = Rig::new(quick_world(85));
     rig.append(request(TARGET).into(), 1).await;

@@ -76,6 +76,7 @@ async fn without_a_reservation_the_same_shortage_keeps_a_node_down() {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_node_without_reserved_capacity_is_not_stopped_and_the_update_parks() {
     for sold_out in [OLD, NEW] {
         let rig = Rig::new(quick_world(402));
@@ -136,6 +137,7 @@ async fn a_pending_reservation_is_awaited_and_a_failed_one_leads_to_the_fallback
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn reservations_that_fail_or_stay_pending_send_an_alert_and_none_is_left_after_a_cancel() {
     for (pending_for, reason) in [(20, "it failed for lack of capacity"), (1000, "still pending after 10 min")] {
         let rig = Rig::new(quick_world(406));

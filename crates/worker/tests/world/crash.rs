@@ -68,6 +68,7 @@ async fn a_crash_before_any_append_or_call_loses_nothing_and_stops_no_node_twice
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_crash_after_any_append_or_call_loses_nothing_and_stops_no_node_twice() {
     crashes_at_each(When::After).await;
 }

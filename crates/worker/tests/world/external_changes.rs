@@ -72,6 +72,7 @@ fn at(history: &[Recorded], fact: &str) -> jiff::Timestamp {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn no_voter_is_stopped_while_another_one_keeps_restarting() {
     let rig = Rig::new(quick_world(90));
     let truth = rig.watch_truth();
@@ -300,6 +301,7 @@ impl Clock for AdjustableClock {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_resume_after_weeks_repeats_the_preflight_checks() {
     const HOUR: u64 = 3600;
     /// Injects the fault (`true`) or removes it (`false`).
@@ -351,6 +353,7 @@ async fn a_resume_after_weeks_repeats_the_preflight_checks() {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn an_updated_node_that_an_operator_stops_is_reported_until_it_runs_again() {
     // The operator starts the instance either before or after resuming.
     for starts_it_first in [true, false] {

@@ -253,6 +253,7 @@ const ROWS: &[Row] = &[
 ];
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn failed_tag_calls_never_keep_a_node_down_or_an_update_from_ending() {
     for (tag, untag, wanted, stops, left) in ROWS {
         let rig = Rig::new(quick_world(23));
@@ -273,6 +274,7 @@ async fn failed_tag_calls_never_keep_a_node_down_or_an_update_from_ending() {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn another_updates_tag_blocks_the_update_until_a_timeout_and_is_never_modified() {
     for (removed, wanted) in [(true, "completed"), (false, "failed fencedByAnother")] {
         let rig = Rig::new(quick_world(24));
@@ -312,6 +314,7 @@ async fn another_updates_tag_blocks_the_update_until_a_timeout_and_is_never_modi
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn an_overwritten_tag_prevents_the_stop_and_a_removed_tag_is_rewritten() {
     for (by, wanted) in [(Some(OTHER_TAG), "failed fencedByAnother"), (None, "completed")] {
         let rig = Rig::new(quick_world(25));
@@ -431,6 +434,7 @@ async fn waived(rig: &Rig, request: UpdateRequested, node: &str) {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn another_updates_tag_fails_preflight_unless_an_operator_waives_it() {
     let rig = Rig::new(quick_world(28));
     set_tag(&rig.world, 1, Some(OTHER_TAG));

@@ -45,6 +45,7 @@ impl Commands for Alarm {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn three_failed_health_checks_block_the_next_node_until_a_success_or_a_retry() {
     for operator_retries in [false, true] {
         let rig = Rig::new(world(411));

@@ -92,6 +92,7 @@ proptest! {
     }
 
     #[test]
+    #[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
     fn any_event_order_folds_and_an_incremental_fold_equals_a_full_fold(picks in prop::collection::vec(0..1000_usize, 1..40), cut in 0..40_usize) {
         let examples = fixtures();
         let request = examples.iter().position(|(name, _)| name == "UpdateRequested").unwrap();
@@ -362,6 +363,7 @@ async fn malformed_events_are_refused_and_all_updates_continue() {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn forged_facts_park_their_update_with_all_nodes_running_and_other_updates_continue() {
     let forgeries: [(&str, &str, &[&str]); 3] = [
         ("UpdatePlanned", "UpdateCompleted", &["selected"]),
@@ -453,6 +455,7 @@ async fn a_command_of_the_maximum_event_size_gets_a_response() {
 
 /// Beyond the limit, the history counts as illegal and is no longer folded, but the update can still be cancelled.
 #[test]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 fn the_number_and_size_of_pending_commands_are_bounded() {
     let request = stored(0, "UpdateRequested", json!({ "cluster": "prod", "targetInstanceType": "m6i.xlarge" }), false);
     let mut state = State::default();

@@ -141,6 +141,7 @@ fn checkpoints(rig: &Rig) -> Vec<u64> {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn the_checkpoint_advances_rarely_for_unrelated_events_and_never_for_heartbeats() {
     let mut config = quick_world(54);
     config.load_bytes_per_second = 4_000_000;
@@ -178,6 +179,7 @@ async fn a_queued_update_costs_one_read_per_minute() {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_scheduled_update_costs_one_read_per_minute_and_no_node_or_ec2_calls() {
     let rig = Rig::new(quick_world(53));
     submit(&rig, MANY).await;

@@ -71,6 +71,7 @@ async fn article(rig: &Rig, target: &InstanceType) -> Duration {
 
 /// Runs with realistic EC2 durations, and with 22 s of downtime per node, where the worker's own checks weigh more.
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn an_update_takes_little_longer_than_the_theoretical_minimum() {
     println!("seed  down s  ours s  unavoidable s  ours/unavoidable  article s  article/ours");
     for seed in [1, 2, 3] {

@@ -145,6 +145,7 @@ fn a_restart_makes_placeholders_managers_and_an_election_makes_them_unknown() {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_healthy_cluster_of_any_shape_is_resized() {
     let table = [
         (addressed(Private, Name, None), ""),
@@ -305,6 +306,7 @@ async fn a_public_address_that_a_stop_releases_is_still_refused() {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_long_gossip_interval_delays_an_update_by_a_few_intervals_for_each_node() {
     for (seconds, seed) in [10, 30].into_iter().flat_map(|seconds| (0..5).map(move |seed| (seconds, seed))) {
         let interval = Duration::from_secs(seconds);
@@ -320,6 +322,7 @@ async fn a_long_gossip_interval_delays_an_update_by_a_few_intervals_for_each_nod
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn an_index_rebuild_is_progress() {
     let rig = Rig::new(quick_world(68));
     sleep(Duration::from_secs(60)).await;

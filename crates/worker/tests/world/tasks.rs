@@ -123,6 +123,7 @@ async fn a_command_is_run_once_for_each_node_whether_it_restarts_it_or_not() {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_command_that_fails_ends_the_update_with_its_node_serving() {
     let rig = Rig::new(quick_world(304));
     submit(&rig, &Task::Command(Run::of("fails"))).await;
@@ -141,6 +142,7 @@ async fn a_command_that_fails_ends_the_update_with_its_node_serving() {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn an_interrupted_command_is_rerun_with_the_same_id_after_its_timeout() {
     let rig = Rig::new(quick_world(305));
     let truth = rig.watch_truth();
@@ -180,6 +182,7 @@ async fn an_unknown_command_is_rejected() {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn hooks_run_around_each_node_and_a_failing_before_node_hook_blocks_it() {
     let rig = Rig::new(quick_world(307));
     let truth = rig.watch_truth();
@@ -240,6 +243,7 @@ async fn each_node_scavenges_the_leader_last_and_none_is_restarted() {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_scavenge_stops_during_a_pause_and_continues_after_the_resume() {
     let rig = Rig::new(quick_world(310));
     submit(&rig, &scavenges(1)).await;
@@ -260,6 +264,7 @@ async fn a_scavenge_stops_during_a_pause_and_continues_after_the_resume() {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_scavenge_outlives_its_worker_and_the_next_worker_waits_for_it() {
     for is_graceful in [false, true] {
         let rig = Rig::new(quick_world(311));

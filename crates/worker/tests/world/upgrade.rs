@@ -153,6 +153,7 @@ fn every_prefix_of_a_canary_folds_as_it_did_in_its_release() {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_canary_is_finished_from_each_of_its_stages() {
     for name in WITH_CANARY {
         let (events, _) = recorded(name);
@@ -277,6 +278,7 @@ fn scavenged(world: &World, n: usize) -> bool {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_resize_and_a_restart_in_progress_are_finished() {
     is_finished_from_anywhere("resize", RESIZE).await;
     is_finished_from_anywhere("restart", RESTART).await;
@@ -316,6 +318,7 @@ async fn an_update_with_hooks_is_finished_and_leaves_no_node_drained() {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn an_update_in_an_auto_scaling_group_is_finished_and_resumes_the_group() {
     for name in IN_GROUP {
         is_finished_from_each_append(name, RESIZE).await;

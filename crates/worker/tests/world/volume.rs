@@ -105,6 +105,7 @@ async fn neither_a_larger_volume_nor_an_unreported_disk_counts_as_data_loss() {
 
 /// The hold tag lets an operator change attributes that EC2 allows to change only on a stopped instance.
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn the_hold_tag_keeps_an_instance_stopped_only_while_that_is_safe() {
     let restart: UpdateRequested = serde_json::from_value(serde_json::json!({
         "cluster": "prod", "strategy": "Ec2InstanceRestart", "nodes": ["esdb-1"]

@@ -64,6 +64,7 @@ async fn check(mut request: Value, phase: Phase) {
 }
 
 #[test]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 fn every_output_reports_a_stopped_voter_in_every_operation_and_phase() {
     let requests = [
         json!({ "strategy": "Ec2InstanceTypeUpdate", "targetInstanceType": "m6i.xlarge" }),

@@ -63,6 +63,7 @@ async fn no_update_but_the_successor_resumes_a_group_that_was_left_suspended() {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_lift_is_undone_without_a_quorum_and_recorded_afterwards() {
     for (access, lifted_after) in
         [0, 1, 3, 6].map(|s| (GroupAccess::Suspend, s)).into_iter().chain([(GroupAccess::ReadOnly, 3)])

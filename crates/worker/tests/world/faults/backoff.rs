@@ -3,6 +3,7 @@
 use super::*;
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_throttled_reboot_is_retried() {
     let mut config = quick_world(65);
     config.faults.push(Fault::StaysSilent { node: 3, for_: None });
@@ -19,6 +20,7 @@ async fn a_throttled_reboot_is_retried() {
 
 /// EC2 throttles every reboot call, and meanwhile an operator repairs the node.
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_reboot_that_is_no_longer_needed_is_not_retried() {
     for by_hand in ["stopped", "rebooted, and seen by the other nodes first"] {
         let mut config = quick_world(65);
@@ -48,6 +50,7 @@ async fn a_reboot_that_is_no_longer_needed_is_not_retried() {
 
 /// A rejected reboot has no effect, so the worker does not wait for one.
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_rejected_reboot_is_retried_with_new_credentials_or_parks_immediately() {
     for (code, reboots) in [("ExpiredToken", 2), ("UnauthorizedOperation", 1)] {
         let mut config = quick_world(70);
@@ -97,6 +100,7 @@ async fn an_instance_whose_old_type_cannot_be_restored_is_started_with_the_new_t
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn each_process_gets_one_turn_to_start_a_node() {
     for code in ["UnauthorizedOperation", "ExpiredToken"] {
         let rig = Rig::new(quick_world(71));

@@ -588,6 +588,7 @@ async fn a_takeover_before_the_stop_does_not_report_data_loss() {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_node_that_makes_progress_but_never_catches_up_parks_the_update() {
     let mut config = quick_world(60);
     (config.load_bytes_per_second, config.catch_up_bytes_per_second) = (50_000, 20_000);
@@ -603,6 +604,7 @@ async fn a_node_that_makes_progress_but_never_catches_up_parks_the_update() {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn an_instance_that_is_stuck_in_stopping_before_its_start_parks_the_update() {
     let mut rig = Rig::new(quick_world(61));
     let faulty = FaultyEc2::put(&mut rig, &[]);

@@ -121,6 +121,7 @@ async fn a_canary_that_wins_its_election_after_a_pause_is_reported_as_an_unprove
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_canary_is_elected_when_the_window_opens_again() {
     // The window closes while the first node stops.
     let (rig, mut data) =

@@ -62,6 +62,7 @@ async fn lose_the_quorum(rig: &Rig) -> (usize, History, Process) {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_canary_gets_its_verdict_and_no_healthy_node_is_called_unresponsive() {
     for steps in SMALL_STEPS {
         let rig = with_steps(&canary::cluster(630, 2.0), steps);

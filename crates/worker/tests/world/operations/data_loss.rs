@@ -99,6 +99,7 @@ async fn a_waiting_request_stops_no_other_voter_until_it_is_retried() {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn the_loss_outlasts_updates_that_no_operator_has_retried() {
     let (rig, _worker) = resize(json!({})).await;
     assert_eq!(result(&rig).await, "dataLost");
@@ -128,6 +129,7 @@ async fn a_retry_of_the_update_on_hold_counts_as_the_review() {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn only_a_rollback_that_was_requested_after_the_loss_passes() {
     for is_after in [true, false] {
         let (rig, _worker) = resize(json!({})).await;
@@ -171,6 +173,7 @@ async fn cancel(rig: &Rig) {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_doubt_binds_later_updates_unless_it_was_approved_before_the_end() {
     for is_in_time in [false, true] {
         let (first, _worker) = resize_in_doubt(json!({})).await;
@@ -199,6 +202,7 @@ async fn a_doubt_about_the_last_node_is_in_the_result() {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_canary_is_not_elected_before_its_own_loss_or_doubt_is_reviewed() {
     for is_certain in [true, false] {
         let (first, _worker, code) = after_finding(is_certain).await;
@@ -216,6 +220,7 @@ fn waiving(check: &str, node: Option<&str>) -> Value {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_waiver_acknowledges_only_the_finding_that_it_names() {
     for (is_certain, other, node) in [(true, "earlierDataUnknown", None), (false, "earlierDataLoss", Some("esdb-1"))] {
         let (rig, _worker, code) = after_finding(is_certain).await;

@@ -29,6 +29,7 @@ fn assert_names_a_followers_port(rig: &Rig, text: &str) {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_handover_that_restarts_a_voter_ends_after_the_second_attempt_except_in_a_rollback() {
     for is_rollback in [false, true] {
         let mut data = resize();
@@ -46,6 +47,7 @@ async fn a_handover_that_restarts_a_voter_ends_after_the_second_attempt_except_i
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_canarys_election_that_restarts_a_voter_parks_after_the_second_attempt() {
     let (rig, _worker) = start(request_data(5), 2.0).await;
     rig.world.with(|w| w.close_followers_replication_ports());
@@ -58,6 +60,7 @@ async fn a_canarys_election_that_restarts_a_voter_parks_after_the_second_attempt
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_failed_canary_keeps_all_its_resignations() {
     let (rig, _worker) = start(request_data(5), 8.0).await;
     let before = Stream::until(&rig, "CanaryStarted").await.count("ElectionRequested");
@@ -81,6 +84,7 @@ async fn shut_down_at_priority(rig: &Rig, priority: i32, is_itself: bool) {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_voter_that_dies_in_a_canarys_election_causes_an_alert_and_does_not_block_a_cancellation() {
     for (priority, is_canary, minutes) in [(1, true, 5), (1, false, 65), (-1, false, 5)] {
         let (rig, _worker) = start(request_data(5), 8.0).await;

@@ -65,6 +65,7 @@ async fn a_retry_of_the_health_check_does_not_skip_the_drain() {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_drain_is_undone_when_its_node_is_not_selected_after_all() {
     for (how, crashes) in ["cancel", "pause", "freeze"].into_iter().flat_map(|how| [(how, false), (how, true)]) {
         let rig = Rig::new(quick_world(513));
@@ -93,6 +94,7 @@ async fn a_drain_is_undone_when_its_node_is_not_selected_after_all() {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn no_second_node_is_drained_while_the_hook_after_the_first_fails() {
     for then in ["fix", "retry", "cancel"] {
         let rig = Rig::new(quick_world(514));
@@ -135,6 +137,7 @@ async fn a_failing_after_node_hook_is_a_warning_if_there_is_no_before_node_hook(
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_worker_without_the_hooks_only_brings_the_current_node_back() {
     let rig = Rig::new(quick_world(516));
     let (truth, shell) = (rig.watch_truth(), Shell::new(&rig));
@@ -226,6 +229,7 @@ async fn capacity_is_released_while_the_hook_before_a_node_fails() {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn the_health_check_is_polled_during_every_task() {
     let mut throttled = Scavenge::default();
     throttled.throttle_percent = Some(5);

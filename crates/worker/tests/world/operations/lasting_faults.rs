@@ -84,6 +84,7 @@ async fn retry_without_the_replica(rig: &Rig) -> Stream {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_voter_is_finished_beside_a_dead_replica_and_retry_continues_without_it() {
     for damage in [kill, stop, terminate] {
         let rig = Rig::new(quick_world(750));
@@ -147,6 +148,7 @@ impl FleetWrapper for ForgetsTerminated {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_rollback_restores_every_voter_and_names_a_replica_that_it_cannot_start() {
     let cases = [(kill as fn(&mut World, usize), true), (stop, true), (terminate, false), (break_volume, false)];
     for (damage, is_repaired) in cases {
@@ -186,6 +188,7 @@ async fn a_scavenge_that_leaves_a_replica_out_does_not_complete() {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn cancel_gives_up_only_a_replica_that_was_down_before_its_stop() {
     for was_down in [true, false] {
         let rig = Rig::new(quick_world(755));
@@ -210,6 +213,7 @@ async fn cancel_gives_up_only_a_replica_that_was_down_before_its_stop() {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_voter_that_an_operator_has_started_gets_five_minutes() {
     for boots in [true, false] {
         let rig = Rig::new(WorldConfig { boot: seconds(60), ..world(756) });
@@ -326,6 +330,7 @@ async fn assert_parks_within(rig: &Rig, minutes: u64, code: &str) {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_command_that_no_worker_has_any_more_raises_an_alert() {
     let rig = sized(3, 0, quick_world(760));
     super::start(&rig, &super::patch()).await;
@@ -341,6 +346,7 @@ async fn a_command_that_no_worker_has_any_more_raises_an_alert() {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_short_window_does_not_hide_a_lasting_delay() {
     let rig = sized(5, 0, quick_world(751));
     let window = json!({ "cron": "*/15 * * * *", "minutes": 8, "timeZone": "UTC" });

@@ -150,6 +150,7 @@ async fn a_selected_dead_replica_goes_first_or_the_refusal_says_how_to_leave_it_
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn the_rollback_of_a_finished_update_names_a_replica_that_it_cannot_restore() {
     let protect: Failure = |w, n| {
         w.shutdown(n);
@@ -211,6 +212,7 @@ async fn a_dropped_voter_is_named_and_is_repaired_once_it_is_configured() {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn only_the_unfinished_update_that_is_superseded_identifies_a_dropped_voter() {
     let (rig, handle) = cluster();
     let _worker = spawn(&rig, &handle);
@@ -299,6 +301,7 @@ async fn a_voter_is_missing_if_the_node_that_was_taken_for_it_is_a_replica() {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_later_successor_tells_a_dropped_voter_from_a_configured_replica() {
     let (rig, mut handle) = cluster();
     configure(&rig, &mut handle, REPLICA);

@@ -285,6 +285,7 @@ async fn a_renewal_that_fails_after_the_selection_leaves_the_node_serving_and_un
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn cached_credentials_park_only_if_they_are_not_replaced_within_a_minute_of_their_expiry() {
     let rejected: fn(&mut Faults) = |f| f.have_expired = true;
     let session_ends: fn(&mut Faults) = |f| {
@@ -360,6 +361,7 @@ async fn a_fixed_expiry_is_compared_with_the_time_that_the_node_took_before() {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_scavenge_and_the_resignation_of_a_failed_canary_are_exempt() {
     let (rig, machine) = Machine::new(769);
     machine.set(renewal_fails);
@@ -378,6 +380,7 @@ async fn a_scavenge_and_the_resignation_of_a_failed_canary_are_exempt() {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_pending_edit_of_cluster_size_blocks_the_second_voter_until_the_first_is_restarted() {
     let (rig, machine) = Machine::new(770);
     machine.set(|f| f.unedited = Some(rig.world.with(|w| (0..4).map(|n| w.process_id(n)).collect())));
@@ -395,6 +398,7 @@ async fn a_pending_edit_of_cluster_size_blocks_the_second_voter_until_the_first_
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn these_parks_also_block_a_rollback_but_never_a_cancellation() {
     let faults = [
         (renewal_fails as fn(&mut Faults), "credentialsExpiring", 2),

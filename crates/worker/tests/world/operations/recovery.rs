@@ -61,6 +61,7 @@ async fn the_command_of_a_killed_worker_has_an_unknown_outcome() {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn an_instance_that_is_stopped_during_a_task_is_started_and_the_update_pauses() {
     for (spec, crashes) in [(patch(), true), (patch(), false), (slow_scavenge(), false)] {
         let rig = Rig::new(quick_world(533));

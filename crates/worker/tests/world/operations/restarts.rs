@@ -35,6 +35,7 @@ fn schedule_reboot(world: &SimWorld, n: usize, pending: &Arc<AtomicUsize>) {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn no_other_node_is_touched_until_a_scheduled_reboot_has_happened() {
     for (restarts_the_service, crashes) in [(false, false), (true, false), (true, true)] {
         let rig = Rig::new(quick_world(501));
@@ -85,6 +86,7 @@ async fn neither_a_failure_nor_a_cancel_ends_the_update_before_the_reboot() {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_missing_restart_is_a_warning_unless_the_command_reports_none_pending() {
     for (signals, warnings, took) in [(false, 4, 480..780), (true, 0, 0..300)] {
         let rig = Rig::new(quick_world(503));
@@ -157,6 +159,7 @@ async fn a_node_that_is_unresponsive_as_its_command_ends_has_not_restarted() {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_node_that_stays_down_after_its_command_is_not_reported_as_restarted() {
     let rig = Rig::new(quick_world(506));
     let shell = Shell::with(&rig, Terms::new(TIMEOUT, true), |world, n| {

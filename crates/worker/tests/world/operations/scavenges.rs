@@ -269,6 +269,7 @@ async fn a_node_that_is_upgraded_during_its_scavenge_pauses_the_update() {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_crash_during_a_scavenge_is_an_external_restart_for_this_update_and_the_next() {
     for is_next in [false, true] {
         let rig = cluster("26.0.3");

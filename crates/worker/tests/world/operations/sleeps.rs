@@ -47,6 +47,7 @@ impl LogWrapper for Laptop {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_woken_worker_stops_no_voter_beside_one_that_failed_during_its_sleep() {
     let events = ["TagRequested", "Tagged", "InstanceStopRequested"];
     for (after, sleeps_for) in events.into_iter().flat_map(|after| [(after, 9), (after, 600)]) {

@@ -52,6 +52,7 @@ async fn a_replicas_task_does_not_start_if_a_voter_has_failed_since_its_intent()
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_quorum_that_is_lost_before_the_plan_is_acknowledged_is_recorded() {
     let (rig, store) = (Rig::new(quick_world(641)), Arc::new(SlowStore::default()));
     rig.append(request("m6i.xlarge").into(), 1).await;

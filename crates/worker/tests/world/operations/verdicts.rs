@@ -88,6 +88,7 @@ fn assert_left_out(rig: &Rig, stream: &Stream, cause: &str) {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn an_unreachable_replica_is_not_stopped_and_retry_leaves_it_out() {
     for is_selected in [false, true] {
         let (rig, outside) = Outside::around(Rig::new(quick_world(770)));
@@ -119,6 +120,7 @@ async fn an_unreachable_replica_is_not_stopped_and_retry_leaves_it_out() {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_rollback_leaves_an_unreachable_or_replaced_replica_running() {
     for is_forgotten in [None, Some(false), Some(true)] {
         let (rig, outside) = Outside::around(Rig::new(quick_world(771)));
@@ -170,6 +172,7 @@ async fn no_voter_is_stopped_while_one_is_unreachable() {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn an_unreachable_leader_raises_an_alert_while_a_node_returns() {
     let (rig, outside) = Outside::around(Rig::new(quick_world(777)));
     let _running = start(&rig, json!({})).await;

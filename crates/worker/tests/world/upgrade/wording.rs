@@ -61,6 +61,7 @@ fn without_fields(data: &mut Value) {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_refusal_needs_either_its_fields_or_its_text() {
     fn tag_the_leader(w: &mut World) {
         let instance = w.instance_of(w.leader().unwrap()).clone();
@@ -99,6 +100,7 @@ async fn the_disk_before_a_stop_needs_either_its_field_or_its_text() {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_freeze_is_recognised_by_its_revision_and_not_by_its_text() {
     async fn frozen_world() -> Rig {
         let rig = recorded_world();

@@ -91,6 +91,7 @@ fn parked(history: &[Recorded]) -> Vec<String> {
 
 /// Preflight checks only the instance of the worker that plans. A worker that takes over may run on a cluster member.
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_worker_never_stops_its_own_instance_and_another_worker_continues() {
     use AssignedBecause::{Admitted, HandedOver};
     // Each row gives the number of workers on the next node's instance, and the event after which the first worker
@@ -154,6 +155,7 @@ async fn a_second_worker_with_the_same_name_exits_and_takes_nothing_over() {
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn a_worker_that_cannot_send_heartbeats_brings_its_node_back_before_it_exits() {
     for (nodes, deleted) in [(1, true), (2, true), (2, false), (4, false)] {
         let rig = Rig::new(WorldConfig { ec2_stop: Duration::from_secs(90), ..quick_world(16) });

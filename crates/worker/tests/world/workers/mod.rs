@@ -116,6 +116,7 @@ fn span(history: &[Recorded]) -> (jiff::Timestamp, jiff::Timestamp) {
 const MANY: Limits = Limits { own: 10, fleet: 10, failures: None };
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]
+#[cfg_attr(feature = "skip-long-tests", ignore = "long; run with cargo test")]
 async fn updates_run_one_at_a_time_across_clusters_and_workers_oldest_first() {
     for seed in 1..=6 {
         let fleet = Fleet::new(seed, 4, vec![]);
