@@ -48,25 +48,45 @@ fn status_starts_with_the_cluster_as_it_is_now() {
 }
 
 #[test]
-fn without_a_response_or_a_plan_no_role_is_assumed() {
+fn without_a_response_or_a_plan_only_what_holds_for_all_roles_is_reported() {
     let fixture = Fixture::with_cluster(config(VERSION));
     let follower = fixture.cluster().follower();
-    let stopped = [stop(&fixture, follower), stop(&fixture, 3)];
+    let mut stopped = vec![stop(&fixture, 3)];
     // The nodes get addresses at which nothing listens. The event store keeps its own.
     let configuration = fixture.read(FILE);
     let (store, cluster) = configuration.split_once("\n\n").unwrap();
     let mut cluster = cluster.to_owned();
-    for (address, closed) in fixture.cluster().addresses.iter().zip(free_addresses(4)) {
+    let closed = free_addresses(4);
+    for (address, closed) in fixture.cluster().addresses.iter().zip(&closed) {
         cluster = cluster.replace(&address.to_string(), &closed.to_string());
     }
-    fixture.write(FILE, format!("{store}\n{cluster}"));
+    let notices = |cluster: &str| {
+        fixture.write(FILE, format!("{store}\n{cluster}"));
+        let json = fixture.run(&["status", "--output", "json"]).1;
+        let status: Value = serde_json::from_str(json.lines().next().expect("a status")).unwrap();
+        let alerts = status["notices"].as_array().unwrap().iter().filter(|notice| notice["severity"] == "alert");
+        let key = |n: &Value| format!("{} {}", n["code"].as_str().unwrap(), n["node"].as_str().unwrap_or("-"));
+        alerts.map(key).filter(|key| !key.starts_with("nodeUnreachable")).collect::<Vec<_>>()
+    };
+    assert_eq!(notices(&cluster), [""; 0], "it may be the replica");
 
+    stopped.insert(0, stop(&fixture, follower));
+    assert_eq!(notices(&cluster), ["voterDown -"], "either may be the replica");
     let [nodes, status] = ["nodes", "status"].map(|command| fixture.outcome(&[command]).1);
     for shown in [&nodes, &status] {
-        assert!(!shown.contains("QUORUM") && !shown.contains("voterDown"), "{shown}");
-        assert_eq!(shown.matches("is DOWN").count(), 2, "{shown}");
+        assert!(!shown.contains("QUORUM"), "{shown}");
+        assert!([follower + 1, 4].iter().all(|n| shown.contains(&format!("esdb-{n} is DOWN"))), "{shown}");
     }
     assert!(status.contains(&format!("--instance-ids {}", stopped.join(" "))), "{status}");
+
+    for voter in (0..3).filter(|voter| *voter != follower) {
+        stop(&fixture, voter);
+    }
+    assert_eq!(notices(&cluster), ["quorumLost -", "voterDown -"]);
+    assert_eq!(notices(&cluster.replace("voters = 3\n", "")), ["quorumLost -", "voterDown -"]);
+    let (only_voters, _) = cluster.split_once("[clusters.prod.nodes.esdb-4]").unwrap();
+    let only_voters = only_voters.replace(&format!(", \"{}\"", closed[3]), "");
+    assert_eq!(notices(&only_voters), ["quorumLost -", "voterDown esdb-1", "voterDown esdb-2", "voterDown esdb-3"]);
 }
 
 /// Leaves an update at an approval gate, with a follower that was stopped from outside. Returns the update, that

@@ -2,6 +2,7 @@
 //! alerts and metrics all render this value.
 
 mod text;
+mod unknown_roles;
 
 use std::time::Duration;
 
@@ -24,6 +25,8 @@ use crate::{names, plain, seconds_between, short_seconds};
 
 pub const QUORUM_LOST: &str = reason::QUORUM_LOST;
 pub const VOTER_DOWN: &str = reason::VOTER_DOWN;
+
+const NO_QUORUM: &str = "the cluster has NO QUORUM";
 
 /// A lost quorum is certain once a second poll has confirmed it.
 const QUORUM_DELAY: Duration = Duration::from_secs(3);
@@ -74,8 +77,10 @@ impl Status {
             at: now,
             ..Self::default()
         };
-        let quorum = facts.lost_quorum().or_else(|| facts.no_leader().filter(|_| leader.is_none()));
+        let quorum = facts.lost_quorum().or_else(|| facts.lost_quorum_with_any_roles());
+        let quorum = quorum.or_else(|| facts.no_leader().filter(|_| leader.is_none()));
         status.add(quorum.into_iter().chain(members.iter().filter_map(|member| facts.notice(member))));
+        status.add(facts.voter_down_with_any_roles());
         status.add(facts.missing_voters().or_else(|| facts.no_response()));
         status.steps = steps::of(&mut status, None, None);
         Self { members: if poll.is_some() { members } else { Vec::new() }, ..status }
@@ -225,7 +230,7 @@ impl Facts<'_> {
         } else {
             let which = if nodes.is_empty() { String::new() } else { format!(" ({})", names(&nodes)) };
             let lost = (down.len() + missing).max(spare + 1);
-            ("the cluster has NO QUORUM", format!("{lost} of {voters} voters are down{which}, so it accepts no writes"))
+            (NO_QUORUM, format!("{lost} of {voters} voters are down{which}, so it accepts no writes"))
         };
         // While a majority runs, the update's own node needs no help.
         let to_repair: Vec<&Member> =

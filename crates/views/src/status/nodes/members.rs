@@ -137,6 +137,10 @@ pub(crate) fn of(poll: Option<&ClusterPoll>, history: &History) -> Vec<Member> {
         let is_awaited = |member: &Member| is_unfinished && state.member(&member.name).is_some();
         members.retain(|member| !(member.voter && member.is_down()) || is_awaited(member));
     }
+    // With exactly as many candidates as voters, each of them is one.
+    if Some(members.iter().filter(|member| member.voter).count()) == voters {
+        members.iter_mut().for_each(|member| member.is_role_unknown = false);
+    }
     members.sort_by(|a, b| a.name.cmp(&b.name));
     members
 }
