@@ -4,12 +4,13 @@
 //!
 //! It keeps the incidents of ended updates until a later update shows the repair (`views::final_incident`).
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::recovery::{RECOVERY_DELAY, Subject};
+use super::recovery::{RECOVERY_DELAY, Subject, is_about_the_store};
 use super::snapshot::{Snapshot, WorkerProcess};
 use crate::config::notify::Occasion;
 use crate::domain::ids::{Incarnation, NodeName, Revision, UpdateId, WorkerName};
@@ -150,6 +151,21 @@ impl Checkpoint {
         Self { update, ended: true, inherited: self.inherited.clone(), ..Self::default() }
     }
 
+    /// A checkpoint that has only the open incidents with these keys. `None` if there are none.
+    pub fn with_only(&self, keys: &BTreeSet<String>) -> Option<Self> {
+        let mut alert = self.trouble.clone()?;
+        alert.keys.retain(|key| keys.contains(key));
+        if alert.keys.is_empty() {
+            return None;
+        }
+        Some(Self { update: self.update, trouble: Some(alert), troubles_over: self.troubles_over, ..Self::default() })
+    }
+
+    /// Whether the update's end has been reported, or is being reported.
+    pub fn is_end_claimed(&self) -> bool {
+        self.ended || self.sending.as_ref().is_some_and(|claim| claim.what == Due::Ended)
+    }
+
     /// The next notification, if any. `is_alert_due` is about the snapshot's problem, and `unchanged` is the time since
     /// a problem appeared or cleared.
     pub fn due(&self, snapshot: &Snapshot, is_alert_due: bool, unchanged: Duration) -> Option<Due> {
@@ -184,12 +200,16 @@ impl Checkpoint {
 
     /// The keys of the incidents to resolve: the notice is gone, and the evidence shows the repair. One problem of the
     /// update can hide another, so those also wait until none is left, and the nodes that were down with one are back.
+    /// The evidence shows the event store itself, so its incident waits for no other problem.
     pub fn resolved<'a>(&'a self, snapshot: &'a Snapshot) -> impl Iterator<Item = &'a str> {
         let mut were_down = self.trouble.iter().flat_map(|trouble| &trouble.down);
         let is_still_down = were_down.any(|node| snapshot.down.iter().any(|down| down.node == *node));
         self.open_keys().filter(move |key| {
             let subject = Subject::of(key);
             let remains = match subject {
+                Subject::Update if is_about_the_store(key) => {
+                    snapshot.problems().any(|problem| is_about_the_store(&problem.key)) || is_still_down
+                }
                 Subject::Update => snapshot.problem.is_some() || is_still_down,
                 _ => snapshot.problems().any(|problem| problem.key == *key),
             };

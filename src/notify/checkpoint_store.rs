@@ -1,6 +1,7 @@
 //! Stores the notification checkpoint of each cluster and channel in its own stream, so that any worker can continue
 //! from it.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -39,6 +40,10 @@ pub(super) struct CheckpointStore {
     next_write: Moment,
     /// Whether this process has tried to limit the stream to its last event.
     limited: bool,
+    /// The keys of the alerts that were claimed in memory since the last write.
+    unstored_keys: BTreeSet<String>,
+    /// Such alerts of the updates that the checkpoint has moved past. Only this process can resolve them.
+    never_stored: Vec<Checkpoint>,
 }
 
 impl CheckpointStore {
@@ -61,6 +66,8 @@ impl CheckpointStore {
             dirty: false,
             next_write: Moment::default(),
             limited: false,
+            unstored_keys: BTreeSet::new(),
+            never_stored: Vec::new(),
         }
     }
 
@@ -77,7 +84,14 @@ impl CheckpointStore {
     pub async fn read(&mut self) -> Result<Option<&Checkpoint>, ReadError> {
         let found = self.log.read_last(&self.stream).await?;
         let known = std::mem::replace(&mut self.last, found.as_ref().map(|event| event.revision));
-        match (&self.checkpoint, found.as_ref().and_then(read)) {
+        let stored = found.as_ref().and_then(read);
+        if let (Some(ours), Some(theirs)) = (&self.checkpoint, &stored)
+            && known != self.last
+            && (theirs.update != ours.update || theirs.is_end_claimed())
+        {
+            self.set_aside_unstored();
+        }
+        match (&self.checkpoint, stored) {
             (_, stored) if !self.dirty => self.checkpoint = stored,
             // Another worker considered this process dead, or could not see its claim.
             (Some(ours), Some(theirs)) if known != self.last => {
@@ -103,6 +117,25 @@ impl CheckpointStore {
         let me = self.me();
         self.checkpoint = self.checkpoint.as_ref().map(|checkpoint| checkpoint.sending(what, snapshot, &me));
         self.dirty = true;
+        if let (Due::NeedsPerson, Some(problem)) = (what, &snapshot.problem) {
+            self.unstored_keys.insert(problem.key.clone());
+        }
+    }
+
+    /// Leaves the checkpoint's update behind without a message or a write.
+    pub fn skip_to(&mut self, checkpoint: Checkpoint) {
+        self.set_aside_unstored();
+        self.checkpoint = Some(checkpoint);
+    }
+
+    fn set_aside_unstored(&mut self) {
+        let keys = std::mem::take(&mut self.unstored_keys);
+        self.never_stored.extend(self.checkpoint.as_ref().and_then(|checkpoint| checkpoint.with_only(&keys)));
+    }
+
+    /// The open incidents that this process could not store in time, with one checkpoint for each update.
+    pub fn take_never_stored(&mut self) -> Vec<Checkpoint> {
+        std::mem::take(&mut self.never_stored)
     }
 
     /// Replaces the checkpoint and tries to save it, merging concurrent changes.
@@ -139,6 +172,7 @@ impl CheckpointStore {
         let event = event.map_err(|error| refused(error.to_string()))?;
         let appended = self.log.append(&self.stream, Expected::after(self.last), vec![event]).await?;
         self.last = Some(appended.last);
+        self.unstored_keys.clear();
         if !self.limited {
             self.limited = true;
             if let Err(error) = self.log.set_max_count(&self.stream, 1).await {

@@ -189,6 +189,14 @@ impl Message {
         }
     }
 
+    /// Builds the message that resolves incidents which were never stored.
+    pub(super) fn late_resolution(snapshot: &Snapshot, open: &Checkpoint, at: jiff::Timestamp) -> Self {
+        let message = Self::of(Due::GoesOn, snapshot, open, at);
+        // Another worker may have used that id for other incidents, and a receiver would drop this one as a duplicate.
+        let id = message.closes.iter().fold(message.id, |id, closed| Uuid::new_v5(&id, closed.as_bytes()));
+        Self { id, ..message }
+    }
+
     /// Builds a message that is not about an update. Its id is derived from `about`.
     fn standalone(cluster: ClusterName, about: &str, content: Wording, at: jiff::Timestamp) -> Self {
         let Wording { subject, lines, code, found, remedy, command } = content;
@@ -300,6 +308,13 @@ fn incidents(due: Due, snapshot: &Snapshot, checkpoint: &Checkpoint) -> (Option<
     if matches!(due, Due::GoesOn | Due::Ended) {
         closes.extend(checkpoint.repaired(snapshot).map(|incident| incident.id));
     }
+    if due == Due::Ended {
+        for id in snapshot.former_holder_keys.iter().map(|key| incident(snapshot.update, key)) {
+            if !closes.contains(&id) {
+                closes.push(id);
+            }
+        }
+    }
     (opens, closes)
 }
 
@@ -394,6 +409,12 @@ fn wording(due: Due, snapshot: &Snapshot, checkpoint: &Checkpoint, at: jiff::Tim
                 }
             }
             let subject = match resolved.contains(&Subject::Update) {
+                true if snapshot.ended.is_some() => {
+                    format!("{cluster}: the problem is over, and {what} has ended ({})", progress.state().word())
+                }
+                true if problem.is_some() => {
+                    format!("{cluster}: the event store is available again, and {what} still needs attention")
+                }
                 true if progress.state() != UpdateState::Running => {
                     format!("{cluster}: the problem is over, and {what} is still {}", progress.state().word())
                 }
@@ -407,6 +428,9 @@ fn wording(due: Due, snapshot: &Snapshot, checkpoint: &Checkpoint, at: jiff::Tim
             let rest = match problem {
                 Some(problem) => {
                     Some(format!("The update still needs attention: {}: {}", problem.code, problem.message))
+                }
+                None if snapshot.ended.is_some() => {
+                    Some("The update has ended, so check the status for anything that is left to do.".to_owned())
                 }
                 None if !snapshot.steps.is_empty() => None,
                 // Only a pause by `apply` has no step while the node is out of service.

@@ -6,6 +6,7 @@
 //! For each cluster, a `watcher` reads the active update, and the `publisher` adds a poll of the nodes to make a
 //! `snapshot`. For each channel, a `sender` compares the snapshot with the `checkpoint`, builds a `message`, and
 //! delivers it with the backoff in `retry`. Only the evidence in `recovery` resolves an incident.
+//! One that no stored checkpoint has when its update ends goes to `late_resolution`.
 
 mod change_feed;
 mod channel_test;
@@ -15,6 +16,7 @@ mod command;
 mod denial;
 mod heartbeat;
 mod http;
+mod late_resolution;
 mod liveness;
 mod message;
 mod payloads;
@@ -240,6 +242,7 @@ impl Notifier {
                 clock,
                 store,
                 view: seen.clone(),
+                handle: handle.clone(),
                 successor: successor.clone(),
             };
             tasks.spawn(sender.run());

@@ -6,6 +6,9 @@ use async_trait::async_trait;
 
 use super::message::Message;
 
+/// The timeout for one delivery attempt. Each transport also has a shorter timeout of its own.
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(30);
+
 /// A delivery error.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotTaken {
@@ -46,4 +49,10 @@ pub(super) fn without_incident(test: &Message) -> Message {
     let mut message = test.clone();
     (message.incident, message.opens) = (None, None);
     message
+}
+
+/// Makes one delivery attempt, with a time limit.
+pub(super) async fn take_in_time(receiver: &dyn Receiver, message: &Message) -> Result<String, NotTaken> {
+    let result = tokio::time::timeout(DELIVERY_TIMEOUT, receiver.take(message)).await;
+    result.unwrap_or_else(|_| Err(NotTaken::later("timed out")))
 }

@@ -2,7 +2,8 @@
 //! can no longer see the problem.
 //!
 //! An incident is resolved once its notice is gone and its subject has been seen healthy for `RECOVERY_DELAY`. If a
-//! worker alerts without the event store and dies before the store is back, only an operator can resolve that incident.
+//! worker alerts without the event store and dies before the store is back, no other process knows that incident. The
+//! update's end therefore closes every incident about the store that a former lease holder may have opened.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,6 +13,7 @@ use crate::domain::ids::NodeName;
 use crate::domain::time::Moment;
 use crate::views::members::Member;
 use crate::views::status::{QUORUM_LOST, VOTER_DOWN};
+use crate::views::trouble::STORE_AWAY;
 
 /// How long a problem must have been over before its incident is resolved.
 pub(super) const RECOVERY_DELAY: Duration = Duration::from_secs(30);
@@ -46,6 +48,18 @@ impl Subject {
             Self::Member(node) => Some(node.to_string()),
         }
     }
+}
+
+/// Whether a problem's key is that of an outage of the event store, or of a denial by it.
+pub(super) fn is_about_the_store(key: &str) -> bool {
+    key.split(' ').next() == Some(STORE_AWAY)
+}
+
+/// Every key that such a problem can have in a cluster with these members.
+pub(super) fn keys_about_the_store<'a>(members: impl Iterator<Item = &'a NodeName>) -> Vec<String> {
+    let mut keys = vec![STORE_AWAY.to_owned()];
+    keys.extend(members.map(|node| format!("{STORE_AWAY} {node}")));
+    keys
 }
 
 /// The subjects that were healthy when they were last observed, with the first and last such observation in a row.

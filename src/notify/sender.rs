@@ -10,13 +10,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
+use tokio::task::JoinSet;
 
 use super::checkpoint::{Checkpoint, Due};
 use super::checkpoint_store::CheckpointStore;
+use super::late_resolution::LateResolution;
 use super::liveness::LivenessCheck;
 use super::message::Message;
 use super::publisher::{ClusterView, UpdateView};
-use super::receiver::{NotTaken, Receiver};
+use super::receiver::{NotTaken, Receiver, take_in_time};
 use super::snapshot::{Snapshot, WorkerProcess};
 use super::{Successor, retry};
 use crate::config::notify::Occasion;
@@ -27,13 +29,10 @@ use crate::ports::{AppendError, Clock, EventLog, ReadError};
 use crate::views::notice::Notice;
 use crate::views::status::{QUORUM_LOST, VOTER_DOWN, is_of_the_cluster};
 use crate::views::trouble::{Heard, STORE_AWAY};
-use crate::worker::read_history;
+use crate::worker::{ClusterHandle, ClusterPoller, read_history};
 
 /// The interval between checks for a due notification. A notification can become due without a new event.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
-
-/// The timeout for one delivery attempt. Each transport also has a shorter timeout of its own.
-const DELIVERY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// If the claim cannot be written for this long, the responsible worker sends the message without a stored claim.
 const UNRECORDED_SEND_DELAY: Duration = Duration::from_secs(10);
@@ -63,6 +62,8 @@ pub(super) struct ChannelSender {
     pub clock: Arc<dyn Clock>,
     pub store: CheckpointStore,
     pub view: watch::Receiver<ClusterView>,
+    /// The cluster's nodes, if this notifier polls them.
+    pub handle: Option<ClusterHandle>,
     pub successor: Successor,
 }
 
@@ -113,6 +114,7 @@ impl ChannelSender {
         // A cached snapshot of an update that is no longer active.
         let mut past: Option<Arc<UpdateView>> = None;
         let mut holder: Option<WorkerProcess> = None;
+        let mut late_resolutions = JoinSet::new();
         loop {
             let view = self.view.borrow_and_update().clone();
             let is_last = self.view.has_changed().is_err();
@@ -147,12 +149,35 @@ impl ChannelSender {
             if is_last && !(is_last_chance && delivery.is_some()) {
                 return;
             }
+            self.start_late_resolutions(&mut late_resolutions);
             let all_sent = self.store.checkpoint.as_ref().is_some_and(|checkpoint| checkpoint.ended);
             let is_idle = all_sent && self.store.is_saved() && view.active_id.is_none();
             tokio::select! {
                 () = tokio::time::sleep(POLL_INTERVAL), if !is_idle || is_last => {}
                 // This also fires when the watcher stops, which leads to one last pass.
                 _ = self.view.changed(), if !is_last => {}
+            }
+        }
+    }
+
+    fn start_late_resolutions(&mut self, running: &mut JoinSet<()>) {
+        while let Some(ended) = running.try_join_next() {
+            if let Err(error) = ended {
+                tracing::error!(receiver = self.name, %error, "cannot resolve an incident; resolve it by hand");
+            }
+        }
+        for open in self.store.take_never_stored() {
+            if self.on.contains(&Occasion::GoesOn) {
+                let resolution = LateResolution {
+                    cluster: self.cluster.clone(),
+                    channel: self.name.clone(),
+                    to: self.to.clone(),
+                    log: self.log.clone(),
+                    clock: self.clock.clone(),
+                    me: self.store.me(),
+                    poller: self.handle.as_ref().map(ClusterPoller::of_handle),
+                };
+                running.spawn(resolution.run(open));
             }
         }
     }
@@ -201,7 +226,7 @@ impl ChannelSender {
                 }))?,
             };
             if checkpoint.update != Some(update) {
-                self.store.checkpoint = Some(checkpoint.start_of(update));
+                self.store.skip_to(checkpoint.start_of(update));
             }
             if view.active_id == Some(update) {
                 *past = None;
@@ -223,7 +248,7 @@ impl ChannelSender {
                 return Some(seen.clone());
             }
             // Skip an update that is unreadable, never ended, or ended too long ago.
-            self.store.checkpoint = Some(self.store.checkpoint.as_ref()?.end_of(Some(update)));
+            self.store.skip_to(self.store.checkpoint.as_ref()?.end_of(Some(update)));
         }
     }
 
@@ -278,8 +303,7 @@ impl ChannelSender {
         }
         let message = Message::of(due, snapshot, &checkpoint, self.clock.wall());
         let (receiver, update) = (self.name.as_str(), snapshot.update);
-        let result = tokio::time::timeout(DELIVERY_TIMEOUT, self.to.take(&message)).await;
-        match result.unwrap_or_else(|_| Err(NotTaken::later("timed out"))) {
+        match take_in_time(&*self.to, &message).await {
             Ok(answer) => {
                 tracing::info!(receiver, %update, moment = message.moment, answer, "notification sent");
                 self.store.save(checkpoint.sent(due, snapshot)).await;

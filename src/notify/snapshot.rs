@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-use super::recovery::Evidence;
+use super::recovery::{Evidence, keys_about_the_store};
 use crate::aggregate::{History, Operation};
 use crate::domain::ids::{ClusterName, Incarnation, InstanceId, NodeName, Revision, UpdateId, WorkerName};
 use crate::domain::reason;
@@ -70,6 +70,8 @@ pub(super) struct Snapshot {
     /// The pause that holds or is pending.
     pub pause: Option<UpdatePaused>,
     pub took_over: Option<Takeover>,
+    /// The keys of the incidents that a former lease holder may have opened, and been unable to store.
+    pub former_holder_keys: Vec<String>,
     pub down: Vec<Down>,
     /// When the update ended.
     pub ended: Option<jiff::Timestamp>,
@@ -118,6 +120,7 @@ impl Snapshot {
             problem,
             pause: state.expected_pause().filter(|_| state.cancelled.is_none()),
             took_over: took_over(history.recorded()),
+            former_holder_keys: former_holder_keys(history),
             down,
             ended: state.end.as_ref().and(state.last_at),
             lost_data: losses.into_iter().filter(|loss| loss.update == update).map(|loss| loss.node).collect(),
@@ -143,6 +146,19 @@ impl Snapshot {
         }
         self
     }
+}
+
+fn former_holder_keys(history: &History) -> Vec<String> {
+    let state = history.state();
+    let holder = state.holder.as_ref().map(|holder| holder.incarnation);
+    let assigns_another = |recorded: &Recorded| {
+        let Body::Event(event) = &recorded.body else { return false };
+        matches!(&**event, Event::WorkerAssigned(assigned) if Some(assigned.incarnation) != holder)
+    };
+    if !history.recorded().iter().any(assigns_another) {
+        return Vec::new();
+    }
+    keys_about_the_store(state.plan.iter().flat_map(|plan| &plan.members).map(|member| &member.node))
 }
 
 fn took_over(history: &[Recorded]) -> Option<Takeover> {

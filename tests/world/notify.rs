@@ -7,6 +7,7 @@ mod link;
 mod outages;
 mod search;
 mod successors;
+mod unstored;
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicUsize, Ordering};
