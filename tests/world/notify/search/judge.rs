@@ -131,21 +131,37 @@ pub struct Judge {
     observers: BTreeMap<u128, Observer>,
     /// The open incidents about a [`Problem`], each with the process that opened it.
     open: BTreeMap<Uuid, (Problem, u128)>,
+    /// The processes that have held the lease, in order.
+    holders: Vec<u128>,
+    has_update_ended: bool,
 }
 
 impl Judge {
-    /// Fails if the message resolves an incident whose problem still exists.
+    pub fn note_holder(&mut self, incarnation: u128) {
+        self.holders.push(incarnation);
+    }
+
+    /// From here on, the only rule is that incidents close.
+    pub fn note_end(&mut self) {
+        self.has_update_ended = true;
+    }
+
+    /// Fails if the message resolves an incident whose problem still exists, or if it reports the update's end and
+    /// leaves a former holder's incident about the event store open.
     pub fn check_message(&mut self, sender: &str, message: &Message) -> Result<(), String> {
         let (incarnation, observer) = self.observers.iter().find(|(_, observer)| observer.name == sender).unwrap();
         for (resolved, _) in message.closes.iter().filter_map(|incident| self.open.remove(incident)) {
             for (problem, Durations { existed, .. }) in &observer.problems {
-                if problem.incident() == resolved && *existed > problem.noticed_within() {
+                if problem.incident() == resolved && *existed > problem.noticed_within() && !self.has_update_ended {
                     return Err(format!("false recovery: {problem:?} has lasted {existed} s: {}", message.subject));
                 }
             }
         }
         if let Some((incident, problem)) = message.opens.zip(Problem::alerted_by(message)) {
             self.open.insert(incident, (problem, *incarnation));
+        }
+        if message.moment == "ended" && self.has_an_incident_of_a_former_holder() {
+            return Err("missing recovery: `ended` leaves a former holder's incident open".into());
         }
         Ok(())
     }
@@ -171,7 +187,7 @@ impl Judge {
                     visible_with_lease.max(visible.saturating_sub(STANDBY_DELAY)) > problem.alerted_within();
                 // The alert about the quorum stands for the voters and for the event store.
                 let is_open = self.open.values().any(|(open, _)| [problem.incident(), Problem::Quorum].contains(open));
-                if is_overdue && !is_open {
+                if is_overdue && !is_open && !self.has_update_ended {
                     return Err(format!("missing alert: {} has seen {problem:?} for {visible} s", process.name));
                 }
             }
@@ -179,9 +195,16 @@ impl Judge {
         Ok(())
     }
 
-    /// Whether an incident about a voter or the quorum is open. One whose sender has died does not count, because that
-    /// process may have been unable to store it.
+    /// Whether an incident is open that must close. One whose sender has died does not count, because that process may
+    /// have been unable to store it. The exception is the one that `ended` closes.
     pub fn has_an_open_outage(&self) -> bool {
-        self.open.values().any(|(problem, sender)| *problem != Problem::Store && self.observers.contains_key(sender))
+        let has_living_sender = self.open.values().any(|(_, sender)| self.observers.contains_key(sender));
+        has_living_sender || self.has_update_ended && self.has_an_incident_of_a_former_holder()
+    }
+
+    /// Whether an incident about the event store is open, whose sender has passed the lease to another process.
+    pub fn has_an_incident_of_a_former_holder(&self) -> bool {
+        let is_former_holder = |sender| self.holders.contains(sender) && self.holders.last() != Some(sender);
+        self.open.values().any(|(problem, sender)| *problem == Problem::Store && is_former_holder(sender))
     }
 }

@@ -9,7 +9,7 @@ use serde_json::Value;
 use tokio::time::{Duration, sleep};
 
 use super::judge::{Facts, Judge, LiveProcess};
-use super::scenario::{Death, Fault, NODES, Scenario, VOTERS};
+use super::scenario::{Death, Fault, NODES, Pace, Scenario, VOTERS};
 use crate::notify::link::{Link, LinkFaults};
 use crate::notify::{Mailbox, Process, healthy};
 
@@ -22,7 +22,7 @@ struct Stream {
     next_record: usize,
     holder: Option<String>,
     restarting: Option<usize>,
-    has_ended: bool,
+    ended_at: Option<u64>,
 }
 
 /// A worker whose supervisor restarts it.
@@ -36,7 +36,8 @@ struct Play {
     rig: Rig,
     mailbox: Mailbox,
     hosts: Vec<Host>,
-    incarnations: u128,
+    /// The incarnation of each process, as the stream spells it.
+    incarnations: Vec<String>,
     /// The nodes that a fault has taken down, until they are repaired.
     needs_repair: [bool; NODES],
     stream: Stream,
@@ -54,7 +55,7 @@ pub fn play(seed: u64, scenario: &Scenario) -> Result<(), String> {
         rig: Rig::new(quick_world(seed)),
         mailbox: Mailbox::default(),
         hosts: (0..scenario.workers).map(host).collect(),
-        incarnations: 0,
+        incarnations: Vec::new(),
         needs_repair: [false; NODES],
         stream: Stream::default(),
         judge: Judge::default(),
@@ -70,7 +71,8 @@ impl Play {
         self.disturb_workers(&[], 0);
         self.rig.append(scenario.request().into(), 1).await;
         self.rig.until("UpdatePlanned", 1).await;
-        for second in 0..scenario.repaired_at() + RESOLVED_WITHIN {
+        let mut second = 0;
+        while second < scenario.repaired_at().max(self.stream.ended_at.unwrap_or_default()) + RESOLVED_WITHIN {
             let faults = Vec::from_iter(scenario.faults_at(second));
             self.disturb_nodes(&faults);
             self.disturb_workers(&faults, second);
@@ -78,15 +80,19 @@ impl Play {
             self.judge.check_second(&facts).map_err(|violation| format!("{violation}, at {second}"))?;
             sleep(Duration::from_secs(1)).await;
             self.read_stream(second);
-            if self.stream.has_ended {
-                return Ok(());
-            }
             self.judge_messages(second)?;
-            if second >= scenario.repaired_at() && !self.judge.has_an_open_outage() {
-                return Ok(());
+
+            let awaits_the_end =
+                matches!(scenario.pace, Pace::Continues) && self.judge.has_an_incident_of_a_former_holder();
+            if second >= scenario.repaired_at() && !self.judge.has_an_open_outage() && !awaits_the_end {
+                break;
             }
+            second += 1;
         }
-        Err(format!("missing recovery: an incident is open {RESOLVED_WITHIN} s after the last repair"))
+        if self.judge.has_an_open_outage() {
+            return Err(format!("missing recovery: an incident is open {RESOLVED_WITHIN} s after the last repair"));
+        }
+        Ok(())
     }
 
     fn disturb_nodes(&mut self, faults: &[Fault]) {
@@ -127,9 +133,9 @@ impl Play {
             if host.process.take_if(|(_, process)| has_crashed || process.has_exited()).is_some() {
                 self.trace.push(format!("{second:>4} {} ends", host.name));
             } else if host.process.is_none() && !has_crashed {
-                self.incarnations += 1;
-                let process = healthy(&host.link.to(&self.rig), &host.name, self.incarnations, &self.mailbox);
-                host.process = Some((self.incarnations, process));
+                let number = self.incarnations.len() as u128 + 1;
+                self.incarnations.push(self.rig.worker(number).writer.incarnation.0.to_string());
+                host.process = Some((number, healthy(&host.link.to(&self.rig), &host.name, number, &self.mailbox)));
             }
         }
     }
@@ -160,12 +166,19 @@ impl Play {
             for record in world.committed_from(stream.next_record).filter(|record| record.stream == name.as_str()) {
                 let data: Value = serde_json::from_slice(&record.data).unwrap();
                 match record.event_type.as_str() {
-                    "WorkerAssigned" => stream.holder = data["worker"].as_str().map(str::to_owned),
+                    "WorkerAssigned" => {
+                        stream.holder = data["worker"].as_str().map(str::to_owned);
+                        let index = self.incarnations.iter().position(|known| data["incarnation"] == **known);
+                        self.judge.note_holder(index.unwrap() as u128 + 1);
+                    }
                     "InstanceStopRequested" => {
                         stream.restarting = world.config().names.iter().position(|name| data["node"] == **name);
                     }
                     "CaughtUp" => stream.restarting = None,
-                    "UpdateCompleted" | "UpdateFailed" => stream.has_ended = true,
+                    "UpdateCompleted" | "UpdateFailed" => {
+                        stream.ended_at = Some(second);
+                        self.judge.note_end();
+                    }
                     _ => {}
                 }
                 let details = Vec::from_iter(["node", "worker", "code"].iter().filter_map(|key| data[key].as_str()));
