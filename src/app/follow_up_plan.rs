@@ -1,117 +1,126 @@
-//! Judges the plan of a retry or rollback. Another machine may run that update, or plan it later, so not every refusal
-//! on this machine predicts a rejection.
+//! Judges the plan of a retry or rollback. A plan binds only the machine that would run the update, because a worker
+//! has its own configuration and credentials.
 //!
-//! Only a refusal that any worker would repeat prevents the request.
-
-use std::collections::BTreeSet;
+//! Two refusals bind every machine: a busy cluster, and what `start` refuses for a request that is planned later.
 
 use crate::aggregate::follow_up::FollowUp;
 use crate::app::supersede::{is_lasting, is_planned_later};
 use crate::app::tracked::Tracked;
 use crate::domain::reason;
 use crate::ports::Clock;
-use crate::update::event::{CheckOutcome, Reason, Severity};
+use crate::update::event::Reason;
 use crate::update::plan::{GROUP_CHECK, Theme, find};
 use crate::views::plan::PlanView;
 use crate::views::quoted;
 
+/// Each variant has the refusals that lead to it.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Outlook {
-    /// A worker would accept the request. During a freeze, it then waits.
+    /// During a freeze, the update then waits.
     Accepted,
-    /// Any worker would reject it. `apply` would not with these options, if there are any.
-    Rejected { options: Option<String> },
-    /// The checks with these codes fail only on this machine.
-    NotFromHere(BTreeSet<String>),
-    /// The checks with these codes may pass by the time that a worker plans it.
-    NotYet(BTreeSet<String>),
+    /// The request must not be stored.
+    Rejected(Vec<Reason>),
+    /// A worker may judge the request differently.
+    RefusedHere(Vec<Reason>),
+    /// The checks may pass by the time that the request is planned.
+    NotYet(Vec<Reason>),
 }
 
-/// `unfinished` is the cluster's active update, or the request that waits to supersede it.
-pub(crate) fn judge(plan: &PlanView, follow_up: &FollowUp, unfinished: Option<&Tracked>, clock: &dyn Clock) -> Outlook {
-    let may_clear = |reason: &Reason| match find(&reason.code) {
-        Some(check) => {
-            let is_lasting = check.theme == Theme::Request || check.code == GROUP_CHECK || is_lasting(reason);
-            !is_lasting && is_planned_later(&follow_up.request, clock)
+/// A follow-up that has been planned on this machine.
+pub(crate) struct PlannedFollowUp<'a> {
+    pub follow_up: &'a FollowUp,
+    pub plan: &'a PlanView,
+    /// The cluster's active update, or the request that waits to supersede it.
+    pub unfinished: Option<&'a Tracked>,
+}
+
+/// An ordinary update that makes the change of a refused follow-up.
+pub(crate) struct Alternative {
+    /// The options of its `apply` that belong to this run. They include no waiver.
+    pub options: String,
+    /// Whether it is refused too, unless the operator repeats a waiver of the original update.
+    pub needs_a_waiver: bool,
+}
+
+impl PlannedFollowUp<'_> {
+    /// `is_alone` says that no standing worker would run the update.
+    pub fn judge(&self, is_alone: bool, clock: &dyn Clock) -> Outlook {
+        let is_planned_later = is_planned_later(&self.follow_up.request, clock);
+        let mut binding = Vec::new();
+        let mut of_this_machine = Vec::new();
+        let mut temporary = Vec::new();
+        for refusal in self.plan.reasons.iter().filter(|refusal| refusal.code != reason::FROZEN).cloned() {
+            if self.may_clear(&refusal, is_planned_later) {
+                temporary.push(refusal);
+            } else if is_alone || self.binds_every_machine(&refusal, is_planned_later) {
+                binding.push(refusal);
+            } else {
+                of_this_machine.push(refusal);
+            }
         }
-        None => {
-            reason.code == reason::CLUSTER_BUSY
-                && unfinished.is_some_and(|other| follow_up.withdraws == Some(other.update))
-        }
-    };
-    let mut local = BTreeSet::new();
-    let mut temporary = BTreeSet::new();
-    let mut certain = BTreeSet::new();
-    for reason in plan.reasons.iter().filter(|reason| reason.code != reason::FROZEN) {
-        let codes = if is_local(reason, plan) {
-            &mut local
-        } else if may_clear(reason) {
-            &mut temporary
+
+        if !binding.is_empty() {
+            Outlook::Rejected(binding)
+        } else if !of_this_machine.is_empty() {
+            Outlook::RefusedHere(of_this_machine)
+        } else if !temporary.is_empty() {
+            Outlook::NotYet(temporary)
         } else {
-            &mut certain
-        };
-        codes.insert(reason.code.clone());
+            Outlook::Accepted
+        }
     }
-    if !certain.is_empty() {
-        Outlook::Rejected { options: options(&certain, plan, follow_up, unfinished) }
-    } else if !local.is_empty() {
-        Outlook::NotFromHere(local)
-    } else if !temporary.is_empty() {
-        Outlook::NotYet(temporary)
-    } else {
-        Outlook::Accepted
+
+    fn may_clear(&self, refusal: &Reason, is_planned_later: bool) -> bool {
+        if refusal.code == reason::CLUSTER_BUSY {
+            return self.unfinished.is_some_and(|other| self.follow_up.withdraws == Some(other.update));
+        }
+        let Some(check) = find(&refusal.code) else { return false };
+        let is_of_the_request = check.theme == Theme::Request || check.code == GROUP_CHECK;
+        is_planned_later && !is_of_the_request && !is_lasting(refusal) && !is_about_access(refusal)
+    }
+
+    fn binds_every_machine(&self, refusal: &Reason, is_planned_later: bool) -> bool {
+        // If no member has an instance, this machine probably has other AWS settings than the worker.
+        let has_members = self.plan.voters.is_some();
+        refusal.code == reason::CLUSTER_BUSY || is_planned_later && has_members && is_lasting(refusal)
+    }
+
+    /// The alternative, if each of the `refusals` is a busy cluster or a check that the `original` update waived.
+    pub fn alternative(&self, refusals: &[Reason], original: &Tracked) -> Option<Alternative> {
+        let request = &self.follow_up.request;
+        let mut supersedes = request.supersedes;
+        let mut needs_a_waiver = false;
+        for refusal in refusals {
+            if refusal.code == reason::CLUSTER_BUSY {
+                // A request that waits to supersede an update cannot be superseded itself.
+                supersedes = Some(self.unfinished.filter(|other| other.state().holder.is_some())?.update);
+            } else if original.state().waivers.iter().any(|waiver| waiver.check == refusal.code) {
+                needs_a_waiver = true;
+            } else {
+                return None;
+            }
+        }
+
+        let options = [
+            request.not_before.map(|at| format!("--not-before {at}")),
+            supersedes.map(|update| format!("--supersede {update}")),
+            request.why.as_ref().map(|why| format!("--why={}", quoted(why))),
+        ];
+        Some(Alternative { options: Vec::from_iter(options.into_iter().flatten()).join(" "), needs_a_waiver })
     }
 }
 
-/// Whether a refusal is due to this machine's credentials, network, clock or instance.
-fn is_local(reason: &Reason, plan: &PlanView) -> bool {
-    let is_of_the_account = |reason: &Reason| find(&reason.code).is_some_and(|check| check.theme == Theme::Account);
-    match reason.code.as_str() {
-        reason::OWN_MACHINE
-        | reason::NODE_USER_DENIED
-        | reason::NODE_NOT_TRUSTED
-        | reason::STORE_NOT_READ
-        | reason::CLUSTER_NOT_OBSERVABLE
-        | reason::CLOCK_DIFFERS
-        | reason::AUTO_SCALING_UNREADABLE => true,
-        // In another account or region, no member has an instance.
-        reason::NO_INSTANCE => plan.voters.is_none(),
-        // These also fail if their reads are denied.
-        reason::AUTO_SCALING_REFRESH | reason::AUTO_SCALING_VOLUME => plan.reasons.iter().any(is_of_the_account),
-        _ => is_of_the_account(reason),
-    }
+/// Whether a refusal is due to this machine's AWS credentials or permissions.
+pub(crate) fn is_about_aws_access(refusal: &Reason) -> bool {
+    refusal.code == reason::AUTO_SCALING_UNREADABLE
+        || find(&refusal.code).is_some_and(|check| check.theme == Theme::Account)
 }
 
-/// The start time, and the waivers and `--supersede` that remove the refusals with these `codes`, if they suffice.
-fn options(
-    codes: &BTreeSet<String>,
-    plan: &PlanView,
-    follow_up: &FollowUp,
-    unfinished: Option<&Tracked>,
-) -> Option<String> {
-    let request = &follow_up.request;
-    let mut supersedes = request.supersedes;
-    for code in codes {
-        if code == reason::CLUSTER_BUSY {
-            // A request that waits to supersede an update cannot be superseded itself.
-            supersedes = Some(unfinished.filter(|other| other.state().holder.is_some())?.update);
-        } else if !find(code)?.waivable {
-            return None;
-        }
-    }
-    let mut waivers = Vec::new();
-    for check in plan.checks.iter().filter(|check| codes.contains(&check.code)) {
-        if check.outcome == Some(CheckOutcome::Failed) && check.severity == Some(Severity::Refuse) {
-            waivers.push(check.node.as_ref().map_or(check.code.clone(), |node| format!("{}@{node}", check.code)));
-        }
-    }
-    let options = [
-        request.not_before.map(|at| format!("--not-before {at}")),
-        supersedes.map(|update| format!("--supersede {update}")),
-        (!waivers.is_empty()).then(|| format!("--waive {}", quoted(&waivers.join(",")))),
-        request.why.as_ref().map(|why| format!("--why={}", quoted(why))),
-    ];
-    Some(Vec::from_iter(options.into_iter().flatten()).join(" "))
+/// Whether a refusal can mean that this machine is unable to run an update, which no wait changes.
+fn is_about_access(refusal: &Reason) -> bool {
+    // The check of the volumes also fails if their read is denied.
+    let others = [reason::OWN_MACHINE, reason::NODE_USER_DENIED, reason::NODE_NOT_TRUSTED, reason::AUTO_SCALING_VOLUME];
+    is_about_aws_access(refusal) || others.contains(&refusal.code.as_str())
 }
 
 #[cfg(test)]
@@ -124,34 +133,45 @@ mod tests {
     use crate::ports::SystemClock;
     use crate::update::plan::Assessment;
 
-    #[tokio::test]
-    async fn only_a_refusal_that_a_worker_would_repeat_prevents_the_request() {
+    /// Judges a plan with one refusal. With `replaces`, the follow-up withdraws and supersedes the unfinished update.
+    fn outlook(code: &str, replaces: bool, is_alone: bool, voters: Option<u32>) -> &'static str {
         let waiting = Tracked::empty(UpdateId(Uuid::max()));
-        let outlook = |codes: &[&str], replaces_it: bool| {
-            let withdraws = replaces_it.then_some(waiting.update);
-            let request = serde_json::from_value(json!({ "cluster": "prod", "supersedes": withdraws })).unwrap();
-            let follow_up = FollowUp { request, spec: Default::default(), withdraws };
-            let reason =
-                |code: &&str| Reason { code: (*code).into(), found: "".into(), wanted: "".into(), remedy: "".into() };
-            let reasons = codes.iter().map(reason).collect();
-            let found = Assessment {
-                checks: vec![],
-                reasons,
-                missing: vec![],
-                plan: None,
-                steps: vec![],
-                cluster_id: "".into(),
-            };
-            judge(&PlanView::of(&follow_up.request, &found, vec![]), &follow_up, Some(&waiting), &SystemClock::start())
-        };
-        for code in ["clusterBusy", "instanceState"] {
-            assert_eq!(outlook(&[code], true), Outlook::NotYet([code.into()].into()));
-            assert_eq!(outlook(&[code], false), Outlook::Rejected { options: None });
+        let withdraws = replaces.then_some(waiting.update);
+        let request = serde_json::from_value(json!({ "cluster": "prod", "supersedes": withdraws })).unwrap();
+        let follow_up = FollowUp { request, spec: Default::default(), withdraws };
+        let reasons = vec![Reason { code: code.into(), found: "".into(), wanted: "".into(), remedy: "".into() }];
+        let found =
+            Assessment { checks: vec![], reasons, missing: vec![], plan: None, steps: vec![], cluster_id: "".into() };
+        let mut plan = PlanView::of(&follow_up.request, &found, vec![]);
+        plan.voters = voters;
+        let planned = PlannedFollowUp { follow_up: &follow_up, plan: &plan, unfinished: Some(&waiting) };
+        match planned.judge(is_alone, &SystemClock::start()) {
+            Outlook::Accepted => "accepted",
+            Outlook::Rejected(_) => "rejected",
+            Outlook::RefusedHere(_) => "here",
+            Outlook::NotYet(_) => "not yet",
         }
-        for code in ["awsAccountDiffers", "noInstance", "nodeUserDenied"] {
-            assert_eq!(outlook(&[code], false), Outlook::NotFromHere([code.into()].into()));
-            assert_eq!(outlook(&[code, "typeNotAllowed"], true), Outlook::Rejected { options: None });
+    }
+
+    #[tokio::test]
+    async fn a_plan_binds_only_the_machine_that_would_run_the_update() {
+        for (code, replaces, alone, with_a_worker) in [
+            ("frozen", false, "accepted", "accepted"),
+            ("clusterBusy", false, "rejected", "rejected"),
+            ("clusterBusy", true, "not yet", "not yet"),
+            ("instanceState", false, "rejected", "here"),
+            ("instanceState", true, "not yet", "not yet"),
+            ("typeNotAllowed", true, "rejected", "here"),
+            ("autoScalingGroup", true, "rejected", "here"),
+            ("ownMachine", true, "rejected", "here"),
+            ("stopDenied", true, "rejected", "here"),
+            ("nodeUserDenied", true, "rejected", "here"),
+            ("noInstance", false, "rejected", "here"),
+            ("noInstance", true, "rejected", "rejected"),
+        ] {
+            let found = [true, false].map(|is_alone| outlook(code, replaces, is_alone, Some(3)));
+            assert_eq!(found, [alone, with_a_worker], "{code}, {replaces}");
         }
-        assert_eq!(outlook(&[reason::FROZEN], false), Outlook::Accepted);
+        assert_eq!(outlook("noInstance", true, false, None), "here", "another account has none of the instances");
     }
 }

@@ -1,5 +1,6 @@
 //! Everyday tasks in an interactive shell on a pseudo-terminal, without a standing worker.
 
+mod follow_up_rules;
 mod healthy;
 mod rehearse;
 mod screens;
@@ -207,6 +208,9 @@ fn one_command_rolls_back_after_apply_was_killed_at_its_question() {
     assert_eq!((terminal.events("ApprovalGranted").len(), terminal.resized()), (0, 0));
     assert!(terminal.runs("rollback").exits(2).contains("already rolled back"));
     assert!(terminal.runs("retry").asks("Retry, and run the update here?").contains("was ROLLED BACK"));
+    terminal.types("no\n").exits(2);
+    assert_shows(&terminal.runs("retry --yes").exits(2), &["ROLLED BACK", "--yes needs the ID", "esdb-rollout retry "]);
+    assert_eq!(terminal.resized(), 0);
 }
 
 #[test]

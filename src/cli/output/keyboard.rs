@@ -79,6 +79,16 @@ impl Keyboard {
         leads_the_foreground() && ioctl_fionread(&self.0) == Ok(0) && pending() == Ok(0)
     }
 
+    /// Discards what has been typed, so that it neither prevents a question nor reaches the shell.
+    #[cfg(all(feature = "esdb", feature = "ec2"))]
+    pub fn discard_input(&self) {
+        if leads_the_foreground()
+            && let Err(error) = tcflush(&self.0, QueueSelector::IFlush)
+        {
+            tracing::debug!(%error, "cannot discard the terminal's input");
+        }
+    }
+
     /// Whether this process leads the terminal's session, as the command of `ssh -t` does. No shell has started it.
     #[cfg(all(feature = "esdb", feature = "ec2"))]
     pub fn leads_the_session(&self) -> bool {

@@ -1,15 +1,21 @@
-//! The questions of `rollback` and `retry`. `tests/world/undo.rs` has what the commands store.
+//! The questions and refusals of `rollback` and `retry`. `tests/world/undo.rs` has what the commands store.
 
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use serde_json::Value;
+use tokio::sync::watch;
 
-use super::{CTRL_C, RESIZE, RUN_HERE, Terminal, assert_shows};
+use super::{CONFIRM, CTRL_C, READY, RESIZE, RUN_HERE, Terminal, assert_shows};
 use crate::fixture::process::assert_outcome;
 use crate::fixture::simulator::FORM;
 use crate::fixture::{FILE, Fixture, wait_until};
 
 const ROLL_BACK: &str = "Roll back, and run the update here?";
+
+fn last_apply(shown: &str) -> String {
+    let (_, options) = shown.rsplit_once("esdb-rollout apply ").expect(shown);
+    format!("apply {}", options.lines().next().unwrap())
+}
 
 impl Terminal {
     /// Resizes the replica as a script, and returns the update's id.
@@ -20,8 +26,7 @@ impl Terminal {
 
     /// Types the last `apply` command that was `shown`.
     fn follows(&mut self, shown: &str) -> &mut Self {
-        let (_, options) = shown.rsplit_once("esdb-rollout apply ").expect(shown);
-        self.runs(&format!("apply {}", options.lines().next().unwrap()))
+        self.runs(&last_apply(shown))
     }
 
     pub(super) fn latest(&self) -> String {
@@ -159,20 +164,30 @@ fn a_refused_plan_stores_nothing_and_gives_the_fix() {
     assert!(shown.contains("allowed_types") && !shown.contains("--target-type"), "{shown}");
     assert_eq!(terminal.latest(), resize);
 
-    // A retry's command leaves out the finished node.
-    terminal.runs("apply --strategy restart --nodes esdb-1,esdb-4 --gates afterFirst --yes").exits(7);
-    let finished = terminal.events("NodeUpdated")[0]["data"]["node"].clone();
-    let unfinished = if finished == "esdb-4" { "esdb-1" } else { "esdb-4" };
-    terminal.runs("cancel --yes").exits(0);
-    terminal.fixture.world().with(|world| {
-        for instance in &mut world.facts_mut().instances {
-            instance.stop_protected = true;
-        }
-    });
-    let shown = terminal.runs("retry").exits(3);
-    assert_shows(&shown, &[&format!("--nodes {unfinished} "), &format!("--waive stopProtection@{unfinished} ")]);
+    // A colleague's file lets the worker suspend the group. With a waiver instead, the group would terminate the node.
+    terminal.fixture.world().with(|world| _ = world.add_to_group("db", 0..4));
     let shown = terminal.runs("rollback").exits(3);
-    assert_shows(&terminal.follows(&shown).asks("Apply this plan?"), &["m6i.xlarge → m6i.large", "WAIVED"]);
+    assert_shows(&shown, &["autoScalingGroup", "fix: set auto_scaling_groups"]);
+    assert!(!shown.contains("--waive") && !shown.contains("--target-type"), "{shown}");
+}
+
+#[test]
+fn a_waiver_is_mentioned_only_if_the_update_needed_it_and_is_never_filled_in() {
+    const WAIVER: &str = "--waive stopProtection --why agreed";
+    let mut terminal = Terminal::open();
+    terminal
+        .runs(&format!("apply --strategy restart --nodes esdb-1,esdb-4 --gates afterFirst {WAIVER} --yes"))
+        .exits(7);
+    terminal.runs("cancel --yes").exits(0);
+    terminal.fixture.world().with(|world| world.facts_mut().instances[0].stop_protected = true);
+
+    // A retry's command leaves out the finished node.
+    let shown = terminal.runs("retry").exits(3);
+    let advice = "That update needed --waive; check that its reason still holds.";
+    assert_shows(&shown, &["stopProtection", "fix:", "freezes apply", "--nodes esdb-1 ", advice]);
+    assert!(terminal.follows(&shown).exits(3).contains("stopProtection"));
+    let waived = format!("{} --waive stopProtection", last_apply(&shown));
+    assert!(terminal.runs(&waived).asks("Apply this plan?").contains("WAIVED"));
 }
 
 #[test]
@@ -181,7 +196,8 @@ fn a_scheduled_update_is_neither_cancelled_nor_started_unasked() {
     let resize = terminal.resizes_the_replica();
     let _worker = terminal.fixture.worker();
     let start = "2099-01-03T02:00:00Z";
-    terminal.fixture.run_ok(&["start", "--strategy", "restart", "--nodes", "esdb-4", "--not-before", start]);
+    let request = ["start", "--strategy", "restart", "--nodes", "esdb-4", "--not-before", start];
+    terminal.fixture.run_ok(&[&request[..], &["--waive", "stopProtection", "--why", "agreed"]].concat());
     let restart = terminal.latest();
     let shown = terminal.runs("rollback").asks("Cancel it?");
     assert_shows(&shown, &["is no resize", "cancel", &format!("esdb-rollout rollback {}", &resize[..8])]);
@@ -203,15 +219,20 @@ fn a_scheduled_update_is_neither_cancelled_nor_started_unasked() {
     assert!(terminal.follows(&shown).asks("Apply this plan?").contains("can start"));
 }
 
-/// Serves EC2 as read-only credentials see it, and returns the URL.
-fn read_only_ec2(fixture: &Fixture) -> String {
-    const DENIAL: &str = "<Response><Errors><Error><Code>UnauthorizedOperation</Code>\
-                          <Message>You are not authorized.</Message></Error></Errors></Response>";
+/// Serves EC2 through a proxy, and returns a configuration that uses it. A request waits while `is_open` is false.
+/// `refusal` gives the error code for a request, if it is refused.
+fn with_ec2_proxy(
+    fixture: &Fixture,
+    mut is_open: watch::Receiver<bool>,
+    refusal: fn(&str) -> Option<&'static str>,
+) -> String {
     let ec2 = fixture.ec2();
     let http = fixture.http.clone();
     let respond = move |form: String| async move {
-        if !form.contains("Action=Describe") && !form.contains("Action=Get") {
-            return (StatusCode::FORBIDDEN, DENIAL.to_owned());
+        is_open.wait_for(|is_open| *is_open).await.unwrap();
+        if let Some(code) = refusal(&form) {
+            let error = format!("<Error><Code>{code}</Code><Message>The proxy refuses.</Message></Error>");
+            return (StatusCode::FORBIDDEN, format!("<Response><Errors>{error}</Errors></Response>"));
         }
         let response = http.post(ec2).header(CONTENT_TYPE, FORM).body(form).send().await.unwrap();
         (response.status(), response.text().await.unwrap())
@@ -219,30 +240,64 @@ fn read_only_ec2(fixture: &Fixture) -> String {
     let listener = fixture.runtime.block_on(tokio::net::TcpListener::bind("127.0.0.1:0")).unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     fixture.runtime.spawn(async { axum::serve(listener, axum::Router::new().fallback(respond)).await });
-    url
+    fixture.read(FILE).replace(&fixture.ec2(), &url)
 }
 
 #[test]
-fn a_machine_that_cannot_run_the_rollback_leaves_it_to_a_worker() {
+fn alone_a_machine_that_cannot_run_the_rollback_stores_nothing() {
+    let mut terminal = Terminal::open();
+    let resize = terminal.resizes_the_replica();
+    let expired = with_ec2_proxy(&terminal.fixture, watch::channel(true).1, |_| Some("ExpiredToken"));
+    terminal.fixture.write("expired.toml", expired);
+    assert_shows(&terminal.runs("rollback --config expired.toml").exits(3), &["ec2Denied", "ExpiredToken", "fix:"]);
+
+    let replica = terminal.fixture.world().with(|world| world.instance_of(3).clone());
+    let shown = terminal.types(&format!("env ESDB_ROLLOUT_OWN_INSTANCE={replica} esdb-rollout rollback\n")).exits(3);
+    assert_shows(&shown, &["ownMachine", "fix:"]);
+    assert_eq!(terminal.latest(), resize);
+}
+
+#[test]
+fn with_a_worker_a_refusal_is_shown_as_that_of_this_machine() {
     let mut terminal = Terminal::open();
     terminal.resizes_the_replica();
-    let fixture = &terminal.fixture;
-    fixture.write("reader.toml", fixture.read(FILE).replace(&fixture.ec2(), &read_only_ec2(fixture)));
-    let replica = fixture.world().with(|world| world.instance_of(3).clone());
-    let shown =
-        terminal.types(&format!("env ESDB_ROLLOUT_OWN_INSTANCE={replica} esdb-rollout rollback\n")).asks("Roll back?");
-    assert_shows(&shown, &["m6i.xlarge → m6i.large", "ownMachine"]);
-    terminal.types("no\n").exits(2);
-    terminal.fixture.world().with(|world| world.facts_mut().denied.insert("DescribeInstances".into()));
-    assert_shows(&terminal.runs("rollback").asks("Roll back?"), &["m6i.xlarge → m6i.large", "ec2Denied"]);
-    terminal.types("no\n").exits(2);
-    terminal.fixture.world().with(|world| world.facts_mut().denied.clear());
-
     let _worker = terminal.fixture.worker();
+    terminal.fixture.run_ok(&["start", "--strategy", "scavenge", "--nodes", "esdb-4", "--wait"]);
+    for (setting, code) in
+        [("voters = 3\nallowed_types = ['m6i.xlarge']", "typeNotAllowed"), ("voters = 5", "votersDiffer")]
+    {
+        terminal.fixture.write("different.toml", terminal.fixture.read(FILE).replace("voters = 3", setting));
+        let shown = terminal.runs("rollback --config different.toml").asks("Roll back anyway?");
+        assert_shows(&shown, &["m6i.xlarge → m6i.large", "this machine's", code, "fix:", "may reject it too"]);
+        terminal.types("no\n").exits(2);
+    }
+
+    let read_only = |form: &str| {
+        let is_read = form.contains("Action=Describe") || form.contains("Action=Get");
+        (!is_read).then_some("UnauthorizedOperation")
+    };
+    terminal.fixture.write("reader.toml", with_ec2_proxy(&terminal.fixture, watch::channel(true).1, read_only));
     let shown = terminal.runs("rollback --config reader.toml").asks("Roll back?");
     assert_shows(&shown, &["m6i.xlarge → m6i.large", "stopDenied"]);
+    assert!(!shown.contains("fix:"), "{shown}");
     terminal.types("yes\n").exits(0);
     terminal.runs("watch --config reader.toml").exits(0);
     assert_eq!(terminal.resized(), 0);
     assert_eq!(terminal.events("UpdateRequested")[0]["data"]["planDigest"], Value::Null);
+}
+
+#[test]
+fn input_during_the_checks_is_discarded() {
+    let mut terminal = Terminal::open();
+    let resize = terminal.resizes_the_replica();
+    let (gate, is_open) = watch::channel(false);
+    terminal.fixture.write("slow-ec2.toml", with_ec2_proxy(&terminal.fixture, is_open, |_| None));
+    assert!(
+        terminal.runs("rollback --config slow-ec2.toml").until(&["Checking", READY, CONFIRM]).ends_with("Checking")
+    );
+    terminal.types("\nyes\n").until(&["yes"]);
+    gate.send_replace(true);
+    assert!(terminal.asks(ROLL_BACK).contains("m6i.xlarge → m6i.large"));
+    terminal.types("no\n").exits(2);
+    assert_eq!(terminal.latest(), resize);
 }

@@ -39,7 +39,7 @@ Exits with code 3 if the worker rejects the command.
 
 If the update has ended, starts a new update with the same request and prints its id. At a keyboard, it first shows the
 plan, and asks. Nodes that are already updated are skipped, except in a scavenge, and a start time that has not passed
-is kept. Exits with code 3 if the plan is refused, or would overwrite a later resize.
+is kept. Exits with code 3 if the request is refused, or would overwrite a later resize.
 
 ",
     offer_help!(),
@@ -61,8 +61,8 @@ the update instead ends with every node running, and a new update rolls the node
 
 If the resize has ended, starts a new update to the previous types and prints its id. At a keyboard, it first shows the
 plan and asks, and you can omit the ID of the latest resize. The new update keeps --gates, --hold-capacity and
---max-write-gap, and a change freeze does not block it. Exits with code 3 if the plan is refused, or would overwrite a
-later resize. The result names any node that still has the undone type.
+--max-write-gap, and a change freeze does not block it. Exits with code 3 if the request is refused, or would overwrite
+a later resize. The result names any node that still has the undone type.
 
 Repeating the command, without an ID or with the resize's, continues that rollback, and prints its id to a pipe. Only
 the rollback's own ID reverses it. Without an ID, the exit code is 2 once it has completed.

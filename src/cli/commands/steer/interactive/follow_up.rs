@@ -3,7 +3,8 @@
 //!
 //! The instruction is resolved again after the question, and nothing is stored if its meaning has changed.
 
-use super::{Accepted, Control, preview, risk};
+use super::preview::{self, Preview};
+use super::{Accepted, Control, risk};
 use crate::aggregate::follow_up::{Instruction, Meaning, Verb};
 use crate::app::follow_up::Resolved;
 use crate::cli::args::by_and_why::ByAndWhy;
@@ -12,7 +13,7 @@ use crate::cli::commands::steer::follow_up::{
 };
 use crate::cli::failure::Failure;
 use crate::cli::named::Selection;
-use crate::cli::note_screen;
+use crate::cli::{note, note_screen};
 use crate::domain::ids::ClusterName;
 use crate::update::event::Event;
 use crate::views::plain;
@@ -28,12 +29,12 @@ impl Control<'_> {
         let asked = ByAndWhy { by: instruction.by.clone(), why: instruction.why.clone() };
         let shown = resolve(instruction, &selection.clusters, log, clock).await?;
         if self.yes && shown.resolution.only_cancels {
-            note_screen(&preview::of(self, &shown).await?.screen);
+            note_screen(&preview::of(self, &shown, false).await?.screen);
             return Err(Failure::usage("--yes does not confirm that, so nothing was changed")
                 .with_remedy(format!("to cancel it: esdb-rollout cancel {}", shown.subject.update)));
         }
         if self.yes
-            && let Some(accepted) = self.submit_to_run(&shown, &asked).await?
+            && let Some(accepted) = self.submit_to_run(instruction, &shown, selection, &asked).await?
         {
             return Ok(Some(accepted));
         }
@@ -41,17 +42,9 @@ impl Control<'_> {
             let (update, advice) = carry_out(&shown, log, clock).await?;
             return Ok(self.offer(update, asked, advice).await);
         }
-        let (preview, cluster) = tokio::join!(Box::pin(preview::of(self, &shown)), self.cluster_to_run(&shown));
-        let preview = preview?;
-        let cluster = if preview.can_run_here { cluster } else { None };
-        let action = if matches!(instruction.verb, Verb::Retry(_)) { "Retry" } else { "Roll back" };
-        let action = match shown.subject.cluster() {
-            _ if shown.resolution.only_cancels => "Cancel it".to_owned(),
-            Some(name) if self.settings.config.clusters.len() > 1 => {
-                format!("{action} {}", plain(name.as_str()))
-            }
-            _ => action.to_owned(),
-        };
+
+        let (preview, cluster) = self.prepare_question(&shown).await?;
+        let action = self.action(instruction, &shown, &preview);
         // "Run the update" would suggest the opposite of a cancellation.
         let mentions_running = cluster.is_some() && !shown.resolution.only_cancels;
         let answer = self.confirm(&action, preview.screen, &shown.subject, mentions_running).await;
@@ -61,6 +54,7 @@ impl Control<'_> {
             let remedy = format!("to skip the question, add `{id}--yes`");
             return Err(if answer.is_none() { failure.with_remedy(remedy) } else { failure });
         }
+
         let confirmed = self.resolve_again(instruction, &shown).await?;
         let update = match &confirmed.resolution.meaning {
             Meaning::Submit(follow_up) => {
@@ -81,13 +75,67 @@ impl Control<'_> {
         Ok(cluster.map(|cluster| Accepted { update, cluster, asked }))
     }
 
-    /// Submits a new update without a question, if it is no guess, and this process has to run it.
-    async fn submit_to_run(&self, resolved: &Resolved, asked: &ByAndWhy) -> Result<Option<Accepted>, Failure> {
+    /// Returns the preview, and the cluster if this process would run the update.
+    async fn prepare_question(&self, resolved: &Resolved) -> Result<(Preview, Option<ClusterName>), Failure> {
+        // Input that is already pending may be the rest of a pasted block, and is left for the shell.
+        let was_idle = self.keyboard.is_idle();
+        if was_idle && matches!(resolved.resolution.meaning, Meaning::Submit(_)) {
+            note("Checking the cluster…");
+        }
+
+        let unattended = self.cluster_without_a_worker(&resolved.subject).await;
+        let preview = Box::pin(preview::of(self, resolved, unattended.is_some()));
+        let cluster = async { self.cluster_to_run(resolved, unattended?).await };
+        let (preview, cluster) = tokio::join!(preview, cluster);
+        if was_idle {
+            self.keyboard.discard_input();
+        }
+        Ok((preview?, cluster))
+    }
+
+    /// The start of the question, such as `Roll back prod`.
+    fn action(&self, instruction: &Instruction, resolved: &Resolved, preview: &Preview) -> String {
+        if resolved.resolution.only_cancels {
+            return "Cancel it".to_owned();
+        }
+        let mut action = if matches!(instruction.verb, Verb::Retry(_)) { "Retry" } else { "Roll back" }.to_owned();
+        if let Some(name) = resolved.subject.cluster()
+            && self.settings.config.clusters.len() > 1
+        {
+            action += &format!(" {}", plain(name.as_str()));
+        }
+        if preview.has_refusals {
+            action += " anyway";
+        }
+        action
+    }
+
+    /// Submits a new update without a question, if this process has to run it.
+    async fn submit_to_run(
+        &self,
+        instruction: &Instruction,
+        resolved: &Resolved,
+        selection: &Selection,
+        asked: &ByAndWhy,
+    ) -> Result<Option<Accepted>, Failure> {
         let follow_up = match &resolved.resolution.meaning {
             Meaning::Submit(follow_up) if !resolved.resolution.is_guess => follow_up,
             _ => return Ok(None),
         };
-        let Some(cluster) = self.cluster_to_run(resolved).await else { return Ok(None) };
+        let Some(cluster) = self.cluster_without_a_worker(&resolved.subject).await else { return Ok(None) };
+
+        // A follow-up that supersedes nothing is about an update that has ended, and the latest may not be meant.
+        if !selection.has_id && follow_up.request.supersedes.is_none() {
+            let latest = Text::from("Latest: ").then(preview::mention(&resolved.subject, self.clock));
+            let mut screen = Screen::of_lines([latest]);
+            screen.push_all(resolved.caveat(follow_up));
+            note_screen(&screen);
+            let command = if matches!(instruction.verb, Verb::Retry(_)) { "retry" } else { "rollback" };
+            return Err(Failure::usage("--yes needs the ID of an update that has ended, so nothing was changed")
+                .with_remedy(format!("to see the plan: esdb-rollout {command} {}", resolved.subject.update)));
+        }
+
+        let Some(cluster) = self.cluster_to_run(resolved, cluster).await else { return Ok(None) };
         let update = submit_follow_up(follow_up, self.log, self.clock).await?;
         let headline = Text::from(format!("Requested: {} (", describe(follow_up))).then(Text::id(update)).then(")");
         let mut screen = Screen::of_lines([headline]);
@@ -118,9 +166,8 @@ impl Control<'_> {
         needs_an_answer && (!selection.has_id || self.keyboard.is_idle())
     }
 
-    /// The cluster, if no other process would carry out what is about to be stored.
-    async fn cluster_to_run(&self, resolved: &Resolved) -> Option<ClusterName> {
-        let cluster = self.cluster_without_a_worker(&resolved.subject).await?;
+    /// Returns `cluster`, which has no standing worker, if no `apply` would carry out what is about to be stored either.
+    async fn cluster_to_run(&self, resolved: &Resolved, cluster: ClusterName) -> Option<ClusterName> {
         let tracked = match &resolved.resolution.meaning {
             Meaning::Submit(follow_up) => {
                 return self.can_start(&cluster, follow_up.request.supersedes).await?.then_some(cluster);

@@ -6,6 +6,7 @@
 mod follow_up;
 mod plan;
 mod preview;
+mod refusals;
 
 use crate::app::admissions::recent_admissions;
 use crate::app::append::append_command;

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use super::{Control, or_no_offer};
 use crate::aggregate::follow_up::FollowUp;
-use crate::app::follow_up_plan::{Outlook, judge};
 use crate::app::plan::make_plan;
 use crate::app::request::Submission;
+use crate::app::tracked::Tracked;
 use crate::app::unfinished::unfinished_update;
 use crate::app::validation::KnownCommands;
 use crate::cli::commands::worker::own_instance_from_environment;
@@ -22,8 +22,8 @@ use crate::worker::ClusterHandle;
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Control<'_> {
-    /// The error says why this machine has no plan.
-    pub(super) async fn plan(&self, follow_up: &FollowUp) -> Result<(OperationPlan, Outlook), Failure> {
+    /// Returns the plan, and the cluster's unfinished update. The error says why this machine has no plan.
+    pub(super) async fn plan(&self, follow_up: &FollowUp) -> Result<(OperationPlan, Option<Tracked>), Failure> {
         let planning = async {
             let name = &follow_up.request.cluster;
             let cluster = (&self.connect(name).await?, &neighbours(&self.settings.config, name));
@@ -34,8 +34,7 @@ impl Control<'_> {
                 make_plan(&submission, &follow_up.spec, &commands, cluster, self.log, &clock, async { None }),
                 unfinished_update(self.log, self.clock, name)
             );
-            let outlook = judge(plan.view(), follow_up, or_no_offer(unfinished).flatten().as_ref(), self.clock);
-            Ok((plan, outlook))
+            Ok((plan, or_no_offer(unfinished).flatten()))
         };
         let planned = tokio::time::timeout(TIMEOUT, Box::pin(planning)).await;
         planned.map_err(|_| Failure::unreachable(format!("the checks took over {} s", TIMEOUT.as_secs())))?

@@ -1,9 +1,9 @@
 //! Shows what `retry` or `rollback` would do, before its question.
 
-use super::Control;
+use super::{Control, refusals};
 use crate::aggregate::follow_up::{FollowUp, Meaning};
 use crate::app::follow_up::Resolved;
-use crate::app::follow_up_plan::Outlook;
+use crate::app::follow_up_plan::{Alternative, Outlook, PlannedFollowUp, is_about_aws_access};
 use crate::app::kept_nodes::forecast;
 use crate::app::tracked::Tracked;
 use crate::app::waiting_requests::queued_notices;
@@ -16,28 +16,29 @@ use crate::domain::ids::ClusterName;
 use crate::domain::reason;
 use crate::domain::words::count;
 use crate::ports::Clock;
-use crate::update::event::{Event, UpdateRequested};
+use crate::update::event::{Event, Reason, UpdateRequested};
 use crate::views::operator_actions::gates_line;
-use crate::views::plain;
-use crate::views::plan::{Usage, not_yet};
+use crate::views::plan::{OperationPlan, Usage, not_yet};
 use crate::views::screen::{Screen, Text, ago, node_lines};
 use crate::views::status::Status;
 use crate::views::trouble::Heard;
 
 pub(super) struct Preview {
     pub screen: Screen,
-    /// False if this process would reject the request, although another may not.
-    pub can_run_here: bool,
+    /// Whether it shows refusals that the operator would have to disregard.
+    pub has_refusals: bool,
 }
 
+/// `is_alone` says that no standing worker would run a new update.
+///
 /// # Errors
 /// The plan of a new update is refused. It has then been printed.
-pub(super) async fn of(control: &Control<'_>, resolved: &Resolved) -> Result<Preview, Failure> {
+pub(super) async fn of(control: &Control<'_>, resolved: &Resolved, is_alone: bool) -> Result<Preview, Failure> {
     let subject = &resolved.subject;
     let heading = |tracked: &Tracked| tracked.account(&Heard::default(), control.clock).short_heading();
     let mut screen = heading(subject);
     match &resolved.resolution.meaning {
-        Meaning::Submit(follow_up) => return of_new_update(control, resolved, follow_up).await,
+        Meaning::Submit(follow_up) => return of_new_update(control, resolved, follow_up, is_alone).await,
         Meaning::Continue { update, .. } if *update != subject.update => {
             screen.push_all(["", "This resumes its rollback."]);
             screen.append(heading(resolved.update(*update)));
@@ -52,7 +53,7 @@ pub(super) async fn of(control: &Control<'_>, resolved: &Resolved) -> Result<Pre
         Meaning::Append(_) => screen.push("This cancels it, and undoes nothing."),
         Meaning::Refuse(_) => {}
     }
-    Ok(Preview { screen, can_run_here: true })
+    Ok(Preview { screen, has_refusals: false })
 }
 
 /// Says that the subject would be cancelled, and names the resize that the user may mean instead.
@@ -67,70 +68,117 @@ fn cancellation(resolved: &Resolved, clock: &dyn Clock) -> Screen {
     screen
 }
 
-async fn of_new_update(control: &Control<'_>, resolved: &Resolved, follow_up: &FollowUp) -> Result<Preview, Failure> {
+/// What the preview of a new update can show.
+enum Planned {
+    Accepted(Box<OperationPlan>),
+    /// The recorded types, because of this cause.
+    Unavailable(String),
+    /// The recorded types, and the refusals of this machine.
+    RefusedHere(Screen),
+}
+
+async fn of_new_update(
+    control: &Control<'_>,
+    resolved: &Resolved,
+    follow_up: &FollowUp,
+    is_alone: bool,
+) -> Result<Preview, Failure> {
     let clock = control.clock;
     let request = &follow_up.request;
     let undoes_it = follow_up.spec.rolls_back == Some(resolved.subject.update);
     let mut screen = if undoes_it { later_updates(resolved, clock) } else { Screen::default() };
     let headline = Text::from(if undoes_it { "Roll back " } else { "Retry " }).then(mention(&resolved.subject, clock));
+
     let (planned, outages) = tokio::join!(control.plan(follow_up), outages(control, resolved, &request.cluster));
-    let can_run_here = !matches!(planned, Ok((_, Outlook::NotFromHere(_))));
-    let plan = match planned {
-        Ok((plan, Outlook::Accepted)) => Ok(plan),
-        Ok((plan, Outlook::Rejected { options })) => {
-            screen.append(plan.short_screen_under(headline, &Usage::default()));
-            if plan.view().reasons.iter().any(|found| found.code == reason::CLUSTER_BUSY) {
-                screen.push("--supersede cancels that update. If it is still needed, request it again later.");
+    let planned = match planned {
+        Err(failure) => Planned::Unavailable(failure.to_string()),
+        Ok((plan, unfinished)) => {
+            let planned = PlannedFollowUp { follow_up, plan: plan.view(), unfinished: unfinished.as_ref() };
+            match planned.judge(is_alone, clock) {
+                Outlook::Accepted => Planned::Accepted(Box::new(plan)),
+                Outlook::Rejected(found) => {
+                    screen.append(rejected_plan(&plan, headline));
+                    note_screen(&screen);
+                    return Err(rejection(resolved, follow_up, planned.alternative(&found, &resolved.subject)));
+                }
+                Outlook::RefusedHere(found) => refused_here(&planned, &found, resolved),
+                Outlook::NotYet(found) => {
+                    Planned::Unavailable(format!("it cannot be planned yet ({})", refusals::codes(&found)))
+                }
             }
-            note_screen(&screen);
-            return Err(refusal(resolved, follow_up, options));
         }
-        Ok((_, Outlook::NotFromHere(codes))) => {
-            Err(format!("this machine cannot run it ({}), so another must", Vec::from_iter(codes).join(", ")))
-        }
-        Ok((_, Outlook::NotYet(codes))) => {
-            Err(format!("it cannot be planned yet ({})", Vec::from_iter(codes).join(", ")))
-        }
-        Err(failure) => Err(failure.to_string()),
     };
-    match &plan {
-        Ok(plan) => screen.append(plan.short_screen_under(headline, &Usage::default())),
-        Err(why) => {
-            screen.push(headline);
-            screen.push_all(recorded_types(resolved, request));
-            screen.push(format!("These are the recorded types: {why}."));
-            screen.push_all(outages);
-            screen.push_all(gates_line(request.gates.as_deref().unwrap_or_default()));
-            screen.push_all(not_yet(request, clock.wall()).map(|when| format!("It waits: {when}")));
-        }
+
+    if let Planned::Accepted(plan) = &planned {
+        screen.append(plan.short_screen_under(headline, &Usage::default()));
+    } else {
+        screen.push(headline);
+        screen.push_all(recorded_types(resolved, request));
+        screen.push(match &planned {
+            Planned::Unavailable(cause) => format!("These are the recorded types: {cause}."),
+            _ => "These are the recorded types.".to_owned(),
+        });
+        screen.push_all(outages);
+        screen.push_all(gates_line(request.gates.as_deref().unwrap_or_default()));
+        screen.push_all(not_yet(request, clock.wall()).map(|when| format!("It waits: {when}")));
     }
     screen.push_all(resolved.kept_nodes().as_ref().map(forecast));
     screen.push_all(resolved.caveat(follow_up));
     screen.push_all(other_requests(resolved, follow_up, clock));
-    let is_immediate = follow_up.spec.rolls_back.is_some() && request.window.is_none();
-    match plan {
-        Ok(plan) if !plan.view().has_work() => screen.push("At present, no node needs updating."),
-        Ok(_) if is_immediate => screen.push("It starts now, despite windows and freezes."),
-        Ok(_) => {}
-        Err(_) if is_immediate => screen.push("It starts if its checks pass, despite windows and freezes."),
-        Err(_) => screen.push("Its checks may still reject it."),
-    }
+    screen.push_all(start(&planned, follow_up));
     if request.not_before.is_some() {
         screen.append(start_without_waiting(resolved, follow_up, None));
     }
-    Ok(Preview { screen, can_run_here })
+
+    let Planned::RefusedHere(refusals) = planned else { return Ok(Preview { screen, has_refusals: false }) };
+    screen.append(refusals);
+    Ok(Preview { screen, has_refusals: true })
 }
 
-/// `options` are those with which `apply` would accept the request.
-fn refusal(resolved: &Resolved, follow_up: &FollowUp, options: Option<String>) -> Failure {
-    let found = format!("the {} would be rejected, so nothing was changed", describe(follow_up));
-    let Some(options) = options else { return Failure::refused(found) };
-    let apply = plain(&format!("{} {options}", resolved.apply_command(follow_up)));
-    Failure::refused(format!("{found}\nTo override that with an ordinary update, to which freezes apply:\n{apply}"))
+fn refused_here(planned: &PlannedFollowUp<'_>, found: &[Reason], resolved: &Resolved) -> Planned {
+    // Operators often have read-only credentials, because the worker makes the changes.
+    if found.iter().all(is_about_aws_access) {
+        let codes = refusals::codes(found);
+        return Planned::Unavailable(format!("this machine lacks AWS access ({codes}), but the worker uses its own"));
+    }
+
+    let mut screen = refusals::of_this_machine(found);
+    if let Some(alternative) = planned.alternative(found, &resolved.subject) {
+        screen.push_all(refusals::alternative(&alternative, resolved, planned.follow_up));
+    }
+    Planned::RefusedHere(screen)
+}
+
+fn rejected_plan(plan: &OperationPlan, headline: Text) -> Screen {
+    let mut screen = plan.short_screen_under(headline, &Usage::default());
+    if plan.view().reasons.iter().any(|found| found.code == reason::CLUSTER_BUSY) {
+        screen.push("--supersede cancels that update. If it is still needed, request it again later.");
+    }
+    screen
+}
+
+fn rejection(resolved: &Resolved, follow_up: &FollowUp, alternative: Option<Alternative>) -> Failure {
+    let mut lines = vec![format!("the {} would be rejected, so nothing was changed", describe(follow_up))];
+    if let Some(alternative) = &alternative {
+        lines.extend(refusals::alternative(alternative, resolved, follow_up));
+    }
+    Failure::refused(lines.join("\n"))
+}
+
+/// Says when or whether the new update starts.
+fn start(planned: &Planned, follow_up: &FollowUp) -> Option<&'static str> {
+    let is_immediate = follow_up.spec.rolls_back.is_some() && follow_up.request.window.is_none();
+    match planned {
+        Planned::Accepted(plan) if !plan.view().has_work() => Some("At present, no node needs updating."),
+        Planned::Accepted(_) if is_immediate => Some("It starts now, despite windows and freezes."),
+        _ if is_immediate => Some("It starts if its checks pass, despite windows and freezes."),
+        Planned::Unavailable(_) => Some("Its checks may still reject it."),
+        Planned::Accepted(_) | Planned::RefusedHere(_) => None,
+    }
 }
 
 /// An update in one phrase, such as `ada's resize of prod to m6i.xlarge, completed 2h ago (4d91c669)`.
-fn mention(tracked: &Tracked, clock: &dyn Clock) -> Text {
+pub(super) fn mention(tracked: &Tracked, clock: &dyn Clock) -> Text {
     let progress = tracked.account(&Heard::default(), clock).progress;
     let owner = progress.by.as_ref().map_or(Text::from("the"), |by| Text::quoted(by).then("'s"));
     let ended_at = tracked.state().end.as_ref().and(tracked.state().last_at);
@@ -165,7 +213,8 @@ fn other_requests(resolved: &Resolved, follow_up: &FollowUp, clock: &dyn Clock) 
         is_queued && other.is_for(&follow_up.request.cluster) && follow_up.withdraws != Some(other.update)
     };
     let queued = queued_notices(&Vec::from_iter(resolved.recent.iter().filter(waits).cloned()), clock);
-    let replaced = follow_up.request.supersedes.map(|old| format!("It first ends update {old}."));
+    let replaced = follow_up.request.supersedes;
+    let replaced = replaced.map(|old| format!("It first ends update {old}, even if it is then rejected itself."));
     replaced.into_iter().chain(queued.iter().map(|notice| notice.advice(clock.wall()))).collect()
 }
 

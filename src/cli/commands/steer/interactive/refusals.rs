@@ -1,0 +1,38 @@
+//! Words the refusals in the plan of a retry or rollback.
+
+use std::collections::BTreeSet;
+
+use crate::aggregate::follow_up::FollowUp;
+use crate::app::follow_up::Resolved;
+use crate::app::follow_up_plan::Alternative;
+use crate::update::event::Reason;
+use crate::views::plain;
+use crate::views::screen::Screen;
+
+pub(super) fn codes(refusals: &[Reason]) -> String {
+    let codes = BTreeSet::from_iter(refusals.iter().map(|refusal| refusal.code.as_str()));
+    Vec::from_iter(codes).join(", ")
+}
+
+/// The refusals of a plan that does not bind the worker, with their remedies.
+pub(super) fn of_this_machine(refusals: &[Reason]) -> Screen {
+    let mut screen = Screen::of_lines(["", "With this machine's configuration and credentials, the plan is refused:"]);
+    for alike in refusals.chunk_by(|a, b| a.code == b.code && a.remedy == b.remedy) {
+        screen.push_all(alike.iter().map(|refusal| format!("  {}: {}", refusal.code, refusal.found)));
+        screen.push(format!("  fix: {}", alike[0].remedy));
+    }
+    screen.push("The worker checks it again with its own, and may reject it too.");
+    screen
+}
+
+/// The lines that introduce and give the `apply` of an alternative.
+pub(super) fn alternative(alternative: &Alternative, resolved: &Resolved, follow_up: &FollowUp) -> Vec<String> {
+    let mut lines = vec![
+        "To make this change with an ordinary update, to which freezes apply:".to_owned(),
+        plain(&format!("{} {}", resolved.apply_command(follow_up), alternative.options)),
+    ];
+    if alternative.needs_a_waiver {
+        lines.push("That update needed --waive; check that its reason still holds.".to_owned());
+    }
+    lines
+}
