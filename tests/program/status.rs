@@ -4,7 +4,7 @@ use esdb_rollout::sim::world::Shape;
 use serde_json::Value;
 
 use crate::fixture::process::assert_outcome;
-use crate::fixture::{FILE, Fixture, PLAN, PROGRAM, wait_until};
+use crate::fixture::{FILE, Fixture, PLAN, PROGRAM, wait_for, wait_until};
 use crate::support::{VERSION, config, free_addresses};
 
 fn configured() -> Fixture {
@@ -60,18 +60,23 @@ fn without_a_response_or_a_plan_only_what_holds_for_all_roles_is_reported() {
     for (address, closed) in fixture.cluster().addresses.iter().zip(&closed) {
         cluster = cluster.replace(&address.to_string(), &closed.to_string());
     }
-    let notices = |cluster: &str| {
+    let notices = |cluster: &str, down: usize| {
         fixture.write(FILE, format!("{store}\n{cluster}"));
-        let json = fixture.run(&["status", "--output", "json"]).1;
-        let status: Value = serde_json::from_str(json.lines().next().expect("a status")).unwrap();
+        // On a busy machine, `status` can give up on EC2.
+        let status = wait_for("the states of the instances", 120, || {
+            let json = fixture.run(&["status", "--output", "json"]).1;
+            let status: Value = serde_json::from_str(json.lines().next()?).unwrap();
+            let stopped = status["members"].as_array()?.iter().filter(|member| member["instanceState"] == "stopped");
+            (stopped.count() == down).then_some(status)
+        });
         let alerts = status["notices"].as_array().unwrap().iter().filter(|notice| notice["severity"] == "alert");
         let key = |n: &Value| format!("{} {}", n["code"].as_str().unwrap(), n["node"].as_str().unwrap_or("-"));
         alerts.map(key).filter(|key| !key.starts_with("nodeUnreachable")).collect::<Vec<_>>()
     };
-    assert_eq!(notices(&cluster), [""; 0], "it may be the replica");
+    assert_eq!(notices(&cluster, 1), [""; 0], "it may be the replica");
 
     stopped.insert(0, stop(&fixture, follower));
-    assert_eq!(notices(&cluster), ["voterDown -"], "either may be the replica");
+    assert_eq!(notices(&cluster, 2), ["voterDown -"], "either may be the replica");
     let [nodes, status] = ["nodes", "status"].map(|command| fixture.outcome(&[command]).1);
     for shown in [&nodes, &status] {
         assert!(!shown.contains("QUORUM"), "{shown}");
@@ -82,11 +87,11 @@ fn without_a_response_or_a_plan_only_what_holds_for_all_roles_is_reported() {
     for voter in (0..3).filter(|voter| *voter != follower) {
         stop(&fixture, voter);
     }
-    assert_eq!(notices(&cluster), ["quorumLost -", "voterDown -"]);
-    assert_eq!(notices(&cluster.replace("voters = 3\n", "")), ["quorumLost -", "voterDown -"]);
+    assert_eq!(notices(&cluster, 4), ["quorumLost -", "voterDown -"]);
+    assert_eq!(notices(&cluster.replace("voters = 3\n", ""), 4), ["quorumLost -", "voterDown -"]);
     let (only_voters, _) = cluster.split_once("[clusters.prod.nodes.esdb-4]").unwrap();
     let only_voters = only_voters.replace(&format!(", \"{}\"", closed[3]), "");
-    assert_eq!(notices(&only_voters), ["quorumLost -", "voterDown esdb-1", "voterDown esdb-2", "voterDown esdb-3"]);
+    assert_eq!(notices(&only_voters, 3), ["quorumLost -", "voterDown esdb-1", "voterDown esdb-2", "voterDown esdb-3"]);
 }
 
 /// Leaves an update at an approval gate, with a follower that was stopped from outside. Returns the update, that
