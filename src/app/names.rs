@@ -51,3 +51,21 @@ pub(crate) fn configured_clusters(config: &Config) -> String {
 pub fn fresh_id() -> Uuid {
     Uuid::new_v4()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::Settings;
+
+    #[test]
+    fn the_only_cluster_need_not_be_named() {
+        let text = "[clusters.prod]\nseeds = [\"a:1\"]\n";
+        let mut config = Settings::parse("x.toml".as_ref(), text).unwrap().config;
+        assert_eq!(cluster_or_only(None, &config).unwrap(), "prod".into());
+        assert_eq!(cluster_or_only(Some("other"), &config).unwrap(), "other".into());
+        assert_eq!(cluster_or_only(Some(" PROD"), &config).unwrap(), "prod".into());
+        let prod = config.clusters[&ClusterName::from("prod")].clone();
+        config.clusters.insert("test".into(), prod);
+        assert!(cluster_or_only(None, &config).unwrap_err().to_string().contains("prod, test"));
+    }
+}

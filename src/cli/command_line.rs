@@ -7,14 +7,18 @@ use std::ffi::OsString;
 use clap::error::{ContextKind, ErrorKind};
 use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
 
-use crate::cli::Global;
+use crate::cli::args::global::Global;
+use crate::cli::args::operation::TaskArgs;
+use crate::cli::args::worker::WorkerArgs;
 use crate::cli::args::{help, hints, operation, parsing, yes};
+use crate::cli::commands::steer::follow_up::{AgainArgs, RollbackArgs};
 #[cfg(all(feature = "esdb", feature = "ec2"))]
 use crate::cli::commands::{apply, completions, doctor, nodes, policy, projections, setup, sim};
-use crate::cli::commands::{freeze, history, init, list, plan, start, status, steer, watch, worker};
+use crate::cli::commands::{freeze, history, init, list, plan, start, status, steer, watch};
 #[cfg(feature = "store")]
 use crate::cli::commands::{notify, probe, rehearse, report};
 use crate::cli::named::{self, ShortId};
+use crate::cli::output::print::note;
 use crate::cli::output::printed_commands;
 #[cfg(all(feature = "esdb", feature = "ec2"))]
 use crate::serve;
@@ -65,7 +69,7 @@ pub(crate) enum CliCommand {
         #[command(flatten)]
         display: plan::AddedArgs,
         #[command(flatten)]
-        operation: start::TaskArgs,
+        operation: TaskArgs,
     },
     /// Show the plan, confirm it, and run the update in the foreground
     #[cfg(all(feature = "esdb", feature = "ec2"))]
@@ -79,7 +83,7 @@ pub(crate) enum CliCommand {
         #[command(flatten)]
         args: start::StartArgs,
         #[command(flatten)]
-        operation: start::TaskArgs,
+        operation: TaskArgs,
     },
     /// List each cluster's nodes, with their roles, types and versions
     #[cfg(all(feature = "esdb", feature = "ec2"))]
@@ -116,7 +120,7 @@ pub(crate) enum CliCommand {
     #[command(after_help = steer::follow_up::RETRY_HELP)]
     Retry {
         #[command(flatten)]
-        args: steer::AgainArgs,
+        args: AgainArgs,
     },
     /// Roll back updated nodes to their previous instance type
     ///
@@ -125,16 +129,16 @@ pub(crate) enum CliCommand {
     #[command(after_help = steer::follow_up::ROLLBACK_HELP)]
     Rollback {
         #[command(flatten)]
-        args: steer::AgainArgs,
+        args: AgainArgs,
         #[command(flatten)]
-        when: steer::RollbackArgs,
+        when: RollbackArgs,
     },
     /// Approve an update that is waiting at an approval gate
     Approve(steer::ApproveArgs),
     /// Run a standing worker, which executes the requested updates
     Worker {
         #[command(flatten)]
-        args: worker::WorkerArgs,
+        args: WorkerArgs,
         #[cfg(all(feature = "esdb", feature = "ec2"))]
         #[command(flatten)]
         serve: serve::ServeArgs,
@@ -194,7 +198,7 @@ impl CommandLine {
         Self::read_with(std::env::args_os(), printed_commands::remember).unwrap_or_else(|error| {
             // clap wraps its help, but not a hint or the reason why a value is invalid.
             if error.kind() == ErrorKind::ValueValidation || error.get(ContextKind::Suggested).is_some() {
-                super::note(error.to_string().trim_end());
+                note(error.to_string().trim_end());
                 std::process::exit(error.exit_code());
             }
             error.exit()
@@ -235,6 +239,28 @@ impl CommandLine {
 }
 
 impl CliCommand {
+    /// Replaces the command's abbreviated or omitted id with `update`.
+    #[cfg(any(test, all(feature = "esdb", feature = "ec2")))]
+    pub(super) fn set_update(&mut self, update: crate::domain::ids::UpdateId) {
+        match self {
+            Self::Start { args, .. } => args.request.supersede = Some(update),
+            Self::Plan { args, .. } => args.request.supersede = Some(update),
+            #[cfg(all(feature = "esdb", feature = "ec2"))]
+            Self::Apply(args) => args.resolve_id(update),
+            Self::Status(args) => args.id = Some(update),
+            Self::Resume(args) => args.id = Some(update),
+            Self::Watch(args) => args.id = update,
+            Self::History(args) => args.id = update,
+            #[cfg(feature = "store")]
+            Self::Report(args) => args.id = update,
+            Self::Pause(args) => args.id = update,
+            Self::Cancel(args) => args.id = update,
+            Self::Approve(args) => args.id = update,
+            Self::Retry { args, .. } | Self::Rollback { args, .. } => args.id = update,
+            _ => {}
+        }
+    }
+
     /// Reads the values of `--strategy` that do not fit into the released structs.
     pub(super) fn read_strategy(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
         let Some((_, options)) = matches.subcommand() else { return Ok(()) };

@@ -4,13 +4,13 @@
 use clap::error::ErrorKind;
 use clap::{ArgMatches, Command, CommandFactory, FromArgMatches, Parser, Subcommand};
 
+use crate::app::failure::Failure;
 use crate::cli::args::parsing;
 use crate::cli::command_line::CliCommand;
 use crate::cli::commands::rehearse;
 use crate::cli::commands::rehearse::{RehearsalExtras, RehearseArgs};
-use crate::cli::failure::Failure;
-use crate::cli::note;
 use crate::cli::output::log_format::LogFormat;
+use crate::cli::output::print::note;
 use crate::cli::output::{log_lines, printed_commands};
 use crate::exit::Exit;
 use crate::views::screen::Form;

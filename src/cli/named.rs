@@ -7,21 +7,15 @@ use clap::{Arg, ArgMatches};
 use uuid::Uuid;
 
 use crate::app::admissions::{admissions, latest_kept, recent_admissions};
+use crate::app::failure::Failure;
+use crate::app::names::update_id;
 use crate::app::tracked::Tracked;
 use crate::app::waiting_requests::{recent_updates, unassigned_requests};
-#[cfg(any(test, all(feature = "esdb", feature = "ec2")))]
-use crate::cli::command_line::CliCommand;
-use crate::cli::commands::status::StatusArgs;
 pub use crate::cli::compat::entry_points::{about, of_several_clusters};
-use crate::cli::failure::Failure;
-#[cfg(all(feature = "esdb", feature = "ec2"))]
-use crate::cli::form;
-use crate::cli::{note, update_id};
+use crate::cli::output::print::note;
 use crate::config::Config;
 use crate::domain::ids::{ClusterName, UPDATE_PREFIX, UpdateId};
 use crate::ports::{Clock, EventLog};
-#[cfg(all(feature = "esdb", feature = "ec2"))]
-use crate::views::screen::Form;
 use crate::views::trouble::Heard;
 
 /// The subcommands that take an update id.
@@ -132,14 +126,14 @@ pub(crate) struct Selection {
     pub has_id: bool,
     /// The cluster of `--cluster`, or else the configured ones.
     pub clusters: Vec<ClusterName>,
-    short_id: Option<ShortId>,
-    named_cluster: Option<ClusterName>,
+    pub(super) short_id: Option<ShortId>,
+    pub(super) named_cluster: Option<ClusterName>,
 }
 
 #[cfg(all(feature = "esdb", feature = "ec2"))]
 impl Selection {
     pub(super) fn new(short_id: Option<ShortId>, cluster: Option<&str>, config: &Config) -> Self {
-        let named_cluster = cluster.map(|typed| crate::cli::cluster_named(typed, config));
+        let named_cluster = cluster.map(|typed| crate::app::names::cluster_named(typed, config));
         let has_id = !matches!(short_id, Some(ShortId::TheOnly | ShortId::Latest));
         let mut clusters = Vec::from_iter(named_cluster.clone());
         // The prefix of another cluster's update is found, so that the error can name that cluster.
@@ -147,101 +141,6 @@ impl Selection {
             clusters.extend(config.clusters.keys().filter(|name| named_cluster.as_ref() != Some(*name)).cloned());
         }
         Self { has_id, clusters, short_id, named_cluster }
-    }
-
-    /// Whether [`Self::apply`] has anything to do. Without an id, `rollback` selects its update itself.
-    pub(super) fn applies_to(&self, command: &CliCommand) -> bool {
-        let selects_itself = matches!(command, CliCommand::Rollback { .. }) && !self.has_id;
-        !selects_itself && (self.short_id.is_some() || self.named_cluster.is_some())
-    }
-
-    /// Gives the command its complete id, and refuses an update of another cluster than `--cluster` names.
-    pub(super) async fn apply(
-        &self,
-        command: &mut CliCommand,
-        log: &dyn EventLog,
-        clock: &dyn Clock,
-    ) -> Result<(), Failure> {
-        if let Some(short_id) = &self.short_id {
-            let selected = short_id.find_in(&self.clusters, log, clock).await?;
-            // A terminal's headline names the update. Among several clusters, an error of a command must do so too.
-            let names_it = match command {
-                CliCommand::Status(_) => true,
-                CliCommand::Pause(_)
-                | CliCommand::Resume(_)
-                | CliCommand::Cancel(_)
-                | CliCommand::Approve(_)
-                | CliCommand::Retry { .. }
-                | CliCommand::Rollback { .. } => self.clusters.len() == 1,
-                _ => false,
-            };
-            if !names_it || form() == Form::Full {
-                announce(&selected);
-            }
-            resolve(command, selected.update);
-        }
-        let Some((expected, update)) = self.named_cluster.as_ref().zip(update_of(command)) else { return Ok(()) };
-        let tracked = crate::app::unfinished::read_even_without_leader(log, clock, update).await?;
-        match tracked.cluster() {
-            Some(actual) if actual == expected => Ok(()),
-            actual => {
-                let actual = actual.map_or("no known cluster".to_owned(), |actual| format!("cluster {actual}"));
-                Err(Failure::usage(format!("update {update} belongs to {actual}, not to {expected}"))
-                    .with_remedy("correct the id or --cluster"))
-            }
-        }
-    }
-}
-
-/// The existing update that a command is about.
-#[cfg(all(feature = "esdb", feature = "ec2"))]
-fn update_of(command: &CliCommand) -> Option<UpdateId> {
-    match command {
-        CliCommand::Apply(args) => args.existing_update(),
-        CliCommand::Status(args) => args.id,
-        CliCommand::Resume(args) => args.id,
-        CliCommand::Watch(args) => Some(args.id),
-        CliCommand::History(args) => Some(args.id),
-        CliCommand::Report(args) => Some(args.id),
-        CliCommand::Pause(args) => Some(args.id),
-        CliCommand::Cancel(args) => Some(args.id),
-        CliCommand::Approve(args) => Some(args.id),
-        CliCommand::Retry { args, .. } | CliCommand::Rollback { args, .. } => Some(args.id),
-        _ => None,
-    }
-}
-
-/// Returns the id lookup for a `status` command that names no update and no cluster, if several clusters are
-/// configured.
-#[cfg(all(feature = "esdb", feature = "ec2"))]
-pub(super) fn implied(command: &CliCommand, config: &Config) -> Option<ShortId> {
-    let CliCommand::Status(args) = command else { return None };
-    spans_clusters(args, config).then_some(ShortId::Latest)
-}
-
-pub(super) fn spans_clusters(args: &StatusArgs, config: &Config) -> bool {
-    args.id.is_none() && args.cluster.is_none() && config.clusters.len() > 1
-}
-
-/// Replaces the command's abbreviated or omitted id with `update`.
-#[cfg(any(test, all(feature = "esdb", feature = "ec2")))]
-pub(super) fn resolve(command: &mut CliCommand, update: UpdateId) {
-    match command {
-        CliCommand::Start { args, .. } => args.request.supersede = Some(update),
-        CliCommand::Plan { args, .. } => args.request.supersede = Some(update),
-        #[cfg(all(feature = "esdb", feature = "ec2"))]
-        CliCommand::Apply(args) => args.resolve_id(update),
-        CliCommand::Status(args) => args.id = Some(update),
-        CliCommand::Resume(args) => args.id = Some(update),
-        CliCommand::Watch(args) => args.id = update,
-        CliCommand::History(args) => args.id = update,
-        #[cfg(feature = "store")]
-        CliCommand::Report(args) => args.id = update,
-        CliCommand::Pause(args) => args.id = update,
-        CliCommand::Cancel(args) => args.id = update,
-        CliCommand::Approve(args) => args.id = update,
-        CliCommand::Retry { args, .. } | CliCommand::Rollback { args, .. } => args.id = update,
-        _ => {}
     }
 }
 
@@ -256,7 +155,7 @@ impl ShortId {
         Ok(selected.update)
     }
 
-    async fn find_in(
+    pub(super) async fn find_in(
         &self,
         clusters: &[ClusterName],
         log: &dyn EventLog,
@@ -448,7 +347,7 @@ mod tests {
         for (option, field) in [("--update", "update"), ("--supersede", "supersede")] {
             let mut line = CommandLine::read_from(["esdb-rollout", "apply", option, "6f1c2a34"]).unwrap();
             assert_eq!(line.short_id, Some(ShortId::Begins("6f1c2a34".into())));
-            resolve(&mut line.command, update);
+            line.command.set_update(update);
             assert!(format!("{:?}", line.command).contains(&format!(" {field}: Some({update:?})")), "{option}");
         }
     }
@@ -460,7 +359,7 @@ mod tests {
             COMMANDS_WITH_ID.into_iter().filter(|subcommand| *subcommand != "report" || cfg!(feature = "store"))
         {
             let mut command = CommandLine::read_from(["esdb-rollout", subcommand, "6f1c2a34"]).unwrap().command;
-            resolve(&mut command, update);
+            command.set_update(update);
             let found = format!("{command:?}");
             assert!(found.contains(&format!("{update:?}")), "{found}");
         }

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use super::Global;
-use super::failure::Failure;
+use crate::app::failure::Failure;
+use crate::cli::args::global::Global;
 use crate::config::{Config, DEFAULT_FILE, text};
 use crate::ports::EventLog;
 use crate::worker::checkpoint;

@@ -9,14 +9,16 @@ use std::time::Duration;
 use tokio::sync::OnceCell;
 
 use self::no_access::NoAccess;
-use crate::cli::commands::worker;
+use crate::app::failure::Failure;
+use crate::app::names::fresh_id;
+use crate::app::poll::ClusterClients;
+use crate::cli::args::worker::WorkerArgs;
 pub use crate::cli::compat::entry_points::{assemble, run_cli as run, run_today};
 #[doc(hidden)]
 pub use crate::cli::dispatch::interactive_program;
 pub use crate::cli::dispatch::program;
-use crate::cli::failure::Failure;
-use crate::cli::queries::cluster_polls::ClusterClients;
-use crate::cli::{fresh_id, note, service};
+use crate::cli::output::print::note;
+use crate::cli::service;
 use crate::codec::Writer;
 use crate::config::notify::Notify;
 use crate::config::{Cluster, Config, LoginSource, Settings};
@@ -99,7 +101,7 @@ pub(super) fn store_projections(config: &Config) -> Result<Projections, Failure>
 /// Builds a worker that manages every configured cluster. Also returns its EC2 clients.
 pub(super) async fn build_worker(
     settings: &Settings,
-    args: &worker::WorkerArgs,
+    args: &WorkerArgs,
     clock: SystemClock,
 ) -> Result<(Worker, Fleets), Failure> {
     let mut worker = worker_without_clusters(&settings.config, args, clock)?;
@@ -109,7 +111,7 @@ pub(super) async fn build_worker(
 
 pub(super) fn worker_without_clusters(
     config: &Config,
-    args: &worker::WorkerArgs,
+    args: &WorkerArgs,
     clock: SystemClock,
 ) -> Result<Worker, Failure> {
     let (name, limits) = (args.worker_name(), args.limits(config));
@@ -330,7 +332,7 @@ mod tests {
         #[derive(clap::Parser)]
         struct Line {
             #[command(flatten)]
-            args: worker::WorkerArgs,
+            args: WorkerArgs,
         }
         let text = "[store]\nconnection = 'esdb://127.0.0.1:1?tls=false'\n\
                     [clusters.dev]\nseeds = ['127.0.0.1:2']\nca_file = 'missing.pem'\n";

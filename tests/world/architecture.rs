@@ -1,6 +1,8 @@
 //! Checks the source tree: the dependencies between layers, the use of `compat` modules, the independence of audits,
 //! the Docker build context, and that every test file is compiled.
 
+mod cli;
+
 use std::collections::BTreeSet;
 use std::fmt;
 use std::fs;
@@ -556,19 +558,6 @@ fn orphaned_test_files(workspace: &Path) -> Vec<PathBuf> {
     all.retain(|file| !included.contains(&file.canonicalize().unwrap()));
     all.sort();
     all
-}
-
-#[test]
-fn the_command_line_imports_neither_its_dispatcher_nor_a_subcommand_from_below() {
-    for (file, path) in sources() {
-        let forbidden: &[&str] = match file.strip_prefix("cli/").map(layer_of) {
-            Some("commands") => &["dispatch::"],
-            Some("args" | "output" | "queries") => &["dispatch::", "cli::commands::"],
-            _ => continue,
-        };
-        let code = product_code(&fs::read_to_string(path).unwrap());
-        forbidden.iter().for_each(|module| assert!(!code.contains(module), "{file} imports {module}"));
-    }
 }
 
 #[test]

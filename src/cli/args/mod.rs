@@ -1,11 +1,17 @@
-//! The options that several subcommands share, and the extensions to the parser. Nothing here imports a subcommand.
+//! The options that several subcommands share, and the extensions to the parser.
 
 pub(super) mod by_and_why;
+pub(super) mod duration;
+pub(super) mod global;
 pub(super) mod help;
 pub(super) mod hints;
 pub(super) mod operation;
+pub(super) mod output;
 pub(super) mod parsing;
 #[cfg(test)]
 mod printed;
 pub mod request;
+#[cfg(feature = "store")]
+pub(super) mod simulator;
+pub(super) mod worker;
 pub(super) mod yes;

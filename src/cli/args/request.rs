@@ -12,10 +12,11 @@ use serde_json::{Value, json};
 
 use crate::aggregate::Spec;
 use crate::app::failure::Failure;
+use crate::app::names::update_id;
 use crate::app::request::{Submission, UniqueFields, finalize, from_document, parse_waiver};
 pub use crate::app::request::{Submission as Wish, Waived};
 use crate::cli::args::by_and_why::ByAndWhy;
-use crate::cli::{duration, span, update_id};
+use crate::cli::args::duration::{duration, span};
 use crate::config::{Config, text};
 use crate::domain::ids::{InstanceType, NodeName, UpdateId};
 use crate::domain::words::list_items;
@@ -45,6 +46,8 @@ const SCHEDULING: &str = "Scheduling";
 const FAILURES: &str = "Failure handling";
 const CHECKS: &str = "Preflight checks";
 
+// Frozen: programs construct it, so it cannot get a field. A new option of a request goes into `TaskArgs`; see
+// "Add an option" in CONTRIBUTING.md.
 /// The options that define an update request.
 #[derive(Args, Debug, Default)]
 pub struct RequestArgs {

@@ -5,11 +5,12 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 
 use crate::app::access::Grantee;
+use crate::app::failure::Failure;
 use crate::cli::commands::grant::Grant;
 use crate::cli::commands::init::{self, InitArgs};
-use crate::cli::failure::Failure;
+use crate::cli::output::print::note;
 use crate::cli::queries::read_all::{self, Access, WRONG_CREDENTIALS};
-use crate::cli::{note, wire};
+use crate::cli::wire;
 use crate::config::{Config, LoginSource};
 use crate::domain::ids::ClusterName;
 use crate::esdb::{ConnectionString, EventStoreLog};

@@ -3,9 +3,9 @@
 use clap::Args;
 use clap_complete::Shell;
 
+use crate::app::failure::Failure;
 use crate::cli::command_line::CommandLine;
-use crate::cli::failure::Failure;
-use crate::cli::print;
+use crate::cli::output::print::print;
 use crate::exit::Exit;
 
 /// Options of `completions`.

@@ -3,24 +3,20 @@
 #[cfg(all(feature = "esdb", feature = "ec2"))]
 pub(crate) mod clock;
 
-use std::collections::BTreeMap;
-
 use clap::Args;
 use jiff::Timestamp;
-use serde::Serialize;
 
+use crate::app::failure::Failure;
 use crate::app::freeze::{lift_freeze, replace_freeze, require_known_cluster};
-use crate::app::names::configured_clusters;
-use crate::app::tracked::concurrently;
+use crate::app::names::{cluster_or_only, configured_clusters};
 use crate::cli::args::by_and_why::ByAndWhy;
+use crate::cli::args::duration::span;
 use crate::cli::args::request::moment;
-use crate::cli::failure::Failure;
-use crate::cli::{cluster_or_only, note, span};
+use crate::cli::output::print::note;
+use crate::cli::queries::freezes::warn_unreadable;
 use crate::config::Config;
-use crate::domain::ids::ClusterName;
 use crate::exit::Exit;
-use crate::ports::{Clock, EventLog, ReadError, SystemClock};
-use crate::views::trouble::Account;
+use crate::ports::{Clock, EventLog, SystemClock};
 use crate::views::{plain, quoted};
 use crate::worker::{Freeze, Thaw, frozen};
 
@@ -95,10 +91,6 @@ pub async fn freeze(args: FreezeArgs, config: &Config, log: &dyn EventLog, clock
     Ok(Exit::Completed)
 }
 
-fn warn_unreadable(cluster: &ClusterName, error: &ReadError) {
-    note(&plain(&format!("warning: cannot check whether {cluster} is frozen: {error}")));
-}
-
 /// Ends a cluster's change freeze early.
 pub async fn thaw(args: ThawArgs, config: &Config, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {
     let cluster = cluster_or_only(args.cluster.as_deref(), config)?;
@@ -113,46 +105,6 @@ pub async fn thaw(args: ThawArgs, config: &Config, log: &dyn EventLog, clock: &d
     lift_freeze(log, clock, &cluster, &thaw).await?;
     note(&format!("{cluster} is no longer frozen; its updates continue automatically"));
     Ok(Exit::Completed)
-}
-
-/// The change freezes that are in effect, by cluster.
-#[derive(Default)]
-pub(crate) struct ActiveFreezes(BTreeMap<ClusterName, Freeze>);
-
-/// The JSON form of an update's status, with the freeze of its cluster.
-#[derive(Serialize)]
-struct StatusJson<'a> {
-    #[serde(flatten)]
-    account: &'a Account,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    frozen: Option<&'a Freeze>,
-}
-
-impl ActiveFreezes {
-    /// Reads the freezes of `clusters`. A read error is only a warning, because no caller depends on the result.
-    pub async fn read(clusters: impl IntoIterator<Item = &ClusterName>, log: &dyn EventLog, clock: &dyn Clock) -> Self {
-        let mut freezes = BTreeMap::new();
-        let read = |cluster| async move { (cluster, frozen(log, cluster, clock.wall()).await) };
-        let reads = clusters.into_iter().map(read).collect();
-        for (cluster, freeze) in concurrently(reads).await {
-            match freeze {
-                Ok(freeze) => freezes.extend(freeze.map(|freeze| (cluster.clone(), freeze))),
-                Err(error) => warn_unreadable(cluster, &error),
-            }
-        }
-        Self(freezes)
-    }
-
-    /// Formats one line per frozen cluster.
-    pub fn lines(&self, now: Timestamp) -> impl Iterator<Item = String> {
-        self.0.iter().map(move |(cluster, freeze)| plain(&format!("FROZEN: {}", freeze.told(cluster, now))))
-    }
-
-    /// Formats an update's status as one line of JSON, with a `frozen` field if its cluster is frozen.
-    pub fn status_json(&self, account: &Account) -> Result<String, Failure> {
-        let frozen = account.progress.cluster.as_ref().and_then(|cluster| self.0.get(cluster));
-        serde_json::to_string(&StatusJson { account, frozen }).map_err(Failure::other)
-    }
 }
 
 #[cfg(test)]

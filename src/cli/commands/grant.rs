@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use crate::app::access::grant::{Change, changes};
 use crate::app::access::{Grantee, Need, check, describe};
-use crate::cli::failure::Failure;
+use crate::app::failure::Failure;
 use crate::cli::output::advice::{Denial, grant_command};
-use crate::cli::{note, print};
+use crate::cli::output::print::{note, print};
 use crate::config::Config;
 use crate::ports::EventLog;
 use crate::views::plain;

@@ -4,9 +4,11 @@ use clap::Args;
 use serde_json::json;
 
 use crate::aggregate::{Entry, History};
+use crate::app::failure::Failure;
+use crate::app::names::update_id;
 use crate::app::tracked::no_such_update;
-use crate::cli::failure::Failure;
-use crate::cli::{Output, form, print, print_screen, update_id};
+use crate::cli::output::format::Output;
+use crate::cli::output::print::{form, print, print_screen};
 use crate::codec::decode;
 use crate::domain::ids::{Revision, UpdateId};
 use crate::exit::Exit;

@@ -4,17 +4,18 @@ use std::path::PathBuf;
 
 use clap::Args;
 
+use crate::app::failure::Failure;
+use crate::app::names::fresh_id;
 use crate::app::tracked::Tracked;
 pub use crate::cli::compat::entry_points::run_init as run;
-use crate::cli::failure::Failure;
-use crate::cli::output::advice::init_command;
-use crate::cli::{fresh_id, note, note_screen, print_screen};
+use crate::cli::output::advice::may_not_read_all;
+use crate::cli::output::print::{note, note_screen, print_screen};
 use crate::codec::{CHECKPOINT, CheckpointMoved, Writer, encode_record};
-use crate::config::{Config, default_worker_name};
+use crate::config::default_worker_name;
 use crate::domain::ids::{CHECKPOINT_STREAM, Incarnation, StreamName, UPDATE_PREFIX, UpdateId};
 use crate::domain::words::count;
 use crate::exit::Exit;
-use crate::ports::{AppendError, Clock, EventLog, Expected, Position, ReadError};
+use crate::ports::{AppendError, Clock, EventLog, Expected, Position};
 use crate::views::screen::Screen;
 use crate::views::trouble::Heard;
 use crate::worker::checkpoint;
@@ -131,17 +132,6 @@ async fn finish_initialisation(
         list_unprocessed(look_back, report, log, clock).await?;
     }
     Ok(())
-}
-
-/// Converts an error from reading `$all`. If access was denied, adds the command that grants it to the worker's user.
-pub(crate) fn may_not_read_all(error: ReadError) -> Failure {
-    match error {
-        ReadError::Denied { .. } => Failure::other(anyhow::anyhow!(
-            "{error}; an admin must grant the worker's user permission to read $all: `{}`",
-            init_command("USER", &Config::default())
-        )),
-        ReadError::Unavailable { .. } | ReadError::Refused { .. } => Failure::from(error),
-    }
 }
 
 /// Limits the checkpoint stream to one event, because only the latest checkpoint is used.

@@ -1,4 +1,4 @@
-//! The subcommands, each with its own options. None imports the dispatcher.
+//! The subcommands, each with its own options. Only `apply` combines others.
 
 #[cfg(all(feature = "esdb", feature = "ec2"))]
 pub(super) mod admin_commands;
@@ -7,7 +7,6 @@ pub mod apply;
 pub(super) mod completions;
 #[cfg(all(feature = "esdb", feature = "ec2"))]
 pub(super) mod doctor;
-pub mod follow;
 pub mod freeze;
 pub(super) mod grant;
 pub mod history;

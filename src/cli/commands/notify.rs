@@ -5,9 +5,11 @@ use std::collections::BTreeSet;
 use clap::{Args, Subcommand};
 use futures::future::join_all;
 
+use crate::app::failure::Failure;
 pub use crate::cli::compat::entry_points::run_notify as run;
-use crate::cli::failure::{Failure, ignore_broken_pipe};
-use crate::cli::{Output, note, print, print_screen};
+use crate::cli::failure::ignore_broken_pipe;
+use crate::cli::output::format::Output;
+use crate::cli::output::print::{note, print, print_screen};
 use crate::config::{Config, Settings};
 use crate::domain::ids::{ClusterName, WorkerName};
 use crate::exit::Exit;
@@ -111,8 +113,10 @@ async fn send_from_workers(config: &Config, clock: &dyn Clock, wanted: &[&str]) 
     use crate::domain::ids::Incarnation;
 
     let log = crate::cli::wire::store(config, "esdb-rollout").map_err(|error| error.to_string())?;
-    let writer =
-        Writer { worker: crate::config::default_worker_name(), incarnation: Incarnation(crate::cli::fresh_id()) };
+    let writer = Writer {
+        worker: crate::config::default_worker_name(),
+        incarnation: Incarnation(crate::app::names::fresh_id()),
+    };
     crate::notify::ask_workers(&log, clock, &writer, wanted.iter().map(|name| (*name).to_owned()).collect()).await
 }
 

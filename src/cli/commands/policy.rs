@@ -4,8 +4,10 @@ use std::collections::BTreeSet;
 
 use clap::{Args, ValueEnum};
 
-use crate::cli::failure::Failure;
-use crate::cli::{cluster_or_only, note, print, wire};
+use crate::app::failure::Failure;
+use crate::app::names::cluster_or_only;
+use crate::cli::output::print::{note, print};
+use crate::cli::wire;
 use crate::config::{Cluster, Settings};
 use crate::domain::auto_scaling::GroupAccess;
 use crate::domain::ids::{ClusterName, InstanceId};

@@ -11,8 +11,12 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use crate::app::append::append_event;
-use crate::cli::failure::{Failure, ignore_broken_pipe};
-use crate::cli::{Output, duration, fresh_id, note, print};
+use crate::app::failure::Failure;
+use crate::app::names::fresh_id;
+use crate::cli::args::duration::duration;
+use crate::cli::failure::ignore_broken_pipe;
+use crate::cli::output::format::Output;
+use crate::cli::output::print::{note, print};
 use crate::config::default_worker_name;
 use crate::domain::ids::ClusterName;
 use crate::domain::words::count;

@@ -3,8 +3,11 @@
 use clap::{Args, Subcommand};
 use serde_json::json;
 
-use crate::cli::failure::{Failure, ignore_broken_pipe};
-use crate::cli::{Output, note, print, print_screen};
+use crate::app::failure::Failure;
+pub use crate::cli::args::output::OutputArgs;
+use crate::cli::failure::ignore_broken_pipe;
+use crate::cli::output::format::Output;
+use crate::cli::output::print::{note, print, print_screen};
 use crate::esdb::{ProjectionStatus, Projections, ProjectionsError, ProjectionsLeader};
 use crate::exit::Exit;
 use crate::views::plain;
@@ -57,14 +60,6 @@ doing so puts heavy load on a large event store. The user must be in $admins or 
     Deploy(OutputArgs),
     /// Show the status of the projections; exits with 1 if one is faulted or missing
     Status(OutputArgs),
-}
-
-/// The output options of the `projections` subcommands.
-#[derive(Args, Debug)]
-pub struct OutputArgs {
-    /// Output format; json prints one projection per line
-    #[arg(long, value_enum, default_value_t)]
-    pub output: Output,
 }
 
 impl From<ProjectionsError> for Failure {

@@ -10,23 +10,26 @@ use clap::{Arg, ArgMatches, Args, FromArgMatches, Id, ValueEnum};
 
 use self::display::RehearsalDisplay;
 use crate::aggregate::{Operation, Spec};
+use crate::app::failure::Failure;
+use crate::cli::args::duration::duration;
 use crate::cli::args::operation::{TaskArgs, named_operation, strategy_parser};
 use crate::cli::args::request::word;
+use crate::cli::args::simulator::{GroupArgs, current_fault_names, fault_names, faults, fresh_seed};
 pub use crate::cli::compat::entry_points::{run_rehearse as run, run_rehearse_with as run_with};
-use crate::cli::failure::{Failure, ignore_broken_pipe};
+use crate::cli::failure::ignore_broken_pipe;
 use crate::cli::output::display::UpdateDisplay;
+use crate::cli::output::format::Output;
+use crate::cli::output::print::{print, print_screen};
 use crate::cli::output::{log_lines, terminal};
-use crate::cli::{Output, duration, fresh_id, note, print, print_screen};
 use crate::domain::ids::InstanceType;
 use crate::exit::{self, Exit};
 use crate::rehearsal::{
     Beside, Folder, Options, Reading, RehearsalError, RehearsalProgress, START_TYPE, StageError, UPGRADE, VERSION,
-    Wishes, known_faults,
+    Wishes,
 };
-use crate::sim::model::Fault;
 use crate::update::event::{OnFailure, OnSilentNode};
 use crate::update::strategy::Strategy;
-use crate::views::screen::{Form, Screen};
+use crate::views::screen::Form;
 
 /// Options of `rehearse`.
 #[derive(Args, Debug)]
@@ -120,14 +123,6 @@ pub struct RehearsalExtras {
     /// The value of `--strategy`, where [`StrategyName`] cannot hold it.
     #[arg(skip)]
     named: Option<Operation>,
-}
-
-/// The Auto Scaling option that `rehearse` and `sim` share.
-#[derive(Args, Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct GroupArgs {
-    /// Put the nodes into an Auto Scaling group, which terminates a member that stops unless it is suspended
-    #[arg(long)]
-    pub auto_scaling_group: bool,
 }
 
 /// The options that `rehearse` shares with `start`.
@@ -249,34 +244,6 @@ Examples:
         fault_names(),
         exit::REHEARSAL_HELP
     )
-}
-
-/// Formats the table for `--fault list`: each fault, the update's expected outcome, and a description.
-pub(crate) fn faults() -> Screen {
-    let rows = known_faults().map(|(name, what)| vec![name, Fault::ends(name), what]);
-    Screen::of_table(&["FAULT", "OUTCOME", "DESCRIPTION"], rows)
-}
-
-/// Lists the fault names for `--help`.
-pub(crate) fn fault_names() -> String {
-    known_faults().map(|(name, _)| name).collect::<Vec<_>>().join(", ")
-}
-
-/// Replaces retired fault names with their current names, and prints a note for each.
-pub(crate) fn current_fault_names(names: &[String]) -> Vec<String> {
-    let known = |name: &String| match Fault::renamed(name) {
-        Some(now) => {
-            note(&format!("the fault `{name}` is now called `{now}`"));
-            now.to_owned()
-        }
-        None => name.clone(),
-    };
-    names.iter().map(known).collect()
-}
-
-/// Returns a random seed that is short enough to type.
-pub(crate) fn fresh_seed() -> u64 {
-    fresh_id().as_u64_pair().1 % 1_000_000
 }
 
 /// Rehearses an update and prints the report.

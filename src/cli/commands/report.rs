@@ -5,10 +5,12 @@ use std::io::IsTerminal;
 use clap::Args;
 use jiff::tz::TimeZone;
 
-use crate::cli::failure::{Failure, ignore_broken_pipe};
+use crate::app::failure::Failure;
+use crate::app::names::update_id;
+use crate::cli::failure::ignore_broken_pipe;
+use crate::cli::output::print::print;
 use crate::cli::queries::cluster_polls::ClusterPolls;
 use crate::cli::queries::heard::observe;
-use crate::cli::{print, update_id};
 use crate::config::Config;
 use crate::domain::ids::UpdateId;
 use crate::exit::Exit;

@@ -10,10 +10,10 @@ use std::time::Duration;
 use clap::Args;
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::cli::commands::rehearse::{GroupArgs, current_fault_names, fault_names, faults, fresh_seed};
+use crate::app::failure::Failure;
+use crate::cli::args::simulator::{GroupArgs, current_fault_names, fault_names, faults, fresh_seed};
 pub use crate::cli::compat::entry_points::{run_sim as run, run_sim_with as run_with};
-use crate::cli::failure::Failure;
-use crate::cli::{note, print, print_screen};
+use crate::cli::output::print::{note, print, print_screen};
 use crate::domain::ids::{Address, InstanceType};
 use crate::domain::inspection::ScheduledEvent;
 use crate::ec2::{AwsConfig, Ec2Fleet};

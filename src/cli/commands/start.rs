@@ -1,6 +1,5 @@
 //! `start`: submits an update request, and reports the worker's response.
 
-use std::io::IsTerminal;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,46 +8,36 @@ use futures::FutureExt;
 use jiff::{SignedDuration, Timestamp};
 
 use crate::aggregate::Spec;
-use crate::app::admissions::supersede_wait;
 use crate::app::failure::Failure;
-use crate::app::queue::queue_wait;
 use crate::app::request::Submission;
-use crate::app::start::{await_response, rejection, submit};
+use crate::app::start::submit;
 use crate::app::supersede::{is_planned_later, lasting_refusals};
 use crate::app::tracked::Tracked;
-use crate::app::unfinished::unfinished_update;
 use crate::app::validation::{KnownCommands, validate};
 use crate::app::waiting_requests::is_initialized;
+use crate::cli::args::duration::duration;
 pub use crate::cli::args::operation::TaskArgs;
+use crate::cli::args::output::JSON_HELP;
 use crate::cli::args::request::{FROM_HELP, RequestArgs};
-use crate::cli::commands::follow::{Follow, follow_with, show_account};
-use crate::cli::commands::watch::JSON_HELP;
 pub use crate::cli::compat::entry_points::{run_start as run, run_start_with as run_with};
 use crate::cli::failure::ignore_broken_pipe;
-use crate::cli::output::busy;
+use crate::cli::follow::response::{announce_after_response, refusal, report_response_with};
+use crate::cli::follow::{Follow, follow_with, show_account};
+use crate::cli::output::format::Output;
 use crate::cli::output::keyboard::Keyboard;
+use crate::cli::output::print::{note, print};
 use crate::cli::queries::cluster_polls::ClusterPolls;
 use crate::cli::queries::waiting_requests::unattended;
-use crate::cli::{Output, duration, form, note, print};
-use crate::config::{Config, Settings};
-use crate::domain::ids::{ClusterName, UpdateId};
-use crate::domain::reason::{CLUSTER_BUSY, NOT_BEFORE, NOT_BEGUN};
+use crate::config::Settings;
+use crate::domain::ids::ClusterName;
 use crate::exit::{self, Exit};
 use crate::ports::{Clock, EventLog};
 use crate::update::event::{Reason, UpdateRequested};
 use crate::views::plain;
-use crate::views::plan::{not_yet, past_start, with_nearest_size};
-use crate::views::screen::{Form, Screen, ago};
+use crate::views::plan::{not_yet, past_start};
+use crate::views::screen::{Screen, ago};
 use crate::views::trouble::Heard;
-use crate::views::why::NO_WORKER;
 use crate::worker::{ClusterHandle, frozen};
-
-/// Time to wait for a worker's response. A worker rejects a request immediately if another update is active, but the
-/// preflight checks take a few seconds.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// Time to wait for a response before checking whether the request is queued.
-const QUEUE_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A start time that passed longer ago than this is probably mistyped.
 const MISTYPED_AFTER: SignedDuration = SignedDuration::from_hours(24);
@@ -182,18 +171,6 @@ pub(crate) async fn execute<Access: Future<Output = Result<(ClusterHandle, Arc<d
     response.map(|()| Exit::Completed)
 }
 
-/// Says why an update will not start at once, unless a worker rejects it.
-async fn announce_after_response(delays: &[String], log: &dyn EventLog, clock: &dyn Clock, update: UpdateId) {
-    if delays.is_empty() {
-        return;
-    }
-    // Following the update reports a read error.
-    let response = await_response(log, clock, update, RESPONSE_TIMEOUT).await;
-    if !response.is_ok_and(|tracked| rejection(tracked.state()).is_some()) {
-        delays.iter().for_each(|delay| note(delay));
-    }
-}
-
 /// Asks before a mistyped date starts an update at once. A command in a pasted block is not asked.
 async fn confirm_past_start(request: &UpdateRequested, keyboard: &Keyboard, now: Timestamp) -> Result<(), Failure> {
     let Some(start) = request.not_before else { return Ok(()) };
@@ -205,11 +182,6 @@ async fn confirm_past_start(request: &UpdateRequested, keyboard: &Keyboard, now:
         return Ok(());
     }
     Err(Failure::refused("nothing was started").with_remedy("correct the start time, or omit it"))
-}
-
-/// The hint to show when no worker has responded to a request or command.
-pub(crate) fn without_a_worker(update: UpdateId) -> String {
-    format!("Without a standing worker, run it with: esdb-rollout apply --update {update}")
 }
 
 /// Fails if a worker would reject the request. Only the checks that need no observation of the cluster are run.
@@ -225,108 +197,4 @@ pub(crate) async fn refuse_if_invalid(
 
 fn refuse(reasons: &[Reason], request: &UpdateRequested) -> Result<(), Failure> {
     if reasons.is_empty() { Ok(()) } else { Err(refusal(reasons, Some(request)).during("nothing was started")) }
-}
-
-/// One line for each reason.
-fn refusal(reasons: &[Reason], request: Option<&UpdateRequested>) -> Failure {
-    let types = request.map(UpdateRequested::types_to_try).unwrap_or_default();
-    let lines = reasons.iter().map(|reason| with_nearest_size(reason, types.iter().cloned()).to_string());
-    Failure::refused(Vec::from_iter(lines).join("\n"))
-}
-
-/// The error for a request that a worker has rejected.
-async fn rejected(tracked: &Tracked, reasons: &[Reason], log: &dyn EventLog, clock: &dyn Clock) -> Failure {
-    let request = tracked.state().request.as_ref();
-    let context = format!("update {} was rejected", tracked.update);
-    if let ([only], Some(UpdateRequested { cluster, .. })) = (reasons, request)
-        && only.code == CLUSTER_BUSY
-        // The stored reason is the fallback if the other update has just ended, or cannot be read.
-        && let Ok(Some(other)) = Box::pin(unfinished_update(log, clock, cluster)).await
-    {
-        let busy = busy::refusal(cluster, &other, &[], clock);
-        // A log needs the code. At a terminal, a second id would be taken for the other update's.
-        return if std::io::stderr().is_terminal() { busy } else { busy.during(CLUSTER_BUSY).during(context) };
-    }
-    refusal(reasons, request).during(context)
-}
-
-/// Waits for the worker's response to a request, and prints it with the command to run next.
-///
-/// # Errors
-/// The request was rejected.
-pub(crate) async fn report_response(
-    log: &dyn EventLog,
-    clock: &dyn Clock,
-    config: &Config,
-    update: UpdateId,
-) -> Result<(), Failure> {
-    report_response_with(&[], log, clock, config, update).await
-}
-
-/// Like [`report_response`]. Unless the request was rejected, it first prints the `delays` of its start.
-async fn report_response_with(
-    delays: &[String],
-    log: &dyn EventLog,
-    clock: &dyn Clock,
-    config: &Config,
-    update: UpdateId,
-) -> Result<(), Failure> {
-    let follow = format!("Follow it with: esdb-rollout watch {update}");
-    let mut remaining = RESPONSE_TIMEOUT;
-    let (tracked, wait_reason) = loop {
-        // A queued request gets no response. The reason for the wait is in other streams.
-        let timeout = remaining.min(QUEUE_CHECK_INTERVAL);
-        remaining -= timeout;
-        let tracked = match await_response(log, clock, update, timeout).await {
-            Ok(tracked) => tracked,
-            Err(_) if !remaining.is_zero() => continue,
-            Err(error) => {
-                delays.iter().for_each(|delay| note(delay));
-                note(&format!("update requested, but cannot check whether a worker picked it up: {error}. {follow}"));
-                return Ok(());
-            }
-        };
-        let wait_reason = async {
-            match queue_wait(log, clock, config, update, tracked.state()).await? {
-                None => supersede_wait(log, clock, update, tracked.state()).await,
-                found => Ok(found),
-            }
-        };
-        // The request is stored, so a failure to read other streams is not an error.
-        let wait_reason = wait_reason.await.unwrap_or_else(|error| {
-            tracing::debug!(%error, "cannot determine what the update is waiting for");
-            None
-        });
-        let wait_reason = wait_reason.filter(|why| why.code != NO_WORKER && why.code != NOT_BEGUN);
-        if remaining.is_zero()
-            || wait_reason.is_some()
-            || tracked.state().plan.is_some()
-            || tracked.state().end.is_some()
-        {
-            break (tracked, wait_reason);
-        }
-    };
-    if let Some(reasons) = rejection(tracked.state()) {
-        return Err(rejected(&tracked, reasons, log, clock).await);
-    }
-    delays.iter().for_each(|delay| note(delay));
-    let started = tracked.state().plan.is_some();
-    let overview = tracked.account(&Default::default(), clock).progress;
-    let state = overview.state().word();
-    let omits_code = form() == Form::Short && wait_reason.is_none() && overview.is_wait_routine();
-    let wait_reason = if started { None } else { wait_reason.or(overview.progress.waiting) };
-    let waiting = wait_reason.map(|why| {
-        let reason = plain(&if omits_code { why.sentence() } else { why.progress() });
-        // The reason for a start time already names the state.
-        if why.code == NOT_BEFORE { reason } else { format!("{state}: {reason}") }
-    });
-    note(&match (&tracked.state().holder, waiting) {
-        (Some(holder), None) => format!("worker {} picked up the update. {follow}", holder.worker),
-        (Some(holder), Some(waiting)) => {
-            format!("worker {} picked up the update, which is {waiting}. {follow}", holder.worker)
-        }
-        (None, Some(waiting)) => format!("update requested and {waiting}. {follow}"),
-        (None, None) => format!("update requested. {follow}\n{}", without_a_worker(update)),
-    });
-    Ok(())
 }

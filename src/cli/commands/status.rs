@@ -10,19 +10,23 @@ use clap::{Args, ValueEnum};
 
 use crate::aggregate::History;
 use crate::app::admissions::{admissions_without_leader, recent_admissions};
+use crate::app::failure::Failure;
+use crate::app::names::{cluster_or_only, update_id};
+use crate::app::poll::ClusterClients;
 use crate::app::tracked::Tracked;
 use crate::app::unfinished::latest_planned_update;
 use crate::app::unknown_cluster::unknown_cluster;
 use crate::app::waiting_requests::{queued_notices, unassigned_requests};
-use crate::cli::commands::freeze::ActiveFreezes;
-use crate::cli::commands::watch::JSON_HELP;
-use crate::cli::failure::{Failure, ignore_broken_pipe};
+use crate::cli::args::output::JSON_HELP;
+use crate::cli::failure::ignore_broken_pipe;
 use crate::cli::named::default_update;
+use crate::cli::output::format::Output;
+use crate::cli::output::print::{form, note, note_screen, print, print_screen};
 use crate::cli::output::status::{show_next_steps, show_summary};
-use crate::cli::queries::cluster_polls::{ClusterClients, ClusterPolls};
+use crate::cli::queries::cluster_polls::ClusterPolls;
+use crate::cli::queries::freezes::ActiveFreezes;
 use crate::cli::queries::heard::{ObservedUpdate, observe, of_worker, scheduled_events};
 use crate::cli::queries::kept_nodes::note_kept_nodes;
-use crate::cli::{Output, cluster_or_only, form, note, note_screen, print, print_screen, update_id};
 use crate::config::Config;
 use crate::domain::ids::{ClusterName, UpdateId};
 use crate::exit::{self, Exit};
@@ -85,6 +89,11 @@ pub struct StatusArgs {
     /// Exit with the update's exit code
     #[arg(long)]
     pub exit_code: bool,
+}
+
+/// Whether `status` names no update and no cluster, although several clusters are configured.
+pub(crate) fn spans_clusters(args: &StatusArgs, config: &Config) -> bool {
+    args.id.is_none() && args.cluster.is_none() && config.clusters.len() > 1
 }
 
 /// Prints the status of an update, from the event store alone.

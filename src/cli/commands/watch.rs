@@ -4,10 +4,13 @@ use std::time::Duration;
 
 use clap::Args;
 
-use crate::cli::commands::follow::{Follow, follow_with};
-use crate::cli::failure::Failure;
+use crate::app::failure::Failure;
+use crate::app::names::update_id;
+use crate::cli::args::duration::duration;
+pub use crate::cli::args::output::JSON_HELP;
+use crate::cli::follow::{Follow, follow_with};
+use crate::cli::output::format::Output;
 use crate::cli::queries::cluster_polls::ClusterPolls;
-use crate::cli::{Output, duration, update_id};
 use crate::config::Config;
 use crate::domain::ids::UpdateId;
 use crate::exit::{self, Exit};
@@ -41,20 +44,6 @@ pub struct WatchArgs {
     #[arg(long, value_enum, default_value_t)]
     pub output: Output,
 }
-
-/// The description of `--output json` in `--help`.
-pub const JSON_HELP: &str = "\
---output json prints one object on one line: verdict (completed, failed, cancelled, rejected, parked, running), update,
-cluster, strategy, operation {name, and its arguments}, targetInstanceType, by, why, requestedAt, seconds, worker,
-paused, cancelling, inHand (the current node), nodes, elections and notRunning. Where applicable it adds holdCapacity,
-probe, taskFailure {node, message, output}, warnings[] {code, node, message}, notUndone, unmeasuredSeconds,
-drift {message, nodes[] {node, instance, tool, autoScalingGroup, fromType, type}}, serverVersions (by node),
-workerSilentSeconds (the worker is unresponsive), waiting {code, detail, numbers, remedy},
-waivers[] {check, node, by, why, until}, code, remedy and reasons. Each entry of nodes has name, roleAtSelection,
-plannedRole, fromType, toType, type, instance, address, phase, result (pending, skipped, updated, rolledBack, failed),
-leftIn and seconds {prepare, stop, modify, start, rejoin, catchUp, total}. state has the word that the text shows:
-queued, scheduled, running, waiting, paused, parked, completed, failed, cancelled, rolled back, superseded or rejected.
-It accounts for a pause or resume that no worker has read yet, which the field paused does not.";
 
 /// Follows an update until it ends or needs attention, and returns its exit code.
 pub async fn run(args: WatchArgs, log: &dyn EventLog, clock: &dyn Clock) -> Result<Exit, Failure> {

@@ -3,105 +3,22 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use clap::Args;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
 use crate::aggregate::Activity;
 use crate::app::admissions::admissions;
-use crate::cli::commands::init::may_not_read_all;
+use crate::app::failure::Failure;
+pub use crate::cli::args::worker::WorkerArgs;
 pub use crate::cli::compat::entry_points::{run_worker as run, run_worker_with as run_with};
-use crate::cli::failure::Failure;
-use crate::cli::note;
+use crate::cli::output::advice::may_not_read_all;
 pub use crate::cli::output::log_format::LogFormat;
-use crate::config::{Config, DEFAULT_MAX_CONCURRENT, default_worker_name};
-use crate::domain::ids::{ClusterName, InstanceId, NodeName, WorkerName};
+use crate::cli::output::print::note;
+use crate::domain::ids::{ClusterName, NodeName, WorkerName};
 use crate::exit::Exit;
 use crate::ports::{Clock, EventLog};
 use crate::update::state::NODE_NOT_REACHED;
-use crate::worker::{Commands, Limits, StartPoint, Stop, Worker, WorkerError, read_history};
-
-/// The value of an omitted `--max-concurrent-updates`. The released field cannot become an `Option`.
-const NO_OWN_LIMIT: usize = usize::MAX;
-
-/// Options of `worker`.
-#[derive(Args, Debug)]
-#[command(after_help = "\
-The worker executes the updates of every cluster in its configuration until it is stopped. Run two workers, on separate
-machines outside the cluster: if one dies, the other takes over after 20 s.
-
-To stop a worker, send SIGTERM or press Ctrl-C once. It first returns any stopped node to service, and another worker
-then takes over immediately. A second signal exits at once, and leaves that node down until a worker runs again. The
-same happens if the machine shuts down first, so stop the worker before you reboot its machine.
-
-By default, one update runs at a time across all clusters, and the others are queued, oldest first. To raise that limit,
-set `[store] max_concurrent_updates`, and restart the workers. --max-concurrent-updates gives one worker a lower limit.
-With --stop-after-failures N, no new update starts after N consecutive failures until an update completes or you run
-`esdb-rollout resume --after-failures`. An update that has started always runs to its end. A rollback without a window
-is exempt from these limits, and does not reset the number of failures.
-
-Logs go to stderr. Use RUST_LOG to filter them.
-
-Examples:
-  esdb-rollout worker --log-format json
-  RUST_LOG=info,esdb_rollout=debug esdb-rollout worker --name blue")]
-pub struct WorkerArgs {
-    /// Unique name of this worker [default: the host name]
-    #[arg(long, env = "ESDB_ROLLOUT_WORKER_NAME")]
-    pub name: Option<String>,
-    /// Maximum number of updates that this worker runs at once [default: the store's max_concurrent_updates]
-    #[arg(default_value_t = NO_OWN_LIMIT, hide_default_value = true)]
-    #[arg(long, value_name = "N", value_parser = at_least_one, env = "ESDB_ROLLOUT_MAX_CONCURRENT_UPDATES")]
-    pub max_concurrent_updates: usize,
-    /// Start no new update after N consecutive failures (1 to 20) [default: no limit]
-    #[arg(long, value_name = "N", value_parser = up_to_twenty)]
-    pub stop_after_failures: Option<usize>,
-    /// EC2 instance that this worker runs on and must never stop; required in a container [default: detected]
-    #[arg(long, value_name = "ID", value_parser = instance_id, env = "ESDB_ROLLOUT_OWN_INSTANCE")]
-    pub own_instance: Option<InstanceId>,
-    /// Run without `init`, and process every request that was ever made in this event store
-    #[arg(long)]
-    pub from_beginning: bool,
-    /// Log format
-    #[arg(long, value_enum, default_value_t)]
-    pub log_format: LogFormat,
-}
-
-impl WorkerArgs {
-    /// Returns the value of `--name`, or else the host name.
-    pub fn worker_name(&self) -> WorkerName {
-        self.name.as_deref().map_or_else(default_worker_name, WorkerName::from)
-    }
-
-    /// Returns the worker's concurrency and failure limits.
-    pub fn limits(&self, config: &Config) -> Limits {
-        let fleet = config.store.as_ref().map_or(DEFAULT_MAX_CONCURRENT, |s| s.max_concurrent_updates);
-        let own = if self.max_concurrent_updates == NO_OWN_LIMIT { fleet } else { self.max_concurrent_updates };
-        Limits { own, fleet, failures: self.stop_after_failures }
-    }
-}
-
-/// The value of `--own-instance` from the environment, for `plan`, which does not have that option.
-#[cfg(all(feature = "esdb", feature = "ec2"))]
-pub(crate) fn own_instance_from_environment() -> Result<Option<InstanceId>, Failure> {
-    let value = std::env::var("ESDB_ROLLOUT_OWN_INSTANCE").unwrap_or_default();
-    let id = Some(crate::config::text::unquoted(&value)).filter(|id| !id.is_empty()).map(instance_id);
-    id.transpose().map_err(|problem| Failure::usage(format!("ESDB_ROLLOUT_OWN_INSTANCE: {problem}")))
-}
-
-/// EC2's ids are lower case. An id in another case would match no node, which would disable the check.
-fn instance_id(text: &str) -> Result<InstanceId, String> {
-    let id = Some(text.trim().to_ascii_lowercase()).filter(|id| id.len() > 2 && id.starts_with("i-"));
-    id.as_deref().map(InstanceId::from).ok_or_else(|| "expected an instance id, such as i-0123456789abcdef0".to_owned())
-}
-
-fn at_least_one(text: &str) -> Result<usize, String> {
-    text.parse().ok().filter(|n| *n > 0).ok_or_else(|| "expected a positive integer".to_owned())
-}
-
-fn up_to_twenty(text: &str) -> Result<usize, String> {
-    at_least_one(text).ok().filter(|n| *n <= 20).ok_or_else(|| "expected an integer from 1 to 20".to_owned())
-}
+use crate::worker::{Commands, StartPoint, Stop, Worker, WorkerError, read_history};
 
 /// Runs a worker. The first SIGTERM or SIGINT stops it at a safe point, and the second stops it immediately.
 pub(crate) async fn execute(args: &WorkerArgs, worker: Worker, commands: Arc<dyn Commands>) -> Result<Exit, Failure> {

@@ -6,24 +6,28 @@ use super::Command;
 #[cfg(all(feature = "esdb", feature = "ec2"))]
 use super::{Cli, today::Today};
 use crate::app::access::Grantee;
+use crate::app::failure::Failure;
 use crate::app::validation::KnownCommands;
+use crate::cli::args::operation::TaskArgs;
 use crate::cli::args::request::{RequestArgs, Wish};
+use crate::cli::args::worker::WorkerArgs;
 use crate::cli::commands::grant::Grant;
 use crate::cli::commands::init::{self, InitArgs};
 use crate::cli::commands::list::{self, ListArgs};
 use crate::cli::commands::plan::{self, AddedArgs, PlanArgs, PlanContext};
 #[cfg(all(feature = "esdb", feature = "ec2"))]
 use crate::cli::commands::sim;
-use crate::cli::commands::start::{self, StartArgs, TaskArgs};
-use crate::cli::commands::steer::{self, AgainArgs, RollbackArgs};
-use crate::cli::commands::worker::{self, WorkerArgs};
+use crate::cli::commands::start::{self, StartArgs};
+use crate::cli::commands::status::spans_clusters;
+use crate::cli::commands::steer::follow_up::{AgainArgs, RollbackArgs};
 #[cfg(feature = "store")]
 use crate::cli::commands::{notify, rehearse};
-use crate::cli::failure::Failure;
-use crate::cli::named::{self, ShortId};
+use crate::cli::commands::{steer, worker};
+use crate::cli::named::ShortId;
+use crate::cli::output::format::Output;
+use crate::cli::output::print::print;
 #[cfg(all(feature = "esdb", feature = "ec2"))]
 use crate::cli::wire;
-use crate::cli::{Output, print};
 use crate::config::{Config, Settings};
 use crate::domain::ids::UpdateId;
 use crate::exit::Exit;
@@ -195,7 +199,7 @@ pub async fn run_sim_with(args: &sim::SimArgs, added: sim::AddedSimArgs) -> Resu
 /// configured.
 pub fn of_several_clusters(command: &Command, config: &Config) -> Option<ShortId> {
     let Command::Status(args) = command else { return None };
-    named::spans_clusters(args, config).then_some(ShortId::TheOnly)
+    spans_clusters(args, config).then_some(ShortId::TheOnly)
 }
 
 /// Returns `command` with `update` in place of its abbreviated or omitted id.

@@ -11,12 +11,14 @@ pub mod today;
 use clap::builder::Resettable;
 use clap::{CommandFactory, Parser, Subcommand};
 
+use crate::app::failure::Failure;
+use crate::cli::args::global::{Global, settings};
+use crate::cli::args::worker::WorkerArgs;
 use crate::cli::command_line::{AFTER_HELP, CommandLine};
-use crate::cli::commands::{history, init, list, plan, start, status, steer, watch, worker};
+use crate::cli::commands::steer::follow_up::AgainArgs;
+use crate::cli::commands::{history, init, list, plan, start, status, steer, watch};
 #[cfg(all(feature = "esdb", feature = "ec2"))]
 use crate::cli::commands::{projections, rehearse, sim};
-use crate::cli::failure::Failure;
-use crate::cli::{Global, settings};
 use crate::config::Config;
 
 /// Rolling changes of an EventStoreDB (KurrentDB) cluster on AWS EC2, without downtime.
@@ -57,13 +59,13 @@ pub enum Command {
     /// Cancel an update, once its current node is back
     Cancel(steer::CancelArgs),
     /// Retry a parked or failed update
-    Retry(steer::AgainArgs),
+    Retry(AgainArgs),
     /// Roll back updated nodes to their previous instance type
-    Rollback(steer::AgainArgs),
+    Rollback(AgainArgs),
     /// Approve an update that is waiting at an approval gate
     Approve(steer::ApproveArgs),
     /// Run a standing worker, which executes the requested updates
-    Worker(worker::WorkerArgs),
+    Worker(WorkerArgs),
     /// Initialise the event store
     Init(init::InitArgs),
     /// Rehearse an update on a simulated cluster and EC2

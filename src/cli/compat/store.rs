@@ -5,7 +5,7 @@ use crate::app::failure::Failure;
 use crate::app::queue::queue_wait;
 use crate::app::tracked::skip_unreadable;
 use crate::app::waiting_requests::{is_initialized, rejected_requests, unassigned_requests, why_ignored};
-use crate::cli::note;
+use crate::cli::output::print::note;
 use crate::cli::queries::store::Followed;
 use crate::config::Config;
 use crate::domain::ids::{ClusterName, Revision, UpdateId};

@@ -5,11 +5,13 @@ use std::ffi::OsString;
 use clap::Subcommand;
 
 use super::{Cli, Command};
-use crate::cli::Global;
+use crate::cli::args::global::Global;
+use crate::cli::args::operation::TaskArgs;
 use crate::cli::command_line::{CliCommand, CommandLine};
 #[cfg(all(feature = "esdb", feature = "ec2"))]
 use crate::cli::commands::sim;
-use crate::cli::commands::{freeze, plan, start, steer};
+use crate::cli::commands::steer::follow_up::RollbackArgs;
+use crate::cli::commands::{freeze, plan};
 #[cfg(feature = "store")]
 use crate::cli::commands::{notify, probe, rehearse, report};
 use crate::cli::named::ShortId;
@@ -57,14 +59,14 @@ pub struct Added {
     /// The display options of `plan`.
     pub plan: plan::AddedArgs,
     /// The operation options of `plan`.
-    pub planned: start::TaskArgs,
+    pub planned: TaskArgs,
     /// The operation options of `start`.
-    pub start: start::TaskArgs,
+    pub start: TaskArgs,
     /// The operation, hook and freeze options of `rehearse`.
     #[cfg(feature = "store")]
     pub rehearse: rehearse::RehearsalExtras,
     /// The scheduling options of `rollback`.
-    pub rollback: steer::RollbackArgs,
+    pub rollback: RollbackArgs,
     /// The HTTP server options of `worker`.
     #[cfg(all(feature = "esdb", feature = "ec2"))]
     pub worker: serve::ServeArgs,

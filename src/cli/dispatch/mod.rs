@@ -1,5 +1,8 @@
 //! Runs the parsed subcommand with the adapters that it needs.
 
+mod control;
+mod selection;
+
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -7,18 +10,23 @@ use std::time::Duration;
 use futures::FutureExt;
 use tokio::sync::OnceCell;
 
+use crate::app::failure::Failure;
+use crate::app::names::cluster_or_only;
 use crate::app::unknown_cluster::unknown_cluster;
 use crate::app::validation::KnownCommands;
+use crate::cli::args::global::settings;
+use crate::cli::args::operation::TaskArgs;
+use crate::cli::args::worker::{WorkerArgs, own_instance_from_environment};
 use crate::cli::command_line::{CliCommand, CommandLine};
 use crate::cli::commands::apply::notice::Expiry;
-use crate::cli::commands::steer::interactive::{Accepted, Control, is_control};
+use crate::cli::commands::steer::interactive::{Accepted, Control};
 use crate::cli::commands::{
     admin_commands, apply, completions, doctor, freeze, history, list, nodes, notify, plan, policy, probe, projections,
     rehearse, report, setup, sim, start, status, steer, watch, worker,
 };
-use crate::cli::failure::Failure;
 use crate::cli::output::keyboard::Keyboard;
 use crate::cli::output::log_format::LogFormat;
+use crate::cli::output::print::{form, note};
 use crate::cli::output::status::expect_questions;
 use crate::cli::output::{console, log_lines};
 use crate::cli::queries::certificate::PROBE_CANNOT_CONNECT;
@@ -29,7 +37,7 @@ use crate::cli::wire::{
     handle, load_credentials, neighbours, notifier, store, store_projections, warn_if_temporary,
     worker_without_clusters,
 };
-use crate::cli::{cluster_or_only, form, named, note, service, settings};
+use crate::cli::{named, service};
 use crate::config::{Config, Settings};
 use crate::domain::ids::ClusterName;
 use crate::ec2::{CredentialsExpiry, Ec2Fleet};
@@ -62,7 +70,7 @@ pub(super) async fn execute(
     CommandLine { mut global, mut command, short_id, cluster, yes }: CommandLine,
     keyboard: Option<Keyboard>,
 ) -> Result<Exit, Failure> {
-    let control_keyboard = keyboard.as_ref().filter(|keyboard| is_control(&command, yes, keyboard));
+    let control_keyboard = keyboard.as_ref().filter(|keyboard| control::is_control(&command, yes, keyboard));
     match &command {
         CliCommand::Worker { args, .. } => log_lines::begin(args.log_format, log_lines::OF_WORKERS)?,
         CliCommand::Apply(_) => log_lines::begin(LogFormat::Text, log_lines::OF_APPLY)?,
@@ -92,7 +100,7 @@ pub(super) async fn execute(
     let polls = ClusterPolls { config, clients: Some(&settings), clock: &clock };
     if let CliCommand::Status(args) = &mut command
         && args.output == status::StatusOutput::Table
-        && named::spans_clusters(args, config)
+        && status::spans_clusters(args, config)
     {
         Box::pin(status::clusters::show(&polls, log().await?)).await?;
         if form() == Form::Short {
@@ -102,7 +110,7 @@ pub(super) async fn execute(
             }
         }
     }
-    let short_id = short_id.or_else(|| named::implied(&command, config));
+    let short_id = short_id.or_else(|| selection::implied(&command, config));
     let selection = named::Selection::new(short_id, cluster.as_deref(), config);
     if let [only] = &selection.clusters[..]
         && !selection.has_id
@@ -110,12 +118,12 @@ pub(super) async fn execute(
     {
         return Err(Failure::usage(message));
     }
-    if selection.applies_to(&command) {
-        Box::pin(selection.apply(&mut command, log().await?, &clock)).await?;
+    if selection::applies_to(&selection, &command) {
+        Box::pin(selection::apply(&selection, &mut command, log().await?, &clock)).await?;
     }
     if let Some(keyboard) = control_keyboard {
         let control = Control { keyboard, yes, settings: &settings, log: log().await?, clock: &clock };
-        return match Box::pin(control.execute(command, &selection)).await? {
+        return match Box::pin(control::execute(&control, command, &selection)).await? {
             Some(accepted) => {
                 detached(run_accepted(accepted, &settings, (!yes).then(|| keyboard.clone()), clock)).await
             }
@@ -123,7 +131,7 @@ pub(super) async fn execute(
         };
     }
     // A command that needs the event store reports invalid settings itself.
-    if first_write::may_write_first(&command)
+    if may_write_first(&command)
         && let Ok(log) = log().await
     {
         first_write::announce(&settings, log).await;
@@ -155,7 +163,7 @@ pub(super) async fn execute(
         CliCommand::Pause(args) => steer::pause(args, log().await?, &clock).await,
         CliCommand::Resume(args) => steer::resume(args, log().await?, &clock).await,
         CliCommand::Cancel(args) => steer::cancel(args, log().await?, &clock).await,
-        CliCommand::Retry { args } => steer::retry(args, log().await?, &clock).await,
+        CliCommand::Retry { args } => steer::follow_up::retry(args, log().await?, &clock).await,
         CliCommand::Rollback { args, when } => {
             let instruction = args.rollback(when, selection.has_id);
             steer::follow_up::run(&instruction, &selection.clusters, log().await?, &clock).await
@@ -184,7 +192,7 @@ async fn connect(name: ClusterName, settings: &Settings) -> Result<(ClusterHandl
 async fn show_plan(
     args: plan::PlanArgs,
     display: &plan::AddedArgs,
-    operation: &start::TaskArgs,
+    operation: &TaskArgs,
     settings: &Settings,
     log: &EventStoreLog,
     clock: SystemClock,
@@ -194,7 +202,7 @@ async fn show_plan(
     let cluster = plan::cluster_of(&submission, config)?;
     let fleet = fleet(cluster, settings).await.map_err(|error| Failure::usage(error.message))?;
     load_credentials(&fleet).await;
-    let own = OwnInstance { configured: worker::own_instance_from_environment()?, ..OwnInstance::default() };
+    let own = OwnInstance { configured: own_instance_from_environment()?, ..OwnInstance::default() };
     let own = own.identify(&fleet).await;
     let cluster_dns = settings.cluster_dns(&submission.request.cluster);
     probe_warning(settings, &submission.request.cluster).filter(|_| spec.probe.is_some()).iter().for_each(|w| note(w));
@@ -232,7 +240,7 @@ fn probe_warning(settings: &Settings, cluster: &ClusterName) -> Option<String> {
 }
 
 async fn run_worker(
-    args: &worker::WorkerArgs,
+    args: &WorkerArgs,
     serve: &ServeArgs,
     settings: &Settings,
     clock: SystemClock,
@@ -305,7 +313,7 @@ async fn foreground_worker(
     settings: &Settings,
     clock: SystemClock,
 ) -> Result<Prepared, Failure> {
-    let worker_args = worker::WorkerArgs {
+    let worker_args = WorkerArgs {
         name: None,
         max_concurrent_updates: 1,
         stop_after_failures: None,
@@ -382,4 +390,18 @@ async fn probe_writes(args: &probe::ProbeArgs, config: &Config, clock: SystemClo
     };
     let (client, store) = (Arc::new(client(cluster)?), Arc::new(store(config, "esdb-rollout probe")?));
     probe::run(args, name, client, store, Arc::new(clock)).await
+}
+
+/// Whether a command can append to an event store that has no update yet. `apply` has the note above its question.
+fn may_write_first(command: &CliCommand) -> bool {
+    match command {
+        CliCommand::Init(_)
+        | CliCommand::Start { .. }
+        | CliCommand::Freeze(_)
+        | CliCommand::Notify(_)
+        | CliCommand::Probe(_) => true,
+        CliCommand::Resume(args) => args.after_failures,
+        CliCommand::Worker { args, .. } => args.from_beginning,
+        _ => false,
+    }
 }

@@ -2,6 +2,8 @@
 //!
 //! The session only publishes a `View`. The live lines are redrawn from it every second, even while a read hangs.
 
+pub(super) mod response;
+
 use std::sync::OnceLock;
 use std::time::Duration;
 
@@ -9,17 +11,19 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
 use crate::app::admissions::{SupersedeStatus, supersede_status};
+use crate::app::failure::Failure;
 use crate::app::holder_monitor::HolderMonitor;
 use crate::app::queue::QueueMonitor;
 use crate::app::tracked::Tracked;
-use crate::cli::commands::start::without_a_worker;
 pub use crate::cli::compat::entry_points::show;
-use crate::cli::failure::{Failure, ignore_broken_pipe};
+use crate::cli::failure::ignore_broken_pipe;
+use crate::cli::follow::response::without_a_worker;
 use crate::cli::output::display::{UpdateDisplay, silence_line};
+use crate::cli::output::format::Output;
+use crate::cli::output::print::note;
 use crate::cli::output::status::{show_next_steps, show_summary};
 use crate::cli::queries::cluster_polls::ClusterPolls;
 use crate::cli::queries::kept_nodes::note_kept_nodes;
-use crate::cli::{Output, note};
 use crate::config::Config;
 use crate::domain::availability::ClusterPoll;
 use crate::domain::ids::{Incarnation, UpdateId};
@@ -37,6 +41,9 @@ use crate::views::trouble::{Account, Heard, STORE_AWAY, is_observed};
 use crate::views::why::{NO_WORKER, Why};
 use crate::worker::read_without_leader;
 use crate::worker::session::{Heartbeats, Options, Session, View};
+
+/// The released target, which JSON logs show and `RUST_LOG` filters on.
+const LOG_TARGET: &str = "esdb_rollout::cli::commands::follow";
 
 /// How long to wait for a worker to pick up the update before printing a warning.
 const NO_WORKER_WARNING_DELAY: Duration = Duration::from_secs(10);
@@ -430,7 +437,7 @@ impl SupersedeWait {
         match polled {
             Ok(status) => self.seen = status,
             // The main loop reads the update's own stream, and reports the outage from there.
-            Err(error) => tracing::debug!(%error, "cannot read what the update is waiting for"),
+            Err(error) => tracing::debug!(target: LOG_TARGET, %error, "cannot read what the update is waiting for"),
         }
         self.seen.as_ref().map(|status| status.why.clone())
     }

@@ -3,8 +3,21 @@
 use std::path::Path;
 
 use crate::app::access::{Need, Streams, describe};
+use crate::app::failure::Failure;
 use crate::config::{Config, DEFAULT_FILE, Overrides, Settings, without_password};
+use crate::ports::ReadError;
 use crate::views::{plain, quoted};
+
+/// Converts an error from reading `$all`. If access was denied, adds the command that grants it to the worker's user.
+pub(crate) fn may_not_read_all(error: ReadError) -> Failure {
+    match error {
+        ReadError::Denied { .. } => Failure::other(anyhow::anyhow!(
+            "{error}; an admin must grant the worker's user permission to read $all: `{}`",
+            init_command("USER", &Config::default())
+        )),
+        ReadError::Unavailable { .. } | ReadError::Refused { .. } => Failure::from(error),
+    }
+}
 
 /// The permissions that a user lacks.
 pub(crate) struct Denial<'a> {

@@ -1,9 +1,9 @@
 //! Explains that a request was refused because its cluster has an unfinished update.
 
 use super::terminal::shown_id;
+use crate::app::failure::Failure;
 use crate::app::tracked::Tracked;
 use crate::app::unfinished::only_needs_to_end;
-use crate::cli::failure::Failure;
 use crate::domain::ids::ClusterName;
 use crate::ports::Clock;
 use crate::views::overview::Overview;

@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use indicatif::ProgressDrawTarget;
 
+use crate::app::failure::Failure;
 use crate::app::tracked::Tracked;
-use crate::cli::failure::Failure;
+use crate::cli::output::format::Output;
+use crate::cli::output::print::{note_screen, print_screen};
 use crate::cli::output::status::at_keyboard;
 use crate::cli::output::{console, terminal};
-use crate::cli::{Output, note_screen, print_screen};
 use crate::domain::reason;
 use crate::update::state::State;
 use crate::views::notice::{Notice, Severity};

@@ -13,7 +13,7 @@ use rustix::termios::{LocalModes, OptionalActions, QueueSelector, tcflush, tcget
 use tokio::sync::oneshot;
 
 use crate::cli::output::console;
-use crate::cli::{note, note_screen};
+use crate::cli::output::print::{note, note_screen};
 use crate::views::screen::Screen;
 
 /// The time limit of an offer. A shell may hold the rest of a pasted block, which this process cannot detect.

@@ -6,7 +6,7 @@ use tracing::{Level, Metadata};
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::MakeWriter;
 
-use crate::cli::failure::Failure;
+use crate::app::failure::Failure;
 use crate::cli::output::console;
 use crate::cli::output::log_format::LogFormat;
 

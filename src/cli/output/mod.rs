@@ -1,13 +1,15 @@
-//! The terminal and the log: layout, live progress and questions. Nothing here imports a subcommand.
+//! The terminal and the log: layout, live progress and questions.
 
 pub(super) mod advice;
 pub(super) mod busy;
 pub(super) mod console;
 pub(super) mod display;
+pub(super) mod format;
 pub(super) mod keyboard;
 pub(super) mod log_format;
 #[cfg(feature = "store")]
 pub mod log_lines;
+pub(super) mod print;
 pub(super) mod printed_commands;
 pub(super) mod status;
 pub(super) mod terminal;

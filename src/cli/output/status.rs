@@ -2,8 +2,9 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use crate::cli::failure::Failure;
-use crate::cli::{Output, form, print, print_screen};
+use crate::app::failure::Failure;
+use crate::cli::output::format::Output;
+use crate::cli::output::print::{form, print, print_screen};
 use crate::views::screen::Form;
 use crate::views::trouble::Account;
 

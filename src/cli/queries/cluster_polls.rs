@@ -1,33 +1,22 @@
 //! Polls a configured cluster once, for the commands that show an update.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
 use tokio::time::timeout;
 
-use crate::app::poll::poller;
+use crate::app::failure::Failure;
+use crate::app::poll::{ClusterClients, poller};
 use crate::app::tracked::Tracked;
-use crate::cli::failure::Failure;
-use crate::cli::note;
-use crate::config::{Cluster, Config};
+use crate::cli::output::print::note;
+use crate::config::Config;
 use crate::domain::availability::ClusterPoll;
 use crate::domain::ids::ClusterName;
-use crate::ports::{Clock, ClusterAdmin, Fleet};
+use crate::ports::Clock;
 use crate::update::event::PlannedMember;
 use crate::worker::ClusterPoller;
 
 /// The time limit for asking EC2.
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// Creates the clients with which a configured cluster is polled.
-#[async_trait]
-pub(crate) trait ClusterClients: Sync {
-    fn admin(&self, name: &ClusterName, cluster: &Cluster) -> Result<Arc<dyn ClusterAdmin>, Failure>;
-
-    /// `None` if EC2 cannot be asked without a prompt.
-    async fn fleet(&self, cluster: &Cluster) -> Option<Box<dyn Fleet>>;
-}
 
 pub(crate) struct ClusterPolls<'a> {
     pub config: &'a Config,

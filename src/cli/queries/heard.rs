@@ -7,11 +7,11 @@ use std::time::Duration;
 
 pub use self::compat::{Pulse, silences};
 use crate::app::admissions::supersede_wait;
+use crate::app::failure::Failure;
 use crate::app::queue::queue_wait;
 use crate::app::tracked::{Tracked, concurrently};
 use crate::app::waiting_requests::why_ignored;
 pub use crate::cli::compat::followed::{HeardUpdate, told};
-use crate::cli::failure::Failure;
 use crate::config::Config;
 use crate::domain::ids::{ClusterName, UpdateId};
 use crate::exit::Exit;

@@ -2,7 +2,7 @@
 
 use crate::app::kept_nodes::{advice, read};
 use crate::app::tracked::Tracked;
-use crate::cli::note;
+use crate::cli::output::print::note;
 use crate::ports::{Clock, EventLog};
 
 pub(crate) async fn note_kept_nodes(tracked: &Tracked, log: &dyn EventLog, clock: &dyn Clock) {

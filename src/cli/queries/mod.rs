@@ -1,10 +1,11 @@
-//! What several subcommands read from the event store and the nodes. Nothing here imports a subcommand.
+//! What several subcommands read from the event store and the nodes.
 
 #[cfg(all(feature = "esdb", feature = "ec2"))]
 pub(super) mod certificate;
 pub(super) mod cluster_polls;
 #[cfg(all(feature = "esdb", feature = "ec2"))]
 pub(super) mod first_write;
+pub(super) mod freezes;
 pub mod heard;
 pub(super) mod kept_nodes;
 #[cfg(all(feature = "esdb", feature = "ec2"))]

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use crate::app::access::{Need, check};
-use crate::cli::failure::Failure;
-use crate::cli::note;
+use crate::app::failure::Failure;
 use crate::cli::output::advice::Denial;
+use crate::cli::output::print::note;
 use crate::cli::wire::credentials;
 use crate::config::{Config, Settings};
 use crate::domain::reason::Code;

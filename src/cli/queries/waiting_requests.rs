@@ -2,7 +2,7 @@
 
 use crate::app::waiting_requests::missing_worker;
 pub use crate::cli::compat::store::{never_obeyed, refused, say_if_not_initialised, untaken};
-use crate::cli::note;
+use crate::cli::output::print::note;
 use crate::domain::ids::ClusterName;
 use crate::ports::{Clock, EventLog};
 use crate::update::event::Reason;

@@ -3,12 +3,13 @@
 use clap::builder::Resettable;
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches, Id};
 
+use crate::app::names::update_id;
 use crate::cli::args::by_and_why::ByAndWhy;
+use crate::cli::args::operation::TaskArgs;
 use crate::cli::args::request::RequestArgs;
+use crate::cli::args::worker::WorkerArgs;
 use crate::cli::commands::plan::AddedArgs;
-use crate::cli::commands::start::{StartArgs, TaskArgs};
-use crate::cli::commands::worker::WorkerArgs;
-use crate::cli::update_id;
+use crate::cli::commands::start::StartArgs;
 use crate::domain::ids::{InstanceId, UpdateId};
 use crate::exit;
 

@@ -9,8 +9,8 @@ use tokio::sync::watch;
 
 use super::interrupts::Interrupt;
 use super::notice::Expiry;
+use crate::app::names::fresh_id;
 use crate::app::validation::KnownCommands;
-use crate::cli::fresh_id;
 use crate::cli::output::keyboard::Keyboard;
 use crate::codec::Writer;
 use crate::domain::ids::{ClusterName, Incarnation, WorkerName};

@@ -7,10 +7,10 @@ use tokio::sync::watch;
 
 use super::Apply;
 use crate::app::append::append_command;
-use crate::cli::commands::follow::Follower;
+use crate::cli::follow::Follower;
 use crate::cli::output::display::{UpdateDisplay, approval_screen};
 use crate::cli::output::keyboard::Keyboard;
-use crate::cli::{note, note_screen};
+use crate::cli::output::print::{note, note_screen};
 use crate::domain::ids::Revision;
 use crate::update::event::ApprovalGranted;
 use crate::views::trouble::Heard;

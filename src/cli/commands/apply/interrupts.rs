@@ -7,8 +7,8 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
-use crate::cli::failure::Failure;
-use crate::cli::note;
+use crate::app::failure::Failure;
+use crate::cli::output::print::note;
 
 /// A second Ctrl-C within this time is a duplicate, because wrappers such as `sudo` forward the signal that the
 /// terminal also delivers.

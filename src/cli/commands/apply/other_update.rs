@@ -3,14 +3,15 @@
 use super::attendance::Attendance;
 use super::{Apply, NOTHING_STARTED, interrupted};
 use crate::aggregate::Spec;
+use crate::app::failure::Failure;
 use crate::app::request::Submission;
 use crate::app::request_differences::differences;
 use crate::app::tracked::Tracked;
 use crate::app::unfinished::{is_same_request, only_needs_to_end, recover_command};
-use crate::cli::failure::{Failure, ignore_broken_pipe};
+use crate::cli::failure::ignore_broken_pipe;
 use crate::cli::output::busy;
+use crate::cli::output::print::{form, note};
 use crate::cli::output::status::show_next_steps;
-use crate::cli::{form, note};
 use crate::exit::Exit;
 use crate::foreground::Goal;
 use crate::update::event::UpdateRequested;

@@ -4,10 +4,10 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::oneshot;
 
-use crate::cli::failure::Failure;
-use crate::cli::note;
+use crate::app::failure::Failure;
 use crate::cli::output::console;
 use crate::cli::output::keyboard::{Answer, ONLY_YES};
+use crate::cli::output::print::note;
 
 /// The question that is waiting for its answer.
 static PENDING: Mutex<Option<String>> = Mutex::new(None);

@@ -3,11 +3,11 @@
 use super::attendance::Attendance;
 use super::{Apply, Confirmation};
 use crate::aggregate::Spec;
+use crate::app::failure::Failure;
 use crate::app::request::Submission;
 use crate::app::tracked::Tracked;
 use crate::app::unfinished::superseded_update;
-use crate::cli::failure::Failure;
-use crate::cli::note;
+use crate::cli::output::print::note;
 use crate::exit::Exit;
 use crate::foreground::{Ending, Goal};
 use crate::views::plain;

@@ -2,11 +2,11 @@
 
 use super::ApplyArgs;
 use crate::aggregate::Spec;
+use crate::app::failure::Failure;
+use crate::app::names::cluster_or_only;
 use crate::app::request::Submission;
 use crate::app::tracked::Tracked;
 use crate::app::unfinished::read_even_without_leader;
-use crate::cli::cluster_or_only;
-use crate::cli::failure::Failure;
 use crate::config::Config;
 use crate::domain::ids::ClusterName;
 use crate::worker::Worker;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-use crate::cli::note;
+use crate::cli::output::print::note;
 use crate::domain::ids::UpdateId;
 use crate::domain::time::Moment;
 use crate::foreground::{LISTEN_FOR, Reason, Wait};

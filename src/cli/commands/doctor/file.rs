@@ -1,7 +1,7 @@
 //! The checks that need only the configuration file.
 
 use super::findings::{Findings, list};
-use crate::cli::{Global, overrides};
+use crate::cli::args::global::{Global, overrides};
 use crate::config::{Cluster, Config, DEFAULT_FILE, Problem, Settings, Store};
 use crate::ec2::check_region;
 use crate::esdb::{ClientConfigError, ConnectionString};

@@ -15,9 +15,12 @@ use clap::Args;
 use futures::{StreamExt, stream};
 
 use self::findings::{FindingStatus, Findings};
-use crate::cli::commands::projections::OutputArgs;
-use crate::cli::failure::{Failure, ignore_broken_pipe};
-use crate::cli::{Global, Output, form, note, print};
+use crate::app::failure::Failure;
+use crate::cli::args::global::Global;
+use crate::cli::args::output::OutputArgs;
+use crate::cli::failure::ignore_broken_pipe;
+use crate::cli::output::format::Output;
+use crate::cli::output::print::{form, note, print};
 use crate::config::Settings;
 use crate::domain::words::count;
 use crate::exit::Exit;

@@ -5,9 +5,10 @@ use std::time::Duration;
 use jiff::Timestamp;
 
 use super::{FreezeArgs, freeze};
-use crate::cli::failure::Failure;
+use crate::app::failure::Failure;
+use crate::app::names::cluster_or_only;
+use crate::cli::output::print::note;
 use crate::cli::wire::{aws_settings, fleet};
-use crate::cli::{cluster_or_only, note};
 use crate::config::Settings;
 use crate::domain::environment::{ClockOffset, SET_THE_CLOCK};
 use crate::domain::ids::ClusterName;

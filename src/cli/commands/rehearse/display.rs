@@ -9,9 +9,11 @@ use std::sync::Arc;
 use jiff::Timestamp;
 
 use super::screens;
-use crate::cli::failure::Failure;
+use crate::app::failure::Failure;
+use crate::app::names::fresh_id;
+use crate::cli::output::format::Output;
+use crate::cli::output::print::{note, note_screen, print};
 use crate::cli::output::{console, terminal};
-use crate::cli::{Output, fresh_id, note, note_screen, print};
 use crate::config::Settings;
 use crate::domain::ids::{NodeName, WorkerName};
 use crate::esdb::{EventStoreLog, HttpAdmin};

@@ -11,7 +11,7 @@ use toml::Value;
 use super::instances::Instances;
 use super::nodes::Nodes;
 use super::store::ChosenStore;
-use crate::cli::failure::Failure;
+use crate::app::failure::Failure;
 use crate::config::{Login, LoginSource};
 use crate::domain::ids::{Address, ClusterName};
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::nodes::Nodes;
 use super::{SetupArgs, prompt};
-use crate::cli::failure::Failure;
+use crate::app::failure::Failure;
 use crate::cli::wire::{fleet, handle, load_credentials};
 use crate::config::{Aws, Cluster, DEFAULT_MAX_REPLICATION_DELAY, Settings};
 use crate::domain::environment::UNTRUSTED_CERTIFICATE;

@@ -6,7 +6,7 @@ use futures::future::{join_all, select_ok};
 
 use super::target::GivenCluster;
 use super::{prompt, voters};
-use crate::cli::failure::Failure;
+use crate::app::failure::Failure;
 use crate::cli::queries::certificate::{Certificate, PROBE_CANNOT_CONNECT, Remedies, explain_rejection};
 use crate::cli::queries::membership::{CHECK_ROUTE, Members, NodeAccess, access};
 use crate::cli::wire::credentials;

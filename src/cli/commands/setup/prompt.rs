@@ -3,8 +3,8 @@
 use std::io::{self, IsTerminal, Write};
 use std::path::PathBuf;
 
-use crate::cli::failure::Failure;
-use crate::cli::note;
+use crate::app::failure::Failure;
+use crate::cli::output::print::note;
 use crate::config::{Login, text};
 use crate::views::plain;
 

@@ -6,11 +6,11 @@ use futures::future::select_ok;
 
 use super::nodes::Nodes;
 use super::target::{GivenCluster, warn_about_login};
-use crate::cli::failure::Failure;
+use crate::app::failure::Failure;
+use crate::cli::args::global::{Global, overrides};
 use crate::cli::queries::certificate::{Remedies, STORE_NAME_REMEDY, explain_rejection, rejected_store_voter};
 use crate::cli::queries::membership::CHECK_ROUTE;
 use crate::cli::wire::credentials;
-use crate::cli::{Global, overrides};
 use crate::config::{Config, Login, LoginSource, apply_overrides};
 use crate::domain::ids::Address;
 use crate::esdb::{ConnectionString, StoreConfig, TransportProbe};

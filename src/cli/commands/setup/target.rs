@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 
 use super::SetupArgs;
-use crate::cli::failure::Failure;
-use crate::cli::note;
+use crate::app::failure::Failure;
+use crate::cli::output::print::note;
 use crate::config::{Login, LoginSource, address, cluster_dns, text};
 use crate::domain::ids::Address;
 use crate::esdb::ConnectionString;

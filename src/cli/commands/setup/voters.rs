@@ -1,7 +1,7 @@
 //! Determines the number of voters. Too low a number could cost the quorum, so ambiguous gossip is never counted.
 
 use super::prompt;
-use crate::cli::failure::Failure;
+use crate::app::failure::Failure;
 use crate::cli::queries::membership::Members;
 
 const SET_VOTERS: &str = "pass the ClusterSize in the servers' configuration with --voters N";

@@ -11,7 +11,7 @@ use anyhow::Context;
 use tokio::process::{Child, Command};
 use tokio::time::timeout;
 
-use crate::cli::{note, note_screen};
+use crate::cli::output::print::{note, note_screen};
 use crate::config::DEFAULT_FILE;
 use crate::exit::Exit;
 use crate::rehearsal::{ACCESS_KEY_ID, REGION, SECRET_ACCESS_KEY, Stage, Wishes};

@@ -6,14 +6,15 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
 use crate::aggregate::History;
+use crate::app::failure::Failure;
 use crate::app::tracked::{Tracked, concurrently};
 use crate::app::unfinished::latest_planned_update;
 use crate::app::waiting_requests::unassigned_requests;
-use crate::cli::failure::{Failure, ignore_broken_pipe};
+use crate::cli::failure::ignore_broken_pipe;
 use crate::cli::named::{ShortId, default_update};
+use crate::cli::output::print::{form, note, print, print_screen};
 use crate::cli::queries::cluster_polls::ClusterPolls;
 use crate::cli::queries::heard::of_worker;
-use crate::cli::{form, note, print, print_screen};
 use crate::domain::ids::{ClusterName, UpdateId};
 use crate::ports::EventLog;
 use crate::update::window::date;

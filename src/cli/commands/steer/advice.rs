@@ -3,10 +3,10 @@
 use std::fmt;
 
 use crate::app::tracked::Tracked;
-use crate::cli::commands::start::without_a_worker;
+use crate::cli::follow::response::without_a_worker;
+use crate::cli::output::print::{form, note};
 use crate::cli::output::status::{at_keyboard, offers_to_run};
 use crate::cli::queries::heard::of_worker;
-use crate::cli::{form, note};
 use crate::exit::Exit;
 use crate::ports::{Clock, EventLog};
 use crate::views::screen::Form;

@@ -1,7 +1,7 @@
 //! The line with which a control command confirms its effect at a terminal.
 
 use crate::app::tracked::Tracked;
-use crate::cli::{form, note_screen};
+use crate::cli::output::print::{form, note_screen};
 use crate::domain::words::count;
 use crate::ports::Clock;
 use crate::update::event::Event;

@@ -22,13 +22,14 @@ use crate::aggregate::Update;
 use crate::app::append::{already_ended, append_command, review_failures};
 use crate::app::failure::Failure;
 use crate::app::follow_up::irreversibility_notice;
+use crate::app::names::update_id;
 use crate::app::steer::{SteeringAction, SteeringCommand, SteeringError, action_for};
 use crate::app::tracked::Tracked;
 pub use crate::cli::args::by_and_why::ByAndWhy;
 pub use crate::cli::compat::entry_points::rollback;
 use crate::cli::failure::ignore_broken_pipe;
+use crate::cli::output::print::{form, note, print};
 use crate::cli::queries::heard::of_worker;
-use crate::cli::{form, note, print, update_id};
 use crate::domain::ids::{NodeName, Revision, UpdateId};
 use crate::exit::Exit;
 use crate::ports::{Clock, EventLog};
@@ -39,8 +40,7 @@ use crate::views::plain;
 use crate::views::screen::Form;
 use crate::views::trouble::Heard;
 use crate::views::update_state::UpdateState;
-use crate::views::why::held_by_a_person;
-use crate::views::why::when_cancelled;
+use crate::views::why::{held_by_a_person, when_cancelled};
 use crate::worker::FailuresReviewed;
 
 // The released name of this type.

@@ -6,21 +6,21 @@
 use super::preview::{self, Preview};
 use super::{Accepted, Control, risk};
 use crate::aggregate::follow_up::{Instruction, Meaning, Verb};
+use crate::app::failure::Failure;
 use crate::app::follow_up::Resolved;
 use crate::cli::args::by_and_why::ByAndWhy;
 use crate::cli::commands::steer::follow_up::{
     carry_out, describe, report_follow_up, resolve, start_without_waiting, submit_follow_up,
 };
-use crate::cli::failure::Failure;
 use crate::cli::named::Selection;
-use crate::cli::{note, note_screen};
+use crate::cli::output::print::{note, note_screen};
 use crate::domain::ids::ClusterName;
 use crate::update::event::Event;
 use crate::views::plain;
 use crate::views::screen::{Screen, Text};
 
 impl Control<'_> {
-    pub(super) async fn follow_up(
+    pub async fn follow_up(
         &self,
         instruction: &Instruction,
         selection: &Selection,

@@ -10,20 +10,18 @@ mod refusals;
 
 use crate::app::admissions::recent_admissions;
 use crate::app::append::append_command;
+use crate::app::failure::Failure;
 use crate::app::steer::SteeringCommand;
 use crate::app::tracked::Tracked;
 use crate::app::unfinished::only_needs_to_end;
 use crate::cli::args::by_and_why::ByAndWhy;
-use crate::cli::command_line::CliCommand;
+use crate::cli::commands::steer;
 use crate::cli::commands::steer::advice::Advice;
-use crate::cli::commands::steer::{self, ApproveArgs, CancelArgs, ResumeArgs};
-use crate::cli::failure::Failure;
-use crate::cli::named::Selection;
 use crate::cli::output::display::approval_screen;
 use crate::cli::output::keyboard::Keyboard;
+use crate::cli::output::print::{note, note_screen};
 use crate::cli::queries::cluster_polls::ClusterPolls;
 use crate::cli::queries::heard::of_worker;
-use crate::cli::{note, note_screen};
 use crate::config::Settings;
 use crate::domain::ids::{ClusterName, Revision, UpdateId};
 use crate::foreground::is_paused_by_an_operator;
@@ -43,16 +41,6 @@ pub(crate) struct Accepted {
     pub asked: ByAndWhy,
 }
 
-/// Whether [`Control::execute`] handles a command. With `--yes`, a session leader, as under `ssh -t`, is a script.
-pub(crate) fn is_control(command: &CliCommand, yes: bool, keyboard: &Keyboard) -> bool {
-    match command {
-        _ if yes && keyboard.leads_the_session() => false,
-        CliCommand::Resume(args) => !args.after_failures,
-        CliCommand::Retry { .. } | CliCommand::Rollback { .. } | CliCommand::Cancel(_) | CliCommand::Approve(_) => true,
-        _ => false,
-    }
-}
-
 pub(crate) struct Control<'a> {
     pub keyboard: &'a Keyboard,
     /// Whether to do what a script would, and to accept the offer.
@@ -63,21 +51,15 @@ pub(crate) struct Control<'a> {
 }
 
 impl Control<'_> {
-    pub async fn execute(&self, line: CliCommand, selection: &Selection) -> Result<Option<Accepted>, Failure> {
+    /// Stores `resume`, `cancel` or `approve`, and offers to run the update.
+    pub async fn steer(
+        &self,
+        id: UpdateId,
+        steering: SteeringCommand,
+        answers: Option<u64>,
+        asked: ByAndWhy,
+    ) -> Result<Option<Accepted>, Failure> {
         let Self { log, clock, .. } = *self;
-        let (id, steering, answers, asked) = match line {
-            CliCommand::Approve(ApproveArgs { id, answers: None, asked }) if !self.yes => {
-                return self.approve(id, asked).await;
-            }
-            CliCommand::Approve(ApproveArgs { id, answers, asked }) => (id, SteeringCommand::Approve, answers, asked),
-            CliCommand::Resume(ResumeArgs { id: Some(id), asked, .. }) => (id, SteeringCommand::Resume, None, asked),
-            CliCommand::Cancel(CancelArgs { id, asked }) => (id, SteeringCommand::Cancel, None, asked),
-            CliCommand::Retry { args } => return self.follow_up(&args.retry(), selection).await,
-            CliCommand::Rollback { args, when } => {
-                return self.follow_up(&args.rollback(when, selection.has_id), selection).await;
-            }
-            _ => unreachable!("the caller checks `is_control`"),
-        };
         let advice = steer::store(id, steering, answers.map(Revision), asked.clone(), log, clock).await?;
         Ok(self.offer(id, asked, advice).await)
     }
@@ -157,7 +139,7 @@ impl Control<'_> {
     }
 
     /// `approve` without `--answers`: shows the pending approval, and grants exactly that one.
-    async fn approve(&self, update: UpdateId, asked: ByAndWhy) -> Result<Option<Accepted>, Failure> {
+    pub async fn approve(&self, update: UpdateId, asked: ByAndWhy) -> Result<Option<Accepted>, Failure> {
         let Self { log, clock, settings, .. } = *self;
         let mut tracked = Tracked::read(log, clock, update).await?;
         let (state, mut confirmed, mut cluster) = (tracked.state(), None, None);

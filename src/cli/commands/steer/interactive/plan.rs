@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use super::{Control, or_no_offer};
 use crate::aggregate::follow_up::FollowUp;
+use crate::app::failure::Failure;
 use crate::app::plan::make_plan;
 use crate::app::request::Submission;
 use crate::app::tracked::Tracked;
 use crate::app::unfinished::unfinished_update;
 use crate::app::validation::KnownCommands;
-use crate::cli::commands::worker::own_instance_from_environment;
-use crate::cli::failure::Failure;
+use crate::cli::args::worker::own_instance_from_environment;
 use crate::cli::wire::{OwnInstance, fleet_without_prompt, handle, neighbours};
 use crate::domain::ids::ClusterName;
 use crate::ports::{Clock, SystemClock};

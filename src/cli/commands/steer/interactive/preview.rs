@@ -2,6 +2,7 @@
 
 use super::{Control, refusals};
 use crate::aggregate::follow_up::{FollowUp, Meaning};
+use crate::app::failure::Failure;
 use crate::app::follow_up::Resolved;
 use crate::app::follow_up_plan::{Alternative, Outlook, PlannedFollowUp, is_about_aws_access};
 use crate::app::kept_nodes::forecast;
@@ -9,8 +10,7 @@ use crate::app::tracked::Tracked;
 use crate::app::waiting_requests::queued_notices;
 use crate::cli::commands::steer::follow_up::{describe, start_without_waiting};
 use crate::cli::commands::steer::headline::subject;
-use crate::cli::failure::Failure;
-use crate::cli::note_screen;
+use crate::cli::output::print::note_screen;
 use crate::cli::queries::cluster_polls::ClusterPolls;
 use crate::domain::ids::ClusterName;
 use crate::domain::reason;

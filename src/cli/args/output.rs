@@ -1,0 +1,30 @@
+//! The option `--output`, and the description of the JSON that several subcommands print.
+
+#[cfg(all(feature = "esdb", feature = "ec2"))]
+use clap::Args;
+
+#[cfg(all(feature = "esdb", feature = "ec2"))]
+use crate::cli::output::format::Output;
+
+/// The description of `--output json` in `--help`.
+pub const JSON_HELP: &str = "\
+--output json prints one object on one line: verdict (completed, failed, cancelled, rejected, parked, running), update,
+cluster, strategy, operation {name, and its arguments}, targetInstanceType, by, why, requestedAt, seconds, worker,
+paused, cancelling, inHand (the current node), nodes, elections and notRunning. Where applicable it adds holdCapacity,
+probe, taskFailure {node, message, output}, warnings[] {code, node, message}, notUndone, unmeasuredSeconds,
+drift {message, nodes[] {node, instance, tool, autoScalingGroup, fromType, type}}, serverVersions (by node),
+workerSilentSeconds (the worker is unresponsive), waiting {code, detail, numbers, remedy},
+waivers[] {check, node, by, why, until}, code, remedy and reasons. Each entry of nodes has name, roleAtSelection,
+plannedRole, fromType, toType, type, instance, address, phase, result (pending, skipped, updated, rolledBack, failed),
+leftIn and seconds {prepare, stop, modify, start, rejoin, catchUp, total}. state has the word that the text shows:
+queued, scheduled, running, waiting, paused, parked, completed, failed, cancelled, rolled back, superseded or rejected.
+It accounts for a pause or resume that no worker has read yet, which the field paused does not.";
+
+/// The output options of the `projections` subcommands.
+#[cfg(all(feature = "esdb", feature = "ec2"))]
+#[derive(Args, Debug)]
+pub struct OutputArgs {
+    /// Output format; json prints one projection per line
+    #[arg(long, value_enum, default_value_t)]
+    pub output: Output,
+}

@@ -1,0 +1,158 @@
+//! Waits for a worker's response to a new request, and reports it.
+
+use std::io::IsTerminal;
+use std::time::Duration;
+
+use crate::app::admissions::supersede_wait;
+use crate::app::failure::Failure;
+use crate::app::queue::queue_wait;
+use crate::app::start::{await_response, rejection};
+use crate::app::tracked::Tracked;
+use crate::app::unfinished::unfinished_update;
+use crate::cli::output::busy;
+use crate::cli::output::print::{form, note};
+use crate::config::Config;
+use crate::domain::ids::UpdateId;
+use crate::domain::reason::{CLUSTER_BUSY, NOT_BEFORE, NOT_BEGUN};
+use crate::ports::{Clock, EventLog};
+use crate::update::event::{Reason, UpdateRequested};
+use crate::views::plain;
+use crate::views::plan::with_nearest_size;
+use crate::views::screen::Form;
+use crate::views::why::NO_WORKER;
+
+/// Time to wait for a worker's response. A worker rejects a request immediately if another update is active, but the
+/// preflight checks take a few seconds.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Time to wait for a response before checking whether the request is queued.
+const QUEUE_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The released target, which JSON logs show and `RUST_LOG` filters on.
+const LOG_TARGET: &str = "esdb_rollout::cli::commands::start";
+
+/// Waits for the worker's response to a request, and prints it with the command to run next.
+///
+/// # Errors
+/// The request was rejected.
+pub(crate) async fn report_response(
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+    config: &Config,
+    update: UpdateId,
+) -> Result<(), Failure> {
+    report_response_with(&[], log, clock, config, update).await
+}
+
+/// Like [`report_response`]. Unless the request was rejected, it first prints the `delays` of its start.
+pub(crate) async fn report_response_with(
+    delays: &[String],
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+    config: &Config,
+    update: UpdateId,
+) -> Result<(), Failure> {
+    let follow = format!("Follow it with: esdb-rollout watch {update}");
+    let mut remaining = RESPONSE_TIMEOUT;
+    let (tracked, wait_reason) = loop {
+        // A queued request gets no response. The reason for the wait is in other streams.
+        let timeout = remaining.min(QUEUE_CHECK_INTERVAL);
+        remaining -= timeout;
+        let tracked = match await_response(log, clock, update, timeout).await {
+            Ok(tracked) => tracked,
+            Err(_) if !remaining.is_zero() => continue,
+            Err(error) => {
+                delays.iter().for_each(|delay| note(delay));
+                note(&format!("update requested, but cannot check whether a worker picked it up: {error}. {follow}"));
+                return Ok(());
+            }
+        };
+        let wait_reason = async {
+            match queue_wait(log, clock, config, update, tracked.state()).await? {
+                None => supersede_wait(log, clock, update, tracked.state()).await,
+                found => Ok(found),
+            }
+        };
+        // The request is stored, so a failure to read other streams is not an error.
+        let wait_reason = wait_reason.await.unwrap_or_else(|error| {
+            tracing::debug!(target: LOG_TARGET, %error, "cannot determine what the update is waiting for");
+            None
+        });
+        let wait_reason = wait_reason.filter(|why| why.code != NO_WORKER && why.code != NOT_BEGUN);
+        if remaining.is_zero()
+            || wait_reason.is_some()
+            || tracked.state().plan.is_some()
+            || tracked.state().end.is_some()
+        {
+            break (tracked, wait_reason);
+        }
+    };
+    if let Some(reasons) = rejection(tracked.state()) {
+        return Err(rejected(&tracked, reasons, log, clock).await);
+    }
+    delays.iter().for_each(|delay| note(delay));
+    let started = tracked.state().plan.is_some();
+    let overview = tracked.account(&Default::default(), clock).progress;
+    let state = overview.state().word();
+    let omits_code = form() == Form::Short && wait_reason.is_none() && overview.is_wait_routine();
+    let wait_reason = if started { None } else { wait_reason.or(overview.progress.waiting) };
+    let waiting = wait_reason.map(|why| {
+        let reason = plain(&if omits_code { why.sentence() } else { why.progress() });
+        // The reason for a start time already names the state.
+        if why.code == NOT_BEFORE { reason } else { format!("{state}: {reason}") }
+    });
+    note(&match (&tracked.state().holder, waiting) {
+        (Some(holder), None) => format!("worker {} picked up the update. {follow}", holder.worker),
+        (Some(holder), Some(waiting)) => {
+            format!("worker {} picked up the update, which is {waiting}. {follow}", holder.worker)
+        }
+        (None, Some(waiting)) => format!("update requested and {waiting}. {follow}"),
+        (None, None) => format!("update requested. {follow}\n{}", without_a_worker(update)),
+    });
+    Ok(())
+}
+
+/// Says why an update will not start at once, unless a worker rejects it.
+pub(crate) async fn announce_after_response(
+    delays: &[String],
+    log: &dyn EventLog,
+    clock: &dyn Clock,
+    update: UpdateId,
+) {
+    if delays.is_empty() {
+        return;
+    }
+    // Following the update reports a read error.
+    let response = await_response(log, clock, update, RESPONSE_TIMEOUT).await;
+    if !response.is_ok_and(|tracked| rejection(tracked.state()).is_some()) {
+        delays.iter().for_each(|delay| note(delay));
+    }
+}
+
+/// The error for a request that a worker has rejected.
+async fn rejected(tracked: &Tracked, reasons: &[Reason], log: &dyn EventLog, clock: &dyn Clock) -> Failure {
+    let request = tracked.state().request.as_ref();
+    let context = format!("update {} was rejected", tracked.update);
+    if let ([only], Some(UpdateRequested { cluster, .. })) = (reasons, request)
+        && only.code == CLUSTER_BUSY
+        // The stored reason is the fallback if the other update has just ended, or cannot be read.
+        && let Ok(Some(other)) = Box::pin(unfinished_update(log, clock, cluster)).await
+    {
+        let busy = busy::refusal(cluster, &other, &[], clock);
+        // A log needs the code. At a terminal, a second id would be taken for the other update's.
+        return if std::io::stderr().is_terminal() { busy } else { busy.during(CLUSTER_BUSY).during(context) };
+    }
+    refusal(reasons, request).during(context)
+}
+
+/// One line for each reason.
+pub(crate) fn refusal(reasons: &[Reason], request: Option<&UpdateRequested>) -> Failure {
+    let types = request.map(UpdateRequested::types_to_try).unwrap_or_default();
+    let lines = reasons.iter().map(|reason| with_nearest_size(reason, types.iter().cloned()).to_string());
+    Failure::refused(Vec::from_iter(lines).join("\n"))
+}
+
+/// The hint to show when no worker has responded to a request or command.
+pub(crate) fn without_a_worker(update: UpdateId) -> String {
+    format!("Without a standing worker, run it with: esdb-rollout apply --update {update}")
+}

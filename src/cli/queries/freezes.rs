@@ -1,0 +1,59 @@
+//! Reads the change freezes that `status` and `list` show.
+
+use std::collections::BTreeMap;
+
+use jiff::Timestamp;
+use serde::Serialize;
+
+use crate::app::failure::Failure;
+use crate::app::tracked::concurrently;
+use crate::cli::output::print::note;
+use crate::domain::ids::ClusterName;
+use crate::ports::{Clock, EventLog, ReadError};
+use crate::views::plain;
+use crate::views::trouble::Account;
+use crate::worker::{Freeze, frozen};
+
+/// The change freezes that are in effect, by cluster.
+#[derive(Default)]
+pub(crate) struct ActiveFreezes(BTreeMap<ClusterName, Freeze>);
+
+/// The JSON form of an update's status, with the freeze of its cluster.
+#[derive(Serialize)]
+struct StatusJson<'a> {
+    #[serde(flatten)]
+    account: &'a Account,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    frozen: Option<&'a Freeze>,
+}
+
+impl ActiveFreezes {
+    /// Reads the freezes of `clusters`. A read error is only a warning, because no caller depends on the result.
+    pub async fn read(clusters: impl IntoIterator<Item = &ClusterName>, log: &dyn EventLog, clock: &dyn Clock) -> Self {
+        let mut freezes = BTreeMap::new();
+        let read = |cluster| async move { (cluster, frozen(log, cluster, clock.wall()).await) };
+        let reads = clusters.into_iter().map(read).collect();
+        for (cluster, freeze) in concurrently(reads).await {
+            match freeze {
+                Ok(freeze) => freezes.extend(freeze.map(|freeze| (cluster.clone(), freeze))),
+                Err(error) => warn_unreadable(cluster, &error),
+            }
+        }
+        Self(freezes)
+    }
+
+    /// Formats one line per frozen cluster.
+    pub fn lines(&self, now: Timestamp) -> impl Iterator<Item = String> {
+        self.0.iter().map(move |(cluster, freeze)| plain(&format!("FROZEN: {}", freeze.told(cluster, now))))
+    }
+
+    /// Formats an update's status as one line of JSON, with a `frozen` field if its cluster is frozen.
+    pub fn status_json(&self, account: &Account) -> Result<String, Failure> {
+        let frozen = account.progress.cluster.as_ref().and_then(|cluster| self.0.get(cluster));
+        serde_json::to_string(&StatusJson { account, frozen }).map_err(Failure::other)
+    }
+}
+
+pub(crate) fn warn_unreadable(cluster: &ClusterName, error: &ReadError) {
+    note(&plain(&format!("warning: cannot check whether {cluster} is frozen: {error}")));
+}

@@ -1,0 +1,122 @@
+//! Checks the layers inside `src/cli`, which the header of its `mod.rs` draws.
+
+use super::*;
+
+/// From top to bottom. A module may import from its own row and from the later ones.
+const ROWS: [&[&str]; 10] = [
+    &["dispatch", "first_look"],
+    &["command_line"],
+    &["commands"],
+    &["follow"],
+    &["named", "queries"],
+    &["wire"],
+    &["service"],
+    &["args"],
+    &["output"],
+    &["failure"],
+];
+
+/// The modules that may import something that the rules forbid, each with the start of that path.
+const EXCEPTIONS: [(&str, &str); 4] = [
+    // It prints the definition of the whole command line.
+    ("commands::completions", "command_line"),
+    // It is the part of these two subcommands that needs the adapters, without which they also build.
+    ("commands::admin_commands", "commands::init"),
+    ("commands::admin_commands", "commands::grant"),
+    // It has only tests.
+    ("args::printed", ""),
+];
+
+fn row(path: &str) -> Option<usize> {
+    ROWS.iter().position(|row| row.contains(&path.split("::").next().unwrap()))
+}
+
+/// The paths inside `cli` that a module's code uses, with their offsets. A `pub use` preserves a released path.
+fn imports(module: &[&str], code: &str) -> Vec<(usize, String)> {
+    let mut found = Vec::new();
+    for at in occurrences(code, "cli::") {
+        found.extend(paths(&code[at + "cli::".len()..]).into_iter().map(|path| (at, path)));
+    }
+    for at in occurrences(code, "super::").filter(|at| !code[..*at].ends_with("super::")) {
+        let rest = code[at..].trim_start_matches("super::");
+        let levels = (code[at..].len() - rest.len()) / "super::".len();
+        let parent = &module[..module.len().saturating_sub(levels)];
+        found.extend(paths(rest).into_iter().map(|path| (at, [parent, &[&path]].concat().join("::"))));
+    }
+    found.retain(|(at, path)| !code[..*at].ends_with("pub use crate::") && !path.starts_with("compat"));
+    found
+}
+
+fn broken_rule(module: &[&str], path: &str) -> Option<&'static str> {
+    let Some(imported_row) = row(path) else { return Some("import it from the module that defines it") };
+    if Some(imported_row) < row(module[0]) {
+        return Some("it belongs to a higher layer");
+    }
+    match (module, &Vec::from_iter(path.split("::"))[..]) {
+        (["commands", own, ..], ["commands", other, ..]) if own != other && *own != "apply" => {
+            Some("only `apply` may use another subcommand, so move what they share to a lower layer")
+        }
+        _ => None,
+    }
+}
+
+/// `file` is relative to `src/cli`.
+fn violations(file: &str, source: &str) -> Vec<Violation> {
+    let module = Vec::from_iter(file.trim_end_matches(".rs").trim_end_matches("/mod").split('/'));
+    let violation = |line, rule| Violation { file: format!("cli/{file}"), line, rule };
+    if row(module[0]).is_none() {
+        return vec![violation(1, "add this module to ROWS, and to the header of `cli/mod.rs`".to_owned())];
+    }
+
+    let code = product_code(source);
+    let mut violations = Vec::new();
+    for (at, path) in imports(&module, &code) {
+        let is_exception = EXCEPTIONS.iter().any(|(from, to)| module.join("::") == *from && path.starts_with(to));
+        if let Some(rule) = broken_rule(&module, &path)
+            && !is_exception
+        {
+            violations.push(violation(line_of(&code, at), format!("must not import `{path}`: {rule}")));
+        }
+    }
+    violations
+}
+
+#[test]
+fn imports_point_to_lower_layers() {
+    let mut found = Vec::new();
+    for (file, path) in sources() {
+        let Some(file) = file.strip_prefix("cli/") else { continue };
+        let has_only_tests = file.starts_with("screen_tests") || file.ends_with("/tests.rs");
+        if file != "mod.rs" && !is_compat(file) && !has_only_tests {
+            found.extend(violations(file, &fs::read_to_string(path).unwrap()).iter().map(ToString::to_string));
+        }
+    }
+    assert!(found.is_empty(), "\n{}\n", found.join("\n"));
+}
+
+#[test]
+fn the_root_module_defines_nothing() {
+    let code = code_only(include_str!("../../../src/cli/mod.rs"));
+    for keyword in ["fn", "struct", "enum", "const", "static", "type", "impl", "pub(crate)"] {
+        assert_eq!(occurrences(&code, keyword).count(), 0, "{keyword}");
+    }
+}
+
+#[test]
+fn each_rule_finds_its_violation() {
+    for (file, source, count) in [
+        ("named.rs", "use crate::cli::command_line::CliCommand;", 1),
+        ("wire.rs", "use super::{queries::heard, service};", 1),
+        ("output/status.rs", "fn f() { super::super::args::yes::is_set() }", 1),
+        ("commands/list.rs", "use crate::cli::{note, output::print::form};", 1),
+        ("commands/list.rs", "use super::freeze::FreezeArgs;", 1),
+        ("commands/start.rs", "use crate::cli::commands::{apply, start};", 1),
+        ("commands/apply/mod.rs", "use crate::cli::commands::{plan, start};", 0),
+        ("commands/steer/advice.rs", "use super::follow_up::describe;", 0),
+        ("wire.rs", "pub use crate::cli::dispatch::program;", 0),
+        ("wire.rs", "pub(crate) use crate::cli::dispatch::program;", 1),
+        ("toolbox.rs", "", 1),
+    ] {
+        assert_eq!(violations(file, source).len(), count, "{file}: {source}");
+    }
+}
