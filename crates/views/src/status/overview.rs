@@ -16,6 +16,7 @@ use crate::old_streams::{estimate_by_text, lacks_added_fields};
 use crate::status::nodes::current_node::under_way;
 use crate::status::nodes::members::Member;
 use crate::status::nodes::other_type::OtherType;
+use crate::status::notices::problem::ongoing_park;
 use crate::status::notices::update_notices;
 use crate::status::outcome::drift::Drift;
 use crate::status::outcome::reclaimed;
@@ -231,7 +232,15 @@ impl Overview {
     }
 
     /// Builds an overview from the full history.
-    pub(crate) fn in_history(progress: Progress, state: &State, history: &History) -> Self {
+    pub(crate) fn in_history(mut progress: Progress, state: &State, history: &History) -> Self {
+        // `Progress` itself lacks this note, because it must be the same for the projection's state, which has no types.
+        if let (Some(other), Some(why)) = (OtherType::of(state), &mut progress.waiting)
+            && state.parked.is_none()
+            && ongoing_park(state, history).is_none()
+        {
+            why.detail += &format!("; {}; {}", other.what_happened(), other.what_follows());
+        }
+
         let update = history.update();
         let spec = state.request.as_ref().map(|_| update.spec().clone());
         let estimate = if lacks_added_fields(history) { estimate_by_text(state) } else { update.seconds_per_node() };

@@ -2,7 +2,6 @@
 
 use crate::aggregate::History;
 use crate::aggregate::codes::INTERRUPTED;
-use crate::status::nodes::other_type::OtherType;
 use crate::status::outcome::start_error::StartError;
 use crate::text::operation::noun;
 use crate::update::state::{InHand, State, Step};
@@ -10,12 +9,6 @@ use crate::update::state::{InHand, State, Step};
 /// A rollback that was requested after the update was parked.
 pub(super) fn rollback_request(state: &State) -> Option<String> {
     (state.rollback_at > state.parked_at).then(|| "a rollback has been requested".to_owned())
-}
-
-/// Why the current node returns with another type than its target, and what follows.
-pub(super) fn other_type(state: &State) -> Option<String> {
-    let other = OtherType::of(state)?;
-    Some(format!("{}; {}", other.what_happened(), other.what_follows()))
 }
 
 /// EC2's message, while the current node has failed to start.
