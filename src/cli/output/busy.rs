@@ -22,7 +22,9 @@ pub(crate) fn refusal(cluster: &ClusterName, other: &Tracked, details: &[String]
     // Only one replacement can be pending.
     let pending = if other.state().holder.is_none() { other.state().request.as_ref() } else { None };
     let replacement = match pending.and_then(|request| request.supersedes) {
-        Some(old) => format!("To replace it, cancel it, and then add --supersede {}.", shown_id(old)),
+        Some(old) => {
+            format!("To replace it, run `esdb-rollout cancel {id}`, and then add --supersede {}.", shown_id(old))
+        }
         None => format!("--supersede {id} would cancel that update."),
     };
     if only_needs_to_end(other) {

@@ -42,6 +42,7 @@ async fn the_refusal_of_another_request_lists_the_differences() {
         "  --hold-capacity: not set in that update, set in this command",
     ];
     assert_eq!(Vec::from_iter(refusal.lines().filter(|line| line.starts_with(' '))), expected, "{refusal}");
+    assert!(refusal.contains(&format!("esdb-rollout apply --update {}", fixture.rig.update)), "{refusal}");
 }
 
 #[tokio::test(start_paused = true, crate = "esdb_rollout_rig::seeded")]

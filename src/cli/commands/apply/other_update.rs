@@ -17,6 +17,7 @@ use crate::foreground::Goal;
 use crate::update::event::UpdateRequested;
 use crate::views::current_node::last_known;
 use crate::views::screen::{Form, Screen};
+use crate::views::steps::apply_command;
 
 impl Apply<'_> {
     /// Finishes the cancellation of `old` after confirmation, and then plans the request. Returns `None` if it has done
@@ -75,6 +76,7 @@ impl Apply<'_> {
         let mut details = Vec::new();
         if is_same_change && unfinished.state().cancelled.is_none() {
             details.extend(differences(unfinished, request, spec).iter().map(|line| format!("  {line}")));
+            details.push(format!("To continue it with its own options: {}", apply_command(unfinished.update)));
         }
 
         let update = unfinished.history.update();
