@@ -268,7 +268,10 @@ fn with_a_worker_a_refusal_is_shown_as_that_of_this_machine() {
     {
         terminal.fixture.write("different.toml", terminal.fixture.read(FILE).replace("voters = 3", setting));
         let shown = terminal.runs("rollback --config different.toml").asks("Roll back anyway?");
-        assert_shows(&shown, &["m6i.xlarge → m6i.large", "this machine's", code, "fix:", "may reject it too"]);
+        assert_shows(
+            &shown,
+            &["m6i.xlarge → m6i.large", "this machine's", code, "fix:", "memoryShrinks", "may reject it too"],
+        );
         terminal.types("no\n").exits(2);
     }
 

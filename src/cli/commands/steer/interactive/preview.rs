@@ -101,7 +101,7 @@ async fn of_new_update(
                     note_screen(&screen);
                     return Err(rejection(resolved, follow_up, planned.alternative(&found, &resolved.subject)));
                 }
-                Outlook::RefusedHere(found) => refused_here(&planned, &found, resolved),
+                Outlook::RefusedHere(found) => refused_here(&plan, &planned, &found, resolved),
                 Outlook::NotYet(found) => {
                     Planned::Unavailable(format!("it cannot be planned yet ({})", refusals::codes(&found)))
                 }
@@ -135,14 +135,14 @@ async fn of_new_update(
     Ok(Preview { screen, has_refusals: true })
 }
 
-fn refused_here(planned: &PlannedFollowUp<'_>, found: &[Reason], resolved: &Resolved) -> Planned {
+fn refused_here(plan: &OperationPlan, planned: &PlannedFollowUp<'_>, found: &[Reason], resolved: &Resolved) -> Planned {
     // Operators often have read-only credentials, because the worker makes the changes.
     if found.iter().all(is_about_aws_access) {
         let codes = refusals::codes(found);
         return Planned::Unavailable(format!("this machine lacks AWS access ({codes}), but the worker uses its own"));
     }
 
-    let mut screen = refusals::of_this_machine(found);
+    let mut screen = refusals::of_this_machine(plan);
     if let Some(alternative) = planned.alternative(found, &resolved.subject) {
         screen.push_all(refusals::alternative(&alternative, resolved, planned.follow_up));
     }
@@ -152,7 +152,7 @@ fn refused_here(planned: &PlannedFollowUp<'_>, found: &[Reason], resolved: &Reso
 fn rejected_plan(plan: &OperationPlan, headline: Text) -> Screen {
     let mut screen = plan.short_screen_under(headline, &Usage::default());
     if plan.view().reasons.iter().any(|found| found.code == reason::CLUSTER_BUSY) {
-        screen.push("--supersede cancels that update. If it is still needed, request it again later.");
+        screen.push("With `apply`, --supersede cancels that update. If it is still needed, request it again later.");
     }
     screen
 }

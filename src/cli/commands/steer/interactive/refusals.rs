@@ -7,6 +7,7 @@ use crate::app::follow_up::Resolved;
 use crate::app::follow_up_plan::Alternative;
 use crate::update::event::Reason;
 use crate::views::plain;
+use crate::views::plan::{OperationPlan, Usage};
 use crate::views::screen::Screen;
 
 pub(super) fn codes(refusals: &[Reason]) -> String {
@@ -14,13 +15,11 @@ pub(super) fn codes(refusals: &[Reason]) -> String {
     Vec::from_iter(codes).join(", ")
 }
 
-/// The refusals of a plan that does not bind the worker, with their remedies.
-pub(super) fn of_this_machine(refusals: &[Reason]) -> Screen {
-    let mut screen = Screen::of_lines(["", "With this machine's configuration and credentials, the plan is refused:"]);
-    for alike in refusals.chunk_by(|a, b| a.code == b.code && a.remedy == b.remedy) {
-        screen.push_all(alike.iter().map(|refusal| format!("  {}: {}", refusal.code, refusal.found)));
-        screen.push(format!("  fix: {}", alike[0].remedy));
-    }
+/// The refusals and warnings of a plan that does not bind the worker, with their remedies.
+pub(super) fn of_this_machine(plan: &OperationPlan) -> Screen {
+    let headline = "With this machine's configuration and credentials, the plan is refused:";
+    let mut screen = Screen::of_lines([""]);
+    screen.append(plan.short_screen_under(headline.into(), &Usage::default()));
     screen.push("The worker checks it again with its own, and may reject it too.");
     screen
 }
