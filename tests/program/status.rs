@@ -92,6 +92,8 @@ fn without_a_response_or_a_plan_only_what_holds_for_all_roles_is_reported() {
     let (only_voters, _) = cluster.split_once("[clusters.prod.nodes.esdb-4]").unwrap();
     let only_voters = only_voters.replace(&format!(", \"{}\"", closed[3]), "");
     assert_eq!(notices(&only_voters, 3), ["quorumLost -", "voterDown esdb-1", "voterDown esdb-2", "voterDown esdb-3"]);
+    let shown = fixture.outcome(&["status"]).1;
+    assert!(shown.matches("start-instances").count() <= 1, "one command starts them all:\n{shown}");
 }
 
 /// Leaves an update at an approval gate, with a follower that was stopped from outside. Returns the update, that

@@ -312,8 +312,9 @@ impl Facts<'_> {
             (false, true) => (Severity::Alert, Code::VOTER_DOWN),
             (false, false) => (Severity::Warning, Code::REPLICA_DOWN),
         };
-        // Without the roles, the quorum may need any of the nodes that are down.
-        let to_repair = if member.is_role_unknown { self.unexpectedly_down().collect() } else { vec![member] };
+        // Without gossip or a plan, the quorum may need any of the nodes that are down.
+        let lacks_roles = !self.has_a_response() && self.history.state().plan.is_none();
+        let to_repair = if lacks_roles { self.unexpectedly_down().collect() } else { vec![member] };
         let (remedy, command) = self.repair(&to_repair);
         // The update is the repair, and a start from outside would interfere with it.
         let is_advised = !self.is_restarting(node);
