@@ -31,17 +31,25 @@ fn row(path: &str) -> Option<usize> {
     ROWS.iter().position(|row| row.contains(&path.split("::").next().unwrap()))
 }
 
+/// Like [`paths`], and also expands a list in the second segment, as in `commands::{plan, start}`.
+fn expanded_paths(rest: &str) -> Vec<String> {
+    match rest.strip_prefix("commands::") {
+        Some(commands) => paths(commands).iter().map(|command| format!("commands::{command}")).collect(),
+        None => paths(rest),
+    }
+}
+
 /// The paths inside `cli` that a module's code uses, with their offsets. A `pub use` preserves a released path.
 fn imports(module: &[&str], code: &str) -> Vec<(usize, String)> {
     let mut found = Vec::new();
     for at in occurrences(code, "cli::") {
-        found.extend(paths(&code[at + "cli::".len()..]).into_iter().map(|path| (at, path)));
+        found.extend(expanded_paths(&code[at + "cli::".len()..]).into_iter().map(|path| (at, path)));
     }
     for at in occurrences(code, "super::").filter(|at| !code[..*at].ends_with("super::")) {
         let rest = code[at..].trim_start_matches("super::");
         let levels = (code[at..].len() - rest.len()) / "super::".len();
         let parent = &module[..module.len().saturating_sub(levels)];
-        found.extend(paths(rest).into_iter().map(|path| (at, [parent, &[&path]].concat().join("::"))));
+        found.extend(expanded_paths(rest).into_iter().map(|path| (at, [parent, &[&path]].concat().join("::"))));
     }
     found.retain(|(at, path)| !code[..*at].ends_with("pub use crate::") && !path.starts_with("compat"));
     found
@@ -68,7 +76,7 @@ fn violations(file: &str, source: &str) -> Vec<Violation> {
         return vec![violation(1, "add this module to ROWS, and to the header of `cli/mod.rs`".to_owned())];
     }
 
-    let code = product_code(source);
+    let code = code_only(source.split("\nmod tests {").next().unwrap());
     let mut violations = Vec::new();
     for (at, path) in imports(&module, &code) {
         let is_exception = EXCEPTIONS.iter().any(|(from, to)| module.join("::") == *from && path.starts_with(to));
