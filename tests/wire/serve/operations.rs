@@ -396,7 +396,7 @@ async fn a_cancelled_scavenge_offers_a_retry_of_every_node() {
     running.rig.append(CancelRequested::default().into(), 2).await;
     running.status_at("cancelled").await;
     running.open_page().await;
-    assert_contains(&running.text("/api/updates/ID").await, &["scavenges every selected node"]);
+    assert_contains(&running.text("/api/updates/ID").await, &["will scavenge every selected node"]);
     assert_contains(&running.text("/api/updates/ID/report").await, &["Not every node was finished"]);
 }
 
