@@ -66,7 +66,7 @@ fn without_a_response_or_a_plan_only_what_holds_for_all_roles_is_reported() {
         let status = wait_for("the states of the instances", 120, || {
             let json = fixture.run(&["status", "--output", "json"]).1;
             let status: Value = serde_json::from_str(json.lines().next()?).unwrap();
-            let stopped = status["members"].as_array()?.iter().filter(|member| member["instanceState"] == "stopped");
+            let stopped = status["notices"].as_array()?.iter().filter(|n| n["message"] == "its instance is stopped");
             (stopped.count() == down).then_some(status)
         });
         let alerts = status["notices"].as_array().unwrap().iter().filter(|notice| notice["severity"] == "alert");
