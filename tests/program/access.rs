@@ -261,7 +261,7 @@ fn each_denied_permission_gets_the_narrowest_advice() {
     assert_ready(&fixture, "");
     let output = setup(&fixture, "member", "");
     assert!(output.contains("cannot read $all, so") && !output.contains("default ACL"), "{output}");
-    shell(&fixture, advice(&output), 0, &["Added user member to the readers of $all.", "Initialised"]);
+    shell(&fixture, advice(&output), 0, &["Added user member to the readers of $all.", "is ready"]);
     assert_ready(&fixture, "");
 
     // A group is enough, whether the user's access is tested or derived from the rules.
