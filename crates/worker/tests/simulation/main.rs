@@ -3,6 +3,8 @@
 //! The tests are in `search`, `sweep`, `exhaustive` and `regressions`. The other modules are their world and its rules.
 
 mod apply;
+#[cfg(tokio_unstable)]
+mod behaviour;
 mod bugs;
 mod canary;
 mod commands;

@@ -10,6 +10,8 @@ use std::sync::{Mutex, OnceLock};
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::FormatTime;
 
+#[cfg(tokio_unstable)]
+use crate::behaviour;
 use crate::bugs::Bug;
 use crate::parallel::on_all_processors;
 use crate::play::{Played, play};
@@ -117,22 +119,24 @@ fn the_same_seed_gives_the_same_bytes() {
     assert_ne!(play(&Scenario::drawn(3), None).trace, play(&Scenario::drawn(17), None).trace);
 }
 
-/// A refactoring must not change this hash. It has no expected value, because any change of behaviour gives another.
+/// A refactoring must not change these hashes. They have no expected values, because any change of behaviour gives others.
 #[cfg(tokio_unstable)]
 #[test]
-#[ignore = "prints a hash, to compare two commits"]
+#[ignore = "prints hashes, to compare two commits"]
 fn behaviour_hash() {
-    use sha2::{Digest, Sha256};
+    let first = from_environment("ESDB_ROLLOUT_SEED").unwrap_or(1);
+    let count = from_environment("ESDB_ROLLOUT_SEEDS").unwrap_or(DEFAULT_SEEDS);
+    behaviour::hash_the_log();
 
-    const SEEDS: u64 = 100;
-    let by_seed = Mutex::new(BTreeMap::new());
-    play_all(1, SEEDS, |seed, played| {
-        let hash = Sha256::digest(format!("{}{:?}", played.trace, played.histories));
-        by_seed.lock().unwrap().insert(seed, hash);
+    let hashes = Mutex::new(BTreeMap::new());
+    play_all(first, count, |seed, played| {
+        let hash = behaviour::hash_of(&played);
+        hashes.lock().unwrap().insert(seed, hash);
     });
-    let hashes: Vec<u8> = by_seed.into_inner().unwrap().into_values().flatten().collect();
-    let hash: String = Sha256::digest(hashes).iter().map(|byte| format!("{byte:02x}")).collect();
-    println!("traces and stored events of {SEEDS} seeds: {hash}");
+
+    for (seed, hash) in hashes.into_inner().unwrap() {
+        println!("seed {seed}: {hash}");
+    }
 }
 
 #[test]

@@ -105,6 +105,14 @@ impl StatusCheck {
         }
         self.poll = poll;
         let (account, _) = self.shown(w);
+        // For `behaviour_hash`. The screens are only rendered if this level is enabled.
+        tracing::trace!(
+            ?account,
+            full = ?account.full_screen(),
+            short = ?account.short_screen(),
+            next = ?account.next_steps(true),
+            live = ?account.live_table(),
+        );
         let untrue = untrue_of_members(checker, w, &account).or_else(|| untrue_of_quorum(checker, w, &account));
         let untrue =
             untrue.or_else(|| self.checks_progress.then(|| self.untrue(checker, w, events, &json!(account)))?);
