@@ -1,6 +1,7 @@
 //! Tests of the audit, and the fixture that the submodules share: one valid scenario, and mutations of it that a
 //! specific rule must reject.
 
+mod case;
 mod decisions;
 mod folding;
 mod on_hold;
