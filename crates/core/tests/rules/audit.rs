@@ -7,6 +7,9 @@ mod folding;
 mod on_hold;
 mod pre_stop_checks;
 mod precedence;
+mod scavenge;
+mod steps;
+mod tasks;
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -23,6 +23,8 @@ pub(super) struct Case {
     pub(super) survey: Survey,
     pub(super) environment: Environment,
     pub(super) is_in_group: bool,
+    /// When the worker first saw each event. An event without an entry was seen a second ago.
+    pub(super) seen: Vec<Moment>,
 }
 
 impl Case {
@@ -50,7 +52,8 @@ impl Case {
         let mut signals = Signals::default();
         signals.freeze = Some(Ok(None));
 
-        let mut case = Self { scenario, signals, survey, environment: Environment::default(), is_in_group: false };
+        let mut case =
+            Self { scenario, signals, survey, environment: Environment::default(), is_in_group: false, seen: vec![] };
         (0..3).for_each(|n| case.report_cluster_size(n, 3));
         case
     }
@@ -150,7 +153,7 @@ impl Case {
                 is_json: true,
                 created: jiff::Timestamp::UNIX_EPOCH,
             };
-            let entry = Entry::decode(&stored, ago(1));
+            let entry = Entry::decode(&stored, self.seen.get(revision as usize).copied().unwrap_or(ago(1)));
             assert!(matches!(entry.recorded.body, Body::Event(_)) || entry.extension.is_some(), "{entry:?}");
             update.evolve(&entry);
         }
@@ -160,6 +163,14 @@ impl Case {
 
     /// The outline of the next step.
     pub(super) fn next(&mut self) -> String {
+        outline(&self.decide_with(|_, _| {}))
+    }
+
+    /// The next step, after `adjust` has changed the observations of the nodes and of their instances.
+    pub(super) fn decide_with(
+        &mut self,
+        adjust: impl FnOnce(&mut ClusterWatch, &mut BTreeMap<InstanceId, InstanceSeen>),
+    ) -> Decision {
         let update = self.fold();
         self.signals.setup.spec = ResolvedSpec::from(update.spec().clone()).with_group_access(GroupAccess::Suspend);
         self.signals.setup.spec.set_environment(self.environment.clone());
@@ -175,11 +186,14 @@ impl Case {
                 seen.instance.auto_scaling_group = self.is_in_group.then(|| GROUP.into());
                 (id(n), seen)
             };
-            let instances = (0..4).map(described).collect();
+            let mut instances = (0..4).map(described).collect();
+            let mut watch = watch.clone();
+            adjust(&mut watch, &mut instances);
 
-            let mut inputs = Inputs::new(Observed { instances: &instances, ..observed.clone() }, &self.signals);
+            let mut inputs =
+                Inputs::new(Observed { watch: &watch, instances: &instances, ..observed.clone() }, &self.signals);
             inputs.survey = Some((NOW, &self.survey));
-            outline(&update.decide(&inputs, NOW).decision)
+            update.decide(&inputs, NOW).decision
         })
     }
 }

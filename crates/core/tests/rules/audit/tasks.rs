@@ -1,0 +1,154 @@
+//! Tests the outcome of a command or reboot, and the waits that hold it back.
+
+use esdb_rollout_core::aggregate::{CommandTerms, Decision, EffectReport, Extension, Outcome};
+use esdb_rollout_core::update::action::CallOutcome;
+
+use super::case::Case;
+use super::decisions::Fact;
+use super::steps::{delayed, entries_of, parked, step_outline, task_started};
+use super::*;
+
+fn before_a_command() -> Case {
+    Case::selected_for(json!({ "cluster": "prod", "strategy": "Command", "run": { "command": "patch" } }))
+}
+
+fn restart(kind: &str) -> Value {
+    json!({ "kind": kind, "waitSeconds": 600.0, "onTimeout": "park" })
+}
+
+fn command_that_restarts(kind: &str) -> Fact {
+    let (fact, mut started) = task_started("patch");
+    started["timeoutSeconds"] = json!(900.0);
+    started["restart"] = restart(kind);
+    (fact, started)
+}
+
+#[test]
+fn a_node_counts_as_updated_only_if_it_runs_the_expected_version() {
+    let verdicts = [
+        ("24.10.14", Some("24.10.14"), "NodeUpdated"),
+        ("24.10.14", Some("24.10.14.2203"), "NodeUpdated"),
+        ("24.10.14", Some("24.10.14-rc1"), "NodeUpdated"),
+        ("24.10", Some("24.10.14"), "NodeUpdated"),
+        ("24.10.1", Some("24.10.14"), "NodeFailed"),
+        ("24.10.14", Some("24.10"), "NodeFailed"),
+        ("24.10.14", Some("23.10.14"), "NodeFailed"),
+        ("24.10.14", None, "NodeFailed"),
+    ];
+
+    for (expected, reported, verdict) in verdicts {
+        let run = json!({ "command": "upgrade", "expectVersion": expected });
+        let mut case = Case::selected_for(json!({ "cluster": "prod", "strategy": "Command", "run": run }));
+        case.record(&[task_started("upgrade")]);
+        case.return_from_the_task("upgrade");
+
+        let mut view = case.scenario.view(0, case.scenario.polls + 1);
+        view.members[0].version = reported.map(Into::into);
+        let entries = entries_of(case.decide_with(|watch, _| {
+            watch.absorb(&name(0), NOW, Answer::View { view, live: Some(true) });
+        }));
+        assert_eq!(entries[0].type_name(), verdict, "{expected} expected, {reported:?} reported");
+
+        if let Some(Event::NodeFailed(failed)) = entries[0].event() {
+            assert_eq!(failed.code, "taskFailed");
+            assert!(failed.remedy.contains(&format!("but {expected} was expected")), "{}", failed.remedy);
+        }
+    }
+}
+
+/// Such a command may stop and start the instance itself. The end of the task lets the worker start the instance.
+#[test]
+fn only_a_command_that_restarts_the_machine_may_keep_its_instance_stopped_for_a_minute() {
+    let steps = [
+        ("machine", InstanceState::Stopping, 300, "StepDelayed instanceStopped"),
+        ("machine", InstanceState::Stopped, 59, "StepDelayed instanceStopped"),
+        ("machine", InstanceState::Stopped, 60, "TaskEnded"),
+        ("process", InstanceState::Stopping, 1, "TaskEnded"),
+        ("process", InstanceState::Stopped, 1, "TaskEnded"),
+    ];
+
+    for (kind, state, seconds, step) in steps {
+        let mut case = before_a_command();
+        case.start_effect(command_that_restarts(kind));
+        case.scenario.instance_state = state;
+        case.scenario.silent = vec![0];
+
+        let decision = case.decide_with(|_, instances| instances.get_mut(&id(0)).unwrap().state_since = ago(seconds));
+        assert_eq!(step_outline(&decision), step, "{kind} restart, {state} for {seconds} s");
+    }
+}
+
+/// A command runs on the worker's machine, so it outlives the instance.
+#[test]
+fn a_terminated_node_fails_at_once_only_if_its_command_never_started() {
+    let mut case = before_a_command();
+    let intent = case.record_intent(task_started("patch"));
+    case.scenario.instance_state = InstanceState::Terminated;
+    case.scenario.silent = vec![0];
+    case.signals.attempts.expire();
+    assert_eq!(case.next(), "NodeFailed");
+
+    case.signals.attempts.executing(intent);
+    assert_eq!(case.next(), "UpdateParked instanceTerminated");
+}
+
+/// An older worker recorded no time limit, so only this worker's configuration shows when the command must have exited.
+#[test]
+fn an_orphaned_command_does_not_end_while_its_time_limit_is_unknown() {
+    let mut case = before_a_command();
+    case.record(&[task_started("patch")]);
+    case.age_events(3600);
+    assert_eq!(case.next(), "StepDelayed commandUnknown");
+
+    let missing = json!({ "code": "commandUnknown", "found": "no such command", "wanted": "", "remedy": "add it" });
+    case.signals.setup.command = Some(Err(serde_json::from_value(missing).unwrap()));
+    assert_eq!(case.next(), "StepDelayed commandUnknown");
+
+    case.record(&[delayed("commandUnknown")]);
+    let decision = case.decide_with(|_, _| {});
+    assert!(matches!(&decision, Decision::Wait(waiting) if waiting.for_another), "{decision:?}");
+
+    case.signals.setup.command = Some(Ok(CommandTerms::new(Duration::from_secs(900), None)));
+    assert_eq!(case.next(), "TaskEnded");
+}
+
+/// Two reasons for a park would keep replacing each other.
+#[test]
+fn an_overdue_restart_of_an_interrupted_command_parks_only_an_update_that_is_not_parked() {
+    let mut case = before_a_command();
+    let interrupted = json!({ "task": "patch", "run": Uuid::nil(), "outcome": "unknown", "code": "interrupted",
+                              "restarted": false, "restartPending": restart("process") });
+    case.record(&[command_that_restarts("process"), ("TaskEnded", interrupted)]);
+    case.record(&[("PauseRequested", json!({})), ("UpdatePaused", json!({}))]);
+    case.age_events(599);
+    assert_eq!(case.next(), "StepDelayed restartAwaited");
+
+    case.age_events(600);
+    assert_eq!(case.next(), "UpdateParked restartNotSeen");
+
+    case.record(&[parked("nodeSilent")]);
+    assert_eq!(case.next_step(), "wait paused");
+}
+
+/// A node that was unresponsive may have been restarted from outside.
+#[test]
+fn a_new_process_proves_a_reboot_only_if_ec2_accepted_it_or_the_node_responded_before() {
+    let accepted = CallOutcome::Accepted { request_id: None };
+    let lost = CallOutcome::Unknown { message: "timeout".into() };
+    let outcomes =
+        [(&accepted, false, Outcome::Succeeded), (&lost, true, Outcome::Succeeded), (&lost, false, Outcome::Unknown)];
+
+    for (call, has_responded, outcome) in outcomes {
+        let (fact, mut started) = task_started("reboot");
+        started["process"] = json!(Uuid::from_u128(100));
+        if !has_responded {
+            started["baseline"] = Value::Null;
+        }
+        let mut case = Case::selected_for(json!({ "cluster": "prod", "strategy": "Ec2InstanceReboot" }));
+        case.finish_effect((fact, started), EffectReport::Call(call.clone()));
+
+        let entries = case.next_entries();
+        let Some(Extension::TaskEnded(result)) = entries[0].extension() else { panic!("{entries:?}") };
+        assert_eq!(result.outcome, outcome, "{call:?}, responded: {has_responded}");
+    }
+}
