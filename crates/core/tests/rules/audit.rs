@@ -1,9 +1,11 @@
 //! Tests of the audit, and the fixture that the submodules share: one valid scenario, and mutations of it that a
 //! specific rule must reject.
 
+mod capacity;
 mod case;
 mod decisions;
 mod folding;
+mod hooks;
 mod on_hold;
 mod pre_stop_checks;
 mod precedence;
