@@ -7,11 +7,14 @@ mod decisions;
 mod folding;
 mod hooks;
 mod on_hold;
+mod outages;
 mod pre_stop_checks;
 mod precedence;
 mod scavenge;
 mod steps;
 mod tasks;
+mod workloads;
+mod wrong_account;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
