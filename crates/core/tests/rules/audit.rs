@@ -1,9 +1,12 @@
 //! Tests of the audit, and the fixture that the submodules share: one valid scenario, and mutations of it that a
 //! specific rule must reject.
 
+mod auto_scaling;
+mod canary;
 mod capacity;
 mod case;
 mod decisions;
+mod effects;
 mod folding;
 mod hooks;
 mod on_hold;
@@ -11,6 +14,7 @@ mod outages;
 mod pre_stop_checks;
 mod precedence;
 mod scavenge;
+mod small_clusters;
 mod steps;
 mod tasks;
 mod workloads;

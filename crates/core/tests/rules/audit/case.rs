@@ -171,6 +171,18 @@ impl Case {
         &mut self,
         adjust: impl FnOnce(&mut ClusterWatch, &mut BTreeMap<InstanceId, InstanceSeen>),
     ) -> Decision {
+        self.with_adjusted_inputs(adjust, |update, inputs| update.decide(inputs, NOW).decision)
+    }
+
+    pub(super) fn with_inputs<T>(&mut self, evaluate: impl FnOnce(&Update, &Inputs<'_>) -> T) -> T {
+        self.with_adjusted_inputs(|_, _| {}, evaluate)
+    }
+
+    fn with_adjusted_inputs<T>(
+        &mut self,
+        adjust: impl FnOnce(&mut ClusterWatch, &mut BTreeMap<InstanceId, InstanceSeen>),
+        evaluate: impl FnOnce(&Update, &Inputs<'_>) -> T,
+    ) -> T {
         let update = self.fold();
         self.signals.setup.spec = ResolvedSpec::from(update.spec().clone()).with_group_access(GroupAccess::Suspend);
         self.signals.setup.spec.set_environment(self.environment.clone());
@@ -193,7 +205,7 @@ impl Case {
             let mut inputs =
                 Inputs::new(Observed { watch: &watch, instances: &instances, ..observed.clone() }, &self.signals);
             inputs.survey = Some((NOW, &self.survey));
-            update.decide(&inputs, NOW).decision
+            evaluate(&update, &inputs)
         })
     }
 }

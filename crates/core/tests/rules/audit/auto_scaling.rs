@@ -1,0 +1,170 @@
+//! Tests of what keeps a member of an Auto Scaling group up, and of when the group is resumed.
+
+use esdb_rollout_core::aggregate::{Decision, GroupWatch, Inputs};
+use esdb_rollout_core::domain::auto_scaling::{Group, REPLACING_PROCESSES};
+use esdb_rollout_core::update::observed::SurveyedMember;
+
+use super::case::{Case, GROUP, outline};
+use super::decisions::{Fact, selected};
+use super::*;
+
+/// The outline of a decision, or the code and detail of a wait.
+fn outline_or_wait(decision: &Decision) -> String {
+    if let Decision::Wait(waiting) = decision { waiting.to_string() } else { outline(decision) }
+}
+
+fn step(case: &mut Case) -> String {
+    case.with_inputs(|update, inputs| outline_or_wait(&update.decide(inputs, NOW).decision))
+}
+
+fn suspended() -> Case {
+    let mut case = Case::planned();
+    case.join_the_group();
+    case.suspend_the_group();
+    case
+}
+
+/// The intent to stop esdb-1 has just been recorded.
+pub(super) fn about_to_stop() -> Case {
+    let mut case = suspended();
+    case.record(&[selected(0)]);
+    case.record_intent(valid().events.remove(5));
+    case
+}
+
+/// The last node is updated, so only the group's resume precedes the end.
+pub(super) fn about_to_resume() -> Case {
+    let mut case = suspended();
+    case.scenario.events[3].1["order"] = json!([name(0)]);
+    case.finish_the_node();
+    case
+}
+
+pub(super) fn resume_intent() -> Fact {
+    ("GroupResumeRequested", json!({ "group": GROUP, "processes": REPLACING_PROCESSES }))
+}
+
+/// Replaces all reads of the group with one that failed.
+fn fail_the_read(case: &mut Case, sent: Moment) {
+    case.signals.groups = GroupWatch::default();
+    case.signals.groups.observe(GROUP, sent, Err("throttled".into()));
+}
+
+/// A plan that adopted nothing would leave the group of the superseded update suspended for good.
+#[test]
+fn no_plan_is_recorded_while_the_superseded_update_is_unreadable() {
+    let mut case = Case::planned();
+    case.request(json!({ "cluster": "prod", "strategy": "Ec2InstanceReboot", "supersedes": OTHER }));
+    case.scenario.events.truncate(2);
+    for n in 0..4 {
+        let instance = instance::instance(id(n), "a.old".into(), InstanceState::Running);
+        let member =
+            SurveyedMember { address: address(n as u16), resolved: vec![], instance, is_own_machine: Some(false) };
+        case.survey.members.insert(name(n), member);
+    }
+    let step_after_the_survey = |case: &mut Case| {
+        case.with_inputs(|update, inputs| {
+            let survey = inputs.survey.map(|(_, survey)| survey);
+            let surveyed = Inputs::new(Observed { survey, ..inputs.observed.clone() }, inputs.signals);
+            outline_or_wait(&update.decide(&surveyed, NOW).decision)
+        })
+    };
+
+    case.signals.groups_to_adopt = Some(Err("timed out".into()));
+    assert_eq!(step_after_the_survey(&mut case), "storeAway: cannot read the superseded update: timed out");
+
+    case.signals.groups_to_adopt = Some(Ok(vec![]));
+    assert_eq!(step_after_the_survey(&mut case), "UpdateAccepted, UpdatePlanned");
+}
+
+/// That voter may be leaving its group, which would cost the quorum a second vote.
+#[test]
+fn no_voter_is_selected_while_the_group_of_another_voter_is_unreadable() {
+    for (read, expected) in
+        [(Ok(Group::default()), "NodeSelected"), (Err("throttled".into()), "StepDelayed groupNotSuspended")]
+    {
+        let mut case = suspended();
+        case.signals.groups.observe("other", NOW, read);
+
+        let decision = case.with_inputs(|update, inputs| {
+            let mut instances = inputs.observed.instances.clone();
+            instances.get_mut(&id(2)).unwrap().instance.auto_scaling_group = Some("other".into());
+            let mut moved = Inputs::new(Observed { instances: &instances, ..inputs.observed.clone() }, inputs.signals);
+            moved.survey = inputs.survey;
+            update.decide(&moved, NOW).decision
+        });
+        assert_eq!(outline(&decision), expected);
+    }
+}
+
+#[test]
+fn a_failed_read_of_the_group_blocks_a_due_stop_and_is_repeated_after_a_second() {
+    let mut case = about_to_stop();
+    assert_eq!(step(&mut case), stop(0).to_string());
+
+    fail_the_read(&mut case, ago(1).after(Duration::from_millis(1)));
+    assert_eq!(
+        step(&mut case),
+        "groupNotSuspended: esdb-1 stays up, because the suspension of Auto Scaling group esdb-prod is unconfirmed"
+    );
+
+    fail_the_read(&mut case, ago(1));
+    assert_eq!(step(&mut case), r#"Observe(Group("esdb-prod"))"#);
+}
+
+/// The node then counts as in service while its stop is blocked.
+#[test]
+fn an_expired_stop_is_aborted_instead_of_repeated_if_a_precondition_is_unmet() {
+    let mut case = about_to_stop();
+    case.age_events(6);
+    case.scenario.intent.as_mut().unwrap().first_sent = ago(6);
+    assert_eq!(step(&mut case), "InstanceStopRequested");
+
+    case.report_cluster_size(2, 5);
+    assert_eq!(step(&mut case), "ForeignChangeSeen");
+}
+
+#[test]
+fn a_pause_is_acknowledged_while_a_reboot_only_waits_for_the_group() {
+    let mut case = suspended();
+    let rebooting = rebooting();
+    let (_reboot_intent, until_the_start) = rebooting.events[4..].split_last().unwrap();
+    case.request(rebooting.events[0].1.clone());
+    case.record(until_the_start);
+    case.scenario.silent = vec![0];
+    case.scenario.polls = DOWN;
+    case.age_events(DOWN);
+    assert_eq!(step(&mut case), "InstanceRebootRequested");
+
+    case.signals.groups = GroupWatch::default();
+    assert_eq!(step(&mut case), "groupNotSuspended: reading Auto Scaling group esdb-prod");
+
+    case.record(&[("PauseRequested", json!({}))]);
+    assert_eq!(step(&mut case), "UpdatePaused");
+}
+
+/// A resumed group at once replaces a member that has become unhealthy since.
+#[test]
+fn a_group_is_not_resumed_on_health_results_older_than_eight_seconds() {
+    let mut case = about_to_resume();
+    case.age_events(15);
+    case.signals.groups.observe_health(GROUP, ago(8), vec![]);
+    assert_eq!(step(&mut case), "GroupResumeRequested");
+
+    case.signals.groups.observe_health(GROUP, ago(9), vec![]);
+    assert_eq!(step(&mut case), "StepDelayed groupNotResumed");
+}
+
+/// The call could otherwise resume the group after the successor has adopted it.
+#[test]
+fn a_superseded_update_leaves_an_unreadable_group_only_once_no_resume_can_be_in_flight() {
+    let mut case = about_to_resume();
+    case.record(&[resume_intent(), ("CancelRequested", json!({ "supersededBy": OTHER }))]);
+    fail_the_read(&mut case, NOW);
+
+    case.age_events(14);
+    assert_eq!(step(&mut case), "groupNotResumed: resuming Auto Scaling group esdb-prod");
+
+    case.age_events(15);
+    assert_eq!(step(&mut case), "GroupLeftSuspended");
+}

@@ -1,0 +1,101 @@
+//! Tests of `Update::audit`. Each takes a decision that was safe, and changes the facts before its execution.
+
+use esdb_rollout_core::aggregate::{Decision, GroupWatch, Hook, SideEffect};
+use esdb_rollout_core::domain::auto_scaling::{Group, GroupMember, ProcessNames, REQUIRED_PROCESSES};
+
+use super::auto_scaling::{about_to_resume, about_to_stop, resume_intent};
+use super::canary::{resignation_intent, with_baseline};
+use super::case::{Case, GROUP, hook_intent, outline};
+use super::*;
+
+/// A description of a change, and the change.
+type Change = (&'static str, fn(&mut Case));
+
+/// The next decision, which must have this outline and pass the audit.
+fn safe_decision(case: &mut Case, expected: &str) -> Decision {
+    let decision = case.with_inputs(|update, inputs| update.decide(inputs, NOW).decision);
+    assert_eq!(outline(&decision), expected);
+    assert_eq!(violated_rules(case, &decision), Vec::<&str>::new());
+    decision
+}
+
+fn violated_rules(case: &mut Case, decision: &Decision) -> Vec<&'static str> {
+    let violations = case.with_inputs(|update, inputs| update.audit(decision, inputs, NOW).err());
+    violations.into_iter().flatten().map(|violation| violation.rule).collect()
+}
+
+#[test]
+fn an_effect_needs_the_lease_and_a_due_intent() {
+    let changes: [Change; 3] = [
+        ("another worker holds the lease", |case| case.scenario.me = Incarnation(Uuid::from_u128(8))),
+        ("the intent has expired", |case| case.signals.attempts.expire()),
+        ("the effect has started", |case| {
+            case.signals.attempts.executing(case.scenario.intent.as_ref().unwrap().revision)
+        }),
+    ];
+
+    for (what, change) in changes {
+        let mut case = Case::planned();
+        case.configure(Hook::BeforeNode, "drain");
+        case.record_intent(hook_intent(Hook::BeforeNode, "drain"));
+        let hook = safe_decision(&mut case, "run hook `drain`");
+
+        change(&mut case);
+        assert_eq!(violated_rules(&mut case, &hook), ["S4"], "{what}");
+    }
+}
+
+#[test]
+fn a_resignation_for_a_canary_needs_every_voter_to_follow_in_the_epoch_of_the_intent() {
+    let changes: [Change; 4] = [
+        ("another voter leads", |case| case.scenario.nodes.swap(0, 1)),
+        ("a voter is catching up", |case| case.scenario.nodes[2].0 = NodeState::CatchingUp),
+        ("a voter is unresponsive", |case| case.scenario.silent = vec![2]),
+        ("the leader was elected again", |case| case.scenario.nodes.iter_mut().for_each(|(_, epoch, _)| *epoch = 2)),
+    ];
+
+    for (what, change) in changes {
+        let mut case = with_baseline();
+        case.record_intent(resignation_intent(1));
+        let resignation = safe_decision(&mut case, &SideEffect::Resign(address(1)).to_string());
+
+        change(&mut case);
+        assert_eq!(violated_rules(&mut case, &resignation), ["S3"], "{what}");
+    }
+}
+
+#[test]
+fn a_stop_needs_a_read_after_its_intent_that_shows_the_group_suspended() {
+    let mut case = about_to_stop();
+    let stop = safe_decision(&mut case, &stop(0).to_string());
+
+    for (suspended, sent, is_safe) in [
+        (&REQUIRED_PROCESSES[..], ago(1), true),
+        (&REQUIRED_PROCESSES[..], ago(2), false),
+        (&["HealthCheck"][..], NOW, false),
+        (&["ReplaceUnhealthy"][..], NOW, false),
+    ] {
+        let mut group = Group::default();
+        group.suspended = suspended.iter().map(|process| process.to_string()).collect();
+        group.members = vec![GroupMember::new(id(0), "InService", true)];
+        case.signals.groups = GroupWatch::default();
+        case.signals.groups.observe(GROUP, sent, Ok(group));
+
+        let expected = if is_safe { vec![] } else { vec!["S6"] };
+        assert_eq!(violated_rules(&mut case, &stop), expected, "{suspended:?}, read at {sent:?}");
+    }
+}
+
+#[test]
+fn only_processes_that_the_update_suspended_may_be_resumed() {
+    let mut case = about_to_resume();
+    case.record_intent(resume_intent());
+    let all = "resume AZRebalance, HealthCheck, InstanceRefresh, ReplaceUnhealthy, Terminate of group esdb-prod";
+    let Decision::Execute(mut resume) = safe_decision(&mut case, all) else { unreachable!() };
+
+    for (group, processes) in [(GROUP, ["HealthCheck", "Launch"]), ("other", REQUIRED_PROCESSES)] {
+        let names = ProcessNames::new(processes).unwrap();
+        resume.effect = SideEffect::ResumeGroup { group: group.into(), processes: names };
+        assert_eq!(violated_rules(&mut case, &Decision::Execute(resume.clone())), ["S6"], "{processes:?} of {group}");
+    }
+}
