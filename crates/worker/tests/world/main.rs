@@ -17,6 +17,7 @@ mod health_hooks;
 mod hostile;
 mod idle;
 mod leader_priority;
+mod node_calls;
 mod node_discovery;
 mod operation_plans;
 mod operations;

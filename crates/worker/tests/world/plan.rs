@@ -29,6 +29,7 @@ use uuid::Uuid;
 use esdb_rollout_rig::{Rig, lines, outline, quick_world, request, world};
 
 mod digest;
+mod verdicts;
 
 use CheckOutcome::{Failed, Unknown};
 use Severity::{Refuse, Warn};
