@@ -87,11 +87,16 @@ impl Agreement {
 /// the one against which lag is measured.
 pub(crate) fn majority_epoch(watch: &ClusterWatch, voters: Voters, now: Moment) -> Option<i32> {
     let (leader, epoch) = watch.samples().leader()?;
-    let entries = || watch.nodes().filter_map(|(_, track)| track.own(now)).filter(|own| own.is_alive);
-    let mut leaders = entries().filter(|own| own.state == NodeState::Leader && own.epoch >= epoch);
-    let leads = leaders.next().is_some_and(|own| own.process == leader) && leaders.next().is_none();
-    let followers = entries().filter(|own| own.state == NodeState::Follower && own.epoch == epoch).count();
-    (leads && voters.is_majority(followers + 1)).then_some(epoch)
+    let live_entries = || watch.nodes().filter_map(|(_, track)| track.own(now)).filter(|own| own.is_alive);
+
+    let mut leaders = live_entries().filter(|own| own.state == NodeState::Leader && own.epoch >= epoch);
+    let first_leader = leaders.next()?;
+    if first_leader.process != leader || leaders.next().is_some() {
+        return None;
+    }
+
+    let followers = live_entries().filter(|own| own.state == NodeState::Follower && own.epoch == epoch).count();
+    voters.is_majority(followers + 1).then_some(epoch)
 }
 
 /// Evaluates agreement among `expected`, ignoring `excepted` (the current node while it is out of service, and members
@@ -108,7 +113,7 @@ pub fn judge(
     let mut leaders = Vec::new();
     let mut followers = Vec::new();
     for name in expected.difference(excepted) {
-        let Some(track) = watch.node(name).filter(|t| t.fresh_view(now).is_some()) else {
+        let Some(track) = watch.node(name).filter(|track| track.fresh_view(now).is_some()) else {
             missing.push(Doubt::Silent(name.clone()));
             continue;
         };
@@ -120,10 +125,11 @@ pub fn judge(
             Some(_) => contradictions.push(Doubt::NamesNobody(name.clone())),
         }
     }
+
     match leaders.as_slice() {
         [(node, leader)] => {
-            let elsewhere = followers.iter().filter(|(_, own)| own.epoch != leader.epoch);
-            contradictions.extend(elsewhere.map(|(name, _)| Doubt::NamesAnother((*name).clone())));
+            let in_other_epochs = followers.iter().filter(|(_, own)| own.epoch != leader.epoch);
+            contradictions.extend(in_other_epochs.map(|(name, _)| Doubt::NamesAnother((*name).clone())));
             if contradictions.is_empty() && missing.is_empty() {
                 return Agreement::Yes { leader: leader.process, node: (*node).clone(), epoch: leader.epoch };
             }
@@ -131,6 +137,7 @@ pub fn judge(
         [] => contradictions.extend(followers.iter().map(|(name, _)| Doubt::LeaderDenies((*name).clone()))),
         [_, _, ..] => contradictions.extend(leaders.iter().map(|(name, _)| Doubt::NamesSeveral((*name).clone()))),
     }
+
     if contradictions.is_empty() { Agreement::Unknown(missing) } else { Agreement::No(contradictions) }
 }
 

@@ -33,7 +33,8 @@ pub(crate) fn processes_command(
     processes: impl IntoIterator<Item = impl AsRef<str>>,
 ) -> String {
     let names: Vec<String> = processes.into_iter().map(|process| shell_word(process.as_ref())).collect();
-    let (group, names) = (shell_word(group), names.join(" "));
+    let names = names.join(" ");
+    let group = shell_word(group);
     format!("aws autoscaling {verb}-processes --auto-scaling-group-name {group} --scaling-processes {names}")
 }
 
@@ -100,11 +101,16 @@ impl Group {
     /// Why the group may take a member away although it serves, as the predicate of a sentence. An unrecognized lifecycle
     /// state counts.
     pub(crate) fn departure(&self, id: &InstanceId) -> Option<String> {
-        let (member, name) = (self.members.iter().find(|member| member.instance == *id)?, &self.name);
+        let member = self.members.iter().find(|member| member.instance == *id)?;
+        let name = &self.name;
         match member.lifecycle.as_str() {
             "Standby" => None,
-            "InService" => (!member.is_healthy && !self.suspended.contains("ReplaceUnhealthy"))
-                .then(|| format!("is marked unhealthy in Auto Scaling group {name}, which will replace it")),
+            "InService" => {
+                if member.is_healthy || self.suspended.contains("ReplaceUnhealthy") {
+                    return None;
+                }
+                Some(format!("is marked unhealthy in Auto Scaling group {name}, which will replace it"))
+            }
             state => Some(format!("is {state} in Auto Scaling group {name}")),
         }
     }
@@ -127,16 +133,36 @@ impl Group {
         status: &StatusByInstance,
         targets: &[(&LoadBalancer, TargetStates)],
     ) -> Vec<HealthProblem> {
-        let unsupported = self.health_checks.iter().filter(|kind| !["EC2", "EBS", "ELB"].contains(&kind.as_str()));
-        let unsupported = unsupported.map(|kind| format!("the worker cannot evaluate {kind} health checks"));
-        let of_members = self.checked_members().filter_map(|member| {
-            let id = &member.instance;
-            let in_balancers = || targets.iter().find_map(|(balancer, states)| target_problem(id, balancer, states));
-            let text =
-                member.unhealthy_mark().or_else(|| self.status_problem(id, status.get(id))).or_else(in_balancers)?;
-            Some(HealthProblem { member: Some(id.clone()), text })
-        });
-        unsupported.map(HealthProblem::of_the_group).chain(of_members).collect()
+        let mut problems = Vec::new();
+        for kind in &self.health_checks {
+            if !["EC2", "EBS", "ELB"].contains(&kind.as_str()) {
+                problems.push(HealthProblem::of_the_group(format!("the worker cannot evaluate {kind} health checks")));
+            }
+        }
+
+        for member in self.checked_members() {
+            if let Some(text) = self.member_problem(member, status, targets) {
+                problems.push(HealthProblem { member: Some(member.instance.clone()), text });
+            }
+        }
+        problems
+    }
+
+    /// The first reason why the group would replace this member.
+    fn member_problem(
+        &self,
+        member: &GroupMember,
+        status: &StatusByInstance,
+        targets: &[(&LoadBalancer, TargetStates)],
+    ) -> Option<String> {
+        if let Some(mark) = member.unhealthy_mark() {
+            return Some(mark);
+        }
+        let id = &member.instance;
+        if let Some(problem) = self.status_problem(id, status.get(id)) {
+            return Some(problem);
+        }
+        targets.iter().find_map(|(balancer, states)| target_problem(id, balancer, states))
     }
 
     fn status_problem(&self, id: &InstanceId, checks: Option<&StatusChecks>) -> Option<String> {
@@ -144,14 +170,23 @@ impl Group {
         if checks.state != InstanceState::Running {
             return Some(format!("{id} is {}", checks.state));
         }
-        let ebs = checks.ebs.as_ref().filter(|ebs| self.health_checks.contains("EBS") && *ebs != "not-applicable");
+
+        let mut results = vec![("system", &checks.system), ("instance", &checks.instance)];
+        if self.health_checks.contains("EBS")
+            && let Some(ebs) = &checks.ebs
+            && ebs != "not-applicable"
+        {
+            results.push(("EBS", ebs));
+        }
         // A group uses the application status check without any setting of its own.
-        let application = checks.application.as_ref().filter(|result| *result != "not-applicable");
-        let (system, instance) = (Some(&checks.system), Some(&checks.instance));
-        let results = [("system", system), ("instance", instance), ("EBS", ebs), ("application", application)];
-        results.into_iter().find_map(|(check, result)| {
-            Some(format!("the {check} status check of {id} is {}", result.filter(|result| *result != "ok")?))
-        })
+        if let Some(application) = &checks.application
+            && application != "not-applicable"
+        {
+            results.push(("application", application));
+        }
+
+        let (check, result) = results.into_iter().find(|(_, result)| *result != "ok")?;
+        Some(format!("the {check} status check of {id} is {result}"))
     }
 }
 
@@ -176,12 +211,14 @@ impl HealthProblem {
 pub const TARGET_NOT_IN_USE: &str = "Target.NotInUse";
 
 fn target_problem(id: &InstanceId, balancer: &LoadBalancer, states: &TargetStates) -> Option<String> {
-    let mut own = states.iter().filter(|(target, _)| target == id).map(|(_, state)| state.as_str()).peekable();
-    if own.peek().is_none() {
+    let instance_states: Vec<&str> =
+        states.iter().filter(|(target, _)| target == id).map(|(_, state)| state.as_str()).collect();
+    if instance_states.is_empty() {
         return Some(format!("{id} is not registered with {balancer}"));
     }
-    own.find(|state| !["healthy", "InService", TARGET_NOT_IN_USE].contains(state))
-        .map(|state| format!("{id} is {state} in {balancer}"))
+
+    let state = instance_states.iter().find(|state| !["healthy", "InService", TARGET_NOT_IN_USE].contains(state))?;
+    Some(format!("{id} is {state} in {balancer}"))
 }
 
 /// An instance in a group's list.
@@ -198,9 +235,12 @@ pub struct GroupMember {
 impl GroupMember {
     /// Describes the member's unhealthy mark, if it has one, and how to clear it.
     pub(crate) fn unhealthy_mark(&self) -> Option<String> {
+        if self.is_healthy {
+            return None;
+        }
         let id = &self.instance;
         let clear = format!("aws autoscaling set-instance-health --instance-id {id} --health-status Healthy");
-        (!self.is_healthy).then(|| format!("{id} is marked unhealthy (if it is healthy: `{clear}`)"))
+        Some(format!("{id} is marked unhealthy (if it is healthy: `{clear}`)"))
     }
 
     /// Creates a member from the fields of AWS's response.

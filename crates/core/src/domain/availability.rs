@@ -39,7 +39,8 @@ impl From<MemberVerdict> for Availability {
 
 /// Whether any of these views lists the member as alive. `None` if there are no views.
 pub fn peers_report_alive<'a>(address: &Address, views: impl IntoIterator<Item = &'a View>) -> Option<bool> {
-    views.into_iter().map(|view| view.members.iter().any(|entry| entry.is_alive && entry.address == *address)).max()
+    let lists_as_alive = |view: &View| view.members.iter().any(|entry| entry.is_alive && entry.address == *address);
+    views.into_iter().map(lists_as_alive).reduce(|a, b| a || b)
 }
 
 /// One poll of a cluster's nodes, by a client that runs no update.

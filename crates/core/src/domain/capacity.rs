@@ -121,10 +121,12 @@ impl ReservationSettings {
         if let Some(preference) = self.preference.as_deref().filter(|preference| *preference != "open") {
             return Err(format!("its capacity reservation preference is `{preference}` instead of `open`"));
         }
+
         let platform = self.platform.as_deref().ok_or("EC2 does not report its platform")?;
-        let known = PLATFORMS.iter().find(|(of_instance, _)| *of_instance == platform);
-        let unknown = || format!("no kind of reservation is known for its platform `{platform}`");
-        known.map(|(_, of_reservation)| *of_reservation).ok_or_else(unknown)
+        match PLATFORMS.iter().find(|(of_instance, _)| *of_instance == platform) {
+            Some((_, of_reservation)) => Ok(of_reservation),
+            None => Err(format!("no kind of reservation is known for its platform `{platform}`")),
+        }
     }
 }
 
@@ -152,17 +154,18 @@ impl ReservationInspection {
 
     /// Records a dry run of `CreateCapacityReservation`, and keeps the worst result.
     pub fn record_create(&mut self, result: Right) {
-        self.create = Some(match (self.create.take(), result) {
-            (Some(worse @ Right::Denied(_)), _) | (Some(worse @ Right::Unknown(_)), Right::Allowed) => worse,
-            (_, result) => result,
-        });
+        let earlier_is_worse =
+            matches!((&self.create, &result), (Some(Right::Denied(_)), _) | (Some(Right::Unknown(_)), Right::Allowed));
+        if !earlier_is_worse {
+            self.create = Some(result);
+        }
     }
 
     /// The error of a dry run that may succeed if it is repeated.
     pub fn transient_error(&self) -> Option<&Unanswered> {
         self.create.iter().chain([&self.describe, &self.cancel]).find_map(|right| match right {
-            Right::Unknown(error) => Some(error).filter(|error| error.may_pass()),
-            Right::Allowed | Right::Denied(_) => None,
+            Right::Unknown(error) if error.may_pass() => Some(error),
+            Right::Unknown(_) | Right::Allowed | Right::Denied(_) => None,
         })
     }
 }

@@ -78,10 +78,17 @@ pub struct Delay {
     pub index: Behind,
 }
 
+impl Delay {
+    /// Whether the lags of both the log and the index are known to be at most `max`.
+    fn within(self, max: Duration) -> bool {
+        self.replication.within(max) && self.index.within(max)
+    }
+}
+
 /// Shows one number. Index lag includes log lag, so it is shown only if it is more than twice as large.
 impl fmt::Display for Delay {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (log, index) = (self.replication, self.index);
+        let Self { replication: log, index } = *self;
         let show_log = matches!(log, Behind::AtLeast(_)) || 2 * log.duration() >= index.duration();
         let (lag, of) = if show_log { (log, "") } else { (index, " in its index") };
         match lag {
@@ -133,30 +140,46 @@ impl LeaderSamples {
     /// discards the older samples. A stale leader from an older epoch is ignored, unless the newer leader has not been
     /// observed for a minute.
     pub fn absorb(&mut self, own: &MemberEntry, at: Moment) -> bool {
-        let of = (own.process, own.epoch);
-        let is_recent = self.writer.back().is_some_and(|last| at.since(last.until) <= FORGOTTEN_AFTER);
-        if is_recent && self.of.is_some_and(|(process, epoch)| process != own.process && own.epoch < epoch) {
+        if self.is_stale_leader(own, at) {
             return false;
         }
-        let reset = self.of != Some(of);
-        if reset {
-            let before = std::mem::replace(self, Self { of: Some(of), ..Self::default() });
-            let last_seen = before.writer.back().map(|s| s.until);
-            // The epoch started after the previous leader was last observed.
-            if let Some(last_seen) = last_seen.filter(|_| before.of.is_some_and(|(_, epoch)| epoch < own.epoch)) {
-                // When the previous leader was last observed, no log extended beyond the start of the new epoch.
-                if (0..=own.writer).contains(&own.epoch_position) {
-                    push(&mut self.writer, own.epoch_position, last_seen, true);
-                }
-                // Committed positions survive an election, so the previous leader's samples still measure index lag.
-                self.commit = before.commit;
-            }
+
+        let has_changed = self.of != Some((own.process, own.epoch));
+        if has_changed {
+            self.start_over(own);
         }
+
         let is_refresh = self.time_stamp != own.time_stamp;
         self.time_stamp.clone_from(&own.time_stamp);
         push(&mut self.writer, own.writer, at, is_refresh);
         push(&mut self.commit, own.last_commit, at, is_refresh);
-        reset
+        has_changed
+    }
+
+    /// Whether another process has recently been observed leading in a later epoch than that of `own`.
+    fn is_stale_leader(&self, own: &MemberEntry, at: Moment) -> bool {
+        let is_recent = self.writer.back().is_some_and(|last| at.since(last.until) <= FORGOTTEN_AFTER);
+        is_recent && self.of.is_some_and(|(process, epoch)| process != own.process && own.epoch < epoch)
+    }
+
+    /// Starts the samples of a new leader or epoch, keeping what the previous ones still prove.
+    fn start_over(&mut self, leader: &MemberEntry) {
+        let previous = std::mem::take(self);
+        self.of = Some((leader.process, leader.epoch));
+
+        // Only a later epoch is known to have started after the previous leader was last observed.
+        let is_later_epoch = previous.of.is_some_and(|(_, epoch)| epoch < leader.epoch);
+        if !is_later_epoch {
+            return;
+        }
+        let Some(last_sample) = previous.writer.back() else { return };
+
+        // When the previous leader was last observed, no log extended beyond the start of the new epoch.
+        if (0..=leader.writer).contains(&leader.epoch_position) {
+            push(&mut self.writer, leader.epoch_position, last_sample.until, true);
+        }
+        // Committed positions survive an election, so the previous leader's samples still measure index lag.
+        self.commit = previous.commit;
     }
 
     /// Whether an entry has everything that the leader reported in some refresh of the last `within`.
@@ -171,7 +194,8 @@ impl LeaderSamples {
     /// The lag of an entry that was refreshed at `at`. Returns `None` without recent leader samples, because every node
     /// would appear caught up with a stale position.
     pub fn delay_of(&self, own: &MemberEntry, at: Moment) -> Option<Delay> {
-        if at.since(self.writer.back()?.until) > ANSWER_MAX_AGE {
+        let newest = self.writer.back()?;
+        if at.since(newest.until) > ANSWER_MAX_AGE {
             return None;
         }
         Some(Delay {
@@ -185,7 +209,9 @@ fn push(samples: &mut VecDeque<Sample>, value: i64, at: Moment, is_refresh: bool
     match samples.back_mut() {
         Some(last) if value <= last.value => {
             last.until = last.until.max(at);
-            last.refreshed = if is_refresh { last.until } else { last.refreshed };
+            if is_refresh {
+                last.refreshed = last.until;
+            }
         }
         Some(_) | None => keep(samples, Sample { at, until: at, refreshed: at, value }, SAMPLES_KEPT),
     }
@@ -196,14 +222,17 @@ fn behind(samples: &VecDeque<Sample>, value: i64, at: Moment) -> Option<Behind> 
     if oldest.value > value {
         return Some(Behind::AtLeast(at.since(oldest.at)));
     }
-    // The leader's known position was at most `value` until a greater one was first observed. After a gap in the
-    // observations, assume that it advanced at the start of the gap.
-    let passed = samples.iter().zip(samples.iter().skip(1)).find(|(_, next)| next.value > value);
-    let since = |(last, next): (&Sample, &Sample)| {
-        let has_gap = next.at.since(last.until) > ANSWER_MAX_AGE;
-        if has_gap { last.until } else { next.at }
+
+    // The leader's known position was at most `value` until a greater one was first observed.
+    let mut pairs = samples.iter().zip(samples.iter().skip(1));
+    let Some((reached, ahead)) = pairs.find(|(_, next)| next.value > value) else {
+        return Some(Behind::By(Duration::ZERO));
     };
-    Some(Behind::By(passed.map_or(Duration::ZERO, |pair| at.since(since(pair)))))
+
+    // After a gap in the observations, assume that the leader advanced at the start of the gap.
+    let has_gap = ahead.at.since(reached.until) > ANSWER_MAX_AGE;
+    let advanced_at = if has_gap { reached.until } else { ahead.at };
+    Some(Behind::By(at.since(advanced_at)))
 }
 
 /// Why a node does not count as caught up yet. Leader agreement is evaluated separately.
@@ -252,15 +281,13 @@ const UNMEASURED_LAG_MAX: Duration = Duration::from_secs(5);
 /// Checks whether a node's log and index have caught up with the leader. The node must be in the right state and in the
 /// leader's epoch. It also needs [`REFRESHES_NEEDED`] consecutive refreshes in which it replicates from the leader and
 /// lags by at most `max`. Those refreshes must span [`SPAN_NEEDED`]. The leader itself always passes.
-///
-/// A leader change does not reset the count, because a node in the new epoch has everything that the new leader had at
-/// its election. Each refresh is measured against the leader of its time, and transitional states are ignored.
 pub fn level(track: &NodeTrack, samples: &LeaderSamples, max: Duration, now: Moment) -> Result<(), NotCaughtUp> {
     let own = track.own(now).ok_or(NotCaughtUp::Silent)?;
     let (leader, epoch) = samples.leader().ok_or(NotCaughtUp::NoLeader)?;
     if own.process == leader && own.state == NodeState::Leader {
         return Ok(());
     }
+
     let wanted = if own.is_read_only_replica { NodeState::ReadOnlyReplica } else { NodeState::Follower };
     if own.state != wanted {
         return Err(NotCaughtUp::State(own.state));
@@ -268,36 +295,59 @@ pub fn level(track: &NodeTrack, samples: &LeaderSamples, max: Duration, now: Mom
     if own.epoch != epoch {
         return Err(NotCaughtUp::Epoch { node: own.epoch, leader: epoch });
     }
-    let good = |d: &Delay| d.replication.within(max) && d.index.within(max);
-    let newest = track.refreshes.back().and_then(|r| r.delay);
-    if let Some(delay) = newest.filter(|d| !good(d)) {
+
+    let newest_delay = track.refreshes.back().and_then(|refresh| refresh.delay);
+    if let Some(delay) = newest_delay
+        && !delay.within(max)
+    {
         return Err(NotCaughtUp::Behind(delay));
     }
-    let mut streak: Vec<Moment> = Vec::new();
-    for r in track.refreshes.iter().rev() {
-        let before = r.own.epoch < epoch && !streak.is_empty();
-        if before && r.own.state != wanted {
+
+    let confirmations = confirmations(track, wanted, epoch, max);
+    let span = match confirmations.as_slice() {
+        [newest, .., oldest] => newest.since(*oldest),
+        [] | [_] => Duration::ZERO,
+    };
+    if confirmations.len() < REFRESHES_NEEDED || span < SPAN_NEEDED {
+        return Err(NotCaughtUp::Confirming { refreshes: confirmations.len(), span });
+    }
+
+    // The last confirmation must be recent.
+    if !samples.is_reached_by(own, max.saturating_add(UNMEASURED_LAG_MAX), now) {
+        return Err(NotCaughtUp::Confirming { refreshes: REFRESHES_NEEDED - 1, span });
+    }
+    Ok(())
+}
+
+/// The times of the node's latest consecutive refreshes in which it replicated and lagged by at most `max`, newest
+/// first. `wanted` is the state of the node's role, and `epoch` is the leader's.
+fn confirmations(track: &NodeTrack, wanted: NodeState, epoch: i32, max: Duration) -> Vec<Moment> {
+    let mut times: Vec<Moment> = Vec::new();
+    for refresh in track.refreshes.iter().rev() {
+        let state = refresh.own.state;
+
+        // A leader change does not reset the count, because a node in the new epoch has everything that the new leader
+        // had at its election. Each refresh is measured against the leader of its time, and transitional states are
+        // ignored.
+        let precedes_leader_change = refresh.own.epoch < epoch && !times.is_empty();
+        if precedes_leader_change && state != wanted {
             continue;
         }
-        // A clone has all the data and is only waiting for its role.
-        let is_replicating = r.own.state == wanted || matches!(r.own.state, NodeState::CatchingUp | NodeState::Clone);
-        let counts = is_replicating && (r.own.epoch == epoch || before);
-        let was_polled = track.polled_since.is_some_and(|since| since <= r.at);
-        let is_consecutive = was_polled || streak.last().is_none_or(|later| later.since(r.at) <= REFRESH_GAP_MAX);
-        if !(counts && is_consecutive && r.delay.as_ref().is_some_and(good)) {
+        if !precedes_leader_change && refresh.own.epoch != epoch {
             break;
         }
-        streak.push(r.at);
+
+        // A clone has all the data and is only waiting for its role.
+        let replicates = state == wanted || matches!(state, NodeState::CatchingUp | NodeState::Clone);
+        let is_within_limit = refresh.delay.is_some_and(|delay| delay.within(max));
+        let was_polled = track.polled_since.is_some_and(|since| since <= refresh.at);
+        let is_consecutive = was_polled || times.last().is_none_or(|later| later.since(refresh.at) <= REFRESH_GAP_MAX);
+        if !(replicates && is_within_limit && is_consecutive) {
+            break;
+        }
+        times.push(refresh.at);
     }
-    let span = streak.first().zip(streak.last()).map_or(Duration::ZERO, |(newest, oldest)| newest.since(*oldest));
-    if streak.len() < REFRESHES_NEEDED || span < SPAN_NEEDED {
-        Err(NotCaughtUp::Confirming { refreshes: streak.len(), span })
-    } else if !samples.is_reached_by(own, max.saturating_add(UNMEASURED_LAG_MAX), now) {
-        // The last confirmation must be recent.
-        Err(NotCaughtUp::Confirming { refreshes: REFRESHES_NEEDED - 1, span })
-    } else {
-        Ok(())
-    }
+    times
 }
 
 stored! {
@@ -359,6 +409,7 @@ pub fn judge_data(
     if first.epoch_missing_seen {
         return result(DataKept::No, "the node reported no epoch after its start".into());
     }
+
     let Some(base) = baseline else {
         return result(DataKept::Unknown, "no position was recorded before the stop".into());
     };
@@ -367,19 +418,18 @@ pub fn judge_data(
     if lower_by > MAX_TRUNCATION.min(base.node_writer / 2) {
         return result(DataKept::No, format!("the node's log is {} shorter than before the stop", size(lower_by)));
     }
-    let sent = sent.zip(leader_writer_now).map(|(sent, leader_now)| {
-        let missed = (leader_now - base.node_writer).max(0);
-        let limit = 2 * missed + MAX_TRUNCATION.min(leader_now / 2);
-        (i64::try_from(sent.bytes).unwrap_or(i64::MAX), limit)
-    });
-    let by_leader = match sent {
-        Some((bytes, limit)) if bytes > limit => {
-            return result(
-                DataKept::No,
-                format!("the leader sent {}, but at most {} was expected", size(bytes), size(limit)),
-            );
+
+    let by_leader = match sent.zip(leader_writer_now) {
+        Some((sent, leader_writer)) => {
+            let missed = (leader_writer - base.node_writer).max(0);
+            let limit = 2 * missed + MAX_TRUNCATION.min(leader_writer / 2);
+            let bytes = i64::try_from(sent.bytes).unwrap_or(i64::MAX);
+            if bytes > limit {
+                let how = format!("the leader sent {}, but at most {} was expected", size(bytes), size(limit));
+                return result(DataKept::No, how);
+            }
+            format!("the leader sent {} (limit {})", size(bytes), size(limit))
         }
-        Some((bytes, limit)) => format!("the leader sent {} (limit {})", size(bytes), size(limit)),
         None if is_replicating(first.state) => {
             let how =
                 "the node was already replicating at its first poll, and the leader did not report how much it sent";
@@ -387,6 +437,7 @@ pub fn judge_data(
         }
         None => "the leader did not report how much it sent".to_owned(),
     };
+
     let log = if lower_by > 0 {
         format!("the log was truncated by {}", size(lower_by))
     } else {
@@ -409,15 +460,23 @@ pub(crate) fn doubt_unobserved_start(
     sent: &Sent,
     leader_writer_now: i64,
 ) -> Option<DataJudgement> {
-    let (missed, sent) = (leader_writer_now - baseline.node_writer, i64::try_from(sent.bytes).ok()?);
-    (is_replicating(first.state) && missed - sent > sent.max(UNACCOUNTED_MIN)).then(|| {
-        let (sent, missed) = (size(sent), size(missed));
-        let how = format!(
-            "the node was already replicating at its first poll, and the leader accounts for only {sent} of the {missed} \
-             that it missed"
-        );
-        DataJudgement { kept: DataKept::Unknown, how }
-    })
+    let missed = leader_writer_now - baseline.node_writer;
+    let sent = i64::try_from(sent.bytes).ok()?;
+    if !is_replicating(first.state) {
+        return None;
+    }
+    let unaccounted = missed - sent;
+    if unaccounted <= sent.max(UNACCOUNTED_MIN) {
+        return None;
+    }
+
+    let sent = size(sent);
+    let missed = size(missed);
+    let how = format!(
+        "the node was already replicating at its first poll, and the leader accounts for only {sent} of the {missed} \
+         that it missed"
+    );
+    Some(DataJudgement { kept: DataKept::Unknown, how })
 }
 
 #[cfg(test)]

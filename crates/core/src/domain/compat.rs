@@ -7,8 +7,12 @@ const ALWAYS_PLURAL: [&str; 4] = ["voter", "voting member", "core", "thread"];
 
 /// Corrects the plural in a preflight finding of an older release: `1 voters` becomes `1 voter`.
 pub fn counted(text: &str) -> String {
-    let singularize = |shown: String, of: &&str| shown.replace(&format!(" 1 {of}s"), &format!(" 1 {of}"));
-    ALWAYS_PLURAL.iter().fold(format!(" {text}"), singularize).split_off(1)
+    // The leading space lets a count at the start of the text match too.
+    let mut padded = format!(" {text}");
+    for noun in ALWAYS_PLURAL {
+        padded = padded.replace(&format!(" 1 {noun}s"), &format!(" 1 {noun}"));
+    }
+    padded.split_off(1)
 }
 
 impl Scavenged {

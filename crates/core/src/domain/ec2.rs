@@ -128,47 +128,65 @@ const START_FAILURES: &[(&str, &str, Option<&str>)] = &[
 
 /// Explains the code of a failed start. Returns `None` for an unknown code.
 fn explain_start_failure(code: &str) -> Option<&'static str> {
-    let listed = START_FAILURES.iter().find(|(known, ..)| *known == code).map(|(_, meaning, _)| *meaning);
-    listed.or_else(|| match classify(code) {
+    if let Some((_, meaning, _)) = START_FAILURES.iter().find(|(known, ..)| *known == code) {
+        return Some(meaning);
+    }
+    match classify(code) {
         CallClass::Capacity => Some("EC2 currently has no capacity for this type in the Availability Zone"),
         CallClass::Denied => Some("the caller lacks permission to start the instance"),
         CallClass::Retry if code.starts_with("Server.") => Some("an internal EC2 error occurred"),
         CallClass::Retry | CallClass::Unknown | CallClass::Wait | CallClass::Terminal | CallClass::Unauthenticated => {
             None
         }
-    })
+    }
 }
 
 /// Formats the code of a failed start, with an explanation if there is one.
 pub fn why_no_start(code: &str) -> String {
-    explain_start_failure(code).map_or_else(|| code.to_owned(), |meaning| format!("{meaning} ({code})"))
+    match explain_start_failure(code) {
+        Some(meaning) => format!("{meaning} ({code})"),
+        None => code.to_owned(),
+    }
 }
 
 /// The remedy for a failed start, if the start would fail with every other type too.
 pub fn repair_of_start(code: &str) -> Option<&'static str> {
-    let listed = START_FAILURES.iter().find(|(known, ..)| *known == code).and_then(|(.., repair)| *repair);
-    let denied = || classify(code) == CallClass::Denied;
-    listed.or_else(|| denied().then_some("grant the worker's role ec2:StartInstances on this instance"))
+    if let Some((.., Some(remedy))) = START_FAILURES.iter().find(|(known, ..)| *known == code) {
+        return Some(remedy);
+    }
+    if classify(code) == CallClass::Denied {
+        return Some("grant the worker's role ec2:StartInstances on this instance");
+    }
+    None
 }
 
 /// Classifies a code. An unlisted `Server.` state reason has the class of the API error with the same name. Any other
 /// unlisted code is [`CallClass::Terminal`], because retrying an unknown error is unlikely to help.
 pub fn classify(code: &str) -> CallClass {
     let listed = |code: &str| CODES.iter().find(|(known, _)| *known == code).map(|(_, class)| *class);
-    let of_server = || code.strip_prefix("Server.").and_then(listed);
-    listed(code).or_else(of_server).unwrap_or(CallClass::Terminal)
+    if let Some(class) = listed(code) {
+        return class;
+    }
+    code.strip_prefix("Server.").and_then(listed).unwrap_or(CallClass::Terminal)
 }
 
 /// Formats `code: message`, without the encoded authorization details and with at most 400 characters of the message.
 pub fn in_its_words(code: &str, message: &str) -> String {
-    readable_message(code, message).map_or_else(|| code.to_owned(), |message| format!("{code}: {message}"))
+    match readable_message(code, message) {
+        Some(message) => format!("{code}: {message}"),
+        None => code.to_owned(),
+    }
 }
 
 /// The first 400 characters of an error message, without the encoded authorization details. Returns `None` if the
 /// message adds nothing to the code.
 pub(crate) fn readable_message(code: &str, message: &str) -> Option<String> {
     let readable = message.split("Encoded authorization failure message").next().unwrap_or_default().trim();
-    Some(readable.chars().take(400).collect::<String>()).filter(|message| !message.is_empty() && message != code)
+    let shortened: String = readable.chars().take(400).collect();
+    if shortened.is_empty() || shortened == code {
+        return None;
+    }
+    Some(shortened)
 }
 
 /// Whether the code means that EC2 has no capacity for the type.
@@ -193,7 +211,7 @@ pub fn stopped_by(reason: &str) -> Option<&'static str> {
 pub fn attributed(instance: &Instance) -> String {
     let reason = instance.state_reason.as_deref();
     let cause = reason.and_then(stopped_by).unwrap_or("EC2 does not report the cause");
-    let details: Vec<&str> = reason.into_iter().chain(instance.transition_reason.as_deref()).collect();
+    let details: Vec<&str> = [reason, instance.transition_reason.as_deref()].into_iter().flatten().collect();
     let details = if details.is_empty() { String::new() } else { format!(" ({})", details.join("; ")) };
     format!("{}: {cause}{details}", instance.state)
 }

@@ -38,7 +38,11 @@ pub struct AwsAccount {
 impl AwsAccount {
     /// Describes the difference, if both are known and differ.
     pub fn mismatch(&self) -> Option<String> {
-        let (configured, found) = self.configured.as_ref().zip(self.found.as_ref()).filter(|(a, b)| a != b)?;
+        let configured = self.configured.as_ref()?;
+        let found = self.found.as_ref()?;
+        if configured == found {
+            return None;
+        }
         Some(format!("the credentials are for AWS account {found}, but the cluster belongs to {configured}"))
     }
 }
@@ -76,7 +80,11 @@ pub struct ClockOffset {
 impl ClockOffset {
     /// Compares `wall` with the present time of AWS, or else with that of a node, whose own clock may be wrong.
     pub fn of(wall: Timestamp, aws: Option<Timestamp>, node: Option<Timestamp>) -> Option<Self> {
-        let (time, reference) = aws.zip(Some("AWS's")).or(node.zip(Some("a database node's")))?;
+        let (time, reference) = match (aws, node) {
+            (Some(time), _) => (time, "AWS's"),
+            (None, Some(time)) => (time, "a database node's"),
+            (None, None) => return None,
+        };
         Some(Self { ahead: wall.duration_since(time), reference })
     }
 
@@ -91,6 +99,7 @@ impl fmt::Display for ClockOffset {
         if !self.is_excessive() {
             return write!(f, "within a minute of {}", self.reference);
         }
+
         // `lasting` rounds down to minutes from two minutes on, and would show two hours as 1 h 59 min.
         let rounding = SignedDuration::from_secs(if self.ahead.abs() < 2 * CLOCK_TOLERANCE { 0 } else { 30 });
         let direction = if self.ahead.is_negative() { "behind" } else { "ahead of" };

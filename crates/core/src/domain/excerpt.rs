@@ -13,27 +13,37 @@ const DISTINCTIVE_BYTES: usize = 6;
 pub fn excerpt(response: &str, secrets: &[String]) -> String {
     let parts = secrets.iter().flat_map(|secret| secret.split(|c: char| !c.is_alphanumeric()));
     let parts: Vec<&str> = parts.filter(|part| !part.is_empty()).collect();
-    let (response, mut quoted, mut hidden_until) = (response.trim(), Vec::new(), 0);
+
+    let response = response.trim();
+    let mut quoted = Vec::new();
+    let mut hidden_until = 0;
     for (at, character) in response.char_indices() {
-        let (before, rest) = response.split_at(at);
-        let follows_an_escape = matches!(before.as_bytes(), [.., b'%', _, _] | [.., b'\\', b'u', _, _, _, _]);
-        let starts_a_word = follows_an_escape || !before.ends_with(char::is_alphanumeric);
-        let starts_here = |part: &&&str| {
-            rest.split_at_checked(part.len()).is_some_and(|(start, after)| {
-                let is_word = starts_a_word && !after.starts_with(char::is_alphanumeric);
-                start.eq_ignore_ascii_case(part) && (is_word || part.len() >= DISTINCTIVE_BYTES)
-            })
-        };
-        let secret_end = parts.iter().filter(starts_here).map(|part| at + part.len()).max();
+        let secret_end = end_of_secret(response, at, &parts);
         if at >= hidden_until {
             quoted.push(if secret_end.is_some() { '…' } else { character });
         }
-        hidden_until = hidden_until.max(secret_end.unwrap_or_default());
+        if let Some(end) = secret_end {
+            hidden_until = hidden_until.max(end);
+        }
         if quoted.len() == MAX_CHARS {
             break;
         }
     }
     quoted.into_iter().collect()
+}
+
+/// The end of the longest part of a secret that starts at byte `at` of `response`, if one starts there.
+fn end_of_secret(response: &str, at: usize, parts: &[&str]) -> Option<usize> {
+    let (before, rest) = response.split_at(at);
+    let follows_an_escape = matches!(before.as_bytes(), [.., b'%', _, _] | [.., b'\\', b'u', _, _, _, _]);
+    let starts_a_word = follows_an_escape || !before.ends_with(char::is_alphanumeric);
+
+    let starts_here = |part: &str| {
+        let Some((start, after)) = rest.split_at_checked(part.len()) else { return false };
+        let is_word = starts_a_word && !after.starts_with(char::is_alphanumeric);
+        start.eq_ignore_ascii_case(part) && (is_word || part.len() >= DISTINCTIVE_BYTES)
+    };
+    parts.iter().filter(|part| starts_here(part)).map(|part| at + part.len()).max()
 }
 
 #[cfg(test)]

@@ -95,7 +95,8 @@ impl UpdateId {
     /// accepted.
     pub fn from_stream(stream: &StreamName) -> Option<UpdateId> {
         let id = stream.0.strip_prefix(UPDATE_PREFIX)?;
-        Uuid::parse_str(id).ok().map(UpdateId).filter(|update| update.stream() == *stream)
+        let update = UpdateId(Uuid::parse_str(id).ok()?);
+        (update.stream() == *stream).then_some(update)
     }
 }
 

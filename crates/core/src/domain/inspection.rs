@@ -178,7 +178,8 @@ impl Inspection {
         let attributes = self
             .attributes
             .values()
-            .flat_map(|a| a.stop_protected.as_ref().err().into_iter().chain(a.shutdown_behavior.as_ref().err()));
+            .flat_map(|a| [a.stop_protected.as_ref().err(), a.shutdown_behavior.as_ref().err()])
+            .flatten();
         let events = self.events.iter().filter_map(|e| e.as_ref().err());
         let volumes = self.volumes.iter().filter_map(|v| v.as_ref().err());
         let rights = self.rights.values().filter_map(|right| match right {

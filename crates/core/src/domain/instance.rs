@@ -106,7 +106,10 @@ pub struct FenceValue<'a> {
 
 impl<'a> FenceValue<'a> {
     pub fn parse(value: &'a str) -> Self {
-        let (intent, cluster) = value.split_once(" of ").map_or((value, None), |(intent, name)| (intent, Some(name)));
+        let (intent, cluster) = match value.split_once(" of ") {
+            Some((intent, cluster)) => (intent, Some(cluster)),
+            None => (value, None),
+        };
         let (update, revision) = intent.split_once('@').unzip();
         Self {
             update: update.and_then(|id| id.parse().ok()).map(UpdateId),

@@ -28,6 +28,7 @@ impl From<View> for Gossip {
     fn from(mut view: View) -> Self {
         let is_placeholder = |entry: &mut MemberEntry| entry.process.0.is_nil() || entry.state == NodeState::Manager;
         let placeholders = view.members.extract_if(.., is_placeholder).map(|entry| entry.address).collect();
+
         // A replacement can take over the address for clients, while its peers still list the node that it replaced.
         if view.members.iter().any(|entry| !entry.is_alive) {
             let alive: Vec<Address> = view.members.iter().filter(|m| m.is_alive).map(|m| m.address.clone()).collect();
@@ -111,27 +112,30 @@ impl Membership {
     /// Whether gossip lists all but one of the `voters`, dead or alive.
     #[doc(hidden)]
     pub fn lacks_one_voter(&self, voters: Voters) -> bool {
-        self.members().filter(|member| !member.is_read_only_replica).count() + 1 == voters.0 as usize
+        self.listed_voters() + 1 == voters.0 as usize
     }
 
     /// Decides whether the dead voters still belong to a cluster of `voters`.
     pub fn without_dead_voters(&self, voters: Voters) -> WithoutDeadVoters {
-        let votes = |entry: &&MemberEntry| !entry.is_read_only_replica;
-        let (listed, dead) = (self.members().filter(votes).count(), self.dead_voters().count());
-        if dead == 0 || listed - dead != voters.0 as usize {
+        let cluster_size = voters.0 as usize;
+        let listed = self.listed_voters();
+        let dead = self.dead_voters().count();
+        if dead == 0 || listed - dead != cluster_size {
             return WithoutDeadVoters::Incomplete;
         }
-        let own: Vec<&MemberEntry> = self.own.values().filter(votes).collect();
-        let Some(leader) = own.iter().find(|own| own.state == NodeState::Leader && own.is_alive) else {
+
+        let live_voters = || self.own.values().filter(|own| !own.is_read_only_replica && own.is_alive);
+        let Some(leader) = live_voters().find(|own| own.state == NodeState::Leader) else {
             return WithoutDeadVoters::Unconfirmed;
         };
-        let follows =
-            |own: &&&MemberEntry| own.state == NodeState::Follower && own.is_alive && own.epoch == leader.epoch;
-        if own.iter().filter(follows).count() + 1 == voters.0 as usize {
-            WithoutDeadVoters::Complete
-        } else {
-            WithoutDeadVoters::Unconfirmed
-        }
+        let followers =
+            live_voters().filter(|own| own.state == NodeState::Follower && own.epoch == leader.epoch).count();
+        if followers + 1 == cluster_size { WithoutDeadVoters::Complete } else { WithoutDeadVoters::Unconfirmed }
+    }
+
+    /// The number of voters that gossip lists, dead or alive.
+    fn listed_voters(&self) -> usize {
+        self.members().filter(|member| !member.is_read_only_replica).count()
     }
 }
 
@@ -143,7 +147,8 @@ fn client_address_option(member: &MemberEntry) -> &'static str {
 
 /// Describes a live member that does not respond to this machine.
 pub(crate) fn unreachable_from_here(member: &MemberEntry) -> String {
-    let (address, option) = (&member.address, client_address_option(member));
+    let address = &member.address;
+    let option = client_address_option(member);
     format!("this machine cannot reach {address}, the address that the node gives to clients ({option})")
 }
 
@@ -154,7 +159,8 @@ pub(crate) const RESTORE_ROUTE: &str =
 /// The finding and the remedy for a cluster that responds at some address, but at none that it gives to clients.
 /// `None` if no member is known.
 pub fn unreachable_clients_address(membership: &Membership) -> Option<(String, String)> {
-    let option = client_address_option(membership.members().next()?);
+    let member = membership.members().next()?;
+    let option = client_address_option(member);
     let found = format!("this machine cannot reach any node at the address that it gives to clients ({option})");
     let remedy = format!(
         "an update calls each node at that address, so a tunnel or a load balancer is not enough; run it from a \

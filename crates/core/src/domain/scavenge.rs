@@ -41,7 +41,9 @@ impl Scavenge {
     /// # Errors
     /// Returns a message that names the invalid option.
     pub fn validate(&self) -> Result<(), String> {
-        let (throttle, threads) = (self.throttle_percent.unwrap_or(100), self.threads.unwrap_or(1));
+        let throttle = self.throttle_percent.unwrap_or(100);
+        let threads = self.threads.unwrap_or(1);
+
         if !(1..=100).contains(&throttle) {
             Err(format!("throttlePercent is {throttle}, but must be from 1 to 100"))
         } else if threads == 0 {
@@ -74,7 +76,8 @@ impl LastScavenge {
 
     /// The result, if this is the scavenge with that id and it has ended.
     pub fn result_of(self, id: &str) -> Option<String> {
-        (self.id == id && !matches!(self.result.as_str(), "InProgress" | "Unknown")).then_some(self.result)
+        let has_ended = !matches!(self.result.as_str(), "InProgress" | "Unknown");
+        (self.id == id && has_ended).then_some(self.result)
     }
 }
 

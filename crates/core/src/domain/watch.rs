@@ -154,12 +154,12 @@ impl NodeTrack {
 
     /// Since when the node has responded to every poll, if it still does.
     pub(crate) fn responds_since(&self, now: Moment) -> Option<Moment> {
-        self.fresh_view(now).and(self.polled_since)
+        if self.fresh_view(now).is_some() { self.polled_since } else { None }
     }
 
     /// The TLS error of the last poll, if it failed with one.
     pub(crate) fn tls_error(&self) -> Option<&str> {
-        self.silent_why.as_deref().filter(|_| self.tls_failed)
+        if self.tls_failed { self.silent_why.as_deref() } else { None }
     }
 
     /// Whether an update is known to have started the current process.
@@ -174,7 +174,7 @@ impl NodeTrack {
 
     /// The database disk of the current process, if it has reported one.
     pub fn disk(&self) -> Option<&Disk> {
-        self.disk_of(self.firsts.back()?.process)
+        self.disk_of(self.current_process()?)
     }
 
     /// When the current process was first observed.
@@ -185,6 +185,11 @@ impl NodeTrack {
     /// The latest query of the node's license.
     pub(crate) fn license(&self) -> Option<&LicensePoll> {
         self.license.as_ref()
+    }
+
+    /// The process that was observed last.
+    fn current_process(&self) -> Option<ProcessId> {
+        self.firsts.back().map(|first| first.process)
     }
 
     fn disk_of(&self, process: ProcessId) -> Option<&Disk> {
@@ -208,7 +213,10 @@ impl NodeTrack {
 
     /// The node's view, if the last poll succeeded and is not stale.
     pub fn fresh_view(&self, now: Moment) -> Option<&View> {
-        let (at, view) = self.last_view.as_ref().filter(|_| self.silent_since.is_none())?;
+        if self.silent_since.is_some() {
+            return None;
+        }
+        let (at, view) = self.last_view.as_ref()?;
         (now.since(*at) <= ANSWER_MAX_AGE).then_some(view)
     }
 
@@ -224,10 +232,13 @@ impl NodeTrack {
     /// The process `before` is excluded, however late it was first observed. So is any process that ran without its
     /// volume, unless it is the current process.
     pub fn first_after(&self, moment: Moment, before: Option<ProcessId>) -> Option<FirstSeen> {
-        let present = self.firsts.back().map(|f| f.process);
-        let counts = |f: &&FirstSeen| Some(f.process) == present || !self.missed_its_volume(f.process);
-        let later = self.firsts.iter().filter(|f| f.at > moment && Some(f.process) != before).filter(counts);
-        later.cloned().reduce(FirstSeen::or_worse)
+        let current = self.current_process();
+        self.firsts
+            .iter()
+            .filter(|first| first.at > moment && Some(first.process) != before)
+            .filter(|first| Some(first.process) == current || !self.missed_its_volume(first.process))
+            .cloned()
+            .reduce(FirstSeen::or_worse)
     }
 
     /// The number of processes first observed after `moment`, up to the number that are kept.
@@ -242,17 +253,65 @@ impl NodeTrack {
 
     /// Whether the node is a responsive voter that is still catching up, and so has no part in leader agreement.
     pub fn fetches(&self, now: Moment) -> bool {
-        let own = self.own(now).filter(|own| !own.is_read_only_replica);
-        own.is_some_and(|own| matches!(own.state, NodeState::PreReplica | NodeState::CatchingUp | NodeState::Clone))
+        let Some(own) = self.own(now) else { return false };
+        !own.is_read_only_replica
+            && matches!(own.state, NodeState::PreReplica | NodeState::CatchingUp | NodeState::Clone)
+    }
+
+    /// Records that a poll succeeded. Call this before `last_view` is replaced.
+    fn note_response(&mut self, at: Moment) {
+        self.silent_since = None;
+        self.silent_why = None;
+
+        let follows_a_gap = self.last_view.as_ref().is_none_or(|(last, _)| at.since(*last) > ANSWER_MAX_AGE);
+        if follows_a_gap {
+            self.polled_since = Some(at);
+        }
+    }
+
+    /// Records the first entry of a process, and forgets what applied only to the previous one.
+    fn note_new_process(&mut self, own: &MemberEntry, at: Moment, started_by_update: bool) {
+        // The age of a process that was already running at the first poll is unknown.
+        let is_restart = !self.firsts.is_empty();
+        self.age = is_restart.then_some(Uptime { at, ran_for: Duration::ZERO, started_by_update });
+        keep(&mut self.firsts, FirstSeen::of(own, at), PROCESSES_KEPT);
+
+        self.refreshes.clear();
+        self.states.clear();
+        self.sent = None;
+        self.sent_before = 0;
+        self.live = None;
+
+        // After a truncation or data loss, progress is measured from the lower position.
+        self.furthest = self.furthest.min(own.writer);
+        self.furthest_indexed = self.furthest_indexed.min(own.last_commit);
+    }
+
+    /// Records what the leader has sent over the node's current subscription.
+    fn note_subscription(&mut self, current: &ReplicaSubscription, at: Moment) {
+        let unbroken = match &self.sent {
+            None => true,
+            Some(sent) if sent.subscription == current.subscription => sent.unbroken,
+            Some(sent) => {
+                // The leader's count starts again with each subscription.
+                self.sent_before = sent.bytes;
+                false
+            }
+        };
+        let bytes = self.sent_before.saturating_add(current.total_bytes_sent);
+        self.sent = Some(Sent { subscription: current.subscription, bytes, unbroken, at });
     }
 }
 
 impl FirstSeen {
     /// Combines two records, keeping the identity of `self` and the worst values of both.
     pub fn or_worse(self, other: Self) -> Self {
-        let epoch_missing_seen = self.epoch_missing_seen || other.epoch_missing_seen;
-        let (writer, commit) = (self.writer.min(other.writer), self.commit.min(other.commit));
-        Self { epoch_missing_seen, writer, commit, ..self }
+        Self {
+            writer: self.writer.min(other.writer),
+            commit: self.commit.min(other.commit),
+            epoch_missing_seen: self.epoch_missing_seen || other.epoch_missing_seen,
+            ..self
+        }
     }
 
     /// Creates the record from the first observed entry of a process.
@@ -265,9 +324,14 @@ impl FirstSeen {
             epoch: own.epoch,
             writer: own.writer,
             commit: if initializing && own.last_commit < 0 { own.writer } else { own.last_commit },
-            epoch_missing_seen: own.epoch < 0 && !initializing,
+            epoch_missing_seen: lacks_epoch(own),
         }
     }
+}
+
+/// Whether a process has finished initializing and has no epoch, like a node without data.
+fn lacks_epoch(own: &MemberEntry) -> bool {
+    own.epoch < 0 && own.state != NodeState::Initializing
 }
 
 /// The observed status of the continuous projections, which run only on the leader.
@@ -407,58 +471,62 @@ impl ClusterWatch {
                 track.silent_why = Some(why);
             }
             Answer::View { view, live } => {
+                track.note_response(at);
                 // Other implementations of the port may still list placeholders.
-                let view = Gossip::from(view).view;
-                (track.silent_since, track.silent_why) = (None, None);
-                if track.last_view.as_ref().is_none_or(|(last, _)| at.since(*last) > ANSWER_MAX_AGE) {
-                    track.polled_since = Some(at);
-                }
-                self.responsive = match self.responsive {
-                    Some((since, last)) if at.since(last) <= ANSWER_MAX_AGE => Some((since, last.max(at))),
-                    Some(_) | None => Some((at, at)),
-                };
-                let polled_leaders = living_leaders(&view);
-                if let Some(own) = view.own() {
-                    let new_process = track.firsts.back().is_none_or(|f| f.process != own.process);
-                    if new_process {
-                        // The age of a process that was already running at the first poll is unknown.
-                        let started_by_update = self.current_node.as_ref() == Some(name) && !self.keeps_serving;
-                        track.age = (!track.firsts.is_empty()).then_some(Uptime {
-                            at,
-                            ran_for: Duration::ZERO,
-                            started_by_update,
-                        });
-                        track.refreshes.clear();
-                        track.states.clear();
-                        // After a truncation or data loss, progress is measured from the lower position.
-                        track.furthest = track.furthest.min(own.writer);
-                        track.furthest_indexed = track.furthest_indexed.min(own.last_commit);
-                        (track.sent, track.sent_before) = (None, 0);
-                        track.live = None;
-                        keep(&mut track.firsts, FirstSeen::of(own, at), PROCESSES_KEPT);
-                    } else if let Some(first) = track.firsts.back_mut() {
-                        first.epoch_missing_seen |= own.epoch < 0 && own.state != NodeState::Initializing;
-                    }
-                    if let Some(live) = live {
-                        track.live = Some((at, live));
-                    }
-                    if own.state == NodeState::Leader && self.samples.absorb(own, at) {
-                        // The leader or epoch changed. Recalculate the lag of the refreshes that were already in the
-                        // new epoch.
-                        for refresh in self.nodes.values_mut().flat_map(|t| &mut t.refreshes) {
-                            if refresh.own.epoch >= own.epoch && refresh.own.state != NodeState::Leader {
-                                refresh.delay = self.samples.delay_of(&refresh.own, refresh.at);
-                            }
-                        }
-                    }
-                    if let Some(track) = self.nodes.get_mut(name) {
-                        record_refresh(track, own, polled_leaders, at, &self.samples);
-                    }
-                }
-                self.note_listed(&view, at);
-                if let Some(track) = self.nodes.get_mut(name) {
-                    track.last_view = Some((at, view));
-                }
+                self.absorb_view(name, at, Gossip::from(view).view, live);
+            }
+        }
+    }
+
+    fn absorb_view(&mut self, name: &NodeName, at: Moment, view: View, live: Option<bool>) {
+        self.responsive = match self.responsive {
+            Some((since, last)) if at.since(last) <= ANSWER_MAX_AGE => Some((since, last.max(at))),
+            Some(_) | None => Some((at, at)),
+        };
+
+        if let Some(own) = view.own() {
+            self.absorb_process(name, at, own, live);
+            if own.state == NodeState::Leader {
+                self.absorb_leader(own, at);
+            }
+            if let Some(track) = self.nodes.get_mut(name) {
+                record_refresh(track, own, living_leaders(&view), at, &self.samples);
+            }
+        }
+
+        self.note_listed(&view, at);
+        if let Some(track) = self.nodes.get_mut(name) {
+            track.last_view = Some((at, view));
+        }
+    }
+
+    /// Records which process a node runs, and what this poll shows about it.
+    fn absorb_process(&mut self, name: &NodeName, at: Moment, own: &MemberEntry, live: Option<bool>) {
+        let Some(track) = self.nodes.get_mut(name) else { return };
+        match track.firsts.back_mut() {
+            Some(first) if first.process == own.process => first.epoch_missing_seen |= lacks_epoch(own),
+            Some(_) | None => {
+                let started_by_update = self.current_node.as_ref() == Some(name) && !self.keeps_serving;
+                track.note_new_process(own, at, started_by_update);
+            }
+        }
+
+        if let Some(live) = live {
+            track.live = Some((at, live));
+        }
+    }
+
+    /// Samples the own entry of a node that claims to be the leader.
+    fn absorb_leader(&mut self, leader: &MemberEntry, at: Moment) {
+        let has_changed = self.samples.absorb(leader, at);
+        if !has_changed {
+            return;
+        }
+
+        // The leader or epoch changed. Recalculate the lag of the refreshes that were already in the new epoch.
+        for refresh in self.nodes.values_mut().flat_map(|track| &mut track.refreshes) {
+            if refresh.own.epoch >= leader.epoch && refresh.own.state != NodeState::Leader {
+                refresh.delay = self.samples.delay_of(&refresh.own, refresh.at);
             }
         }
     }
@@ -473,7 +541,7 @@ impl ClusterWatch {
         started_by_update: bool,
     ) {
         let Some(track) = self.nodes.get_mut(name) else { return };
-        if track.firsts.back().is_some_and(|f| f.process == process) {
+        if track.current_process() == Some(process) {
             track.age = Some(Uptime { at, ran_for, started_by_update });
         }
     }
@@ -481,8 +549,10 @@ impl ClusterWatch {
     /// Records that an update started these processes. Their uptime may have been recorded before that was known.
     pub fn mark_started_by_an_update(&mut self, processes: &BTreeSet<ProcessId>) {
         for track in self.nodes.values_mut() {
-            let started_by_update = track.firsts.back().is_some_and(|first| processes.contains(&first.process));
-            track.age.iter_mut().for_each(|age| age.started_by_update |= started_by_update);
+            let started_by_update = track.current_process().is_some_and(|process| processes.contains(&process));
+            if started_by_update && let Some(age) = &mut track.age {
+                age.started_by_update = true;
+            }
         }
     }
 
@@ -504,8 +574,10 @@ impl ClusterWatch {
     pub fn absorb_license(&mut self, name: &NodeName, at: Moment, is_valid: Result<bool, String>) {
         let Some(track) = self.nodes.get_mut(name) else { return };
         let process = track.last_own().map(|own| own.process);
-        let previous = track.license.as_ref().filter(|poll| poll.process == process && at.since(poll.at) < LICENSE_GAP);
-        let first_at = previous.map_or(at, |poll| poll.first_at);
+        let first_at = match &track.license {
+            Some(previous) if previous.process == process && at.since(previous.at) < LICENSE_GAP => previous.first_at,
+            Some(_) | None => at,
+        };
         track.license = Some(LicensePoll { process, first_at, at, is_valid });
     }
 
@@ -513,25 +585,24 @@ impl ClusterWatch {
     pub fn absorb_replication(&mut self, at: Moment, subscriptions: &[ReplicaSubscription]) {
         for track in self.nodes.values_mut() {
             let Some(own) = track.last_own() else { continue };
-            let Some(found) = subscriptions.iter().find(|s| s.endpoint == own.replication) else { continue };
-            let earlier = track.sent.as_ref().filter(|s| s.subscription != found.subscription).map(|s| s.bytes);
-            track.sent_before = earlier.unwrap_or(track.sent_before);
-            let unbroken = earlier.is_none() && track.sent.as_ref().is_none_or(|s| s.unbroken);
-            let bytes = track.sent_before.saturating_add(found.total_bytes_sent);
-            track.sent = Some(Sent { subscription: found.subscription, bytes, unbroken, at });
+            if let Some(subscription) = subscriptions.iter().find(|s| s.endpoint == own.replication) {
+                track.note_subscription(subscription, at);
+            }
         }
     }
 
     /// Records the status of the projections, as the leader reports it.
     pub fn absorb_projections(&mut self, leader: ProcessId, status: BTreeMap<String, String>) {
         // A leader that has resigned no longer lists what it ran, and its gossip entry may say so only later.
-        let own = self.node_of(leader).and_then(|node| self.node(node)?.last_own());
-        let has_resigned = status.is_empty() || own.is_some_and(|own| own.state != NodeState::Leader);
+        let entry = self.node_of(leader).and_then(|node| self.node(node)).and_then(NodeTrack::last_own);
+        let has_resigned = status.is_empty() || entry.is_some_and(|own| own.state != NodeState::Leader);
         let known = &mut self.projections;
-        if known.by == Some(leader) && has_resigned {
+        let is_same_leader = known.by == Some(leader);
+        if is_same_leader && has_resigned {
             return;
         }
-        if known.by != Some(leader) {
+
+        if !is_same_leader {
             let ran = known.status.iter().filter(|(_, status)| is_projection_running(status));
             let ran: BTreeSet<String> = ran.map(|(name, _)| name.clone()).collect();
             // A short-lived leader may not have started any projection yet.
@@ -553,16 +624,20 @@ impl ClusterWatch {
     /// The process that a majority of voters list as the only leader. It must never be stopped, whatever its own entry
     /// says. A minority does not count, because views can list the previous leader for seconds after a change.
     pub fn called_leader(&self) -> BTreeSet<ProcessId> {
-        let votes = |t: &&NodeTrack| t.last_own().is_some_and(|own| !own.is_read_only_replica);
-        let voters = self.nodes.values().filter(votes).count();
+        let is_voter = |track: &NodeTrack| track.last_own().is_some_and(|own| !own.is_read_only_replica);
+        let voters = || self.nodes.values().filter(|track| is_voter(track));
+
         let mut votes_for: BTreeMap<ProcessId, usize> = BTreeMap::new();
-        for track in self.nodes.values().filter(votes).filter(|t| t.silent_since.is_none()) {
-            let leaders = track.last_view.as_ref().map(|(_, view)| living_leaders(view)).unwrap_or_default();
-            if let [one] = leaders.as_slice() {
-                *votes_for.entry(*one).or_default() += 1;
+        for track in voters().filter(|track| track.silent_since.is_none()) {
+            if let Some((_, view)) = &track.last_view
+                && let [only_leader] = living_leaders(view).as_slice()
+            {
+                *votes_for.entry(*only_leader).or_default() += 1;
             }
         }
-        votes_for.into_iter().filter(|(_, times)| 2 * times > voters).map(|(process, _)| process).collect()
+
+        let voter_count = voters().count();
+        votes_for.into_iter().filter(|(_, votes)| 2 * votes > voter_count).map(|(process, _)| process).collect()
     }
 }
 
@@ -592,6 +667,7 @@ fn record_refresh(
         }
         return;
     }
+
     let new_state = !track.states.contains(&own.state);
     if new_state {
         track.states.push(own.state);
@@ -605,6 +681,7 @@ fn record_refresh(
     }
     track.furthest = track.furthest.max(own.writer);
     track.furthest_indexed = track.furthest_indexed.max(own.last_commit);
+
     let delay = if own.state == NodeState::Leader { None } else { samples.delay_of(own, at) };
     keep(&mut track.refreshes, Refresh { at, own: own.clone(), looks: vec![polled_leaders], delay }, REFRESHES_KEPT);
 }

@@ -46,20 +46,28 @@ pub fn list_items(list: &str) -> Vec<String> {
 /// Restates an error of serde in the terms of JSON, without Rust's type names and without the position.
 #[doc(hidden)]
 pub fn json_error(error: &dyn std::fmt::Display) -> String {
-    let error = error.to_string();
-    let error = error.rsplit_once(" at line ").map_or(&*error, |(error, _)| error);
-    let mismatch = ["invalid type: ", "invalid value: ", "invalid length "].into_iter().find_map(|marker| {
-        let (field, rest) = error.split_once(marker)?;
-        let (found, wanted) = rest.rsplit_once(", expected ")?;
-        let found = match found {
-            _ if marker == "invalid length " => "a list",
-            "sequence" => "a list",
-            "map" => "an object",
-            _ => found.strip_prefix("string ").or_else(|| found.split('`').nth(1)).unwrap_or(found),
-        };
-        Some(format!("{field}expected {}, found {found}", json_type(wanted)))
-    });
-    mismatch.unwrap_or_else(|| error.to_owned())
+    let message = error.to_string();
+    let message = match message.rsplit_once(" at line ") {
+        Some((without_position, _)) => without_position,
+        None => &message,
+    };
+
+    let markers = ["invalid type: ", "invalid value: ", "invalid length "];
+    let mismatch = markers.into_iter().find_map(|marker| restate_mismatch(message, marker));
+    mismatch.unwrap_or_else(|| message.to_owned())
+}
+
+/// Restates a message of the form `{field}{marker}{found}, expected {wanted}`. Returns `None` for any other message.
+fn restate_mismatch(message: &str, marker: &str) -> Option<String> {
+    let (field, rest) = message.split_once(marker)?;
+    let (found, wanted) = rest.rsplit_once(", expected ")?;
+    let found = match found {
+        _ if marker == "invalid length " => "a list",
+        "sequence" => "a list",
+        "map" => "an object",
+        _ => found.strip_prefix("string ").or_else(|| found.split('`').nth(1)).unwrap_or(found),
+    };
+    Some(format!("{field}expected {}, found {found}", json_type(wanted)))
 }
 
 /// Translates what serde says that it expected.

@@ -34,7 +34,9 @@ impl ProbedWrites {
         self.errors += other.errors;
         self.missing += other.missing;
         self.doubled += other.doubled;
-        self.connection_error = other.connection_error.clone().or(self.connection_error.take());
+        if let Some(error) = &other.connection_error {
+            self.connection_error = Some(error.clone());
+        }
         self.waited(other.longest_gap_seconds, other.longest_gap_since)
     }
 
@@ -43,8 +45,8 @@ impl ProbedWrites {
         let seconds = (seconds * 1000.0).round() / 1000.0;
         let is_longest = seconds > self.longest_gap_seconds;
         if is_longest {
-            let since = since.and_then(|at| jiff::Timestamp::from_millisecond(at.as_millisecond()).ok());
-            (self.longest_gap_seconds, self.longest_gap_since) = (seconds, since);
+            self.longest_gap_seconds = seconds;
+            self.longest_gap_since = since.and_then(|at| jiff::Timestamp::from_millisecond(at.as_millisecond()).ok());
         }
         is_longest
     }
@@ -62,14 +64,14 @@ impl ProbedWrites {
 
     /// Describes any integrity violation: acknowledged events that are missing or duplicated.
     pub fn harm(&self) -> Option<String> {
-        let describe = |number: u64, what: &str| {
-            (number > 0).then(|| {
-                format!("{} {what}", count(usize::try_from(number).unwrap_or(usize::MAX), "acknowledged event"))
-            })
-        };
-        let found = [describe(self.missing, "missing"), describe(self.doubled, "duplicated")];
-        let found: Vec<String> = found.into_iter().flatten().collect();
-        (!found.is_empty()).then(|| found.join(", "))
+        let mut violations = Vec::new();
+        for (number, what) in [(self.missing, "missing"), (self.doubled, "duplicated")] {
+            if number > 0 {
+                let events = count(usize::try_from(number).unwrap_or(usize::MAX), "acknowledged event");
+                violations.push(format!("{events} {what}"));
+            }
+        }
+        (!violations.is_empty()).then(|| violations.join(", "))
     }
 }
 

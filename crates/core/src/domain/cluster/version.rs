@@ -16,7 +16,9 @@ impl ServerVersion {
     /// Parses a version such as `26.0.3`, or a release line such as `26.0`.
     pub fn parse(text: &str) -> Option<Self> {
         let mut numbers = text.split(['.', '-', '+']).map_while(|part| part.parse().ok());
-        Some(Self { line: (numbers.next()?, numbers.next()?), patch: numbers.next() })
+        let major = numbers.next()?;
+        let minor = numbers.next()?;
+        Some(Self { line: (major, minor), patch: numbers.next() })
     }
 
     /// Whether this program has updated real servers of this release line.

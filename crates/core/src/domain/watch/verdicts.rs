@@ -15,8 +15,11 @@ use crate::domain::verdict::{MemberVerdict, Uncertainty};
 /// How long peers may list a dead member as alive. After that, only this machine is cut off from it.
 const GOSSIP_LAG_MAX: Duration = Duration::from_secs(30);
 
-/// EC2 has forgotten an instance once this many consecutive responses have omitted it, over at least this time.
-const FORGOTTEN_AFTER: (u32, Duration) = (3, Duration::from_secs(30));
+/// EC2 has forgotten an instance once this many consecutive responses have omitted it.
+const OMISSIONS_NEEDED: u32 = 3;
+
+/// The minimum time that those responses must span.
+const OMISSION_SPAN_NEEDED: Duration = Duration::from_secs(30);
 
 /// A member that gossip lists as alive.
 #[derive(Clone, Copy, Debug)]
@@ -51,16 +54,18 @@ impl ClusterWatch {
     /// The verdict on a member. `instance` is the state of its instance, if the caller knows it.
     pub(crate) fn verdict(
         &self,
-        member @ (node, _): (&NodeName, &Address),
+        (node, address): (&NodeName, &Address),
         instance: Option<InstanceState>,
         threshold: Threshold,
         max_delay: Duration,
         now: Moment,
     ) -> MemberVerdict {
-        match self.node(node).filter(|track| track.own(now).is_some()) {
-            Some(track) => level(track, &self.samples, max_delay, now)
-                .map_or_else(MemberVerdict::Lagging, |()| MemberVerdict::Serving),
-            None => self.verdict_on_silence(member, instance, threshold, now),
+        let Some(track) = self.node(node).filter(|track| track.own(now).is_some()) else {
+            return self.verdict_on_silence((node, address), instance, threshold, now);
+        };
+        match level(track, &self.samples, max_delay, now) {
+            Ok(()) => MemberVerdict::Serving,
+            Err(why) => MemberVerdict::Lagging(why),
         }
     }
 
@@ -72,7 +77,9 @@ impl ClusterWatch {
         threshold: Threshold,
         now: Moment,
     ) -> MemberVerdict {
-        let (by_peers, is_off) = (self.peers_report_alive(address, now), instance.is_some_and(InstanceState::is_off));
+        let by_peers = self.peers_report_alive(address, now);
+        let is_off = instance.is_some_and(InstanceState::is_off);
+
         let has_lasted = match threshold {
             Threshold::OnePoll => self.node(node).is_some_and(|track| track.silent_since.is_some()),
             Threshold::OneTimeout => self.polls_failed_for(node, now) >= POLL_TIMEOUT,
@@ -80,37 +87,62 @@ impl ClusterWatch {
             Threshold::Lasting | Threshold::LastingBesidePeers => self.polls_failed_for(node, now) >= DOWN_AFTER,
         };
         // If EC2 and the peers agree, there is no need to wait for a response.
-        if !(has_lasted || is_off && by_peers == Some(false)) {
+        let is_confirmed_down = is_off && by_peers == Some(false);
+        if !has_lasted && !is_confirmed_down {
             return MemberVerdict::Unknown(Uncertainty::TooEarly);
         }
+
         let verdict = MemberVerdict::of_silent(by_peers, instance);
-        // Peers see a member return before the next poll does. With a long gossip interval they also keep listing a dead
-        // one, whose entry then stays the same.
-        let is_seen = |listed: &Listed| {
-            let lasted = now.since(listed.since).min(self.silent_for(node, now));
-            lasted >= GOSSIP_LAG_MAX && now.since(listed.refreshed) + DOWN_AFTER < lasted
-        };
-        if verdict == MemberVerdict::Unreachable && !self.listed.get(address).is_some_and(is_seen) {
+        if verdict == MemberVerdict::Unreachable && !self.peers_prove_alive(node, address, now) {
             return MemberVerdict::Unknown(Uncertainty::StillListed);
         }
         verdict
+    }
+
+    /// Whether peers have listed an unresponsive member as alive for so long that it must be running.
+    fn peers_prove_alive(&self, node: &NodeName, address: &Address, now: Moment) -> bool {
+        let Some(listed) = self.listed.get(address) else { return false };
+
+        // Peers see a member return before the next poll does.
+        let listed_while_silent = now.since(listed.since).min(self.silent_for(node, now));
+        if listed_while_silent < GOSSIP_LAG_MAX {
+            return false;
+        }
+
+        // With a long gossip interval they also keep listing a dead one, whose entry then stays the same.
+        now.since(listed.refreshed) + DOWN_AFTER < listed_while_silent
     }
 
     /// The verdict on a member for which no other node has to wait. It is down or unreachable, and cannot be a voter: no
     /// gossip lists it as one, and the `other_voters`, dead or alive, are all of the cluster's `voters`.
     pub(crate) fn absent_replica(
         &self,
-        member @ (_, address): (&NodeName, &Address),
+        (node, address): (&NodeName, &Address),
         other_voters: usize,
         voters: usize,
         now: Moment,
     ) -> Option<MemberVerdict> {
+        let verdict = self.verdict_on_silence((node, address), None, Threshold::Lasting, now);
+        if matches!(verdict, MemberVerdict::Unknown(_)) {
+            return None;
+        }
+
+        if other_voters != voters || self.is_listed_as_voter(address) {
+            return None;
+        }
+        Some(verdict)
+    }
+
+    /// Whether any node's last view, whatever its age, has a voter at this address.
+    fn is_listed_as_voter(&self, address: &Address) -> bool {
         // These views have no placeholders.
-        let views = self.nodes.values().filter_map(|track| track.last_view.as_ref());
-        let mut entries = views.flat_map(|(_, view)| &view.members).filter(|entry| entry.address == *address);
-        Some(self.verdict_on_silence(member, None, Threshold::Lasting, now))
-            .filter(|verdict| !matches!(verdict, MemberVerdict::Unknown(_)))
-            .filter(|_| other_voters == voters && entries.all(|entry| entry.is_read_only_replica))
+        self.last_views()
+            .flat_map(|view| &view.members)
+            .any(|entry| entry.address == *address && !entry.is_read_only_replica)
+    }
+
+    fn last_views(&self) -> impl Iterator<Item = &View> {
+        self.nodes.values().filter_map(|track| track.last_view.as_ref()).map(|(_, view)| view)
     }
 
     fn fresh_views(&self, now: Moment) -> impl Iterator<Item = &View> {
@@ -137,12 +169,16 @@ impl ClusterWatch {
     pub(super) fn note_listed(&mut self, view: &View, at: Moment) {
         let mut listed = std::mem::take(&mut self.listed);
         listed.retain(|address, _| self.peers_report_alive(address, at) != Some(false));
+
         for entry in view.members.iter().filter(|entry| entry.is_alive) {
-            let mut known = self.nodes.values().filter_map(|track| track.last_view.as_ref()?.1.member(&entry.address));
-            match listed.get_mut(&entry.address) {
-                Some(_) if known.any(|known| known.time_stamp == entry.time_stamp) => {}
-                Some(listed) => listed.refreshed = at,
-                None => _ = listed.insert(entry.address.clone(), Listed { since: at, refreshed: at }),
+            let Some(member) = listed.get_mut(&entry.address) else {
+                listed.insert(entry.address.clone(), Listed { since: at, refreshed: at });
+                continue;
+            };
+            let mut earlier_entries = self.last_views().filter_map(|earlier| earlier.member(&entry.address));
+            let is_new_version = earlier_entries.all(|earlier| earlier.time_stamp != entry.time_stamp);
+            if is_new_version {
+                member.refreshed = at;
             }
         }
         self.listed = listed;
@@ -151,16 +187,22 @@ impl ClusterWatch {
     /// Records whether EC2's response about all instances included that of `node`.
     #[doc(hidden)]
     pub fn absorb_description(&mut self, node: &NodeName, at: Moment, is_included: bool) {
-        if let Some(track) = self.nodes.get_mut(node) {
-            let (first, count) = track.omissions.map_or((at, 0), |known| (known.first, known.count));
-            track.omissions = (!is_included).then_some(Omissions { first, last: at, count: count.saturating_add(1) });
+        let Some(track) = self.nodes.get_mut(node) else { return };
+        if is_included {
+            track.omissions = None;
+            return;
         }
+
+        let omissions = track.omissions.get_or_insert(Omissions { first: at, last: at, count: 0 });
+        omissions.last = at;
+        omissions.count = omissions.count.saturating_add(1);
     }
 
     /// Since when EC2 has not known the node's planned instance, as happens about an hour after its termination.
     #[doc(hidden)]
     pub fn instance_forgotten_since(&self, node: &NodeName) -> Option<Moment> {
-        let (omissions, (count, span)) = (self.node(node)?.omissions?, FORGOTTEN_AFTER);
-        (omissions.count >= count && omissions.last.since(omissions.first) >= span).then_some(omissions.first)
+        let Omissions { first, last, count } = self.node(node)?.omissions?;
+        let is_forgotten = count >= OMISSIONS_NEEDED && last.since(first) >= OMISSION_SPAN_NEEDED;
+        is_forgotten.then_some(first)
     }
 }
