@@ -7,5 +7,8 @@ use crate::update::task::Task;
 /// Returns the task of a reboot, command or scavenge request. [`decode`](super::decode) reads such a request as a restart.
 pub fn task_of(stored: &StoredEvent) -> Option<Task> {
     let is_request = stored.event_type == "UpdateRequested" && stored.revision == Revision(0);
-    Task::take(&mut stored.data.clone()).ok().flatten().filter(|_| is_request)
+    if !is_request {
+        return None;
+    }
+    Task::take(&mut stored.data.clone()).ok().flatten()
 }

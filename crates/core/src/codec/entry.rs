@@ -14,21 +14,32 @@ impl Entry {
     /// Decodes an event of an update's stream that was first read at `seen`. Never fails: [`Body`] marks an event that
     /// cannot be decoded.
     pub fn decode(stored: &StoredEvent, seen: Moment) -> Self {
-        let mut recorded = decode(stored, seen);
-        let (mut extension, mut workloads) = (None, None);
-        if !matches!(recorded.body, Body::Unreadable { .. }) {
-            let StoredEvent { event_type, data, .. } = stored;
-            match (Extension::read(event_type, data), WorkloadFields::read(event_type, data)) {
-                (Ok(added), Ok(listed)) => (extension, workloads) = (added, listed),
-                _ => recorded.body = Body::Newer { type_name: format!("a variant of {}", stored.event_type) },
+        let recorded = decode(stored, seen);
+        let mut entry = Self { recorded, extension: None, spec: None, unused_fields: Vec::new(), workloads: None };
+        if matches!(entry.recorded.body, Body::Unreadable { .. }) {
+            return entry;
+        }
+
+        let StoredEvent { event_type, data, .. } = stored;
+        let extension = Extension::read(event_type, data);
+        let workloads = WorkloadFields::read(event_type, data);
+        let (Ok(extension), Ok(workloads)) = (extension, workloads) else {
+            entry.recorded.body = Body::Newer { type_name: format!("a variant of {}", stored.event_type) };
+            return entry;
+        };
+        entry.extension = extension;
+        entry.workloads = workloads;
+
+        let is_request =
+            matches!(&entry.recorded.body, Body::Event(event) if matches!(**event, Event::UpdateRequested(_)));
+        if is_request && stored.revision == Revision(0) {
+            // This cannot fail, because `decode` has already parsed the same data.
+            if let Ok(parsed) = ParsedRequest::read(data.clone()) {
+                entry.spec = Some(parsed.spec);
+                entry.unused_fields = parsed.unused;
             }
         }
-        let is_request = matches!(&recorded.body, Body::Event(event) if matches!(**event, Event::UpdateRequested(_)));
-        // This cannot fail, because `decode` has already parsed the same data.
-        let parsed = (is_request && stored.revision == Revision(0)).then(|| ParsedRequest::read(stored.data.clone()));
-        let (spec, unused_fields) =
-            parsed.and_then(Result::ok).map(|read| (Some(read.spec), read.unused)).unwrap_or_default();
-        Self { recorded, extension, spec, unused_fields, workloads }
+        entry
     }
 
     /// Creates the entry for a fact that this process has just appended.
@@ -56,11 +67,15 @@ impl NewEntry {
     /// # Errors
     /// Fails if the entry cannot be serialized as JSON.
     pub fn data(&self) -> Result<Value, EncodeError> {
-        let mut data = self.event().map_or_else(|| Ok(Value::Object(Default::default())), event_data)?;
+        let mut data = match self.event() {
+            Some(event) => event_data(event)?,
+            None => Value::Object(Default::default()),
+        };
         let failed = |source| EncodeError { what: self.type_name().to_owned(), source };
         if let Self::WithWorkloads(_, workloads) = self {
             data["workloads"] = serde_json::to_value(workloads).map_err(failed)?;
         }
+
         let Some(extension) = self.extension() else { return Ok(data) };
         let added = extension.data().map_err(failed)?;
         if let (Value::Object(data), Value::Object(added)) = (&mut data, added) {

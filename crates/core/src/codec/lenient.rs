@@ -2,7 +2,7 @@
 //! numbers and similar variations. If a value is still invalid, the error names its field.
 
 use serde::de::DeserializeOwned;
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use crate::domain::ids::UPDATE_PREFIX;
 use crate::domain::words::{comma_list, json_error, json_type, list_items};
@@ -42,38 +42,48 @@ fn read<T>(document: Value, parse: impl Fn(Value) -> Result<T, serde_json::Error
     for (name, value) in &mut fields {
         normalize(name, value);
     }
-    let error = match parse(Value::Object(fields.clone())) {
+    let first_error = match parse(Value::Object(fields.clone())) {
         Ok(read) => return Ok(read),
         Err(error) => error.to_string(),
     };
-    let alone = |fields: Map<String, Value>| parse(Value::Object(fields)).err().map(|e| e.to_string());
+
     // Each field is parsed alone, which fails because the other fields are missing. Ignore that particular error.
-    let missing = alone(Map::new());
+    let error_of = |fields: Map<String, Value>| parse(Value::Object(fields)).err().map(|e| e.to_string());
+    let missing_fields_error = error_of(Map::new());
     let field_error = |name: &str, value: &Value| {
-        alone(Map::from_iter([(name.to_owned(), value.clone())])).filter(|found| Some(found) != missing.as_ref())
+        let error = error_of(Map::from_iter([(name.to_owned(), value.clone())]));
+        if error == missing_fields_error { None } else { error }
     };
+
     for (name, value) in &mut fields {
-        let Some(found) = field_error(name, value) else { continue };
-        match alternatives(value).into_iter().find(|other| field_error(name, other).is_none()) {
-            Some(other) => *value = other,
-            None => return Err(format!("`{name}` is {}: {}", quoted(value), expected(name, &found))),
+        let Some(problem) = field_error(name, value) else { continue };
+        match alternatives(value).into_iter().find(|alternative| field_error(name, alternative).is_none()) {
+            Some(alternative) => *value = alternative,
+            None => return Err(format!("`{name}` is {}: {}", quoted(value), expected(name, &problem))),
         }
     }
-    parse(Value::Object(fields)).map_err(|_| error)
+    parse(Value::Object(fields)).map_err(|_| first_error)
 }
 
 fn normalize(name: &str, value: &mut Value) {
+    if VERBATIM_FIELDS.contains(&name) {
+        return;
+    }
     match value {
-        _ if VERBATIM_FIELDS.contains(&name) => {}
         Value::String(text) => {
             // Text copied from a web page can contain these invisible characters, which are not whitespace.
             let trimmed = text.trim_matches(|c: char| c.is_whitespace() || ['\u{feff}', '\u{200b}'].contains(&c));
-            *text = if INSTANCE_TYPE_FIELDS.contains(&name) { lowercase_types(trimmed) } else { trimmed.to_owned() };
-            if text.is_empty() && INSTANCE_TYPE_FIELDS.contains(&name) {
+            let is_instance_type = INSTANCE_TYPE_FIELDS.contains(&name);
+            *text = if is_instance_type { lowercase_types(trimmed) } else { trimmed.to_owned() };
+            if is_instance_type && text.is_empty() {
                 *value = Value::Null;
             }
         }
-        Value::Array(items) => items.iter_mut().filter(|item| item.is_string()).for_each(|item| normalize(name, item)),
+        Value::Array(items) => {
+            for item in items.iter_mut().filter(|item| item.is_string()) {
+                normalize(name, item);
+            }
+        }
         _ => {}
     }
 }
@@ -94,11 +104,7 @@ fn alternatives(value: &Value) -> Vec<Value> {
             let scalar =
                 serde_json::from_str(&text.to_lowercase()).ok().filter(|v: &Value| v.is_number() || v.is_boolean());
             let id = text.strip_prefix(UPDATE_PREFIX).map(Value::from);
-            let parts = list_items(text);
-            let parts = parts.iter().map(|part| part.trim()).filter(|part| !part.is_empty());
-            let list: Vec<Value> = parts.map(|part| enum_value(part).unwrap_or_else(|| part.into())).collect();
-            let list = Some(Value::Array(list)).filter(|list| *list != json!([]));
-            [scalar, enum_value(text), id, list].into_iter().flatten().collect()
+            [scalar, enum_value(text), id, as_list(text)].into_iter().flatten().collect()
         }
         Value::Array(items) => {
             let interpret = |item: &Value| item.as_str().and_then(enum_value).unwrap_or_else(|| item.clone());
@@ -106,6 +112,17 @@ fn alternatives(value: &Value) -> Vec<Value> {
         }
         _ => Vec::new(),
     }
+}
+
+/// Reads a comma-separated list as an array. Returns `None` if it has no items.
+fn as_list(text: &str) -> Option<Value> {
+    let items: Vec<Value> = list_items(text)
+        .iter()
+        .map(|item| item.trim())
+        .filter(|item| !item.is_empty())
+        .map(|item| enum_value(item).unwrap_or_else(|| item.into()))
+        .collect();
+    (!items.is_empty()).then_some(Value::Array(items))
 }
 
 /// Finds the enumerated value that matches `text`, ignoring case and separators.
@@ -123,7 +140,8 @@ fn quoted(value: &Value) -> String {
 fn expected(field: &str, error: &str) -> String {
     // The released type knows only two strategies. The others are converted before it is decoded.
     if field == "strategy" {
-        let [resize, restart] = [Operation::Resize, Operation::Restart].map(|operation| operation.strategy_name());
+        let resize = Operation::Resize.strategy_name();
+        let restart = Operation::Restart.strategy_name();
         return format!(
             "expected `{resize}`, `{restart}`, `{}`, `{}` or `{}`",
             Task::REBOOT,
@@ -140,6 +158,8 @@ fn expected(field: &str, error: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
     use crate::update::event::UpdateRequested;
 

@@ -35,7 +35,8 @@ fn parts_outside_strings(json: &[u8]) -> usize {
         match byte {
             b'"' => is_in_string = !is_in_string,
             b'\\' if is_in_string => _ = bytes.next(),
-            _ => count += usize::from(!is_in_string && is_part(byte)),
+            _ if !is_in_string && is_part(byte) => count += 1,
+            _ => {}
         }
     }
     count
@@ -49,7 +50,7 @@ pub fn parse_metadata(json: &[u8]) -> Option<Value> {
 /// Parses the data of a stored event that has this metadata. Returns `None` if it is invalid or too large.
 pub fn parse_data(json: &[u8], metadata: &Value) -> Option<Value> {
     let is_of_a_worker = metadata.get("incarnation").is_some();
-    let fits = parts(json) <= PARTS_MAX || is_of_a_worker && parts_outside_strings(json) <= WORKER_PARTS_MAX;
+    let fits = parts(json) <= PARTS_MAX || (is_of_a_worker && parts_outside_strings(json) <= WORKER_PARTS_MAX);
     if fits { serde_json::from_slice(json).ok() } else { None }
 }
 

@@ -151,7 +151,7 @@ fn encode_chain(
     at: jiff::Timestamp,
 ) -> Result<Vec<NewEvent>, EncodeError> {
     let stream = update.stream();
-    let mut revision = last.map_or(Revision(0), |(r, _)| r.next());
+    let mut revision = revision_after(last.map(|(revision, _)| revision));
     let mut cause = last.map(|(_, id)| id);
     let mut events = Vec::new();
     for (type_name, data) in facts {
@@ -163,6 +163,11 @@ fn encode_chain(
         revision = revision.next();
     }
     Ok(events)
+}
+
+/// The revision of the next event of a stream that ends at `last`, which is `None` for a new stream.
+fn revision_after(last: Option<Revision>) -> Revision {
+    last.map_or(Revision(0), Revision::next)
 }
 
 /// Builds the metadata of an event that a worker writes.
@@ -213,7 +218,8 @@ pub fn encode_command_after(
     last: Option<Revision>,
     at: jiff::Timestamp,
 ) -> Result<NewEvent, EncodeError> {
-    let (revision, data) = (last.map_or(Revision(0), Revision::next), event_data(command)?);
+    let revision = revision_after(last);
+    let data = event_data(command)?;
     let id = fact_id(&update.stream(), revision, command.type_name(), Incarnation(Uuid::nil()), &data);
     encode_command(command, id, command_metadata(update, at))
 }
@@ -286,21 +292,24 @@ fn check_size(fields: &Map<String, Value>, limit: usize) -> Result<(), String> {
     let counted = fields.iter().filter(|(key, _)| !["by", "why"].contains(&key.as_str()));
     let sizes: Vec<(usize, &String)> = counted.map(|(key, value)| (key.len() + value.to_string().len(), key)).collect();
     let size: usize = sizes.iter().map(|(size, _)| size).sum();
-    match sizes.iter().max().filter(|_| size > limit) {
-        Some((_, key)) => Err(format!(
+    if size > limit
+        && let Some((_, largest)) = sizes.iter().max()
+    {
+        return Err(format!(
             "the data has {size} bytes, and the limit is {limit}; `{}` is the largest field",
-            shortened(key)
-        )),
-        None => Ok(()),
+            shortened(largest)
+        ));
     }
+    Ok(())
 }
 
 fn body(stored: &StoredEvent) -> Body {
-    let ours = stored.metadata.get("incarnation").is_some();
+    let is_of_a_worker = stored.metadata.get("incarnation").is_some();
     let type_name = shortened(&stored.event_type);
     let unreadable = |problem: String| Body::Unreadable { type_name: type_name.clone(), problem: shortened(&problem) };
+
     let Some(kind) = Event::kind_of(&stored.event_type) else {
-        if ours {
+        if is_of_a_worker {
             return Body::Newer { type_name };
         }
         let hint = intended_command(&type_name).map(|meant| format!(", which resembles `{meant}`"));
@@ -311,37 +320,56 @@ fn body(stored: &StoredEvent) -> Body {
             "the content type is not `application/json`, or the data is invalid or has too many elements".into(),
         );
     }
+
+    let event = match kind {
+        Kind::Command => read_command(stored),
+        Kind::Fact => read_fact(stored),
+    };
+    match event {
+        Ok(event) => Body::Event(Box::new(event)),
+        Err(_) if is_of_a_worker && kind == Kind::Fact => Body::Newer { type_name },
+        Err(problem) => unreadable(problem),
+    }
+}
+
+fn read_command(stored: &StoredEvent) -> Result<Event, String> {
     let mut data = stored.data.clone();
-    if let (Kind::Command, Value::Object(map)) = (kind, &mut data) {
-        for key in ["by", "why"] {
-            if let (None, Some(Value::String(text))) = (map.get(key), stored.metadata.get(key)) {
-                map.insert(key.to_owned(), Value::String(text.clone()));
-            }
-            if let Some(Value::String(text)) = map.get_mut(key) {
-                *text = free_text(text);
-            }
-        }
+    if let Value::Object(fields) = &mut data {
+        complete_by_and_why(fields, &stored.metadata);
         let limit = if stored.revision == Revision(0) { REQUEST_MAX } else { COMMAND_MAX };
-        if let Err(problem) = check_size(map, limit) {
-            return unreadable(problem);
+        check_size(fields, limit)?;
+    }
+
+    if stored.event_type == "UpdateRequested" {
+        ParsedRequest::read(data).map(|parsed| parsed.request.into())
+    } else {
+        lenient::command(&stored.event_type, data)
+    }
+}
+
+/// Takes a missing `by` or `why` from the metadata, and limits the length of both.
+fn complete_by_and_why(fields: &mut Map<String, Value>, metadata: &Value) {
+    for key in ["by", "why"] {
+        if !fields.contains_key(key)
+            && let Some(Value::String(text)) = metadata.get(key)
+        {
+            fields.insert(key.to_owned(), Value::String(text.clone()));
+        }
+        if let Some(Value::String(text)) = fields.get_mut(key) {
+            *text = free_text(text);
         }
     }
-    if let Some(request) = data.get_mut("request").filter(|_| stored.event_type == "UpdateAccepted") {
+}
+
+fn read_fact(stored: &StoredEvent) -> Result<Event, String> {
+    let mut data = stored.data.clone();
+    if stored.event_type == "UpdateAccepted"
+        && let Some(request) = data.get_mut("request")
+    {
         // This copy of the spec is only removed, because the one at revision 0 counts.
         _ = Spec::take(request);
     }
-    let read = match kind {
-        Kind::Command if stored.event_type == "UpdateRequested" => {
-            ParsedRequest::read(data).map(|read| read.request.into())
-        }
-        Kind::Command => lenient::command(&stored.event_type, data),
-        Kind::Fact => Event::read(&stored.event_type, data).map_err(|e| e.to_string()),
-    };
-    match read {
-        Ok(event) => Body::Event(Box::new(event)),
-        Err(_) if ours && kind == Kind::Fact => Body::Newer { type_name },
-        Err(problem) => unreadable(problem),
-    }
+    Event::read(&stored.event_type, data).map_err(|e| e.to_string())
 }
 
 /// Encodes an admission event for the revision after `last`.
@@ -357,7 +385,7 @@ pub fn encode_admission(
         AdmissionEvent::UpdateReleased(a) => ("UpdateReleased", a),
     };
     let data = serde_json::to_value(admission).map_err(|source| EncodeError { what: type_name.into(), source })?;
-    let revision = last.map_or(Revision(0), Revision::next);
+    let revision = revision_after(last);
     let id = fact_id(&cluster.admission_stream(), revision, type_name, writer.incarnation, &data);
     Ok(NewEvent {
         id,
@@ -382,7 +410,7 @@ pub fn encode_record<T: Serialize>(
     at: jiff::Timestamp,
 ) -> Result<NewEvent, EncodeError> {
     let data = serde_json::to_value(record).map_err(|source| EncodeError { what: type_name.into(), source })?;
-    let revision = last.map_or(Revision(0), Revision::next);
+    let revision = revision_after(last);
     let id = fact_id(stream, revision, type_name, writer.incarnation, &data);
     Ok(NewEvent { id, event_type: type_name.into(), data, metadata: metadata(None, None, writer, at) })
 }

@@ -22,32 +22,42 @@ impl ParsedRequest {
     /// # Errors
     /// Returns a message that names the invalid field.
     pub fn read(mut data: Value) -> Result<Self, String> {
-        data.as_object().map_or(Ok(()), |fields| check_size(fields, REQUEST_MAX))?;
+        if let Some(fields) = data.as_object() {
+            check_size(fields, REQUEST_MAX)?;
+        }
         remove_nulls(&mut data);
+
         let spec = Spec::take(&mut data);
-        if spec.is_err() {
+        if spec.is_err()
+            && let Some(fields) = data.as_object_mut()
+        {
             // The options of the operation may not have been taken yet, so they are not known to be unused.
-            data.as_object_mut()
-                .into_iter()
-                .for_each(|fields| fields.retain(|name, _| name != "run" && name != "scavenge"));
+            fields.retain(|name, _| name != "run" && name != "scavenge");
         }
         let unused = UnusedField::all_in(&data);
-        match spec.and_then(|spec| Ok((read_meant(data)?, spec))) {
-            Ok((request, spec)) => Ok(Self { request, spec, unused }),
-            // A required field is often missing only because it is misspelt.
-            Err(problem) => {
-                let mistakes = unused.into_iter().filter_map(|field| Some(field.mistake?.found));
-                Err(std::iter::once(problem).chain(mistakes).collect::<Vec<_>>().join("; "))
-            }
-        }
+
+        let spec = spec.map_err(|problem| with_mistakes(&problem, &unused))?;
+        let request = read_meant(data).map_err(|problem| with_mistakes(&problem, &unused))?;
+        Ok(Self { request, spec, unused })
     }
+}
+
+/// Adds the unused fields' mistakes to an error. A required field is often missing only because it is misspelt.
+fn with_mistakes(problem: &str, unused: &[UnusedField]) -> String {
+    let mistakes = unused.iter().filter_map(|field| field.mistake.as_ref());
+    let mut messages = vec![problem];
+    messages.extend(mistakes.map(|mistake| mistake.found.as_str()));
+    messages.join("; ")
 }
 
 /// Many serializers write an unset field as `null`.
 fn remove_nulls(value: &mut Value) {
-    if let Some(fields) = value.as_object_mut() {
-        fields.retain(|_, value| !value.is_null());
-        fields.values_mut().for_each(remove_nulls);
+    match value {
+        Value::Object(fields) => {
+            fields.retain(|_, value| !value.is_null());
+            fields.values_mut().for_each(remove_nulls);
+        }
+        Value::Array(items) => items.iter_mut().for_each(remove_nulls),
+        _ => {}
     }
-    value.as_array_mut().into_iter().flatten().for_each(remove_nulls);
 }

@@ -12,9 +12,6 @@ use crate::update::event::Event;
 /// The fields that hold messages for people.
 const MESSAGES: [&str; 7] = ["detail", "found", "leftIn", "output", "reason", "remedy", "wanted"];
 
-/// The ways to shorten an event's data, in the order in which they are used. Each returns whether it dropped anything.
-const STEPS: [fn(&mut Value) -> bool; 3] = [drop_passed_checks, cut_messages, drop_workloads];
-
 impl NewEntry {
     /// The entry with as much of its optional detail as every release can read.
     #[doc(hidden)]
@@ -24,10 +21,16 @@ impl NewEntry {
 
     /// `None` if the entry fits as it is, or cannot be shortened.
     fn shortened(&self) -> Option<Self> {
-        let mut data = self.data().ok().filter(|data| !is_readable(data))?;
-        while !is_readable(&data) {
-            STEPS.iter().find(|step| step(&mut data))?;
+        let mut data = self.data().ok()?;
+        if is_readable(&data) {
+            return None;
         }
+        while !is_readable(&data) {
+            if !drop_some_detail(&mut data) {
+                return None;
+            }
+        }
+
         let type_name = self.type_name();
         let workloads = WorkloadFields::read(type_name, &data).ok()?;
         let extension = Extension::read(type_name, &data).ok()?;
@@ -39,6 +42,11 @@ impl NewEntry {
     }
 }
 
+/// Shortens the data in the first way that has an effect. Returns whether anything was dropped.
+fn drop_some_detail(data: &mut Value) -> bool {
+    drop_passed_checks(data) || cut_one_message(data) || drop_workloads(data)
+}
+
 fn drop_passed_checks(data: &mut Value) -> bool {
     let Some(Value::Array(checks)) = data.get_mut("checks") else { return false };
     let before = checks.len();
@@ -46,7 +54,7 @@ fn drop_passed_checks(data: &mut Value) -> bool {
     checks.len() < before
 }
 
-fn cut_messages(data: &mut Value) -> bool {
+fn cut_one_message(data: &mut Value) -> bool {
     cut_if_message(data, false)
 }
 
@@ -67,11 +75,13 @@ fn cut_if_message(value: &mut Value, is_message: bool) -> bool {
 
 /// Drops a tenth of the longer list of names.
 fn drop_workloads(data: &mut Value) -> bool {
-    let count = |kind: &str| data["workloads"][kind]["names"].as_object().map_or(0, |names| names.len());
-    let (count, kind) = (count("projections"), "projections").max((count("subscriptions"), "subscriptions"));
+    let count_of = |kind: &str| data["workloads"][kind]["names"].as_object().map_or(0, |names| names.len());
+    let kind = if count_of("projections") > count_of("subscriptions") { "projections" } else { "subscriptions" };
+    let count = count_of(kind);
     if count == 0 {
         return false;
     }
+
     let list = &mut data["workloads"][kind];
     let kept = list["names"].as_object().into_iter().flatten().take(count * 9 / 10);
     list["names"] = kept.map(|(name, state)| (name.clone(), state.clone())).collect();

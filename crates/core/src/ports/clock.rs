@@ -38,6 +38,9 @@ impl Clock for SystemClock {
 
     #[expect(clippy::disallowed_methods, reason = "this is the only place that reads the system's wall clock")]
     fn wall(&self) -> jiff::Timestamp {
-        self.wall_at_start.map_or_else(jiff::Timestamp::now, |start| start + self.start.elapsed())
+        match self.wall_at_start {
+            Some(wall_at_start) => wall_at_start + self.start.elapsed(),
+            None => jiff::Timestamp::now(),
+        }
     }
 }
