@@ -4,15 +4,15 @@ use std::collections::BTreeSet;
 
 use super::super::event::*;
 use super::super::plan::Waiver;
-use super::{AwaitedApproval, Recorded, State, UNANSWERED_HELD, UnansweredCommand};
+use super::{Recorded, State, UNANSWERED_HELD, UnansweredCommand};
 use crate::domain::ids::Revision;
 use crate::domain::time::Moment;
 
 impl State {
     /// Applies a command. If too many are pending, only a cancellation takes effect.
     pub(super) fn command(&mut self, recorded: &Recorded, command: &Event) {
-        let held = self.add_pending(recorded, command.type_name(), Ok(Box::new(without_lists(command))));
-        if held || matches!(command, Event::CancelRequested(_)) {
+        let is_pending = self.add_pending(recorded, command.type_name(), Ok(Box::new(without_lists(command))));
+        if is_pending || matches!(command, Event::CancelRequested(_)) {
             self.take_effect(recorded.revision, recorded.seen, command);
         }
     }
@@ -24,53 +24,64 @@ impl State {
         type_name: &str,
         command: Result<Box<Event>, String>,
     ) -> bool {
-        let held = self.unanswered.len() < UNANSWERED_HELD;
-        if held {
-            let (revision, type_name) = (recorded.revision, type_name.to_owned());
-            self.unanswered.push(UnansweredCommand { revision, type_name, command });
-        } else {
+        if self.unanswered.len() >= UNANSWERED_HELD {
             self.mark_invalid(recorded, format!("more than {UNANSWERED_HELD} pending commands"));
+            return false;
         }
-        held
+
+        self.unanswered.push(UnansweredCommand {
+            revision: recorded.revision,
+            type_name: type_name.to_owned(),
+            command,
+        });
+        true
     }
 
     /// Commands take effect as soon as they are in the stream. The fact that follows only acknowledges them.
     fn take_effect(&mut self, revision: Revision, seen: Moment, command: &Event) {
-        if let Event::CancelRequested(c) = command {
-            self.cancelled.get_or_insert_with(|| c.clone());
-        }
-        if let Event::CheckWaived(w) = command
-            && self.plan.is_none()
-        {
-            self.waivers.extend(Waiver::of(revision, w));
-        }
-        if let Event::ApprovalGranted(a) = command
-            && let Some(awaited) = self.awaited.take_if(|awaited| awaited.revision == a.answers)
-        {
-            self.granting.insert(revision);
-            self.approve(awaited);
-        }
-        if let Event::RollbackRequested(r) = command
-            && self.plan.is_some()
-            && self.rollback.is_none()
-            && self.cancelled.is_none()
-        {
-            (self.rollback, self.rollback_at) = (Some(r.clone()), Some(revision));
-            // A rollback clears any earlier pause and any pending approval, except one about possible data loss.
-            self.awaited = self.awaited.take().filter(|a| a.gate == Gate::DataUnknown);
-            if self.paused.take().is_some() {
-                self.accept_external_change();
-            }
-        }
-        if let Event::RetryRequested(r) = command
-            && self.may_retry(r.answers)
+        if let Event::CancelRequested(cancel) = command {
+            self.cancelled.get_or_insert_with(|| cancel.clone());
+        } else if let Event::CheckWaived(waiver) = command {
+            self.add_waiver(waiver, revision);
+        } else if let Event::ApprovalGranted(approval) = command {
+            self.grant_approval(approval, revision);
+        } else if let Event::RollbackRequested(rollback) = command {
+            self.start_rollback(rollback, revision);
+        } else if let Event::RetryRequested(retry) = command
+            && self.may_retry(retry.answers)
         {
             self.granting.insert(revision);
             self.retry(seen);
         }
     }
 
-    fn approve(&mut self, awaited: AwaitedApproval) {
+    fn add_waiver(&mut self, command: &CheckWaived, revision: Revision) {
+        if self.plan.is_none()
+            && let Some(waiver) = Waiver::of(revision, command)
+        {
+            self.waivers.push(waiver);
+        }
+    }
+
+    fn start_rollback(&mut self, command: &RollbackRequested, revision: Revision) {
+        if self.plan.is_none() || self.rollback.is_some() || self.cancelled.is_some() {
+            return;
+        }
+        self.rollback = Some(command.clone());
+        self.rollback_at = Some(revision);
+
+        // A rollback clears any earlier pause and any pending approval, except one about possible data loss.
+        self.awaited.take_if(|awaited| awaited.gate != Gate::DataUnknown);
+        if self.paused.is_some() {
+            self.paused = None;
+            self.accept_external_change();
+        }
+    }
+
+    fn grant_approval(&mut self, command: &ApprovalGranted, revision: Revision) {
+        let Some(awaited) = self.awaited.take_if(|awaited| awaited.revision == command.answers) else { return };
+        self.granting.insert(revision);
+
         match awaited.gate {
             // The approval covers only the nodes that were in doubt when it was requested.
             Gate::DataUnknown => self.data_unknown.retain(|(since, _)| *since > awaited.revision),

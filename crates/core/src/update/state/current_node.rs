@@ -140,10 +140,14 @@ impl InHand {
     /// The last failed start, if EC2 refused it for the caller's permissions or credentials, and only another caller or
     /// a repair can help. A denied type change does not count while another type is left to try.
     pub(crate) fn refused_caller(&self) -> Option<&FailedStart> {
-        let last = self.failed_starts.last().filter(|_| (Step::Stopped..Step::Started).contains(&self.step))?;
-        let is_last_type = self.is_last_type(&last.instance_type);
-        let class = classify(&last.code);
-        (class == CallClass::Unauthenticated || class == CallClass::Denied && is_last_type).then_some(last)
+        if !(Step::Stopped..Step::Started).contains(&self.step) {
+            return None;
+        }
+
+        let failure = self.failed_starts.last()?;
+        let class = classify(&failure.code);
+        let is_denied_last_type = class == CallClass::Denied && self.is_last_type(&failure.instance_type);
+        if class == CallClass::Unauthenticated || is_denied_last_type { Some(failure) } else { None }
     }
 
     /// The state of a newly selected node whose instance has the type `has`.
@@ -171,13 +175,16 @@ impl InHand {
 
     /// When the node's task was first started, unless the instance has been stopped since the node was selected.
     pub fn task_started_at(&self) -> Option<jiff::Timestamp> {
-        self.marks.get(&Step::Rebooting).copied().filter(|_| !self.marks.contains_key(&Step::Stopping))
+        if self.marks.contains_key(&Step::Stopping) {
+            return None;
+        }
+        self.marks.get(&Step::Rebooting).copied()
     }
 
     /// Whether the node's task is running, or has ended and the node has neither rejoined nor been stopped since.
     pub fn is_in_task(&self) -> bool {
         let was_stopped = self.marks.range(Step::Stopping..Step::Started).next().is_some();
-        self.has_a_task() || self.step == Step::Started && !was_stopped
+        self.has_a_task() || (self.step == Step::Started && !was_stopped)
     }
 
     /// Whether the node's process kept running throughout its task.
@@ -225,6 +232,7 @@ impl InHand {
         let started = mark(Step::Started).unwrap_or(modified);
         let rejoined = mark(Step::Rejoined).unwrap_or(started);
         let caught_up = mark(Step::CaughtUp).unwrap_or(now);
+
         let between = |a: jiff::Timestamp, b: jiff::Timestamp| round_ms(b.duration_since(a).as_secs_f64().max(0.0));
         PhaseSeconds {
             prepare: between(selected, stopping),

@@ -17,59 +17,78 @@ impl State {
     /// Like [`Self::evolve`], but returns whether the event was applied: it is legal, and is not ignored because of an
     /// earlier illegal event.
     pub(crate) fn try_evolve(&mut self, recorded: &Recorded) -> bool {
-        let expected = self.last.map_or(Revision(0), |(r, _)| r.next());
+        let expected = self.last_revision().map_or(Revision(0), |last| last.next());
         if recorded.revision < expected {
             return false;
         }
-        let first = self.last.is_none();
+
+        let is_first = self.last.is_none();
         self.last = Some((recorded.revision, recorded.id));
         self.last_at = Some(recorded.at);
         self.last_seen = Some(recorded.seen);
         if recorded.revision != expected {
             self.mark_invalid(recorded, format!("revision {expected} is missing"));
         }
-        if first {
+
+        if is_first {
             self.requested_at = Some(recorded.at);
             self.evolve_first(&recorded.body);
             return true;
         }
+
         match &recorded.body {
+            Body::Event(event) => self.evolve_known(recorded, event),
             Body::Newer { type_name } if ADDED_TYPES.contains(&type_name.as_str()) => {
                 self.apply_added(recorded, type_name);
-                return true;
+                true
             }
             Body::Newer { type_name } => {
-                self.mark_invalid(recorded, format!("{type_name} was written by a newer worker"))
+                self.mark_invalid(recorded, format!("{type_name} was written by a newer worker"));
+                false
             }
             Body::Unreadable { type_name, problem } => {
                 self.add_pending(recorded, type_name, Err(problem.clone()));
+                false
             }
-            Body::Event(event) if self.broken.is_none() || self.applies_to_invalid_history(event) => {
-                let applied = self.apply(recorded, event).map_err(|why| self.mark_invalid(recorded, why));
-                // Skipped nodes do not count, because nothing was done to them.
-                if let Event::NodeUpdated(_) | Event::NodeRolledBack(_) | Event::NodeFailed(_) = **event {
-                    self.turn_ended = Some(recorded.seen);
-                }
-                self.track_suspension(recorded.seen);
-                return applied.is_ok();
-            }
-            Body::Event(_) => {}
         }
-        false
+    }
+
+    /// Like [`Self::try_evolve`], for an [`Event`] after the first.
+    fn evolve_known(&mut self, recorded: &Recorded, event: &Event) -> bool {
+        if self.broken.is_some() && !self.applies_to_invalid_history(event) {
+            return false;
+        }
+
+        let outcome = self.apply(recorded, event);
+        let is_legal = outcome.is_ok();
+        if let Err(why) = outcome {
+            self.mark_invalid(recorded, why);
+        }
+
+        // Skipped nodes do not count, because nothing was done to them.
+        if matches!(event, Event::NodeUpdated(_) | Event::NodeRolledBack(_) | Event::NodeFailed(_)) {
+            self.turn_ended = Some(recorded.seen);
+        }
+        self.track_suspension(recorded.seen);
+        is_legal
     }
 
     /// Applies the part of an added event that its type alone determines. `aggregate` folds the data.
     fn apply_added(&mut self, recorded: &Recorded, type_name: &str) {
-        match type_name {
-            "CanaryFailed" => self.fail(reason::CANARY_FAILED, "see the event CanaryFailed", recorded.revision),
-            "CanarySelected" | "LeaderMeasured" | "CanaryStarted" | "CanaryPassed" | "CanaryReplaced" => {}
-            "ElectionRequested" | "ElectionPriorityRestored" => {}
-            "ScavengeRequested"
-                if self.parked.as_ref().is_some_and(|parked| parked.code == reason::CATCH_UP_STALLED) => {}
-            _ => return,
-        }
-        if self.broken.is_none() {
-            (self.delayed, self.parked) = (None, None);
+        let is_progress = match type_name {
+            "CanaryFailed" => {
+                self.fail(reason::CANARY_FAILED, "see the event CanaryFailed", recorded.revision);
+                true
+            }
+            "CanarySelected" | "LeaderMeasured" | "CanaryStarted" | "CanaryPassed" | "CanaryReplaced" => true,
+            "ElectionRequested" | "ElectionPriorityRestored" => true,
+            "ScavengeRequested" => self.parked.as_ref().is_some_and(|parked| parked.code == reason::CATCH_UP_STALLED),
+            _ => false,
+        };
+
+        if is_progress && self.broken.is_none() {
+            self.delayed = None;
+            self.parked = None;
             self.track_suspension(recorded.seen);
         }
     }
@@ -97,37 +116,47 @@ impl State {
         }
     }
 
-    /// Whether an event is applied even though the history is invalid. These events are:
-    ///
-    /// - Lease changes, acknowledgements and waits, because the worker would otherwise record them again and again.
-    /// - Events about the node that is down, because that node would otherwise stay down.
-    /// - A cancellation and its final event, because the cluster would otherwise never be free for another update.
+    /// Whether an event is applied even though the history is invalid.
     fn applies_to_invalid_history(&self, event: &Event) -> bool {
-        let returns = self.in_hand.as_ref().is_some_and(|h| h.step.out_of_service() && node_of(event) == Some(&h.node));
-        let asks_to_end = matches!(event, Event::CancelRequested(_)) && self.cancelled.is_none() && self.end.is_none();
-        let ends = matches!(event, Event::UpdateCancelled(_) | Event::UpdateSuperseded(_)) && self.cancelled.is_some();
-        returns
-            || asks_to_end
-            || ends
-            || matches!(
-                event,
-                Event::UpdateParked(_)
-                    | Event::WorkerAssigned(_)
-                    | Event::CommandRefused(_)
-                    | Event::UpdatePaused(_)
-                    | Event::UpdateResumed(_)
-                    | Event::StepDelayed(_)
-            )
+        // Otherwise the node that is down would stay down.
+        if let Some(current) = &self.in_hand
+            && current.step.out_of_service()
+            && node_of(event) == Some(&current.node)
+        {
+            return true;
+        }
+
+        // Without a cancellation and its final event, the cluster would never be free for another update.
+        if matches!(event, Event::CancelRequested(_)) {
+            return self.cancelled.is_none() && self.end.is_none();
+        }
+        if matches!(event, Event::UpdateCancelled(_) | Event::UpdateSuperseded(_)) {
+            return self.cancelled.is_some();
+        }
+
+        // Otherwise the worker would record these lease changes, acknowledgements and waits again and again.
+        matches!(
+            event,
+            Event::UpdateParked(_)
+                | Event::WorkerAssigned(_)
+                | Event::CommandRefused(_)
+                | Event::UpdatePaused(_)
+                | Event::UpdateResumed(_)
+                | Event::StepDelayed(_)
+        )
     }
 
     /// Excludes the time for which the update was suspended from the current node's timeout.
     fn track_suspension(&mut self, seen: Moment) {
         if self.stands_still() {
             self.still_since.get_or_insert(seen);
-        } else if let Some(at) = self.still_since.take()
-            && let Some(current) = &mut self.in_hand
-        {
-            current.selected_seen = current.selected_seen.after(seen.since(at.max(current.selected_seen)));
+            return;
+        }
+
+        let Some(suspended_since) = self.still_since.take() else { return };
+        if let Some(current) = &mut self.in_hand {
+            let suspended_for = seen.since(suspended_since.max(current.selected_seen));
+            current.selected_seen = current.selected_seen.after(suspended_for);
         }
     }
 
@@ -143,10 +172,17 @@ impl State {
             };
             return self.acknowledge(refused.command.revision);
         }
+
         if is_progress(event) {
             self.delayed = None;
-            self.parked.take_if(|parked| !(parked.code == reason::INSTANCE_WILL_NOT_START && retries_a_start(event)));
+            let cannot_start =
+                self.parked.as_ref().is_some_and(|parked| parked.code == reason::INSTANCE_WILL_NOT_START);
+            let stays_parked = cannot_start && retries_a_start(event);
+            if !stays_parked {
+                self.parked = None;
+            }
         }
+
         match event {
             _ if event.kind() == Kind::Command => self.command(recorded, event),
             Event::WorkerAssigned(e) => self.assign(e, recorded),
@@ -160,11 +196,11 @@ impl State {
             Event::ApprovalAwaited(e) => self.await_approval(e, recorded.revision),
             Event::UpdatePaused(e) => self.pause(e)?,
             Event::UpdateResumed(_) => self.resume()?,
-            Event::UpdateParked(e) => (self.parked, self.parked_at) = (Some(e.clone()), Some(recorded.revision)),
+            Event::UpdateParked(e) => self.park(e, recorded.revision),
             Event::ForeignChangeSeen(e) if self.in_hand.is_none() => self.external_change_between_nodes(e)?,
             // Capacity for the next node is reserved only after any intentional delay has ended.
             Event::CapacityRequested(_) if self.in_hand.is_none() => {
-                _ = self.delayed.take_if(|delay| is_intentional(delay))
+                self.delayed.take_if(|delay| is_intentional(delay));
             }
             // `aggregate` folds these.
             Event::CapacityRequested(_)

@@ -57,20 +57,24 @@ impl State {
         if self.in_hand.is_some() || !self.may_select(&e.node) {
             return Err("NodeSelected while another node is selected, or for a finished node".into());
         }
+
         self.note_selection(&e.node, e.role);
         let rolling_back = self.results.contains_key(&e.node);
-        let has = self.recorded_type(&member).clone();
-        self.in_hand = Some(InHand::new(&member, has, rolling_back, e.role, recorded));
+        let current_type = self.recorded_type(&member).clone();
+        self.in_hand = Some(InHand::new(&member, current_type, rolling_back, e.role, recorded));
         Ok(())
     }
 
     pub(super) fn skip(&mut self, e: &NodeSkipped) -> Result<(), String> {
-        let old_type = self.member(&e.node).map(|member| member.old_type.clone());
-        let Some(old_type) = old_type.filter(|_| self.in_hand.is_none() && self.may_select(&e.node)) else {
-            return Err(
-                "NodeSkipped while a node is selected, for a node outside the plan, or for a finished node".into()
-            );
+        let old_type = match self.member(&e.node) {
+            Some(member) if self.in_hand.is_none() && self.may_select(&e.node) => member.old_type.clone(),
+            Some(_) | None => {
+                return Err(
+                    "NodeSkipped while a node is selected, for a node outside the plan, or for a finished node".into(),
+                );
+            }
         };
+
         self.note_selection(&e.node, e.role);
         // A finished node is skipped only during a rollback, if its original type was restored externally.
         if self.results.contains_key(&e.node) {
@@ -93,10 +97,14 @@ impl State {
     /// Records a delay. Consecutive delays share one start time, even if their reasons differ. A closed window, the
     /// delay between nodes and a change freeze are intentional, so they reset that time.
     pub(super) fn delay(&mut self, e: &StepDelayed, seen: Moment) {
-        let holds_up = |delay: &StepDelayed| !is_intentional(delay);
-        let waited_before = holds_up(e) && self.delayed.as_ref().is_some_and(holds_up);
-        self.delayed_seen = self.delayed_seen.filter(|_| waited_before).or(Some(seen));
+        let was_unintentionally_delayed = self.delayed.as_ref().is_some_and(|previous| !is_intentional(previous));
+        if was_unintentionally_delayed && !is_intentional(e) {
+            self.delayed_seen.get_or_insert(seen);
+        } else {
+            self.delayed_seen = Some(seen);
+        }
         self.delayed = Some(e.clone());
+
         // The repair of these parks leads to a long wait. The update parks again after it, if the cause remains.
         self.parked.take_if(|parked| {
             matches!(
@@ -107,6 +115,11 @@ impl State {
         });
     }
 
+    pub(super) fn park(&mut self, e: &UpdateParked, revision: Revision) {
+        self.parked = Some(e.clone());
+        self.parked_at = Some(revision);
+    }
+
     pub(super) fn await_approval(&mut self, e: &ApprovalAwaited, revision: Revision) {
         // Keep the name only if it belongs to a planned node. Approvals are never removed from the state, so arbitrary
         // names would accumulate.
@@ -115,14 +128,16 @@ impl State {
     }
 
     pub(super) fn pause(&mut self, e: &UpdatePaused) -> Result<(), String> {
-        // An external change pauses the update without a command.
-        let requested = self.acknowledge_first("PauseRequested").ok();
-        if requested.is_none() && (self.foreign.is_none() || self.paused.is_some()) {
-            return Err("UpdatePaused without a reason to pause".into());
-        }
-        // A later rollback request overrides the pause.
-        if requested.is_none_or(|requested| Some(requested) > self.rollback_at) {
-            self.paused = Some(e.clone());
+        match self.acknowledge_first("PauseRequested") {
+            Ok(requested_at) => {
+                // A later rollback request overrides the pause.
+                if self.rollback_at.is_none_or(|rollback_at| requested_at > rollback_at) {
+                    self.paused = Some(e.clone());
+                }
+            }
+            // An external change pauses the update without a command.
+            Err(_) if self.foreign.is_some() && self.paused.is_none() => self.paused = Some(e.clone()),
+            Err(_) => return Err("UpdatePaused without a reason to pause".into()),
         }
         Ok(())
     }
@@ -142,6 +157,7 @@ impl State {
         if self.member(&e.node).is_none() {
             return Err("ForeignChangeSeen for a node outside the plan".into());
         }
+
         if let Some(note) = side_effect::describe(e) {
             self.note_side_effect(&e.node, note);
             if e.what == reason::SERVER_VERSION {
@@ -149,16 +165,14 @@ impl State {
                 // still reported.
                 self.foreign = Some(ForeignChange::of(e));
             }
-            return Ok(());
-        }
-        if e.what == reason::SERVER_LICENSE {
+        } else if e.what == reason::SERVER_LICENSE {
             self.foreign = Some(ForeignChange::of(e));
-            return Ok(());
+        } else {
+            if e.what == reason::INSTANCE_TYPE {
+                self.types.insert(e.node.clone(), e.found.as_str().into());
+            }
+            self.note_external_change(e);
         }
-        if e.what == reason::INSTANCE_TYPE {
-            self.types.insert(e.node.clone(), e.found.as_str().into());
-        }
-        self.note_external_change(e);
         Ok(())
     }
 
@@ -186,9 +200,16 @@ impl State {
     /// Accepts the external change. If a node was left alone because of that change, it can now be selected again,
     /// unless the update is rolling back.
     pub(super) fn accept_external_change(&mut self) {
-        if self.foreign.take().is_some() && !self.rolls_back() {
-            let foreign = &self.foreign_nodes;
-            self.results.retain(|n, r| !(r.result == NodeResult::RolledBack && foreign.contains(n)));
+        if self.foreign.is_none() {
+            return;
+        }
+        self.foreign = None;
+
+        if !self.rolls_back() {
+            self.results.retain(|node, outcome| {
+                let was_left_alone = outcome.result == NodeResult::RolledBack && self.foreign_nodes.contains(node);
+                !was_left_alone
+            });
         }
     }
 
@@ -201,23 +222,37 @@ impl State {
     }
 
     pub(super) fn finish(&mut self, end: End) -> Result<(), String> {
-        if self.in_hand.as_ref().is_some_and(|h| h.step.out_of_service()) {
-            return Err("a final event while a node is out of service".into());
+        if let Some(current) = &self.in_hand {
+            self.check_may_end_with(current)?;
         }
-        // The checks below do not apply to an invalid history, so that the update can still be cancelled. The next plan
-        // detects anything that is left behind on a node in service.
-        let trusted = self.in_hand.as_ref().filter(|_| self.broken.is_none());
-        // A cancellation does not wait for the priority of a node that stays unresponsive.
-        let may_stay_open = |step| step < Step::Stopping || step == Step::RestoringPriority && self.cancelled.is_some();
-        if trusted.is_some_and(|h| h.intent.is_some() && !may_stay_open(h.step)) {
-            return Err("a final event while an intent is unresolved".into());
-        }
-        if trusted.is_some_and(|h| h.fence.is_some()) {
-            return Err("a final event while the update's tag is on an instance".into());
-        }
+
         self.in_hand = None;
         self.end = Some(end);
         self.acknowledge_by_final_event(&["CancelRequested", "RollbackRequested"]);
+        Ok(())
+    }
+
+    /// Rejects a final event that would leave work on the current node unfinished.
+    fn check_may_end_with(&self, current: &InHand) -> Result<(), String> {
+        if current.step.out_of_service() {
+            return Err("a final event while a node is out of service".into());
+        }
+
+        // The checks below do not apply to an invalid history, so that the update can still be cancelled. The next plan
+        // detects anything that is left behind on a node in service.
+        if self.broken.is_some() {
+            return Ok(());
+        }
+
+        // A cancellation does not wait for the priority of a node that stays unresponsive.
+        let abandons_priority = current.step == Step::RestoringPriority && self.cancelled.is_some();
+        let intent_may_stay_open = current.step < Step::Stopping || abandons_priority;
+        if current.intent.is_some() && !intent_may_stay_open {
+            return Err("a final event while an intent is unresolved".into());
+        }
+        if current.fence.is_some() {
+            return Err("a final event while the update's tag is on an instance".into());
+        }
         Ok(())
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::super::event::*;
-use super::{AwaitedApproval, InHand, State, Step};
+use super::{AwaitedApproval, State, Step};
 use crate::domain::ids::{InstanceType, NodeName, Revision};
 use crate::domain::instance::FenceValue;
 use crate::domain::reason;
@@ -64,12 +64,18 @@ impl State {
     /// [`Self::rolls_back`] does not apply this restriction, because it must also accept histories that were written
     /// before the restriction existed.
     pub fn goes_back(&self) -> bool {
-        let weakened = self
-            .failure
-            .as_ref()
-            .filter(|f| [reason::DATA_LOST, reason::OTHER_INSTANCE_TERMINATED].contains(&&*f.code));
-        // A rollback requested before the failure does not count, because the operator did not know of the failure.
-        self.rolls_back() && weakened.is_none_or(|f| self.rollback_at > Some(f.revision))
+        if !self.rolls_back() {
+            return false;
+        }
+
+        match &self.failure {
+            Some(failure) if [reason::DATA_LOST, reason::OTHER_INSTANCE_TERMINATED].contains(&&*failure.code) => {
+                // A rollback requested before the failure does not count, because the operator did not know of the
+                // failure.
+                self.rollback_at.is_some_and(|requested_at| requested_at > failure.revision)
+            }
+            Some(_) | None => true,
+        }
     }
 
     /// The node on which a new process is attributed to this update: the current node, until it has caught up.
@@ -80,7 +86,8 @@ impl State {
     /// Whether the last start was refused for the permissions or credentials of the present lease holder. `Some(false)`
     /// means those of an earlier one.
     pub(crate) fn is_holder_refused(&self) -> Option<bool> {
-        let (refusal, holder) = self.in_hand.as_ref()?.refused_caller().zip(self.holder.as_ref())?;
+        let refusal = self.in_hand.as_ref()?.refused_caller()?;
+        let holder = self.holder.as_ref()?;
         Some(refusal.seen > holder.seen)
     }
 
@@ -98,7 +105,7 @@ impl State {
         if self.parked.is_some() && self.parked_at.is_some() {
             return self.parked_at;
         }
-        if self.held() { Some(self.failure.as_ref()?.revision) } else { None }
+        if self.held() { self.failure.as_ref().map(|failure| failure.revision) } else { None }
     }
 
     /// The types that a rollback restores, to follow a verb: ` to m6i.large`. Empty if the plan changes no type.
@@ -117,14 +124,19 @@ impl State {
         if self.goes_back() && self.to_roll_back().next().is_some() {
             return false;
         }
+        if self.held() {
+            return false;
+        }
+        if self.failure.is_some() || self.cancelled.is_some() || self.rollback.is_some() {
+            return true;
+        }
+
         // A node that was left alone because of an external change has not been updated, and an operator must decide
         // what happens to it.
         let is_undecided = self.foreign.is_some() && self.results.values().any(|r| r.result == NodeResult::RolledBack);
         let is_paused_for_a_type =
-            self.paused.is_some() && self.foreign.as_ref().is_some_and(|c| c.what == reason::INSTANCE_TYPE);
-        let is_complete = self.remaining().next().is_none() && !is_undecided && !is_paused_for_a_type;
-        let is_unwanted = self.cancelled.is_some() || self.rollback.is_some();
-        !self.held() && (self.failure.is_some() || is_unwanted || is_complete)
+            self.paused.is_some() && self.foreign.as_ref().is_some_and(|change| change.what == reason::INSTANCE_TYPE);
+        self.remaining().next().is_none() && !is_undecided && !is_paused_for_a_type
     }
 
     /// Whether the update needs attention: it is parked, awaits an approval, or is paused by an external change. An
@@ -138,27 +150,37 @@ impl State {
     /// The pause that holds once a worker has processed the pending commands. A rollback overrides earlier pauses.
     #[doc(hidden)]
     pub fn expected_pause(&self) -> Option<UpdatePaused> {
-        self.unanswered.iter().fold(self.paused.clone(), |paused, pending| match pending.command.as_deref() {
-            Ok(Event::PauseRequested(pause)) if Some(pending.revision) > self.rollback_at => {
-                paused.or_else(|| Some(UpdatePaused { by: pause.by.clone(), why: pause.why.clone() }))
+        let mut paused = self.paused.clone();
+        for pending in &self.unanswered {
+            let follows_rollback = self.rollback_at.is_none_or(|rollback_at| pending.revision > rollback_at);
+            match pending.command.as_deref() {
+                Ok(Event::PauseRequested(pause)) if follows_rollback && paused.is_none() => {
+                    paused = Some(UpdatePaused { by: pause.by.clone(), why: pause.why.clone() });
+                }
+                Ok(Event::ResumeRequested(_)) => paused = None,
+                _ => {}
             }
-            Ok(Event::ResumeRequested(_)) => None,
-            _ => paused,
-        })
+        }
+        paused
     }
 
     /// Whether the update was parked after the current node was stopped, and that node has not rejoined yet. Retries in
     /// the meantime do not clear this.
     pub fn was_parked_for_its_node(&self) -> bool {
-        let down =
-            |current: &&InHand| current.step.out_of_service() && current.step < Step::Rejoined && !current.has_a_task();
-        self.end.is_none()
-            && self.in_hand.as_ref().filter(down).is_some_and(|current| {
-                // A node that started but did not rejoin has been stopped a second time.
-                let again = current.step < Step::Started && current.marks.contains_key(&Step::Started);
-                let tagged_at = current.fence.as_ref().and_then(|fence| FenceValue::parse(&fence.value).revision);
-                self.parked_at > if again { tagged_at } else { current.ticket }
-            })
+        let Some(current) = &self.in_hand else { return false };
+        let is_down = current.step.out_of_service() && current.step < Step::Rejoined && !current.has_a_task();
+        if self.end.is_some() || !is_down {
+            return false;
+        }
+
+        // A node that started but did not rejoin has been stopped a second time. Its tag predates the first stop.
+        let is_stopped_again = current.step < Step::Started && current.marks.contains_key(&Step::Started);
+        let down_since = if is_stopped_again {
+            current.fence.as_ref().and_then(|fence| FenceValue::parse(&fence.value).revision)
+        } else {
+            current.ticket
+        };
+        self.parked_at > down_since
     }
 
     /// Whether the node timeout is suspended: the update is paused, or is waiting for an approval or its maintenance
@@ -179,12 +201,20 @@ impl State {
 
     /// The finished nodes whose type has changed, and which a rollback must restore.
     pub fn to_roll_back(&self) -> impl Iterator<Item = &NodeName> {
+        let only_the_canary = self.rolls_back_only_the_canary();
         // No voter is resized after a canary that fails.
-        let is_resized_voter = |m: &&PlannedMember| m.role != Role::ReadOnlyReplica && m.new_type != m.old_type;
-        let canary = || self.order.iter().filter_map(|node| self.member(node)).rfind(is_resized_voter).map(|m| &m.node);
-        let only = self.rolls_back_only_the_canary().then(canary);
+        let canary = if only_the_canary { self.last_resized_voter() } else { None };
+
         let changed = self.with_another_type(&[NodeResult::Updated, NodeResult::Skipped]);
-        changed.filter(move |node| only.is_none_or(|canary| canary == Some(node)))
+        changed.filter(move |node| !only_the_canary || canary == Some(node))
+    }
+
+    /// The last selected or skipped voter whose type the plan changes.
+    fn last_resized_voter(&self) -> Option<&NodeName> {
+        let mut members = self.order.iter().filter_map(|node| self.member(node));
+        let voter =
+            members.rfind(|member| member.role != Role::ReadOnlyReplica && member.new_type != member.old_type)?;
+        Some(&voter.node)
     }
 
     /// The nodes that were left with a changed type, including those whose rollback failed.
@@ -204,15 +234,27 @@ impl State {
 
     /// The final type of an updated node if it differs from the plan: a fallback, or a type that an operator accepted.
     pub fn other_type(&self, node: &NodeName) -> Option<&InstanceType> {
-        self.results.get(node).filter(|r| r.result == NodeResult::Updated)?;
-        self.types.get(node).filter(|t| self.member(node).is_some_and(|m| m.new_type != **t))
+        let outcome = self.results.get(node)?;
+        if outcome.result != NodeResult::Updated {
+            return None;
+        }
+
+        let final_type = self.types.get(node)?;
+        let member = self.member(node)?;
+        (*final_type != member.new_type).then_some(final_type)
     }
 
     /// The state in which a finished node was left, if its result does not imply it.
     pub fn left_in(&self, node: &NodeName) -> Option<String> {
-        let type_and_more =
-            [self.other_type(node).map(|t| format!("running as {t}")), self.results.get(node)?.left_in.clone()];
-        let notes: Vec<String> = type_and_more.into_iter().flatten().collect();
+        let outcome = self.results.get(node)?;
+
+        let mut notes = Vec::new();
+        if let Some(other_type) = self.other_type(node) {
+            notes.push(format!("running as {other_type}"));
+        }
+        if let Some(note) = &outcome.left_in {
+            notes.push(note.clone());
+        }
         (!notes.is_empty()).then(|| notes.join(", "))
     }
 
@@ -226,8 +268,12 @@ impl State {
 
     /// Whether a node may be selected: it has no result yet, or it is finished and must be rolled back.
     pub(super) fn may_select(&self, node: &NodeName) -> bool {
+        if !self.results.contains_key(node) {
+            return true;
+        }
+
         // Broader than `to_roll_back`, because older histories also roll back nodes whose type was changed externally.
-        let changed = self.member(node).zip(self.types.get(node)).is_some_and(|(m, has)| *has != m.old_type);
-        !self.results.contains_key(node) || self.rolls_back() && changed && self.is_finished(node)
+        let has_another_type = self.member(node).is_some_and(|member| *self.recorded_type(member) != member.old_type);
+        self.rolls_back() && has_another_type && self.is_finished(node)
     }
 }

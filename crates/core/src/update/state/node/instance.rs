@@ -15,6 +15,17 @@ fn excerpt(text: &str) -> String {
     text.chars().take(200).collect()
 }
 
+/// Whether a reboot with this error code was refused permanently. An unknown outcome or an abort is no refusal.
+fn is_permanent_reboot_failure(code: &str) -> bool {
+    let is_refusal = ![reason::OUTCOME_UNKNOWN, reason::INSTANCE_NOT_RUNNING, reason::NODE_ANSWERS].contains(&code);
+    is_refusal && !may_pass(code)
+}
+
+/// The reason why a stop did not happen, unless the worker itself aborted it.
+fn stop_refusal(e: &ForeignChangeSeen) -> Option<String> {
+    (e.found != reason::TURNED_BACK).then(|| e.found.clone())
+}
+
 /// The instance type that an event reports, if it reports one.
 pub(super) fn reported_type(event: &Event) -> Option<&InstanceType> {
     if let Event::InstanceStopped(InstanceStopped { instance_type, .. })
@@ -45,11 +56,15 @@ impl InHand {
         self.baseline = e.baseline.or(self.baseline);
         self.process_before = e.process.or(self.process_before);
         self.ticket = Some(recorded.revision);
+
         if matches!(self.step, Step::Started | Step::Rejoined) {
             // A second stop and start also produces a new process, so it counts as the single reboot that the node may
             // get.
-            (self.rebooted, self.stop_refused, self.stop_seen) = (true, None, None);
+            self.rebooted = true;
+            self.stop_refused = None;
+            self.stop_seen = None;
         }
+
         self.stop_seen.get_or_insert(recorded.seen);
         self.intend(Step::Stopping, e.attempt, recorded);
         Ok(())
@@ -91,11 +106,7 @@ impl InHand {
     }
 
     pub(super) fn reboot(&mut self, e: &InstanceRebooted, recorded: &Recorded) {
-        let refused = |code: &&str| {
-            !(may_pass(code)
-                || [reason::OUTCOME_UNKNOWN, reason::INSTANCE_NOT_RUNNING, reason::NODE_ANSWERS].contains(code))
-        };
-        self.reboot_refused = e.code.as_deref().filter(refused).map(excerpt);
+        self.reboot_refused = e.code.as_deref().filter(|code| is_permanent_reboot_failure(code)).map(excerpt);
         self.reach(Step::Started, recorded);
     }
 
@@ -116,8 +127,10 @@ impl InHand {
             self.selected_seen = self.selected_seen.after(recorded.seen.since(self.step_seen));
         }
         if matches!(e.code.as_deref(), Some(reason::NOT_BEGUN | reason::PUT_OFF | reason::INTERRUPTED)) {
-            return self.reach(Step::Selected, recorded);
+            self.reach(Step::Selected, recorded);
+            return;
         }
+
         // The task counts as the single reboot that an unresponsive node may get.
         self.rebooted = true;
         self.ticket = Some(recorded.revision);
@@ -142,12 +155,12 @@ impl InHand {
             // up.
             reason::STOP_NOT_DONE if self.step == Step::Stopping && self.started_type.is_some() => {
                 self.process_before = None;
-                self.stop_refused = (e.found != reason::TURNED_BACK).then(|| e.found.clone());
+                self.stop_refused = stop_refusal(e);
                 self.reach(Step::Started, recorded);
             }
             // The stop did not happen, or affected another machine. The node stays in service.
             reason::STOP_NOT_DONE if matches!(self.step, Step::Stopping | Step::Started) => {
-                self.stop_refused = (e.found != reason::TURNED_BACK).then(|| e.found.clone());
+                self.stop_refused = stop_refusal(e);
                 self.reach(Step::Selected, recorded);
             }
             _ => {}

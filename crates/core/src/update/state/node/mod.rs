@@ -25,6 +25,7 @@ impl State {
         if !current.may_be_followed_by(event) {
             return illegal(format!("while the node is {}", current.step.name()));
         }
+
         match event {
             Event::PriorityLoweringRequested(e) => current.lower_priority(e, recorded),
             Event::PriorityLowered(_) => current.reach(Step::PriorityLowered, recorded),
@@ -77,8 +78,9 @@ impl State {
             Event::NodeFailed(e) => self.node_failed(e, recorded.revision),
             _ => return illegal("is not an event about a node".into()),
         }
-        if let Some(has) = instance::reported_type(event) {
-            self.types.insert(node.clone(), has.clone());
+
+        if let Some(instance_type) = instance::reported_type(event) {
+            self.types.insert(node.clone(), instance_type.clone());
         }
         Ok(())
     }

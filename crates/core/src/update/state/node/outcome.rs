@@ -34,25 +34,33 @@ impl State {
     }
 
     pub(super) fn node_rolled_back(&mut self, e: &NodeRolledBack, revision: Revision) {
+        let is_failure = ![reason::CANCELLED, reason::ROLLED_BACK, reason::FOREIGN_CHANGE].contains(&e.code.as_str());
         if e.code == reason::FOREIGN_CHANGE && self.foreign.is_none() {
             // An operator who resumed during the node's update has not seen this outcome, so pause again.
-            let (what, found) = (reason::INSTANCE_TYPE.to_owned(), e.instance_type.to_string());
-            self.foreign = Some(ForeignChange { node: e.node.clone(), what, found });
-        } else if ![reason::CANCELLED, reason::ROLLED_BACK, reason::FOREIGN_CHANGE].contains(&e.code.as_str()) {
+            self.foreign = Some(ForeignChange {
+                node: e.node.clone(),
+                what: reason::INSTANCE_TYPE.to_owned(),
+                found: e.instance_type.to_string(),
+            });
+        } else if is_failure {
             self.fail(&e.code, &e.remedy, revision);
         }
+
         self.phases.insert(e.node.clone(), e.seconds.clone());
         self.in_hand = None;
         self.settle(&e.node, NodeResult::RolledBack, Some(format!("running as {}", e.instance_type)));
     }
 
     pub(super) fn node_failed(&mut self, e: &NodeFailed, revision: Revision) {
-        // A replica that cannot be restored is no reason to leave the voters unrestored.
-        let is_lost = |current: &InHand| {
-            current.role == Role::ReadOnlyReplica
-                && [reason::REPLICA_LEFT_OUT, reason::INSTANCE_TERMINATED].contains(&&*e.code)
-        };
-        self.rollback_failed |= self.in_hand.take().is_some_and(|current| current.rolling_back && !is_lost(&current));
+        if let Some(current) = self.in_hand.take() {
+            // A replica that cannot be restored is no reason to leave the voters unrestored.
+            let is_lost_replica = current.role == Role::ReadOnlyReplica
+                && [reason::REPLICA_LEFT_OUT, reason::INSTANCE_TERMINATED].contains(&e.code.as_str());
+            if current.rolling_back && !is_lost_replica {
+                self.rollback_failed = true;
+            }
+        }
+
         if e.code != reason::REPLICA_LEFT_OUT {
             self.fail(&e.code, &e.remedy, revision);
         }

@@ -11,14 +11,16 @@ impl InHand {
     }
 
     pub(super) fn request_restoration(&mut self, e: &PriorityRestorationRequested, recorded: &Recorded) {
-        self.lowered.iter_mut().for_each(|lowered| lowered.original = e.priority);
+        if let Some(lowered) = &mut self.lowered {
+            lowered.original = e.priority;
+        }
         self.intend(Step::RestoringPriority, e.attempt, recorded);
     }
 
     pub(super) fn restore_priority(&mut self, recorded: &Recorded) {
         self.lowered = None;
         if self.step == Step::RestoringPriority {
-            self.reach(if self.caught_up.is_some() { Step::CaughtUp } else { Step::Selected }, recorded);
+            self.reach(self.step_after_cleanup(), recorded);
         }
     }
 
@@ -38,9 +40,9 @@ impl InHand {
         match &mut self.fence {
             Some(fence) if e.remove => fence.remove = Some(e.value.clone()),
             Some(_) | None => {
-                let (value, asked_seen) = (e.value.clone(), recorded.seen);
                 self.tags += 1;
-                self.fence = Some(Fence { value, asked_seen, stands: false, remove: None });
+                self.fence =
+                    Some(Fence { value: e.value.clone(), asked_seen: recorded.seen, stands: false, remove: None });
             }
         }
         self.intend(if e.remove { Step::Untagging } else { Step::Tagging }, e.attempt, recorded);
@@ -48,12 +50,19 @@ impl InHand {
     }
 
     pub(super) fn tag(&mut self, recorded: &Recorded) {
-        self.fence.iter_mut().for_each(|fence| fence.stands = true);
+        if let Some(fence) = &mut self.fence {
+            fence.stands = true;
+        }
         self.reach(Step::Tagged, recorded);
     }
 
     pub(super) fn untag(&mut self, recorded: &Recorded) {
         self.fence = None;
-        self.reach(if self.caught_up.is_some() { Step::CaughtUp } else { Step::Selected }, recorded);
+        self.reach(self.step_after_cleanup(), recorded);
+    }
+
+    /// The step to which the node returns once its priority is restored or its tag is removed.
+    fn step_after_cleanup(&self) -> Step {
+        if self.caught_up.is_some() { Step::CaughtUp } else { Step::Selected }
     }
 }

@@ -9,7 +9,9 @@ impl InHand {
     #[expect(clippy::wildcard_enum_match_arm, reason = "only facts about the current node are passed in")]
     pub(super) fn may_be_followed_by(&self, event: &Event) -> bool {
         let at = self.step;
-        let (is_lowered, is_tagged) = (self.lowered.is_some(), self.fence.is_some());
+        let is_lowered = self.lowered.is_some();
+        let is_tagged = self.fence.is_some();
+
         match event {
             Event::PriorityLoweringRequested(_) | Event::ResignationRequested(_) => at < Step::Stopping,
             Event::PriorityLowered(_) => at == Step::LoweringPriority,
