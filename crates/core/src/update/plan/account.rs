@@ -4,8 +4,9 @@ use super::check::CheckInput;
 use super::finding::{Finding, not_reported};
 use crate::domain::ids::InstanceType;
 use crate::domain::inspection::{IamAction, Right, UPGRADE_THE_PLAN, is_free_plan_restriction};
+use crate::domain::instance::Instance;
 use crate::domain::words::count;
-use crate::update::event::OnSilentNode;
+use crate::update::event::{OnSilentNode, PlannedMember};
 use crate::update::spec::Operation;
 
 pub(super) fn permission(input: &CheckInput<'_>, action: IamAction) -> Finding {
@@ -35,8 +36,8 @@ pub(super) fn dry_run(input: &CheckInput<'_>, action: &str, result: &Right) -> F
 }
 
 pub(super) fn modify_denied(input: &CheckInput<'_>) -> Finding {
-    let changes = input.members.iter().any(|m| input.order.contains(&m.node) && m.old_type != m.new_type);
-    if changes { permission(input, IamAction::Modify) } else { Finding::NOT_APPLICABLE }
+    let changes_a_type = input.members.iter().any(|member| input.is_resized(member));
+    if changes_a_type { permission(input, IamAction::Modify) } else { Finding::NOT_APPLICABLE }
 }
 
 pub(super) fn reboot_denied(input: &CheckInput<'_>) -> Finding {
@@ -70,39 +71,59 @@ fn quota(t: &InstanceType) -> &str {
 /// instance of its old type and one of its new type.
 pub(super) fn vcpu_quota(input: &CheckInput<'_>) -> Finding {
     let reserves = input.spec.spec().hold_capacity;
-    // `growth` is the number of vCPUs that all resized nodes add. `reserved` is the most vCPUs that the reservations of
-    // a single node add on top of that.
-    let (mut growth, mut reserved) = (0_u64, 0_u64);
-    for node in input.order.iter().filter_map(|n| input.planned(n)) {
+    // The number of vCPUs that all resized nodes add.
+    let mut growth = 0_u64;
+    // The most vCPUs that the reservations of a single node add on top of that.
+    let mut reserved = 0_u64;
+
+    for node in input.order.iter().filter_map(|name| input.planned(name)) {
         let Some(member) = input.survey.members.get(&node.node) else { continue };
-        let before = input.current_type(&member.instance).and_then(|t| t.details.vcpus);
-        let change = input.change(&node.node, &member.instance, &node.old_type);
-        let others = change.return_types.iter().filter(|t| **t != node.old_type);
-        let (mut largest, mut node_growth) = (0, 0);
-        for info in others.filter_map(|t| input.survey.types.get(t).and_then(Option::as_ref)) {
-            let wanted = &info.instance_type;
-            if quota(wanted) != quota(&node.old_type) {
-                return Finding::unknown(format!(
-                    "{wanted} counts against a different quota than {}, and the EC2 API does not report quotas",
-                    node.old_type
-                ));
-            }
-            let (Some(before), Some(after)) = (before, info.details.vcpus) else {
-                return not_reported(format!("the vCPUs of {} and {wanted}", node.old_type));
-            };
-            largest = largest.max(u64::from(after));
-            node_growth = largest.saturating_sub(u64::from(before));
-        }
+        let before = input.current_type(&member.instance).and_then(|t| t.details.vcpus).map(u64::from);
+        let largest = match most_vcpus_after_resize(input, node, &member.instance, before) {
+            Ok(vcpus) => vcpus,
+            Err(unknown) => return unknown,
+        };
+        let node_growth = before.map_or(0, |before| largest.saturating_sub(before));
         growth += node_growth;
+
         if reserves && input.updates(&node.node, &member.instance) {
             let Some(before) = before else { return not_reported(format!("the vCPUs of {}", node.old_type)) };
-            reserved = reserved.max(u64::from(before) + largest - node_growth);
+            reserved = reserved.max(before + largest - node_growth);
         }
     }
+
     if growth + reserved == 0 {
         return Finding::passed("no additional vCPUs are needed".into());
     }
     let vcpus = count(usize::try_from(growth + reserved).unwrap_or(usize::MAX), "more vCPU");
     let including = if reserved > 0 { ", including unused reservations" } else { "" };
     Finding::unknown(format!("the update needs up to {vcpus}{including}, and the EC2 API does not report quotas"))
+}
+
+/// The most vCPUs among a node's target and fallback types, or 0 if it keeps its type. Returns the finding instead if
+/// one of them cannot be compared with the node's current type.
+fn most_vcpus_after_resize(
+    input: &CheckInput<'_>,
+    node: &PlannedMember,
+    instance: &Instance,
+    current_vcpus: Option<u64>,
+) -> Result<u64, Finding> {
+    let change = input.change(&node.node, instance, &node.old_type);
+    let new_types = change.return_types.iter().filter(|t| **t != node.old_type);
+
+    let mut largest = 0;
+    for info in new_types.filter_map(|t| input.requested_type(t)) {
+        let wanted = &info.instance_type;
+        if quota(wanted) != quota(&node.old_type) {
+            return Err(Finding::unknown(format!(
+                "{wanted} counts against a different quota than {}, and the EC2 API does not report quotas",
+                node.old_type
+            )));
+        }
+        match info.details.vcpus {
+            Some(vcpus) if current_vcpus.is_some() => largest = largest.max(u64::from(vcpus)),
+            Some(_) | None => return Err(not_reported(format!("the vCPUs of {} and {wanted}", node.old_type))),
+        }
+    }
+    Ok(largest)
 }

@@ -3,14 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::catalogue::{self, CATALOGUE, failed_check};
-use super::check::{Check, CheckInput, Evaluation, NodeInput};
+use super::check::{Check, CheckInput, Evaluation, NodeFindings, NodeInput};
 use super::digest::{DigestTexts, digest};
 use super::estimate::exposure;
 use super::finding::{CheckVerdict, Finding};
 use super::resolved::{Disruption, ResolvedSpec};
 use super::waiver::Waiver;
 use super::{order, remedy, replicas};
-use crate::domain::cluster::NodeState;
+use crate::domain::cluster::{MemberEntry, NodeState};
 use crate::domain::ids::{InstanceType, NodeName};
 use crate::domain::instance::InstanceState;
 use crate::domain::reason::{self, Code};
@@ -18,7 +18,7 @@ use crate::domain::time::Moment;
 use crate::domain::verdict::MemberVerdict;
 use crate::domain::watch::Threshold;
 use crate::update::event::*;
-use crate::update::observed::{Observed, Survey};
+use crate::update::observed::{Observed, Survey, SurveyedMember};
 use crate::update::spec::{Operation, Spec};
 
 /// The most unknown node names that are reported, because a rejection must fit into an event.
@@ -93,13 +93,16 @@ pub(crate) fn plan_for(
     if spec.operation().stops_the_instance() || request.plan_digest.is_none() {
         return assess(spec, request).into_planning();
     }
+
     // Earlier releases gave a reboot, command or scavenge the digest of a restart, so that digest is accepted too.
     let restart = Spec::new(Operation::Restart).into();
     let as_restart = assess(&restart, request);
     if as_restart.plan.is_some_and(|plan| request.plan_digest == Some(plan.digest)) {
         return assess(spec, &UpdateRequested { plan_digest: None, ..request.clone() }).into_planning();
     }
-    if spec.check_digest(request).is_some() && !as_restart.missing.is_empty() && survey.reasons.is_empty() {
+
+    let is_of_another_operation = spec.check_digest(request).is_some();
+    if is_of_another_operation && !as_restart.missing.is_empty() && survey.reasons.is_empty() {
         return Planning::Incomplete(as_restart.missing);
     }
     assess(spec, request).into_planning()
@@ -116,63 +119,96 @@ impl ResolvedSpec {
         since: Moment,
         now: Moment,
     ) -> Assessment {
+        let mut narrowed = None;
+        if self.spec().rolls_back.is_some() {
+            let input = check_input(self, request, survey, observed, since, now, &mut Vec::new());
+            narrowed = Some(narrow_rollback(&input, waivers));
+        }
+        let request = narrowed.as_ref().map_or(request, |rollback| &rollback.request);
+
         let mut missing = survey.missing.clone();
-        let narrowed = self.spec().rolls_back.map(|_| {
-            narrow_rollback(&check_input(self, request, survey, observed, since, now, &mut Vec::new()), waivers)
-        });
-        let (narrowed, left_out) = narrowed.unzip();
-        let request = narrowed.as_ref().unwrap_or(request);
         let mut input = check_input(self, request, survey, observed, since, now, &mut missing);
         let mut checks = request_checks(&input);
-        checks.extend(left_out.into_iter().flatten());
-        let (results, digest_texts) = run_checks(|_| true, &input, waivers, &mut missing);
-        checks.extend(results);
+        if let Some(rollback) = &narrowed {
+            checks.extend_from_slice(&rollback.warnings);
+        }
+
+        let results = run_checks(|_| true, &input, waivers, &mut missing);
+        checks.extend(results.checks);
+        checks.sort_by_key(|check| CATALOGUE.iter().position(|known| known.code == check.code));
         if survey.voters.is_none() && survey.reasons.is_empty() {
             missing.push("the number of voters".into());
         }
         for member in &mut input.members {
-            let is_waived_fence = |c: &&PlannedCheck| {
-                c.code == reason::FENCE && c.node.as_ref() == Some(&member.node) && c.waived_by.is_some()
-            };
-            let left_behind = checks.iter().find(is_waived_fence).and_then(|_| survey.members.get(&member.node));
-            member.stale_fence = left_behind.and_then(|m| m.instance.fence()).map(str::to_owned);
+            member.stale_fence = waived_fence(&member.node, &checks, survey).map(str::to_owned);
         }
-        checks.sort_by_key(|c| CATALOGUE.iter().position(|known| known.code == c.code));
+
         let healthy_order = order::by_role(request, &input.members);
-        let digest = digest(self.operation(), request, &input.members, &healthy_order, &checks, &digest_texts);
-        if let Some(wanted) = request.plan_digest.as_ref().filter(|wanted| **wanted != digest && missing.is_empty()) {
+        let digest = digest(self.operation(), request, &input.members, &healthy_order, &checks, &results.digest_texts);
+        if let Some(wanted) = &request.plan_digest
+            && *wanted != digest
+            && missing.is_empty()
+        {
             let found = format!("the plan's digest is {digest}, but the request has {wanted}");
             checks.push(refused(&failed_check(Code::PLAN_DIGEST_DIFFERS, found)));
         }
+
         let reasons = checks.iter().filter_map(as_reason).collect();
-        let mut cluster: Vec<String> = input.members.iter().map(|m| m.address.to_string()).collect();
-        cluster.sort();
+        let cluster_id = cluster_id(&input.members);
         let steps = steps(&input);
         let CheckInput { members, order, .. } = input;
-        let plan = survey.voters.filter(|_| !members.is_empty()).map(|voters| UpdatePlanned {
-            voters,
-            members,
-            order,
-            checks: checks.clone(),
-            digest,
-        });
-        Assessment { checks, reasons, missing, plan, steps, cluster_id: cluster.join(",") }
+        let plan = match survey.voters {
+            Some(voters) if !members.is_empty() => {
+                Some(UpdatePlanned { voters, members, order, checks: checks.clone(), digest })
+            }
+            Some(_) | None => None,
+        };
+        Assessment { checks, reasons, missing, plan, steps, cluster_id }
     }
 }
 
-/// The request of a rollback without the replicas that are unreachable, or down and would refuse it, and a warning for each of them.
-fn narrow_rollback(input: &CheckInput<'_>, waivers: &[Waiver]) -> (UpdateRequested, Vec<PlannedCheck>) {
-    let (checks, _) = run_checks(Check::is_of_updated_nodes, input, waivers, &mut Vec::new());
-    let mut nodes = input.request.nodes.clone().unwrap_or_else(|| input.survey.members.keys().cloned().collect());
+fn cluster_id(members: &[PlannedMember]) -> String {
+    let mut addresses: Vec<String> = members.iter().map(|member| member.address.to_string()).collect();
+    addresses.sort();
+    addresses.join(",")
+}
+
+/// The fencing tag on a node's instance, if an operator has declared it stale by waiving the check.
+fn waived_fence<'a>(node: &NodeName, checks: &[PlannedCheck], survey: &'a Survey) -> Option<&'a str> {
+    let is_waived = checks
+        .iter()
+        .any(|check| check.code == reason::FENCE && check.node.as_ref() == Some(node) && check.waived_by.is_some());
+    if !is_waived {
+        return None;
+    }
+    survey.members.get(node)?.instance.fence()
+}
+
+struct NarrowedRollback {
+    request: UpdateRequested,
+    /// One for each replica that is left out.
+    warnings: Vec<PlannedCheck>,
+}
+
+/// Leaves out of a rollback the replicas that are unreachable, or down and would refuse it.
+fn narrow_rollback(input: &CheckInput<'_>, waivers: &[Waiver]) -> NarrowedRollback {
+    let checks = run_checks(Check::is_of_updated_nodes, input, waivers, &mut Vec::new()).checks;
+    let selected = input.request.nodes.clone().unwrap_or_else(|| input.survey.members.keys().cloned().collect());
+
+    let mut kept = Vec::new();
     let mut warnings = Vec::new();
-    nodes.retain(|node| {
-        let refusal = checks.iter().filter(|check| check.node.as_ref() == Some(node)).find_map(as_reason);
-        let Some(found) = replicas::why_left_out(input, node, refusal.as_ref().map(|r| &*r.found)) else { return true };
-        let check = refused(&failed_check(Code::REPLICA_LEFT_OUT, found));
-        warnings.push(PlannedCheck { severity: Some(Severity::Warn), node: Some(node.clone()), ..check });
-        false
-    });
-    (UpdateRequested { nodes: Some(nodes), ..input.request.clone() }, warnings)
+    for node in selected {
+        let refusal = checks.iter().find(|check| check.node.as_ref() == Some(&node) && refuses(check));
+        match replicas::why_left_out(input, &node, refusal.map(|check| check.found.as_str())) {
+            None => kept.push(node),
+            Some(why) => warnings.push(PlannedCheck {
+                severity: Some(Severity::Warn),
+                node: Some(node),
+                ..refused(&failed_check(Code::REPLICA_LEFT_OUT, why))
+            }),
+        }
+    }
+    NarrowedRollback { request: UpdateRequested { nodes: Some(kept), ..input.request.clone() }, warnings }
 }
 
 /// Repeats the checks that can start to fail during an update. Returns the reasons that block the next node, and the
@@ -188,7 +224,7 @@ pub(crate) fn check_again_for(
     let mut missing = survey.missing.clone();
     // Missing node responses are ignored here, because every step checks for them.
     let input = check_input(spec, request, survey, observed, now, now, &mut Vec::new());
-    let (checks, _) = run_checks(|check| check.again, &input, waivers, &mut missing);
+    let checks = run_checks(|check| check.again, &input, waivers, &mut missing).checks;
     (checks.iter().filter_map(as_reason).collect(), missing)
 }
 
@@ -206,26 +242,41 @@ fn check_input<'a>(
     CheckInput { spec, request, survey, observed, now, since, voters: survey.voters, members, order }
 }
 
+#[derive(Default)]
+struct CheckResults {
+    checks: Vec<PlannedCheck>,
+    digest_texts: DigestTexts,
+}
+
 /// Runs the selected checks. A check that already failed in the survey is not run again.
 fn run_checks(
-    selected: fn(&Check) -> bool,
+    is_selected: fn(&Check) -> bool,
     input: &CheckInput<'_>,
     waivers: &[Waiver],
     missing: &mut Vec<String>,
-) -> (Vec<PlannedCheck>, DigestTexts) {
-    let mut digest_texts = DigestTexts::new();
-    let surveyed = &input.survey.reasons;
-    let mut checks: Vec<PlannedCheck> =
-        surveyed.iter().filter(|r| catalogue::find(&r.code).is_none_or(selected)).map(refused).collect();
-    let applicable = CATALOGUE.iter().filter(|c| selected(c) && c.applies.to(input.spec));
-    for check in applicable.filter(|c| !surveyed.iter().any(|r| r.code == c.code)) {
-        run_check(check, input, &mut checks, &mut digest_texts, missing);
+) -> CheckResults {
+    let mut results = CheckResults::default();
+    for reason in &input.survey.reasons {
+        if catalogue::find(&reason.code).is_none_or(is_selected) {
+            results.checks.push(refused(reason));
+        }
     }
-    checks.iter_mut().for_each(|check| waive(check, waivers, input.observed.wall));
+
+    for check in CATALOGUE.iter().filter(|check| is_selected(check) && check.applies.to(input.spec)) {
+        let failed_in_survey = input.survey.reasons.iter().any(|reason| reason.code == check.code);
+        if !failed_in_survey {
+            run_check(check, input, &mut results, missing);
+        }
+    }
+
+    for check in &mut results.checks {
+        waive(check, waivers, input.observed.wall);
+    }
+
     // Several checks can be waiting for the same observation.
     let mut seen = BTreeSet::new();
     missing.retain(|what| seen.insert(what.clone()));
-    (checks, digest_texts)
+    results
 }
 
 /// Returns the members that have been observed, and adds the others to `missing`.
@@ -237,91 +288,141 @@ fn members(
     now: Moment,
     missing: &mut Vec<String>,
 ) -> Vec<PlannedMember> {
+    let dropped_voter = observed.watch.survey_details().absences.dropped_voter.as_ref();
+    let max_delay = observed.policy.max_replication_delay;
+
     let mut members = Vec::new();
-    for (node, m) in &survey.members {
-        let own = observed.watch.node(node).and_then(|track| track.own(now));
-        let mut views = observed.watch.nodes().filter_map(|(_, track)| track.fresh_view(now));
-        let absences = &observed.watch.survey_details().absences;
-        let entry = own.or_else(|| views.find_map(|v| v.member(&m.address))).or(absences.unresponsive.get(&m.address));
+    for (node, member) in &survey.members {
+        let SurveyedMember { address, instance, .. } = member;
+        let entry = gossip_entry(node, member, observed, now);
         // A member that is down is described by its peers, or else it is the voter that they have dropped.
-        let is_described = entry.is_some() || absences.dropped_voter.as_ref() == Some(&m.address);
-        let (instance, max_delay) = (Some(m.instance.state), observed.policy.max_replication_delay);
-        let verdict = observed.watch.verdict((node, &m.address), instance, Threshold::Lasting, max_delay, now);
+        let is_described = entry.is_some() || dropped_voter == Some(address);
+        let verdict = observed.watch.verdict((node, address), Some(instance.state), Threshold::Lasting, max_delay, now);
         if !is_described || matches!(verdict, MemberVerdict::Unknown(_)) {
             missing.push(format!("{node} has not responded"));
             continue;
         }
+
         let role = match entry {
             Some(entry) if entry.state == NodeState::Leader => Role::Leader,
             Some(entry) if entry.is_read_only_replica => Role::ReadOnlyReplica,
             Some(_) | None => Role::Follower,
         };
-        let change = operation.change(request, node, &m.instance, &m.instance.instance_type);
         members.push(PlannedMember {
             node: node.clone(),
-            address: m.address.clone(),
+            address: address.clone(),
             role,
-            instance: m.instance.id.clone(),
-            zone: m.instance.zone.clone(),
-            old_type: m.instance.instance_type.clone(),
-            new_type: change.new_type,
+            instance: instance.id.clone(),
+            zone: instance.zone.clone(),
+            old_type: instance.instance_type.clone(),
+            new_type: operation.change(request, node, instance, &instance.instance_type).new_type,
             priority: entry.map_or(0, |entry| entry.priority),
             version: entry.and_then(|entry| entry.version.clone()),
-            instance_state: Some(m.instance.state),
+            instance_state: Some(instance.state),
             stale_fence: None,
         });
     }
     members
 }
 
+/// A member's gossip entry: its own, or else a peer's, or else the one that the survey kept.
+fn gossip_entry<'a>(
+    node: &NodeName,
+    member: &SurveyedMember,
+    observed: &Observed<'a>,
+    now: Moment,
+) -> Option<&'a MemberEntry> {
+    let watch = observed.watch;
+    if let Some(entry) = watch.node(node).and_then(|track| track.own(now)) {
+        return Some(entry);
+    }
+
+    let mut views = watch.nodes().filter_map(|(_, track)| track.fresh_view(now));
+    if let Some(entry) = views.find_map(|view| view.member(&member.address)) {
+        return Some(entry);
+    }
+
+    watch.survey_details().absences.unresponsive.get(&member.address)
+}
+
 fn steps(input: &CheckInput<'_>) -> Vec<ForetoldStep> {
     let predicted = exposure(input.survey, &input.order);
     let keeps_serving = input.spec.disruption() == Disruption::None;
-    let step = |node: &NodeName| {
-        let planned = input.planned(node)?;
-        let instance = &input.survey.members.get(node)?.instance;
+    let has_several_voters = input.voters.is_some_and(|voters| voters.0 > 1);
+
+    let mut steps = Vec::new();
+    for node in &input.order {
+        let Some(planned) = input.planned(node) else { continue };
+        let Some(SurveyedMember { instance, .. }) = input.survey.members.get(node) else { continue };
+
         // A node that is not running is started, even if it needs no change.
         let is_running = instance.state == InstanceState::Running;
-        let already = input.change(node, instance, &planned.old_type).already.filter(|_| is_running);
-        let leads = planned.role == Role::Leader && input.voters.is_some_and(|v| v.0 > 1);
-        Some(ForetoldStep {
+        let why_skipped = if is_running { input.change(node, instance, &planned.old_type).already } else { None };
+        let is_skipped = why_skipped.is_some();
+        let causes_election = planned.role == Role::Leader && has_several_voters && !is_skipped;
+        steps.push(ForetoldStep {
             node: node.clone(),
-            elections: u32::from(leads && already.is_none()),
-            out_of_service: if already.is_some() || keeps_serving { Some(0.0) } else { predicted.get(node).copied() },
-            already,
-        })
-    };
-    input.order.iter().filter_map(step).collect()
+            elections: u32::from(causes_election),
+            out_of_service: if is_skipped || keeps_serving { Some(0.0) } else { predicted.get(node).copied() },
+            already: why_skipped,
+        });
+    }
+    steps
 }
 
 fn request_checks(input: &CheckInput<'_>) -> Vec<PlannedCheck> {
-    let resumed = || input.request.resumes.iter().flatten();
-    let left_lowered = resumed().filter(|r| r.done).filter_map(|r| {
-        let (now, was) = (input.planned(&r.node)?.priority, r.original_priority?);
-        let found = format!("{} is marked as done, but has priority {now} instead of its original {was}", r.node);
-        let remedy = format!("set it to {was} (POST /admin/node/priority/{was}), or mark the node as not done");
-        (now != was).then(|| Reason::of(Code::PRIORITY_LEFT_LOWERED, found, "the node's original priority", remedy))
-    });
-    let known = &input.survey.members;
-    let wanted = input.request.wanted_types();
-    // A retry or rollback may describe a replica that has left since. That matters only if it is selected.
-    let former = &input.observed.watch.survey_details().absences.former_replicas;
-    let described = resumed().map(|r| &r.node).chain(wanted.iter().filter_map(|(node, _)| node.as_ref()));
-    let named = input.request.nodes.iter().flatten().chain(described.filter(|node| !former.contains(*node)));
-    // Node names cannot be validated until the survey has found members.
-    let unknown: BTreeSet<&NodeName> = named.filter(|node| !known.is_empty() && !known.contains_key(*node)).collect();
-    let missing = &input.observed.watch.survey_details().absences.missing;
-    let unknown = unknown.into_iter().take(UNKNOWN_NODES_MAX).map(|node| {
-        let mut reason = failed_check(Code::UNKNOWN_NODE, node.to_string());
-        reason.wanted = format!("one of {}", known.keys().map(NodeName::as_str).collect::<Vec<_>>().join(", "));
-        if former.contains(node) || missing.iter().any(|missing| missing.name == *node) {
-            reason.remedy = format!("{node} is no longer a member; restore it{}", replicas::or_leave_them_out(input));
-        } else if known.keys().any(|name| name.as_str().split(',').any(|part| part.trim() == node.as_str())) {
-            reason.remedy = r"quote the node's name, and write the comma in it as \,".into();
-        }
-        reason
-    });
+    let resumed = input.request.resumes.iter().flatten();
+    let left_lowered = resumed.filter_map(|resumed| priority_left_lowered(input, resumed));
+    let unknown = unknown_nodes(input).into_iter().take(UNKNOWN_NODES_MAX).map(|node| unknown_node(input, &node));
     left_lowered.chain(unknown).map(|reason| refused(&reason)).collect()
+}
+
+/// Refuses a node that the previous run marked as done without restoring its priority.
+fn priority_left_lowered(input: &CheckInput<'_>, resumed: &ResumedNode) -> Option<Reason> {
+    let now = input.planned(&resumed.node)?.priority;
+    let was = resumed.original_priority?;
+    if !resumed.done || now == was {
+        return None;
+    }
+
+    let found = format!("{} is marked as done, but has priority {now} instead of its original {was}", resumed.node);
+    let remedy = format!("set it to {was} (POST /admin/node/priority/{was}), or mark the node as not done");
+    Some(Reason::of(Code::PRIORITY_LEFT_LOWERED, found, "the node's original priority", remedy))
+}
+
+/// The nodes that the request names, and that are no members.
+fn unknown_nodes(input: &CheckInput<'_>) -> BTreeSet<NodeName> {
+    // Node names cannot be validated until the survey has found members.
+    let members = &input.survey.members;
+    if members.is_empty() {
+        return BTreeSet::new();
+    }
+
+    let selected = input.request.nodes.iter().flatten().cloned();
+    let resumed = input.request.resumes.iter().flatten().map(|resumed| resumed.node.clone());
+    let with_own_type = input.request.wanted_types().into_iter().filter_map(|(node, _)| node);
+
+    // A retry or rollback may describe a replica that has left since. That matters only if it is selected.
+    let former_replicas = &input.observed.watch.survey_details().absences.former_replicas;
+    let described = resumed.chain(with_own_type).filter(|node| !former_replicas.contains(node));
+    selected.chain(described).filter(|node| !members.contains_key(node)).collect()
+}
+
+fn unknown_node(input: &CheckInput<'_>, node: &NodeName) -> Reason {
+    let names: Vec<&str> = input.survey.members.keys().map(NodeName::as_str).collect();
+    let absences = &input.observed.watch.survey_details().absences;
+    let was_a_member =
+        absences.former_replicas.contains(node) || absences.missing.iter().any(|missing| missing.name == *node);
+    let is_part_of_a_name = names.iter().flat_map(|name| name.split(',')).any(|part| part.trim() == node.as_str());
+
+    let mut reason = failed_check(Code::UNKNOWN_NODE, node.to_string());
+    reason.wanted = format!("one of {}", names.join(", "));
+    if was_a_member {
+        reason.remedy = format!("{node} is no longer a member; restore it{}", replicas::or_leave_them_out(input));
+    } else if is_part_of_a_name {
+        reason.remedy = r"quote the node's name, and write the comma in it as \,".into();
+    }
+    reason
 }
 
 fn refused(reason: &Reason) -> PlannedCheck {
@@ -336,48 +437,46 @@ fn refused(reason: &Reason) -> PlannedCheck {
     }
 }
 
+/// Whether the check's result refuses the request.
+fn refuses(check: &PlannedCheck) -> bool {
+    check.outcome == Some(CheckOutcome::Failed) && check.severity == Some(Severity::Refuse) && check.waived_by.is_none()
+}
+
 fn as_reason(check: &PlannedCheck) -> Option<Reason> {
-    let refuses = check.outcome == Some(CheckOutcome::Failed)
-        && check.severity == Some(Severity::Refuse)
-        && check.waived_by.is_none();
-    let (wanted, remedy) = (check.wanted.clone().unwrap_or_default(), check.remedy.clone().unwrap_or_default());
-    refuses.then(|| Reason { code: check.code.clone(), found: check.found.clone(), wanted, remedy })
+    refuses(check).then(|| Reason {
+        code: check.code.clone(),
+        found: check.found.clone(),
+        wanted: check.wanted.clone().unwrap_or_default(),
+        remedy: check.remedy.clone().unwrap_or_default(),
+    })
 }
 
 fn waive(check: &mut PlannedCheck, waivers: &[Waiver], wall: jiff::Timestamp) {
     if check.outcome == Some(CheckOutcome::Passed) {
         return;
     }
+
     // A check that is not waivable stays in force even if the stream contains a waiver for it.
-    let waivable = catalogue::find(&check.code).is_some_and(|c| c.waivable);
-    let mut covering = waivers.iter().filter(|w| w.covers(&check.code, check.node.as_ref(), wall));
-    if let Some(waiver) = covering.next_back().filter(|_| waivable) {
+    let is_waivable = catalogue::find(&check.code).is_some_and(|known| known.waivable);
+    if !is_waivable {
+        return;
+    }
+
+    let latest = waivers.iter().rfind(|waiver| waiver.covers(&check.code, check.node.as_ref(), wall));
+    if let Some(waiver) = latest {
         check.waived_by = Some(waiver.by.clone().unwrap_or_else(|| "an unnamed operator".into()));
         check.why = waiver.why.clone();
         check.until = waiver.until;
     }
 }
 
-/// Runs one check, on the cluster or on each node.
-fn run_check(
-    check: &Check,
-    input: &CheckInput<'_>,
-    into: &mut Vec<PlannedCheck>,
-    digest_texts: &mut DigestTexts,
-    missing: &mut Vec<String>,
-) {
-    let found: Vec<(Option<&NodeName>, Finding)> = match check.find {
-        Evaluation::External => return,
-        Evaluation::Survey if input.survey.members.is_empty() => return,
-        Evaluation::Survey => vec![(None, Finding::passed(check.holds.into()))],
-        Evaluation::Cluster(find) => vec![(None, find(input))],
-        Evaluation::Several(find) => find(input),
-        Evaluation::Member(find) => each_node(input, find, |_| true),
-        Evaluation::Node(find) => each_node(input, find, |n| n.to_be_done),
-        Evaluation::Changed(find) => each_node(input, find, |n| n.to_be_done && !n.new_types.is_empty()),
-    };
+/// Runs one check, and adds a result for each finding that did not pass, and a single one for all that did.
+fn run_check(check: &Check, input: &CheckInput<'_>, results: &mut CheckResults, missing: &mut Vec<String>) {
+    // A finding that is not a definite failure never refuses. `Severity` is ordered from most to least severe.
+    let at_most_a_warning = check.severity.max(Severity::Warn);
+
     let mut passed: BTreeMap<String, Vec<&NodeName>> = BTreeMap::new();
-    for (node, Finding { verdict, digest_text, advice }) in found {
+    for (node, Finding { verdict, digest_text, advice }) in evaluate(check, input) {
         let (outcome, severity, text) = match verdict {
             CheckVerdict::NotApplicable => continue,
             CheckVerdict::Pending(what) => {
@@ -385,38 +484,63 @@ fn run_check(
                 continue;
             }
             CheckVerdict::Passed(text) => {
-                passed.entry(text).or_default().extend(node);
+                let nodes = passed.entry(text).or_default();
+                if let Some(node) = node {
+                    nodes.push(node);
+                }
                 continue;
             }
-            CheckVerdict::Unknown(text) => (CheckOutcome::Unknown, check.severity.max(Severity::Warn), text),
-            CheckVerdict::Warned(text) => (CheckOutcome::Failed, check.severity.max(Severity::Warn), text),
+            CheckVerdict::Unknown(text) => (CheckOutcome::Unknown, at_most_a_warning, text),
+            CheckVerdict::Warned(text) => (CheckOutcome::Failed, at_most_a_warning, text),
             CheckVerdict::Failed(text) => (CheckOutcome::Failed, check.severity, text),
         };
-        let mut remedy = advice.map_or_else(|| remedy::of(check, input, node), |(_, remedy)| remedy.to_owned());
+
+        let (wanted, mut remedy) = match advice {
+            Some(advice) => (advice.wanted, advice.remedy.to_owned()),
+            None => (check.wanted, remedy::of(check, input, node)),
+        };
         let is_avoidable = check.is_of_updated_nodes() && node.is_some_and(|node| replicas::seems_absent(input, node));
         if severity == Severity::Refuse && is_avoidable {
             remedy += &replicas::or_leave_them_out(input);
         }
-        digest_texts.extend(digest_text.map(|text| ((check.code.to_owned(), node.cloned()), text)));
-        into.push(PlannedCheck {
+
+        if let Some(digest_text) = digest_text {
+            results.digest_texts.insert((check.code.to_owned(), node.cloned()), digest_text);
+        }
+        results.checks.push(PlannedCheck {
             code: check.code.into(),
             found: if check.digested { text } else { remedy::in_region(input, &text) },
             outcome: Some(outcome),
             severity: Some(severity),
             node: node.cloned(),
-            wanted: Some(advice.map_or(check.wanted, |(wanted, _)| wanted).into()),
+            wanted: Some(wanted.into()),
             remedy: Some(remedy::in_region(input, &remedy)),
             ..PlannedCheck::default()
         });
     }
+
     if !passed.is_empty() {
-        into.push(PlannedCheck {
+        results.checks.push(PlannedCheck {
             code: check.code.into(),
             found: format_passed(&passed),
             outcome: Some(CheckOutcome::Passed),
             severity: Some(check.severity),
             ..PlannedCheck::default()
         });
+    }
+}
+
+/// Evaluates a check on the cluster, or on each node that it concerns.
+fn evaluate<'a>(check: &Check, input: &'a CheckInput<'_>) -> NodeFindings<'a> {
+    match check.find {
+        Evaluation::External => Vec::new(),
+        Evaluation::Survey if input.survey.members.is_empty() => Vec::new(),
+        Evaluation::Survey => vec![(None, Finding::passed(check.holds.into()))],
+        Evaluation::Cluster(find) => vec![(None, find(input))],
+        Evaluation::Several(find) => find(input),
+        Evaluation::Member(find) => each_node(input, find, |_| true),
+        Evaluation::Node(find) => each_node(input, find, |node| node.to_be_done),
+        Evaluation::Changed(find) => each_node(input, find, |node| node.to_be_done && !node.new_types.is_empty()),
     }
 }
 
@@ -433,7 +557,7 @@ fn each_node<'a>(
     input: &'a CheckInput<'_>,
     find: fn(&CheckInput<'_>, &NodeInput<'_>) -> Finding,
     keep: impl Fn(&NodeInput<'_>) -> bool,
-) -> Vec<(Option<&'a NodeName>, Finding)> {
+) -> NodeFindings<'a> {
     let nodes = input.survey.members.iter().map(|(name, member)| {
         let instance = &member.instance;
         let change = input.change(name, instance, &instance.instance_type);

@@ -38,10 +38,15 @@ fn group_names<'a>(input: &CheckInput<'a>) -> BTreeSet<&'a str> {
     members.filter_map(|(_, member)| member.instance.auto_scaling_group.as_deref()).collect()
 }
 
+/// The description of an inspected group, if it could be read.
+fn readable(inspection: &GroupInspection) -> Option<&Group> {
+    inspection.group.as_ref()?.as_ref().ok()
+}
+
 /// Evaluates each group that could be read. Returns the worst finding.
 fn each_group(input: &CheckInput<'_>, judge: impl Fn(&Group, &GroupInspection) -> Finding) -> Finding {
-    let inspected = group_names(input).into_iter().filter_map(|name| input.spec.group_survey().get(name));
-    let findings = inspected.filter_map(|found| Some(judge(found.group.as_ref()?.as_ref().ok()?, found)));
+    let inspections = group_names(input).into_iter().filter_map(|name| input.spec.group_survey().get(name));
+    let findings = inspections.filter_map(|inspection| readable(inspection).map(|group| judge(group, inspection)));
     findings.reduce(combine).unwrap_or(Finding::NOT_APPLICABLE)
 }
 
@@ -74,20 +79,24 @@ pub(super) fn membership(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Findin
 }
 
 pub(super) fn unreadable(input: &CheckInput<'_>) -> Finding {
-    let read = |name: &str| {
-        let response = input.spec.group_survey().get(name).and_then(|found| found.group.as_ref());
-        must_be_known(input.with_response(response, &format!("{name} was"), |_| Finding::passed("read".into())))
-    };
     // `recoveryStopUnsafe` also runs this check for an operation whose survey reads no group.
-    let is_read = is_allowed(input) && input.spec.disruption() != Disruption::None;
-    Finding::worst(group_names(input).into_iter().filter(|_| is_read).map(read))
+    if !is_allowed(input) || input.spec.disruption() == Disruption::None {
+        return Finding::NOT_APPLICABLE;
+    }
+
+    Finding::worst(group_names(input).into_iter().map(|name| {
+        let response = input.spec.group_survey().get(name).and_then(|inspection| inspection.group.as_ref());
+        must_be_known(input.with_response(response, &format!("{name} was"), |_| Finding::passed("read".into())))
+    }))
 }
 
 /// Applies to every voter whose group could be read, even if the voter is not updated or [`GROUP_CHECK`] is waived.
 pub(super) fn leaving(input: &CheckInput<'_>) -> Finding {
     let judge = |voter: &PlannedMember| {
-        let name = input.survey.members.get(&voter.node)?.instance.auto_scaling_group.as_ref()?;
-        let group = input.spec.group_survey().get(name)?.group.as_ref()?.as_ref().ok()?;
+        let member = input.survey.members.get(&voter.node)?;
+        let group_name = member.instance.auto_scaling_group.as_ref()?;
+        let group = input.spec.group_survey().get(group_name).and_then(readable)?;
+
         let found = group.departure(&voter.instance).map(|why| format!("{} of {} {why}", voter.instance, voter.node));
         Some(Finding::unless(found, "none"))
     };
@@ -97,10 +106,13 @@ pub(super) fn leaving(input: &CheckInput<'_>) -> Finding {
 pub(super) fn not_suspended(input: &CheckInput<'_>) -> Finding {
     each_group(input, |group, _| {
         let active: Vec<&str> = REQUIRED_PROCESSES.into_iter().filter(|p| !group.suspended.contains(*p)).collect();
+        if active.is_empty() {
+            return Finding::passed("already suspended".into());
+        }
+
         let found =
             format!("{} would replace a member that is down: {} not suspended", group.name, active.join(" and "));
         match input.spec.group_access() {
-            _ if active.is_empty() => Finding::passed("already suspended".into()),
             GroupAccess::Suspend => Finding::passed("the worker suspends it".into()),
             GroupAccess::ReadOnly => Finding::failed(found),
             // Only a warning, because `autoScalingGroup` already refuses this plan. A waiver of that check must remain
@@ -112,8 +124,8 @@ pub(super) fn not_suspended(input: &CheckInput<'_>) -> Finding {
 
 /// The commands that suspend the groups which are not suspended yet.
 pub(super) fn suspend_commands(input: &CheckInput<'_>) -> String {
-    let groups = group_names(input).into_iter().filter_map(|name| input.spec.group_survey().get(name)?.group.as_ref());
-    let active = groups.flatten().filter(|group| !protects_members(&group.suspended));
+    let inspections = group_names(input).into_iter().filter_map(|name| input.spec.group_survey().get(name));
+    let active = inspections.filter_map(readable).filter(|group| !protects_members(&group.suspended));
     active.map(|group| processes_command("suspend", &group.name, REQUIRED_PROCESSES)).collect::<Vec<_>>().join(" && ")
 }
 
@@ -143,6 +155,7 @@ fn database_volumes<'a>(attached: Vec<&'a AttachedVolume>, disk: Option<&Disk>) 
     // A file system is a few percent smaller than its volume.
     let has_its_size = |volume: &AttachedVolume| (bytes(volume) / 10 * 9..=bytes(volume)).contains(&disk.total);
     let suits_its_mount = |volume: &AttachedVolume| volume.is_root == is_on_root;
+
     // The best explanation comes first. Without a match, the file system may span several volumes, or be a bind mount
     // of the root volume.
     let explanations: [&dyn Fn(&AttachedVolume) -> bool; 3] = [
@@ -150,42 +163,56 @@ fn database_volumes<'a>(attached: Vec<&'a AttachedVolume>, disk: Option<&Disk>) 
         &|volume| suits_its_mount(volume) || has_its_size(volume),
         &|_| true,
     ];
-    let candidates = explanations.map(|fits| Vec::from_iter(attached.iter().copied().filter(|volume| fits(volume))));
-    let holds_it = |volumes: &Vec<&AttachedVolume>| {
-        volumes.iter().map(|volume| bytes(volume)).fold(0, u64::saturating_add) >= disk.total
-    };
-    candidates.into_iter().find(holds_it).unwrap_or_default()
+    for fits in explanations {
+        let candidates: Vec<&AttachedVolume> = attached.iter().copied().filter(|volume| fits(volume)).collect();
+        let capacity = candidates.iter().map(|volume| bytes(volume)).fold(0, u64::saturating_add);
+        if capacity >= disk.total {
+            return candidates;
+        }
+    }
+    Vec::new()
 }
 
 pub(super) fn volume(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
-    let Some(group) = node.instance.auto_scaling_group.as_ref().filter(|_| is_allowed(input)) else {
+    let Some(group) = &node.instance.auto_scaling_group else { return Finding::NOT_APPLICABLE };
+    if !is_allowed(input) {
         return Finding::NOT_APPLICABLE;
-    };
-    let response = input.spec.group_survey().get(group).and_then(|found| found.volumes.as_ref());
-    let finding = input.with_response(response, "they were", |volumes| {
-        let attached = volumes.iter().filter(|volume| volume.instance == node.instance.id).collect();
-        let disk = input.observed.watch.node(node.name).and_then(|track| track.disk());
-        let candidates = database_volumes(attached, disk);
-        let deleted: Vec<&str> = candidates.iter().filter(|v| v.delete_on_termination).map(|v| v.id.as_str()).collect();
-        let found = format!("a termination of {node} would delete {}", deleted.join(" and "));
-        match disk {
-            _ if candidates.is_empty() => {
-                Finding::failed(format!("{node} has no EBS volume that can hold its database"))
-            }
-            _ if deleted.is_empty() => Finding::passed("kept on termination".into()),
-            Some(disk) => Finding::failed(format!("{found}, with the database on {disk}")),
-            // The node may not have been polled for its disk yet.
-            None => input.after_grace_period(format!("{found}, and its database disk is unknown"), Finding::failed),
-        }
-    });
-    let CheckVerdict::Unknown(why) = &finding.verdict else { return finding };
-    Finding::failed(format!("the volumes of {node} are unknown: {why}"))
+    }
+
+    let response = input.spec.group_survey().get(group).and_then(|inspection| inspection.volumes.as_ref());
+    let finding = input.with_response(response, "they were", |volumes| database_survives(input, node, volumes));
+    if let CheckVerdict::Unknown(why) = &finding.verdict {
+        return Finding::failed(format!("the volumes of {node} are unknown: {why}"));
+    }
+    finding
+}
+
+/// Checks that a termination of the node's instance deletes no volume that may hold its database.
+fn database_survives(input: &CheckInput<'_>, node: &NodeInput<'_>, volumes: &[AttachedVolume]) -> Finding {
+    let attached = volumes.iter().filter(|volume| volume.instance == node.instance.id).collect();
+    let disk = input.observed.watch.node(node.name).and_then(|track| track.disk());
+    let candidates = database_volumes(attached, disk);
+    if candidates.is_empty() {
+        return Finding::failed(format!("{node} has no EBS volume that can hold its database"));
+    }
+
+    let deleted: Vec<&str> = candidates.iter().filter(|v| v.delete_on_termination).map(|v| v.id.as_str()).collect();
+    if deleted.is_empty() {
+        return Finding::passed("kept on termination".into());
+    }
+
+    let found = format!("a termination of {node} would delete {}", deleted.join(" and "));
+    match disk {
+        Some(disk) => Finding::failed(format!("{found}, with the database on {disk}")),
+        // The node may not have been polled for its disk yet.
+        None => input.after_grace_period(format!("{found}, and its database disk is unknown"), Finding::failed),
+    }
 }
 
 pub(super) fn refresh(input: &CheckInput<'_>) -> Finding {
-    each_allowed_group(input, |group, found| {
+    each_allowed_group(input, |group, inspection| {
         let subject = format!("the refreshes of {} were", group.name);
-        must_be_known(input.with_response(found.refreshes.as_ref(), &subject, |refreshes| {
+        must_be_known(input.with_response(inspection.refreshes.as_ref(), &subject, |refreshes| {
             let active = refreshes.iter().find(|refresh| refresh.is_active());
             let found = active.map(|r| format!("instance refresh {} of {} is {}", r.id, group.name, r.status));
             Finding::unless(found, "none")
@@ -194,14 +221,18 @@ pub(super) fn refresh(input: &CheckInput<'_>) -> Finding {
 }
 
 pub(super) fn schedule(input: &CheckInput<'_>) -> Finding {
-    each_allowed_group(input, |group, found| {
-        input.with_response(found.scheduled.as_ref(), &format!("the schedule of {} was", group.name), |actions| {
-            let each = actions.iter().map(|action| match action.next_run {
+    each_allowed_group(input, |group, inspection| {
+        let subject = format!("the schedule of {} was", group.name);
+        input.with_response(inspection.scheduled.as_ref(), &subject, |actions| {
+            if actions.is_empty() {
+                return Finding::passed("none".into());
+            }
+
+            let names = actions.iter().map(|action| match action.next_run {
                 Some(at) => format!("{} (next at {at})", action.name),
                 None => action.name.clone(),
             });
-            let found = format!("{} has scheduled actions: {}", group.name, each.collect::<Vec<_>>().join(", "));
-            Finding::unless((!actions.is_empty()).then_some(found), "none")
+            Finding::failed(format!("{} has scheduled actions: {}", group.name, names.collect::<Vec<_>>().join(", ")))
         })
     })
 }
@@ -214,34 +245,41 @@ pub(super) fn lifetime(input: &CheckInput<'_>) -> Finding {
 }
 
 pub(super) fn health(input: &CheckInput<'_>) -> Finding {
-    each_allowed_group(input, |group, found| match found.health.as_ref() {
+    each_allowed_group(input, |group, inspection| {
         // The operator resumes this group, and the worker may lack the permissions to read more than the marks.
-        None => match group.checked_members().filter_map(GroupMember::unhealthy_mark).collect::<Vec<_>>() {
-            marks if marks.is_empty() => Finding::NOT_APPLICABLE,
-            marks => Finding::failed(format!("resuming {} would replace a member: {}", group.name, marks.join("; "))),
-        },
-        response => input.with_response(response, &format!("{} was", group.name), |problems| {
+        let Some(response) = &inspection.health else { return unhealthy_marks(group) };
+        input.with_response(Some(response), &format!("{} was", group.name), |problems| {
             let found = (!problems.is_empty()).then(|| format!("in {}, {}", group.name, problems.join("; ")));
             Finding::unless(found, "all members pass")
-        }),
+        })
     })
 }
 
+fn unhealthy_marks(group: &Group) -> Finding {
+    let marks: Vec<_> = group.checked_members().filter_map(GroupMember::unhealthy_mark).collect();
+    if marks.is_empty() {
+        return Finding::NOT_APPLICABLE;
+    }
+    Finding::failed(format!("resuming {} would replace a member: {}", group.name, marks.join("; ")))
+}
+
 pub(super) fn launch_type(input: &CheckInput<'_>) -> Finding {
-    each_allowed_group(input, |group, found| {
+    each_allowed_group(input, |group, inspection| {
+        let Some(source) = &group.launch else { return Finding::NOT_APPLICABLE };
         let in_group =
             input.members.iter().filter(|m| group.members.iter().any(|member| member.instance == m.instance));
         let targets: BTreeSet<_> = in_group.filter(|m| m.new_type != m.old_type).map(|m| &m.new_type).collect();
-        let Some(source) = group.launch.as_ref().filter(|_| !targets.is_empty()) else {
+        if targets.is_empty() {
             return Finding::NOT_APPLICABLE;
-        };
-        input.with_response(found.launch_types.as_ref(), &format!("the {source} was"), |types| {
+        }
+
+        input.with_response(inspection.launch_types.as_ref(), &format!("the {source} was"), |types| {
+            let Some(preferred) = types.first() else {
+                return Finding::unknown(format!("the {source} of {} names no instance type", group.name));
+            };
             let names: Vec<&str> = types.iter().map(|t| t.as_str()).collect();
             let found = format!("the {source} of {} launches {}", group.name, names.join(" or "));
-            match types.first() {
-                None => Finding::unknown(format!("the {source} of {} names no instance type", group.name)),
-                Some(preferred) => Finding::failed_if(!targets.contains(preferred), found),
-            }
+            Finding::failed_if(!targets.contains(preferred), found)
         })
     })
 }

@@ -24,18 +24,26 @@ const STACK_TAG_PREFIX: &str = "aws:cloudformation:";
 /// The prefix of the `ClientToken` with which Terraform's AWS provider launches an instance. The provider sets no tag.
 const TERRAFORM_TOKEN_PREFIX: &str = "terraform-";
 
+/// A tag's key in lower case, without punctuation.
+fn normalized(key: &str) -> String {
+    key.chars().filter(char::is_ascii_alphanumeric).collect::<String>().to_ascii_lowercase()
+}
+
 /// The infrastructure-as-code tool that a tag names, if any, spelled as in the plan digest.
 fn provisioner(key: &str, value: &str) -> Option<String> {
     if key.starts_with(STACK_TAG_PREFIX) {
         return Some(CLOUDFORMATION.into());
     }
-    let normalized: String = key.chars().filter(char::is_ascii_alphanumeric).collect::<String>().to_ascii_lowercase();
+
+    let key = normalized(key);
     let value = value.to_ascii_lowercase();
-    if normalized.contains("terraform") {
-        return (value != "false").then(|| "Terraform".into());
+    if key.contains("terraform") {
+        (value != "false").then(|| "Terraform".into())
+    } else if PROVISIONER_TAGS.contains(&key.as_str()) {
+        PROVISIONERS.iter().map(|tool| tool.to_ascii_lowercase()).find(|tool| value.contains(tool))
+    } else {
+        None
     }
-    let named = PROVISIONERS.iter().map(|tool| tool.to_ascii_lowercase()).find(|tool| value.contains(tool));
-    named.filter(|_| PROVISIONER_TAGS.contains(&normalized.as_str()))
 }
 
 /// The infrastructure-as-code tool that manages an instance, according to its tags or else its client token.
@@ -44,10 +52,13 @@ fn managing_tool(instance: &Instance, details: &SurveyDetails) -> Option<&'stati
     if instance.details.tags.keys().any(|key| key.starts_with(STACK_TAG_PREFIX)) {
         return Some(CLOUDFORMATION);
     }
-    match instance.details.tags.iter().find_map(|(key, value)| provisioner(key, value)) {
-        Some(named) => PROVISIONERS.into_iter().find(|tool| tool.eq_ignore_ascii_case(&named)),
-        None => details.client_tokens.get(&instance.id)?.starts_with(TERRAFORM_TOKEN_PREFIX).then_some(TERRAFORM),
+
+    if let Some(named) = instance.details.tags.iter().find_map(|(key, value)| provisioner(key, value)) {
+        return PROVISIONERS.into_iter().find(|tool| tool.eq_ignore_ascii_case(&named));
     }
+
+    let client_token = details.client_tokens.get(&instance.id)?;
+    client_token.starts_with(TERRAFORM_TOKEN_PREFIX).then_some(TERRAFORM)
 }
 
 /// The members whose instance type is also defined by infrastructure code or by a launch template.
@@ -64,13 +75,13 @@ pub(crate) fn managed_nodes(survey: &Survey, details: &SurveyDetails) -> Vec<Man
 fn members_with_a_tool<'a>(input: &'a CheckInput<'_>) -> impl Iterator<Item = (&'a PlannedMember, &'static str)> {
     input.members.iter().filter_map(|member| {
         let instance = &input.survey.members.get(&member.node)?.instance;
-        Some((member, managing_tool(instance, input.observed.watch.survey_details())?))
+        let tool = managing_tool(instance, input.observed.watch.survey_details())?;
+        Some((member, tool))
     })
 }
 
-/// Whether the update is planned to change the member's type.
-fn is_resized(input: &CheckInput<'_>, member: &PlannedMember) -> bool {
-    input.order.contains(&member.node) && member.new_type != member.old_type
+fn resizes_a_managed_member(input: &CheckInput<'_>) -> bool {
+    members_with_a_tool(input).any(|(member, _)| input.is_resized(member))
 }
 
 /// Lists the members with a tag for which `describe` returns a text, grouped by that text. `None` if there are none.
@@ -86,8 +97,6 @@ fn tagged(input: &CheckInput<'_>, describe: impl Fn(&str, &str) -> Option<String
 }
 
 pub(super) fn infrastructure_as_code(input: &CheckInput<'_>) -> Finding {
-    // In earlier releases this check looked only at tags. The digest must stay the same, so it covers only the tags.
-    let by_tags = tagged(input, |key, value| Some(format!("by {}", provisioner(key, value)?)));
     let mut nodes_by_tool: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for (member, tool) in members_with_a_tool(input) {
         nodes_by_tool.entry(tool).or_default().push(member.node.as_str());
@@ -95,9 +104,13 @@ pub(super) fn infrastructure_as_code(input: &CheckInput<'_>) -> Finding {
     if nodes_by_tool.is_empty() {
         return Finding::passed("no matching tag or client token".into());
     }
-    if by_tags.is_none() && !members_with_a_tool(input).any(|(member, _)| is_resized(input, member)) {
+
+    // In earlier releases this check looked only at tags. The digest must stay the same, so it covers only the tags.
+    let by_tags = tagged(input, |key, value| provisioner(key, value).map(|tool| format!("by {tool}")));
+    if by_tags.is_none() && !resizes_a_managed_member(input) {
         return Finding::NOT_APPLICABLE;
     }
+
     let clauses = nodes_by_tool.iter().map(|(tool, nodes)| format!("{} managed by {tool}", nodes.join(", ")));
     Finding::failed(clauses.collect::<Vec<_>>().join("; ")).digested_as(by_tags.unwrap_or_default())
 }
@@ -110,28 +123,47 @@ pub(super) fn stack_advice(input: &CheckInput<'_>) -> Option<String> {
 
 /// The remedy for `infrastructureAsCode`, with the planned type of each managed node. `None` if none is resized.
 pub(super) fn types_to_set(input: &CheckInput<'_>) -> Option<String> {
-    members_with_a_tool(input).find(|(member, _)| is_resized(input, member))?;
+    if !resizes_a_managed_member(input) {
+        return None;
+    }
+
     let types = members_with_a_tool(input).map(|(member, _)| {
-        let planned = if is_resized(input, member) { &member.new_type } else { &member.old_type };
+        let planned = if input.is_resized(member) { &member.new_type } else { &member.old_type };
         format!("{} = {planned}", member.node)
     });
-    let is_in_group = |member: &PlannedMember| {
-        input.survey.members.get(&member.node).is_some_and(|found| found.instance.auto_scaling_group.is_some())
-    };
-    let without_a_stack = || members_with_a_tool(input).filter(|(_, tool)| !uses_stacks(tool));
-    let for_instances = without_a_stack().any(|(member, _)| !is_in_group(member)).then_some(
-        "make your infrastructure code ignore the instance type, or set the types in it after the update and before \
-         the next apply, which would otherwise stop several nodes at once",
-    );
-    let for_groups = without_a_stack().any(|(member, _)| is_in_group(member)).then_some(
-        "make your infrastructure code ignore the Auto Scaling group's suspended processes, and set the type in its \
-         launch template, or in the overrides of its mixed instances policy, without an instance refresh",
-    );
     Some(format!(
         "{}. Planned: {}. The update's result lists the actual types",
-        Vec::from_iter(for_instances.into_iter().chain(for_groups).chain(stack_advice(input).as_deref())).join("; "),
+        advice_on_types(input),
         types.collect::<Vec<_>>().join(", ")
     ))
+}
+
+/// How to keep the infrastructure code from reverting the types, for each way in which a member is managed.
+fn advice_on_types(input: &CheckInput<'_>) -> String {
+    let is_in_group = |member: &PlannedMember| {
+        input.survey.members.get(&member.node).is_some_and(|surveyed| surveyed.instance.auto_scaling_group.is_some())
+    };
+    let without_a_stack: Vec<&PlannedMember> =
+        members_with_a_tool(input).filter(|(_, tool)| !uses_stacks(tool)).map(|(member, _)| member).collect();
+    let for_stacks = stack_advice(input);
+
+    let mut advice = Vec::new();
+    if without_a_stack.iter().any(|member| !is_in_group(member)) {
+        advice.push(
+            "make your infrastructure code ignore the instance type, or set the types in it after the update and before \
+             the next apply, which would otherwise stop several nodes at once",
+        );
+    }
+    if without_a_stack.iter().any(|member| is_in_group(member)) {
+        advice.push(
+            "make your infrastructure code ignore the Auto Scaling group's suspended processes, and set the type in its \
+             launch template, or in the overrides of its mixed instances policy, without an instance refresh",
+        );
+    }
+    if let Some(for_stacks) = &for_stacks {
+        advice.push(for_stacks);
+    }
+    advice.join("; ")
 }
 
 /// Keys of tags that instance schedulers use, in lower case without punctuation. Covers AWS Instance Scheduler, Cloud
@@ -141,10 +173,12 @@ const SCHEDULE_TAGS: &str = "schedule scheduler instanceschedule ec2schedule pow
 
 /// Whether a tag puts its instance under a scheduler's control.
 fn is_schedule_tag(key: &str, value: &str) -> bool {
-    let normalized: String = key.chars().filter(char::is_ascii_alphanumeric).collect::<String>().to_ascii_lowercase();
-    let off =
-        ["", "false", "no", "none", "off", "never", "disabled"].contains(&value.trim().to_ascii_lowercase().as_str());
-    !off && (SCHEDULE_TAGS.split(' ').any(|tag| tag == normalized) || normalized.starts_with("instancescheduler"))
+    let key = normalized(key);
+    let value = value.trim().to_ascii_lowercase();
+
+    let names_a_schedule = SCHEDULE_TAGS.split(' ').any(|tag| tag == key) || key.starts_with("instancescheduler");
+    let is_off = ["", "false", "no", "none", "off", "never", "disabled"].contains(&value.as_str());
+    names_a_schedule && !is_off
 }
 
 /// Checks every member. A scheduled stop of another voter loses the quorum, and a scheduled start of the current node

@@ -37,9 +37,21 @@ const fn check(
     find: Evaluation,
     [holds, wanted, remedy]: [&'static str; 3],
 ) -> Check {
-    let (waivable, digested, again) = (flags & W != 0, flags & D != 0, flags & A != 0);
-    let (code, applies, grouped) = (id.as_str(), Always, flags & G != 0);
-    Check { id, code, holds, theme, severity, waivable, digested, again, wanted, remedy, find, applies, grouped }
+    Check {
+        id,
+        code: id.as_str(),
+        holds,
+        theme,
+        severity,
+        waivable: flags & W != 0,
+        digested: flags & D != 0,
+        again: flags & A != 0,
+        grouped: flags & G != 0,
+        wanted,
+        remedy,
+        find,
+        applies: Always,
+    }
 }
 
 const MAP_EXPLICITLY: &str = "map the node explicitly: set instance_id and address under [clusters.<name>.nodes.<node>] in the worker's \

@@ -98,7 +98,8 @@ pub(super) enum Applies {
 
 impl Applies {
     pub fn to(self, spec: &ResolvedSpec) -> bool {
-        let (operation, disruption) = (spec.operation(), spec.disruption());
+        let operation = spec.operation();
+        let disruption = spec.disruption();
         match self {
             Self::Always => true,
             Self::Restarts => disruption >= Disruption::Process,
@@ -199,6 +200,16 @@ impl CheckInput<'_> {
         self.spec.operation().updates(self.request, node, instance)
     }
 
+    /// Whether the update is planned to change the member's type.
+    pub fn is_resized(&self, member: &PlannedMember) -> bool {
+        self.order.contains(&member.node) && member.new_type != member.old_type
+    }
+
+    /// Whether the node's own gossip entry is recent.
+    pub fn responds(&self, node: &NodeName) -> bool {
+        self.observed.watch.node(node).is_some_and(|track| track.own(self.now).is_some())
+    }
+
     /// The change for a node's instance, whose type before the change is `old_type`.
     pub fn change(&self, node: &NodeName, instance: &Instance, old_type: &InstanceType) -> NodeChange {
         self.spec.operation().change(self.request, node, instance, old_type)
@@ -214,14 +225,22 @@ impl CheckInput<'_> {
 
     /// Whether an unhealthy cluster still has time to recover before checks fail. Stopped instances do not recover.
     pub fn in_grace_period(&self) -> bool {
-        let is_off = |m: &&PlannedMember| {
-            m.instance_state.is_some_and(|state| state.is_off()) && self.verdict(&m.node).is_down()
-        };
-        let off = self.voting().filter(is_off).count();
-        let lacks_quorum = self.voters.is_some_and(|v| off > 0 && !v.is_majority((v.0 as usize).saturating_sub(off)));
+        if self.stopped_voters_prevent_a_quorum() {
+            return false;
+        }
+
         // It takes longer than the grace period to tell an unreachable member from one that is down.
         let is_undecided = |node| self.verdict(node) == MemberVerdict::Unknown(Uncertainty::StillListed);
-        (self.now.since(self.since) <= GRACE_PERIOD || self.survey.members.keys().any(is_undecided)) && !lacks_quorum
+        self.now.since(self.since) <= GRACE_PERIOD || self.survey.members.keys().any(is_undecided)
+    }
+
+    fn stopped_voters_prevent_a_quorum(&self) -> bool {
+        let Some(voters) = self.voters else { return false };
+        let is_stopped = |voter: &PlannedMember| {
+            voter.instance_state.is_some_and(|state| state.is_off()) && self.verdict(&voter.node).is_down()
+        };
+        let stopped = self.voting().filter(|voter| is_stopped(voter)).count();
+        stopped > 0 && !voters.is_majority((voters.0 as usize).saturating_sub(stopped))
     }
 
     /// Returns a pending finding during the grace period, and `finding(found)` afterwards.
@@ -262,9 +281,18 @@ impl CheckInput<'_> {
     /// EC2's response about the instance's current type, if it was queried. `Ok(None)` means that the type is no longer
     /// offered.
     pub fn current_type_response(&self, instance: &Instance) -> Option<Result<Option<&TypeInfo>, &Unanswered>> {
-        let wanted = || self.survey.types.get(&instance.instance_type).map(|t| Ok(t.as_ref()));
-        let present = self.survey.present_types.get(&instance.instance_type);
-        present.map(|answer| answer.as_ref().map(Option::as_ref)).or_else(wanted)
+        if let Some(response) = self.survey.present_types.get(&instance.instance_type) {
+            return Some(response.as_ref().map(Option::as_ref));
+        }
+
+        // `present_types` omits a type that is also requested.
+        let requested = self.survey.types.get(&instance.instance_type)?;
+        Some(Ok(requested.as_ref()))
+    }
+
+    /// The description of a target or fallback type, if EC2 knows it.
+    pub fn requested_type(&self, instance_type: &InstanceType) -> Option<&TypeInfo> {
+        self.survey.types.get(instance_type)?.as_ref()
     }
 
     /// The description of the instance's current type, if it is known.
@@ -293,7 +321,7 @@ impl fmt::Display for NodeInput<'_> {
 impl NodeInput<'_> {
     /// Evaluates each of `new_types` that EC2 knows, and returns the worst finding.
     pub fn each_type(&self, input: &CheckInput<'_>, judge: impl Fn(&TypeInfo) -> Finding) -> Finding {
-        let known = self.new_types.iter().filter_map(|t| input.survey.types.get(t).and_then(Option::as_ref));
+        let known = self.new_types.iter().filter_map(|t| input.requested_type(t));
         Finding::worst(known.map(judge))
     }
 }

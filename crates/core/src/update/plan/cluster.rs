@@ -27,11 +27,17 @@ pub(super) const DISK_NOT_REPORTED: &str = "the server does not report its datab
 /// The verdict on a surveyed member.
 pub(super) fn verdict(survey: &Survey, observed: &Observed<'_>, node: &NodeName, now: Moment) -> MemberVerdict {
     let Some(member) = survey.members.get(node) else { return MemberVerdict::Unknown(Uncertainty::TooEarly) };
-    let (instance, max_delay) = (Some(member.instance.state), observed.policy.max_replication_delay);
-    let after = |threshold| observed.watch.verdict((node, &member.address), instance, threshold, max_delay, now);
+    let instance_state = Some(member.instance.state);
+    let max_delay = observed.policy.max_replication_delay;
+    let verdict_after =
+        |threshold| observed.watch.verdict((node, &member.address), instance_state, threshold, max_delay, now);
+
     // Polling has only just begun, so it takes more to call a member down.
-    let verdict = after(Threshold::Lasting);
-    let verdict = if verdict.is_down() { after(Threshold::LastingBesidePeers) } else { verdict };
+    let mut verdict = verdict_after(Threshold::Lasting);
+    if verdict.is_down() {
+        verdict = verdict_after(Threshold::LastingBesidePeers);
+    }
+
     // One gossip refresh within the lag limit is enough for planning. The pre-stop checks require three.
     let is_confirmed = matches!(verdict, MemberVerdict::Lagging(NotCaughtUp::Confirming { refreshes: 1.., .. }));
     if is_confirmed { MemberVerdict::Serving } else { verdict }
@@ -40,16 +46,20 @@ pub(super) fn verdict(survey: &Survey, observed: &Observed<'_>, node: &NodeName,
 /// The verdict on a member, in words.
 pub(super) fn describe(input: &CheckInput<'_>, node: &NodeName) -> String {
     let watch = input.observed.watch;
-    match (input.verdict(node), input.survey.members.get(node).filter(|_| watch.node(node).is_some())) {
-        (_, None) => format!("{node} has not been polled"),
-        (MemberVerdict::Serving, _) => format!("{node} is in service"),
-        (MemberVerdict::Lagging(why), _) => format!("{node} {why}"),
-        (MemberVerdict::Unreachable, Some(member)) => watch.describe_unreachable((node, &member.address), input.now),
-        (MemberVerdict::Unknown(_), _) => format!("{node} has not responded"),
-        (MemberVerdict::Down | MemberVerdict::Gone, Some(member)) if member.instance.state.is_off() => {
+    let member = match input.survey.members.get(node) {
+        Some(member) if watch.node(node).is_some() => member,
+        Some(_) | None => return format!("{node} has not been polled"),
+    };
+
+    match input.verdict(node) {
+        MemberVerdict::Serving => format!("{node} is in service"),
+        MemberVerdict::Lagging(why) => format!("{node} {why}"),
+        MemberVerdict::Unreachable => watch.describe_unreachable((node, &member.address), input.now),
+        MemberVerdict::Unknown(_) => format!("{node} has not responded"),
+        MemberVerdict::Down | MemberVerdict::Gone if member.instance.state.is_off() => {
             format!("{node} is down: its instance {} is {}", member.instance.id, member.instance.state)
         }
-        (MemberVerdict::Down | MemberVerdict::Gone, _) => {
+        MemberVerdict::Down | MemberVerdict::Gone => {
             format!("{node} has not responded for {} s", watch.silent_for(node, input.now).as_secs())
         }
     }
@@ -81,9 +91,13 @@ pub(super) fn not_caught_up(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Fin
 /// Reports a voter that started recently, if that delays the stop of another voter or changes the order of the roles.
 pub(super) fn voter_restarted(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
     let is_voter = |name: &NodeName| input.voting().any(|m| m.node == *name);
+    if !is_voter(node.name) {
+        return Finding::NOT_APPLICABLE;
+    }
     let restart = input.observed.watch.node(node.name).and_then(|track| recent_external_restart(track, input.now));
-    let (Some(uptime), true) = (restart, is_voter(node.name)) else { return Finding::NOT_APPLICABLE };
+    let Some(uptime) = restart else { return Finding::NOT_APPLICABLE };
     let started = format!("{} started {} s ago", node.name, uptime.as_secs());
+
     let mut later = input.order.iter().skip_while(|name| *name != node.name);
     if let Some(replica) = later.find(|name| !is_voter(name) && input.verdict(name) == MemberVerdict::Serving) {
         return Finding::failed(format!(
@@ -94,6 +108,7 @@ pub(super) fn voter_restarted(input: &CheckInput<'_>, node: &NodeInput<'_>) -> F
             "none is needed; for the usual order, plan again five minutes after that start",
         );
     }
+
     let delays_another = input.voting().any(|m| m.node != *node.name && input.order.contains(&m.node));
     if !delays_another || input.voters.is_none_or(|voters| voters.0 < 3) {
         return Finding::NOT_APPLICABLE;
@@ -105,36 +120,34 @@ pub(super) fn voter_restarted(input: &CheckInput<'_>, node: &NodeInput<'_>) -> F
 pub(super) fn leader_not_agreed(input: &CheckInput<'_>) -> Finding {
     let expected: BTreeSet<NodeName> =
         input.survey.members.keys().filter(|node| replicas::absent(input, node).is_none()).cloned().collect();
-    // A voter that is still catching up is excluded from leader agreement, like one that is down.
-    let fetches = |n: &NodeName| input.observed.watch.node(n).is_some_and(|t| t.fetches(input.now));
-    let is_out = |n: &&NodeName| {
-        matches!(input.verdict(n), MemberVerdict::Down | MemberVerdict::Gone | MemberVerdict::Unreachable) || fetches(n)
-    };
-    let down: BTreeSet<&NodeName> = expected.iter().filter(is_out).collect();
+    if expected.is_empty() {
+        return Finding::NOT_APPLICABLE;
+    }
+
+    let down: Vec<&NodeName> = expected.iter().filter(|node| cannot_agree(input, node)).collect();
+    let down_voters: Vec<&NodeName> = down.iter().copied().filter(|node| !is_replica(input, node)).collect();
+
     // No node is stopped while a voter is unresponsive, so a voter that is down normally fails this check. There are two
     // exceptions. If only one node is down and the request selects it, that node is updated first. If the update
     // includes voters, `quorumMargin` already reports any voter that is down.
-    let is_replica = |n: &NodeName| input.members.iter().any(|m| m.node == *n && m.role == Role::ReadOnlyReplica);
-    let only_replicas = input.order.iter().all(is_replica);
-    let is_updated_first = |n: &NodeName| down.len() == 1 && input.order.contains(n);
+    let is_updated_first = |node: &NodeName| down.len() == 1 && input.order.contains(node);
+    let updates_voters = input.order.iter().any(|node| !is_replica(input, node));
     let excepted: BTreeSet<NodeName> =
-        down.iter().copied().filter(|n| !is_replica(n) && (is_updated_first(n) || !only_replicas)).cloned().collect();
-    let sole_voter_down = input.voters.is_some_and(|v| v.0 == 1) && input.voting().any(|m| excepted.contains(&m.node));
-    if expected.is_empty() || sole_voter_down {
+        down_voters.iter().copied().filter(|voter| is_updated_first(voter) || updates_voters).cloned().collect();
+
+    let has_one_voter = input.voters.is_some_and(|voters| voters.0 == 1);
+    if has_one_voter && input.voting().any(|voter| excepted.contains(&voter.node)) {
         return Finding::NOT_APPLICABLE;
     }
-    // Waiting does not help if a voter's instance is off, unless another update is about to start it.
-    let stays_off = |n: &NodeName| {
-        input.survey.members.get(n).is_some_and(|m| m.instance.state.is_off() && m.instance.fence().is_none())
-    };
-    if let Some(voter) = down.iter().find(|n| !is_replica(n) && !excepted.contains(**n) && stays_off(n)) {
+
+    if let Some(voter) = down_voters.into_iter().find(|voter| !excepted.contains(*voter) && stays_off(input, voter)) {
         return Finding::failed(format!(
             "{}, and no other node is stopped while a voter is down",
             describe(input, voter)
         ));
     }
-    let agreement = agreement::judge(input.observed.watch, &expected, &excepted, input.now);
-    match &agreement {
+
+    match agreement::judge(input.observed.watch, &expected, &excepted, input.now) {
         Agreement::Yes { node, .. } => Finding::passed(format!("all nodes agree on {node}")),
         Agreement::No(doubts) | Agreement::Unknown(doubts) => {
             let doubts: Vec<String> = doubts.iter().map(ToString::to_string).collect();
@@ -145,6 +158,22 @@ pub(super) fn leader_not_agreed(input: &CheckInput<'_>) -> Finding {
     }
 }
 
+fn is_replica(input: &CheckInput<'_>, node: &NodeName) -> bool {
+    input.planned(node).is_some_and(|member| member.role == Role::ReadOnlyReplica)
+}
+
+/// Whether a node takes no part in leader agreement. One that is still catching up counts like one that is down.
+fn cannot_agree(input: &CheckInput<'_>, node: &NodeName) -> bool {
+    matches!(input.verdict(node), MemberVerdict::Down | MemberVerdict::Gone | MemberVerdict::Unreachable)
+        || input.observed.watch.node(node).is_some_and(|track| track.fetches(input.now))
+}
+
+/// Whether waiting does not help: the node's instance is off, and no other update is about to start it.
+fn stays_off(input: &CheckInput<'_>, node: &NodeName) -> bool {
+    let Some(member) = input.survey.members.get(node) else { return false };
+    member.instance.state.is_off() && member.instance.fence().is_none()
+}
+
 /// A voter can be stopped only if all other voters are up and caught up. One unhealthy voter is tolerated if the
 /// request selects it, because it is then updated first.
 pub(super) fn quorum_margin(input: &CheckInput<'_>) -> Finding {
@@ -152,6 +181,7 @@ pub(super) fn quorum_margin(input: &CheckInput<'_>) -> Finding {
     if !voting.iter().any(|n| input.order.contains(*n)) {
         return Finding::NOT_APPLICABLE;
     }
+
     let mut not_ready = Vec::new();
     for node in &voting {
         match input.verdict(node) {
@@ -166,6 +196,7 @@ pub(super) fn quorum_margin(input: &CheckInput<'_>) -> Finding {
             }
         }
     }
+
     let others = voting.len().saturating_sub(1);
     match not_ready.as_slice() {
         [] => Finding::passed(format!(
@@ -196,6 +227,7 @@ pub(super) fn voters_differ(input: &CheckInput<'_>) -> Finding {
     if is_partial || input.members.is_empty() {
         return Finding::NOT_APPLICABLE;
     }
+
     let voting = input.voting().count();
     let found = format!("{}, {} configured", count(voting, "voting member"), voters.0);
     Finding::failed_if(voting != voters.0 as usize, found)
@@ -207,12 +239,14 @@ pub(super) fn too_few_voters(input: &CheckInput<'_>) -> Finding {
     if let Some(refusal) = super::own_store::stops_the_event_store(input, voters) {
         return refusal;
     }
-    let (finding, suffix): (fn(String) -> Finding, _) = match (voters.0 < 3, input.request.accept_downtime) {
-        (false, _) => (Finding::passed, ""),
-        (true, Some(true)) => (Finding::warned, "; the downtime is accepted by the request"),
-        (true, Some(false) | None) => (Finding::failed, ""),
-    };
-    finding(count(voters.0 as usize, "voter") + suffix).digested_as(format!("{} voters{suffix}", voters.0))
+
+    let is_too_few = voters.0 < 3;
+    let is_accepted = is_too_few && input.request.accept_downtime == Some(true);
+    let suffix = if is_accepted { "; the downtime is accepted by the request" } else { "" };
+    let found = count(voters.0 as usize, "voter") + suffix;
+
+    let finding = if is_accepted { Finding::warned(found) } else { Finding::failed_if(is_too_few, found) };
+    finding.digested_as(format!("{} voters{suffix}", voters.0))
 }
 
 pub(super) fn even_voters(input: &CheckInput<'_>) -> Finding {
@@ -236,19 +270,21 @@ pub(super) fn stale_gossip_entry(input: &CheckInput<'_>) -> Finding {
 }
 
 pub(super) fn mixed_versions(input: &CheckInput<'_>) -> Finding {
+    let dropped_voter = input.observed.watch.survey_details().absences.dropped_voter.as_ref();
     let mut versions: BTreeMap<Option<&str>, Vec<&str>> = BTreeMap::new();
-    let dropped = input.observed.watch.survey_details().absences.dropped_voter.as_ref();
-    for m in input.members.iter().filter(|m| m.version.is_some() || Some(&m.address) != dropped) {
-        versions.entry(m.version.as_deref()).or_default().push(m.node.as_str());
-    }
-    let mut distinct = versions.keys();
-    match (distinct.next(), distinct.next()) {
-        (None, _) => Finding::NOT_APPLICABLE,
-        (Some(Some(version)), None) => Finding::passed((*version).to_owned()),
-        (Some(None), None) => {
-            Finding::unknown("gossip does not include the server version (servers before 23.10)".into())
+    for member in &input.members {
+        let has_no_gossip_entry = member.version.is_none() && dropped_voter == Some(&member.address);
+        if !has_no_gossip_entry {
+            versions.entry(member.version.as_deref()).or_default().push(member.node.as_str());
         }
-        (Some(_), Some(_)) => {
+    }
+
+    let distinct: Vec<Option<&str>> = versions.keys().copied().collect();
+    match distinct[..] {
+        [] => Finding::NOT_APPLICABLE,
+        [Some(version)] => Finding::passed(version.to_owned()),
+        [None] => Finding::unknown("gossip does not include the server version (servers before 23.10)".into()),
+        [_, _, ..] => {
             let list = |missing: &str| {
                 let groups =
                     versions.iter().map(|(v, nodes)| format!("{} on {}", v.unwrap_or(missing), nodes.join(", ")));
@@ -301,10 +337,9 @@ pub(super) fn disk_nearly_full(input: &CheckInput<'_>, node: &NodeInput<'_>) -> 
 }
 
 pub(super) fn disk_unknown(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
-    let responds = input.observed.watch.node(node.name).is_some_and(|track| track.own(input.now).is_some());
     match disk(input, node) {
         Some(_) => Finding::passed("reported in /stats".into()),
-        None if responds => disk_not_reported(input, node),
+        None if input.responds(node.name) => disk_not_reported(input, node),
         None => Finding::NOT_APPLICABLE,
     }
 }

@@ -7,7 +7,8 @@ use crate::domain::data_loss::Unreviewed;
 use crate::domain::inspection::Asked;
 
 fn unreviewed<'a>(input: &'a CheckInput<'_>) -> Option<&'a Asked<Unreviewed>> {
-    input.spec.data_losses().filter(|_| input.spec.spec().rolls_back.is_none())
+    let is_rollback = input.spec.spec().rolls_back.is_some();
+    if is_rollback { None } else { input.spec.data_losses() }
 }
 
 pub(super) fn losses<'a>(input: &'a CheckInput<'_>) -> NodeFindings<'a> {
@@ -20,6 +21,6 @@ pub(super) fn losses<'a>(input: &'a CheckInput<'_>) -> NodeFindings<'a> {
 
 /// A failed read is reported once, by [`losses`].
 pub(super) fn doubts<'a>(input: &'a CheckInput<'_>) -> NodeFindings<'a> {
-    let doubts = unreviewed(input).into_iter().flatten().flat_map(|all| &all.doubts);
-    doubts.map(|doubt| (Some(&doubt.node), Finding::failed(doubt.to_string()))).collect()
+    let Some(Ok(all)) = unreviewed(input) else { return Vec::new() };
+    all.doubts.iter().map(|doubt| (Some(&doubt.node), Finding::failed(doubt.to_string()))).collect()
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use sha2::{Digest, Sha256};
 
 use super::catalogue;
-use super::check::{Applies, Check};
+use super::check::Applies;
 use crate::domain::ids::NodeName;
 use crate::update::event::{CheckOutcome, PlannedCheck, PlannedMember, UpdateRequested};
 use crate::update::spec::Operation;
@@ -58,6 +58,7 @@ pub(super) fn digest(
     for t in request.fallback_types.iter().flatten() {
         hash.update(format!("or {t}\n"));
     }
+
     for m in members {
         let version = m.version.as_deref().unwrap_or("-");
         hash.update(format!(
@@ -65,26 +66,37 @@ pub(super) fn digest(
             m.node, m.address, m.role, m.instance, m.old_type, m.new_type
         ));
     }
-    for n in order {
-        // The digest of a restart is released, and does not cover skipped nodes. A scavenge skips none.
-        let is_skipped =
-            matches!(operation, Operation::Reboot | Operation::Run(_)) && request.resumed(n).is_some_and(|r| r.done);
-        hash.update(format!("{n}{}\n", if is_skipped { " skipped" } else { "" }));
+
+    // The digest of a restart is released, and does not cover skipped nodes. A scavenge skips none.
+    let covers_skipped_nodes = matches!(operation, Operation::Reboot | Operation::Run(_));
+    for node in order {
+        let is_skipped = covers_skipped_nodes && request.resumed(node).is_some_and(|resumed| resumed.done);
+        hash.update(format!("{node}{}\n", if is_skipped { " skipped" } else { "" }));
     }
-    // The `plan` subcommand may not know what a configured command restarts, but must compute the same digest as the
-    // worker. The digest of a command therefore covers only the checks that apply to every operation.
-    let is_command = matches!(operation, Operation::Run(_));
-    let is_digested = |check: &Check| check.digested && (!is_command || check.applies == Applies::Always);
-    let is_hashed_failure = |c: &&PlannedCheck| {
-        c.outcome == Some(CheckOutcome::Failed) && catalogue::find(&c.code).is_some_and(is_digested)
-    };
-    for c in checks.iter().filter(is_hashed_failure) {
-        let node = c.node.as_ref().map_or("-", NodeName::as_str);
-        let text = texts.get(&(c.code.clone(), c.node.clone())).unwrap_or(&c.found);
+
+    for check in checks.iter().filter(|check| is_digested(check, operation)) {
+        let node = check.node.as_ref().map_or("-", NodeName::as_str);
+        let text = texts.get(&(check.code.clone(), check.node.clone())).unwrap_or(&check.found);
         if !text.is_empty() {
-            hash.update(format!("{} {node} {text}\n", c.code));
+            hash.update(format!("{} {node} {text}\n", check.code));
         }
     }
+
     let suffix = suffix(operation);
     hex(hash.finalize(), LENGTH - suffix.len() / 2) + &suffix
+}
+
+/// Whether a check's result is a failure that this operation's digest covers.
+fn is_digested(result: &PlannedCheck, operation: &Operation) -> bool {
+    if result.outcome != Some(CheckOutcome::Failed) {
+        return false;
+    }
+    let Some(check) = catalogue::find(&result.code) else { return false };
+
+    // The `plan` subcommand may not know what a configured command restarts, but must compute the same digest as the
+    // worker. The digest of a command therefore covers only the checks that apply to every operation.
+    if matches!(operation, Operation::Run(_)) && check.applies != Applies::Always {
+        return false;
+    }
+    check.digested
 }

@@ -11,8 +11,11 @@ pub(crate) fn is_scheduled(request: &UpdateRequested) -> bool {
 
 /// Shows the account. The survey refuses a wrong one, because no instance is described then.
 pub(super) fn account(input: &CheckInput<'_>) -> Finding {
-    let account = input.spec.environment().map(|environment| &environment.account).filter(|a| a.mismatch().is_none());
-    account.and_then(|account| account.found.clone()).map_or(Finding::NOT_APPLICABLE, Finding::passed)
+    let Some(environment) = input.spec.environment() else { return Finding::NOT_APPLICABLE };
+    match &environment.account.found {
+        Some(account) if environment.account.mismatch().is_none() => Finding::passed(account.clone()),
+        Some(_) | None => Finding::NOT_APPLICABLE,
+    }
 }
 
 pub(super) fn clock(input: &CheckInput<'_>) -> Finding {
@@ -20,10 +23,14 @@ pub(super) fn clock(input: &CheckInput<'_>) -> Finding {
     let Some(offset) = environment.clock else {
         return Finding::unknown("no response of AWS or a node had a Date header to compare the clock with".into());
     };
+
     let found = format!("this machine's clock is {offset}");
-    match (is_scheduled(input.request) && input.spec.spec().rolls_back.is_none(), offset.is_excessive()) {
-        (true, is_wrong) => Finding::failed_if(is_wrong, found),
-        (false, true) => Finding::warned(found),
-        (false, false) => Finding::NOT_APPLICABLE,
+    let depends_on_clock = is_scheduled(input.request) && input.spec.spec().rolls_back.is_none();
+    if depends_on_clock {
+        Finding::failed_if(offset.is_excessive(), found)
+    } else if offset.is_excessive() {
+        Finding::warned(found)
+    } else {
+        Finding::NOT_APPLICABLE
     }
 }

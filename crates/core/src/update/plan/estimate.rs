@@ -25,14 +25,19 @@ pub fn expected_node_seconds(out_of_service: Option<f64>) -> f64 {
 /// all nodes if it has no history.
 pub fn exposure(survey: &Survey, nodes: &[NodeName]) -> BTreeMap<NodeName, f64> {
     let Ok(past) = &survey.past else { return BTreeMap::new() };
-    let of = |keep: &dyn Fn(&PastChange) -> bool| {
-        let mut seconds: Vec<f64> = past.iter().filter(|p| keep(p)).map(|p| p.out_of_service).collect();
-        seconds.sort_by(f64::total_cmp);
-        seconds.get(seconds.len() / 2).copied()
-    };
-    let all = of(&|_| true);
-    let predicted = |n: &NodeName| Some((n.clone(), of(&|p| &p.node == n).or(all)?));
-    nodes.iter().filter_map(predicted).collect()
+    let Some(overall) = median_seconds(past.iter()) else { return BTreeMap::new() };
+
+    let predictions = nodes.iter().map(|node| {
+        let of_node = median_seconds(past.iter().filter(|change| change.node == *node));
+        (node.clone(), of_node.unwrap_or(overall))
+    });
+    predictions.collect()
+}
+
+fn median_seconds<'a>(changes: impl Iterator<Item = &'a PastChange>) -> Option<f64> {
+    let mut seconds: Vec<f64> = changes.map(|change| change.out_of_service).collect();
+    seconds.sort_by(f64::total_cmp);
+    seconds.get(seconds.len() / 2).copied()
 }
 
 /// The mean of [`exposure`], if there is one.
@@ -46,21 +51,24 @@ pub(crate) fn seconds_per_node(survey: &Survey, nodes: &[NodeName]) -> Option<f6
 pub const NO_HISTORY: &str = "no previous";
 
 pub(super) fn time_out_of_service(input: &CheckInput<'_>) -> Finding {
-    let operation = input.spec.operation();
-    let kind = operation.task_name().map_or_else(|| "update".to_owned(), |task| format!("`{task}` update"));
     let past = match &input.survey.past {
-        Err(why) => return Finding::unknown(why.clone()),
-        Ok(past) if past.is_empty() => {
-            return Finding::unknown(format!("{NO_HISTORY} {kind} of this cluster in the event store"));
-        }
         Ok(past) => past,
+        Err(why) => return Finding::unknown(why.clone()),
     };
+    if past.is_empty() {
+        let kind = match input.spec.operation().task_name() {
+            Some(task) => format!("`{task}` update"),
+            None => "update".to_owned(),
+        };
+        return Finding::unknown(format!("{NO_HISTORY} {kind} of this cluster in the event store"));
+    }
+
     let predicted = exposure(input.survey, &input.order);
-    let all: f64 = predicted.values().sum();
+    let total: f64 = predicted.values().sum();
     let longest = predicted.values().copied().fold(0.0, f64::max);
     Finding::passed(format!(
         "one node out of service for {:.1} minutes in total, at most {:.1} at a time, based on {}",
-        all / 60.0,
+        total / 60.0,
         longest / 60.0,
         count(past.len(), "previous node update")
     ))

@@ -23,7 +23,14 @@ pub(super) struct Finding {
     pub verdict: CheckVerdict,
     pub digest_text: Option<String>,
     /// The requirement and the remedy, if those of the check do not fit this finding.
-    pub advice: Option<(&'static str, &'static str)>,
+    pub advice: Option<Advice>,
+}
+
+/// A requirement and its remedy.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Advice {
+    pub wanted: &'static str,
+    pub remedy: &'static str,
 }
 
 impl Finding {
@@ -60,7 +67,10 @@ impl Finding {
 
     /// Fails with `problem` if there is one, and passes with `passed` otherwise.
     pub fn unless(problem: Option<String>, passed: &str) -> Self {
-        problem.map_or_else(|| Self::passed(passed.to_owned()), Self::failed)
+        match problem {
+            Some(problem) => Self::failed(problem),
+            None => Self::passed(passed.to_owned()),
+        }
     }
 
     /// Sets the text that the plan digest hashes if this finding is a failure or a warning.
@@ -74,7 +84,7 @@ impl Finding {
 
     /// Replaces the check's requirement and remedy.
     pub fn advising(self, wanted: &'static str, remedy: &'static str) -> Self {
-        Self { advice: Some((wanted, remedy)), ..self }
+        Self { advice: Some(Advice { wanted, remedy }), ..self }
     }
 
     /// Returns the worst finding. Among equally bad ones, the one whose digest text sorts last wins, so rewording a

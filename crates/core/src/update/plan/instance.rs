@@ -101,13 +101,13 @@ const MANAGER_TAGS: [(&str, &str); 9] = [
 ];
 
 pub(super) fn cluster_manager(_: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
-    let manager = |key: &String| MANAGER_TAGS.iter().find(|(start, _)| key.starts_with(start)).map(|(_, by)| *by);
-    let mut tags = node.instance.details.tags.keys();
-    match tags.find_map(|key| Some((key, manager(key)?))) {
-        Some((key, manager)) => Finding::failed(format!("{node} is managed by {manager}, according to its tag {key}"))
-            .digested_as(format!("{node} is managed by {manager}, as its tag {key} says")),
-        None => Finding::passed("no matching tag".into()),
+    for key in node.instance.details.tags.keys() {
+        if let Some((_, manager)) = MANAGER_TAGS.iter().find(|(prefix, _)| key.starts_with(prefix)) {
+            return Finding::failed(format!("{node} is managed by {manager}, according to its tag {key}"))
+                .digested_as(format!("{node} is managed by {manager}, as its tag {key} says"));
+        }
     }
+    Finding::passed("no matching tag".into())
 }
 
 /// The latest expected end of the update. `None` if a maintenance window or approval gate can delay it indefinitely.
@@ -116,49 +116,73 @@ fn latest_end(input: &CheckInput<'_>) -> Option<jiff::Timestamp> {
     if request.window.is_some() || request.gates.as_ref().is_some_and(|gates| !gates.is_empty()) {
         return None;
     }
+
     let start = request.not_before.map_or(input.observed.wall, |at| at.max(input.observed.wall));
-    let delays = request.dwell_seconds.unwrap_or(0.0) * input.order.len() as f64;
-    let duration = SignedDuration::try_from_secs_f64(delays).ok()?.checked_add(IMMINENT_EVENT)?;
+    let delay_seconds = request.dwell_seconds.unwrap_or(0.0) * input.order.len() as f64;
+    let delays = SignedDuration::try_from_secs_f64(delay_seconds).ok()?;
+    let duration = delays.checked_add(IMMINENT_EVENT)?;
     start.checked_add(duration).ok()
 }
 
 /// Checks every member, because an event on another voter while the current node is down also costs the quorum.
 pub(super) fn scheduled_event(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
-    let is_alone = node.to_be_done && input.order.len() == 1;
-    let judge = |e: &ScheduledEvent| {
-        let describe = |undated: &str, skipped: &str| {
-            let when = e.not_before.map_or(undated.into(), |at| format!("not before {at}"));
-            format!("{node}: {} {when}{}", e.code, if node.to_be_done { "" } else { skipped })
-        };
-        let found = describe("at an unspecified time", "; this node is not being updated");
-        let finding = match (e.not_before, latest_end(input)) {
-            // A replica that is down or unreachable blocks no other node.
-            _ if replicas::seems_absent(input, node.name) => Finding::warned(found),
-            (Some(at), Some(until)) if at > until => Finding::warned(found),
-            // The update of this single node ends before the event, so the event cannot coincide with another outage.
-            (Some(at), Some(_)) if is_alone && at.duration_since(input.observed.wall) > MOVES_WITHIN => {
-                Finding::warned(found)
-            }
-            (Some(_) | None, _) => Finding::failed(found),
-        };
-        finding.digested_as(describe("at a time not told", ", to which nothing is to be done"))
-    };
     input.with_response(input.survey.inspection.events.as_ref(), &format!("{} was", node.instance.id), |events| {
-        let live = events.get(&node.instance.id).into_iter().flatten().filter(|e| !e.is_over()).map(judge);
-        Finding::worst(live.chain([Finding::passed("none".into())]))
+        let upcoming = events.get(&node.instance.id).into_iter().flatten().filter(|event| !event.is_over());
+        let findings = upcoming.map(|event| event_finding(input, node, event));
+        Finding::worst(findings.chain([Finding::passed("none".into())]))
     })
+}
+
+fn event_finding(input: &CheckInput<'_>, node: &NodeInput<'_>, event: &ScheduledEvent) -> Finding {
+    let describe = |if_undated: &str, if_not_updated: &str| {
+        let when = match event.not_before {
+            Some(at) => format!("not before {at}"),
+            None => if_undated.to_owned(),
+        };
+        format!("{node}: {} {when}{}", event.code, if node.to_be_done { "" } else { if_not_updated })
+    };
+
+    let found = describe("at an unspecified time", "; this node is not being updated");
+    let finding =
+        if endangers_the_update(input, node, event) { Finding::failed(found) } else { Finding::warned(found) };
+    finding.digested_as(describe("at a time not told", ", to which nothing is to be done"))
+}
+
+/// Whether a scheduled event may take its node down while the update needs it.
+fn endangers_the_update(input: &CheckInput<'_>, node: &NodeInput<'_>, event: &ScheduledEvent) -> bool {
+    // A replica that is down or unreachable blocks no other node.
+    if replicas::seems_absent(input, node.name) {
+        return false;
+    }
+
+    let Some(due) = event.not_before else { return true };
+    let Some(update_ends) = latest_end(input) else { return true };
+    if due > update_ends {
+        return false;
+    }
+
+    // The update of this single node ends before the event, so the event cannot coincide with another outage.
+    let is_only_node = node.to_be_done && input.order.len() == 1;
+    let ends_before_event = is_only_node && due.duration_since(input.observed.wall) > MOVES_WITHIN;
+    !ends_before_event
 }
 
 pub(super) fn fence(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
     if !input.observed.policy.fence {
         return Finding::NOT_APPLICABLE;
     }
-    let other_update = node.instance.fence().filter(|_| node.instance.fenced_by_another(input.observed.update));
-    Finding::unless(other_update.map(|value| format!("{node} is tagged {FENCE_TAG} = {value}")), "none")
+
+    match node.instance.fence() {
+        Some(value) if node.instance.fenced_by_another(input.observed.update) => {
+            Finding::failed(format!("{node} is tagged {FENCE_TAG} = {value}"))
+        }
+        Some(_) | None => Finding::passed("none".into()),
+    }
 }
 
 pub(super) fn hold_tag(_: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
-    let (name, id) = (node.name, &node.instance.id);
+    let name = node.name;
+    let id = &node.instance.id;
     let stays = "so it will stay stopped for ten minutes, or until you remove the tag";
     let found = node.instance.is_held().then(|| format!("{name} ({id}) has the tag {HOLD_TAG}, {stays}"));
     Finding::unless(found, "none")
@@ -193,22 +217,20 @@ pub(super) fn credits_lost(_: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding 
 
 /// AWS does not document whether custom CPU options survive a type change.
 pub(super) fn cpu_options(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
+    let name = node.name;
     let present = &node.instance.instance_type;
     let details = &node.instance.details;
-    let usual = input.current_type(node.instance).map(|t| &t.details);
-    let cores = details.cores.zip(usual.and_then(|t| t.cores));
-    let threads = details.threads_per_core.zip(usual.and_then(|t| t.threads_per_core));
-    match (cores, threads) {
-        (Some((cores, usual_cores)), Some((threads, usual_threads))) => {
-            let (name, usual) = (node.name, format!("{usual_cores} with {usual_threads}"));
-            let actual = format!("{} with {} each", count(cores as usize, "core"), count(threads as usize, "thread"));
-            let found = format!("{name} has {actual}, {present} defaults to {usual}");
-            Finding::failed_if((cores, threads) != (usual_cores, usual_threads), found).digested_as(format!(
-                "{name} has {cores} cores with {threads} threads each, {present} by itself {usual}"
-            ))
-        }
-        (None, _) | (_, None) => not_reported(format!("the CPU cores of {} and {present}", node.instance.id)),
-    }
+    let unknown = || not_reported(format!("the CPU cores of {} and {present}", node.instance.id));
+
+    let Some((cores, threads)) = details.cores.zip(details.threads_per_core) else { return unknown() };
+    let defaults = input.current_type(node.instance).and_then(|t| t.details.cores.zip(t.details.threads_per_core));
+    let Some((default_cores, default_threads)) = defaults else { return unknown() };
+    let is_customized = cores != default_cores || threads != default_threads;
+
+    let actual = format!("{} with {} each", count(cores as usize, "core"), count(threads as usize, "thread"));
+    let usual = format!("{default_cores} with {default_threads}");
+    Finding::failed_if(is_customized, format!("{name} has {actual}, {present} defaults to {usual}"))
+        .digested_as(format!("{name} has {cores} cores with {threads} threads each, {present} by itself {usual}"))
 }
 
 pub(super) fn encrypted_volumes(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {

@@ -7,14 +7,18 @@ use crate::domain::inspection::Volume;
 use crate::domain::instance::{TypeDetails, TypeInfo, UEFI_PREFERRED};
 
 pub(super) fn unknown_type(input: &CheckInput<'_>) -> Finding {
-    let (known, unknown): (Vec<_>, Vec<_>) = input.survey.types.iter().partition(|(_, info)| info.is_some());
-    let names =
-        |of: &[(&InstanceType, &Option<TypeInfo>)]| of.iter().map(|(t, _)| t.as_str()).collect::<Vec<_>>().join(", ");
-    match (known.is_empty(), unknown.is_empty()) {
-        (true, true) => Finding::NOT_APPLICABLE,
-        (_, false) => Finding::failed(format!("EC2 has no instance type {} in this region", names(&unknown))),
-        (false, true) => Finding::passed(names(&known)),
+    let types = &input.survey.types;
+    if types.is_empty() {
+        return Finding::NOT_APPLICABLE;
     }
+
+    let unknown: Vec<&str> = types.iter().filter(|(_, info)| info.is_none()).map(|(name, _)| name.as_str()).collect();
+    if !unknown.is_empty() {
+        return Finding::failed(format!("EC2 has no instance type {} in this region", unknown.join(", ")));
+    }
+
+    let names: Vec<&str> = types.keys().map(InstanceType::as_str).collect();
+    Finding::passed(names.join(", "))
 }
 
 /// Whether a type is offered in the zone of a node.
@@ -53,16 +57,20 @@ fn must_support(
     input: &CheckInput<'_>,
     node: &NodeInput<'_>,
     what: &str,
-    has: Option<&str>,
-    supported: impl Fn(&TypeInfo) -> &[String],
+    needed: Option<&str>,
+    supported_by: impl Fn(&TypeInfo) -> &[String],
 ) -> Finding {
     node.each_type(input, |t| {
-        let list = supported(t);
-        match has {
-            _ if list.is_empty() => not_reported(format!("the {what} of {}", t.instance_type)),
-            None => not_reported(format!("the {what} of {}", node.instance.id)),
-            Some(has) if list.iter().any(|s| s == has) => Finding::passed(has.to_owned()),
-            Some(has) => Finding::failed(format!("{} is {}, {} is {has}", t.instance_type, list.join("/"), node.name)),
+        let supported = supported_by(t);
+        if supported.is_empty() {
+            return not_reported(format!("the {what} of {}", t.instance_type));
+        }
+        let Some(needed) = needed else { return not_reported(format!("the {what} of {}", node.instance.id)) };
+
+        if supported.iter().any(|value| value == needed) {
+            Finding::passed(needed.to_owned())
+        } else {
+            Finding::failed(format!("{} is {}, {} is {needed}", t.instance_type, supported.join("/"), node.name))
         }
     })
 }
@@ -79,19 +87,21 @@ pub(super) fn virtualization(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Fi
 
 pub(super) fn boot_mode(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
     let mode = node.instance.details.boot_mode.as_deref();
-    // A `uefi-preferred` image boots in either mode. Without a boot mode, the architecture's default applies.
+    // A `uefi-preferred` image boots in either mode.
     if mode == Some(UEFI_PREFERRED) {
         return node.each_type(input, |_| Finding::passed(UEFI_PREFERRED.into()));
     }
-    let arm = node.instance.architecture.as_deref() == Some("arm64");
-    let mode = mode.or(Some(if arm { "uefi" } else { "legacy-bios" }));
-    must_support(input, node, "boot modes", mode, |t| &t.details.boot_modes)
+
+    let is_arm = node.instance.architecture.as_deref() == Some("arm64");
+    let architecture_default = if is_arm { "uefi" } else { "legacy-bios" };
+    must_support(input, node, "boot modes", Some(mode.unwrap_or(architecture_default)), |t| &t.details.boot_modes)
 }
 
 pub(super) fn ena(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
     // EC2 omits the attribute where it is off. An instance whose current type requires ENA must have it.
-    let of_current_type = || Some(input.current_type(node.instance)?.details.ena.as_deref()? == "required");
-    let is_enabled = node.instance.details.ena.or_else(of_current_type);
+    let current_support = input.current_type(node.instance).and_then(|t| t.details.ena.as_deref());
+    let is_enabled = node.instance.details.ena.or(current_support.map(|support| support == "required"));
+
     node.each_type(input, |t| match (t.details.ena.as_deref(), is_enabled) {
         (None, _) => not_reported(format!("whether {} requires ENA", t.instance_type)),
         (Some("required"), Some(true)) => Finding::passed("enabled".into()),
@@ -120,36 +130,42 @@ pub(super) fn ebs_optimized(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Fin
 
 /// The hypervisor whose device naming a type uses. Bare metal has no hypervisor and names devices like Nitro.
 fn device_naming(t: &TypeInfo) -> Option<&str> {
-    let bare = || Some("nitro").filter(|_| t.details.bare_metal == Some(true));
-    t.details.hypervisor.as_deref().or_else(bare)
+    match t.details.hypervisor.as_deref() {
+        Some(hypervisor) => Some(hypervisor),
+        None if t.details.bare_metal == Some(true) => Some("nitro"),
+        None => None,
+    }
 }
 
 /// Device names change with the hypervisor, and when instance store volumes are added or removed.
 pub(super) fn hypervisor(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
+    let name = node.name;
     let present = input.current_type(node.instance);
-    node.each_type(input, |t| {
-        let types = format!("{} and {}", node.instance.instance_type, t.instance_type);
-        let instance_store = |t: &TypeInfo| t.details.instance_storage;
-        match (present.and_then(device_naming), device_naming(t)) {
-            (Some(from), Some(to)) if from != to => Finding::failed(format!(
-                "{types} name disks as {from} and {to}: the device names on {} will change",
-                node.name
+    node.each_type(input, |target| {
+        let types = format!("{} and {}", node.instance.instance_type, target.instance_type);
+
+        let Some((from, to)) = present.and_then(device_naming).zip(device_naming(target)) else {
+            return not_reported(format!("the hypervisors of {types}"));
+        };
+        if from != to {
+            return Finding::failed(format!(
+                "{types} name disks as {from} and {to}: the device names on {name} will change"
             ))
-            .digested_as(format!("{types} name disks as {from} and {to}: those of {} change their names", node.name)),
-            (Some(_), Some(to)) => match (present.and_then(instance_store), instance_store(t)) {
-                (Some(before), Some(after)) if before != after => Finding::failed(format!(
-                    "one of {types} has instance store volumes: the device names on {} may change",
-                    node.name
-                ))
-                .digested_as(format!(
-                    "one of {types} has disks of its own: names of those of {} may change",
-                    node.name
-                )),
-                (Some(_), Some(_)) => Finding::passed(to.to_owned()),
-                (None, _) | (_, None) => not_reported(format!("which of {types} has instance store volumes")),
-            },
-            (None, _) | (_, None) => not_reported(format!("the hypervisors of {types}")),
+            .digested_as(format!("{types} name disks as {from} and {to}: those of {name} change their names"));
         }
+
+        let present_storage = present.and_then(|t| t.details.instance_storage);
+        let Some((before, after)) = present_storage.zip(target.details.instance_storage) else {
+            return not_reported(format!("which of {types} has instance store volumes"));
+        };
+        if before != after {
+            return Finding::failed(format!(
+                "one of {types} has instance store volumes: the device names on {name} may change"
+            ))
+            .digested_as(format!("one of {types} has disks of its own: names of those of {name} may change"));
+        }
+
+        Finding::passed(to.to_owned())
     })
 }
 
@@ -170,44 +186,57 @@ pub(super) fn disk_names(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Findin
         )),
         (None, _) => not_reported(format!("how {} names its devices", t.instance_type)),
     };
-    match present.filter(|_| node.new_types.is_empty()) {
-        Some(present) => judge(present),
-        None => node.each_type(input, judge),
+
+    match present {
+        Some(present) if node.new_types.is_empty() => judge(present),
+        Some(_) | None => node.each_type(input, judge),
     }
 }
 
-/// Checks an attachment limit of a type. `what` names the limit, and `has` is the node's count and its unit.
-fn within_limit(node: &NodeInput<'_>, t: &TypeInfo, limit: Option<u32>, what: &str, has: (u32, &str)) -> Finding {
-    let (has, attached) = has;
-    match limit {
-        None => not_reported(format!("how many {what} {} supports", t.instance_type)),
-        Some(limit) => {
-            let found = || format!("{} has {has} {attached}, but {} supports {limit}", node.name, t.instance_type);
-            Finding::unless((has > limit).then(found), &format!("{has} of {limit}"))
-                .digested_as(format!("{} has {has} {attached}, {} takes {limit}", node.name, t.instance_type))
-        }
-    }
+/// Checks an attachment limit of a type. `what` names the limit, and `unit` names what the node has `attached`.
+fn within_limit(
+    node: &NodeInput<'_>,
+    t: &TypeInfo,
+    limit: Option<u32>,
+    what: &str,
+    attached: u32,
+    unit: &str,
+) -> Finding {
+    let Some(limit) = limit else { return not_reported(format!("how many {what} {} supports", t.instance_type)) };
+
+    let finding = if attached > limit {
+        Finding::failed(format!("{} has {attached} {unit}, but {} supports {limit}", node.name, t.instance_type))
+    } else {
+        Finding::passed(format!("{attached} of {limit}"))
+    };
+    finding.digested_as(format!("{} has {attached} {unit}, {} takes {limit}", node.name, t.instance_type))
 }
 
 pub(super) fn too_many_interfaces(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
-    let has = (node.instance.details.interfaces, "network interfaces");
-    node.each_type(input, |t| within_limit(node, t, t.details.max_interfaces, "interfaces", has))
+    let attached = node.instance.details.interfaces;
+    node.each_type(input, |t| {
+        within_limit(node, t, t.details.max_interfaces, "interfaces", attached, "network interfaces")
+    })
 }
 
 pub(super) fn too_many_volumes(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
     let details = &node.instance.details;
     let volumes = u32::try_from(details.volumes.len()).unwrap_or(u32::MAX);
+    let additional_interfaces = details.interfaces.saturating_sub(1);
+
     node.each_type(input, |t| {
-        let shared = t.details.shared_attachments && t.details.hypervisor.as_deref() != Some("xen");
-        let has = if shared { volumes.saturating_add(details.interfaces.saturating_sub(1)) } else { volumes };
-        within_limit(node, t, t.details.max_volumes, "volumes", (has, "attachments"))
+        let is_shared_limit = t.details.shared_attachments && t.details.hypervisor.as_deref() != Some("xen");
+        let attached = if is_shared_limit { volumes.saturating_add(additional_interfaces) } else { volumes };
+        within_limit(node, t, t.details.max_volumes, "volumes", attached, "attachments")
     })
 }
 
 pub(super) fn ebs_iops(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
     input.volumes_of(node, |volumes| {
         let sum = |of: fn(&Volume) -> Option<u32>| volumes.iter().filter_map(|v| of(v)).fold(0, u32::saturating_add);
-        let (iops, throughput) = (sum(|v| v.iops), sum(|v| v.throughput));
+        let iops = sum(|v| v.iops);
+        let throughput = sum(|v| v.throughput);
+
         node.each_type(input, |t| {
             Finding::worst([
                 sustained(input, node, t, "IOPS", iops, |t| t.baseline_iops),
@@ -224,23 +253,27 @@ fn sustained(
     t: &TypeInfo,
     unit: &str,
     provisioned: u32,
-    of: fn(&TypeDetails) -> Option<u32>,
+    baseline: fn(&TypeDetails) -> Option<u32>,
 ) -> Finding {
-    let present = &node.instance.instance_type;
-    let unknown = |t: &InstanceType| not_reported(format!("how many {unit} {t} sustains"));
-    match (of(&t.details), input.current_type(node.instance).and_then(|p| of(&p.details))) {
-        _ if provisioned == 0 => Finding::passed(format!("no {unit} are provisioned")),
-        (None, _) => unknown(&t.instance_type),
-        (Some(after), _) if after >= provisioned => Finding::passed(format!("{provisioned} of {after} {unit}")),
-        (Some(_), None) => unknown(present),
-        (Some(after), Some(before)) => {
-            let found = format!(
-                "the volumes of {} are provisioned with {provisioned} {unit}, {present} sustains {before}, {} {after}",
-                node.name, t.instance_type
-            );
-            Finding::failed_if(after < before, found)
-        }
+    if provisioned == 0 {
+        return Finding::passed(format!("no {unit} are provisioned"));
     }
+
+    let unknown = |t: &InstanceType| not_reported(format!("how many {unit} {t} sustains"));
+    let Some(after) = baseline(&t.details) else { return unknown(&t.instance_type) };
+    if after >= provisioned {
+        return Finding::passed(format!("{provisioned} of {after} {unit}"));
+    }
+
+    let present = &node.instance.instance_type;
+    let Some(before) = input.current_type(node.instance).and_then(|current| baseline(&current.details)) else {
+        return unknown(present);
+    };
+    let found = format!(
+        "the volumes of {} are provisioned with {provisioned} {unit}, {present} sustains {before}, {} {after}",
+        node.name, t.instance_type
+    );
+    Finding::failed_if(after < before, found)
 }
 
 pub(super) fn burstable(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {

@@ -19,13 +19,19 @@ use crate::update::state::State;
 pub const UNIDENTIFIED_VOTER: &str = "an unidentified voter";
 
 pub(super) fn missing_members<'a>(input: &'a CheckInput<'_>) -> NodeFindings<'a> {
-    let named = &input.observed.watch.survey_details().absences.missing;
-    let name = |found: &String| named.iter().find(|node| node.found == *found).map(|node| &node.name);
-    match input.survey.absent.as_slice() {
-        _ if input.survey.members.is_empty() => Vec::new(),
-        [] => vec![(None, Finding::passed("every configured seed and node is a member".into()))],
-        absent => absent.iter().map(|found| (name(found), Finding::failed(found.clone()))).collect(),
+    if input.survey.members.is_empty() {
+        return Vec::new();
     }
+    if input.survey.absent.is_empty() {
+        return vec![(None, Finding::passed("every configured seed and node is a member".into()))];
+    }
+
+    let missing = &input.observed.watch.survey_details().absences.missing;
+    let findings = input.survey.absent.iter().map(|description| {
+        let name = missing.iter().find(|node| node.found == *description).map(|node| &node.name);
+        (name, Finding::failed(description.clone()))
+    });
+    findings.collect()
 }
 
 pub(super) fn missing_member_remedy(input: &CheckInput<'_>, remedy: &str) -> String {
@@ -33,9 +39,8 @@ pub(super) fn missing_member_remedy(input: &CheckInput<'_>, remedy: &str) -> Str
 }
 
 pub(super) fn dropped_voter(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
-    let watch = input.observed.watch;
-    let has_responded = watch.node(node.name).is_some_and(|track| track.own(input.now).is_some());
-    if watch.survey_details().absences.dropped_voter.as_ref() != Some(&node.member.address) || has_responded {
+    let dropped_voter = input.observed.watch.survey_details().absences.dropped_voter.as_ref();
+    if dropped_voter != Some(&node.member.address) || input.responds(node.name) {
         return Finding::NOT_APPLICABLE;
     }
     Finding::failed(format!("gossip lacks one voter, and {node} is taken to be that voter"))
@@ -51,27 +56,33 @@ pub(crate) fn was_dropped(plan: &UpdatePlanned, node: &NodeName) -> bool {
 pub(crate) fn unplanned_voter(plan: &UpdatePlanned, watch: &ClusterWatch, now: Moment) -> Vec<NodeName> {
     let entries = || watch.nodes().filter_map(|(_, track)| track.fresh_view(now)).flat_map(|view| &view.members);
     let planned = |entry: &MemberEntry| plan.members.iter().find(|member| member.address == entry.address);
-    let is_mistaken =
-        entries().filter(|entry| entry.is_read_only_replica).filter_map(planned).any(|m| was_dropped(plan, &m.node));
-    let has_appeared = entries().any(|entry| entry.is_alive && !entry.is_read_only_replica && planned(entry).is_none());
-    if !is_mistaken || has_appeared {
+
+    let mut replicas = entries().filter(|entry| entry.is_read_only_replica).filter_map(planned);
+    let took_replica_for_voter = replicas.any(|replica| was_dropped(plan, &replica.node));
+    let voter_has_appeared =
+        entries().any(|entry| entry.is_alive && !entry.is_read_only_replica && planned(entry).is_none());
+    if !took_replica_for_voter || voter_has_appeared {
         return Vec::new();
     }
     missing_voter_names(plan)
 }
 
-/// The voter that the plan found missing, if no node responds, and the update has not shown that it is back. Another
-/// voter is updated only while all are up.
+/// The voter that the plan found missing, if no node responds, and the update has not shown that it is back.
 pub(crate) fn unconfirmed_voter(state: &State, watch: &ClusterWatch, now: Moment) -> Vec<NodeName> {
     let Some(plan) = &state.plan else { return Vec::new() };
     let is_dropped = |member: &PlannedMember| was_dropped(plan, &member.node);
+    let a_node_responds = watch.nodes().any(|(_, track)| track.fresh_view(now).is_some());
+    if a_node_responds || !plan.members.iter().any(is_dropped) {
+        return Vec::new();
+    }
+
+    // Another voter is updated only while all are up.
     let is_updated_voter = |member: &PlannedMember| {
         member.role != Role::ReadOnlyReplica
             && state.results.get(&member.node).is_some_and(|outcome| outcome.result == NodeResult::Updated)
     };
     let is_back = plan.members.iter().any(|member| !is_dropped(member) && is_updated_voter(member));
-    let has_a_view = watch.nodes().any(|(_, track)| track.fresh_view(now).is_some());
-    if has_a_view || is_back || !plan.members.iter().any(is_dropped) { Vec::new() } else { missing_voter_names(plan) }
+    if is_back { Vec::new() } else { missing_voter_names(plan) }
 }
 
 fn missing_voter_names(plan: &UpdatePlanned) -> Vec<NodeName> {
@@ -82,21 +93,34 @@ fn missing_voter_names(plan: &UpdatePlanned) -> Vec<NodeName> {
 
 /// The remedy if gossip lacks exactly one voter, which an update can repair once the configuration identifies it.
 pub(super) fn one_voter_missing(input: &CheckInput<'_>) -> Option<String> {
-    input.voters.filter(|voters| voters.0 as usize == input.voting().count() + 1)?;
-    let line = |node: &MissingNode| {
-        let (address, instance) = (node.address.as_ref()?, node.instance.as_ref().filter(|i| !i.state.is_gone())?);
-        let (key, id, state) = (toml_key(node.name.as_str()), &instance.id, instance.state);
-        Some(format!("`nodes.{key} = {{ instance_id = \"{id}\", address = \"{address}\" }}` (it is {state})"))
-    };
-    let lines = match Vec::from_iter(input.observed.watch.survey_details().absences.missing.iter().filter_map(line)) {
-        none if none.is_empty() => "`nodes.NAME = { instance_id = \"ID\", address = \"HOST:PORT\" }`".to_owned(),
-        lines => lines.join(" or "),
+    let voters = input.voters?;
+    if voters.0 as usize != input.voting().count() + 1 {
+        return None;
+    }
+
+    let missing = &input.observed.watch.survey_details().absences.missing;
+    let candidates: Vec<String> = missing.iter().filter_map(configuration_line).collect();
+    let lines = if candidates.is_empty() {
+        "`nodes.NAME = { instance_id = \"ID\", address = \"HOST:PORT\" }`".to_owned()
+    } else {
+        candidates.join(" or ")
     };
     Some(format!(
         "start the missing voter, or replace it if it was terminated; to let an update repair it, make it the only \
          missing node under [clusters.{}] in the worker's configuration, with the address that it advertises: {lines}",
         toml_key(input.request.cluster.as_str())
     ))
+}
+
+/// The line that maps a missing node to its instance, if its address is known and the instance still exists.
+fn configuration_line(node: &MissingNode) -> Option<String> {
+    let address = node.address.as_ref()?;
+    let instance = node.instance.as_ref().filter(|instance| !instance.state.is_gone())?;
+
+    let key = toml_key(node.name.as_str());
+    let id = &instance.id;
+    let state = instance.state;
+    Some(format!("`nodes.{key} = {{ instance_id = \"{id}\", address = \"{address}\" }}` (it is {state})"))
 }
 
 fn toml_key(name: &str) -> String {

@@ -56,8 +56,10 @@ impl Standing {
     /// Whether the node is a replica that must not delay the others. A rollback restores the voters before it tries to
     /// restart one that is down.
     pub fn goes_last(&self, is_rollback: bool) -> bool {
-        self.role == Role::ReadOnlyReplica
-            && (self.verdict == MemberVerdict::Unreachable || is_rollback && self.verdict.is_down())
+        if self.role != Role::ReadOnlyReplica {
+            return false;
+        }
+        self.verdict == MemberVerdict::Unreachable || (is_rollback && self.verdict.is_down())
     }
 
     /// Whether the node is a voter that already does not count towards the quorum. Selecting it costs nothing, whereas

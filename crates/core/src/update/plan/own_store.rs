@@ -10,10 +10,12 @@ use crate::domain::words::count;
 pub(super) fn stops_the_event_store(input: &CheckInput<'_>, voters: Voters) -> Option<Finding> {
     let watch = input.observed.watch;
     let store = watch.survey_details().event_store.as_ref()?;
-    watch
-        .nodes()
-        .filter_map(|(_, track)| track.fresh_view(input.now))
-        .find(|view| view.shares_a_process_with(store))?;
+    let mut views = watch.nodes().filter_map(|(_, track)| track.fresh_view(input.now));
+    let is_own_store = views.any(|view| view.shares_a_process_with(store));
+    if !is_own_store {
+        return None;
+    }
+
     let voter = input.voting().find(|voter| {
         input.survey.members.get(&voter.node).is_some_and(|member| input.updates(&voter.node, &member.instance))
     })?;

@@ -3,7 +3,7 @@
 //! finding, and the worker then never stops that instance.
 
 use super::catalogue::CATALOGUE;
-use super::check::{CheckInput, Evaluation, NodeInput};
+use super::check::{Check, CheckInput, Evaluation, NodeInput};
 use super::finding::{CheckVerdict, Finding};
 use super::resolved::Disruption;
 use crate::domain::ids::NodeName;
@@ -13,25 +13,32 @@ use crate::update::event::{Severity, UpdatePlanned};
 /// Runs the checks that would refuse a restart but do not apply to this operation. Waivers are ignored, and an unknown
 /// result counts as unsafe.
 pub(super) fn stop_unsafe(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
-    if let (Disruption::None, Some(group)) = (input.spec.disruption(), &node.instance.auto_scaling_group) {
+    if input.spec.disruption() == Disruption::None
+        && let Some(group) = &node.instance.auto_scaling_group
+    {
         return Finding::failed(format!("{node} belongs to {group}, which this operation does not suspend"));
     }
-    let skipped = CATALOGUE.iter().filter(|check| check.severity == Severity::Refuse && !check.applies.to(input.spec));
-    let mut findings = skipped.filter(|check| check.applies.to_a_restart()).filter_map(|check| match check.find {
-        Evaluation::Node(find) => Some(find(input, node)),
-        Evaluation::Cluster(find) => Some(naming(node.name, find(input))),
-        Evaluation::Changed(_)
-        | Evaluation::Member(_)
-        | Evaluation::Several(_)
-        | Evaluation::Survey
-        | Evaluation::External => None,
-    });
-    let first = findings.find_map(|finding| match finding.verdict {
-        CheckVerdict::Failed(found) => Some(Finding::failed(found)),
-        CheckVerdict::Unknown(why) | CheckVerdict::Pending(why) => Some(Finding::unknown(why)),
-        CheckVerdict::NotApplicable | CheckVerdict::Passed(_) | CheckVerdict::Warned(_) => None,
-    });
-    first.unwrap_or_else(|| Finding::passed("can be stopped and started".into()))
+
+    let refuses_only_a_restart = |check: &&Check| {
+        check.severity == Severity::Refuse && !check.applies.to(input.spec) && check.applies.to_a_restart()
+    };
+    for check in CATALOGUE.iter().filter(refuses_only_a_restart) {
+        let finding = match check.find {
+            Evaluation::Node(find) => find(input, node),
+            Evaluation::Cluster(find) => naming(node.name, find(input)),
+            Evaluation::Changed(_)
+            | Evaluation::Member(_)
+            | Evaluation::Several(_)
+            | Evaluation::Survey
+            | Evaluation::External => continue,
+        };
+        match finding.verdict {
+            CheckVerdict::Failed(found) => return Finding::failed(found),
+            CheckVerdict::Unknown(why) | CheckVerdict::Pending(why) => return Finding::unknown(why),
+            CheckVerdict::NotApplicable | CheckVerdict::Passed(_) | CheckVerdict::Warned(_) => {}
+        }
+    }
+    Finding::passed("can be stopped and started".into())
 }
 
 /// Adds the node to a failure of a cluster-wide check.

@@ -17,44 +17,54 @@ use crate::update::spec::Operation;
 
 /// The remedy for a check that did not pass, for the cluster or for one node.
 pub(super) fn of(check: &Check, input: &CheckInput<'_>, node: Option<&NodeName>) -> String {
-    let instance = node.and_then(|node| input.survey.members.get(node)).map(|member| &member.instance.id);
-    let state = node.and_then(|node| input.survey.members.get(node)).map(|member| member.instance.state);
-    let is_unreachable = |node: &NodeName| input.verdict(node) == MemberVerdict::Unreachable;
-    let found = match check.code {
-        reason::QUORUM_MARGIN | reason::LEADER_NOT_AGREED if input.voting().any(|m| is_unreachable(&m.node)) => {
-            Some(RESTORE_ROUTE.into())
+    let has_unreachable_voter = || input.voting().any(|voter| input.verdict(&voter.node) == MemberVerdict::Unreachable);
+    let specific = match check.code {
+        reason::QUORUM_MARGIN | reason::LEADER_NOT_AGREED if has_unreachable_voter() => Some(RESTORE_ROUTE.into()),
+        reason::QUORUM_MARGIN if has_lost_its_quorum(input) => Some(update_manually(input)),
+        reason::LEADER_NOT_AGREED if has_lost_its_quorum(input) => {
+            Some("no leader can be elected while a majority of voters is down; restore them first".into())
         }
-        reason::SCAVENGE_REPLICA_DOWN if node.is_some_and(is_unreachable) => Some(RESTORE_ROUTE.into()),
-        reason::MEMBER_DOWN if node.is_some_and(is_unreachable) => node.map(|node| unreachable(input, node)),
-        reason::QUORUM_MARGIN => without_quorum(input).or_else(|| restore_voters(input)),
-        reason::LEADER_NOT_AGREED => without_quorum(input)
-            .map(|_| "no leader can be elected while a majority of voters is down; restore them first".into())
-            .or_else(|| restore_voters(input)),
+        reason::QUORUM_MARGIN | reason::LEADER_NOT_AGREED => restore_voters(input),
         reason::INFRASTRUCTURE_AS_CODE => types_to_set(input).or_else(|| stack_advice(input)),
         reason::AUTO_SCALING_LAUNCH_TYPE => stack_advice(input),
         reason::AUTO_SCALING_NOT_SUSPENDED => Some(format!("{}: `{}`", check.remedy, suspend_commands(input))),
         reason::VOTERS_DIFFER => too_many_voters(input).or_else(|| one_voter_missing(input)),
         reason::MISSING_MEMBER => Some(missing_member_remedy(input, check.remedy)),
-        reason::MEMBER_DOWN | reason::INSTANCE_STATE if state.is_some_and(InstanceState::is_gone) => {
+        _ => node.and_then(|node| for_node(check, input, node)),
+    };
+    specific.unwrap_or_else(|| check.remedy.to_owned())
+}
+
+/// The remedy for a check of one node. `None` if the check's own remedy fits.
+fn for_node(check: &Check, input: &CheckInput<'_>, node: &NodeName) -> Option<String> {
+    let instance = input.survey.members.get(node).map(|member| &member.instance);
+    let is_terminated = instance.is_some_and(|instance| instance.state.is_gone());
+    let is_unreachable = || input.verdict(node) == MemberVerdict::Unreachable;
+
+    match check.code {
+        reason::SCAVENGE_REPLICA_DOWN if is_unreachable() => Some(RESTORE_ROUTE.into()),
+        reason::MEMBER_DOWN if is_unreachable() => Some(unreachable(input, node)),
+        reason::MEMBER_DOWN | reason::INSTANCE_STATE if is_terminated => {
             Some("a terminated instance cannot be started, so replace the node".into())
         }
-        reason::MEMBER_DOWN => {
-            node.filter(|node| replicas::absent(input, node).is_some()).map(|node| replica_down(input, node))
+        reason::MEMBER_DOWN => replicas::absent(input, node).is_some().then(|| replica_down(input, node)),
+        reason::INSTANCE_STATE => {
+            let stopped = instance.filter(|instance| instance.state == InstanceState::Stopped)?;
+            Some(format!("start the instance: `aws ec2 start-instances --instance-ids {}`", stopped.id))
         }
-        reason::INSTANCE_STATE => instance
-            .filter(|_| state == Some(InstanceState::Stopped))
-            .map(|id| format!("start the instance: `aws ec2 start-instances --instance-ids {id}`")),
-        reason::SCAVENGE_RUNNING => node.and_then(|node| scavenge_unknown(input, node)),
-        _ => node
-            .zip(instance)
-            .and_then(|(node, id)| Some(format!("{}: `{}`", check.remedy, command(check.code, input, node, id)?))),
-    };
-    found.unwrap_or_else(|| check.remedy.to_owned())
+        reason::SCAVENGE_RUNNING => scavenge_unknown(input, node),
+        _ => {
+            let instance = instance?;
+            let command = command(check.code, input, node, &instance.id)?;
+            Some(format!("{}: `{command}`", check.remedy))
+        }
+    }
 }
 
 /// Adds the members' region to the `aws` commands in a finding or remedy.
 pub(super) fn in_region(input: &CheckInput<'_>, text: &str) -> String {
-    with_region(text, input.survey.members.values().find_map(|member| region_of(member.instance.zone.as_deref()?)))
+    let mut zones = input.survey.members.values().filter_map(|member| member.instance.zone.as_deref());
+    with_region(text, zones.find_map(region_of))
 }
 
 /// The command that applies a check's remedy.
@@ -75,6 +85,7 @@ fn command(code: &str, input: &CheckInput<'_>, node: &NodeName, id: &InstanceId)
             untag(HOLD_TAG)
         )
     };
+
     Some(match code {
         reason::STOP_PROTECTION => format!("{modify} --no-disable-api-stop"),
         reason::TERMINATE_ON_SHUTDOWN => format!("{modify} --instance-initiated-shutdown-behavior Value=stop"),
@@ -115,51 +126,66 @@ fn restore_voters(input: &CheckInput<'_>) -> Option<String> {
         Some(state) if state.is_off() => format!("start {node}: `aws ec2 start-instances --instance-ids {instance}`"),
         Some(_) | None => format!("restore the server on {node} ({instance})"),
     };
-    let steps: Vec<String> = input.voting().filter(|m| input.verdict(&m.node).is_down()).map(restore).collect();
+    let steps: Vec<String> = down_voters(input).map(restore).collect();
     (!steps.is_empty()).then(|| steps.join("; "))
+}
+
+fn down_voters<'a>(input: &'a CheckInput<'_>) -> impl Iterator<Item = &'a PlannedMember> {
+    input.voting().filter(|voter| input.verdict(&voter.node).is_down())
+}
+
+fn has_lost_its_quorum(input: &CheckInput<'_>) -> bool {
+    let Some(voters) = input.voters else { return false };
+    let down = down_voters(input).count();
+    let up = input.voting().count() - down;
+    down > 0 && !voters.is_majority(up)
 }
 
 /// The remedy for a cluster that has lost its quorum. Such a cluster has no availability left to protect, so the
 /// operator updates the failed nodes manually.
-fn without_quorum(input: &CheckInput<'_>) -> Option<String> {
-    let down: Vec<&PlannedMember> = input.voting().filter(|m| input.verdict(&m.node).is_down()).collect();
-    let up = input.voting().count() - down.len();
-    if down.is_empty() || input.voters?.is_majority(up) {
-        return None;
+fn update_manually(input: &CheckInput<'_>) -> String {
+    let down: Vec<&PlannedMember> = down_voters(input).collect();
+    let ids = down.iter().map(|voter| voter.instance.as_str()).collect::<Vec<_>>().join(" ");
+
+    let mut calls = Vec::new();
+    for call in ["stop-instances", "wait instance-stopped"] {
+        calls.push(format!("aws ec2 {call} --instance-ids {ids}"));
     }
-    let ids: Vec<&str> = down.iter().map(|m| m.instance.as_str()).collect();
-    let ids = ids.join(" ");
-    let is_to_change = |m: &&&PlannedMember| m.old_type != m.new_type && input.order.contains(&m.node);
-    let change = |m: &&PlannedMember| {
-        format!("aws ec2 modify-instance-attribute --instance-id {} --instance-type Value={}", m.instance, m.new_type)
-    };
-    let changes = down.iter().filter(is_to_change).map(change);
-    let stop = ["stop-instances", "wait instance-stopped"].map(|call| format!("aws ec2 {call} --instance-ids {ids}"));
-    let start = format!("aws ec2 start-instances --instance-ids {ids}");
-    let calls: Vec<String> = stop.into_iter().chain(changes).chain([start]).collect();
-    Some(format!(
+    for voter in down.iter().filter(|voter| input.is_resized(voter)) {
+        calls.push(format!(
+            "aws ec2 modify-instance-attribute --instance-id {} --instance-type Value={}",
+            voter.instance, voter.new_type
+        ));
+    }
+    calls.push(format!("aws ec2 start-instances --instance-ids {ids}"));
+
+    format!(
         "the cluster has lost its quorum, so a rolling update cannot keep it available; update all nodes that are \
          down manually at the same time, and leave the others running: `{}`",
         calls.join(" && ")
-    ))
+    )
 }
 
 /// The remedy for more voters than configured. The extra one may belong elsewhere, so it must be identified first.
 fn too_many_voters(input: &CheckInput<'_>) -> Option<String> {
-    let addresses: Vec<String> = input.voting().map(|m| m.address.to_string()).collect();
-    (addresses.len() > input.voters?.0 as usize).then(|| {
-        format!(
-            "identify which of these voters does not belong to the cluster before you restart any node: {}; only if \
-             all of them belong, correct the cluster's `voters` in the worker's configuration; a dead voter that was \
-             replaced is ignored once all other voters are up",
-            addresses.join(", ")
-        )
-    })
+    let configured = input.voters?.0 as usize;
+    let addresses: Vec<String> = input.voting().map(|voter| voter.address.to_string()).collect();
+    if addresses.len() <= configured {
+        return None;
+    }
+
+    Some(format!(
+        "identify which of these voters does not belong to the cluster before you restart any node: {}; only if \
+         all of them belong, correct the cluster's `voters` in the worker's configuration; a dead voter that was \
+         replaced is ignored once all other voters are up",
+        addresses.join(", ")
+    ))
 }
 
 /// The remedy for a node that does not report its scavenges. Waiting would not clear the warning.
 fn scavenge_unknown(input: &CheckInput<'_>, node: &NodeName) -> Option<String> {
-    input.survey.scavenges.get(node)?.is_err().then(|| {
+    let is_unreported = matches!(input.survey.scavenges.get(node), Some(Err(_)));
+    is_unreported.then(|| {
         format!("check in the log of {node} that no scavenge runs, then add `--waive scavengeRunning --why REASON`")
     })
 }

@@ -16,7 +16,9 @@ use crate::update::spec::Operation;
 
 /// The verdict on a node that is down or unreachable, and is certainly no voter.
 pub(super) fn absent(input: &CheckInput<'_>, node: &NodeName) -> Option<MemberVerdict> {
-    input.planned(node)?.as_absent_replica(&input.members, input.voters?, input.observed.watch, input.now)
+    let member = input.planned(node)?;
+    let voters = input.voters?;
+    member.as_absent_replica(&input.members, voters, input.observed.watch, input.now)
 }
 
 /// Like [`absent`], and also true for a replica that has not responded since the survey. A request is refused without
@@ -25,8 +27,9 @@ pub(super) fn seems_absent(input: &CheckInput<'_>, node: &NodeName) -> bool {
     let watch = input.observed.watch;
     let member = input.survey.members.get(node);
     let entry = member.and_then(|member| watch.survey_details().absences.unresponsive.get(&member.address));
+    let is_replica = entry.is_some_and(|entry| entry.is_read_only_replica);
     let has_responded = watch.node(node).is_some_and(|track| track.last_view.is_some());
-    entry.is_some_and(|entry| entry.is_read_only_replica) && !has_responded || absent(input, node).is_some()
+    (is_replica && !has_responded) || absent(input, node).is_some()
 }
 
 /// The request and survey for the checks that are repeated during an update, without the absent replicas.
@@ -40,8 +43,10 @@ pub(crate) fn without_down_replicas<'a>(
     for replica in plan.members.iter().filter(|member| plan.has_unresponsive_replica(member, watch, now)) {
         survey.to_mut().members.remove(&replica.node);
     }
-    let is_checked = |node: &NodeName| survey.members.get(node).is_some_and(|member| member.instance.id.is_known());
-    request.nodes.iter_mut().for_each(|nodes| nodes.retain(is_checked));
+
+    if let Some(nodes) = &mut request.nodes {
+        nodes.retain(|node| survey.members.get(node).is_some_and(|member| member.instance.id.is_known()));
+    }
     (request, survey)
 }
 
@@ -50,11 +55,13 @@ pub(super) fn why_left_out(input: &CheckInput<'_>, node: &NodeName, refusal: Opt
     if absent(input, node) == Some(MemberVerdict::Unreachable) {
         return Some(format!("the read-only replica {node} is not rolled back: {}", describe(input, node)));
     }
+
     let is_former = input.observed.watch.survey_details().absences.former_replicas.contains(node);
     let why = match input.survey.members.get(node) {
-        None => is_former.then_some("it is no longer a member")?,
+        None if is_former => "it is no longer a member",
         Some(member) if !member.instance.id.is_known() => "its instance is gone",
-        Some(_) => refusal.filter(|_| seems_absent(input, node))?,
+        Some(_) if seems_absent(input, node) => refusal?,
+        Some(_) | None => return None,
     };
     Some(format!("the read-only replica {node} is down, and is not rolled back: {why}"))
 }
@@ -70,10 +77,11 @@ pub(super) fn needed_by_a_scavenge(input: &CheckInput<'_>, node: &NodeInput<'_>)
 /// The advice to leave out a node that cannot be updated, to follow a remedy. Empty if there are no `others`.
 #[doc(hidden)]
 pub fn or_leave_out<'a>(operation: &Operation, others: impl Iterator<Item = &'a NodeName>) -> String {
-    match comma_list(others.map(NodeName::as_str)) {
-        none if none.is_empty() => none,
-        others => format!("; or leave it out with `--nodes {}`{}", shell_word(&others), data_stays(operation)),
+    let others = comma_list(others.map(NodeName::as_str));
+    if others.is_empty() {
+        return String::new();
     }
+    format!("; or leave it out with `--nodes {}`{}", shell_word(&others), data_stays(operation))
 }
 
 /// What it means for an erasure that a node is left out, to follow a clause about that node.

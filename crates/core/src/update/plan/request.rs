@@ -15,14 +15,8 @@ pub(crate) fn check_request_for(
     allowed_types: &[String],
 ) -> Vec<Reason> {
     let mut reasons = operation.lifecycle_strategy().check(request);
-    for t in &request.types_to_try() {
-        if !allowed_types.is_empty() && !allowed_types.iter().any(|pattern| matches_pattern(pattern, t.as_str())) {
-            reasons.push(Reason {
-                wanted: format!("a type matching one of {}", allowed_types.join(", ")),
-                ..failed_check(Code::TYPE_NOT_ALLOWED, t.to_string())
-            });
-        }
-    }
+    reasons.extend(types_not_allowed(request, allowed_types));
+
     if request.replicas_together == Some(true) {
         let wanted = "only fields that this worker supports";
         reasons.push(Reason::of(
@@ -40,13 +34,48 @@ pub(crate) fn check_request_for(
         let remedy = "set a longer timeout (`start --node-timeout`), or omit it for the default";
         reasons.push(Reason::of(Code::BAD_NUMBER, "nodeTimeoutSeconds 0", "more than 0 seconds", remedy));
     }
-    reasons.extend(request.window.iter().flat_map(window::check));
-    let given = [("nodeTimeoutSeconds", request.node_timeout_seconds), ("dwellSeconds", request.dwell_seconds)];
-    let spent = request.resumes.iter().flatten().map(|r| ("spentSeconds", r.spent_seconds));
-    let numbers = given.into_iter().chain(spent).filter_map(|(name, value)| Some((name, value?)));
-    for (name, value) in numbers.filter(|(_, value)| !(0.0..=1e7).contains(value)) {
-        let remedy = "try again with a number in that range (`start --node-timeout`, `--dwell`)";
-        reasons.push(Reason::of(Code::BAD_NUMBER, format!("{name} {value}"), "seconds, from 0 to 10000000", remedy));
+
+    if let Some(window) = &request.window {
+        reasons.extend(window::check(window));
+    }
+    reasons.extend(durations_out_of_range(request));
+    reasons
+}
+
+fn types_not_allowed(request: &UpdateRequested, allowed_types: &[String]) -> Vec<Reason> {
+    if allowed_types.is_empty() {
+        return Vec::new();
+    }
+
+    let mut reasons = Vec::new();
+    for requested in request.types_to_try() {
+        if !allowed_types.iter().any(|pattern| matches_pattern(pattern, requested.as_str())) {
+            reasons.push(Reason {
+                wanted: format!("a type matching one of {}", allowed_types.join(", ")),
+                ..failed_check(Code::TYPE_NOT_ALLOWED, requested.to_string())
+            });
+        }
+    }
+    reasons
+}
+
+fn durations_out_of_range(request: &UpdateRequested) -> Vec<Reason> {
+    let options = [("nodeTimeoutSeconds", request.node_timeout_seconds), ("dwellSeconds", request.dwell_seconds)];
+    let spent = request.resumes.iter().flatten().map(|resumed| ("spentSeconds", resumed.spent_seconds));
+
+    let mut reasons = Vec::new();
+    for (name, value) in options.into_iter().chain(spent) {
+        if let Some(value) = value
+            && !(0.0..=1e7).contains(&value)
+        {
+            let remedy = "try again with a number in that range (`start --node-timeout`, `--dwell`)";
+            reasons.push(Reason::of(
+                Code::BAD_NUMBER,
+                format!("{name} {value}"),
+                "seconds, from 0 to 10000000",
+                remedy,
+            ));
+        }
     }
     reasons
 }
@@ -66,13 +95,14 @@ pub(super) fn command_not_checked(input: &CheckInput<'_>) -> Finding {
 
 /// Whether `text` matches a pattern in which `*` matches any sequence of characters.
 pub fn matches_pattern(pattern: &str, text: &str) -> bool {
-    match pattern.split_once('*') {
-        None => pattern == text,
-        Some((head, rest)) => text.strip_prefix(head).is_some_and(|tail| {
-            rest.is_empty()
-                || (0..=tail.len()).filter(|i| tail.is_char_boundary(*i)).any(|i| matches_pattern(rest, &tail[i..]))
-        }),
+    let Some((prefix, rest_of_pattern)) = pattern.split_once('*') else { return pattern == text };
+    let Some(rest_of_text) = text.strip_prefix(prefix) else { return false };
+    if rest_of_pattern.is_empty() {
+        return true;
     }
+
+    let mut wildcard_ends = (0..=rest_of_text.len()).filter(|end| rest_of_text.is_char_boundary(*end));
+    wildcard_ends.any(|end| matches_pattern(rest_of_pattern, &rest_of_text[end..]))
 }
 
 #[cfg(test)]

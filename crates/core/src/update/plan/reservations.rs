@@ -20,23 +20,29 @@ fn inspected(input: &CheckInput<'_>, judge: impl FnOnce(&ReservationInspection) 
 }
 
 pub(super) fn capacity_not_held(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
-    let obstacles = [placement_group, dedicated_host, capacity_reservation].map(|check| check(input, node));
-    let failed = obstacles.into_iter().find(|finding| matches!(finding.verdict, CheckVerdict::Failed(_)));
-    failed.unwrap_or_else(|| {
-        inspected(input, |inspection| match inspection.settings.get(&node.instance.id) {
-            None => not_reported(format!("the platform of {}", node.instance.id)),
-            Some(settings) => match settings.reservation_platform() {
-                Ok(platform) => Finding::passed(format!("uses open reservations for {platform}")),
-                Err(why) => Finding::failed(format!("{node} would not use a reservation: {why}")),
-            },
-        })
+    for obstacle in [placement_group, dedicated_host, capacity_reservation] {
+        let finding = obstacle(input, node);
+        if matches!(finding.verdict, CheckVerdict::Failed(_)) {
+            return finding;
+        }
+    }
+
+    inspected(input, |inspection| {
+        let Some(settings) = inspection.settings.get(&node.instance.id) else {
+            return not_reported(format!("the platform of {}", node.instance.id));
+        };
+        match settings.reservation_platform() {
+            Ok(platform) => Finding::passed(format!("uses open reservations for {platform}")),
+            Err(why) => Finding::failed(format!("{node} would not use a reservation: {why}")),
+        }
     })
 }
 
 pub(super) fn reserve_denied(input: &CheckInput<'_>) -> Finding {
     inspected(input, |inspection| {
+        let describe = dry_run(input, "DescribeCapacityReservations", &inspection.describe);
         let create = inspection.create.iter().map(|right| dry_run(input, "CreateCapacityReservation", right));
-        Finding::worst([dry_run(input, "DescribeCapacityReservations", &inspection.describe)].into_iter().chain(create))
+        Finding::worst(std::iter::once(describe).chain(create))
     })
 }
 

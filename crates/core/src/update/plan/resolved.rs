@@ -122,17 +122,21 @@ impl ResolvedSpec {
     /// this.
     pub fn validate(&self, request: &UpdateRequested, allowed_types: &[String]) -> Vec<Reason> {
         let mut reasons = check_request_for(self.operation(), request, allowed_types);
-        reasons.extend(self.command.clone().and_then(Result::err));
+        if let Some(Err(refusal)) = &self.command {
+            reasons.push(refusal.clone());
+        }
         reasons
     }
 
     /// Refuses a new request whose digest belongs to another operation. The worker cannot apply this check, because
     /// earlier releases stored the digest of a restart in requests for a reboot, command or scavenge.
     pub fn check_digest(&self, request: &UpdateRequested) -> Option<Reason> {
-        let foreign = request.plan_digest.as_ref().filter(|digest| !digest::may_be_of(digest, self.operation()))?;
-        Some(failed_check(
-            Code::PLAN_DIGEST_DIFFERS,
-            format!("digest {foreign} belongs to a different operation or different arguments"),
-        ))
+        let requested = request.plan_digest.as_ref()?;
+        if digest::may_be_of(requested, self.operation()) {
+            return None;
+        }
+
+        let found = format!("digest {requested} belongs to a different operation or different arguments");
+        Some(failed_check(Code::PLAN_DIGEST_DIFFERS, found))
     }
 }

@@ -5,15 +5,18 @@ use std::collections::BTreeMap;
 use super::check::CheckInput;
 use super::finding::Finding;
 use crate::domain::disk::gigabytes;
-use crate::domain::ids::InstanceType;
-use crate::domain::instance::{TypeDetails, TypeInfo};
+use crate::domain::ids::{InstanceType, NodeName};
+use crate::domain::instance::TypeDetails;
 use crate::domain::usage::Usage;
 use crate::update::event::{PlannedMember, Role};
 use crate::update::observed::Survey;
 
 fn details<'a>(survey: &'a Survey, instance_type: &InstanceType) -> Option<&'a TypeDetails> {
-    let present = || survey.present_types.get(instance_type)?.as_ref().ok();
-    survey.types.get(instance_type).or_else(present)?.as_ref().map(|info: &TypeInfo| &info.details)
+    let info = match survey.types.get(instance_type) {
+        Some(requested) => requested,
+        None => survey.present_types.get(instance_type)?.as_ref().ok()?,
+    };
+    info.as_ref().map(|info| &info.details)
 }
 
 fn is_smaller(new: &TypeDetails, old: &TypeDetails) -> bool {
@@ -30,7 +33,29 @@ pub fn may_scale_down(survey: &Survey) -> bool {
 
 /// The voters that get another type.
 fn resized_voters<'a>(input: &'a CheckInput<'_>) -> impl Iterator<Item = &'a PlannedMember> {
-    input.voting().filter(|voter| input.order.contains(&voter.node) && voter.new_type != voter.old_type)
+    input.voting().filter(|voter| input.is_resized(voter))
+}
+
+/// A target or fallback type that is smaller than the current type of a voter.
+struct SmallerType<'a> {
+    details: &'a TypeDetails,
+    has_fewer_vcpus: bool,
+}
+
+/// The types that would make any resized voter smaller. The leader may already have such a type.
+fn smaller_types<'a>(input: &'a CheckInput<'_>) -> BTreeMap<&'a InstanceType, SmallerType<'a>> {
+    let mut smaller = BTreeMap::new();
+    for voter in resized_voters(input) {
+        let Some(old) = details(input.survey, &voter.old_type) else { continue };
+        for name in input.request.fallback_types.iter().flatten().chain([&voter.new_type]) {
+            let Some(new) = details(input.survey, name) else { continue };
+            if is_smaller(new, old) {
+                let entry = smaller.entry(name).or_insert(SmallerType { details: new, has_fewer_vcpus: false });
+                entry.has_fewer_vcpus |= new.vcpus < old.vcpus;
+            }
+        }
+    }
+    smaller
 }
 
 /// Compares each target or fallback type of a voter with the leader's usage, once. A pass does not prove that a type
@@ -38,45 +63,46 @@ fn resized_voters<'a>(input: &'a CheckInput<'_>) -> impl Iterator<Item = &'a Pla
 pub(super) fn type_too_small(input: &CheckInput<'_>) -> Finding {
     let leader = input.members.iter().find(|member| member.role == Role::Leader);
     let Some(leader) = leader else { return Finding::NOT_APPLICABLE };
-    // For each type that is smaller than a voter's, whether it has fewer vCPUs. The leader may already have that type.
-    let mut smaller: BTreeMap<&InstanceType, (&TypeDetails, bool)> = BTreeMap::new();
-    for voter in resized_voters(input) {
-        for name in input.request.fallback_types.iter().flatten().chain([&voter.new_type]) {
-            let types = details(input.survey, name).zip(details(input.survey, &voter.old_type));
-            if let Some((new, old)) = types.filter(|(new, old)| is_smaller(new, old)) {
-                smaller.entry(name).or_insert((new, false)).1 |= new.vcpus < old.vcpus;
-            }
-        }
-    }
+
     let usage = input.observed.watch.survey_details().usage.get(&leader.node).copied().unwrap_or_default();
-    Finding::worst(smaller.into_iter().map(|(name, (new, has_fewer_vcpus))| {
-        let Usage { load, process_memory, .. } = usage;
-        let Some(((load, used), (vcpus, memory))) = load.zip(process_memory).zip(new.vcpus.zip(new.memory_mib)) else {
-            return Finding::unknown(format!(
-                "the load and memory of the leader {} cannot be compared with {name}",
-                leader.node
-            ));
-        };
-        let lacks_vcpus = has_fewer_vcpus && f64::from(vcpus) < load;
-        let [has, uses] = [memory << 20, used].map(gigabytes);
-        let found = format!(
-            "{name} has {vcpus} vCPUs and {has}; the leader {} has a load of {load:.1} and uses {uses}",
-            leader.node
-        );
-        Finding::failed_if(lacks_vcpus || memory << 20 < used, found)
-    }))
+    let smaller = smaller_types(input);
+    Finding::worst(smaller.iter().map(|(name, candidate)| compare_with_usage(name, candidate, &leader.node, usage)))
+}
+
+fn compare_with_usage(name: &InstanceType, candidate: &SmallerType<'_>, leader: &NodeName, usage: Usage) -> Finding {
+    let unknown =
+        || Finding::unknown(format!("the load and memory of the leader {leader} cannot be compared with {name}"));
+    let Some((load, used_bytes)) = usage.load.zip(usage.process_memory) else { return unknown() };
+    let Some((vcpus, memory_mib)) = candidate.details.vcpus.zip(candidate.details.memory_mib) else { return unknown() };
+
+    let memory_bytes = memory_mib << 20;
+    let lacks_vcpus = candidate.has_fewer_vcpus && f64::from(vcpus) < load;
+    let lacks_memory = memory_bytes < used_bytes;
+
+    let memory = gigabytes(memory_bytes);
+    let used = gigabytes(used_bytes);
+    let found =
+        format!("{name} has {vcpus} vCPUs and {memory}; the leader {leader} has a load of {load:.1} and uses {used}");
+    Finding::failed_if(lacks_vcpus || lacks_memory, found)
 }
 
 pub(super) fn canary_impossible(input: &CheckInput<'_>) -> Finding {
-    // A repeated request has nothing left to do, unless a voter's type may still be unproven.
-    let is_uniform = input.voting().all(|a| input.voting().all(|b| a.old_type == b.old_type));
-    let is_done = !input.updates_a_node() && is_uniform;
-    if input.spec.spec().canary.is_none() || is_done || input.members.len() < input.survey.members.len() {
+    let is_partial = input.members.len() < input.survey.members.len();
+    if input.spec.spec().canary.is_none() || is_partial {
         return Finding::NOT_APPLICABLE;
     }
-    let problem = match resized_voters(input).next() {
-        None => Some("no voter is resized"),
-        Some(_) => (input.voting().count() < 2).then_some("the only voter has no other leader to be compared with"),
-    };
-    Finding::unless(problem.map(str::to_owned), "the first resized voter")
+
+    // A repeated request has nothing left to do, unless a voter's type may still be unproven.
+    let voters_share_a_type = input.voting().all(|a| input.voting().all(|b| a.old_type == b.old_type));
+    if !input.updates_a_node() && voters_share_a_type {
+        return Finding::NOT_APPLICABLE;
+    }
+
+    if resized_voters(input).next().is_none() {
+        Finding::failed("no voter is resized".into())
+    } else if input.voting().count() < 2 {
+        Finding::failed("the only voter has no other leader to be compared with".into())
+    } else {
+        Finding::passed("the first resized voter".into())
+    }
 }

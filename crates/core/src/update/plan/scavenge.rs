@@ -22,32 +22,43 @@ const SPARE_CHUNKS: u64 = 3;
 
 pub(super) fn disk_space(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
     let Operation::Scavenge(options) = input.spec.operation() else { return Finding::NOT_APPLICABLE };
+    let Some(disk) = input.observed.watch.node(node.name).and_then(|track| track.disk()) else {
+        return without_a_disk(input, node);
+    };
+
     let needed = (u64::from(options.threads_used()) + SPARE_CHUNKS) * CHUNK_BYTES;
-    let track = input.observed.watch.node(node.name);
-    match track.and_then(|track| track.disk()) {
-        // A node that gossip does not describe gets the grace period to join.
-        None if input.verdict(node.name).is_unresponsive() && input.planned(node.name).is_some() => {
-            Finding::unknown(DISK_NOT_REPORTED.into())
-        }
-        None if track.is_none_or(|track| track.own(input.now).is_none()) => {
-            let pending = format!("{} has not reported its database disk", node.name);
-            input.after_grace_period(pending, |_| Finding::unknown(DISK_NOT_REPORTED.into()))
-        }
-        None => disk_not_reported(input, node),
-        Some(disk) if disk.available >= needed => Finding::passed(format!("at least {} free", gigabytes(needed))),
-        Some(disk) => Finding::failed(format!(
-            "{} has {} left on {disk}, and the scavenge needs {}",
-            node.name,
-            gigabytes(disk.available),
-            gigabytes(needed)
-        )),
+    if disk.available >= needed {
+        return Finding::passed(format!("at least {} free", gigabytes(needed)));
     }
+    Finding::failed(format!(
+        "{} has {} left on {disk}, and the scavenge needs {}",
+        node.name,
+        gigabytes(disk.available),
+        gigabytes(needed)
+    ))
+}
+
+/// The finding for a node that has not reported its disk.
+fn without_a_disk(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
+    // A node that gossip does not describe gets the grace period to join.
+    if input.verdict(node.name).is_unresponsive() && input.planned(node.name).is_some() {
+        return Finding::unknown(DISK_NOT_REPORTED.into());
+    }
+    if !input.responds(node.name) {
+        let pending = format!("{} has not reported its database disk", node.name);
+        return input.after_grace_period(pending, |_| Finding::unknown(DISK_NOT_REPORTED.into()));
+    }
+    disk_not_reported(input, node)
 }
 
 pub(super) fn archiver(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
     let is_replica = input.planned(node.name).is_some_and(|member| member.role == Role::ReadOnlyReplica);
     let may_archive = is_replica && version(input, node).is_some_and(|(version, _)| version.supports_archivers());
-    match input.observed.watch.survey_details().archivers.get(node.name).filter(|_| may_archive) {
+    if !may_archive {
+        return Finding::NOT_APPLICABLE;
+    }
+
+    match input.observed.watch.survey_details().archivers.get(node.name) {
         None => Finding::NOT_APPLICABLE,
         Some(Ok(false)) => Finding::passed("Archiver is off".into()),
         Some(Ok(true)) => Finding::failed(format!("{} is an archiver, so deleted data stays on its disk", node.name)),
@@ -72,6 +83,7 @@ pub(super) fn auto_scavenge(input: &CheckInput<'_>) -> Finding {
         Some(Ok(None)) => return Finding::passed("not enabled".into()),
         Some(Ok(Some(status))) => status,
     };
+
     let schedule = status.schedule.as_ref().map(|cron| format!(", with the schedule `{cron}`")).unwrap_or_default();
     let is_idle = matches!(status.state.as_str(), "NotConfigured" | "Paused");
     Finding::failed_if(!is_idle, format!("auto-scavenge is in the state {}{schedule}", status.state))

@@ -1,5 +1,7 @@
 //! Preflight checks that depend on the server's version: its license, its secondary indexes and the Kontrol Plane.
 
+use std::fmt;
+
 use super::check::{CheckInput, NodeInput};
 use super::finding::{Finding, not_reported};
 use crate::domain::cluster::ServerVersion;
@@ -10,34 +12,44 @@ use crate::update::spec::Operation;
 /// The server version of a node, parsed and as the node reports it.
 pub(super) fn version<'a>(input: &'a CheckInput<'_>, node: &NodeInput<'_>) -> Option<(ServerVersion, &'a str)> {
     let text = input.planned(node.name)?.version.as_deref()?;
-    Some((ServerVersion::parse(text)?, text))
+    let version = ServerVersion::parse(text)?;
+    Some((version, text))
 }
 
-/// The vCPUs and the MiB of memory of an instance type.
-fn size(info: &TypeInfo) -> Option<(u32, u64)> {
-    info.details.vcpus.zip(info.details.memory_mib)
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct MachineSize {
+    vcpus: u32,
+    memory_mib: u64,
 }
 
-fn describe((vcpus, memory_mib): (u32, u64)) -> String {
-    format!("{vcpus} vCPUs and {}", gigabytes(memory_mib.saturating_mul(1 << 20)))
+impl MachineSize {
+    fn of(info: &TypeInfo) -> Option<Self> {
+        Some(Self { vcpus: info.details.vcpus?, memory_mib: info.details.memory_mib? })
+    }
+}
+
+impl fmt::Display for MachineSize {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} vCPUs and {}", self.vcpus, gigabytes(self.memory_mib.saturating_mul(1 << 20)))
+    }
 }
 
 /// A license identifies a machine by its MAC address, its number of processors and its memory.
 pub(super) fn licensed_machine_changes(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
     let supports_licenses = version(input, node).is_some_and(|(version, _)| version.supports_licenses());
-    let poll = input.observed.watch.node(node.name).and_then(|track| track.license());
-    let Some(poll) = poll.filter(|poll| supports_licenses && poll.is_valid != Ok(false)) else {
+    let license = input.observed.watch.node(node.name).and_then(|track| track.license());
+    let Some(license) = license else { return Finding::NOT_APPLICABLE };
+    if !supports_licenses || license.is_valid == Ok(false) {
         return Finding::NOT_APPLICABLE;
-    };
-    let current = input.current_type(node.instance).and_then(size);
-    node.each_type(input, |target| match (current.zip(size(target)), &poll.is_valid) {
-        (Some((before, after)), _) if before == after => Finding::passed(describe(before)),
+    }
+
+    let current = input.current_type(node.instance).and_then(MachineSize::of);
+    node.each_type(input, |target| match (current.zip(MachineSize::of(target)), &license.is_valid) {
+        (Some((before, after)), _) if before == after => Finding::passed(before.to_string()),
         (_, Err(error)) => Finding::unknown(format!("cannot read the license: {error}")),
-        (Some((before, after)), Ok(_)) => Finding::failed(format!(
-            "the license counts a change from {} to {} as a new machine",
-            describe(before),
-            describe(after)
-        )),
+        (Some((before, after)), Ok(_)) => {
+            Finding::failed(format!("the license counts a change from {before} to {after} as a new machine"))
+        }
         (None, Ok(_)) => not_reported(format!(
             "the vCPUs and memory of {} and {}",
             node.instance.instance_type, target.instance_type
@@ -48,13 +60,13 @@ pub(super) fn licensed_machine_changes(input: &CheckInput<'_>, node: &NodeInput<
 /// A command counts as an upgrade if it expects a version, or else if it has an argument named `version`.
 pub(super) fn secondary_indexes(input: &CheckInput<'_>, node: &NodeInput<'_>) -> Finding {
     let Operation::Run(run) = input.spec.operation() else { return Finding::NOT_APPLICABLE };
-    let target = run.expect_version.as_ref().or(run.arguments.get("version"));
-    let target = target.and_then(|text| Some((ServerVersion::parse(text)?, text)));
-    match version(input, node).zip(target) {
-        Some(((current, from), (target, to))) if current.upgrade_builds_secondary_indexes(target) => Finding::failed(
-            format!("an upgrade from {from} to {to} rebuilds the secondary indexes, which can take hours"),
-        ),
-        Some(_) | None => Finding::NOT_APPLICABLE,
+    let Some((current, from)) = version(input, node) else { return Finding::NOT_APPLICABLE };
+    let Some(to) = run.expect_version.as_ref().or(run.arguments.get("version")) else { return Finding::NOT_APPLICABLE };
+
+    if ServerVersion::parse(to).is_some_and(|target| current.upgrade_builds_secondary_indexes(target)) {
+        Finding::failed(format!("an upgrade from {from} to {to} rebuilds the secondary indexes, which can take hours"))
+    } else {
+        Finding::NOT_APPLICABLE
     }
 }
 

@@ -34,46 +34,48 @@ impl Waiver {
 
     /// Whether the waiver applies to this finding and has not expired.
     pub(crate) fn covers(&self, check: &str, node: Option<&NodeName>, wall: jiff::Timestamp) -> bool {
-        (self.check == check || self.check == GROUP_CHECK && check == VOLUME_CHECK)
-            && (self.node.is_none() || self.node.as_ref() == node)
-            && self.until.is_none_or(|until| until > wall)
+        let covers_check = self.check == check || (self.check == GROUP_CHECK && check == VOLUME_CHECK);
+        let covers_node = self.node.is_none() || self.node.as_ref() == node;
+        let has_expired = self.until.is_some_and(|until| until <= wall);
+        covers_check && covers_node && !has_expired
     }
 }
 
 /// Returns why a waiver is invalid regardless of the cluster's state.
 pub fn refusal(command: &CheckWaived) -> Option<Reason> {
-    let reason = |code: Code, found: String, remedy: &str| Some(Reason::of(code, found, "", remedy));
-    let code = command.check.as_deref().unwrap_or_default();
+    let refuse = |code: Code, found: String, remedy: &str| Some(Reason::of(code, found, "", remedy));
     if command.answers != Revision(0) {
         let found =
             format!("only preflight checks can be waived, but this waiver refers to revision {}", command.answers);
-        return reason(Code::NOT_SUPPORTED, found, "start a new update with the waiver");
+        return refuse(Code::NOT_SUPPORTED, found, "start a new update with the waiver");
     }
-    match catalogue::find(code) {
-        None => reason(
-            Code::UNKNOWN_CHECK,
-            format!("there is no check `{code}`"),
-            "use a code from `esdb-rollout plan --verbose`",
-        ),
-        Some(check) if !check.waivable => reason(Code::NOT_WAIVABLE, format!("{code} cannot be waived"), check.remedy),
-        Some(_) if command.why.as_deref().is_none_or(|why| why.trim().is_empty()) => reason(
-            Code::WHY_MISSING,
-            format!("no reason was given for waiving {code}"),
-            "add --why with the reason, which is recorded in the history",
-        ),
-        Some(_) => None,
+
+    let code = command.check.as_deref().unwrap_or_default();
+    let Some(check) = catalogue::find(code) else {
+        let found = format!("there is no check `{code}`");
+        return refuse(Code::UNKNOWN_CHECK, found, "use a code from `esdb-rollout plan --verbose`");
+    };
+    if !check.waivable {
+        return refuse(Code::NOT_WAIVABLE, format!("{code} cannot be waived"), check.remedy);
     }
+
+    if command.why.as_deref().is_none_or(|why| why.trim().is_empty()) {
+        let found = format!("no reason was given for waiving {code}");
+        return refuse(Code::WHY_MISSING, found, "add --why with the reason, which is recorded in the history");
+    }
+    None
 }
 
 /// Returns the event that refuses a waiver, if it is invalid or too late. An accepted waiver needs no event, because
 /// the plan records it.
 pub fn answer(command: &CheckWaived, of: CommandRef, planned: bool) -> Option<Event> {
-    let late = || {
+    let reason = if planned {
         let found = "the update is already planned, and checks can only be waived before planning";
         Reason::of(Code::PLANNED, found, "", "cancel the update, and start a new one with the waiver")
+    } else {
+        refusal(command)?
     };
-    let reason = if planned { Some(late()) } else { refusal(command) };
-    reason.map(|reason| CommandRefused { command: of, reasons: vec![reason] }.into())
+    Some(CommandRefused { command: of, reasons: vec![reason] }.into())
 }
 
 #[cfg(test)]
