@@ -131,11 +131,15 @@ fn check_rules(
         return Err(vec![Violation { rule: "S5", found: format!("{node} is not the current node") }]);
     };
     let input = AuditInput { warrant, call, state, plan, current, member, observed, now };
+
     let common: &[(&str, AuditRule)] = &[("S4", holds_the_lease), ("S5", targets_planned_node)];
-    let rules = common.iter().chain(rules.into_iter().flatten());
-    let found: Vec<Violation> =
-        rules.filter_map(|(rule, holds)| Some(Violation { rule, found: holds(&input).err()? })).collect();
-    if found.is_empty() { Ok(()) } else { Err(found) }
+    let mut violations = Vec::new();
+    for (rule, check) in common.iter().chain(rules.into_iter().flatten()) {
+        if let Err(found) = check(&input) {
+            violations.push(Violation { rule, found });
+        }
+    }
+    if violations.is_empty() { Ok(()) } else { Err(violations) }
 }
 
 fn ensure(holds: bool, found: impl Into<String>) -> Result<(), String> {
@@ -143,30 +147,32 @@ fn ensure(holds: bool, found: impl Into<String>) -> Result<(), String> {
 }
 
 fn holds_the_lease(input: &AuditInput<'_>) -> Result<(), String> {
-    let mine = input.state.holder.as_ref().is_some_and(|holder| holder.incarnation == input.observed.me);
-    ensure(mine && input.state.end.is_none(), "this worker does not hold the lease, or the update has ended")
+    let is_holder = input.state.holder.as_ref().is_some_and(|holder| holder.incarnation == input.observed.me);
+    ensure(is_holder && input.state.end.is_none(), "this worker does not hold the lease, or the update has ended")
 }
 
 /// A call is made once, within seconds of its intent. The conditional append of the intent is what prevents two workers
 /// from both acting.
 fn is_the_newest_intent(input: &AuditInput<'_>) -> Result<(), String> {
     let newest = input.current.intent.as_ref().map(|open| open.revision);
-    let mine = input.observed.intent.filter(|i| Some(i.revision) == newest);
-    let Some(mine) = mine.filter(|i| input.warrant == Warrant::Intent(i.revision)) else {
-        return Err("the intent is not the latest, or belongs to another worker".into());
+    let intent = match input.observed.intent {
+        Some(intent) if Some(intent.revision) == newest && input.warrant == Warrant::Intent(intent.revision) => intent,
+        Some(_) | None => return Err("the intent is not the latest, or belongs to another worker".into()),
     };
-    ensure(mine.called.is_none(), "the intent's call has already been made")?;
-    ensure(mine.acknowledged.is_some(), "the event store has not acknowledged the intent")?;
-    let age = input.now.since(mine.first_sent);
+    ensure(intent.called.is_none(), "the intent's call has already been made")?;
+    ensure(intent.acknowledged.is_some(), "the event store has not acknowledged the intent")?;
+
+    let age = input.now.since(intent.first_sent);
     ensure(age <= ACT_WINDOW, format!("the intent is {:.1} s old", age.as_secs_f64()))?;
+
     // A call by the previous worker may still be in flight. Calls that recover the current node do not wait for it.
-    let returns = matches!(input.call, Some(Call::ModifyType { .. } | Call::StartInstance { .. }));
-    let is_quiet = input.observed.took_over_at.is_none_or(|at| input.now.since(at) >= TAKE_OVER_QUIET);
-    ensure(returns || is_quiet, "the update was taken over too recently")
+    let recovers_node = matches!(input.call, Some(Call::ModifyType { .. } | Call::StartInstance { .. }));
+    let quiet_period_is_over = input.observed.took_over_at.is_none_or(|at| input.now.since(at) >= TAKE_OVER_QUIET);
+    ensure(recovers_node || quiet_period_is_over, "the update was taken over too recently")
 }
 
 fn targets_planned_node(input: &AuditInput<'_>) -> Result<(), String> {
-    let named = input.call.is_none_or(|call| match call {
+    let targets_member = input.call.is_none_or(|call| match call {
         Call::SetPriority { address, .. } | Call::Resign { address } => address == &input.member.address,
         Call::StopInstance { instance }
         | Call::ModifyType { instance, .. }
@@ -175,14 +181,18 @@ fn targets_planned_node(input: &AuditInput<'_>) -> Result<(), String> {
         | Call::Tag { instance, .. }
         | Call::Untag { instance, .. } => instance == &input.member.instance,
     });
-    let planned =
+
+    let plan_entries =
         input.plan.members.iter().filter(|m| m.instance == input.member.instance || m.node == input.member.node);
-    ensure(named && planned.count() == 1, format!("the call does not target exactly {}", input.member.node))
+    ensure(
+        targets_member && plan_entries.count() == 1,
+        format!("the call does not target exactly {}", input.member.node),
+    )
 }
 
 fn is_another_machine(input: &AuditInput<'_>) -> Result<(), String> {
-    let own = input.observed.own_instance == Some(&input.member.instance);
-    ensure(!own, format!("this worker runs on {}", input.member.instance))
+    let is_own_machine = input.observed.own_instance == Some(&input.member.instance);
+    ensure(!is_own_machine, format!("this worker runs on {}", input.member.instance))
 }
 
 impl AuditInput<'_> {
@@ -198,8 +208,30 @@ impl AuditInput<'_> {
     }
 
     /// A node's own gossip entry, if it is recent.
-    fn own(&self, node: &NodeName) -> Option<&MemberEntry> {
+    fn own_entry(&self, node: &NodeName) -> Option<&MemberEntry> {
         self.observed.watch.node(node)?.own(self.now)
+    }
+
+    fn reports_itself_leader(&self, node: &NodeName) -> bool {
+        self.own_entry(node).is_some_and(|entry| entry.state == NodeState::Leader)
+    }
+
+    /// Whether the node's last measured replication lag and index lag are both within the limit.
+    fn has_caught_up(&self, node: &NodeName) -> bool {
+        let max_delay = self.observed.policy.max_replication_delay;
+        let last_refresh = self.observed.watch.node(node).and_then(|track| track.refreshes.back());
+        let delay = last_refresh.and_then(|refresh| refresh.delay);
+        delay.is_some_and(|delay| delay.replication.within(max_delay) && delay.index.within(max_delay))
+    }
+
+    fn is_up(&self, voter: &NodeName) -> bool {
+        let Some(entry) = self.own_entry(voter) else { return false };
+        if entry.state == NodeState::Follower {
+            return self.has_caught_up(voter);
+        }
+
+        // In a cluster of two, the other voter cannot be the leader while the current node is down.
+        entry.state == NodeState::Leader || self.may_lose_its_quorum()
     }
 
     /// Whether the cluster has too few voters to keep a quorum without one, and the request accepts downtime.
@@ -219,17 +251,21 @@ impl AuditInput<'_> {
 
 /// Exactly one other voter reports that it is the leader, and the others are in the same epoch.
 fn another_voter_leads(input: &AuditInput<'_>) -> Result<(), String> {
-    let own = input.own(&input.member.node);
-    let leads = own.is_some_and(|own| matches!(own.state, NodeState::Leader | NodeState::PreLeader));
+    let node_entry = input.own_entry(&input.member.node);
+    let node_leads = node_entry.is_some_and(|entry| matches!(entry.state, NodeState::Leader | NodeState::PreLeader));
     if input.may_lose_its_quorum() {
         // The leader must still resign first, unless it is the only voter.
-        return ensure(!leads || input.plan.voters.0 == 1, "the node is the leader");
+        return ensure(!node_leads || input.plan.voters.0 == 1, "the node is the leader");
     }
-    ensure(!leads, "the node is the leader, or is about to become it")?;
-    let voters: Vec<&MemberEntry> = input.other_voters().filter_map(|node| input.own(node)).collect();
-    let leaders: Vec<i32> = voters.iter().filter(|own| own.state == NodeState::Leader).map(|own| own.epoch).collect();
-    match leaders[..] {
-        [epoch] => ensure(voters.iter().all(|own| own.epoch == epoch), "another voter is not in the leader's epoch"),
+    ensure(!node_leads, "the node is the leader, or is about to become it")?;
+
+    let others: Vec<&MemberEntry> = input.other_voters().filter_map(|node| input.own_entry(node)).collect();
+    let leader_epochs: Vec<i32> =
+        others.iter().filter(|voter| voter.state == NodeState::Leader).map(|leader| leader.epoch).collect();
+    match leader_epochs[..] {
+        [epoch] => {
+            ensure(others.iter().all(|voter| voter.epoch == epoch), "another voter is not in the leader's epoch")
+        }
         [] => Err("no other voter is the leader".into()),
         [_, _, ..] => Err("several voters report that they are the leader".into()),
     }
@@ -238,31 +274,20 @@ fn another_voter_leads(input: &AuditInput<'_>) -> Result<(), String> {
 /// Every other voter has recently reported that it is either the leader or a caught-up follower. Together, those voters
 /// form a majority.
 fn every_other_voter_is_up(input: &AuditInput<'_>) -> Result<(), String> {
-    let max_delay = input.observed.policy.max_replication_delay;
-    let has_caught_up = |node: &NodeName| {
-        let delay = input.observed.watch.node(node).and_then(|track| track.refreshes.back()?.delay);
-        delay.is_some_and(|delay| delay.replication.within(max_delay) && delay.index.within(max_delay))
-    };
-    let is_up = |node: &NodeName| {
-        // In a cluster of two, the other voter cannot be the leader while the current node is down.
-        let is_enough = |own: &MemberEntry| match own.state == NodeState::Follower {
-            true => has_caught_up(node),
-            false => own.state == NodeState::Leader || input.may_lose_its_quorum(),
-        };
-        input.own(node).is_some_and(is_enough)
-    };
     if !input.is_voter(input.member) {
         return Ok(());
     }
-    let (up, voters) = (input.other_voters().filter(|node| is_up(node)).count(), input.plan.voters.0 as usize);
+
+    let up = input.other_voters().filter(|voter| input.is_up(voter)).count();
+    let voters = input.plan.voters.0 as usize;
     ensure(up + 1 == voters, format!("{up} of {} other voters are up", voters.saturating_sub(1)))?;
     ensure(up > voters / 2 || input.may_lose_its_quorum(), format!("{up} of {voters} voters are not a majority"))
 }
 
 fn node_is_leader(input: &AuditInput<'_>) -> Result<(), String> {
-    let leads = input.own(&input.member.node).is_some_and(|own| own.state == NodeState::Leader);
-    let others = input.other_voters().any(|node| input.own(node).is_some_and(|own| own.state == NodeState::Leader));
-    ensure(leads && !others, "the node is not the leader, or another node also reports that it is")
+    let node_leads = input.reports_itself_leader(&input.member.node);
+    let another_leads = input.other_voters().any(|voter| input.reports_itself_leader(voter));
+    ensure(node_leads && !another_leads, "the node is not the leader, or another node also reports that it is")
 }
 
 /// The instance's description is recent. An older one may no longer be true.
@@ -276,26 +301,34 @@ fn carries_our_tag(input: &AuditInput<'_>) -> Result<(), String> {
         return Ok(());
     }
     is_described(input)?;
+
     let tag = input.seen().and_then(|seen| seen.instance.fence());
-    let ours = tag.is_some_and(|tag| is_fence_of(tag, input.observed.update));
-    ensure(ours, format!("{} does not have this update's tag", input.member.instance))
+    let is_ours = tag.is_some_and(|tag| is_fence_of(tag, input.observed.update));
+    ensure(is_ours, format!("{} does not have this update's tag", input.member.instance))
 }
 
-/// The fencing tag on a member's instance, unless it belongs to this update or an operator declared it stale.
-fn other_updates_tag<'a>(input: &'a AuditInput<'_>, member: &PlannedMember) -> Option<&'a str> {
-    let tag = input.observed.instances.get(&member.instance)?.instance.fence()?;
-    (!is_fence_of(tag, input.observed.update) && member.stale_fence.as_deref() != Some(tag)).then_some(tag)
+/// A member's instance has no fencing tag, unless it belongs to this update or an operator declared it stale.
+fn ensure_no_other_tag(input: &AuditInput<'_>, member: &PlannedMember) -> Result<(), String> {
+    let seen = input.observed.instances.get(&member.instance);
+    let Some(tag) = seen.and_then(|seen| seen.instance.fence()) else { return Ok(()) };
+
+    let is_ours = is_fence_of(tag, input.observed.update);
+    let is_stale = member.stale_fence.as_deref() == Some(tag);
+    ensure(is_ours || is_stale, format!("{} has another update's tag", member.instance))
 }
 
 fn carries_no_other_tag(input: &AuditInput<'_>) -> Result<(), String> {
-    let another = other_updates_tag(input, input.member).filter(|_| input.observed.policy.fence);
-    ensure(another.is_none(), format!("{} has another update's tag", input.member.instance))
+    if !input.observed.policy.fence {
+        return Ok(());
+    }
+    ensure_no_other_tag(input, input.member)
 }
 
 fn no_other_update_is_running(input: &AuditInput<'_>) -> Result<(), String> {
-    let another = input.plan.members.iter().find(|member| other_updates_tag(input, member).is_some());
-    let on = another.map_or(String::new(), |member| format!("{} has another update's tag", member.instance));
-    ensure(another.is_none(), on)
+    for member in &input.plan.members {
+        ensure_no_other_tag(input, member)?;
+    }
+    Ok(())
 }
 
 /// The node can be restored with its original type, which is known to start. A second stop is allowed only as part of
@@ -306,17 +339,17 @@ fn can_be_restored(input: &AuditInput<'_>) -> Result<(), String> {
         // A task neither changes the type nor stops the instance.
         return ensure(input.current.started_type.is_none(), "the node's task has already run");
     }
-    let names_it = input.current.return_types.last() == Some(&input.current.old_type);
+
+    let ends_with_old_type = input.current.return_types.last() == Some(&input.current.old_type);
     ensure(
-        names_it && input.current.step == Step::Stopping,
+        ends_with_old_type && input.current.step == Step::Stopping,
         "the intent does not list the original type as the last fallback",
     )?;
-    let is_unwanted =
+
+    let is_first_stop = input.current.started_type.is_none();
+    let is_abandoned =
         input.state.cancelled.is_some() || input.state.rollback.is_some() || input.state.failure.is_some();
-    ensure(
-        input.current.started_type.is_none() || is_unwanted,
-        "a second stop requires a cancellation, rollback or failure",
-    )
+    ensure(is_first_stop || is_abandoned, "a second stop requires a cancellation, rollback or failure")
 }
 
 fn priority_is_known(input: &AuditInput<'_>) -> Result<(), String> {
@@ -360,31 +393,44 @@ fn a_reboot_is_allowed(input: &AuditInput<'_>) -> Result<(), String> {
 /// The node has been unresponsive for the whole timeout while other nodes responded, and none of those nodes reports it
 /// as alive. This rules out a problem with this worker's own connection.
 fn node_is_unresponsive(input: &AuditInput<'_>) -> Result<(), String> {
-    let (watch, node) = (input.observed.watch, &input.member.node);
-    ensure(input.own(node).is_none(), "the node is responding")?;
-    let silent = watch.silent_for(node, input.now);
-    let is_long = silent >= input.observed.policy.first_answer_timeout;
-    ensure(is_long, format!("the node has been unresponsive for only {} s while others responded", silent.as_secs()))?;
-    let mut views =
-        watch.nodes().filter(|(name, _)| *name != node).filter_map(|(_, t)| t.fresh_view(input.now)).peekable();
-    ensure(views.peek().is_some() || input.plan.members.len() == 1, "no other node is responding either")?;
-    let is_alive = views.flat_map(|view| &view.members).any(|m| m.is_alive && m.address == input.member.address);
-    ensure(!is_alive, "another member reports the node as alive")
+    let watch = input.observed.watch;
+    let node = &input.member.node;
+    ensure(input.own_entry(node).is_none(), "the node is responding")?;
+
+    let unresponsive_for = watch.silent_for(node, input.now);
+    ensure(
+        unresponsive_for >= input.observed.policy.first_answer_timeout,
+        format!("the node has been unresponsive for only {} s while others responded", unresponsive_for.as_secs()),
+    )?;
+
+    let peers = watch.nodes().filter(|(name, _)| *name != node);
+    let peer_views: Vec<_> = peers.filter_map(|(_, track)| track.fresh_view(input.now)).collect();
+    ensure(!peer_views.is_empty() || input.plan.members.len() == 1, "no other node is responding either")?;
+
+    let mut entries = peer_views.iter().flat_map(|view| &view.members);
+    let is_reported_alive = entries.any(|entry| entry.is_alive && entry.address == input.member.address);
+    ensure(!is_reported_alive, "another member reports the node as alive")
 }
 
 /// A recovery start is allowed: the event store is unavailable, and the latest stop intent authorizes starting the
 /// instance unchanged.
 fn recovery_start_is_allowed(input: &AuditInput<'_>) -> Result<(), String> {
     let observed = input.observed;
-    let starts = matches!(input.call, Some(Call::StartInstance { .. }));
-    ensure(starts, "a recovery start can only start an instance unchanged")?;
-    let is_last = input.current.ticket.is_some_and(|ticket| input.warrant == Warrant::ReturnTicket(ticket));
-    ensure(is_last, "the recovery start does not refer to the latest stop")?;
+    let is_start = matches!(input.call, Some(Call::StartInstance { .. }));
+    ensure(is_start, "a recovery start can only start an instance unchanged")?;
+
+    let is_of_latest_stop = input.current.ticket.is_some_and(|stop| input.warrant == Warrant::ReturnTicket(stop));
+    ensure(is_of_latest_stop, "the recovery start does not refer to the latest stop")?;
     ensure(!observed.ticket_spent, "the node has already recovered since its stop")?;
-    let lasts = |since: Option<Moment>, needed| since.is_some_and(|since| input.now.since(since) >= needed);
-    let leaderless = lasts(observed.store.away_since, TICKET_AFTER) && observed.store.leader_reported == Some(false);
-    let appends_fail = lasts(observed.appends_fail_since, TICKET_AFTER_APPENDS_FAIL);
-    ensure(leaderless || appends_fail, "the event store may have a leader, or has not been unavailable for long enough")
+
+    let has_lasted = |since: Option<Moment>, needed| since.is_some_and(|since| input.now.since(since) >= needed);
+    let is_leaderless =
+        has_lasted(observed.store.away_since, TICKET_AFTER) && observed.store.leader_reported == Some(false);
+    let appends_fail = has_lasted(observed.appends_fail_since, TICKET_AFTER_APPENDS_FAIL);
+    ensure(
+        is_leaderless || appends_fail,
+        "the event store may have a leader, or has not been unavailable for long enough",
+    )
 }
 
 /// Audits a stop against `reserved`: the capacity reservations that EC2 reported, with the time of that report. A node
@@ -395,14 +441,27 @@ pub fn audit_capacity(
     reserved: Option<(Moment, &[Reservation])>,
     now: Moment,
 ) -> Result<(), Vec<Violation>> {
-    let serves = state.in_hand.as_ref().filter(|current| current.started_type.is_none());
-    let (Call::StopInstance { .. }, Some(current)) = (&action.call, serves) else { return Ok(()) };
+    let Some(current) = &state.in_hand else { return Ok(()) };
+    let is_first_stop = matches!(action.call, Call::StopInstance { .. }) && current.started_type.is_none();
+    if !is_first_stop {
+        return Ok(());
+    }
+
     let zone = state.member(&current.node).and_then(|member| member.zone.as_ref());
-    let fresh = reserved.filter(|(at, _)| now.since(*at) <= CAPACITY_MAX_AGE).map_or(&[][..], |(_, there)| there);
-    let is_free =
-        |t: &&InstanceType| fresh.iter().any(|r| r.is_free && r.instance_type == **t && r.zone.as_ref() == zone);
-    let needed = [current.return_types.first(), Some(&current.old_type)].into_iter().flatten();
-    let lacking = needed.filter(|t| !is_free(t)).map(|t| format!("no capacity reservation is free for {t}"));
-    let found: Vec<Violation> = lacking.map(|found| Violation { rule: "S6", found }).collect();
-    if found.is_empty() { Ok(()) } else { Err(found) }
+    let reservations = match reserved {
+        Some((reported_at, reservations)) if now.since(reported_at) <= CAPACITY_MAX_AGE => reservations,
+        Some(_) | None => &[],
+    };
+    let has_free_reservation = |instance_type: &InstanceType| {
+        reservations.iter().any(|r| r.is_free && r.instance_type == *instance_type && r.zone.as_ref() == zone)
+    };
+
+    let target_type = current.return_types.first();
+    let mut violations = Vec::new();
+    for needed in [target_type, Some(&current.old_type)].into_iter().flatten() {
+        if !has_free_reservation(needed) {
+            violations.push(Violation { rule: "S6", found: format!("no capacity reservation is free for {needed}") });
+        }
+    }
+    if violations.is_empty() { Ok(()) } else { Err(violations) }
 }

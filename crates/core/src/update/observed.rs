@@ -204,10 +204,17 @@ impl Observed<'_> {
 
     /// Whether the member has responded since its planned instance is gone, so that it must have another.
     pub(crate) fn is_replaced(&self, member: &PlannedMember, now: Moment) -> bool {
-        let terminated = self.instances.get(&member.instance).filter(|seen| seen.is_gone());
-        let gone_since =
-            terminated.map(|seen| seen.state_since).or_else(|| self.watch.instance_forgotten_since(&member.node));
-        let has_responded = self.watch.node(&member.node).is_some_and(|track| track.view_requested_at > gone_since);
-        gone_since.is_some() && has_responded && !self.verdict(member, now).is_unresponsive()
+        let Some(gone_since) = self.gone_since(member) else { return false };
+        let track = self.watch.node(&member.node);
+        let has_responded = track.is_some_and(|track| track.view_requested_at.is_some_and(|at| at > gone_since));
+        has_responded && !self.verdict(member, now).is_unresponsive()
+    }
+
+    /// Since when the member's planned instance has been terminated, or else unknown to EC2.
+    fn gone_since(&self, member: &PlannedMember) -> Option<Moment> {
+        match self.instances.get(&member.instance) {
+            Some(seen) if seen.is_gone() => Some(seen.state_since),
+            Some(_) | None => self.watch.instance_forgotten_since(&member.node),
+        }
     }
 }

@@ -115,8 +115,10 @@ impl fmt::Display for Restarted {
 impl PlannedMember {
     /// Whether it is a voter, according to its last gossip entry or else the plan.
     pub(crate) fn is_voter(&self, watch: &ClusterWatch) -> bool {
-        let own = watch.node(&self.node).and_then(NodeTrack::last_own);
-        own.map_or(self.role != Role::ReadOnlyReplica, |own| !own.is_read_only_replica)
+        match watch.node(&self.node).and_then(NodeTrack::last_own) {
+            Some(entry) => !entry.is_read_only_replica,
+            None => self.role != Role::ReadOnlyReplica,
+        }
     }
 
     /// Its verdict, if it is certainly a read-only replica among these `members`, and is down or unreachable.
@@ -206,30 +208,37 @@ impl<'a> Scene<'a> {
     /// Whether a stop of the node takes nothing out of service. A sole voter may have no peer to confirm that.
     fn is_out_already(&self, node: &NodeName) -> bool {
         let verdict = self.verdict(node);
-        verdict.is_down() || self.plan.voters.0 == 1 && verdict == MemberVerdict::Unknown(Uncertainty::NoPeer)
+        let is_sole_voter = self.plan.voters.0 == 1;
+        verdict.is_down() || (is_sole_voter && verdict == MemberVerdict::Unknown(Uncertainty::NoPeer))
     }
 
     /// Another member that reports `node` as alive, whether or not this worker can reach `node`.
     pub fn seen_alive_by(&self, node: &NodeName) -> Option<&'a NodeName> {
         let address = &self.state.member(node)?.address;
-        let sees = |view: &View| view.members.iter().any(|m| m.is_alive && m.address == *address);
-        let others = self.watch.nodes().filter(|(name, _)| *name != node);
-        others.filter(|(_, track)| track.fresh_view(self.now).is_some_and(sees)).map(|(name, _)| name).next()
+        let reports_it_alive = |view: &View| view.members.iter().any(|m| m.is_alive && m.address == *address);
+
+        let mut peers = self.watch.nodes().filter(|(name, _)| *name != node);
+        let (peer, _) = peers.find(|(_, track)| track.fresh_view(self.now).is_some_and(reports_it_alive))?;
+        Some(peer)
     }
 
     /// The voters other than `node` that are down or have not caught up.
     pub fn voters_not_ready(&self, node: &NodeName) -> Vec<(NodeName, NotCaughtUp)> {
-        let why = |voter: &NodeName| match self.watch.node(voter) {
+        let why_not_ready = |voter: &NodeName| match self.watch.node(voter) {
             Some(track) => level(track, self.watch.samples(), self.max_delay, self.now).err(),
             None => Some(NotCaughtUp::Silent),
         };
-        self.other_voters(node).filter_map(|voter| Some((voter.clone(), why(voter)?))).collect()
+        self.other_voters(node).filter_map(|voter| why_not_ready(voter).map(|why| (voter.clone(), why))).collect()
     }
 
     /// Detects a recent restart of a voter that neither this update nor the previous one caused. A node that does not
     /// report its uptime never blocks.
     pub fn restarted(&self, node: &NodeName) -> Option<Restarted> {
-        let track = self.watch.node(node).filter(|_| self.is_voter(node))?;
+        if !self.is_voter(node) {
+            return None;
+        }
+
+        let track = self.watch.node(node)?;
         let runs_for = recent_external_restart(track, self.now)?;
         Some(Restarted { node: node.clone(), times: 1, runs_for, needed: RESTART_REST })
     }
@@ -258,12 +267,25 @@ impl<'a> Scene<'a> {
         self.is_recovering(node) && self.is_out_already(node) && self.plan.voters.0 == 2
     }
 
-    /// The unready voters that block a stop of `node`. None block the stop of a read-only replica, which is not part of
-    /// the quorum.
+    /// Whether no leader can exist while `node` is out of service, and the request accepts that downtime.
+    fn accepts_having_no_leader(&self, node: &NodeName) -> bool {
+        let is_needed_for_election = self.plan.voters.0 == 1 || self.is_down_voter_of_two(node);
+        is_needed_for_election && self.is_voter(node) && self.is_out_already(node) && self.accepts_downtime()
+    }
+
+    /// The unready voters that block a stop of `node`.
     fn blocking_voters(&self, node: &NodeName) -> Vec<(NodeName, NotCaughtUp)> {
-        let mut found = if self.is_voter(node) { self.voters_not_ready(node) } else { Vec::new() };
-        found.retain(|(_, why)| !self.is_down_voter_of_two(node) || *why == NotCaughtUp::Silent);
-        found
+        // A read-only replica is not part of the quorum.
+        if !self.is_voter(node) {
+            return Vec::new();
+        }
+
+        let mut not_ready = self.voters_not_ready(node);
+        // Without a leader, the other voter cannot catch up. It only has to respond.
+        if self.is_down_voter_of_two(node) {
+            not_ready.retain(|(_, why)| *why == NotCaughtUp::Silent);
+        }
+        not_ready
     }
 
     /// A live member that is not in the plan: the node that reports it, and its address.
@@ -307,13 +329,20 @@ pub fn stop_blockers(cluster: &Scene<'_>, node: &NodeName) -> Vec<Blocker> {
 
 /// S1: only one node is out of service at a time.
 fn no_other_node_is_out_of_service(cluster: &Scene<'_>, node: &NodeName) -> Vec<Blocker> {
-    let current = cluster.state.in_hand.as_ref().filter(|h| &h.node != node && h.step.out_of_service());
-    current.map(|current| Blocker::OutOfService(current.node.clone())).into_iter().collect()
+    match &cluster.state.in_hand {
+        Some(current) if current.node != *node && current.step.out_of_service() => {
+            vec![Blocker::OutOfService(current.node.clone())]
+        }
+        Some(_) | None => vec![],
+    }
 }
 
 /// S5: the membership matches the plan. A member that joined since may vote or hold data.
 fn membership_matches_plan(cluster: &Scene<'_>, _: &NodeName) -> Vec<Blocker> {
-    cluster.unexpected_members().map(Blocker::UnexpectedMember).into_iter().collect()
+    match cluster.unexpected_members() {
+        Some(difference) => vec![Blocker::UnexpectedMember(difference)],
+        None => vec![],
+    }
 }
 
 /// S3: a voter is stopped only if there are at least three, or the request accepts downtime.
@@ -328,19 +357,17 @@ fn another_node_leads(cluster: &Scene<'_>, node: &NodeName) -> Vec<Blocker> {
     if cluster.verdict(node) == MemberVerdict::Unreachable {
         return vec![Blocker::NoAgreement(vec![Doubt::Silent(node.clone())])];
     }
-    let is_sole = cluster.plan.voters.0 == 1;
-    match cluster.agreement(cluster.is_excluded_from_agreement(node).then_some(node)) {
-        Agreement::Yes { node: leader, .. } if &leader == node && !(is_sole && cluster.accepts_downtime()) => {
-            vec![Blocker::Leads]
+
+    let excluded = cluster.is_excluded_from_agreement(node).then_some(node);
+    match cluster.agreement(excluded) {
+        Agreement::Yes { node: leader, .. } => {
+            let may_stop_as_leader = cluster.plan.voters.0 == 1 && cluster.accepts_downtime();
+            if leader == *node && !may_stop_as_leader { vec![Blocker::Leads] } else { vec![] }
         }
-        Agreement::Yes { .. } => vec![],
         Agreement::No(doubts) | Agreement::Unknown(doubts) => {
-            // If the only voter is down, no agreement is possible.
-            let is_leader_impossible = (is_sole || cluster.is_down_voter_of_two(node))
-                && cluster.is_voter(node)
-                && cluster.is_out_already(node)
-                && cluster.accepts_downtime();
-            if !is_leader_impossible && !explained_by(&cluster.blocking_voters(node), &doubts) {
+            let doubts_are_expected =
+                cluster.accepts_having_no_leader(node) || explained_by(&cluster.blocking_voters(node), &doubts);
+            if !doubts_are_expected {
                 vec![Blocker::NoAgreement(doubts)]
             } else if cluster.reports_itself_leader(node) {
                 vec![Blocker::Leads]
@@ -353,14 +380,14 @@ fn another_node_leads(cluster: &Scene<'_>, node: &NodeName) -> Vec<Blocker> {
 
 /// S2: most voters have learned the result of the last election.
 fn is_not_reported_as_leader(cluster: &Scene<'_>, node: &NodeName) -> Vec<Blocker> {
-    let process = cluster.watch.node(node).and_then(|t| t.last_own()).map(|own| own.process);
-    let is_called = process.is_some_and(|process| cluster.watch.called_leader().contains(&process));
-    let is_known_to_lead = || another_node_leads(cluster, node).contains(&Blocker::Leads);
-    if is_called && cluster.plan.voters.0 > 1 && !cluster.is_out_already(node) && !is_known_to_lead() {
-        vec![Blocker::CalledLeader]
-    } else {
-        vec![]
+    let last_entry = cluster.watch.node(node).and_then(NodeTrack::last_own);
+    let is_reported_as_leader = last_entry.is_some_and(|entry| cluster.watch.called_leader().contains(&entry.process));
+    if !is_reported_as_leader || cluster.plan.voters.0 <= 1 || cluster.is_out_already(node) {
+        return vec![];
     }
+
+    let is_blocked_as_leader = another_node_leads(cluster, node).contains(&Blocker::Leads);
+    if is_blocked_as_leader { vec![] } else { vec![Blocker::CalledLeader] }
 }
 
 /// S3: all other voters are up and have caught up, so that they form a majority without this node.
@@ -378,7 +405,7 @@ pub(crate) fn recent_external_restart(track: &NodeTrack, now: Moment) -> Option<
 /// caught up. Finds none if `node` is already down, or if stopping `node` loses the quorum anyway.
 pub(crate) fn restarted_voters(cluster: &Scene<'_>, node: &NodeName) -> impl Iterator<Item = Restarted> {
     let applies = cluster.plan.voters.0 >= 3 && cluster.is_voter(node) && !cluster.is_out_already(node);
-    cluster.other_voters(node).filter(move |_| applies).filter_map(|n| cluster.restarted(n))
+    cluster.other_voters(node).filter_map(move |voter| if applies { cluster.restarted(voter) } else { None })
 }
 
 /// Whether every doubt about the leader is caused by a voter that is not ready. If so, the blockers for those voters
@@ -398,8 +425,9 @@ fn explained_by(not_ready: &[(NodeName, NotCaughtUp)], doubts: &[Doubt]) -> bool
 
 /// The reasons why the leader must not resign now. Empty if the resignation is safe.
 pub fn resign_blockers(cluster: &Scene<'_>, node: &NodeName) -> Vec<Blocker> {
-    let mut blockers: Vec<Blocker> = cluster.unexpected_members().map(Blocker::UnexpectedMember).into_iter().collect();
+    let mut blockers = membership_matches_plan(cluster, node);
     let not_ready = cluster.voters_not_ready(node);
+
     match cluster.agreement(None) {
         Agreement::Yes { node: leader, .. } if &leader == node => {}
         Agreement::No(doubts) | Agreement::Unknown(doubts) if !explained_by(&not_ready, &doubts) => {
@@ -410,6 +438,7 @@ pub fn resign_blockers(cluster: &Scene<'_>, node: &NodeName) -> Vec<Blocker> {
             blockers.push(Blocker::NoAgreement(vec![Doubt::LeaderDenies(node.clone())]));
         }
     }
+
     // The next leader must have all the data. Also, without a majority a resignation returns 200 and has no effect.
     blockers.extend(not_ready.into_iter().map(|(n, why)| Blocker::VoterNotReady(n, why)));
     blockers

@@ -29,15 +29,10 @@ pub struct Stranded {
 ///
 /// The built-in workers do not call this function: they find the instance by its tag, without reading the history.
 pub fn audit_rescue(action: &Action, state: &State, stranded: &Stranded) -> Result<(), Vec<Violation>> {
-    let is_open = state.end.is_none() && state.broken.is_none();
-    let current = state.in_hand.as_ref().filter(|current| is_open && current.step.out_of_service());
-    let start = current.and_then(|current| {
-        let call = Call::StartInstance { instance: current.instance.clone() };
-        Some(Action { node: current.node.clone(), call, warrant: Warrant::ReturnTicket(current.ticket?) })
-    });
+    let is_recovery_start = recovery_start(state).as_ref() == Some(action);
     let is_left_alone = !stranded.leads || stranded.stopped_for >= TICKET_AFTER_APPENDS_FAIL;
     let rules = [
-        ("S4", start.as_ref() == Some(action), "the action is not the start of a node that this update stopped"),
+        ("S4", is_recovery_start, "the action is not the start of a node that this update stopped"),
         (
             "S4",
             stranded.away_for >= TICKET_AFTER_REPLACEMENT,
@@ -47,7 +42,23 @@ pub fn audit_rescue(action: &Action, state: &State, stranded: &Stranded) -> Resu
         ("S9", !stranded.anothers, "the instance has another update's tag"),
         ("S6", stranded.stopped_times >= 2, "EC2 has not confirmed twice that the instance is stopped"),
     ];
+
     let broken = rules.into_iter().filter(|(_, holds, _)| !holds);
-    let found: Vec<Violation> = broken.map(|(rule, _, found)| Violation { rule, found: found.into() }).collect();
-    if found.is_empty() { Ok(()) } else { Err(found) }
+    let violations: Vec<Violation> = broken.map(|(rule, _, found)| Violation { rule, found: found.into() }).collect();
+    if violations.is_empty() { Ok(()) } else { Err(violations) }
+}
+
+/// The start that the latest stop intent authorizes, while its node is out of service.
+fn recovery_start(state: &State) -> Option<Action> {
+    if state.end.is_some() || state.broken.is_some() {
+        return None;
+    }
+    let current = state.in_hand.as_ref().filter(|current| current.step.out_of_service())?;
+    let stop_intent = current.ticket?;
+
+    Some(Action {
+        node: current.node.clone(),
+        call: Call::StartInstance { instance: current.instance.clone() },
+        warrant: Warrant::ReturnTicket(stop_intent),
+    })
 }
