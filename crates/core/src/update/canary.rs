@@ -56,10 +56,11 @@ impl CanarySpec {
     /// Removes the option from a request's JSON. The `canary` field enables it even without the strategy suffix.
     pub(super) fn take(data: &mut Value) -> Result<Option<Self>, String> {
         let Some(fields) = data.as_object_mut() else { return Ok(None) };
-        let is_named = take_suffix(fields, WITH_CANARY);
+        let has_suffix = take_suffix(fields, WITH_CANARY);
+
         let expected = r#"expected an object, such as {"seconds": 600}"#;
         let spec = match fields.remove(FIELD).unwrap_or_default() {
-            Value::Null if !is_named => return Ok(None),
+            Value::Null if !has_suffix => return Ok(None),
             Value::Null => Err(format!("the field is missing; {expected}")),
             other @ (Value::Bool(_) | Value::Number(_) | Value::String(_) | Value::Array(_)) => {
                 Err(format!("found {other}; {expected}"))

@@ -87,6 +87,7 @@ impl UnusedField {
         for field in unused.iter_mut().filter(|field| field.mistake.is_none()) {
             field.mistake = from_the_article(&field.path).or_else(|| guessed_restriction(&field.path, data));
         }
+
         for (name, strategy) in [("run", Task::COMMAND), ("scavenge", Task::SCAVENGE)] {
             if !data[name].is_null() {
                 let found = format!("`{name}` requires `strategy` to be {strategy}");
@@ -95,6 +96,7 @@ impl UnusedField {
             }
         }
         unused.extend(NESTED.iter().flat_map(|(parent, known)| Self::within(data, parent, known)));
+
         unused.sort_by_key(|field| (field.mistake.is_none(), field.path.clone()));
         unused.dedup();
         unused.truncate(REPORTED_MAX);
@@ -103,21 +105,27 @@ impl UnusedField {
 
     /// Lists the fields other than `known` in the field `parent`, which is an object or a list of them.
     pub fn within(data: &Value, parent: &str, known: &[&str]) -> Vec<Self> {
-        let objects = data[parent].as_array().map_or(std::slice::from_ref(&data[parent]), Vec::as_slice);
+        let objects = match data[parent].as_array() {
+            Some(list) => list.as_slice(),
+            None => std::slice::from_ref(&data[parent]),
+        };
         objects.iter().flat_map(|object| Self::among(&format!("{parent}."), object, known)).collect()
     }
 
     fn among(prefix: &str, object: &Value, known: &[&str]) -> Vec<Self> {
-        let names = object.as_object().into_iter().flat_map(|fields| fields.keys());
-        let unused = |name: &String| {
-            let name: String = name.chars().take(NAME_MAX).collect();
-            let path = format!("{prefix}{name}");
-            let mistake = known.iter().find(|known| resembles(&name, known)).map(|meant| {
-                mistake(format!("unknown field `{path}`, which resembles `{meant}`"), "rename or remove it".into())
-            });
-            Self { path, mistake }
-        };
-        names.filter(|name| !known.contains(&name.as_str())).map(unused).collect()
+        let Some(fields) = object.as_object() else { return Vec::new() };
+        let unknown_names = fields.keys().filter(|name| !known.contains(&name.as_str()));
+        unknown_names.map(|name| Self::unknown(prefix, name, known)).collect()
+    }
+
+    /// A field that is not among `known`. It is a mistake if it resembles one of them.
+    fn unknown(prefix: &str, name: &str, known: &[&str]) -> Self {
+        let name: String = name.chars().take(NAME_MAX).collect();
+        let path = format!("{prefix}{name}");
+        let mistake = known.iter().find(|known| resembles(&name, known)).map(|meant| {
+            mistake(format!("unknown field `{path}`, which resembles `{meant}`"), "rename or remove it".into())
+        });
+        Self { path, mistake }
     }
 }
 
@@ -138,7 +146,10 @@ fn from_the_article(name: &str) -> Option<Reason> {
 
 fn guessed_restriction(name: &str, data: &Value) -> Option<Reason> {
     let (_, remedy) = GUESSED_RESTRICTIONS.iter().find(|(guessed, _)| letters(name) == letters(guessed))?;
-    (data[name] != false).then(|| mistake(format!("unknown field `{name}`"), (*remedy).into()))
+    if data[name] == false {
+        return None;
+    }
+    Some(mistake(format!("unknown field `{name}`"), (*remedy).into()))
 }
 
 /// The command that an event type names, perhaps with a typo.
@@ -155,13 +166,19 @@ fn letters(name: &str) -> Vec<char> {
 /// Whether a name differs from a known one only in case and separators, or by one added, missing, wrong or swapped
 /// letter.
 fn resembles(name: &str, known: &str) -> bool {
-    let (name, known) = (letters(name), letters(known));
-    let start = name.iter().zip(&known).take_while(|(a, b)| a == b).count();
-    let end = name[start..].iter().rev().zip(known[start..].iter().rev()).take_while(|(a, b)| a == b).count();
-    match (&name[start..name.len() - end], &known[start..known.len() - end]) {
+    let name = letters(name);
+    let known = letters(known);
+
+    // Only the letters between the common prefix and the common suffix differ.
+    let prefix = name.iter().zip(&known).take_while(|(a, b)| a == b).count();
+    let suffix = name[prefix..].iter().rev().zip(known[prefix..].iter().rev()).take_while(|(a, b)| a == b).count();
+    let typed = &name[prefix..name.len() - suffix];
+    let meant = &known[prefix..known.len() - suffix];
+
+    match (typed, meant) {
         ([], []) => true,
         _ if known.len() < TYPO_FROM_LETTERS => false,
-        ([a, b], [c, d]) => (a, b) == (d, c),
-        (typed, meant) => typed.len().max(meant.len()) == 1,
+        ([a, b], [c, d]) => a == d && b == c,
+        _ => typed.len().max(meant.len()) == 1,
     }
 }

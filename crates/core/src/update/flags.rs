@@ -77,7 +77,10 @@ impl Line {
     }
 
     fn list(&mut self, name: &str, items: impl Iterator<Item = impl AsRef<str>>) {
-        self.option(name, Some(comma_list(items)).filter(|list| !list.is_empty()));
+        let list = comma_list(items);
+        if !list.is_empty() {
+            self.option(name, Some(list));
+        }
     }
 
     fn operation(&mut self, operation: &Operation) {

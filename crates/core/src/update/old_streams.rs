@@ -19,7 +19,7 @@ pub(crate) fn refusal_by_text(found: &str) -> Refusal {
         "something removes the tag" => (reason::TAG_REMOVED, found),
         _ => found.split_once(": ").unwrap_or((found, "")),
     };
-    let tagged = message.split(' ').next().filter(|_| code == reason::FENCED_BY_ANOTHER);
+    let tagged = if code == reason::FENCED_BY_ANOTHER { message.split(' ').next() } else { None };
     Refusal { tagged_instance: tagged.map(InstanceId::from), ..Refusal::new(code, message) }
 }
 
@@ -32,11 +32,15 @@ pub(crate) fn disk_by_text(node: &NodeName, observed: &[Evidence]) -> Option<Dis
 impl FromStr for Disk {
     type Err = ();
 
-    fn from_str(told: &str) -> Result<Self, ()> {
-        let (mount, sizes) = told.strip_prefix(EVIDENCE_PREFIX).and_then(|rest| rest.rsplit_once(", ")).ok_or(())?;
-        let (available, total) = sizes.strip_suffix(" bytes free").and_then(|s| s.split_once(" of ")).ok_or(())?;
-        let bytes = |text: &str| text.parse().map_err(|_| ());
-        Disk::new(mount, bytes(total)?, bytes(available)?).ok_or(())
+    fn from_str(text: &str) -> Result<Self, ()> {
+        let description = text.strip_prefix(EVIDENCE_PREFIX).ok_or(())?;
+        let (mount, sizes) = description.rsplit_once(", ").ok_or(())?;
+        let sizes = sizes.strip_suffix(" bytes free").ok_or(())?;
+        let (available, total) = sizes.split_once(" of ").ok_or(())?;
+
+        let total = total.parse().map_err(|_| ())?;
+        let available = available.parse().map_err(|_| ())?;
+        Disk::new(mount, total, available).ok_or(())
     }
 }
 
@@ -56,9 +60,9 @@ pub(crate) fn was_unreachable_by_text(plan: &UpdatePlanned, node: &NodeName) -> 
 /// lack `secondsPerNode`.
 pub fn foretold(plan: &UpdatePlanned) -> Option<f64> {
     const PREFIXES: [&str; 2] = ["one node short for ", "one node out of service for "];
-    let mut minutes = plan.checks.iter().filter_map(|check| {
+    let total_minutes = plan.checks.iter().find_map(|check| {
         let estimate = PREFIXES.iter().find_map(|prefix| check.found.strip_prefix(prefix))?;
         estimate.split(' ').next()?.parse::<f64>().ok()
-    });
-    minutes.next().map(|all| all * 60.0 / plan.order.len().max(1) as f64)
+    })?;
+    Some(total_minutes * 60.0 / plan.order.len().max(1) as f64)
 }

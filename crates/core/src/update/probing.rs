@@ -41,10 +41,11 @@ impl Probing {
     pub(super) fn take(data: &mut Value) -> Result<Option<Self>, String> {
         let Some(fields) = data.as_object_mut() else { return Ok(None) };
         let options = fields.remove(FIELD).filter(|options| !options.is_null());
-        let is_named = take_suffix(fields, WITH_PROBE);
+        let has_suffix = take_suffix(fields, WITH_PROBE);
         match options {
-            None => Ok(is_named.then(Self::default)),
-            Some(options) => limit(&options).map(|limit| Some(Self::new(limit))),
+            Some(options) => max_write_gap(&options).map(|limit| Some(Self::new(limit))),
+            None if has_suffix => Ok(Some(Self::default())),
+            None => Ok(None),
         }
     }
 
@@ -67,25 +68,28 @@ impl Probing {
 pub(super) fn take_suffix(fields: &mut Map<String, Value>, suffix: &str) -> bool {
     let strategy = fields.get("strategy").and_then(Value::as_str).unwrap_or_default().trim();
     let (name, end) = strategy.split_at_checked(strategy.len().saturating_sub(suffix.len())).unwrap_or_default();
-    let is_named = end.eq_ignore_ascii_case(suffix);
-    if is_named {
-        let name = json!(name);
-        fields.insert("strategy".into(), name);
+    if !end.eq_ignore_ascii_case(suffix) {
+        return false;
     }
-    is_named
+
+    let name = json!(name);
+    fields.insert("strategy".into(), name);
+    true
 }
 
-fn limit(options: &Value) -> Result<Option<Duration>, String> {
-    let fields =
-        options.as_object().ok_or_else(|| format!("`{FIELD}` is {options}: expected an object, such as {{}}"))?;
+fn max_write_gap(options: &Value) -> Result<Option<Duration>, String> {
+    let Some(fields) = options.as_object() else {
+        return Err(format!("`{FIELD}` is {options}: expected an object, such as {{}}"));
+    };
     if let Some(unknown) = fields.keys().find(|name| *name != "maxWriteGapSeconds") {
         return Err(format!("`{FIELD}`: unknown field `{unknown}`, expected `maxWriteGapSeconds`"));
     }
+
     let Some(limit) = fields.get("maxWriteGapSeconds").filter(|limit| !limit.is_null()) else { return Ok(None) };
-    let seconds = limit.as_f64().filter(|seconds| (0.1..=3600.0).contains(seconds));
-    let seconds =
-        seconds.ok_or_else(|| format!("`{FIELD}`: maxWriteGapSeconds is {limit}, but must be from 0.1 to 3600"))?;
-    Ok(Some(Duration::from_secs_f64(seconds)))
+    match limit.as_f64() {
+        Some(seconds) if (0.1..=3600.0).contains(&seconds) => Ok(Some(Duration::from_secs_f64(seconds))),
+        Some(_) | None => Err(format!("`{FIELD}`: maxWriteGapSeconds is {limit}, but must be from 0.1 to 3600")),
+    }
 }
 
 #[cfg(test)]

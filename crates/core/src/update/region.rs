@@ -5,29 +5,38 @@ use super::state::State;
 
 /// The region of a zone, such as `eu-west-1a` or the Local Zone `us-west-2-lax-1a`. It ends with the first number.
 pub(crate) fn region_of(zone: &str) -> Option<&str> {
-    let number = zone.find(|c: char| c.is_ascii_digit())?;
-    let length = zone[number..].find(|c: char| !c.is_ascii_digit()).unwrap_or(zone.len() - number);
-    Some(&zone[..number + length]).filter(|region| region.chars().all(|c| c.is_ascii_alphanumeric() || c == '-'))
+    let number_start = zone.find(|c: char| c.is_ascii_digit())?;
+    let digits = zone[number_start..].bytes().take_while(u8::is_ascii_digit).count();
+    let region = &zone[..number_start + digits];
+
+    let is_well_formed = region.chars().all(|c| c.is_ascii_alphanumeric() || c == '-');
+    is_well_formed.then_some(region)
 }
 
 /// Adds `--region` after the subcommand of each `aws` command that is in backticks and lacks the option.
 pub(crate) fn with_region(text: &str, region: Option<&str>) -> String {
     let Some(region) = region else { return text.to_owned() };
-    let complete = |code: &str| {
-        let mut words: Vec<&str> = code.split(' ').collect();
-        for at in (0..words.len()).rev() {
-            if matches!(words[at..], ["aws", "ec2" | "autoscaling", ..]) {
-                let options =
-                    words[at..].iter().position(|word| word.starts_with("--")).map_or(words.len(), |n| at + n);
-                if words.get(options) != Some(&"--region") {
-                    words.splice(options..options, ["--region", region]);
-                }
-            }
-        }
-        words.join(" ")
-    };
-    let parts = text.split('`').enumerate().map(|(n, part)| if n % 2 == 1 { complete(part) } else { part.to_owned() });
+    let parts = text.split('`').enumerate().map(|(index, part)| {
+        let is_in_backticks = index % 2 == 1;
+        if is_in_backticks { commands_with_region(part, region) } else { part.to_owned() }
+    });
     parts.collect::<Vec<_>>().join("`")
+}
+
+/// Inserts `--region` before the first option of each `aws` command in a command line.
+fn commands_with_region(command_line: &str, region: &str) -> String {
+    let mut words: Vec<&str> = command_line.split(' ').collect();
+    // In reverse, so that an insertion does not move the words that are still to be visited.
+    for start in (0..words.len()).rev() {
+        if !matches!(words[start..], ["aws", "ec2" | "autoscaling", ..]) {
+            continue;
+        }
+        let first_option = start + words[start..].iter().take_while(|word| !word.starts_with("--")).count();
+        if words.get(first_option) != Some(&"--region") {
+            words.splice(first_option..first_option, ["--region", region]);
+        }
+    }
+    words.join(" ")
 }
 
 impl State {
@@ -60,7 +69,9 @@ impl State {
             Event::UpdatePaused(e) if e.by.is_none() => e.why.iter_mut().collect(),
             _ => Vec::new(),
         };
-        texts.into_iter().for_each(|text| *text = self.with_region(text));
+        for text in texts {
+            *text = self.with_region(text);
+        }
     }
 }
 

@@ -231,12 +231,7 @@ impl Spec {
         let task = Task::take(data)?;
         let undone = data.as_object_mut().and_then(|fields| fields.remove(ROLLBACK_OF)).unwrap_or_default();
         let rolls_back = serde_json::from_value(undone).map_err(|error| format!("`{ROLLBACK_OF}`: {error}"))?;
-        // Requests are parsed leniently, so `ec2-instance-restart` is also a restart.
-        let strategy = data.get("strategy").and_then(Value::as_str).unwrap_or_default();
-        let strategy: String = strategy.chars().filter(char::is_ascii_alphanumeric).collect();
-        let restarts = strategy.eq_ignore_ascii_case(Operation::Restart.strategy_name());
-        let strategy = if restarts { Strategy::Ec2InstanceRestart } else { Strategy::Ec2InstanceTypeUpdate };
-        Self { rolls_back, ..Self::of(strategy, task) }.with_canary(canary)
+        Self { rolls_back, ..Self::of(requested_strategy(data), task) }.with_canary(canary)
     }
 
     /// Adds a canary, if one is given, and the probe that it needs.
@@ -265,7 +260,20 @@ impl Spec {
         if let Some(task) = self.task() {
             task.put(data);
         }
-        self.canary.iter().for_each(|canary| canary.put(data));
+        if let Some(canary) = self.canary {
+            canary.put(data);
+        }
+    }
+}
+
+/// The strategy in a request's JSON. Requests are parsed leniently, so `ec2-instance-restart` is also a restart.
+fn requested_strategy(data: &Value) -> Strategy {
+    let name = data.get("strategy").and_then(Value::as_str).unwrap_or_default();
+    let normalized: String = name.chars().filter(char::is_ascii_alphanumeric).collect();
+    if normalized.eq_ignore_ascii_case(Operation::Restart.strategy_name()) {
+        Strategy::Ec2InstanceRestart
+    } else {
+        Strategy::Ec2InstanceTypeUpdate
     }
 }
 

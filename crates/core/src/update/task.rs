@@ -98,25 +98,22 @@ impl Task {
     fn take_operation(data: &mut Value) -> Result<Option<Task>, String> {
         let Some(fields) = data.as_object_mut() else { return Ok(None) };
         let strategy = fields.get("strategy").and_then(Value::as_str).unwrap_or_default().trim();
+
         let with_capacity = |name: &&&str| strategy.eq_ignore_ascii_case(&format!("{name}{}", Self::WITH_CAPACITY));
         if let Some(name) = Strategy::NAMES.iter().find(with_capacity) {
             fields.insert("strategy".into(), json!(name));
             return Ok(Some(Task::HoldCapacity));
         }
+
         let task = if strategy.eq_ignore_ascii_case(Self::REBOOT) {
             Task::Reboot
         } else if strategy.eq_ignore_ascii_case(Self::COMMAND) {
             let run = fields.remove("run").unwrap_or_default();
-            Task::Command(serde_json::from_value(run).map_err(|error| format!("`run`: {}", json_error(&error)))?)
+            let run = serde_json::from_value(run).map_err(|error| format!("`run`: {}", json_error(&error)))?;
+            Task::Command(run)
         } else if strategy.eq_ignore_ascii_case(Self::SCAVENGE) {
             let options = fields.remove("scavenge").unwrap_or_else(|| json!({}));
-            if options["threshold"] == -1 {
-                return Err("`scavenge`: for the server's threshold of -1, set `allChunks` to true instead".into());
-            }
-            let options: Scavenge =
-                serde_json::from_value(options).map_err(|error| format!("`scavenge`: {}", json_error(&error)))?;
-            options.validate().map_err(|problem| format!("`scavenge`: {problem}"))?;
-            Task::Scavenge(options)
+            Task::Scavenge(parse_scavenge(options)?)
         } else {
             return Ok(None);
         };
@@ -128,7 +125,9 @@ impl Task {
     pub fn put(&self, data: &mut Value) {
         let Some(fields) = data.as_object_mut() else { return };
         match self {
-            Task::Reboot => _ = fields.insert("strategy".into(), json!(Self::REBOOT)),
+            Task::Reboot => {
+                fields.insert("strategy".into(), json!(Self::REBOOT));
+            }
             Task::Command(run) => {
                 fields.insert("strategy".into(), json!(Self::COMMAND));
                 fields.insert("run".into(), json!(run));
@@ -145,6 +144,18 @@ impl Task {
             Task::Probed(probing) => probing.put(data),
         }
     }
+}
+
+/// Parses and validates a request's `scavenge` field.
+fn parse_scavenge(options: Value) -> Result<Scavenge, String> {
+    if options["threshold"] == -1 {
+        return Err("`scavenge`: for the server's threshold of -1, set `allChunks` to true instead".into());
+    }
+
+    let options: Scavenge =
+        serde_json::from_value(options).map_err(|error| format!("`scavenge`: {}", json_error(&error)))?;
+    options.validate().map_err(|problem| format!("`scavenge`: {problem}"))?;
+    Ok(options)
 }
 
 /// The id of a task's run on the current node. It stays the same when the task is repeated after a crash, and changes

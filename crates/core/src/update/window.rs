@@ -56,21 +56,28 @@ pub fn with_short_names(cron: &str) -> String {
 /// A window opens at a local time. If daylight saving time skips that hour, it opens at the end of the hour; if the
 /// hour occurs twice, it opens once. A window that opens every hour, or every few minutes, keeps its interval.
 pub fn is_open(window: &Window, now: Timestamp) -> bool {
-    let (Ok(openings), Some(zone)) = (openings(window), zone(window)) else { return false };
+    let Ok(openings) = openings(window) else { return false };
+    let Some(zone) = zone(window) else { return false };
+
     let local = now.to_zoned(zone);
-    let last = openings.iter().filter_map(|cron| cron.find_previous_occurrence(&local, true).ok()).max();
-    let minutes = i64::from(window.minutes.min(MINUTES_MAX));
-    last.is_some_and(|at| now.duration_since(at.timestamp()) < SignedDuration::from_mins(minutes))
+    let last_opening = openings.iter().filter_map(|cron| cron.find_previous_occurrence(&local, true).ok()).max();
+    let duration = SignedDuration::from_mins(i64::from(window.minutes.min(MINUTES_MAX)));
+    last_opening.is_some_and(|at| now.duration_since(at.timestamp()) < duration)
 }
 
 /// The next opening after `now`, in the window's time zone. `None` if it never opens again.
 pub fn next_opening(window: &Window, now: Timestamp) -> Option<Zoned> {
-    next(&openings(window).ok()?, &now.to_zoned(zone(window)?))
+    let openings = openings(window).ok()?;
+    let zone = zone(window)?;
+    next(&openings, &now.to_zoned(zone))
 }
 
 /// A message with the next opening of a closed window. `None` if the window is open or never opens again.
 pub fn closed(window: &Window, now: Timestamp) -> Option<String> {
-    let at = next_opening(window, now).filter(|_| !is_open(window, now))?;
+    let at = next_opening(window, now)?;
+    if is_open(window, now) {
+        return None;
+    }
     Some(format!("the maintenance window is closed; it opens {}", in_words(&at, now)))
 }
 
@@ -131,18 +138,25 @@ fn parse_openings(window: &Window) -> Result<Vec<Cron>, String> {
     let parser = CronParser::builder().seconds(Seconds::Disallowed).build();
     let parse = |text: &str| parser.parse(text).map_err(|e| e.to_string());
     let whole = parse(&window.cron)?;
-    let (minutes, hours) = (&whole.pattern.minutes, &whole.pattern.hours);
+    let minutes = &whole.pattern.minutes;
+    let hours = &whole.pattern.hours;
     if minutes.from_wildcard || hours.from_wildcard || minutes.values().len() * hours.values().len() == 1 {
         return Ok(vec![whole]);
     }
+
     // The search for a date that does not exist covers 3,000 years, so it must not be repeated for each time of day.
     if never_opens(std::slice::from_ref(&whole)) {
         return Ok(Vec::new());
     }
-    let days: Vec<&str> = window.cron.split_whitespace().skip(2).collect();
-    let days = days.join(" ");
-    let times = hours.values().into_iter().flat_map(|h| minutes.values().into_iter().map(move |m| (m, h)));
-    times.map(|(minute, hour)| parse(&format!("{minute} {hour} {days}"))).collect()
+
+    let days = window.cron.split_whitespace().skip(2).collect::<Vec<_>>().join(" ");
+    let mut openings = Vec::new();
+    for hour in hours.values() {
+        for minute in minutes.values() {
+            openings.push(parse(&format!("{minute} {hour} {days}"))?);
+        }
+    }
+    Ok(openings)
 }
 
 /// Looks up the time zone in the bundled database, so that every worker gets the same result.

@@ -81,7 +81,8 @@ pub fn change_in_words(what: &str, found: &str) -> String {
 
 /// The reason with which earlier releases rejected a request that was cancelled before it had a plan.
 pub fn not_wanted(cancel: &CancelRequested) -> Reason {
-    let (who, wanted) = (cancel.by.as_deref().unwrap_or("somebody"), "a request that nobody has cancelled");
+    let who = cancel.by.as_deref().unwrap_or("somebody");
+    let wanted = "a request that nobody has cancelled";
     match cancel.superseded_by {
         Some(new) => {
             let follow = format!("follow that one: `esdb-rollout watch {new}`");

@@ -11,18 +11,22 @@ use crate::domain::reason::Code;
 use crate::update::event::{Reason, UpdateRequested};
 
 pub(super) fn check(request: &UpdateRequested) -> Vec<Reason> {
-    let target = request.target_instance_type.as_ref().map(|target| ("targetInstanceType", target.to_string()));
-    let fallbacks = request.fallback_types.as_deref().filter(|types| !types.is_empty());
-    let fallbacks = fallbacks.map(|types| {
-        let types: Vec<&str> = types.iter().map(InstanceType::as_str).collect();
-        ("fallbackTypes", types.join(", "))
-    });
-    let reason = |(field, found): (&str, String)| {
-        let remedy = format!("omit {field}, or request a resize (Ec2InstanceTypeUpdate)");
-        let wanted = "no instance type, because only a resize changes it";
-        Reason::of(Code::TARGET_TYPE_NOT_WANTED, format!("{field} {found}"), wanted, remedy)
-    };
-    target.into_iter().chain(fallbacks).map(reason).collect()
+    let mut reasons = Vec::new();
+    if let Some(target) = &request.target_instance_type {
+        reasons.push(type_not_wanted("targetInstanceType", &target.to_string()));
+    }
+
+    let fallbacks: Vec<&str> = request.fallback_types.iter().flatten().map(InstanceType::as_str).collect();
+    if !fallbacks.is_empty() {
+        reasons.push(type_not_wanted("fallbackTypes", &fallbacks.join(", ")));
+    }
+    reasons
+}
+
+fn type_not_wanted(field: &str, value: &str) -> Reason {
+    let wanted = "no instance type, because only a resize changes it";
+    let remedy = format!("omit {field}, or request a resize (Ec2InstanceTypeUpdate)");
+    Reason::of(Code::TARGET_TYPE_NOT_WANTED, format!("{field} {value}"), wanted, remedy)
 }
 
 pub(super) fn change(request: &UpdateRequested, node: &NodeName, old_type: &InstanceType) -> NodeChange {

@@ -13,14 +13,16 @@ use crate::domain::reason::Code;
 use crate::update::event::{Reason, UpdateRequested};
 
 pub(super) fn check(request: &UpdateRequested) -> Vec<Reason> {
-    let wanted = request.wanted_types();
-    let is_duplicate =
-        |(node, _): &&(Option<NodeName>, InstanceType)| wanted.iter().filter(|(other, _)| other == node).count() > 1;
-    let found = match wanted.iter().find(is_duplicate) {
-        Some((Some(node), _)) => format!("two target types for {node}"),
-        Some((None, _)) => "two target types".to_owned(),
-        None if wanted.iter().all(|(_, t)| !t.as_str().is_empty()) && !wanted.is_empty() => return Vec::new(),
-        None => "no target instance type".to_owned(),
+    let targets = request.wanted_types();
+    let mut nodes = targets.iter().map(|(node, _)| node);
+    let duplicate = nodes.find(|node| targets.iter().filter(|(other, _)| other == *node).count() > 1);
+    let lacks_a_type = targets.is_empty() || targets.iter().any(|(_, target)| target.as_str().is_empty());
+
+    let found = match duplicate {
+        Some(Some(node)) => format!("two target types for {node}"),
+        Some(None) => "two target types".to_owned(),
+        None if lacks_a_type => "no target instance type".to_owned(),
+        None => return Vec::new(),
     };
     let wanted = "one instance type for all nodes, such as m6i.large, or `m6i.large,NODE=TYPE` to give one node a \
          different type";
@@ -35,6 +37,7 @@ pub(super) fn change(
     old_type: &InstanceType,
 ) -> NodeChange {
     let new_type = request.wanted_type(node).unwrap_or_else(|| old_type.clone());
+
     let mut return_types = vec![new_type.clone()];
     // The original type is known to start, so it goes last, even if the request lists it earlier among the fallback
     // types. If it is also the target, no other type is tried.
@@ -46,6 +49,7 @@ pub(super) fn change(
         }
         return_types.push(old_type.clone());
     }
+
     let already = (instance.instance_type == new_type).then(|| format!("its type is already {new_type}"));
     NodeChange { new_type, return_types, already }
 }

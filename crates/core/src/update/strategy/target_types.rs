@@ -22,10 +22,10 @@ impl UpdateRequested {
 
     /// The target type of `node`, or `None` if it keeps its type.
     pub fn wanted_type(&self, node: &NodeName) -> Option<InstanceType> {
-        let wanted = self.wanted_types();
-        let of =
-            |target: Option<&NodeName>| wanted.iter().find(|(of, _)| of.as_ref() == target).map(|(_, t)| t.clone());
-        of(Some(node)).or_else(|| of(None))
+        let targets = self.wanted_types();
+        let for_this_node = targets.iter().find(|(named, _)| named.as_ref() == Some(node));
+        let for_all_nodes = targets.iter().find(|(named, _)| named.is_none());
+        for_this_node.or(for_all_nodes).map(|(_, target)| target.clone())
     }
 }
 

@@ -172,14 +172,21 @@ impl fmt::Display for Reason {
 impl WritesProbed {
     /// Describes how the results violate the request's limit, if they do.
     pub fn too_much(&self) -> Option<String> {
-        let ProbedWrites { longest_gap_seconds: waited, longest_gap_since: since, .. } = &self.writes;
-        let limit = self.limit_seconds.filter(|limit| waited > limit);
-        let since = since.map(|at| format!(" starting at {} UTC", at.strftime("%H:%M:%S"))).unwrap_or_default();
-        let gap = limit.map(|limit| {
-            format!("a write by probe {} took {}{since}; the limit is {limit} s", self.by, at_most(*waited))
-        });
-        let harm = self.writes.harm().filter(|_| self.limit_seconds.is_some());
-        let found: Vec<String> = gap.into_iter().chain(harm).collect();
-        (!found.is_empty()).then(|| found.join("; "))
+        let limit = self.limit_seconds?;
+        let ProbedWrites { longest_gap_seconds: gap, longest_gap_since: since, .. } = &self.writes;
+
+        let mut violations = Vec::new();
+        if *gap > limit {
+            let since = since.map(|at| format!(" starting at {} UTC", at.strftime("%H:%M:%S"))).unwrap_or_default();
+            violations.push(format!(
+                "a write by probe {} took {}{since}; the limit is {limit} s",
+                self.by,
+                at_most(*gap)
+            ));
+        }
+        if let Some(harm) = self.writes.harm() {
+            violations.push(harm);
+        }
+        (!violations.is_empty()).then(|| violations.join("; "))
     }
 }
