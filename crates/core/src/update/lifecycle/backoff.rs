@@ -11,8 +11,9 @@ use crate::domain::ec2::{CallClass, classify};
 /// errors, and for all errors once no other type is left.
 pub fn next_start_after(current: &InHand) -> Option<Duration> {
     let last = current.failed_starts.last()?;
-    let tries = current.failed_starts.iter().filter(|f| f.instance_type == last.instance_type).count();
+    let tries = current.failed_starts.iter().filter(|failed| failed.instance_type == last.instance_type).count();
     let tries = u32::try_from(tries).unwrap_or(u32::MAX);
+
     let is_last = current.is_last_type(&last.instance_type);
     let backoff = match classify(&last.code) {
         CallClass::Retry | CallClass::Unknown | CallClass::Wait => CALL_RETRY_AFTER.saturating_mul(tries),

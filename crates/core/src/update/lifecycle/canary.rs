@@ -15,6 +15,7 @@ pub(super) fn wait_for_canary(next: Proposal, state: &State, node: &NodeName) ->
         let detail = format!("paused before the canary {node} has passed");
         return wait(state, Code::PAUSED, detail, vec![]).halted_for(Halt::Resume);
     }
+
     let is_over = matches!(next, Proposal::Done(_)) || matches!(next.events(), [Event::UpdateFailed(_), ..]);
     if is_paused || is_over || next.only_reports() {
         return next;
@@ -31,16 +32,21 @@ impl UpdateContext<'_> {
     /// Waits until `leader` can resign without endangering the quorum. A wait that is not a delay normally ends
     /// within seconds.
     pub(crate) fn resignation_blocked(&self, leader: &NodeName) -> Option<Proposal> {
-        self.takeover_quiet_period().or_else(|| {
-            let blockers = safety::resign_blockers(&self.cluster, leader);
-            let mut next = self.blocked(blockers.first()?, "waiting to transfer leadership");
-            // The wait for a voter that is down is not one of those that end within seconds.
-            if let Proposal::Wait(waiting) = &mut next {
-                waiting.delay |=
-                    self.cluster.other_voters(leader).any(|voter| self.cluster.verdict(voter).is_unresponsive());
-            }
-            Some(next)
-        })
+        if let Some(next) = self.takeover_quiet_period() {
+            return Some(next);
+        }
+
+        let blockers = safety::resign_blockers(&self.cluster, leader);
+        let first = blockers.first()?;
+        let mut next = self.blocked(first, "waiting to transfer leadership");
+
+        // The wait for a voter that is down is not one of those that end within seconds.
+        if let Proposal::Wait(waiting) = &mut next
+            && self.cluster.other_voters(leader).any(|voter| self.cluster.verdict(voter).is_unresponsive())
+        {
+            waiting.delay = true;
+        }
+        Some(next)
     }
 
     /// Like [`Self::resignation_blocked`], and also waits after another voter's restart. Parks after a long delay.

@@ -12,11 +12,12 @@ use super::super::measurement::Measurement;
 use super::super::observed::InstanceSeen;
 use super::super::safety;
 use super::super::state::round_ms;
+use super::context::is_state_confirmed;
 use super::unresponsive::BOOTING;
 use super::{NodeContext, Proposal, record};
 use crate::domain::agreement::{in_words, majority_epoch};
-use crate::domain::catch_up::{DataJudgement, DataKept, Delay, NotCaughtUp, doubt_unobserved_start, judge_data, level};
-use crate::domain::cluster::NodeState;
+use crate::domain::catch_up::{DataJudgement, DataKept, NotCaughtUp, doubt_unobserved_start, judge_data, level};
+use crate::domain::cluster::{MemberEntry, NodeState};
 use crate::domain::ec2::attributed;
 use crate::domain::instance::InstanceState;
 use crate::domain::reason::Code;
@@ -30,12 +31,20 @@ use crate::domain::watch::{FirstSeen, NodeTrack, Refresh};
 /// - How much the leader sent to the node. That is the only sign if the node was refilled before its first poll.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(20);
 
+/// Why a node appears unable to catch up.
+struct CatchUpProblem {
+    code: Code,
+    found: String,
+    remedy: &'static str,
+}
+
 impl NodeContext<'_> {
     /// Detects that the instance was stopped or terminated externally after its start.
     pub(super) fn external_stop_or_termination(&self, seen: &InstanceSeen) -> Option<Proposal> {
         match seen.instance.state {
-            InstanceState::Stopped | InstanceState::Stopping if seen.times >= 2 => {
-                let (found, observed) = (attributed(&seen.instance), self.ec2_evidence(seen));
+            InstanceState::Stopped | InstanceState::Stopping if is_state_confirmed(seen) => {
+                let found = attributed(&seen.instance);
+                let observed = self.ec2_evidence(seen);
                 Some(record(self.unexpected_state(Code::INSTANCE_STOPPED, found, "running, as started", observed)))
             }
             InstanceState::Terminated | InstanceState::ShuttingDown => Some(self.terminated(seen)),
@@ -49,33 +58,46 @@ impl NodeContext<'_> {
 
     /// The node's first gossip entry after the stop: the worse of the observed entry and the recorded one.
     pub(super) fn first_seen(&self) -> Option<FirstSeen> {
-        let track = self.observed.watch.node(&self.current.node);
+        let stopped_at = self.current.stop_seen.unwrap_or_default();
+        let observed = self.track().and_then(|track| track.first_after(stopped_at, self.current.process_before));
+        match (observed, self.recorded_first_seen()) {
+            (Some(observed), Some(recorded)) => Some(observed.or_worse(recorded)),
+            (observed, recorded) => observed.or(recorded),
+        }
+    }
+
+    /// The gossip entry that `NodeRejoined` recorded.
+    fn recorded_first_seen(&self) -> Option<FirstSeen> {
+        let rejoined = self.current.rejoined.as_ref()?;
+        let process = rejoined.instance_id_of_process;
+
         // Ignore the entry of a process that started without its volume, if the volume has been mounted since.
-        let mounted = |r: &&NodeRejoined| {
-            track.is_none_or(|t| self.volume_missing().is_some() || !t.missed_its_volume(r.instance_id_of_process))
-        };
-        let recorded = self.current.rejoined.as_ref().filter(mounted).map(|r| FirstSeen {
-            process: r.instance_id_of_process,
+        if self.volume_missing().is_none() && self.track().is_some_and(|track| track.missed_its_volume(process)) {
+            return None;
+        }
+
+        Some(FirstSeen {
+            process,
             at: self.current.step_seen,
-            state: r.state,
-            epoch: r.epoch,
-            writer: r.writer,
-            commit: r.commit,
-            epoch_missing_seen: r.epoch < 0 && r.state != NodeState::Initializing,
-        });
-        let after = self.current.stop_seen.unwrap_or_default();
-        let seen = track.and_then(|t| t.first_after(after, self.current.process_before));
-        seen.into_iter().chain(recorded).reduce(FirstSeen::or_worse)
+            state: rejoined.state,
+            epoch: rejoined.epoch,
+            writer: rejoined.writer,
+            commit: rejoined.commit,
+            epoch_missing_seen: rejoined.epoch < 0 && rejoined.state != NodeState::Initializing,
+        })
     }
 
     /// A message if the database is on a different disk than before the stop, which means that its volume is missing.
     pub(super) fn volume_missing(&self) -> Option<String> {
-        let track = self.observed.watch.node(&self.current.node)?;
-        let (before, now) = track.disk_before().zip(track.last_disk())?;
+        let track = self.track()?;
+        let before = track.disk_before()?;
+        let now = track.last_disk()?;
+        if !before.is_missing_from(now) {
+            return None;
+        }
+
         let node = &self.current.node;
-        before
-            .is_missing_from(now)
-            .then(|| format!("{node}'s database is now on {now}, but was on {before}: is the volume mounted?"))
+        Some(format!("{node}'s database is now on {now}, but was on {before}: is the volume mounted?"))
     }
 
     /// Waits until the node has caught up, a majority agrees on the leader, and the node reports that it is ready.
@@ -84,10 +106,11 @@ impl NodeContext<'_> {
         if let Some(next) = self.external_stop_or_termination(seen) {
             return next;
         }
-        let Some(track) = self.observed.watch.node(&self.current.node) else {
+        let Some(track) = self.track() else {
             return self.wait(Code::NODE_SILENT, "the node has not been polled yet", vec![]);
         };
-        let since = self.now.since(self.current.step_seen);
+
+        let since = self.time_in_step();
         let epoch = majority_epoch(self.observed.watch, self.cluster.plan.voters, self.now);
         // The lag cannot be measured without the leader, however well the node replicates.
         if epoch.is_none()
@@ -100,38 +123,25 @@ impl NodeContext<'_> {
             return match self.catch_up_problem(track, &why, since) {
                 None => self.await_catch_up(seen, &why, since),
                 Some(_) if self.needs_rollback_restart(seen) => self.stop_for_rollback(seen),
-                Some((code, found, remedy)) => {
-                    let or_back = self.rollback_hint(seen).map(|back| format!("; or {back}")).unwrap_or_default();
-                    let displaced = if code == Code::DATA_LOST { None } else { self.unplanned_voter_remedy() };
-                    self.parked(code, found, &displaced.unwrap_or_else(|| format!("{remedy}{or_back}")))
-                }
+                Some(problem) => self.park_for_catch_up_problem(seen, problem),
             };
         }
+
         let Some(epoch) = epoch else {
             return self.agreement_awaited(since);
         };
-        let numbers = vec![Measurement::Seconds.of(since.as_secs_f64())];
-        if track.live.map(|(_, live)| live) != Some(true) {
+        let is_ready = track.live.is_some_and(|(_, live)| live);
+        if !is_ready {
             let detail = "the node has caught up, but does not report ready yet (/health/live)";
             return self.wait_then_record(Code::HEALTH_AWAITED, detail.to_owned(), since);
         }
         let Some(own) = self.own_entry() else {
             return self.wait(Code::NODE_SILENT, "the node is not responding", vec![]);
         };
-        if track.disk_before().is_some() && track.disk().is_none() && since < REPORT_TIMEOUT {
-            return self.wait(
-                Code::DISK_AWAITED,
-                "waiting for the node to report which disk holds its database",
-                numbers,
-            );
+        if let Some(next) = self.await_data_reports(track, own, since) {
+            return next;
         }
-        if track.sent.is_none() && own.state != NodeState::Leader && since < REPORT_TIMEOUT {
-            return self.wait(
-                Code::CATCHING_UP,
-                "waiting for the leader to report how much it sent to the node",
-                numbers,
-            );
-        }
+
         let samples = self.samples_of(track);
         let newest = samples.first();
         record(CaughtUp {
@@ -140,12 +150,30 @@ impl NodeContext<'_> {
             instance_id_of_process: own.process,
             state: own.state,
             epoch,
-            delay_seconds: newest.map_or(0.0, |s| s.delay_seconds),
-            index_delay_seconds: newest.map_or(0.0, |s| s.index_delay_seconds),
+            delay_seconds: newest.map_or(0.0, |sample| sample.delay_seconds),
+            index_delay_seconds: newest.map_or(0.0, |sample| sample.index_delay_seconds),
             data_kept: self.judge_data(track),
             samples,
             observed: safety::evidence(&self.cluster),
         })
+    }
+
+    /// Waits up to [`REPORT_TIMEOUT`] for the reports that can show a data loss.
+    fn await_data_reports(&self, track: &NodeTrack, own: &MemberEntry, since: Duration) -> Option<Proposal> {
+        if since >= REPORT_TIMEOUT {
+            return None;
+        }
+
+        let numbers = vec![Measurement::Seconds.of(since.as_secs_f64())];
+        if track.disk_before().is_some() && track.disk().is_none() {
+            let detail = "waiting for the node to report which disk holds its database";
+            return Some(self.wait(Code::DISK_AWAITED, detail, numbers));
+        }
+        if track.sent.is_none() && own.state != NodeState::Leader {
+            let detail = "waiting for the leader to report how much it sent to the node";
+            return Some(self.wait(Code::CATCHING_UP, detail, numbers));
+        }
+        None
     }
 
     /// Waits, and records a delay after [`LASTING`]. Gossip normally settles within seconds of a change.
@@ -155,60 +183,71 @@ impl NodeContext<'_> {
 
     fn agreement_awaited(&self, since: Duration) -> Proposal {
         // Agreement may be impossible because a member was stopped externally.
-        let off = self.externally_stopped_voter(Some(&self.current.node));
-        if let Some((member, found)) = off.filter(|_| since > LASTING) {
-            return self.park_until_started(member, found);
+        if since > LASTING
+            && let Some(stopped) = self.externally_stopped_voter(Some(&self.current.node))
+        {
+            return self.park_until_started(stopped);
         }
         self.wait_then_record(Code::AGREEMENT_AWAITED, in_words(self.cluster.agreement(None).doubts()), since)
     }
 
-    /// The code, finding and remedy if the node appears unable to catch up.
-    fn catch_up_problem(
-        &self,
-        track: &NodeTrack,
-        why: &NotCaughtUp,
-        since: Duration,
-    ) -> Option<(Code, String, &'static str)> {
-        let (node, starts) = (&self.current.node, track.starts_after(self.current.step_seen));
-        if let Some(found) = self.volume_missing().filter(|_| since > LASTING) {
+    fn catch_up_problem(&self, track: &NodeTrack, why: &NotCaughtUp, since: Duration) -> Option<CatchUpProblem> {
+        if since > LASTING
+            && let Some(found) = self.volume_missing()
+        {
             // The node is replicating the whole database, onto a disk that may be too small.
             let remedy = "mount it (findmnt, /etc/fstab) and restart the node's process; the update continues once the \
                  node has caught up";
-            return Some((Code::DATA_LOST, found, remedy));
+            return Some(CatchUpProblem { code: Code::DATA_LOST, found, remedy });
         }
+
+        let node = &self.current.node;
+        let starts = track.starts_after(self.current.step_seen);
         if starts > SUPERVISED_STARTS {
             let found = format!("{node} rejoined, but its process has restarted {starts} times since");
             let remedy = "check the node's log for the cause; the update continues once the node has caught up";
-            return Some((Code::NODE_KEEPS_ENDING, found, remedy));
+            return Some(CatchUpProblem { code: Code::NODE_KEEPS_ENDING, found, remedy });
         }
-        let remedy = "check the node's log, its disk and its connection to the leader; the node is left running";
         if *why == NotCaughtUp::Silent {
-            None
-        } else if self.stalled(why) {
+            return None;
+        }
+
+        let remedy = "check the node's log, its disk and its connection to the leader; the node is left running";
+        if self.stalled(why) {
             let found = format!("{node} {why}, and has made no progress for {}", lasting(CATCH_UP_STALL));
-            Some((Code::CATCH_UP_STALLED, found, remedy))
-        } else if self.is_timed_out() && since > CATCH_UP_STALL {
+            return Some(CatchUpProblem { code: Code::CATCH_UP_STALLED, found, remedy });
+        }
+        if self.is_timed_out() && since > CATCH_UP_STALL {
             // The node is making progress, but may never catch up if it replicates no faster than clients write.
             let found = format!("{node} {why}, and has exceeded the node timeout; it rejoined {} ago", lasting(since));
-            Some((Code::CATCH_UP_TAKES_LONG, found, remedy))
-        } else {
-            None
+            return Some(CatchUpProblem { code: Code::CATCH_UP_TAKES_LONG, found, remedy });
         }
+        None
+    }
+
+    fn park_for_catch_up_problem(&self, seen: &InstanceSeen, problem: CatchUpProblem) -> Proposal {
+        let CatchUpProblem { code, found, remedy } = problem;
+        if code != Code::DATA_LOST
+            && let Some(remedy) = self.unplanned_voter_remedy()
+        {
+            return self.parked(code, found, &remedy);
+        }
+
+        let or_roll_back = self.rollback_hint(seen).map(|hint| format!("; or {hint}")).unwrap_or_default();
+        self.parked(code, found, &format!("{remedy}{or_roll_back}"))
     }
 
     /// Waits for a node that has not caught up yet.
     fn await_catch_up(&self, seen: &InstanceSeen, why: &NotCaughtUp, since: Duration) -> Proposal {
         if *why == NotCaughtUp::Silent {
-            let silent = self.observed.watch.polls_failed_for(&self.current.node, self.now);
-            let is_long = silent > self.observed.policy.first_answer_timeout;
-            return self.unreachable().or_else(|| self.tls_failed(seen)).unwrap_or_else(|| match is_long {
-                true => self.handle_unresponsive(seen, silent),
-                false => self.wait(Code::NODE_SILENT, BOOTING, vec![Measurement::Seconds.of(silent.as_secs_f64())]),
-            });
+            return self.await_response(seen);
         }
-        let behind = if let NotCaughtUp::Behind(d) = why { d.replication.duration() } else { Duration::ZERO };
-        let leader = self.observed.watch.samples().writer();
-        let bytes = leader.zip(self.own_entry()).map_or(0, |(leader, own)| (leader - own.writer).max(0));
+
+        let behind = if let NotCaughtUp::Behind(delay) = why { delay.replication.duration() } else { Duration::ZERO };
+        let bytes = match (self.observed.watch.samples().writer(), self.own_entry()) {
+            (Some(leader_writer), Some(own)) => (leader_writer - own.writer).max(0),
+            _ => 0,
+        };
         let numbers = vec![
             Measurement::Seconds.of(since.as_secs_f64()),
             Measurement::SecondsBehind.of(behind.as_secs_f64()),
@@ -217,49 +256,88 @@ impl NodeContext<'_> {
         self.wait(Code::CATCHING_UP, format!("{} {why}", self.current.node), numbers)
     }
 
+    /// Waits for a node that stopped responding after it rejoined.
+    fn await_response(&self, seen: &InstanceSeen) -> Proposal {
+        if let Some(next) = self.unreachable() {
+            return next;
+        }
+        if let Some(next) = self.tls_failed(seen) {
+            return next;
+        }
+
+        let unanswered_for = self.observed.watch.polls_failed_for(&self.current.node, self.now);
+        if unanswered_for > self.observed.policy.first_answer_timeout {
+            return self.handle_unresponsive(seen, unanswered_for);
+        }
+        self.wait(Code::NODE_SILENT, BOOTING, vec![Measurement::Seconds.of(unanswered_for.as_secs_f64())])
+    }
+
     /// The latest lag measurements, as evidence that the node has caught up.
     fn samples_of(&self, track: &NodeTrack) -> Vec<CatchUpSample> {
-        let measured = track.refreshes.iter().rev().filter_map(|r| r.delay.map(|d| (r, d)));
-        let sample = |(r, d): (&Refresh, Delay)| CatchUpSample {
-            age_seconds: round_ms(self.now.since(r.at).as_secs_f64()),
-            delay_seconds: round_ms(d.replication.duration().as_secs_f64()),
-            index_delay_seconds: round_ms(d.index.duration().as_secs_f64()),
-            writer: r.own.writer,
+        let sample = |refresh: &Refresh| {
+            let delay = refresh.delay?;
+            Some(CatchUpSample {
+                age_seconds: round_ms(self.now.since(refresh.at).as_secs_f64()),
+                delay_seconds: round_ms(delay.replication.duration().as_secs_f64()),
+                index_delay_seconds: round_ms(delay.index.duration().as_secs_f64()),
+                writer: refresh.own.writer,
+            })
         };
-        measured.take(3).map(sample).collect()
+        track.refreshes.iter().rev().filter_map(sample).take(3).collect()
     }
 
     fn judge_data(&self, track: &NodeTrack) -> DataJudgement {
-        let (first, samples) = (self.first_seen(), self.observed.watch.samples());
         if self.current.ran_on() && self.own_entry().map(|own| own.process) == self.current.process_before {
             return DataJudgement { kept: DataKept::Yes, how: "its process did not restart".into() };
         }
-        let by_log = judge_data(self.current.baseline.as_ref(), first.as_ref(), track.sent.as_ref(), samples.writer());
-        let Some(how) = self.volume_missing() else {
-            return self.doubt_after_takeover(track).filter(|_| by_log.kept == DataKept::Yes).unwrap_or(by_log);
-        };
-        let may_be_moved = self.operation.may_move_the_database() && by_log.kept != DataKept::No;
-        DataJudgement { kept: if may_be_moved { DataKept::Unknown } else { DataKept::No }, how }
+
+        let first = self.first_seen();
+        let leader_writer = self.observed.watch.samples().writer();
+        let by_log = judge_data(self.current.baseline.as_ref(), first.as_ref(), track.sent.as_ref(), leader_writer);
+
+        if let Some(how) = self.volume_missing() {
+            let may_be_moved = self.operation.may_move_the_database() && by_log.kept != DataKept::No;
+            let kept = if may_be_moved { DataKept::Unknown } else { DataKept::No };
+            return DataJudgement { kept, how };
+        }
+        if by_log.kept == DataKept::Yes
+            && let Some(doubt) = self.doubt_after_takeover(track)
+        {
+            return doubt;
+        }
+        by_log
     }
 
-    /// A whole process of the node can start and exit during a takeover. A task is not covered, because its node may
-    /// replicate for any length of time before it restarts.
+    /// A whole process of the node can start and exit during a takeover.
     fn doubt_after_takeover(&self, track: &NodeTrack) -> Option<DataJudgement> {
-        let stop = self.current.ticket.filter(|_| self.current.has_stop_intent())?;
-        self.state.holder.as_ref().filter(|holder| holder.revision > stop)?;
-        let (baseline, leader) = (self.current.baseline.as_ref()?, self.observed.watch.samples().writer()?);
-        doubt_unobserved_start(baseline, &self.first_seen()?, track.sent.as_ref()?, leader)
+        // A task is not covered, because its node may replicate for any length of time before it restarts.
+        if !self.current.has_stop_intent() {
+            return None;
+        }
+        let stop_revision = self.current.ticket?;
+        let took_over_since_stop = self.state.holder.as_ref().is_some_and(|holder| holder.revision > stop_revision);
+        if !took_over_since_stop {
+            return None;
+        }
+
+        let baseline = self.current.baseline.as_ref()?;
+        let leader_writer = self.observed.watch.samples().writer()?;
+        let first = self.first_seen()?;
+        let sent = track.sent.as_ref()?;
+        doubt_unobserved_start(baseline, &first, sent, leader_writer)
     }
 
-    /// Whether the node has made no progress for [`CATCH_UP_STALL`]. A node that rebuilds its index makes progress
-    /// without replicating. Once its log has caught up, only its index counts.
+    /// Whether the node has made no progress for [`CATCH_UP_STALL`].
     fn stalled(&self, why: &NotCaughtUp) -> bool {
-        if self.now.since(self.current.step_seen) < CATCH_UP_STALL {
+        if self.time_in_step() < CATCH_UP_STALL {
             return false;
         }
-        let Some(track) = self.observed.watch.node(&self.current.node) else { return false };
+        let Some(track) = self.track() else { return false };
+
+        // A node that rebuilds its index makes progress without replicating. Once its log has caught up, only its index
+        // counts.
         let lacks_index = match why {
-            NotCaughtUp::Behind(d) => d.replication.within(self.cluster.max_delay),
+            NotCaughtUp::Behind(delay) => delay.replication.within(self.cluster.max_delay),
             NotCaughtUp::State(_)
             | NotCaughtUp::Epoch { .. }
             | NotCaughtUp::NoLeader

@@ -21,15 +21,17 @@ pub(crate) fn answer_pending_command(state: &State, id: &dyn Display) -> Option<
 /// Why a worker will refuse the pending pause, resumption or rollback at `revision`, unless a later command changes that.
 pub fn expected_refusal(state: &State, revision: Revision, id: UpdateId) -> Option<Vec<Reason>> {
     let pending = state.unanswered.iter().find(|pending| pending.revision == revision)?;
-    let (Event::PauseRequested(_) | Event::ResumeRequested(_) | Event::RollbackRequested(_)) =
-        pending.command.as_deref().ok()?
-    else {
+    let command = pending.command.as_deref().ok()?;
+    if !matches!(command, Event::PauseRequested(_) | Event::ResumeRequested(_) | Event::RollbackRequested(_)) {
         return None;
-    };
+    }
+
     let mut before = state.clone();
     before.unanswered.retain(|earlier| earlier.revision < revision);
     before.paused = before.expected_pause();
-    let Event::CommandRefused(refused) = acknowledge(pending, &before, &id)? else { return None };
+
+    let answer = acknowledge(pending, &before, &id)?;
+    let Event::CommandRefused(refused) = answer else { return None };
     Some(refused.reasons)
 }
 
@@ -41,6 +43,7 @@ fn acknowledge(unanswered: &UnansweredCommand, state: &State, id: &dyn Display) 
         let reasons = vec![Reason::of(code, found, wanted, remedy)];
         Some(CommandRefused { command: command(), reasons }.into())
     };
+
     let requested = match &unanswered.command {
         Err(problem) => {
             return refuse(Code::UNREADABLE, problem, "a documented command, as JSON", "append a corrected command");
@@ -54,7 +57,8 @@ fn acknowledge(unanswered: &UnansweredCommand, state: &State, id: &dyn Display) 
         );
         return refuse(Code::ENDED, "the update has ended", "", &remedy);
     }
-    let see = format!("check the update's status: `esdb-rollout status {id}`");
+
+    let see_status = format!("check the update's status: `esdb-rollout status {id}`");
     let is_granted = state.granting.first() == Some(&unanswered.revision);
     match &**requested {
         Event::UpdateRequested(_) => refuse(
@@ -70,9 +74,9 @@ fn acknowledge(unanswered: &UnansweredCommand, state: &State, id: &dyn Display) 
         Event::PauseRequested(_) if state.paused.is_some() => {
             refuse(Code::ALREADY_PAUSED, "the update is already paused", "", "no action is needed")
         }
-        Event::PauseRequested(c) => Some(UpdatePaused { by: c.by.clone(), why: c.why.clone() }.into()),
+        Event::PauseRequested(pause) => Some(UpdatePaused { by: pause.by.clone(), why: pause.why.clone() }.into()),
         Event::ResumeRequested(_) if state.paused.is_none() => {
-            refuse(Code::NOT_PAUSED, "the update is not paused", "", &see)
+            refuse(Code::NOT_PAUSED, "the update is not paused", "", &see_status)
         }
         Event::ResumeRequested(ResumeRequested { by, why }) => resumed(by, why),
         Event::RetryRequested(RetryRequested { by, why, .. })
@@ -81,24 +85,8 @@ fn acknowledge(unanswered: &UnansweredCommand, state: &State, id: &dyn Display) 
         {
             resumed(by, why)
         }
-        Event::RollbackRequested(c) if state.rollback.as_ref() != Some(c) => {
-            let (found, remedy) = match (&state.cancelled, &state.rollback) {
-                (Some(_), _) => (
-                    "the update is being cancelled",
-                    format!(
-                        "after it has ended, roll it back{}: `esdb-rollout rollback {id}`",
-                        state.rollback_target()
-                    ),
-                ),
-                (None, Some(_)) if state.paused.is_some() => (
-                    "the update is already being rolled back",
-                    format!("the rollback is paused; to continue it: `esdb-rollout resume {id}`"),
-                ),
-                (None, Some(_)) => ("the update is already being rolled back", see),
-                (None, None) => {
-                    ("the update has not changed anything yet", format!("to cancel it: `esdb-rollout cancel {id}`"))
-                }
-            };
+        Event::RollbackRequested(rollback) if state.rollback.as_ref() != Some(rollback) => {
+            let (found, remedy) = why_no_rollback(state, id, see_status);
             refuse(Code::NOTHING_TO_ROLL_BACK, found, "", &remedy)
         }
         Event::RetryRequested(_) if state.cancelled.is_some() => refuse(
@@ -107,24 +95,39 @@ fn acknowledge(unanswered: &UnansweredCommand, state: &State, id: &dyn Display) 
             "",
             "no action is needed: the update ends automatically",
         ),
-        Event::RetryRequested(c) => {
-            let found = format!("the update is not waiting for a retry of revision {}", c.answers);
+        Event::RetryRequested(retry) => {
+            let found = format!("the update is not waiting for a retry of revision {}", retry.answers);
             let wanted = "the revision of the UpdateParked event or failure that blocks the update";
-            refuse(Code::NOTHING_TO_RETRY, &found, wanted, &see)
+            refuse(Code::NOTHING_TO_RETRY, &found, wanted, &see_status)
         }
-        Event::ApprovalGranted(c) => {
-            let found = format!("the update is not waiting for approval of revision {}", c.answers);
-            refuse(
-                Code::NOTHING_TO_APPROVE,
-                &found,
-                "the revision of the latest ApprovalAwaited event, if it is not approved yet",
-                &see,
-            )
+        Event::ApprovalGranted(approval) => {
+            let found = format!("the update is not waiting for approval of revision {}", approval.answers);
+            let wanted = "the revision of the latest ApprovalAwaited event, if it is not approved yet";
+            refuse(Code::NOTHING_TO_APPROVE, &found, wanted, &see_status)
         }
-        Event::CheckWaived(c) => answer_waiver(c, command(), state.plan.is_some()),
+        Event::CheckWaived(waiver) => answer_waiver(waiver, command(), state.plan.is_some()),
         // A cancellation, or the request for the rollback in progress, is acknowledged by the update's final event.
         _ => None,
     }
+}
+
+/// The finding and remedy for a rollback request that had no effect.
+fn why_no_rollback(state: &State, id: &dyn Display, see_status: String) -> (&'static str, String) {
+    if state.cancelled.is_some() {
+        let remedy =
+            format!("after it has ended, roll it back{}: `esdb-rollout rollback {id}`", state.rollback_target());
+        return ("the update is being cancelled", remedy);
+    }
+    if state.rollback.is_none() {
+        return ("the update has not changed anything yet", format!("to cancel it: `esdb-rollout cancel {id}`"));
+    }
+
+    let remedy = if state.paused.is_some() {
+        format!("the rollback is paused; to continue it: `esdb-rollout resume {id}`")
+    } else {
+        see_status
+    };
+    ("the update is already being rolled back", remedy)
 }
 
 fn resumed(by: &Option<String>, why: &Option<String>) -> Option<Event> {

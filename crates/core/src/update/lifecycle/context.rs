@@ -1,6 +1,7 @@
 //! The context in which decisions are made, for the whole update and for the current node.
 
 use std::ops::Deref;
+use std::time::Duration;
 
 use super::super::action::CallOutcome;
 use super::super::event::*;
@@ -16,10 +17,11 @@ use super::parking::parked;
 use super::{Proposal, Waiting, waiting_for};
 use crate::domain::cluster::MemberEntry;
 use crate::domain::ec2::{in_its_words, readable_message};
-use crate::domain::ids::{InstanceId, NodeName};
+use crate::domain::ids::{InstanceId, InstanceType, NodeName};
 use crate::domain::instance::InstanceState;
 use crate::domain::reason::Code;
 use crate::domain::time::{Moment, lasting};
+use crate::domain::watch::NodeTrack;
 
 /// The inputs to a decision about an update that has a plan.
 #[derive(Clone, Copy)]
@@ -45,16 +47,21 @@ impl<'a> UpdateContext<'a> {
         observed: &'a Observed<'a>,
         now: Moment,
     ) -> Option<Self> {
-        let (plan, watch, max_delay) = (state.plan.as_ref()?, observed.watch, observed.policy.max_replication_delay);
-        let (operation, is_rollback) = (&spec.operation, state.goes_back() || spec.rolls_back.is_some());
+        let plan = state.plan.as_ref()?;
         Some(Self {
             state,
             spec,
-            operation,
-            is_rollback,
+            operation: &spec.operation,
+            is_rollback: state.goes_back() || spec.rolls_back.is_some(),
             refusal,
             observed,
-            cluster: Scene { state, plan, watch, max_delay, now },
+            cluster: Scene {
+                state,
+                plan,
+                watch: observed.watch,
+                max_delay: observed.policy.max_replication_delay,
+                now,
+            },
             now,
         })
     }
@@ -122,11 +129,14 @@ impl NodeContext<'_> {
         {
             return next;
         }
+
         let next = self.replaced().unwrap_or_else(|| self.decide_step());
         if let Some(gives_up) = self.give_up_replica(&next) {
             return gives_up;
         }
-        if next.waiting().is_some() && step.out_of_service() && step < Step::Started {
+
+        let awaits_start = step.out_of_service() && step < Step::Started;
+        if awaits_start && next.waiting().is_some() {
             return self.escalate_if_undescribed(next);
         }
         next
@@ -135,18 +145,17 @@ impl NodeContext<'_> {
     /// Escalates a wait while the node is down and EC2 is not describing its instance: records the delay, offers the
     /// update to a worker that can reach EC2, and parks if the problem persists.
     fn escalate_if_undescribed(&self, original: Proposal) -> Proposal {
-        let trouble = self.observed.fleet_trouble;
-        let why = trouble.map_or("EC2 no longer describes its instance", |t| &t.why);
-        // Count from the takeover at the earliest, because this worker was not polling before it.
-        let held = self.state.holder.as_ref().map_or(self.current.step_seen, |holder| holder.seen);
-        let since = self.description().map_or(held, |seen| seen.at).max(held).max(self.current.step_seen);
-        let age = self.now.since(since);
+        let age = self.time_undescribed();
         if age <= UNSEEN_AFTER {
             return original;
         }
+
+        let trouble = self.observed.fleet_trouble;
+        let why = trouble.map_or("EC2 no longer describes its instance", |trouble| &trouble.why);
         let is_parked = self.state.parked.is_some();
         if age > PERSON_AFTER && !is_parked {
-            let (node, id) = (&self.current.node, &self.current.instance);
+            let node = &self.current.node;
+            let id = &self.current.instance;
             let found =
                 format!("{node} is out of service, and EC2 has not described its instance for {}: {why}", lasting(age));
             let remedy = format!(
@@ -155,12 +164,26 @@ impl NodeContext<'_> {
             );
             return self.parked(Code::INSTANCE_UNSEEN, found, &remedy);
         }
+
         let numbers = vec![Measurement::Seconds.of(age.as_secs_f64())];
         let mut next = if is_parked { original } else { self.delayed(Code::DESCRIBING_INSTANCES, why, numbers) };
         if let Some(waiting) = next.waiting_mut() {
             waiting.for_another = trouble.is_some();
         }
         next
+    }
+
+    /// How long the current step has gone without a description of the instance.
+    fn time_undescribed(&self) -> Duration {
+        let mut since = self.current.step_seen;
+        // Count from the takeover at the earliest, because this worker was not polling before it.
+        if let Some(holder) = &self.state.holder {
+            since = since.max(holder.seen);
+        }
+        if let Some(seen) = self.description() {
+            since = since.max(seen.at);
+        }
+        self.now.since(since)
     }
 
     /// Whether this update has taken the instance down: the stop is recorded as complete, or EC2 reports it.
@@ -171,8 +194,15 @@ impl NodeContext<'_> {
 
     /// Builds a `ForeignChangeSeen` event: the node is not in the state that this update set or requested.
     pub(super) fn unexpected_state(&self, what: Code, found: String, expected: &str, observed: Vec<Evidence>) -> Event {
-        let (node, attempt, expected) = (self.node(), self.current.attempt, expected.to_owned());
-        ForeignChangeSeen { node, attempt, what: what.into(), found, expected, observed }.into()
+        ForeignChangeSeen {
+            node: self.node(),
+            attempt: self.current.attempt,
+            what: what.into(),
+            found,
+            expected: expected.to_owned(),
+            observed,
+        }
+        .into()
     }
 
     /// Records that the instance was not stopped or not tagged.
@@ -195,14 +225,38 @@ impl NodeContext<'_> {
         self.current.node.clone()
     }
 
-    /// The leading fields of every instance event: node, attempt and instance id.
-    pub(super) fn event_fields(&self) -> (NodeName, u32, InstanceId) {
-        (self.node(), self.current.attempt, self.current.instance.clone())
+    pub(super) fn instance_id(&self) -> InstanceId {
+        self.current.instance.clone()
+    }
+
+    /// How long the node has been in its current step.
+    pub(super) fn time_in_step(&self) -> Duration {
+        self.now.since(self.current.step_seen)
+    }
+
+    /// Whether the node is in `step`, or has been in it before.
+    pub(super) fn has_reached(&self, step: Step) -> bool {
+        self.current.marks.contains_key(&step)
+    }
+
+    /// Whether the gossip entry is from the process that ran before the node's stop or task.
+    pub(super) fn is_old_process(&self, entry: &MemberEntry) -> bool {
+        Some(entry.process) == self.current.process_before
+    }
+
+    /// Whether this is the type that the instance was given outside this update.
+    pub(super) fn is_external_type(&self, instance_type: &InstanceType) -> bool {
+        self.current.foreign_type.as_ref() == Some(instance_type)
+    }
+
+    /// What this worker's polls of the node have shown.
+    pub(super) fn track(&self) -> Option<&NodeTrack> {
+        self.observed.watch.node(&self.current.node)
     }
 
     /// The node's own gossip entry, if it is recent.
     pub(super) fn own_entry(&self) -> Option<&MemberEntry> {
-        self.observed.watch.node(&self.current.node).and_then(|t| t.own(self.now))
+        self.track()?.own(self.now)
     }
 
     /// EC2's last description of the node's instance.
@@ -211,7 +265,7 @@ impl NodeContext<'_> {
     }
 
     pub(super) fn ec2(&self, seen: &InstanceSeen) -> Ec2Word {
-        let request_id = match self.observed.intent.and_then(|i| i.called.as_ref()) {
+        let request_id = match self.observed.intent.and_then(|intent| intent.called.as_ref()) {
             Some((_, Some(CallOutcome::Accepted { request_id }))) => request_id.clone(),
             Some((_, Some(CallOutcome::Refused { .. } | CallOutcome::Unknown { .. }) | None)) | None => None,
         };
@@ -225,12 +279,12 @@ impl NodeContext<'_> {
 
     /// Evidence for a refused call or failed start: EC2's reason, if it gave one, followed by the instance's state.
     pub(super) fn refusal_evidence(&self, seen: &InstanceSeen, code: &str) -> Vec<Evidence> {
-        let error = ec2_message(self.observed, &seen.instance.id, code).map(|message| Evidence {
-            what: format!("{code}: {message}"),
-            by: "ec2".into(),
-            age_seconds: 0.0,
-        });
-        error.into_iter().chain(self.ec2_evidence(seen)).collect()
+        let mut evidence = Vec::new();
+        if let Some(message) = ec2_message(self.observed, &seen.instance.id, code) {
+            evidence.push(Evidence { what: format!("{code}: {message}"), by: "ec2".into(), age_seconds: 0.0 });
+        }
+        evidence.extend(self.ec2_evidence(seen));
+        evidence
     }
 
     pub(super) fn no_description(&self) -> Proposal {
@@ -239,6 +293,11 @@ impl NodeContext<'_> {
             None => self.wait(Code::DESCRIBING_INSTANCES, "EC2 has not described the instance yet", vec![]),
         }
     }
+}
+
+/// Whether EC2 has reported the instance's state twice in a row. A single description may be stale.
+pub(super) fn is_state_confirmed(seen: &InstanceSeen) -> bool {
+    seen.times >= 2
 }
 
 /// The message of this worker's last call, if EC2 refused that call with `code`.
@@ -251,9 +310,16 @@ fn refusal_message<'a>(observed: &Observed<'a>, code: &str) -> Option<&'a str> {
 
 /// EC2's message for an error code: from the refused call, or else from the instance's last state transition.
 pub(crate) fn ec2_message(observed: &Observed<'_>, instance: &InstanceId, code: &str) -> Option<String> {
-    refusal_message(observed, code).and_then(|message| readable_message(code, message)).or_else(|| {
-        let instance = &observed.instances.get(instance)?.instance;
-        let reason = instance.transition_reason.as_ref().filter(|_| instance.state_reason.as_deref() == Some(code))?;
-        readable_message(code, reason)
-    })
+    if let Some(message) = refusal_message(observed, code)
+        && let Some(readable) = readable_message(code, message)
+    {
+        return Some(readable);
+    }
+
+    let instance = &observed.instances.get(instance)?.instance;
+    if instance.state_reason.as_deref() != Some(code) {
+        return None;
+    }
+    let reason = instance.transition_reason.as_ref()?;
+    readable_message(code, reason)
 }

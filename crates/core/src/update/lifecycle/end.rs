@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::super::event::*;
 use super::super::limits::FENCE_UNSEEN_MAX;
-use super::super::observed::Observed;
+use super::super::observed::{InstanceSeen, Observed};
 use super::super::plan::{unconfirmed_voter, unplanned_voter, was_dropped};
 use super::super::state::{HISTORY_ILLEGAL_REMEDY, State, round_ms};
 use super::parking::parked;
@@ -16,40 +16,67 @@ use crate::domain::time::Moment;
 use crate::domain::verdict::{MemberVerdict, Uncertainty};
 use crate::domain::watch::Threshold;
 
+/// The fields common to all final events.
+#[derive(Default)]
+pub(super) struct Summary {
+    /// The time since the update was accepted.
+    seconds: f64,
+    nodes: Vec<NodeOutcome>,
+    elections: u32,
+    not_running: Vec<NodeName>,
+}
+
+impl Summary {
+    /// `UpdateSuperseded` if another update replaces this one, else `UpdateCancelled`.
+    pub(super) fn into_cancellation(self, cancel: &CancelRequested) -> Event {
+        let Self { seconds, nodes, elections, not_running } = self;
+        match cancel.superseded_by {
+            Some(superseded_by) => UpdateSuperseded { superseded_by, seconds, nodes, elections, not_running }.into(),
+            None => UpdateCancelled {
+                by: cancel.by.clone(),
+                why: cancel.why.clone(),
+                seconds,
+                nodes,
+                elections,
+                not_running,
+            }
+            .into(),
+        }
+    }
+}
+
+fn summary(state: &State, observed: &Observed<'_>, now: Moment) -> Summary {
+    let took = state.accepted_at.map_or(0.0, |at| observed.wall.duration_since(at).as_secs_f64().max(0.0));
+    Summary {
+        seconds: round_ms(took),
+        nodes: outcomes(state),
+        elections: state.elections,
+        not_running: not_running(state, observed, now),
+    }
+}
+
 fn outcomes(state: &State) -> Vec<NodeOutcome> {
     let Some(plan) = &state.plan else { return Vec::new() };
+    plan.order.iter().map(|node| outcome_of(state, node)).collect()
+}
+
+fn outcome_of(state: &State, node: &NodeName) -> NodeOutcome {
+    if let Some(outcome) = state.results.get(node) {
+        return NodeOutcome { left_in: state.left_in(&outcome.node), ..outcome.clone() };
+    }
+
     // An update with an invalid history can end while a node is still selected.
-    let left_in = |node: &NodeName| state.in_hand.as_ref().filter(|h| h.node == *node).map(|h| h.doing().to_owned());
-    let pending =
-        |node: &NodeName| NodeOutcome { node: node.clone(), result: NodeResult::Pending, left_in: left_in(node) };
-    let done = |outcome: &NodeOutcome| NodeOutcome { left_in: state.left_in(&outcome.node), ..outcome.clone() };
-    plan.order.iter().map(|n| state.results.get(n).map_or_else(|| pending(n), done)).collect()
+    let selected = state.in_hand.as_ref().filter(|current| current.node == *node);
+    let left_in = selected.map(|current| current.doing().to_owned());
+    NodeOutcome { node: node.clone(), result: NodeResult::Pending, left_in }
 }
 
-/// The fields common to all final events: seconds since acceptance, each node's outcome, the number of elections, and
-/// the nodes that are not running.
-fn summary(state: &State, observed: &Observed<'_>, now: Moment) -> (f64, Vec<NodeOutcome>, u32, Vec<NodeName>) {
-    let took = state.accepted_at.map_or(0.0, |at| observed.wall.duration_since(at).as_secs_f64().max(0.0));
-    (round_ms(took), outcomes(state), state.elections, not_running(state, observed, now))
-}
-
-/// The nodes that are not known to be running: their instance is off, or their server is dead. If EC2's last
-/// description is too old, a node counts as running when it responds or its peers report it alive.
+/// The nodes that are not known to be running: their instance is off, or their server is dead.
 pub(super) fn not_running(state: &State, observed: &Observed<'_>, now: Moment) -> Vec<NodeName> {
     let Some(plan) = &state.plan else { return Vec::new() };
-    let runs = |m: &&PlannedMember| {
-        let described = observed.instances.get(&m.instance).filter(|s| now.since(s.at) <= FENCE_UNSEEN_MAX);
-        let state = described.filter(|_| !observed.is_replaced(m, now)).map(|seen| seen.instance.state);
-        match observed.verdict(m, now) {
-            // A server still responds while its instance begins to stop.
-            MemberVerdict::Serving | MemberVerdict::Lagging(_) | MemberVerdict::Unreachable => {
-                state.is_none_or(|state| state == InstanceState::Running)
-            }
-            MemberVerdict::Unknown(_) => state == Some(InstanceState::Running),
-            MemberVerdict::Down | MemberVerdict::Gone => false,
-        }
-    };
-    let mut nodes = Vec::from_iter(plan.members.iter().filter(|m| !runs(m)).map(|m| m.node.clone()));
+    let down = plan.members.iter().filter(|member| !is_running(member, observed, now));
+    let mut nodes: Vec<NodeName> = down.map(|member| member.node.clone()).collect();
+
     if !nodes.iter().any(|node| was_dropped(plan, node)) {
         nodes.extend(unconfirmed_voter(state, observed.watch, now));
     }
@@ -57,22 +84,37 @@ pub(super) fn not_running(state: &State, observed: &Observed<'_>, now: Moment) -
     nodes
 }
 
-/// The final event for a cancellation: `UpdateSuperseded` if another update replaces this one, else `UpdateCancelled`.
-pub(super) fn cancelled(state: &State, observed: &Observed<'_>, cancel: &CancelRequested, now: Moment) -> Event {
-    let (seconds, nodes, elections, not_running) = summary(state, observed, now);
-    match cancel.superseded_by {
-        Some(superseded_by) => UpdateSuperseded { superseded_by, seconds, nodes, elections, not_running }.into(),
-        None => {
-            let (by, why) = (cancel.by.clone(), cancel.why.clone());
-            UpdateCancelled { by, why, seconds, nodes, elections, not_running }.into()
+/// Whether a member is known to be running. If EC2's last description is too old, it counts as running when it responds
+/// or its peers report it alive.
+fn is_running(member: &PlannedMember, observed: &Observed<'_>, now: Moment) -> bool {
+    let is_current =
+        |seen: &&InstanceSeen| now.since(seen.at) <= FENCE_UNSEEN_MAX && !observed.is_replaced(member, now);
+    let instance_state = observed.instances.get(&member.instance).filter(is_current).map(|seen| seen.instance.state);
+
+    match observed.verdict(member, now) {
+        // A server still responds while its instance begins to stop.
+        MemberVerdict::Serving | MemberVerdict::Lagging(_) | MemberVerdict::Unreachable => {
+            instance_state.is_none_or(|state| state == InstanceState::Running)
         }
+        MemberVerdict::Unknown(_) => instance_state == Some(InstanceState::Running),
+        MemberVerdict::Down | MemberVerdict::Gone => false,
     }
+}
+
+/// The final event for a cancellation.
+pub(super) fn cancelled(state: &State, observed: &Observed<'_>, cancel: &CancelRequested, now: Moment) -> Event {
+    summary(state, observed, now).into_cancellation(cancel)
 }
 
 /// The final event of an update that was cancelled, or whose rollback is complete.
 pub(crate) fn unwanted_end(state: &State, observed: &Observed<'_>, now: Moment) -> Option<Event> {
-    let rollback = state.rollback.clone().map(|r| CancelRequested { superseded_by: None, by: r.by, why: r.why });
-    Some(cancelled(state, observed, &state.cancelled.clone().or(rollback)?, now))
+    if let Some(cancel) = &state.cancelled {
+        return Some(cancelled(state, observed, cancel, now));
+    }
+
+    let rollback = state.rollback.as_ref()?;
+    let cancel = CancelRequested { superseded_by: None, by: rollback.by.clone(), why: rollback.why.clone() };
+    Some(cancelled(state, observed, &cancel, now))
 }
 
 /// Handles an update with an invalid history: it stays parked until an operator cancels it. The final event lists the
@@ -89,60 +131,85 @@ pub(super) fn end(state: &State, observed: &Observed<'_>, now: Moment) -> Option
     if !state.has_no_node_left() {
         return None;
     }
-    if let Some(failure) = state.failure.as_ref().filter(|_| !state.held()) {
+
+    if let Some(failure) = &state.failure
+        && !state.held()
+    {
         return Some(failure_end(state, observed, &failure.code, &failure.remedy, now));
     }
     if let Some(end) = unwanted_end(state, observed, now) {
         return Some(end);
     }
-    let (seconds, nodes, elections, not_running) = summary(state, observed, now);
+
+    let Summary { seconds, nodes, elections, not_running } = summary(state, observed, now);
     Some(UpdateCompleted { seconds, nodes, elections, not_running }.into())
 }
 
 /// Delays a final event, or the park after a failure, until EC2 has described every instance, because both report which
-/// nodes are running. The wait is limited: EC2 stops describing an instance an hour after its termination.
-pub(super) fn await_descriptions_before_end(next: Proposal, at: &UpdateContext<'_>) -> Proposal {
-    let reports_node_states = |f: &Event| {
-        f.ends_the_update() || matches!(f, Event::UpdateParked(parked) if parked.code == reason::HELD_AFTER_FAILURE)
-    };
-    let waited = at.state.last_seen.map_or(Duration::ZERO, |last| at.now.since(last));
-    if !matches!(&next, Proposal::Record(facts, _) if facts.iter().any(reports_node_states))
-        || waited > FENCE_UNSEEN_MAX
-    {
+/// nodes are running.
+pub(super) fn await_descriptions_before_end(next: Proposal, update: &UpdateContext<'_>) -> Proposal {
+    if !next.events().iter().any(reports_node_states) {
         return next;
     }
-    let mut known =
-        at.cluster.plan.members.iter().filter(|m| m.instance.is_known() && at.cluster.absent_replica(m).is_none());
-    let described = known.all(|m| at.observed.instances.contains_key(&m.instance) || at.observed.is_gone(m));
-    let trouble = at.observed.fleet_trouble.map(|trouble| &*trouble.why);
-    match trouble.or((!described).then_some("EC2 has not described every instance yet")) {
-        Some(why) => at.wait(Code::DESCRIBING_INSTANCES, why, vec![]),
-        None if next.events().iter().any(Event::ends_the_update) => await_members(at).unwrap_or(next),
-        None => next,
+
+    // The wait is limited: EC2 stops describing an instance an hour after its termination.
+    let waited = update.state.last_seen.map_or(Duration::ZERO, |last| update.now.since(last));
+    if waited > FENCE_UNSEEN_MAX {
+        return next;
     }
+
+    if let Some(trouble) = update.observed.fleet_trouble {
+        return update.wait(Code::DESCRIBING_INSTANCES, &trouble.why, vec![]);
+    }
+    if !is_every_instance_described(update) {
+        return update.wait(Code::DESCRIBING_INSTANCES, "EC2 has not described every instance yet", vec![]);
+    }
+    if next.events().iter().any(Event::ends_the_update)
+        && let Some(wait) = await_members(update)
+    {
+        return wait;
+    }
+    next
 }
 
-/// Waits until each member on a running instance has responded, or counts as down or unreachable. A member whose instance
-/// is gone must have missed a poll, or count as replaced.
-fn await_members(at: &UpdateContext<'_>) -> Option<Proposal> {
-    let is_in_doubt = |m: &&PlannedMember| {
-        let state = at.observed.instances.get(&m.instance).map(|seen| seen.instance.state);
-        if state == Some(InstanceState::Terminated) || at.observed.is_gone(m) {
-            let may_respond = !at.cluster.verdict_after(Threshold::OnePoll, &m.node).is_unresponsive();
-            return may_respond && !at.observed.is_replaced(m, at.now);
-        }
-        state == Some(InstanceState::Running)
-            && matches!(
-                at.cluster.verdict(&m.node),
-                MemberVerdict::Unknown(Uncertainty::TooEarly | Uncertainty::StillListed)
-            )
-    };
-    let node = &at.cluster.plan.members.iter().find(is_in_doubt)?.node;
-    Some(at.wait(Code::ANSWER_AWAITED, format!("waiting for {node} to respond before the update ends"), vec![]))
+fn reports_node_states(event: &Event) -> bool {
+    event.ends_the_update() || matches!(event, Event::UpdateParked(parked) if parked.code == reason::HELD_AFTER_FAILURE)
+}
+
+/// Whether every known instance, except that of an absent replica, is described or gone.
+fn is_every_instance_described(update: &UpdateContext<'_>) -> bool {
+    let UpdateContext { cluster, observed, .. } = update;
+    let members = cluster.plan.members.iter();
+    members
+        .filter(|member| member.instance.is_known() && cluster.absent_replica(member).is_none())
+        .all(|member| observed.instances.contains_key(&member.instance) || observed.is_gone(member))
+}
+
+/// Waits until it is known of each member whether it is running.
+fn await_members(update: &UpdateContext<'_>) -> Option<Proposal> {
+    let PlannedMember { node, .. } = update.cluster.plan.members.iter().find(|member| is_in_doubt(member, update))?;
+    Some(update.wait(Code::ANSWER_AWAITED, format!("waiting for {node} to respond before the update ends"), vec![]))
+}
+
+fn is_in_doubt(member: &PlannedMember, update: &UpdateContext<'_>) -> bool {
+    let UpdateContext { cluster, observed, .. } = update;
+    let instance_state = observed.instances.get(&member.instance).map(|seen| seen.instance.state);
+
+    // A member whose instance is gone must have missed a poll, or count as replaced.
+    if instance_state == Some(InstanceState::Terminated) || observed.is_gone(member) {
+        let may_respond = !cluster.verdict_after(Threshold::OnePoll, &member.node).is_unresponsive();
+        return may_respond && !observed.is_replaced(member, update.now);
+    }
+
+    // A member on a running instance must have responded, or count as down or unreachable.
+    instance_state == Some(InstanceState::Running)
+        && matches!(
+            cluster.verdict(&member.node),
+            MemberVerdict::Unknown(Uncertainty::TooEarly | Uncertainty::StillListed)
+        )
 }
 
 pub(super) fn failure_end(state: &State, observed: &Observed<'_>, code: &str, remedy: &str, now: Moment) -> Event {
-    let (code, remedy) = (code.to_owned(), remedy.to_owned());
-    let (seconds, nodes, elections, not_running) = summary(state, observed, now);
-    UpdateFailed { code, remedy, seconds, nodes, elections, not_running }.into()
+    let Summary { seconds, nodes, elections, not_running } = summary(state, observed, now);
+    UpdateFailed { code: code.to_owned(), remedy: remedy.to_owned(), seconds, nodes, elections, not_running }.into()
 }

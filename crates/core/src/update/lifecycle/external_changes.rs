@@ -5,6 +5,8 @@ use super::super::event::*;
 use super::super::limits::SETTLE_AFTER;
 use super::super::observed::InstanceSeen;
 use super::super::state::{ForeignChange, State};
+use super::context::is_state_confirmed;
+use super::select::is_fallback;
 use super::{Proposal, UpdateContext};
 use crate::domain::ec2::attributed;
 use crate::domain::ids::NodeName;
@@ -25,11 +27,11 @@ pub fn describe_change(what: &str, found: &str) -> String {
     }
 }
 
-pub(super) fn is_off(state: InstanceState) -> bool {
-    matches!(
-        state,
-        InstanceState::Stopping | InstanceState::Stopped | InstanceState::ShuttingDown | InstanceState::Terminated
-    )
+/// A voter whose instance was stopped externally.
+pub(super) struct StoppedVoter<'a> {
+    pub member: &'a PlannedMember,
+    /// The state of its instance, for a message.
+    pub found: String,
 }
 
 /// Whether this instance was stopped externally, and that stop has not been recorded yet. This applies only to an
@@ -38,7 +40,7 @@ pub(super) fn is_off(state: InstanceState) -> bool {
 pub(super) fn is_unrecorded_external_stop(state: &State, member: &PlannedMember, seen: &InstanceSeen) -> bool {
     let ran = state.results.contains_key(&member.node) || member.instance_state == Some(InstanceState::Running);
     ran && member.role != Role::ReadOnlyReplica
-        && is_off(seen.instance.state)
+        && seen.instance.state.is_off()
         && !seen.is_gone()
         && !state.foreign_nodes.contains(&member.node)
 }
@@ -53,9 +55,11 @@ impl<'a> UpdateContext<'a> {
     pub(super) fn why_paused(&self, change: &ForeignChange) -> String {
         let ForeignChange { node, what, found } = change;
         let member = self.state.member(node);
-        let seen = |m: &PlannedMember| self.observed.instances.get(&m.instance);
-        let off = member.filter(|m| seen(m).is_some_and(|seen| is_off(seen.instance.state)));
-        let advice = match (what.as_str(), off) {
+        let is_off = |member: &&PlannedMember| {
+            self.observed.instances.get(&member.instance).is_some_and(|seen| seen.instance.state.is_off())
+        };
+
+        let advice = match (what.as_str(), member.filter(is_off)) {
             (reason::INSTANCE_STOPPED, Some(member)) => format!(
                 "; this update will not start it; start it before you resume: `aws ec2 start-instances --instance-ids \
                  {}`",
@@ -72,7 +76,7 @@ impl<'a> UpdateContext<'a> {
                 "; check its log, and correct the license before you resume; or roll back a resize".to_owned()
             }
             (reason::SERVER_VERSION, _) => {
-                let had = member.and_then(|m| m.version.as_deref()).unwrap_or("an older version");
+                let had = member.and_then(|member| member.version.as_deref()).unwrap_or("an older version");
                 return format!(
                     "{node} rejoined with server version {found} instead of {had}; to keep {found}, install it on the \
                      other nodes and resume; otherwise reinstall {had} on {node} first"
@@ -85,10 +89,15 @@ impl<'a> UpdateContext<'a> {
 
     /// How to give a finished node its target type again, which this update will not do.
     fn restore_advice(&self, member: &PlannedMember, found: &str) -> Option<String> {
-        let (id, target, apply) =
-            (self.observed.update, &member.new_type, self.spec.apply_command(self.state.request.as_ref()?));
-        (self.expects_target_type(member) && target.as_str() != found)
-            .then(|| format!("; resuming accepts that; to restore {target} instead: `{apply} --supersede {id}`"))
+        let request = self.state.request.as_ref()?;
+        let target = &member.new_type;
+        if !self.expects_target_type(member) || target.as_str() == found {
+            return None;
+        }
+
+        let apply = self.spec.apply_command(request);
+        let id = self.observed.update;
+        Some(format!("; resuming accepts that; to restore {target} instead: `{apply} --supersede {id}`"))
     }
 
     /// Whether the description is too late to show the state from before this update's last change.
@@ -98,44 +107,77 @@ impl<'a> UpdateContext<'a> {
 
     /// Evidence for an external change of the instance type.
     pub(super) fn type_evidence(&self, seen: &InstanceSeen) -> Vec<Evidence> {
-        let unnamed = cloudtrail_hint("changed the type: look for ModifyInstanceAttribute");
-        self.ec2_evidence(seen).into_iter().chain([unnamed]).collect()
+        let mut evidence = self.ec2_evidence(seen);
+        evidence.push(cloudtrail_hint("changed the type: look for ModifyInstanceAttribute"));
+        evidence
     }
 
     /// Detects an external change to an instance while no node is selected. Reports only changes that are certain,
     /// because EC2 can still return the state from before this update's last change.
     pub(super) fn changed_between_nodes(&self) -> Option<Event> {
-        let (state, request) = (self.state, self.state.request.as_ref()?);
-        self.cluster.plan.members.iter().find_map(|m| {
-            let seen = self.observed.instances.get(&m.instance)?;
-            let (found, had, settled) = (&seen.instance.instance_type, state.recorded_type(m), self.is_settled(seen));
-            let tried = request.fallback_types.iter().flatten().filter(|_| state.order.contains(&m.node));
-            let mut ours = [&m.old_type, &m.new_type].into_iter().chain(tried);
-            let (what, found, expected, observed) = if found != had && (settled || !ours.any(|t| t == found)) {
-                (reason::INSTANCE_TYPE, found.to_string(), had.to_string(), self.type_evidence(seen))
-            } else if settled && is_unrecorded_external_stop(state, m, seen) {
-                (reason::INSTANCE_STOPPED, attributed(&seen.instance), "running".into(), self.ec2_evidence(seen))
-            } else {
-                return None;
-            };
-            let (node, what) = (m.node.clone(), what.into());
-            Some(ForeignChangeSeen { node, attempt: 1, what, found, expected, observed }.into())
-        })
+        let request = self.state.request.as_ref()?;
+        self.cluster.plan.members.iter().find_map(|member| self.external_change_of(member, request)).map(Event::from)
     }
 
-    /// A voter other than `next` whose instance was stopped externally, with a description of its state.
-    pub(super) fn externally_stopped_voter(&self, next: Option<&NodeName>) -> Option<(&'a PlannedMember, String)> {
-        let mut others =
-            self.cluster.plan.members.iter().filter(|m| Some(&m.node) != next && self.cluster.is_voter(&m.node));
-        others.find_map(|m| {
-            let seen = self.observed.instances.get(&m.instance).filter(|seen| seen.times >= 2)?;
-            let off = matches!(seen.instance.state, InstanceState::Stopping | InstanceState::Stopped);
-            off.then(|| (m, format!("{} is not running: {} is {}", m.node, m.instance, attributed(&seen.instance))))
-        })
+    fn external_change_of(&self, member: &PlannedMember, request: &UpdateRequested) -> Option<ForeignChangeSeen> {
+        let seen = self.observed.instances.get(&member.instance)?;
+        let is_settled = self.is_settled(seen);
+
+        let described_type = &seen.instance.instance_type;
+        let recorded_type = self.state.recorded_type(member);
+        let is_planned_type = [&member.old_type, &member.new_type].contains(&described_type);
+        let is_fallback_type = self.state.order.contains(&member.node) && is_fallback(request, described_type);
+        let may_be_stale = !is_settled && (is_planned_type || is_fallback_type);
+        if described_type != recorded_type && !may_be_stale {
+            return Some(self.type_change(member, seen));
+        }
+
+        if is_settled && is_unrecorded_external_stop(self.state, member, seen) {
+            return Some(ForeignChangeSeen {
+                node: member.node.clone(),
+                attempt: 1,
+                what: reason::INSTANCE_STOPPED.into(),
+                found: attributed(&seen.instance),
+                expected: "running".into(),
+                observed: self.ec2_evidence(seen),
+            });
+        }
+        None
+    }
+
+    /// The event for a member whose described type differs from its recorded one.
+    pub(super) fn type_change(&self, member: &PlannedMember, seen: &InstanceSeen) -> ForeignChangeSeen {
+        ForeignChangeSeen {
+            node: member.node.clone(),
+            attempt: 1,
+            what: reason::INSTANCE_TYPE.into(),
+            found: seen.instance.instance_type.to_string(),
+            expected: self.state.recorded_type(member).to_string(),
+            observed: self.type_evidence(seen),
+        }
+    }
+
+    /// A voter other than `next` whose instance was stopped externally.
+    pub(super) fn externally_stopped_voter(&self, next: Option<&NodeName>) -> Option<StoppedVoter<'a>> {
+        for member in &self.cluster.plan.members {
+            if Some(&member.node) == next || !self.cluster.is_voter(&member.node) {
+                continue;
+            }
+            let Some(seen) = self.observed.instances.get(&member.instance) else { continue };
+
+            let is_stopped = matches!(seen.instance.state, InstanceState::Stopping | InstanceState::Stopped);
+            if is_stopped && is_state_confirmed(seen) {
+                let found =
+                    format!("{} is not running: {} is {}", member.node, member.instance, attributed(&seen.instance));
+                return Some(StoppedVoter { member, found });
+            }
+        }
+        None
     }
 
     /// Parks the update until an operator starts an instance that was stopped externally. The update never starts it.
-    pub(super) fn park_until_started(&self, member: &PlannedMember, found: String) -> Proposal {
+    pub(super) fn park_until_started(&self, stopped: StoppedVoter<'_>) -> Proposal {
+        let StoppedVoter { member, found } = stopped;
         let start = format!("start it: `aws ec2 start-instances --instance-ids {}`", member.instance);
         self.parked(Code::OTHER_INSTANCE_OFF, found, &format!("{start}; the update then continues automatically"))
     }

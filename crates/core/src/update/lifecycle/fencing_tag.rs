@@ -14,6 +14,7 @@ use super::super::measurement::Measurement;
 use super::super::observed::InstanceSeen;
 use super::super::refusal::Refusal;
 use super::super::state::{Step, round_ms};
+use super::in_service::Failure;
 use super::{NodeContext, Proposal, record, record_all};
 use crate::domain::ec2::{CallClass, classify};
 use crate::domain::ids::{InstanceType, Revision};
@@ -32,12 +33,23 @@ enum TagOwner<'a> {
     OtherUpdate(&'a str),
 }
 
+/// Whether the fencing tag allows the instance to be stopped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum TagStatus {
+    /// The instance has this update's recorded tag, or fencing is disabled.
+    InPlace,
+    /// The instance must be tagged first.
+    Missing,
+    /// EC2's descriptions are too old or too few to decide.
+    Unconfirmed,
+}
+
 /// EC2 usually shows an accepted change within this time.
 const SHOWN_WITHIN: Duration = Duration::from_secs(10);
 
 impl NodeContext<'_> {
     /// The failure code and remedy for a node whose instance could not be tagged.
-    pub(super) fn why_not_tagged(&self, refusal: &Refusal) -> (Code, String) {
+    pub(super) fn why_not_tagged(&self, refusal: &Refusal) -> Failure {
         let again = self.try_again();
         if let Some(instance) = &refusal.tagged_instance {
             let tagged = without_code(refusal.message.as_deref().unwrap_or_default());
@@ -46,8 +58,9 @@ impl NodeContext<'_> {
                  update is no longer running, remove the tag: `aws ec2 delete-tags --resources {instance} --tags \
                  Key={FENCE_TAG}`; then {again}"
             );
-            return (Code::FENCED_BY_ANOTHER, remedy);
+            return Failure { code: Code::FENCED_BY_ANOTHER, remedy };
         }
+
         let code = refusal.code.as_str();
         let repair = match (code, classify(code)) {
             (reason::STORE_SLOW, _) => "check the event store's nodes for a slow disk or a heavy write load",
@@ -64,9 +77,10 @@ impl NodeContext<'_> {
             (_, CallClass::Unauthenticated) => "renew the credentials of the worker's profile or role",
             (_, CallClass::Denied | CallClass::Terminal) => "grant the worker's role ec2:CreateTags and ec2:DeleteTags",
         };
+
         let unfenced = "or disable tagging (fence = false for the cluster in the worker's configuration)";
         let found = without_code(&format!("the instance could not be tagged {FENCE_TAG} ({refusal})"));
-        (Code::FENCE_NOT_WRITTEN, format!("{found}; {repair}, {unfenced}, then {again}"))
+        Failure { code: Code::FENCE_NOT_WRITTEN, remedy: format!("{found}; {repair}, {unfenced}, then {again}") }
     }
 
     /// Whether fencing is enabled and the instance has another update's tag.
@@ -85,17 +99,20 @@ impl NodeContext<'_> {
 
     /// The owner of the tag on the current node's instance.
     fn current_tag_owner<'a>(&self, seen: &'a InstanceSeen) -> TagOwner<'a> {
-        let member = self.state.member(&self.current.node);
-        member.map_or(TagOwner::OtherUpdate("no planned instance"), |member| self.tag_owner(member, seen))
+        match self.state.member(&self.current.node) {
+            Some(member) => self.tag_owner(member, seen),
+            None => TagOwner::OtherUpdate("no planned instance"),
+        }
     }
 
-    fn fresh(&self, seen: &InstanceSeen) -> bool {
+    /// Whether the description is recent enough to act on.
+    pub(super) fn is_fresh(&self, seen: &InstanceSeen) -> bool {
         self.now.since(seen.at) <= FENCE_FRESH
     }
 
     /// Whether two descriptions, far enough apart, agree on the tag, and the second is recent.
     fn is_tag_confirmed(&self, seen: &InstanceSeen) -> bool {
-        self.fresh(seen) && seen.fence_times >= 2 && seen.at.since(seen.fence_since) >= FENCE_APART
+        self.is_fresh(seen) && seen.fence_times >= 2 && seen.at.since(seen.fence_since) >= FENCE_APART
     }
 
     /// Blocks while any instance of the cluster has another update's tag. After [`FENCE_PATIENCE`] the current node
@@ -104,42 +121,52 @@ impl NodeContext<'_> {
         if !self.observed.policy.fence {
             return None;
         }
-        let (member, seen, value) = self.cluster.plan.members.iter().find_map(|m| {
-            let seen = self.observed.instances.get(&m.instance)?;
-            if let TagOwner::OtherUpdate(value) = self.tag_owner(m, seen) { Some((m, seen, value)) } else { None }
-        })?;
-        let found = format!("{} of {} is tagged {FENCE_TAG} = {value}", seen.instance.id, member.node);
-        let since = self.now.since(seen.fence_since);
-        if since > FENCE_PATIENCE {
-            let tagged_instance = Some(seen.instance.id.clone());
-            return Some(
-                self.not_tagged(Refusal { tagged_instance, ..Refusal::new(reason::FENCED_BY_ANOTHER, &found) }),
-            );
+
+        for member in &self.cluster.plan.members {
+            if let Some(seen) = self.observed.instances.get(&member.instance)
+                && let TagOwner::OtherUpdate(value) = self.tag_owner(member, seen)
+            {
+                return Some(self.blocked_by_tag(member, seen, value));
+            }
         }
-        Some(self.delayed(Code::FENCED_BY_ANOTHER, found, vec![Measurement::Seconds.of(since.as_secs_f64())]))
+        None
+    }
+
+    fn blocked_by_tag(&self, member: &PlannedMember, seen: &InstanceSeen, value: &str) -> Proposal {
+        let found = format!("{} of {} is tagged {FENCE_TAG} = {value}", seen.instance.id, member.node);
+        let tagged_for = self.now.since(seen.fence_since);
+        if tagged_for > FENCE_PATIENCE {
+            let tagged_instance = Some(seen.instance.id.clone());
+            return self.not_tagged(Refusal { tagged_instance, ..Refusal::new(reason::FENCED_BY_ANOTHER, &found) });
+        }
+        self.delayed(Code::FENCED_BY_ANOTHER, found, vec![Measurement::Seconds.of(tagged_for.as_secs_f64())])
     }
 
     /// Tags the instance before the stop. Returns `None` once the tag is confirmed.
     pub(super) fn ensure_tagged(&self, seen: &InstanceSeen) -> Option<Proposal> {
-        match self.is_tag_in_place(seen) {
-            Some(true) => None,
-            Some(false) => Some(self.request_tag(seen)),
-            None => Some(self.await_tag_confirmation()),
+        match self.tag_status(seen) {
+            TagStatus::InPlace => None,
+            TagStatus::Missing => Some(self.request_tag(seen)),
+            TagStatus::Unconfirmed => Some(self.await_tag_confirmation()),
         }
     }
 
-    /// Whether the tag is in place, so that the instance may be stopped. `None` if that cannot be determined yet.
-    pub(super) fn is_tag_in_place(&self, seen: &InstanceSeen) -> Option<bool> {
+    pub(super) fn tag_status(&self, seen: &InstanceSeen) -> TagStatus {
         if !self.observed.policy.fence {
-            return Some(true);
+            return TagStatus::InPlace;
         }
-        let stands = self.current.fence.as_ref().is_some_and(|f| f.stands);
-        match self.current_tag_owner(seen) {
-            _ if !self.fresh(seen) => None,
-            TagOwner::Ours(_) if stands => Some(true),
-            TagOwner::Nobody | TagOwner::Ours(_) | TagOwner::OtherUpdate(_) => {
-                self.is_tag_confirmed(seen).then_some(false)
-            }
+        if !self.is_fresh(seen) {
+            return TagStatus::Unconfirmed;
+        }
+
+        let is_recorded = self.current.fence.as_ref().is_some_and(|fence| fence.stands);
+        let is_shown = matches!(self.current_tag_owner(seen), TagOwner::Ours(_));
+        if is_recorded && is_shown {
+            TagStatus::InPlace
+        } else if self.is_tag_confirmed(seen) {
+            TagStatus::Missing
+        } else {
+            TagStatus::Unconfirmed
         }
     }
 
@@ -160,6 +187,7 @@ impl NodeContext<'_> {
         if attempt > CALL_TRIES_MAX {
             return self.tag_refused(reason::UNANSWERED, "");
         }
+
         // The append is conditional, so the event is stored at exactly this revision or not at all.
         let revision = self.state.last_revision().map_or(Revision(0), Revision::next);
         let cluster = self.state.request.as_ref().map(|request| format!(" of {}", request.cluster));
@@ -169,7 +197,7 @@ impl NodeContext<'_> {
 
     /// Whether EC2 has shown this update's tag on the instance before.
     fn was_tagged(&self) -> bool {
-        self.current.marks.contains_key(&Step::Tagged)
+        self.has_reached(Step::Tagged)
     }
 
     /// Waits for EC2 to show a tag that it accepted. Once the tag has disappeared twice, reports that something removes
@@ -195,29 +223,42 @@ impl NodeContext<'_> {
     }
 
     fn tag_requested(&self, attempt: u32, value: String, remove: bool) -> Event {
-        let ((node, _, instance), (instance_type, observed)) = (self.event_fields(), self.tag_evidence());
-        TagRequested { node, attempt, instance, instance_type, value, remove, observed }.into()
+        TagRequested {
+            node: self.node(),
+            attempt,
+            instance: self.instance_id(),
+            instance_type: self.last_known_type(),
+            value,
+            remove,
+            observed: self.tag_evidence(),
+        }
+        .into()
     }
 
-    /// The last known instance type, and EC2's description of the tag as evidence.
-    fn tag_evidence(&self) -> (InstanceType, Vec<Evidence>) {
-        let known = || self.state.types.get(&self.current.node).unwrap_or(&self.current.old_type).clone();
-        let (has, what, age) = match self.description() {
-            None => (known(), format!("{} is not described", self.current.instance), Duration::ZERO),
+    fn last_known_type(&self) -> InstanceType {
+        match self.description() {
+            Some(seen) => seen.instance.instance_type.clone(),
+            None => self.state.types.get(&self.current.node).unwrap_or(&self.current.old_type).clone(),
+        }
+    }
+
+    /// EC2's description of the tag.
+    fn tag_evidence(&self) -> Vec<Evidence> {
+        let (what, age) = match self.description() {
+            None => (format!("{} is not described", self.current.instance), Duration::ZERO),
             Some(seen) => {
                 let tag = seen.instance.fence().map_or_else(|| "no tag".to_owned(), |value| format!("the tag {value}"));
                 let what = format!("{} is {} with {tag}", seen.instance.id, seen.instance.state);
-                (seen.instance.instance_type.clone(), what, self.now.since(seen.at))
+                (what, self.now.since(seen.at))
             }
         };
-        (has, vec![Evidence { what, by: "ec2".into(), age_seconds: round_ms(age.as_secs_f64()) }])
+        vec![Evidence { what, by: "ec2".into(), age_seconds: round_ms(age.as_secs_f64()) }]
     }
 
     /// Records that the instance cannot be tagged. The node then fails without having been stopped.
     fn not_tagged(&self, refusal: Refusal) -> Proposal {
-        let (_, observed) = self.tag_evidence();
         let expected = "an instance that carries this update's tag";
-        self.record_refusal(Code::FENCE_NOT_WRITTEN, refusal, expected, observed)
+        self.record_refusal(Code::FENCE_NOT_WRITTEN, refusal, expected, self.tag_evidence())
     }
 
     /// Records `Tagged` once EC2 confirms the tag. If something blocks or aborts the step, returns to the in-service
@@ -225,14 +266,19 @@ impl NodeContext<'_> {
     pub(super) fn tag_seen(&self) -> Option<Proposal> {
         let Some(seen) = self.description() else { return Some(self.in_service()) };
         match self.current_tag_owner(seen) {
-            TagOwner::Ours(value) if self.is_tag_confirmed(seen) => {
-                let ((node, attempt, instance), (instance_type, observed)) = (self.event_fields(), self.tag_evidence());
-                let (value, ec2) = (value.to_owned(), self.ec2(seen));
-                Some(record(Tagged { node, attempt, instance, instance_type, value, ec2, observed }))
-            }
+            TagOwner::Ours(value) if self.is_tag_confirmed(seen) => Some(record(Tagged {
+                node: self.node(),
+                attempt: self.current.attempt,
+                instance: self.instance_id(),
+                instance_type: self.last_known_type(),
+                value: value.to_owned(),
+                ec2: self.ec2(seen),
+                observed: self.tag_evidence(),
+            })),
             // Another update tagged the instance first, or overwrote our tag.
             TagOwner::OtherUpdate(_) => Some(self.in_service()),
-            TagOwner::Nobody | TagOwner::Ours(_) => self.is_abandoned().then(|| self.in_service()),
+            TagOwner::Nobody | TagOwner::Ours(_) if self.is_abandoned() => Some(self.in_service()),
+            TagOwner::Nobody | TagOwner::Ours(_) => None,
         }
     }
 
@@ -242,13 +288,13 @@ impl NodeContext<'_> {
         if let Some(next) = self.fenced_by_another() {
             return Err(next);
         }
-        let value = self.current.fence.as_ref().map(|f| f.value.clone()).unwrap_or_default();
-        match self.description() {
-            Some(seen) if self.observed.policy.fence && self.is_tag_confirmed(seen) => {
-                Ok(Call::Tag { instance: self.current.instance.clone(), value })
-            }
-            Some(_) | None => Err(self.await_tag_confirmation()),
+        let is_confirmed = self.description().is_some_and(|seen| self.is_tag_confirmed(seen));
+        if !self.observed.policy.fence || !is_confirmed {
+            return Err(self.await_tag_confirmation());
         }
+
+        let value = self.current.fence.as_ref().map(|fence| fence.value.clone()).unwrap_or_default();
+        Ok(Call::Tag { instance: self.instance_id(), value })
     }
 
     /// Removes the tag before the node update ends. Returns `None` if no tag was requested. The events in `before` are
@@ -258,6 +304,7 @@ impl NodeContext<'_> {
         if let Some(next) = self.takeover_quiet_period() {
             return Some(next);
         }
+
         // A tagging call still in flight could write the tag again after its removal. None can be in flight if there
         // was only one intent and EC2 already shows its value.
         let shown = self.description().and_then(|seen| seen.instance.fence());
@@ -265,6 +312,7 @@ impl NodeContext<'_> {
         if !has_arrived && self.tag_is_recent() {
             return Some(self.wait(Code::TAG_UNRESOLVED, "a call to tag the instance may still be in flight", vec![]));
         }
+
         Some(self.request_untag(before))
     }
 
@@ -291,23 +339,43 @@ impl NodeContext<'_> {
     /// Records `Untagged` once EC2 no longer shows our tag after accepting the removal. EC2 also accepts the removal of
     /// a tag that does not exist.
     pub(super) fn untag_seen(&self) -> Option<Proposal> {
-        let seen = self.description().filter(|seen| !matches!(self.current_tag_owner(seen), TagOwner::Ours(_)))?;
-        // If another worker made the call, its outcome is unknown, so two descriptions must confirm the removal.
-        let is_gone = match self.accepted() {
-            true => seen.fence_times > 0,
-            false => self.may_have_called() && self.is_tag_confirmed(seen) && !self.tag_is_recent(),
+        let seen = self.description()?;
+        if matches!(self.current_tag_owner(seen), TagOwner::Ours(_)) {
+            return None;
+        }
+
+        let is_removed = if self.accepted() {
+            seen.fence_times > 0
+        } else {
+            // If another worker made the call, its outcome is unknown, so two descriptions must confirm the removal.
+            self.may_have_called() && self.is_tag_confirmed(seen) && !self.tag_is_recent()
         };
-        is_gone.then(|| self.untagged(None))
+        is_removed.then(|| self.untagged(None))
+    }
+
+    /// The tag value in the latest intent to remove it.
+    pub(super) fn tag_to_remove(&self) -> String {
+        self.current.fence.as_ref().and_then(|fence| fence.remove.clone()).unwrap_or_default()
     }
 
     /// Records that the tag was removed or, with a `code`, that it could not be. A leftover tag does not affect the
     /// database, so an operator can remove it later.
     pub(super) fn untagged(&self, code: Option<&str>) -> Proposal {
-        let ((node, attempt, instance), (instance_type, observed)) = (self.event_fields(), self.tag_evidence());
-        let value = self.current.fence.as_ref().and_then(|fence| fence.remove.clone()).unwrap_or_default();
-        let unseen = || Ec2Word { state: InstanceState::Unrecognized, reason: None, request_id: None };
-        let ec2 = self.description().map_or_else(unseen, |seen| self.ec2(seen));
-        let code = code.map(|code| if code == reason::UNANSWERED { reason::TAG_NOT_REMOVED } else { code }.to_owned());
-        record(Untagged { node, attempt, instance, instance_type, value, ec2, code, observed })
+        let code = if code == Some(reason::UNANSWERED) { Some(reason::TAG_NOT_REMOVED) } else { code };
+        let ec2 = match self.description() {
+            Some(seen) => self.ec2(seen),
+            None => Ec2Word { state: InstanceState::Unrecognized, reason: None, request_id: None },
+        };
+
+        record(Untagged {
+            node: self.node(),
+            attempt: self.current.attempt,
+            instance: self.instance_id(),
+            instance_type: self.last_known_type(),
+            value: self.tag_to_remove(),
+            ec2,
+            code: code.map(str::to_owned),
+            observed: self.tag_evidence(),
+        })
     }
 }

@@ -6,15 +6,21 @@ use super::super::event::*;
 use super::super::limits::NODE_TIMEOUT;
 use super::super::observed::InstanceSeen;
 use super::super::safety::{self, Blocker};
-use super::super::state::Step;
+use super::super::state::{InHand, Step};
 use super::end::{cancelled, failure_end};
 use super::pre_stop_checks::Obstacle;
 use super::select::{change, with_scarce_types_last};
 use super::stop::REPLACE_NODE;
 use super::{Halt, NodeContext, Proposal, record};
 use crate::domain::catch_up::Baseline;
-use crate::domain::instance::InstanceState;
+use crate::domain::cluster::MemberEntry;
 use crate::domain::reason::{self, Code};
+
+/// Why a node is abandoned while it is in service.
+pub(super) struct Failure {
+    pub code: Code,
+    pub remedy: String,
+}
 
 impl NodeContext<'_> {
     /// Decides the next step for a node in service. Until the stop, the node can be abandoned without downtime.
@@ -42,22 +48,34 @@ impl NodeContext<'_> {
             let detail = format!("paused by {who}; to continue: `esdb-rollout resume {}`", self.observed.update);
             return self.wait(Code::PAUSED, detail, vec![]).halted_for(Halt::Resume);
         }
-        if let Some((code, remedy)) = self.abandon_reason() {
+        if let Some(Failure { code, remedy }) = self.abandon_reason() {
             return self.fail_in_service(code, &remedy);
         }
-        if let Some(next) = self.outdated_plan().or_else(|| self.leave_out_unreachable_replica()) {
+
+        if let Some(next) = self.outdated_plan() {
+            return next;
+        }
+        if let Some(next) = self.leave_out_unreachable_replica() {
             return next;
         }
         let Some(seen) = self.description() else { return self.no_description() };
-        if matches!(seen.instance.state, InstanceState::Terminated | InstanceState::ShuttingDown) {
+        if seen.instance.state.is_gone() {
             return self.fail_in_service(Code::INSTANCE_TERMINATED, REPLACE_NODE);
         }
-        let waits = self.window_closed().or_else(|| self.not_described(seen));
-        if let Some(next) =
-            waits.or_else(|| self.blocked_by_own_instance(&self.current.node)).or_else(|| self.fenced_by_another())
-        {
+
+        if let Some(next) = self.window_closed() {
             return next;
         }
+        if let Some(next) = self.not_described(seen) {
+            return next;
+        }
+        if let Some(next) = self.blocked_by_own_instance(&self.current.node) {
+            return next;
+        }
+        if let Some(next) = self.fenced_by_another() {
+            return next;
+        }
+
         let blockers = safety::stop_blockers(&self.cluster, &self.current.node);
         match self.obstacle(&self.current.node, &blockers) {
             Some(Obstacle::Permanent(code, remedy)) => return self.fail_in_service(code, &remedy),
@@ -70,18 +88,28 @@ impl NodeContext<'_> {
         if let Some(first) = blockers.first() {
             return self.blocked(first, "waiting to stop the node");
         }
-        self.ensure_tagged(seen).unwrap_or_else(|| self.request_stop(seen))
+
+        if let Some(next) = self.ensure_tagged(seen) {
+            return next;
+        }
+        self.request_stop(seen)
     }
 
-    /// The failure code and remedy if the node must be abandoned while it is in service.
-    fn abandon_reason(&self) -> Option<(Code, String)> {
+    /// Why the node must be abandoned while it is in service, if it must.
+    fn abandon_reason(&self) -> Option<Failure> {
         if let Some(found) = &self.current.stop_refused {
             return Some(self.why_not_stopped(&self.recorded_refusal(found)));
         }
         if let Some(found) = &self.current.fence_refused {
             return Some(self.why_not_tagged(&self.recorded_refusal(found)));
         }
-        self.failover_failure().or_else(|| self.is_timed_out().then(|| (Code::NODE_TIMED_OUT, self.timeout_remedy())))
+        if let Some(failure) = self.failover_failure() {
+            return Some(failure);
+        }
+        if self.is_timed_out() {
+            return Some(Failure { code: Code::NODE_TIMED_OUT, remedy: self.timeout_remedy() });
+        }
+        None
     }
 
     /// The intent to stop. It holds all that another worker needs to return the node: the types to start it with, and
@@ -90,26 +118,40 @@ impl NodeContext<'_> {
         let Some(request) = &self.state.request else {
             return self.wait(Code::NO_REQUEST, "there is no request", vec![]);
         };
-        let (has, rolling_back) = (&self.current.old_type, self.current.rolling_back);
-        let change = change(self.state, self.operation, request, &self.current.node, seen, has, rolling_back);
-        let change = with_scarce_types_last(change, self.state, &self.current.node, self.now);
+        let InHand { node, old_type, rolling_back, .. } = self.current;
+        let change = change(self.state, self.operation, request, node, seen, old_type, *rolling_back);
+        let change = with_scarce_types_last(change, self.state, node, self.now);
+
+        let mut baseline = None;
+        let mut observed = safety::evidence(&self.cluster);
         // A node that is stopped a second time keeps the baseline from before its first stop.
-        let before = if self.has_run() { None } else { self.own_entry() };
+        if !self.has_run()
+            && let Some(own) = self.own_entry()
+        {
+            baseline = self.baseline(own);
+            // Older workers read the disk from the evidence.
+            if let Some(disk) = self.track().and_then(|track| track.disk()) {
+                observed.push(Evidence { what: disk.told(), by: node.to_string(), age_seconds: 0.0 });
+            }
+        }
+
+        record(InstanceStopRequested {
+            node: self.node(),
+            attempt: self.current.next_attempt(Step::Stopping),
+            instance: self.instance_id(),
+            return_types: change.return_types,
+            baseline,
+            process: self.own_entry().map(|own| own.process),
+            observed,
+        })
+    }
+
+    /// The log positions of the node and the leader, if the leader's are known.
+    fn baseline(&self, own: &MemberEntry) -> Option<Baseline> {
         let samples = self.observed.watch.samples();
-        let leader = samples.writer().zip(samples.commit());
-        let baseline = before.zip(leader).map(|(own, (leader_writer, leader_commit))| Baseline {
-            node_writer: own.writer,
-            node_commit: own.last_commit,
-            leader_writer,
-            leader_commit,
-        });
-        // Older workers read the disk from the evidence.
-        let disk = before.and_then(|_| self.observed.watch.node(&self.current.node)?.disk());
-        let disk = disk.map(|disk| Evidence { what: disk.told(), by: self.current.node.to_string(), age_seconds: 0.0 });
-        let (attempt, process) = (self.current.next_attempt(Step::Stopping), self.own_entry().map(|own| own.process));
-        let ((node, _, instance), return_types) = (self.event_fields(), change.return_types);
-        let observed = safety::evidence(&self.cluster).into_iter().chain(disk).collect();
-        record(InstanceStopRequested { node, attempt, instance, return_types, baseline, process, observed })
+        let leader_writer = samples.writer()?;
+        let leader_commit = samples.commit()?;
+        Some(Baseline { node_writer: own.writer, node_commit: own.last_commit, leader_writer, leader_commit })
     }
 
     /// Ends the node update while the node is in service. An open intent is left to expire, because its call cannot
@@ -126,54 +168,68 @@ impl NodeContext<'_> {
 
     /// Whether the node's change is no longer wanted: the update was cancelled, has failed, or is rolling back.
     pub(super) fn is_abandoned(&self) -> bool {
-        let forwards = !self.current.rolling_back;
-        self.state.cancelled.is_some() || forwards && (self.state.failure.is_some() || self.state.rollback.is_some())
+        if self.state.cancelled.is_some() {
+            return true;
+        }
+        !self.current.rolling_back && (self.state.failure.is_some() || self.state.rollback.is_some())
     }
 
     /// The final event for a node that stays in service: the end of a cancelled update, or the node's outcome.
     pub(super) fn abandon_event(&self, code: Code, remedy: &str) -> Event {
-        match (&self.state.cancelled, &self.state.failure) {
-            (Some(cancel), None) => return cancelled(self.state, self.observed, cancel, self.now),
-            // The rollback was cancelled, so the update ends with its original failure.
-            (Some(_), Some(f)) => return failure_end(self.state, self.observed, &f.code, &f.remedy, self.now),
-            (None, _) => {}
+        if let Some(cancel) = &self.state.cancelled {
+            return match &self.state.failure {
+                // The rollback was cancelled, so the update ends with its original failure.
+                Some(failure) => failure_end(self.state, self.observed, &failure.code, &failure.remedy, self.now),
+                None => cancelled(self.state, self.observed, cancel, self.now),
+            };
         }
-        let (node, attempt, observed) = (self.node(), 1, safety::evidence(&self.cluster));
+
+        let observed = safety::evidence(&self.cluster);
         if self.state.rollback.is_some() && !self.current.rolling_back {
-            let (instance_type, seconds) = (self.current.old_type.clone(), self.current.phases(self.observed.wall));
-            let (code, remedy) = (reason::ROLLED_BACK.into(), self.unchanged_remedy());
-            return NodeRolledBack { node, attempt, instance_type, seconds, code, remedy, observed }.into();
+            return NodeRolledBack {
+                node: self.node(),
+                attempt: 1,
+                instance_type: self.current.old_type.clone(),
+                seconds: self.current.phases(self.observed.wall),
+                code: reason::ROLLED_BACK.into(),
+                remedy: self.unchanged_remedy(),
+                observed,
+            }
+            .into();
         }
+
         let left_in = match self.description() {
             Some(seen) => format!("{} as {}", seen.instance.state, seen.instance.instance_type),
             None => "not described".to_owned(),
         };
-        NodeFailed { node, attempt, code: code.into(), remedy: remedy.into(), left_in, observed }.into()
+        NodeFailed { node: self.node(), attempt: 1, code: code.into(), remedy: remedy.into(), left_in, observed }.into()
     }
 
     /// The final event for an abandoned node after its priority was restored. The cause is derived from the earlier
     /// events.
     pub(super) fn failure_after_restoring(&self) -> Event {
+        if let Some(Failure { code, remedy }) = self.abandon_reason().or_else(|| self.transfer_failure()) {
+            return self.abandon_event(code, &remedy);
+        }
+
         let blockers = safety::stop_blockers(&self.cluster, &self.current.node);
-        let lasting = || match self.obstacle(&self.current.node, &blockers)? {
-            Obstacle::Permanent(code, remedy) => Some((code, remedy)),
-            Obstacle::Transient(_) => None,
-        };
-        let why = self.abandon_reason().or_else(|| self.transfer_failure()).or_else(lasting);
-        let (code, remedy) = why.unwrap_or_else(|| {
-            let id = self.observed.update;
-            let found = "the node was left unchanged; the preceding events give the reason";
-            (Code::NODE_LET_GO, format!("{found}: `esdb-rollout history {id}`"))
-        });
-        self.abandon_event(code, &remedy)
+        if let Some(Obstacle::Permanent(code, remedy)) = self.obstacle(&self.current.node, &blockers) {
+            return self.abandon_event(code, &remedy);
+        }
+
+        let id = self.observed.update;
+        let found = "the node was left unchanged; the preceding events give the reason";
+        self.abandon_event(Code::NODE_LET_GO, &format!("{found}: `esdb-rollout history {id}`"))
     }
 
     pub(super) fn is_timed_out(&self) -> bool {
-        let limit = self.state.request.as_ref().and_then(|r| r.node_timeout_seconds);
-        let limit = limit.map_or(NODE_TIMEOUT, seconds);
-        let spent = self.resumed().and_then(|r| r.spent_seconds).unwrap_or_default();
-        let until = self.state.still_since.unwrap_or(self.now);
-        until.since(self.current.selected_seen).saturating_add(seconds(spent)) > limit
+        let requested_limit = self.state.request.as_ref().and_then(|request| request.node_timeout_seconds);
+        let limit = requested_limit.map_or(NODE_TIMEOUT, seconds);
+
+        let spent_in_previous_run = self.resumed().and_then(|resumed| resumed.spent_seconds).unwrap_or_default();
+        let counted_until = self.state.still_since.unwrap_or(self.now);
+        let spent_in_this_run = counted_until.since(self.current.selected_seen);
+        spent_in_this_run.saturating_add(seconds(spent_in_previous_run)) > limit
     }
 
     /// The suffix for a remedy whose last step is `esdb-rollout retry`.
@@ -188,7 +244,8 @@ impl NodeContext<'_> {
 
     /// The remedy for a node that could not be stopped within the node timeout.
     fn timeout_remedy(&self) -> String {
-        let (id, again) = (self.observed.update, self.try_again());
+        let id = self.observed.update;
+        let again = self.try_again();
         format!(
             "the node could not be stopped safely within the node timeout; the StepDelayed lines of `esdb-rollout \
              history {id}` give the reason; fix it, then {again}"
@@ -197,7 +254,7 @@ impl NodeContext<'_> {
 
     /// This node's entry in the request's `resumes`, which describes a previous run.
     pub(super) fn resumed(&self) -> Option<&ResumedNode> {
-        self.state.request.as_ref().and_then(|r| r.resumed(&self.current.node))
+        self.state.request.as_ref()?.resumed(&self.current.node)
     }
 }
 

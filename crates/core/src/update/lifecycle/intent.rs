@@ -35,8 +35,12 @@ impl NodeContext<'_> {
         if let Some(next) = (step.effect)(self) {
             return next;
         }
+
         match self.intent() {
-            IntentStatus::MayCall => (step.call)(self).map_or_else(|waits| waits, |call| self.act(call)),
+            IntentStatus::MayCall => match (step.call)(self) {
+                Ok(call) => self.act(call),
+                Err(next) => next,
+            },
             IntentStatus::Called if self.intent_age() < step.visible_within => (step.awaited)(self),
             IntentStatus::Refused { code, message, again, at } => self.after_refusal(step, code, message, again, at),
             IntentStatus::Unresolved { settled: false } if !self.may_have_called() => {
@@ -57,6 +61,7 @@ impl NodeContext<'_> {
         if self.is_aborted() {
             return (step.retry)(self);
         }
+
         if let Some(waits) = self.unauthenticated(code, at, tries) {
             return waits;
         }
@@ -69,46 +74,54 @@ impl NodeContext<'_> {
 
     /// Handles a call that has had no visible effect, and whose outcome is unknown.
     fn after_unknown_outcome(&self, step: &CallStep) -> Proposal {
-        let (tries, never_called) = (self.current.attempt, self.never_called());
+        let never_called = self.never_called();
         if !never_called && let Some(waits) = (step.outcome_unknown)(self) {
             return waits;
         }
-        let age = self.own_intent().map_or(self.intent_age(), |intent| self.now.since(intent.first_sent));
+
+        let tries = self.current.attempt;
+        let age = match self.own_intent() {
+            Some(intent) => self.now.since(intent.first_sent),
+            None => self.intent_age(),
+        };
         if age < self.backoff(tries) && !self.is_aborted() {
             return self.outcome_awaited();
         }
+
         // An intent that expired without a call says nothing about whether the next call will fail. While the node is
         // down, such attempts are therefore unlimited.
         let is_down = self.current.step > Step::Stopping && self.current.step.out_of_service();
-        if tries < step.max_attempts || never_called && is_down {
+        if tries < step.max_attempts || (never_called && is_down) {
             return self.with_slow_store_delay((step.retry)(self));
         }
-        let code = match never_called {
-            true if self.acknowledged_too_late() => reason::STORE_SLOW,
-            true => reason::CALLED_OFF,
-            false => reason::UNANSWERED,
+
+        let code = if self.acknowledged_too_late() {
+            reason::STORE_SLOW
+        } else if never_called {
+            reason::CALLED_OFF
+        } else {
+            reason::UNANSWERED
         };
         (step.refused)(self, code, "")
     }
 
     /// Appends a `StepDelayed` event to `next` if the event store was too slow for the previous call, at most once a
     /// minute.
-    fn with_slow_store_delay(&self, next: Proposal) -> Proposal {
+    fn with_slow_store_delay(&self, mut next: Proposal) -> Proposal {
         let is_recorded = self.state.delayed_seen.is_some_and(|at| self.now.since(at) <= LASTING);
-        match (next, self.outcome_awaited()) {
-            (Proposal::Record(mut facts, refusal), Proposal::Wait(recorded))
-                if self.acknowledged_too_late() && !is_recorded =>
-            {
-                facts.push(StepDelayed::from(recorded).into());
-                Proposal::Record(facts, refusal)
-            }
-            (next, _) => next,
+        if !self.acknowledged_too_late() || is_recorded {
+            return next;
         }
+
+        if let Proposal::Record(facts, _) = &mut next
+            && let Proposal::Wait(waiting) = self.outcome_awaited()
+        {
+            facts.push(StepDelayed::from(waiting).into());
+        }
+        next
     }
 
     fn outcome_awaited(&self) -> Proposal {
-        let tries = self.current.attempt;
-        let numbers = vec![Measurement::Attempt.of(f64::from(tries))];
         if self.acknowledged_too_late() {
             let seconds = ACT_WINDOW.as_secs();
             let detail = format!(
@@ -117,9 +130,13 @@ impl NodeContext<'_> {
             );
             return self.delayed(Code::STORE_SLOW, detail, vec![]);
         }
+
+        let tries = self.current.attempt;
+        let numbers = vec![Measurement::Attempt.of(f64::from(tries))];
         if self.never_called() {
             return self.wait(Code::CALLED_OFF, "the call was not made in time; retrying", numbers);
         }
+
         let (code, detail) = if self.is_node_call() {
             (Code::NODE_UNANSWERED, "the node has not confirmed the request")
         } else {
@@ -134,7 +151,11 @@ impl NodeContext<'_> {
         let seen = self.description()?;
         let is_described = seen.times > 0 && seen.fence_times > 0;
         let is_reported_elsewhere = !self.current.step.out_of_service() && self.now.since(seen.at) > UNSEEN_AFTER;
-        (!is_described && !is_reported_elsewhere).then(|| match self.observed.fleet_trouble {
+        if is_described || is_reported_elsewhere {
+            return None;
+        }
+
+        Some(match self.observed.fleet_trouble {
             Some(_) => self.no_description(),
             None => self.outcome_awaited(),
         })
@@ -158,12 +179,14 @@ impl NodeContext<'_> {
         if classify(code) != CallClass::Unauthenticated {
             return None;
         }
-        let described =
+
+        let is_described_since =
             self.observed.fleet_trouble.is_none() && self.description().is_some_and(|seen| seen.at > refused);
         let waited = self.now.since(refused);
-        if described && waited >= self.backoff(tries.min(CALL_TRIES_MAX)) {
+        if is_described_since && waited >= self.backoff(tries.min(CALL_TRIES_MAX)) {
             return None;
         }
+
         let found = format!("EC2 rejected the worker's credentials: {}", self.why_refused(code));
         if waited > PERSON_AFTER {
             let remedy = "renew the credentials in the worker's profile or role, and the update continues \
@@ -175,62 +198,63 @@ impl NodeContext<'_> {
     }
 
     fn act(&self, call: Call) -> Proposal {
-        let revision = self.current.intent.as_ref().map_or(Revision(0), |i| i.revision);
+        let revision = self.current.intent.as_ref().map_or(Revision(0), |intent| intent.revision);
         Proposal::Act(Action { node: self.node(), call, warrant: Warrant::Intent(revision) })
     }
 
     pub(super) fn intent_age(&self) -> Duration {
-        self.current.intent.as_ref().map_or(Duration::ZERO, |i| self.now.since(i.seen))
+        self.current.intent.as_ref().map_or(Duration::ZERO, |intent| self.now.since(intent.seen))
     }
 
     /// The open intent, if this worker appended it.
     fn own_intent(&self) -> Option<&IntentInHand> {
         let open = self.current.intent.as_ref()?.revision;
-        self.observed.intent.filter(|i| i.revision == open)
+        self.observed.intent.filter(|intent| intent.revision == open)
     }
 
     /// Whether the call of the open intent was accepted.
     pub(super) fn accepted(&self) -> bool {
-        let called = self.own_intent().and_then(|i| i.called.as_ref());
+        let called = self.own_intent().and_then(|intent| intent.called.as_ref());
         matches!(called, Some((_, Some(CallOutcome::Accepted { .. }))))
     }
 
     /// Whether the call may have been made. This is always true for an intent that another process recorded.
     pub(super) fn may_have_called(&self) -> bool {
-        self.own_intent().is_none_or(|i| i.called.is_some())
+        self.own_intent().is_none_or(|intent| intent.called.is_some())
     }
 
     /// Whether the call was not made and its window has expired.
     pub(super) fn never_called(&self) -> bool {
-        let passed = |i: &IntentInHand| i.called.is_none() && self.now.since(i.first_sent) > ACT_WINDOW;
-        self.own_intent().is_some_and(passed)
+        let Some(intent) = self.own_intent() else { return false };
+        intent.called.is_none() && self.now.since(intent.first_sent) > ACT_WINDOW
     }
 
     /// Whether the call was never made because the event store acknowledged the intent too late.
     fn acknowledged_too_late(&self) -> bool {
-        let in_time = |i: &IntentInHand| i.acknowledged.is_some_and(|at| at.since(i.first_sent) <= ACT_WINDOW);
-        self.never_called() && self.own_intent().is_some_and(|i| !in_time(i))
+        let Some(intent) = self.own_intent() else { return false };
+        let was_in_time = intent.acknowledged.is_some_and(|at| at.since(intent.first_sent) <= ACT_WINDOW);
+        self.never_called() && !was_in_time
     }
 
     pub(super) fn intent(&self) -> IntentStatus<'_> {
         let Some(open) = &self.current.intent else { return IntentStatus::Unresolved { settled: true } };
-        match self.own_intent() {
-            Some(i) => match &i.called {
-                None if self.never_called() => IntentStatus::Unresolved { settled: true },
-                None if i.acknowledged.is_some() => IntentStatus::MayCall,
-                None => IntentStatus::Unresolved { settled: false },
-                Some((_, None | Some(CallOutcome::Accepted { .. }))) => IntentStatus::Called,
-                Some((at, Some(CallOutcome::Refused { code, message, again }))) => {
-                    IntentStatus::Refused { code, message, again: *again, at: *at }
-                }
-                Some((at, Some(CallOutcome::Unknown { .. }))) => {
-                    IntentStatus::Unresolved { settled: self.now.since(*at) >= EC2_CALL_TIMEOUT + SETTLE_AFTER }
-                }
-            },
+        let Some(intent) = self.own_intent() else {
             // The intent was read from the stream: another process wrote it, or this process no longer tracks it.
-            None => IntentStatus::Unresolved {
-                settled: self.now.since(open.seen) >= ACT_WINDOW + EC2_CALL_TIMEOUT + SETTLE_AFTER,
-            },
+            let settled = self.now.since(open.seen) >= ACT_WINDOW + EC2_CALL_TIMEOUT + SETTLE_AFTER;
+            return IntentStatus::Unresolved { settled };
+        };
+
+        match &intent.called {
+            None if self.never_called() => IntentStatus::Unresolved { settled: true },
+            None if intent.acknowledged.is_some() => IntentStatus::MayCall,
+            None => IntentStatus::Unresolved { settled: false },
+            Some((_, None | Some(CallOutcome::Accepted { .. }))) => IntentStatus::Called,
+            Some((at, Some(CallOutcome::Refused { code, message, again }))) => {
+                IntentStatus::Refused { code, message, again: *again, at: *at }
+            }
+            Some((at, Some(CallOutcome::Unknown { .. }))) => {
+                IntentStatus::Unresolved { settled: self.now.since(*at) >= EC2_CALL_TIMEOUT + SETTLE_AFTER }
+            }
         }
     }
 }

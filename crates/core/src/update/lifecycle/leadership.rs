@@ -10,21 +10,23 @@ use super::super::measurement::Measurement;
 use super::super::observed::InstanceSeen;
 use super::super::safety;
 use super::super::state::{Lowered, Step};
+use super::in_service::Failure;
 use super::intent::IntentStatus;
+use super::parking::is_parked_for;
 use super::{NodeContext, Proposal, UpdateContext, record, record_all};
 use crate::domain::agreement::{Agreement, in_words};
-use crate::domain::cluster::NodeState;
+use crate::domain::cluster::{MemberEntry, NodeState};
 use crate::domain::ids::NodeName;
-use crate::domain::instance::InstanceState;
 use crate::domain::reason::{self, Code};
 
 impl UpdateContext<'_> {
     /// Whether a node has been unresponsive for too long to wait for the restoration of its priority. Its process has
     /// probably ended, and the changed priority with it.
     pub(crate) fn is_priority_unrestorable(&self, node: &NodeName) -> bool {
-        let is_parked = self.state.parked.as_ref().is_some_and(|parked| parked.code == reason::PRIORITY_NOT_RESTORED);
-        is_parked && self.cluster.verdict(node).is_unresponsive()
-            || self.observed.watch.polls_failed_for(node, self.now) > PERSON_AFTER
+        if is_parked_for(self.state, reason::PRIORITY_NOT_RESTORED) && self.cluster.verdict(node).is_unresponsive() {
+            return true;
+        }
+        self.observed.watch.polls_failed_for(node, self.now) > PERSON_AFTER
     }
 }
 
@@ -33,7 +35,7 @@ impl NodeContext<'_> {
     /// election without delay.
     pub(super) fn transfer_leadership(&self, seen: &InstanceSeen) -> Proposal {
         // Checked before tagging, because a node that is being abandoned may already have had its tag removed.
-        if let Some((code, remedy)) = self.transfer_failure() {
+        if let Some(Failure { code, remedy }) = self.transfer_failure() {
             return self.fail_in_service(code, &remedy);
         }
         let Some(own) = self.own_entry() else {
@@ -46,69 +48,109 @@ impl NodeContext<'_> {
         if let Some(first) = safety::resign_blockers(&self.cluster, &self.current.node).first() {
             return self.blocked(first, "waiting to transfer leadership");
         }
+
         if let Some(next) = self.ensure_tagged(seen) {
             return next;
         }
+        if let Some(next) = self.lower_priority(own) {
+            return next;
+        }
+        record(ResignationRequested {
+            node: self.node(),
+            attempt: self.current.resignations + 1,
+            from: own.process,
+            epoch: Some(own.epoch),
+            observed: safety::evidence(&self.cluster),
+        })
+    }
+
+    /// Requests a priority below that of every other voter. Returns `None` if the leader can resign as it is.
+    fn lower_priority(&self, own: &MemberEntry) -> Option<Proposal> {
         let wanted = self.lowest_other_priority().saturating_sub(1);
         // If a previous run left the priority lowered, this update must restore it.
-        let before = self.resumed().and_then(|r| r.original_priority);
-        let left_lowered = self.current.lowered.is_none() && before.is_some_and(|before| before != own.priority);
-        let (node, observed) = (self.node(), safety::evidence(&self.cluster));
-        if own.priority > wanted || left_lowered {
-            let (attempt, priority) = (self.current.next_attempt(Step::LoweringPriority), wanted.min(own.priority));
-            let original = self.current.lowered.map_or(before.unwrap_or(own.priority), |l| self.priority_to_restore(l));
-            return record(PriorityLoweringRequested { node, attempt, original, priority, observed });
+        let before_previous_run = self.resumed().and_then(|resumed| resumed.original_priority);
+        let was_left_lowered =
+            self.current.lowered.is_none() && before_previous_run.is_some_and(|before| before != own.priority);
+        if own.priority <= wanted && !was_left_lowered {
+            return None;
         }
-        let (attempt, epoch) = (self.current.resignations + 1, Some(own.epoch));
-        record(ResignationRequested { node, attempt, from: own.process, epoch, observed })
+
+        let original = match self.current.lowered {
+            Some(lowered) => self.priority_to_restore(lowered),
+            None => before_previous_run.unwrap_or(own.priority),
+        };
+        Some(record(PriorityLoweringRequested {
+            node: self.node(),
+            attempt: self.current.next_attempt(Step::LoweringPriority),
+            original,
+            priority: wanted.min(own.priority),
+            observed: safety::evidence(&self.cluster),
+        }))
     }
 
     fn lowest_other_priority(&self) -> i32 {
         let others = self.cluster.other_voters(&self.current.node);
-        let priorities = others.filter_map(|n| Some(self.observed.watch.node(n)?.last_own()?.priority));
+        let priorities = others.filter_map(|node| self.observed.watch.node(node)?.last_own()).map(|own| own.priority);
         priorities.min().unwrap_or(0)
     }
 
     /// Requests the `beforeLeader` approval, if the request has that gate and it is not approved yet.
     fn leader_approval(&self) -> Option<Proposal> {
-        let gates = self.state.request.as_ref().filter(|_| !self.current.rolling_back)?.gates.as_ref()?;
-        let (gate, node) = (Gate::BeforeLeader, Some(self.node()));
+        if self.current.rolling_back {
+            return None;
+        }
+
+        let gates = self.state.request.as_ref()?.gates.as_ref()?;
+        let gate = Gate::BeforeLeader;
+        let node = Some(self.node());
         if !gates.contains(&gate) || self.state.approved.contains(&(gate, node.clone())) {
             return None;
         }
+
         let detail = format!("{} is next, and has become the leader", self.current.node);
         Some(record(ApprovalAwaited { gate, node, detail }))
     }
 
     /// The failure code and remedy once all attempts to lower the leader's priority, or to make it resign, have failed.
-    pub(super) fn transfer_failure(&self) -> Option<(Code, String)> {
+    pub(super) fn transfer_failure(&self) -> Option<Failure> {
         let again = self.try_again();
-        if self.current.lowerings >= PRIORITY_TRIES_MAX && !self.current.marks.contains_key(&Step::PriorityLowered) {
+        if self.current.lowerings >= PRIORITY_TRIES_MAX && !self.has_reached(Step::PriorityLowered) {
             let remedy = format!(
                 "the leader's priority could not be lowered; add the worker's user to $ops, check that the node serves \
                  /admin, then {again}"
             );
-            return Some((Code::PRIORITY_NOT_LOWERED, remedy));
+            return Some(Failure { code: Code::PRIORITY_NOT_LOWERED, remedy });
         }
-        (self.current.resignations >= RESIGNATIONS_MAX).then(|| {
+        if self.current.resignations >= RESIGNATIONS_MAX {
             let remedy = format!(
                 "the node is still the leader after {RESIGNATIONS_MAX} resignations; check its log and that all voters \
                  can reach each other, then {again}"
             );
-            (Code::LEADER_DOES_NOT_RESIGN, remedy)
-        })
+            return Some(Failure { code: Code::LEADER_DOES_NOT_RESIGN, remedy });
+        }
+        None
     }
 
     /// The failure code and remedy if the cluster cannot fail over. They do not wait for the voter that has restarted.
-    pub(super) fn failover_failure(&self) -> Option<(Code, String)> {
-        Some((Code::LEADER_DOES_NOT_RESIGN, format!("{}, then {}", self.no_failover?, self.try_again())))
+    pub(super) fn failover_failure(&self) -> Option<Failure> {
+        let why = self.no_failover?;
+        Some(Failure { code: Code::LEADER_DOES_NOT_RESIGN, remedy: format!("{why}, then {}", self.try_again()) })
     }
 
     pub(super) fn priority_lowered(&self) -> Option<Proposal> {
-        let lowered =
-            self.current.lowered.filter(|lowered| self.own_entry().is_some_and(|own| own.priority == lowered.to))?;
-        let ((node, attempt, _), observed) = (self.event_fields(), safety::evidence(&self.cluster));
-        Some(record(PriorityLowered { node, attempt, original: lowered.original, priority: lowered.to, observed }))
+        let lowered = self.current.lowered?;
+        let own = self.own_entry()?;
+        if own.priority != lowered.to {
+            return None;
+        }
+
+        Some(record(PriorityLowered {
+            node: self.node(),
+            attempt: self.current.attempt,
+            original: lowered.original,
+            priority: lowered.to,
+            observed: safety::evidence(&self.cluster),
+        }))
     }
 
     pub(super) fn lowering_call(&self) -> Result<Call, Proposal> {
@@ -142,10 +184,18 @@ impl NodeContext<'_> {
     /// Records the transfer once another node reports that it is the leader and this node is a follower.
     pub(super) fn leadership_transferred(&self) -> Option<Proposal> {
         let Agreement::Yes { node: leader, epoch, .. } = self.cluster.agreement(None) else { return None };
-        let follows = self.own_entry().is_some_and(|own| own.state == NodeState::Follower);
-        let ((node, attempt, _), observed) = (self.event_fields(), safety::evidence(&self.cluster));
-        (leader != self.current.node && follows)
-            .then(|| record(LeadershipTransferred { node, attempt, new_leader: leader, epoch, observed }))
+        let is_follower = self.own_entry().is_some_and(|own| own.state == NodeState::Follower);
+        if leader == self.current.node || !is_follower {
+            return None;
+        }
+
+        Some(record(LeadershipTransferred {
+            node: self.node(),
+            attempt: self.current.attempt,
+            new_leader: leader,
+            epoch,
+            observed: safety::evidence(&self.cluster),
+        }))
     }
 
     pub(super) fn resignation_call(&self) -> Result<Call, Proposal> {
@@ -165,16 +215,22 @@ impl NodeContext<'_> {
 
     /// The priority to restore: the original one, or the current one if an operator or a restart has changed it.
     fn priority_to_restore(&self, lowered: Lowered) -> i32 {
+        let Some(own) = self.own_entry() else { return lowered.original };
+
         // A priority between the lowered and the original one may be left over from an earlier attempt to lower it.
         // That is ruled out only if there was a single attempt, and it was confirmed.
-        let is_confirmed = self.current.lowerings == 1 && self.current.marks.contains_key(&Step::PriorityLowered);
-        let may_be_ours = |p: &i32| *p == lowered.to || !is_confirmed && (lowered.to..lowered.original).contains(p);
-        self.own_entry().map(|own| own.priority).filter(|p| !may_be_ours(p)).unwrap_or(lowered.original)
+        let is_confirmed = self.current.lowerings == 1 && self.has_reached(Step::PriorityLowered);
+        let may_be_left_over = !is_confirmed && (lowered.to..lowered.original).contains(&own.priority);
+        if own.priority == lowered.to || may_be_left_over { lowered.original } else { own.priority }
     }
 
     pub(super) fn restore(&self, lowered: Lowered, attempt: u32) -> Proposal {
-        let (priority, observed) = (self.priority_to_restore(lowered), safety::evidence(&self.cluster));
-        record(PriorityRestorationRequested { node: self.node(), attempt, priority, observed })
+        record(PriorityRestorationRequested {
+            node: self.node(),
+            attempt,
+            priority: self.priority_to_restore(lowered),
+            observed: safety::evidence(&self.cluster),
+        })
     }
 
     pub(super) fn restore_again(&self) -> Proposal {
@@ -188,43 +244,24 @@ impl NodeContext<'_> {
     pub(super) fn priority_restored(&self) -> Option<Proposal> {
         let Some(lowered) = self.current.lowered else { return Some(self.in_service()) };
         if let Some(seen) = self.description()
-            && matches!(seen.instance.state, InstanceState::Terminated | InstanceState::ShuttingDown)
+            && seen.instance.state.is_gone()
         {
             return Some(self.terminated(seen));
         }
         let Some(own) = self.own_entry() else {
-            if self.state.cancelled.is_some() && self.is_priority_unrestorable(&self.current.node) {
-                let end = || record(self.abandon_event(Code::CANCELLED, &self.unchanged_remedy()));
-                return Some(self.remove_tag(vec![]).unwrap_or_else(end));
-            }
-            let since = self.now.since(self.current.step_seen);
-            if since <= PERSON_AFTER {
-                let numbers = vec![Measurement::Seconds.of(since.as_secs_f64())];
-                return Some(self.delayed(Code::NODE_SILENT, "the node is not responding", numbers));
-            }
-            let found = format!(
-                "{} is not responding, so its priority cannot be restored to {}",
-                self.current.node, lowered.original
-            );
-            let remedy = "check the node's log and start its process, which resets it to its configured priority; the \
-                 update then continues automatically";
-            return Some(self.parked(Code::PRIORITY_NOT_RESTORED, found, remedy));
+            return Some(self.restoration_without_response(lowered));
         };
+
         // Make the call before trusting the gossip entry: the call that lowered the priority may still be in flight,
         // and the entry may be older than both calls.
         if matches!(self.intent(), IntentStatus::MayCall) {
             return None;
         }
         if own.priority == lowered.original && self.refreshed_since_intent() {
-            let ((node, attempt, _), priority) = (self.event_fields(), lowered.original);
-            let (by, observed) = (RestoredBy::Call, safety::evidence(&self.cluster));
-            let restored = PriorityRestored { node, attempt, priority, by, observed };
-            // A node that completed its task without a restart continues normally. Any other node is being abandoned.
-            let failure = self.current.caught_up.is_none().then(|| self.failure_after_restoring());
-            return Some(record_all([restored.into()].into_iter().chain(failure)));
+            return Some(self.record_restored(lowered));
         }
-        let is_recorded = self.state.parked.as_ref().is_some_and(|parked| parked.code == reason::PRIORITY_NOT_RESTORED);
-        (self.current.attempt > PRIORITY_TRIES_MAX && !is_recorded).then(|| {
+
+        if self.current.attempt > PRIORITY_TRIES_MAX && !is_parked_for(self.state, reason::PRIORITY_NOT_RESTORED) {
             let found =
                 format!("the node's priority is still {}, and must be restored to {}", own.priority, lowered.original);
             let remedy = format!(
@@ -232,7 +269,49 @@ impl NodeContext<'_> {
                  the worker keeps retrying",
                 lowered.original, own.address
             );
-            self.parked(Code::PRIORITY_NOT_RESTORED, found, &remedy)
-        })
+            return Some(self.parked(Code::PRIORITY_NOT_RESTORED, found, &remedy));
+        }
+        None
+    }
+
+    /// The next step if the priority must be restored, but the node is not responding.
+    fn restoration_without_response(&self, lowered: Lowered) -> Proposal {
+        if self.state.cancelled.is_some() && self.is_priority_unrestorable(&self.current.node) {
+            if let Some(next) = self.remove_tag(vec![]) {
+                return next;
+            }
+            return record(self.abandon_event(Code::CANCELLED, &self.unchanged_remedy()));
+        }
+
+        let waited = self.time_in_step();
+        if waited <= PERSON_AFTER {
+            let numbers = vec![Measurement::Seconds.of(waited.as_secs_f64())];
+            return self.delayed(Code::NODE_SILENT, "the node is not responding", numbers);
+        }
+
+        let found = format!(
+            "{} is not responding, so its priority cannot be restored to {}",
+            self.current.node, lowered.original
+        );
+        let remedy = "check the node's log and start its process, which resets it to its configured priority; the \
+             update then continues automatically";
+        self.parked(Code::PRIORITY_NOT_RESTORED, found, remedy)
+    }
+
+    fn record_restored(&self, lowered: Lowered) -> Proposal {
+        let restored = PriorityRestored {
+            node: self.node(),
+            attempt: self.current.attempt,
+            priority: lowered.original,
+            by: RestoredBy::Call,
+            observed: safety::evidence(&self.cluster),
+        };
+
+        // A node that completed its task without a restart continues normally. Any other node is being abandoned.
+        if self.current.caught_up.is_some() {
+            record(restored)
+        } else {
+            record_all([restored.into(), self.failure_after_restoring()])
+        }
     }
 }

@@ -140,42 +140,49 @@ fn next_step(
     if holder.incarnation != observed.me {
         return Proposal::Done(Verdict::HeldByAnother);
     }
+
     let update = UpdateContext::of(state, spec.spec(), refusal, observed, now);
-    let current =
-        state.in_hand.as_ref().zip(update).map(|(current, update)| NodeContext { current, update, no_failover });
-    // Recovering a node comes before acknowledging commands: the event store may refuse the append or be unavailable,
-    // and the commands are already in effect. Parking recovers nothing, so pending commands are acknowledged before it.
-    let next_for_node = match current.map(|current| (current.is_down(), current.propose())) {
-        Some((true, next @ Proposal::Act(_))) => return next,
-        Some((true, Proposal::Record(facts, refusal)))
-            if !facts.iter().all(|f| matches!(f, Event::UpdateParked(_))) =>
-        {
-            return Proposal::Record(facts, refusal);
+    let mut next_for_node = None;
+    if let Some(current) = &state.in_hand
+        && let Some(update) = update
+    {
+        let node = NodeContext { current, update, no_failover };
+        let next = node.propose();
+        // Recovering a node comes before acknowledging commands: the event store may refuse the append or be
+        // unavailable, and the commands are already in effect.
+        if node.is_down() && advances_recovery(&next) {
+            return next;
         }
-        next => next.map(|(_, next)| next),
-    };
+        next_for_node = Some(next);
+    }
+
     // A flood of commands must not delay the recovery of a node.
-    let flooded =
-        state.unanswered.len() > UNANSWERED_MAX && state.in_hand.as_ref().is_some_and(|h| h.step.out_of_service());
-    if !flooded && let Some(answer) = answer_pending_command(state, &observed.update) {
+    let is_out_of_service = state.in_hand.as_ref().is_some_and(|current| current.step.out_of_service());
+    let is_flooded = state.unanswered.len() > UNANSWERED_MAX && is_out_of_service;
+    if !is_flooded && let Some(answer) = answer_pending_command(state, &observed.update) {
         return record(answer);
     }
+
     if state.end.is_some() {
         return Proposal::Done(Verdict::Ended);
     }
     if let Some(why) = &state.broken
-        && state.in_hand.as_ref().is_none_or(|h| !h.step.out_of_service())
+        && !is_out_of_service
     {
         return after_illegal_history(state, observed, why, now);
     }
-    match (next_for_node, update) {
-        (next, Some(update)) => {
-            let next = next.unwrap_or_else(|| update.between_nodes());
-            park_if_delayed_too_long(await_descriptions_before_end(next, &update), state, now)
-        }
-        (Some(next), None) => next,
-        (None, None) => before_plan(state, spec, observed, now),
-    }
+    let Some(update) = update else {
+        return before_plan(state, spec, observed, now);
+    };
+
+    let next = next_for_node.unwrap_or_else(|| update.between_nodes());
+    let next = await_descriptions_before_end(next, &update);
+    park_if_delayed_too_long(next, state, now)
+}
+
+/// Whether `next` advances the recovery of a node that is down. Waiting and parking recover nothing.
+fn advances_recovery(next: &Proposal) -> bool {
+    matches!(next, Proposal::Act(_)) || next.events().iter().any(|event| !matches!(event, Event::UpdateParked(_)))
 }
 
 /// Builds a [`Waiting`] for the current node and step.
@@ -185,8 +192,10 @@ pub(crate) fn waiting_for(state: &State, code: Code, detail: String, numbers: Ve
 }
 
 pub(super) fn node_and_step(state: &State) -> (Option<NodeName>, String) {
-    let current = state.in_hand.as_ref();
-    (current.map(|h| h.node.clone()), current.map_or("between nodes", |h| h.step.name()).to_owned())
+    match &state.in_hand {
+        Some(current) => (Some(current.node.clone()), current.step.name().to_owned()),
+        None => (None, "between nodes".to_owned()),
+    }
 }
 
 fn wait(state: &State, code: Code, detail: impl Into<String>, numbers: Vec<Number>) -> Proposal {

@@ -17,7 +17,7 @@ use super::super::observed::{InstanceSeen, Observed};
 use super::super::safety::{self, Blocker, Restarted};
 use super::super::state::{AwaitedApproval, State};
 use super::super::window;
-use super::parking::park;
+use super::parking::{is_delayed_for, is_parked_for, park};
 use super::{Halt, Proposal, UpdateContext, Waiting};
 use crate::domain::catch_up::NotCaughtUp;
 use crate::domain::ids::NodeName;
@@ -40,44 +40,57 @@ pub(super) fn closed_window<'a>(state: &'a State, observed: &Observed<'_>) -> Op
         return None;
     }
     let request = state.request.as_ref()?;
-    request.window.as_ref().filter(|w| !window::is_open(w, observed.wall))
+    request.window.as_ref().filter(|window| !window::is_open(window, observed.wall))
 }
 
 impl<'a> UpdateContext<'a> {
     /// The first obstacle to stopping `node`, given the `blockers` that [`safety`] found.
     pub(super) fn obstacle(&self, node: &NodeName, blockers: &[Blocker]) -> Option<Obstacle> {
-        if blockers.iter().any(|b| matches!(b, Blocker::UnexpectedMember(_))) {
+        if blockers.iter().any(|blocker| matches!(blocker, Blocker::UnexpectedMember(_))) {
             return Some(Obstacle::Permanent(Code::UNEXPECTED_MEMBER, self.membership_change_remedy()));
         }
-        let Some(first) = blockers.iter().find(|b| !matches!(b, Blocker::Leads | Blocker::CalledLeader)) else {
+
+        let is_leadership = |blocker: &Blocker| matches!(blocker, Blocker::Leads | Blocker::CalledLeader);
+        let Some(first) = blockers.iter().find(|blocker| !is_leadership(blocker)) else {
             return self.blocked_by_voter_restart(node, "stopping").map(Obstacle::Transient);
         };
+
         if let Some(remedy) = self.termination_remedy() {
             return Some(Obstacle::Permanent(Code::OTHER_INSTANCE_TERMINATED, remedy));
         }
-        let waits = self.blocked_by_external_stop(node);
-        Some(Obstacle::Transient(waits.unwrap_or_else(|| self.blocked(first, &format!("waiting to stop {node}")))))
+        if let Some(next) = self.blocked_by_external_stop(node) {
+            return Some(Obstacle::Transient(next));
+        }
+        Some(Obstacle::Transient(self.blocked(first, &format!("waiting to stop {node}"))))
     }
 
     /// Blocks if the update was resumed while a node other than `next` is still stopped externally. The update does not
     /// start that node, and stops no other until it is running.
     fn blocked_by_external_stop(&self, next: &NodeName) -> Option<Proposal> {
-        let (member, found) = self.externally_stopped_voter(Some(next))?;
+        let stopped = self.externally_stopped_voter(Some(next))?;
+        let node = &stopped.member.node;
+        if !self.state.foreign_nodes.contains(node) {
+            return None;
+        }
+
         let is_recorded =
-            |d: &StepDelayed| d.reason == reason::OTHER_INSTANCE_OFF && d.node.as_ref() == Some(&member.node);
-        self.state.foreign_nodes.contains(&member.node).then(|| {
-            match self.state.delayed.as_ref().is_some_and(is_recorded) {
-                true => self.park_until_started(member, found),
-                false => self.delayed_by_node(&member.node, Code::OTHER_INSTANCE_OFF, found, vec![]),
-            }
-        })
+            |delay: &StepDelayed| delay.reason == reason::OTHER_INSTANCE_OFF && delay.node.as_ref() == Some(node);
+        if self.state.delayed.as_ref().is_some_and(is_recorded) {
+            return Some(self.park_until_started(stopped));
+        }
+        Some(self.delayed_by_node(node, Code::OTHER_INSTANCE_OFF, stopped.found, vec![]))
     }
 
     /// Waits for [`TAKE_OVER_QUIET`] after a takeover.
     pub(crate) fn takeover_quiet_period(&self) -> Option<Proposal> {
-        let left = TAKE_OVER_QUIET.checked_sub(self.now.since(self.observed.took_over_at?)).filter(|l| !l.is_zero())?;
+        let took_over_at = self.observed.took_over_at?;
+        let time_left = TAKE_OVER_QUIET.saturating_sub(self.now.since(took_over_at));
+        if time_left.is_zero() {
+            return None;
+        }
+
         let detail = "waiting for any call by the previous worker to take effect";
-        Some(self.wait(Code::TOOK_OVER, detail, vec![Measurement::SecondsLeft.of(left.as_secs_f64())]))
+        Some(self.wait(Code::TOOK_OVER, detail, vec![Measurement::SecondsLeft.of(time_left.as_secs_f64())]))
     }
 
     pub(super) fn approval_awaited(&self) -> Option<Proposal> {
@@ -97,11 +110,9 @@ impl<'a> UpdateContext<'a> {
                 let found =
                     format!("the maintenance window `{}` ({}) never opens again", window.cron, window.time_zone);
                 let id = self.observed.update;
-                self.parked(
-                    Code::WINDOW_CLOSED,
-                    found,
-                    &format!("cancel the update, and start a new one with another window: `esdb-rollout cancel {id}`"),
-                )
+                let remedy =
+                    format!("cancel the update, and start a new one with another window: `esdb-rollout cancel {id}`");
+                self.parked(Code::WINDOW_CLOSED, found, &remedy)
             }
         };
         Some(next.halted_for(Halt::Window))
@@ -121,18 +132,20 @@ impl<'a> UpdateContext<'a> {
     /// offered to other workers, and parks if none takes over.
     pub(super) fn blocked_by_own_instance(&self, node: &NodeName) -> Option<Proposal> {
         let state = self.state;
-        let instance =
-            self.observed.own_instance.filter(|own| state.member(node).is_some_and(|m| m.instance == **own))?;
-        let found = format!("{node} is next, and this worker runs on the same machine ({instance})");
-        let recorded = state.delayed.as_ref().is_some_and(|d| d.reason == reason::OWN_MACHINE);
-        let overdue = recorded && state.last_seen.is_some_and(|at| self.now.since(at) > PERSON_AFTER);
-        if overdue && state.parked.as_ref().is_none_or(|p| p.code != reason::OWN_MACHINE) {
-            return Some(park(
-                Code::OWN_MACHINE,
-                found,
-                "start a worker on another machine; it takes over the update automatically",
-            ));
+        let instance = self.observed.own_instance?;
+        let member = state.member(node)?;
+        if member.instance != *instance {
+            return None;
         }
+
+        let found = format!("{node} is next, and this worker runs on the same machine ({instance})");
+        let is_overdue = is_delayed_for(state, reason::OWN_MACHINE)
+            && state.last_seen.is_some_and(|at| self.now.since(at) > PERSON_AFTER);
+        if is_overdue && !is_parked_for(state, reason::OWN_MACHINE) {
+            let remedy = "start a worker on another machine; it takes over the update automatically";
+            return Some(park(Code::OWN_MACHINE, found, remedy));
+        }
+
         let waiting = self.waiting(Code::OWN_MACHINE, found, vec![], true);
         Some(Proposal::Wait(Waiting { node: Some(node.clone()), for_another: true, ..waiting }))
     }
@@ -155,25 +168,33 @@ impl<'a> UpdateContext<'a> {
 
     /// The voters whose instances have been terminated.
     pub(super) fn terminated_voters(&self) -> impl Iterator<Item = &'a PlannedMember> {
-        let is_gone = |m: &&PlannedMember| self.observed.instances.get(&m.instance).is_some_and(InstanceSeen::is_gone);
-        self.cluster.plan.members.iter().filter(is_gone).filter(|m| m.is_voter(self.observed.watch))
+        self.cluster.plan.members.iter().filter(|member| {
+            let is_gone = self.observed.instances.get(&member.instance).is_some_and(InstanceSeen::is_gone);
+            is_gone && member.is_voter(self.observed.watch)
+        })
     }
 
     /// The remedy if a voter has been terminated, in which case no further node can be stopped.
     fn termination_remedy(&self) -> Option<String> {
-        let gone = self.terminated_voters().map(|m| format!("{} of {} was terminated", m.instance, m.node));
-        let gone: Vec<String> = gone.collect();
-        let (gone, id) = (Some(gone.join(", ")).filter(|gone| !gone.is_empty())?, self.observed.update);
+        let describe = |voter: &PlannedMember| format!("{} of {} was terminated", voter.instance, voter.node);
+        let gone: Vec<String> = self.terminated_voters().map(describe).collect();
+        if gone.is_empty() {
+            return None;
+        }
+
+        let gone = gone.join(", ");
+        let id = self.observed.update;
         Some(format!("{gone}; replace that node, then update the remaining ones: `esdb-rollout retry {id}`"))
     }
 
     /// Delays the stop or resignation of `node` while another voter has recently restarted outside this update.
     pub(super) fn blocked_by_voter_restart(&self, node: &NodeName, step: &str) -> Option<Proposal> {
-        let restarted = safety::restarted_voters(&self.cluster, node).filter(|found| !self.is_waived(found));
-        let found = restarted.min_by_key(|found| found.runs_for)?;
+        let restarts = safety::restarted_voters(&self.cluster, node).filter(|restart| !self.is_waived(restart));
+        let latest = restarts.min_by_key(|restart| restart.runs_for)?;
+
         let minutes = RESTART_REST.as_secs() / 60;
-        let mut detail = format!("{found}; waiting until it has been up for {minutes} min before {step} {node}");
-        if !self.preceded_the_plan(&found) {
+        let mut detail = format!("{latest}; waiting until it has been up for {minutes} min before {step} {node}");
+        if !self.preceded_the_plan(&latest) {
             detail += &format!(
                 "; neither a waiver nor a retry skips this, because another crash while {node} is down could lose the \
                  quorum; if it keeps crashing, reduce the load or fix the cause, or end the update: `esdb-rollout \
@@ -181,21 +202,20 @@ impl<'a> UpdateContext<'a> {
                 self.observed.update
             );
         }
-        let left = RESTART_REST.saturating_sub(found.runs_for);
-        let left = vec![Measurement::SecondsLeft.of(left.as_secs_f64())];
-        Some(self.delayed_by_node(&found.node, Code::VOTER_RESTARTED, detail, left))
+
+        let time_left = RESTART_REST.saturating_sub(latest.runs_for);
+        let numbers = vec![Measurement::SecondsLeft.of(time_left.as_secs_f64())];
+        Some(self.delayed_by_node(&latest.node, Code::VOTER_RESTARTED, detail, numbers))
     }
 
     /// Whether a waiver covers this restart. A waiver covers only restarts that happened before planning, because those
     /// are the ones that the operator could see.
     fn is_waived(&self, restarted: &Restarted) -> bool {
+        if !self.preceded_the_plan(restarted) {
+            return false;
+        }
         let wall = self.observed.wall;
-        self.preceded_the_plan(restarted)
-            && self
-                .state
-                .waivers
-                .iter()
-                .any(|waiver| waiver.covers(reason::VOTER_RESTARTED, Some(&restarted.node), wall))
+        self.state.waivers.iter().any(|waiver| waiver.covers(reason::VOTER_RESTARTED, Some(&restarted.node), wall))
     }
 
     fn preceded_the_plan(&self, restarted: &Restarted) -> bool {
@@ -206,9 +226,9 @@ impl<'a> UpdateContext<'a> {
 
     /// Waits for a voter that only this worker cannot reach. `what` names the blocked step.
     pub(super) fn blocked_by_unreachable_voter(&self, what: &str) -> Option<Proposal> {
-        let mut voters = self.cluster.plan.members.iter().filter(|m| m.is_voter(self.observed.watch));
+        let mut voters = self.cluster.plan.members.iter().filter(|member| member.is_voter(self.observed.watch));
         let PlannedMember { node, address, .. } =
-            voters.find(|m| self.cluster.verdict(&m.node) == MemberVerdict::Unreachable)?;
+            voters.find(|voter| self.cluster.verdict(&voter.node) == MemberVerdict::Unreachable)?;
         let found = self.observed.watch.describe_unreachable((node, address), self.now);
         Some(self.delayed_by_node(node, Code::VOTER_NOT_READY, format!("{what}: {found}; {RESTORE_ROUTE}"), vec![]))
     }
@@ -221,29 +241,46 @@ impl<'a> UpdateContext<'a> {
         if let Some(next) = self.blocked_by_unreachable_voter(what) {
             return next;
         }
-        let why = if let Blocker::VoterNotReady(_, why) = blocker { Some(why) } else { None };
-        let numbers = match why {
-            Some(NotCaughtUp::Behind(d)) => vec![
-                Measurement::SecondsBehind.of(d.replication.duration().as_secs_f64()),
-                Measurement::IndexSecondsBehind.of(d.index.duration().as_secs_f64()),
-            ],
-            Some(NotCaughtUp::Confirming { refreshes, span }) => {
-                vec![Measurement::Refreshes.of(*refreshes as f64), Measurement::SecondsSpanned.of(span.as_secs_f64())]
-            }
-            Some(NotCaughtUp::Silent | NotCaughtUp::State(_) | NotCaughtUp::Epoch { .. } | NotCaughtUp::NoLeader)
-            | None => vec![],
-        };
-        let current = self.state.in_hand.as_ref();
+
+        let detail = format!("{what}: {blocker}");
+        Proposal::Wait(self.waiting(blocker.reason(), detail, measurements(blocker), self.is_delay(blocker)))
+    }
+
+    /// Whether the wait for `blocker` is abnormal, so that it is recorded.
+    fn is_delay(&self, blocker: &Blocker) -> bool {
+        let why = why_not_ready(blocker);
+        let step_seen = self.state.in_hand.as_ref().map(|current| current.step_seen);
+
         // Roles settle within seconds of an election (measured: median 1.5 s, maximum 16.8 s). Only a longer wait is
         // recorded.
-        let settling = matches!(why, Some(NotCaughtUp::State(_) | NotCaughtUp::Epoch { .. }))
-            && current.is_some_and(|h| self.now.since(h.step_seen) < RESIGNATION_TIMEOUT);
+        let is_settling = matches!(why, Some(NotCaughtUp::State(_) | NotCaughtUp::Epoch { .. }))
+            && step_seen.is_some_and(|at| self.now.since(at) < RESIGNATION_TIMEOUT);
+        if is_settling {
+            return false;
+        }
+
         // These blockers occur in every healthy update, for a few seconds.
         let is_ordinary = matches!(blocker, Blocker::NoAgreement(_) | Blocker::CalledLeader)
             || matches!(why, Some(NotCaughtUp::Confirming { .. } | NotCaughtUp::NoLeader));
-        let since = current.map(|h| h.step_seen).or(self.state.last_seen);
-        let lasting = since.is_some_and(|at| self.now.since(at) > LASTING);
-        let is_delay = !settling && (lasting || !is_ordinary);
-        Proposal::Wait(self.waiting(blocker.reason(), format!("{what}: {blocker}"), numbers, is_delay))
+        let has_lasted = step_seen.or(self.state.last_seen).is_some_and(|at| self.now.since(at) > LASTING);
+        !is_ordinary || has_lasted
+    }
+}
+
+fn why_not_ready(blocker: &Blocker) -> Option<&NotCaughtUp> {
+    if let Blocker::VoterNotReady(_, why) = blocker { Some(why) } else { None }
+}
+
+fn measurements(blocker: &Blocker) -> Vec<Number> {
+    match why_not_ready(blocker) {
+        Some(NotCaughtUp::Behind(delay)) => vec![
+            Measurement::SecondsBehind.of(delay.replication.duration().as_secs_f64()),
+            Measurement::IndexSecondsBehind.of(delay.index.duration().as_secs_f64()),
+        ],
+        Some(NotCaughtUp::Confirming { refreshes, span }) => {
+            vec![Measurement::Refreshes.of(*refreshes as f64), Measurement::SecondsSpanned.of(span.as_secs_f64())]
+        }
+        Some(NotCaughtUp::Silent | NotCaughtUp::State(_) | NotCaughtUp::Epoch { .. } | NotCaughtUp::NoLeader)
+        | None => vec![],
     }
 }

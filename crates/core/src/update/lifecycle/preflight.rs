@@ -3,19 +3,19 @@
 
 use std::time::Duration;
 
-use super::super::event::{Event, TagRequested, UpdateRequested};
+use super::super::event::{Event, Reason, TagRequested, UpdateRequested};
 use super::super::limits::{LASTING, SURVEY_TIMEOUT};
 use super::super::observed::Observed;
 use super::super::plan::{self, ResolvedSpec};
 use super::super::state::{State, Step};
-use super::parking::parked;
+use super::parking::{is_delayed_for, parked};
 use super::{Proposal, delayed, wait};
 use crate::domain::reason::{self, Code};
 use crate::domain::time::Moment;
 
 /// Whether `facts` select, tag, demote or stop a node that is in service.
 pub(crate) fn disrupts_a_node(state: &State, facts: &[Event]) -> bool {
-    let serves = state.in_hand.as_ref().is_none_or(|h| !h.step.out_of_service() && !h.rolling_back);
+    let serves = state.in_hand.as_ref().is_none_or(|current| !current.step.out_of_service() && !current.rolling_back);
     let touches = |fact: &Event| {
         matches!(
             fact,
@@ -31,11 +31,16 @@ pub(crate) fn disrupts_a_node(state: &State, facts: &[Event]) -> bool {
 
 /// The request, restricted to the nodes that have not been updated yet.
 pub fn left_to_do(state: &State) -> Option<UpdateRequested> {
-    let taken = state.in_hand.iter().filter(|current| current.step < Step::Stopping).map(|current| &current.node);
-    let nodes = state.remaining().chain(taken).cloned().collect();
+    let request = state.request.clone()?;
+    let mut nodes: Vec<_> = state.remaining().cloned().collect();
+    if let Some(current) = &state.in_hand
+        && current.step < Step::Stopping
+    {
+        nodes.push(current.node.clone());
+    }
+
     // The checks run again before the following node, so their results only need to stay valid for one node update.
-    let (window, gates, dwell_seconds) = (None, None, None);
-    Some(UpdateRequested { nodes: Some(nodes), window, gates, dwell_seconds, ..state.request.clone()? })
+    Some(UpdateRequested { nodes: Some(nodes), window: None, gates: None, dwell_seconds: None, ..request })
 }
 
 /// Returns the wait that the preflight checks of `spec` impose before a node is disrupted, or `None` if they pass.
@@ -51,38 +56,56 @@ pub(crate) fn held_by_checks_for(
 ) -> Option<Proposal> {
     let request = left_to_do(state)?;
     let Some(survey) = observed.survey else {
-        return Some(wait(
-            state,
-            Code::SURVEYING,
-            "repeating the preflight checks before the next change to a node",
-            vec![],
-        ));
+        let detail = "repeating the preflight checks before the next change to a node";
+        return Some(wait(state, Code::SURVEYING, detail, vec![]));
     };
-    let (request, survey) = plan::without_down_replicas((request, survey), state.plan.as_ref()?, observed.watch, now);
+    let planned = state.plan.as_ref()?;
+
+    let (request, survey) = plan::without_down_replicas((request, survey), planned, observed.watch, now);
     let (reasons, unanswered) = plan::check_again_for(spec, &request, &survey, &state.waivers, observed, now);
-    let is_recorded = |code: &str| state.delayed.as_ref().is_some_and(|delayed| delayed.reason == code);
-    if let Some((first, check)) = reasons.iter().find_map(|r| Some((r, plan::find(&r.code)?))) {
-        let others: Vec<&str> = reasons.iter().filter(|r| *r != first).map(|r| r.code.as_str()).collect();
-        let others = if others.is_empty() { String::new() } else { format!(" (and {})", others.join(", ")) };
-        let found = format!("a preflight check now fails: {}; expected {}{others}", first.found, first.wanted);
-        // Wait before parking, because some failures clear quickly: expired credentials are renewed, for example.
-        if !is_recorded(check.code) || state.delayed_seen.is_none_or(|at| now.since(at) <= LASTING) {
-            return Some(delayed(state, check.id, found, vec![]));
-        }
-        let or_waive = if check.waivable {
-            format!(", and start a new update for the remaining nodes with --waive {}", check.code)
-        } else {
-            String::new()
-        };
-        let remedy = format!(
-            "{}; the update then continues automatically; or cancel it: `esdb-rollout cancel {}`{or_waive}",
-            first.remedy, observed.update
-        );
-        return Some(parked(state, check.id, found, &remedy));
+    if let Some(next) = blocked_by_failed_check(state, observed, &reasons, now) {
+        return Some(next);
     }
+    if unanswered.is_empty() {
+        return None;
+    }
+
     // As in a plan, a check that gets no response counts as unknown. The delay is recorded first, so that the history
     // shows which checks were unknown when the node was selected.
-    let timed_out = unanswered_for > SURVEY_TIMEOUT && (state.in_hand.is_some() || is_recorded(reason::SURVEYING));
-    let detail = || format!("waiting up to a minute for EC2, then continuing without: {}", unanswered.join(", "));
-    (!unanswered.is_empty() && !timed_out).then(|| delayed(state, Code::SURVEYING, detail(), vec![]))
+    let may_continue = state.in_hand.is_some() || is_delayed_for(state, reason::SURVEYING);
+    if unanswered_for > SURVEY_TIMEOUT && may_continue {
+        return None;
+    }
+    let detail = format!("waiting up to a minute for EC2, then continuing without: {}", unanswered.join(", "));
+    Some(delayed(state, Code::SURVEYING, detail, vec![]))
+}
+
+/// Delays, and later parks, for the first of the `reasons` that is a check in the catalogue.
+fn blocked_by_failed_check(
+    state: &State,
+    observed: &Observed<'_>,
+    reasons: &[Reason],
+    now: Moment,
+) -> Option<Proposal> {
+    let (first, check) = reasons.iter().find_map(|reason| plan::find(&reason.code).map(|check| (reason, check)))?;
+    let others: Vec<&str> = reasons.iter().filter(|other| *other != first).map(|other| other.code.as_str()).collect();
+    let others = if others.is_empty() { String::new() } else { format!(" (and {})", others.join(", ")) };
+    let found = format!("a preflight check now fails: {}; expected {}{others}", first.found, first.wanted);
+
+    // Wait before parking, because some failures clear quickly: expired credentials are renewed, for example.
+    let has_lasted = is_delayed_for(state, check.code) && state.delayed_seen.is_some_and(|at| now.since(at) > LASTING);
+    if !has_lasted {
+        return Some(delayed(state, check.id, found, vec![]));
+    }
+
+    let or_waive = if check.waivable {
+        format!(", and start a new update for the remaining nodes with --waive {}", check.code)
+    } else {
+        String::new()
+    };
+    let remedy = format!(
+        "{}; the update then continues automatically; or cancel it: `esdb-rollout cancel {}`{or_waive}",
+        first.remedy, observed.update
+    );
+    Some(parked(state, check.id, found, &remedy))
 }

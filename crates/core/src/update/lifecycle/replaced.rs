@@ -15,45 +15,54 @@ fn describe_replaced(PlannedMember { node, instance, .. }: &PlannedMember) -> St
 impl UpdateContext<'_> {
     /// Parks if the update needs a member that has been replaced, or a voter whose instance EC2 has forgotten.
     pub(super) fn outdated_plan(&self) -> Option<Proposal> {
-        let (state, observed) = (self.state, self.observed);
-        let is_ending = state.in_hand.is_none() && state.has_no_node_left();
-        if state.cancelled.is_some() || is_ending && (state.failure.is_some() || state.rollback.is_some()) {
+        let state = self.state;
+        if state.cancelled.is_some() {
             return None;
         }
-        self.cluster.plan.members.iter().find_map(|member @ PlannedMember { node, instance, .. }| {
-            let is_replica = member.role == Role::ReadOnlyReplica;
-            let is_needed_voter = !is_replica && !is_ending;
-            let is_left_out = is_replica && self.is_rollback
-                || state
-                    .results
-                    .get(node)
-                    .is_some_and(|of| matches!(of.result, NodeResult::Pending | NodeResult::Failed));
-            let is_in_result = self.cluster.plan.order.contains(node) && !is_left_out;
-            let is_forgotten = observed.is_gone(member) && !observed.instances.contains_key(instance);
-            let (found, first) = if (is_needed_voter || is_in_result) && observed.is_replaced(member, self.now) {
-                (describe_replaced(member), "")
-            } else if is_needed_voter && is_forgotten {
-                (
-                    format!("EC2 no longer knows {instance}, the planned instance of {node}"),
-                    "replace the node if it is down; ",
-                )
-            } else {
-                return None;
-            };
-            let (id, then) = (observed.update, self.plan_again());
-            let remedy = format!("{first}cancel this update: `esdb-rollout cancel {id}`; then {then}");
-            Some(self.parked(Code::OTHER_INSTANCE_TERMINATED, found, &remedy))
-        })
+        let is_ending = state.in_hand.is_none() && state.has_no_node_left();
+        if is_ending && (state.failure.is_some() || state.rollback.is_some()) {
+            return None;
+        }
+
+        for member in &self.cluster.plan.members {
+            let is_needed_voter = member.role != Role::ReadOnlyReplica && !is_ending;
+            if (is_needed_voter || self.is_in_result(member)) && self.observed.is_replaced(member, self.now) {
+                return Some(self.park_for_new_plan(describe_replaced(member), ""));
+            }
+
+            let PlannedMember { node, instance, .. } = member;
+            let is_forgotten = self.observed.is_gone(member) && !self.observed.instances.contains_key(instance);
+            if is_needed_voter && is_forgotten {
+                let found = format!("EC2 no longer knows {instance}, the planned instance of {node}");
+                return Some(self.park_for_new_plan(found, "replace the node if it is down; "));
+            }
+        }
+        None
+    }
+
+    /// Whether the plan changes this member, and it has not been left out.
+    fn is_in_result(&self, member: &PlannedMember) -> bool {
+        if member.role == Role::ReadOnlyReplica && self.is_rollback {
+            return false;
+        }
+        let result = self.state.results.get(&member.node).map(|outcome| &outcome.result);
+        let is_left_out = matches!(result, Some(NodeResult::Pending | NodeResult::Failed));
+        self.cluster.plan.order.contains(&member.node) && !is_left_out
+    }
+
+    /// Parks, and advises a new update. `first` is the start of that remedy.
+    fn park_for_new_plan(&self, found: String, first: &str) -> Proposal {
+        let id = self.observed.update;
+        let remedy = format!("{first}cancel this update: `esdb-rollout cancel {id}`; then {}", self.plan_again());
+        self.parked(Code::OTHER_INSTANCE_TERMINATED, found, &remedy)
     }
 
     fn plan_again(&self) -> String {
-        let request = match self.state.goes_back() {
-            true => format!(
-                "roll back{} with a new plan: `esdb-rollout rollback {}`",
-                self.state.rollback_target(),
-                self.observed.update
-            ),
-            false => "request the change again with `esdb-rollout apply`".to_owned(),
+        let request = if self.state.goes_back() {
+            let id = self.observed.update;
+            format!("roll back{} with a new plan: `esdb-rollout rollback {id}`", self.state.rollback_target())
+        } else {
+            "request the change again with `esdb-rollout apply`".to_owned()
         };
         format!("{request}; if the configuration has the node's instance_id, correct that first")
     }
@@ -62,7 +71,11 @@ impl UpdateContext<'_> {
 impl NodeContext<'_> {
     /// Ends the update of a node that has been replaced. Its tag and its lowered priority are gone with its instance.
     pub(super) fn replaced(&self) -> Option<Proposal> {
-        let member = self.state.member(&self.current.node).filter(|m| self.observed.is_replaced(m, self.now))?;
+        let member = self.state.member(&self.current.node)?;
+        if !self.observed.is_replaced(member, self.now) {
+            return None;
+        }
+
         Some(record(NodeFailed {
             node: self.node(),
             attempt: 1,

@@ -6,8 +6,8 @@
 use std::time::Duration;
 
 use super::{Proposal, UpdateContext, record_all};
-use crate::domain::reason::{self, Code};
-use crate::update::event::{Event, ForeignChangeSeen, PlannedMember, UpdatePaused};
+use crate::domain::reason::Code;
+use crate::update::event::{Event, PlannedMember, UpdatePaused};
 use crate::update::limits::{PERSON_AFTER, SETTLE_AFTER};
 use crate::update::observed::InstanceSeen;
 use crate::update::spec::Operation;
@@ -16,37 +16,70 @@ use crate::update::state::ForeignChange;
 /// Longer than the longest interval between two descriptions.
 const DESCRIPTION_MAX_AGE: Duration = Duration::from_secs(20);
 
+/// A finished node that EC2 reports with another type than the recorded one.
+struct ChangedNode<'a> {
+    member: &'a PlannedMember,
+    seen: &'a InstanceSeen,
+}
+
+impl ChangedNode<'_> {
+    fn misses_its_target(&self) -> bool {
+        self.seen.instance.instance_type != self.member.new_type
+    }
+}
+
 impl UpdateContext<'_> {
     /// The step that must precede the completion, unless every finished node has its recorded type.
     pub(super) fn check_result(&self) -> Option<Proposal> {
         let is_fresh = |seen: &InstanceSeen| self.now.since(seen.at) <= DESCRIPTION_MAX_AGE;
-        match self.checked_members().find(|m| !self.observed.instances.get(&m.instance).is_some_and(is_fresh)) {
-            Some(member) => Some(self.await_description(member)),
-            None => self.check_finished_nodes(),
+        for member in self.checked_members() {
+            if !self.observed.instances.get(&member.instance).is_some_and(is_fresh) {
+                return Some(self.await_description(member));
+            }
         }
+        self.check_finished_nodes()
     }
 
     /// Waits while EC2 reports another type for a finished node, and records a difference that lasts.
     pub(super) fn check_finished_nodes(&self) -> Option<Proposal> {
-        let described = self.checked_members().filter_map(|m| Some((m, self.observed.instances.get(&m.instance)?)));
-        let changed =
-            Vec::from_iter(described.filter(|(m, seen)| seen.instance.instance_type != *self.state.recorded_type(m)));
-        if let Some((member, seen)) = changed.iter().find(|(_, seen)| !self.is_settled(seen)) {
-            if self.now.since(seen.at) > DESCRIPTION_MAX_AGE {
-                return Some(self.await_description(member));
+        let mut changed = Vec::new();
+        for member in self.checked_members() {
+            if let Some(seen) = self.observed.instances.get(&member.instance)
+                && seen.instance.instance_type != *self.state.recorded_type(member)
+            {
+                changed.push(ChangedNode { member, seen });
             }
-            let (node, found, expected) =
-                (&member.node, &seen.instance.instance_type, self.state.recorded_type(member));
-            let limit = SETTLE_AFTER.as_secs();
-            let detail = format!("EC2 reports {node} as {found} instead of {expected}; reading it again in {limit} s");
-            return Some(self.delayed(Code::INSTANCE_TYPE, detail, vec![]));
         }
-        (!changed.is_empty()).then(|| self.record_changed_types(changed))
+        if changed.is_empty() {
+            return None;
+        }
+
+        if let Some(unsettled) = changed.iter().find(|node| !self.is_settled(node.seen)) {
+            return Some(self.await_settled_type(unsettled.member, unsettled.seen));
+        }
+        Some(self.record_changed_types(changed))
+    }
+
+    fn await_settled_type(&self, member: &PlannedMember, seen: &InstanceSeen) -> Proposal {
+        if self.now.since(seen.at) > DESCRIPTION_MAX_AGE {
+            return self.await_description(member);
+        }
+
+        let node = &member.node;
+        let found = &seen.instance.instance_type;
+        let expected = self.state.recorded_type(member);
+        let limit = SETTLE_AFTER.as_secs();
+        let detail = format!("EC2 reports {node} as {found} instead of {expected}; reading it again in {limit} s");
+        self.delayed(Code::INSTANCE_TYPE, detail, vec![])
     }
 
     /// The finished nodes of a resize. The final event lists a member whose instance is gone as not running.
     fn checked_members(&self) -> impl Iterator<Item = &PlannedMember> {
-        self.cluster.plan.members.iter().filter(|m| self.expects_target_type(m) && !self.observed.is_gone(m))
+        self.cluster
+            .plan
+            .members
+            .iter()
+            .filter(|member| self.expects_target_type(member) && !self.observed.is_gone(member))
     }
 
     /// Whether the member is a finished node of a resize that is no rollback.
@@ -55,31 +88,29 @@ impl UpdateContext<'_> {
     }
 
     /// Records all changes with one pause, which names the last. A return to the target type needs no pause.
-    fn record_changed_types(&self, mut changed: Vec<(&PlannedMember, &InstanceSeen)>) -> Proposal {
-        let misses_its_target = |(m, seen): &(&PlannedMember, &InstanceSeen)| seen.instance.instance_type != m.new_type;
-        changed.sort_by_key(misses_its_target);
-        let pauses = changed.last().is_some_and(misses_its_target) && self.state.paused.is_none();
-        let changes = Vec::from_iter(changed.into_iter().map(|(member, seen)| ForeignChangeSeen {
-            node: member.node.clone(),
-            attempt: 1,
-            what: reason::INSTANCE_TYPE.into(),
-            found: seen.instance.instance_type.to_string(),
-            expected: self.state.recorded_type(member).to_string(),
-            observed: self.type_evidence(seen),
-        }));
-        let why = changes.last().filter(|_| pauses).map(|change| self.why_paused(&ForeignChange::of(change)));
-        let pause = why.map(|why| UpdatePaused { by: None, why: Some(why) }.into());
-        record_all(changes.into_iter().map(Event::from).chain(pause))
+    fn record_changed_types(&self, mut changed: Vec<ChangedNode<'_>>) -> Proposal {
+        changed.sort_by_key(ChangedNode::misses_its_target);
+        let needs_pause = changed.last().is_some_and(ChangedNode::misses_its_target) && self.state.paused.is_none();
+        let changes: Vec<_> = changed.iter().map(|node| self.type_change(node.member, node.seen)).collect();
+
+        let mut facts: Vec<Event> = changes.iter().cloned().map(Event::from).collect();
+        if needs_pause && let Some(last) = changes.last() {
+            let why = self.why_paused(&ForeignChange::of(last));
+            facts.push(UpdatePaused { by: None, why: Some(why) }.into());
+        }
+        record_all(facts)
     }
 
     fn await_description(&self, PlannedMember { node, instance, .. }: &PlannedMember) -> Proposal {
         let Some(trouble) = self.observed.fleet_trouble else {
             return self.wait(Code::DESCRIBING_INSTANCES, format!("reading the type of {node} again"), vec![]);
         };
+
         let found = format!("cannot verify the type of {node}: {}", trouble.why);
         if self.now.since(trouble.since) <= PERSON_AFTER {
             return self.delayed(Code::DESCRIBING_INSTANCES, found, vec![]);
         }
+
         let remedy = format!(
             "check the worker's credentials and its connection to EC2: `aws ec2 describe-instances --instance-ids \
              {instance}`; to end the update unverified instead: `esdb-rollout cancel {}`",

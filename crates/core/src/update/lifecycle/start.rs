@@ -4,13 +4,14 @@
 use super::super::action::{Action, Call, Warrant};
 use super::super::event::*;
 use super::super::limits::{
-    ACT_WINDOW, CALL_TRIES_MAX, CAPACITY_TRIES_MAX, EC2_CALL_TIMEOUT, FENCE_FRESH, HELD_MAX, PERSON_AFTER,
-    SETTLE_AFTER, START_REFUSALS_MAX, START_TIMEOUT, STOP_TIMEOUT, TICKET_AFTER, TICKET_AFTER_APPENDS_FAIL,
+    ACT_WINDOW, CALL_TRIES_MAX, CAPACITY_TRIES_MAX, EC2_CALL_TIMEOUT, HELD_MAX, PERSON_AFTER, SETTLE_AFTER,
+    START_REFUSALS_MAX, START_TIMEOUT, STOP_TIMEOUT, TICKET_AFTER, TICKET_AFTER_APPENDS_FAIL,
 };
 use super::super::measurement::Measurement;
 use super::super::observed::InstanceSeen;
 use super::super::state::{FailedStart, Step};
 use super::backoff::next_start_after;
+use super::context::is_state_confirmed;
 use super::external_changes::cloudtrail_hint;
 use super::intent::IntentStatus;
 use super::parking::park;
@@ -23,64 +24,111 @@ use crate::domain::reason::{self, Code};
 use crate::domain::time::{Moment, lasting};
 use crate::domain::watch::Threshold;
 
+/// What follows a failed start, if the next start would use the same type.
+enum AfterFailedStart {
+    /// Start the instance again now.
+    Retry,
+    /// Wait for the backoff.
+    BackOff,
+    /// Alert an operator. The retries continue afterwards.
+    Park,
+    /// Wait for the backoff. An operator has already been alerted, with the current remedy.
+    BackOffParked,
+}
+
 impl NodeContext<'_> {
     /// The type for the next start.
     pub(super) fn type_to_start(&self) -> InstanceType {
-        let types = &self.current.return_types;
-        let last = types.last().unwrap_or(&self.current.old_type);
-        let last = self.unchangeable_type(last).unwrap_or(last).clone();
         // With another voter down the quorum is at risk, so use the type that is known to start.
         if !self.other_voters_respond() || self.runs_on_other_machine() {
-            return last;
+            return self.type_of_last_resort().clone();
         }
-        let usable = |t: &&InstanceType| {
-            let fails: Vec<_> = self.failed_as(t).collect();
-            let lacking = fails.iter().filter(|f| lacks_capacity(&f.code)).count();
-            fails.iter().all(|f| f.again) && lacking < CAPACITY_TRIES_MAX && fails.len() < CALL_TRIES_MAX as usize
+        if let Some(kept) = self.type_to_keep()
+            && self.is_worth_trying(kept)
+        {
+            return kept.clone();
+        }
+
+        let preferred = if self.is_abandoned() {
+            self.observed.ticket_type.filter(|superseding| self.is_worth_trying(superseding))
+        } else {
+            self.current.return_types.iter().find(|wanted| self.is_worth_trying(wanted))
         };
-        // If the instance has a type that was set externally, keep that type. The update never changes an instance to
-        // such a type, because the stop intent does not list it. An instance that was started and then stopped
-        // externally also keeps its current type.
-        let is_abandoned = self.is_abandoned();
-        let is_kept =
-            |has: &&InstanceType| self.current.foreign_type.as_ref() == Some(has) || self.has_run() && !is_abandoned;
-        let kept = self.description().map(|seen| &seen.instance.instance_type).filter(is_kept);
-        let wanted = types.iter().filter(|_| !is_abandoned);
-        let superseding_type = self.observed.ticket_type.filter(|_| is_abandoned);
-        kept.into_iter().chain(superseding_type).chain(wanted).find(usable).cloned().unwrap_or(last)
+        preferred.unwrap_or_else(|| self.type_of_last_resort()).clone()
     }
 
-    fn failed_as(&self, t: &InstanceType) -> impl Iterator<Item = &FailedStart> {
-        self.current.failed_starts.iter().filter(move |f| f.instance_type == *t)
+    /// The instance's current type, if it takes precedence over the types in the stop intent.
+    fn type_to_keep(&self) -> Option<&InstanceType> {
+        let current_type = &self.description()?.instance.instance_type;
+
+        // A type that was set externally is kept. The update never changes an instance to such a type, because the stop
+        // intent does not list it.
+        if self.is_external_type(current_type) {
+            return Some(current_type);
+        }
+        // An instance that was started and then stopped externally also keeps its current type.
+        if self.has_run() && !self.is_abandoned() {
+            return Some(current_type);
+        }
+        None
+    }
+
+    /// Whether the failed starts with this type leave room for another attempt.
+    fn is_worth_trying(&self, instance_type: &InstanceType) -> bool {
+        let failures: Vec<_> = self.failed_as(instance_type).collect();
+        let without_capacity = failures.iter().filter(|failed| lacks_capacity(&failed.code)).count();
+        failures.iter().all(|failed| failed.again)
+            && without_capacity < CAPACITY_TRIES_MAX
+            && failures.len() < CALL_TRIES_MAX as usize
+    }
+
+    /// The type to start when no other may be tried: normally the last one in the stop intent.
+    fn type_of_last_resort(&self) -> &InstanceType {
+        let last = self.current.return_types.last().unwrap_or(&self.current.old_type);
+        self.unchangeable_type(last).unwrap_or(last)
+    }
+
+    fn failed_as(&self, instance_type: &InstanceType) -> impl Iterator<Item = &FailedStart> {
+        self.current.failed_starts.iter().filter(move |failed| failed.instance_type == *instance_type)
     }
 
     /// Whether a permanent error should still be retried, because EC2 may have based it on the state before this
     /// update's stop and type change.
-    fn refusal_may_be_stale(&self, t: &InstanceType) -> bool {
-        self.failed_as(t).filter(|f| classify(&f.code) == CallClass::Terminal).count() + 1 < START_REFUSALS_MAX
+    fn refusal_may_be_stale(&self, instance_type: &InstanceType) -> bool {
+        let earlier_refusals =
+            self.failed_as(instance_type).filter(|failed| classify(&failed.code) == CallClass::Terminal);
+        earlier_refusals.count() + 1 < START_REFUSALS_MAX
     }
 
     /// The instance's current type, if attempts to change it to the `last` type keep failing. After the first failed
     /// attempt, and after every second one from then on, the instance is started once with its current type. This
     /// applies even if that type was set externally.
     fn unchangeable_type(&self, last: &InstanceType) -> Option<&InstanceType> {
-        let has = &self.description()?.instance.instance_type;
-        self.current.failed_starts.last().filter(|f| f.instance_type == *last)?;
-        (has != last && self.failed_as(last).count() % 2 == 1).then_some(has)
+        let current_type = &self.description()?.instance.instance_type;
+        let latest_failure = self.current.failed_starts.last()?;
+        if current_type == last || latest_failure.instance_type != *last {
+            return None;
+        }
+
+        let is_odd_attempt = self.failed_as(last).count() % 2 == 1;
+        is_odd_attempt.then_some(current_type)
     }
 
     /// The event for an external type change. Any type that this update uses is ignored, because EC2 may report it
     /// late.
     fn foreign_type(&self, seen: &InstanceSeen) -> Option<Event> {
-        let (current, found) = (self.current, &seen.instance.instance_type);
-        let ours = current.return_types.contains(found)
-            || [&current.old_type, &current.wanted_type].contains(&found)
-            || current.foreign_type.as_ref() == Some(found);
+        let current = self.current;
+        let found = &seen.instance.instance_type;
+        let is_ours =
+            current.return_types.contains(found) || [&current.old_type, &current.wanted_type].contains(&found);
+        let is_recorded = self.is_external_type(found);
+        if is_ours || is_recorded {
+            return None;
+        }
+
         // The type last recorded may already be the external one, so compare with the intended type.
         let expected = current.intended_type.as_ref().unwrap_or(&current.old_type);
-        (!ours).then(|| {
-            self.unexpected_state(Code::INSTANCE_TYPE, found.to_string(), expected.as_str(), self.type_evidence(seen))
-        })
+        Some(self.unexpected_state(Code::INSTANCE_TYPE, found.to_string(), expected.as_str(), self.type_evidence(seen)))
     }
 
     /// Whether every other voter is responding.
@@ -94,8 +142,8 @@ impl NodeContext<'_> {
 
     /// Whether this worker took over after the stop. If so, another worker may have made a recovery start.
     fn is_replacement(&self) -> bool {
-        let since = self.state.holder.as_ref().filter(|_| self.observed.took_over_at.is_some());
-        since.is_some_and(|holder| self.current.ticket.is_none_or(|ticket| ticket < holder.revision))
+        let Some(holder) = &self.state.holder else { return false };
+        self.observed.took_over_at.is_some() && self.current.ticket.is_none_or(|stop| stop < holder.revision)
     }
 
     /// Decides the next step for a stopped instance: change its type if necessary, then start it.
@@ -107,168 +155,268 @@ impl NodeContext<'_> {
         if let Some(next) = self.hold_tag_wait(seen) {
             return next;
         }
-        if let Some(foreign) = self.foreign_type(seen).filter(|_| self.other_voters_respond()) {
+        if let Some(foreign) = self.foreign_type(seen)
+            && self.other_voters_respond()
+        {
             return record(foreign);
         }
+
         let wanted = self.type_to_start();
-        if let Some(last) = self.current.failed_starts.last().filter(|_| self.current.step == Step::StartFailed)
+        let has_start_failed = self.current.step == Step::StartFailed;
+        if has_start_failed
+            && let Some(last) = self.current.failed_starts.last()
             && let Some(next) = self.wait_after_failed_start(last, &wanted)
         {
             return next;
         }
-        let ((node, _, instance), observed) = (self.event_fields(), self.ec2_evidence(seen));
-        let (has, is_named) = (&seen.instance.instance_type, self.current.return_types.contains(&wanted));
+
         // A type that the stop intent does not list can only be applied after a failed start. A task lists no types.
-        let may_be_given = is_named || self.current.step == Step::StartFailed;
-        if *has == wanted || !may_be_given {
-            let (attempt, instance_type) = (self.starts_so_far() + 1, has.clone());
-            return record(InstanceStartRequested { node, attempt, instance, instance_type, observed });
+        let may_be_applied = self.current.return_types.contains(&wanted) || has_start_failed;
+        if seen.instance.instance_type == wanted || !may_be_applied {
+            return self.request_start(seen);
         }
-        if let Some(waits) = self.await_first_poll(seen) {
-            return waits;
+        if let Some(next) = self.await_first_poll(seen) {
+            return next;
         }
-        if is_named {
-            let (attempt, instance_type) = (self.current.next_attempt(Step::Modifying), wanted);
-            return record(TypeModificationRequested { node, attempt, instance, instance_type, observed });
+        self.request_type_change(seen, wanted)
+    }
+
+    fn request_start(&self, seen: &InstanceSeen) -> Proposal {
+        record(InstanceStartRequested {
+            node: self.node(),
+            attempt: self.starts_so_far() + 1,
+            instance: self.instance_id(),
+            instance_type: seen.instance.instance_type.clone(),
+            observed: self.ec2_evidence(seen),
+        })
+    }
+
+    fn request_type_change(&self, seen: &InstanceSeen, wanted: InstanceType) -> Proposal {
+        if self.current.return_types.contains(&wanted) {
+            return record(TypeModificationRequested {
+                node: self.node(),
+                attempt: self.current.next_attempt(Step::Modifying),
+                instance: self.instance_id(),
+                instance_type: wanted,
+                observed: self.ec2_evidence(seen),
+            });
         }
+
         // Only types listed in the stop intent may be applied, so record a new stop intent that lists this one. The
         // instance is already stopped, so no call follows.
-        let (attempt, return_types) =
-            (self.current.next_attempt(Step::Stopping), vec![wanted, self.current.old_type.clone()]);
-        let (baseline, process) = (None, None);
-        record(InstanceStopRequested { node, attempt, instance, return_types, baseline, process, observed })
+        record(InstanceStopRequested {
+            node: self.node(),
+            attempt: self.current.next_attempt(Step::Stopping),
+            instance: self.instance_id(),
+            return_types: vec![wanted, self.current.old_type.clone()],
+            baseline: None,
+            process: None,
+            observed: self.ec2_evidence(seen),
+        })
     }
 
     /// Keeps the instance stopped while it has the hold tag, so that an operator can change attributes that require a
-    /// stopped instance. The tag is ignored while another voter is unresponsive, or if the change is no longer wanted.
+    /// stopped instance.
     fn hold_tag_wait(&self, seen: &InstanceSeen) -> Option<Proposal> {
-        let is_held = seen.instance.is_held() && self.current.step == Step::Stopped && !self.is_abandoned();
-        let left = HELD_MAX.checked_sub(self.now.since(self.current.step_seen)).filter(|left| !left.is_zero());
-        let left = left.filter(|_| is_held && self.other_voters_respond())?;
+        if !seen.instance.is_held() || self.current.step != Step::Stopped {
+            return None;
+        }
+
+        // The tag must not keep the node down for an abandoned change, or while another voter is unresponsive.
+        if self.is_abandoned() || !self.other_voters_respond() {
+            return None;
+        }
+
+        let time_left = HELD_MAX.saturating_sub(self.time_in_step());
+        if time_left.is_zero() {
+            return None;
+        }
+
         let detail = format!(
             "the instance has the tag {HOLD_TAG}, and stays stopped until you remove it, for at most {} min",
             HELD_MAX.as_secs() / 60
         );
-        Some(self.delayed(Code::HELD_STOPPED, detail, vec![Measurement::SecondsLeft.of(left.as_secs_f64())]))
+        Some(self.delayed(Code::HELD_STOPPED, detail, vec![Measurement::SecondsLeft.of(time_left.as_secs_f64())]))
     }
 
     pub(super) fn starts_so_far(&self) -> u32 {
         u32::try_from(self.current.failed_starts.len()).unwrap_or(u32::MAX)
     }
 
+    /// Delays a start as `wanted` after the `last` one has failed. Returns `None` if the start can be requested now.
     pub(super) fn wait_after_failed_start(&self, last: &FailedStart, wanted: &InstanceType) -> Option<Proposal> {
-        // A new lease holder may have the permissions that its predecessor lacked.
-        if &last.instance_type != wanted || self.state.is_holder_refused() == Some(false) {
+        if last.instance_type != *wanted {
             return None;
         }
-        let fails = self.failed_as(wanted).count();
-        let tries = u32::try_from(fails).unwrap_or(u32::MAX);
+        // A new lease holder may have the permissions that its predecessor lacked.
+        if self.state.is_holder_refused() == Some(false) {
+            return None;
+        }
+
+        let failures = self.failed_as(wanted).count();
+        let tries = u32::try_from(failures).unwrap_or(u32::MAX);
         if let Some(next) = self.unauthenticated(&last.code, last.seen, tries) {
             return Some(next);
         }
-        let first = self.failed_as(wanted).next().map_or(last.seen, |f| f.seen);
-        let is_last = self.current.is_last_type(wanted);
-        let numbers = vec![Measurement::FailedStarts.of(fails as f64)];
+
+        let numbers = vec![Measurement::FailedStarts.of(failures as f64)];
+        match self.judge_failed_start(last) {
+            AfterFailedStart::Retry => None,
+            AfterFailedStart::BackOff => {
+                Some(self.delayed(Code::START_FAILED, self.failed_start_detail(last), numbers))
+            }
+            AfterFailedStart::Park => {
+                Some(park(Code::INSTANCE_WILL_NOT_START, self.cannot_start(last), &self.failed_start_remedy(last)))
+            }
+            AfterFailedStart::BackOffParked => {
+                Some(self.wait(Code::INSTANCE_WILL_NOT_START, self.cannot_start(last), numbers))
+            }
+        }
+    }
+
+    fn judge_failed_start(&self, last: &FailedStart) -> AfterFailedStart {
+        let needs_an_operator = self.start_needs_an_operator(last);
+        if needs_an_operator && !self.is_parked_for_failed_start(last) {
+            return AfterFailedStart::Park;
+        }
+
+        let is_due = next_start_after(self.current).is_none_or(|backoff| self.now.since(last.seen) >= backoff);
+        if is_due {
+            AfterFailedStart::Retry
+        } else if needs_an_operator {
+            AfterFailedStart::BackOffParked
+        } else {
+            AfterFailedStart::BackOff
+        }
+    }
+
+    fn start_needs_an_operator(&self, last: &FailedStart) -> bool {
+        if !self.current.is_last_type(&last.instance_type) {
+            return false;
+        }
+
         // The last type is retried indefinitely. Park at once if the error is permanent, or if several starts of any
         // type found no capacity.
-        let lacking = self.current.failed_starts.iter().filter(|f| lacks_capacity(&f.code)).count();
-        let out_of_capacity = lacks_capacity(&last.code) && lacking >= CAPACITY_TRIES_MAX;
-        let should_park = is_last && (!last.again || out_of_capacity || self.now.since(first) > PERSON_AFTER);
+        let without_capacity = self.current.failed_starts.iter().filter(|failed| lacks_capacity(&failed.code)).count();
+        let is_out_of_capacity = lacks_capacity(&last.code) && without_capacity >= CAPACITY_TRIES_MAX;
+        if !last.again || is_out_of_capacity {
+            return true;
+        }
+
+        let first = self.failed_as(&last.instance_type).next().unwrap_or(last);
+        self.now.since(first.seen) > PERSON_AFTER
+    }
+
+    /// Whether the update is parked with the remedy for this failure, and no rollback has been requested since.
+    fn is_parked_for_failed_start(&self, last: &FailedStart) -> bool {
+        let Some(parked) = &self.state.parked else { return false };
+        parked.code == reason::INSTANCE_WILL_NOT_START
+            && parked.remedy == self.failed_start_remedy(last)
+            && self.state.rollback_at < self.state.parked_at
+    }
+
+    fn cannot_start(&self, last: &FailedStart) -> String {
+        format!("{} cannot start as {}: {}", self.current.instance, last.instance_type, why_no_start(&last.code))
+    }
+
+    fn failed_start_remedy(&self, last: &FailedStart) -> String {
         let id = &self.current.instance;
-        let found = format!("{id} cannot start as {wanted}: {}", why_no_start(&last.code));
-        if should_park {
-            let cause = match repair_of_start(&last.code) {
-                Some(repair) => format!("{repair}; changing the type will not help"),
-                None => format!(
-                    "fix the cause, or change the instance's type and start it: `aws ec2 modify-instance-attribute \
-                     --instance-id {id} --instance-type Value=TYPE && aws ec2 start-instances --instance-ids {id}`"
-                ),
-            };
-            let remedy = format!("the update keeps retrying, and continues once the instance is running; {cause}");
-            // It is compared with the recorded remedy, which has the region.
-            let remedy = self.state.with_region(&remedy);
-            let is_current = self.state.rollback_at < self.state.parked_at;
-            if !self
-                .state
-                .parked
-                .as_ref()
-                .is_some_and(|p| p.code == reason::INSTANCE_WILL_NOT_START && p.remedy == remedy && is_current)
-            {
-                return Some(park(Code::INSTANCE_WILL_NOT_START, found, &remedy));
-            }
+        let cause = match repair_of_start(&last.code) {
+            Some(repair) => format!("{repair}; changing the type will not help"),
+            None => format!(
+                "fix the cause, or change the instance's type and start it: `aws ec2 modify-instance-attribute \
+                 --instance-id {id} --instance-type Value=TYPE && aws ec2 start-instances --instance-ids {id}`"
+            ),
+        };
+        let remedy = format!("the update keeps retrying, and continues once the instance is running; {cause}");
+
+        // It is compared with the recorded remedy, which has the region.
+        self.state.with_region(&remedy)
+    }
+
+    /// Describes a failed start, and the types that remain to be tried.
+    fn failed_start_detail(&self, last: &FailedStart) -> String {
+        let id = &self.current.instance;
+        let tried = &last.instance_type;
+        let mut detail = format!("{id} failed to start as {tried}: {}", why_no_start(&last.code));
+
+        let later = self.current.return_types.iter().skip_while(|listed| *listed != tried).skip(1);
+        let later: Vec<&str> = later.map(InstanceType::as_str).collect();
+        if !self.current.is_last_type(tried) && !later.is_empty() {
+            detail += &format!("; if that persists, the node returns as {}", later.join(", or else as "));
         }
-        if self.now.since(last.seen) >= next_start_after(self.current)? {
-            return None;
-        }
-        Some(if should_park {
-            self.wait(Code::INSTANCE_WILL_NOT_START, found, numbers)
-        } else {
-            let mut detail = format!("{id} failed to start as {wanted}: {}", why_no_start(&last.code));
-            let later = self.current.return_types.iter().skip_while(|t| *t != wanted).skip(1);
-            let later = Vec::from_iter(later.map(InstanceType::as_str));
-            if !is_last && !later.is_empty() {
-                detail += &format!("; if that persists, the node returns as {}", later.join(", or else as "));
-            }
-            self.delayed(Code::START_FAILED, detail, numbers)
-        })
+        detail
     }
 
     /// Handles an instance that is running without a recorded start: a recovery start, a previous worker or an operator
     /// started it.
     pub(super) fn started_without_intent(&self, seen: &InstanceSeen) -> Proposal {
         // No start was requested, so this description may be a stale one from before the stop.
-        if seen.instance.state == InstanceState::Pending || seen.times < 2 {
+        if seen.instance.state == InstanceState::Pending || !is_state_confirmed(seen) {
             let detail = format!("EC2 reports the instance as {}", seen.instance.state);
-            let lasts = self.now.since(self.current.step_seen) > START_TIMEOUT;
-            return Proposal::Wait(self.waiting(Code::INSTANCE_STARTING, detail, vec![], lasts));
+            let is_overdue = self.time_in_step() > START_TIMEOUT;
+            return Proposal::Wait(self.waiting(Code::INSTANCE_STARTING, detail, vec![], is_overdue));
         }
         self.record_started(seen, true)
     }
 
     /// Records `InstanceStarted`, preceded by any external change of type or external start.
     fn record_started(&self, seen: &InstanceSeen, return_ticket: bool) -> Proposal {
-        let ((node, _, instance), attempt) = (self.event_fields(), self.starts_so_far() + 1);
-        let (instance_type, ec2) = (seen.instance.instance_type.clone(), self.ec2(seen));
-        let observed = self.ec2_evidence(seen);
-        let started = InstanceStarted { node, attempt, instance, instance_type, ec2, return_ticket, observed };
-        let foreign = self.foreign_type(seen).or_else(|| self.foreign_start(seen).filter(|_| return_ticket));
-        record_all(foreign.into_iter().chain([started.into()]))
+        let started = InstanceStarted {
+            node: self.node(),
+            attempt: self.starts_so_far() + 1,
+            instance: self.instance_id(),
+            instance_type: seen.instance.instance_type.clone(),
+            ec2: self.ec2(seen),
+            return_ticket,
+            observed: self.ec2_evidence(seen),
+        };
+
+        if let Some(foreign) = self.foreign_type(seen) {
+            return record_all([foreign, started.into()]);
+        }
+        if return_ticket && let Some(foreign) = self.foreign_start(seen) {
+            return record_all([foreign, started.into()]);
+        }
+        record(started)
     }
 
     /// The event for an external start before the type was changed. A start is external if it cannot have been a
     /// recovery start: this worker made none, and has held the lease since the stop. Other workers make a recovery
     /// start only when the lease holder stops sending heartbeats.
     fn foreign_start(&self, seen: &InstanceSeen) -> Option<Event> {
-        let has = &seen.instance.instance_type;
-        let was_requested = self.current.marks.contains_key(&Step::Starting);
-        let by_ticket = self.observed.ticket_called.is_some() || self.is_replacement();
-        (!was_requested && !by_ticket && self.current.return_types.first() != Some(has)).then(|| {
-            let unnamed = cloudtrail_hint("started the instance: look for StartInstances");
-            let observed = self.ec2_evidence(seen).into_iter().chain([unnamed]).collect();
-            self.unexpected_state(
-                Code::INSTANCE_STARTED,
-                format!("running as {has}"),
-                "stopped, pending its change",
-                observed,
-            )
-        })
+        let running_type = &seen.instance.instance_type;
+        let was_requested = self.has_reached(Step::Starting);
+        let may_be_recovery_start = self.observed.ticket_called.is_some() || self.is_replacement();
+        let has_target_type = self.current.return_types.first() == Some(running_type);
+        if was_requested || may_be_recovery_start || has_target_type {
+            return None;
+        }
+
+        let found = format!("running as {running_type}");
+        let mut observed = self.ec2_evidence(seen);
+        observed.push(cloudtrail_hint("started the instance: look for StartInstances"));
+        Some(self.unexpected_state(Code::INSTANCE_STARTED, found, "stopped, pending its change", observed))
     }
 
     /// The recovery start: starts the instance unchanged when no event can be appended, possibly because the event
-    /// store needs this very node. It is allowed once the store has had no leader for 10 s, or has acknowledged nothing
-    /// in time for a minute. The permission ends when the node runs again, because a later stop may be external.
+    /// store needs this very node.
     pub(super) fn recovery_start(&self, seen: &InstanceSeen) -> Option<Proposal> {
-        let (store, ticket) = (self.observed.store, self.current.ticket?);
-        let lasts = |since: Option<Moment>, wanted| since.is_some_and(|since| self.now.since(since) >= wanted);
-        let is_leaderless = store.leader_reported == Some(false) && lasts(store.away_since, TICKET_AFTER);
-        let appends_fail = lasts(self.observed.appends_fail_since, TICKET_AFTER_APPENDS_FAIL);
-        let is_ours = !self.observed.ticket_spent && !self.has_other_updates_tag(seen);
-        if seen.instance.state != InstanceState::Stopped || !is_ours || !(is_leaderless || appends_fail) {
+        let ticket = self.current.ticket?;
+        if seen.instance.state != InstanceState::Stopped || !self.is_store_unavailable() {
             return None;
         }
+        // The permission ends when the node runs again, because a later stop may be external.
+        if self.observed.ticket_spent {
+            return None;
+        }
+        if self.has_other_updates_tag(seen) {
+            return None;
+        }
+
         // A description from before the last call does not show that call's outcome, and a single description may be
         // stale.
-        if seen.times < 2 || self.now.since(seen.at) > FENCE_FRESH {
+        if !is_state_confirmed(seen) || !self.is_fresh(seen) {
             let detail = "the event store is not accepting writes; the instance will be started once EC2 has \
                 confirmed twice that it is stopped";
             return Some(self.wait(Code::STORE_AWAY, detail, vec![]));
@@ -277,8 +425,19 @@ impl NodeContext<'_> {
             let detail = "the event store is not accepting writes; starting the node again";
             return Some(self.delayed(Code::STORE_AWAY, detail, vec![]));
         }
-        let call = Call::StartInstance { instance: self.current.instance.clone() };
+
+        let call = Call::StartInstance { instance: self.instance_id() };
         Some(Proposal::Act(Action { node: self.node(), call, warrant: Warrant::ReturnTicket(ticket) }))
+    }
+
+    /// Whether the event store has had no leader for 10 s, or has acknowledged nothing in time for a minute.
+    fn is_store_unavailable(&self) -> bool {
+        let store = self.observed.store;
+        let has_lasted = |since: Option<Moment>, limit| since.is_some_and(|since| self.now.since(since) >= limit);
+
+        let is_leaderless = store.leader_reported == Some(false) && has_lasted(store.away_since, TICKET_AFTER);
+        let appends_fail = has_lasted(self.observed.appends_fail_since, TICKET_AFTER_APPENDS_FAIL);
+        is_leaderless || appends_fail
     }
 
     /// The next step if the instance is not stopped, or if the event store is unavailable. Otherwise `None`.
@@ -298,17 +457,27 @@ impl NodeContext<'_> {
 
     pub(super) fn type_seen(&self) -> Option<Proposal> {
         let Some(seen) = self.description() else { return Some(self.no_description()) };
+        if let Some(next) = self.unless_stopped(seen) {
+            return Some(next);
+        }
         let wanted = self.requested_type();
-        let modified = || {
-            let ((node, attempt, instance), instance_type) = (self.event_fields(), wanted.clone());
-            let (ec2, return_ticket, observed) = (self.ec2(seen), false, self.ec2_evidence(seen));
-            record(TypeModified { node, attempt, instance, instance_type, ec2, return_ticket, observed })
-        };
-        self.unless_stopped(seen).or_else(|| (seen.instance.instance_type == wanted).then(modified))
+        if seen.instance.instance_type != wanted {
+            return None;
+        }
+
+        Some(record(TypeModified {
+            node: self.node(),
+            attempt: self.current.attempt,
+            instance: self.instance_id(),
+            instance_type: wanted,
+            ec2: self.ec2(seen),
+            return_ticket: false,
+            observed: self.ec2_evidence(seen),
+        }))
     }
 
     pub(super) fn modify_call(&self) -> Call {
-        Call::ModifyType { instance: self.current.instance.clone(), to: self.requested_type() }
+        Call::ModifyType { instance: self.instance_id(), to: self.requested_type() }
     }
 
     /// Records a failed type change as a failed start, so that the next type is tried.
@@ -319,23 +488,30 @@ impl NodeContext<'_> {
     }
 
     fn start_failed(&self, seen: &InstanceSeen, instance_type: InstanceType, code: &str, again: bool) -> Proposal {
-        let ((node, _, instance), attempt) = (self.event_fields(), self.starts_so_far() + 1);
-        let (ec2, observed, code) = (self.ec2(seen), self.refusal_evidence(seen, code), code.to_owned());
-        record(InstanceStartFailed { node, attempt, instance, instance_type, code, again, ec2, observed })
+        record(InstanceStartFailed {
+            node: self.node(),
+            attempt: self.starts_so_far() + 1,
+            instance: self.instance_id(),
+            instance_type,
+            code: code.to_owned(),
+            again,
+            ec2: self.ec2(seen),
+            observed: self.refusal_evidence(seen, code),
+        })
     }
 
     /// Evaluates EC2's description of the instance after the start was requested.
     pub(super) fn start_seen(&self) -> Option<Proposal> {
         let Some(seen) = self.description() else { return Some(self.no_description()) };
-        let has = &seen.instance.instance_type;
-        let expected = self.state.types.get(&self.current.node).is_none_or(|t| t == has);
+        let described_type = &seen.instance.instance_type;
+        let is_expected = self.state.types.get(&self.current.node).is_none_or(|recorded| recorded == described_type);
+
         match seen.instance.state {
             // This is most likely a stale description from before the stop.
-            InstanceState::Running if !expected && seen.at.since(seen.state_since) < SETTLE_AFTER => Some(self.wait(
-                Code::INSTANCE_STARTING,
-                format!("EC2 reports the instance as running with type {has}"),
-                vec![],
-            )),
+            InstanceState::Running if !is_expected && seen.at.since(seen.state_since) < SETTLE_AFTER => {
+                let detail = format!("EC2 reports the instance as running with type {described_type}");
+                Some(self.wait(Code::INSTANCE_STARTING, detail, vec![]))
+            }
             InstanceState::Running => Some(self.record_started(seen, false)),
             InstanceState::Pending if self.intent_age() > START_TIMEOUT => {
                 let found = format!("{} has been pending for {}", seen.instance.id, lasting(self.intent_age()));
@@ -352,13 +528,17 @@ impl NodeContext<'_> {
     /// reason is transient.
     fn fell_back(&self, seen: &InstanceSeen) -> Option<Proposal> {
         let is_refused = matches!(self.intent(), IntentStatus::Refused { .. });
-        let fell_back = self.may_have_called() && !is_refused && seen.pending_seen && seen.times >= 2;
+        let may_be_accepted = self.may_have_called() && !is_refused;
+        if !may_be_accepted || !seen.pending_seen || !is_state_confirmed(seen) {
+            return None;
+        }
+
         let code = seen.instance.state_reason.as_deref();
         // A reason that describes a stop does not count against the type. Either the instance was stopped in the
         // meantime, or EC2 is repeating the reason for this update's own stop.
         let again = code.is_none_or(|code| may_pass(code) || stopped_by(code).is_some());
         let code = code.unwrap_or(reason::START_DID_NOT_HAPPEN);
-        fell_back.then(|| self.start_failed(seen, seen.instance.instance_type.clone(), code, again))
+        Some(self.start_failed(seen, seen.instance.instance_type.clone(), code, again))
     }
 
     pub(super) fn start_awaited(&self) -> Proposal {
@@ -368,19 +548,24 @@ impl NodeContext<'_> {
     }
 
     /// Waits for a start with an unknown outcome. The start counts as lost once EC2 has reported `stopped` for long
-    /// enough. If another process recorded the intent, the start is retried sooner: a second start is harmless, and
-    /// this process may crash as quickly as the previous one did.
+    /// enough.
     pub(super) fn may_have_started(&self) -> Option<Proposal> {
-        let (seen, age) = (self.description()?, self.intent_age());
-        let is_stopped = seen.instance.state == InstanceState::Stopped;
-        let shows_within = if self.observed.intent.is_some() { SETTLE_AFTER } else { ACT_WINDOW };
-        if is_stopped && (age > shows_within || seen.pending_seen) && seen.times >= 2 {
-            return None;
+        let seen = self.description()?;
+        let age = self.intent_age();
+
+        if seen.instance.state == InstanceState::Stopped {
+            // If another process recorded the intent, the start is retried sooner: a second start is harmless, and this
+            // process may crash as quickly as the previous one did.
+            let shows_within = if self.observed.intent.is_some() { SETTLE_AFTER } else { ACT_WINDOW };
+            let is_lost = is_state_confirmed(seen) && (age > shows_within || seen.pending_seen);
+            return if is_lost { None } else { Some(self.start_awaited()) };
         }
-        if is_stopped || age <= STOP_TIMEOUT {
+        if age <= STOP_TIMEOUT {
             return Some(self.start_awaited());
         }
-        let (id, state) = (&seen.instance.id, seen.instance.state);
+
+        let id = &seen.instance.id;
+        let state = seen.instance.state;
         let found = format!("{id} is {state}, although its start was requested {} ago", lasting(age));
         Some(self.parked(Code::INSTANCE_STOPS_NOT, found, STUCK_HOST))
     }
@@ -389,15 +574,16 @@ impl NodeContext<'_> {
     pub(super) fn not_started(&self, code: &str) -> Proposal {
         let Some(seen) = self.description() else { return self.no_description() };
         let code = if code == reason::UNANSWERED { reason::START_DID_NOT_HAPPEN } else { code };
-        let has = &seen.instance.instance_type;
+        let tried = &seen.instance.instance_type;
+
         let again = match classify(code) {
-            CallClass::Terminal => self.refusal_may_be_stale(has),
+            CallClass::Terminal => self.refusal_may_be_stale(tried),
             // Invalid credentials affect every type, so keep this type for when they are renewed.
             CallClass::Unauthenticated => true,
             CallClass::Retry | CallClass::Unknown | CallClass::Wait | CallClass::Capacity | CallClass::Denied => {
                 may_pass(code)
             }
         };
-        self.start_failed(seen, has.clone(), code, again)
+        self.start_failed(seen, tried.clone(), code, again)
     }
 }

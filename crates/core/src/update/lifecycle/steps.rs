@@ -102,7 +102,7 @@ pub(super) const CALL_STEPS: [CallStep; 9] = [
     CallStep {
         step: Step::Starting,
         effect: |node| node.start_seen(),
-        call: |node| Ok(Call::StartInstance { instance: node.current.instance.clone() }),
+        call: |node| Ok(Call::StartInstance { instance: node.instance_id() }),
         visible_within: SETTLE_AFTER,
         awaited: |node| node.start_awaited(),
         outcome_unknown: |node| node.may_have_started(),
@@ -114,7 +114,7 @@ pub(super) const CALL_STEPS: [CallStep; 9] = [
     CallStep {
         step: Step::Rebooting,
         effect: |node| node.reboot_seen(),
-        call: |node| Ok(Call::RebootInstance { instance: node.current.instance.clone() }),
+        call: |node| Ok(Call::RebootInstance { instance: node.instance_id() }),
         visible_within: Duration::ZERO,
         awaited: |node| node.reboot_unknown(),
         outcome_unknown: |node| Some(node.reboot_unknown()),
@@ -137,10 +137,7 @@ pub(super) const CALL_STEPS: [CallStep; 9] = [
     CallStep {
         step: Step::Untagging,
         effect: |node| node.untag_seen(),
-        call: |node| {
-            let value = node.current.fence.as_ref().and_then(|fence| fence.remove.clone()).unwrap_or_default();
-            Ok(Call::Untag { instance: node.current.instance.clone(), value })
-        },
+        call: |node| Ok(Call::Untag { instance: node.instance_id(), value: node.tag_to_remove() }),
         visible_within: SETTLE_AFTER,
         awaited: |node| node.wait(Code::TAG_AWAITED, "EC2 still shows the tag that was removed", vec![]),
         outcome_unknown: |node| node.await_description_after_call(),
@@ -168,10 +165,10 @@ impl NodeContext<'_> {
             | Step::Starting
             | Step::Rebooting
             | Step::RestoringPriority
-            | Step::Untagging => {
-                let call_step = CALL_STEPS.iter().find(|call| call.step == self.current.step);
-                call_step.map_or_else(|| self.in_service(), |call| self.follow_intent(call))
-            }
+            | Step::Untagging => match CALL_STEPS.iter().find(|call| call.step == self.current.step) {
+                Some(call) => self.follow_intent(call),
+                None => self.in_service(),
+            },
         }
     }
 }

@@ -7,7 +7,6 @@ use super::super::observed::Observed;
 use super::super::state::State;
 use super::pre_stop_checks::closed_window;
 use super::{NodeContext, Proposal};
-use crate::domain::instance::InstanceState;
 use crate::domain::reason::Code;
 
 /// Whether a resumable task must be suspended now: the update is paused, cancelled or rolling back, or its maintenance
@@ -19,11 +18,13 @@ pub fn is_put_off(state: &State, observed: &Observed<'_>) -> bool {
 
 impl NodeContext<'_> {
     pub(super) fn task_runs(&self) -> Proposal {
-        let gone = |state| matches!(state, InstanceState::Terminated | InstanceState::ShuttingDown);
-        if let Some(seen) = self.description().filter(|seen| gone(seen.instance.state)) {
+        if let Some(seen) = self.description()
+            && seen.instance.state.is_gone()
+        {
             return self.terminated(seen);
         }
-        let seconds = Measurement::Seconds.of(self.now.since(self.current.step_seen).as_secs_f64());
+
+        let seconds = Measurement::Seconds.of(self.time_in_step().as_secs_f64());
         let detail = "the requested operation is running on the node".into();
         Proposal::TaskRuns(self.waiting(Code::TASK_RUNS, detail, vec![seconds], false))
     }

@@ -23,17 +23,22 @@ impl UpdateContext<'_> {
 }
 
 impl NodeContext<'_> {
-    /// Reports a TLS error of the current node at once, and parks if it persists. After a cancellation or rollback, the
-    /// error does not prevent the node from being restored to its original type.
+    /// Reports a TLS error of the current node at once, and parks if it persists.
     pub(super) fn tls_failed(&self, seen: &InstanceSeen) -> Option<Proposal> {
         let node = &self.current.node;
-        let error = self.tls_error(node).filter(|_| !self.needs_rollback_restart(seen))?;
+        let error = self.tls_error(node)?;
+        // After a cancellation or rollback, the error does not prevent the node from being restored to its original
+        // type.
+        if self.needs_rollback_restart(seen) {
+            return None;
+        }
+
         let found = format!("{node} is running, but this worker cannot connect: {error}");
-        let since = self.state.delayed_since();
-        Some(if since.is_some_and(|since| self.now.since(since) > PERSON_AFTER) {
-            self.parked(Code::TLS_FAILED, found, &format!("{REMEDY}; the update then continues automatically"))
-        } else {
-            self.delayed(Code::TLS_FAILED, format!("{found}; {REMEDY}"), vec![])
-        })
+        let has_persisted = self.state.delayed_since().is_some_and(|since| self.now.since(since) > PERSON_AFTER);
+        if has_persisted {
+            let remedy = format!("{REMEDY}; the update then continues automatically");
+            return Some(self.parked(Code::TLS_FAILED, found, &remedy));
+        }
+        Some(self.delayed(Code::TLS_FAILED, format!("{found}; {REMEDY}"), vec![]))
     }
 }

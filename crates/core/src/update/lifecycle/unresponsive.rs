@@ -14,9 +14,12 @@ use super::super::observed::InstanceSeen;
 use super::super::plan::allows_a_stop;
 use super::super::safety;
 use super::super::state::{NODE_NOT_REACHED, State, Step};
+use super::fencing_tag::TagStatus;
 use super::intent::IntentStatus;
+use super::parking::is_parked_for;
 use super::{NodeContext, Proposal, record};
 use crate::domain::catch_up::level;
+use crate::domain::cluster::MemberEntry;
 use crate::domain::ids::NodeName;
 use crate::domain::instance::InstanceState;
 use crate::domain::reason::{self, Code};
@@ -30,17 +33,20 @@ pub(super) const BOOTING: &str = "the instance is running, but the node is not r
 /// Whether the update is parked because this worker cannot reach the current node, although other members report that
 /// the node is in service. In that case the node does not need to be recovered.
 pub fn serves_unheard(state: &State, watch: &ClusterWatch, now: Moment) -> bool {
-    state.parked.as_ref().is_some_and(|p| p.code == NODE_NOT_REACHED)
-        && reported_in_service_by(state, watch, now).is_some()
+    is_parked_for(state, NODE_NOT_REACHED) && reported_in_service_by(state, watch, now).is_some()
 }
 
 /// A member that reports the current node in service with a new process, while this worker cannot reach that node.
 fn reported_in_service_by<'a>(state: &State, watch: &'a ClusterWatch, now: Moment) -> Option<&'a NodeName> {
-    let current = state.in_hand.as_ref().filter(|h| matches!(h.step, Step::Started | Step::Rejoined))?;
+    let current = state.in_hand.as_ref()?;
+    if !matches!(current.step, Step::Started | Step::Rejoined) {
+        return None;
+    }
     let address = &state.member(&current.node)?.address;
     if !watch.verdict_on_silence((&current.node, address), None, Threshold::OnePoll, now).is_unresponsive() {
         return None;
     }
+
     let serves = |state| MemberVerdict::of_responding(state) == MemberVerdict::Serving;
     watch.nodes().filter(|(name, _)| **name != current.node).find_map(|(name, track)| {
         let seen = track.fresh_view(now)?.member(address)?;
@@ -57,74 +63,101 @@ impl NodeContext<'_> {
         if let Some(next) = self.external_stop_or_termination(seen) {
             return next;
         }
-        let since = self.now.since(self.current.step_seen);
-        let fresh =
-            self.own_entry().filter(|own| Some(own.process) != self.current.process_before || self.current.ran_on());
-        if let Some(own) = fresh {
-            let FirstSeen { state, epoch, writer, commit, .. } =
-                self.first_seen().unwrap_or_else(|| FirstSeen::of(own, self.now));
-            let ((node, attempt, _), observed) = (self.event_fields(), safety::evidence(&self.cluster));
-            let instance_id_of_process = own.process;
-            return record(NodeRejoined {
-                node,
-                attempt,
-                instance_id_of_process,
-                state,
-                epoch,
-                writer,
-                commit,
-                observed,
-            });
+        let kept_running = self.current.ran_on();
+        if let Some(own) = self.own_entry()
+            && (kept_running || !self.is_old_process(own))
+        {
+            return self.record_rejoined(own);
         }
+
         // The node does not run on the instance that was stopped. That instance is running again, and is left alone.
-        if self.runs_on_other_machine() && !self.current.ran_on() && seen.instance.state == InstanceState::Running {
+        if self.runs_on_other_machine() && !kept_running && seen.instance.state == InstanceState::Running {
             return self.not_stopped(reason::INSTANCE_NOT_THE_NODES, &format!("{} was stopped", self.current.instance));
         }
-        if let Some(next) = self.unreachable().or_else(|| self.tls_failed(seen)) {
+        if let Some(next) = self.unreachable() {
             return next;
         }
-        // After a task, the node can stay in service for a while before it restarts.
-        let unanswered = self.observed.watch.polls_failed_for(&self.current.node, self.now);
-        let since = if self.current.ran_on() { since.min(unanswered) } else { since };
-        let refused =
-            self.current.reboot_refused.is_some() && !self.current.ran_on() || self.current.stop_refused.is_some();
-        if since > self.observed.policy.first_answer_timeout || refused {
-            return self.handle_unresponsive(seen, since);
+        if let Some(next) = self.tls_failed(seen) {
+            return next;
         }
-        self.wait(Code::NODE_BOOTING, BOOTING, vec![Measurement::Seconds.of(since.as_secs_f64())])
+
+        let mut waited = self.time_in_step();
+        if kept_running {
+            // After a task, the node can stay in service for a while before it restarts.
+            waited = waited.min(self.observed.watch.polls_failed_for(&self.current.node, self.now));
+        }
+        let was_reboot_refused = self.current.reboot_refused.is_some() && !kept_running;
+        let was_stop_refused = self.current.stop_refused.is_some();
+        if waited > self.observed.policy.first_answer_timeout || was_reboot_refused || was_stop_refused {
+            return self.handle_unresponsive(seen, waited);
+        }
+        self.wait(Code::NODE_BOOTING, BOOTING, vec![Measurement::Seconds.of(waited.as_secs_f64())])
+    }
+
+    fn record_rejoined(&self, own: &MemberEntry) -> Proposal {
+        let first = self.first_seen().unwrap_or_else(|| FirstSeen::of(own, self.now));
+        record(NodeRejoined {
+            node: self.node(),
+            attempt: self.current.attempt,
+            instance_id_of_process: own.process,
+            state: first.state,
+            epoch: first.epoch,
+            writer: first.writer,
+            commit: first.commit,
+            observed: safety::evidence(&self.cluster),
+        })
     }
 
     /// Handles a node that has been unresponsive for too long: reboots it once if the request allows that, restores its
     /// original type if the change is no longer wanted, and otherwise parks.
     pub(super) fn handle_unresponsive(&self, seen: &InstanceSeen, since: Duration) -> Proposal {
-        let policy = self.state.request.as_ref().and_then(|r| r.on_silent_node);
-        let runs = seen.instance.state == InstanceState::Running;
-        let reboots = policy == Some(OnSilentNode::Reboot) && !self.current.rebooted && runs;
-        if reboots || self.needs_rollback_restart(seen) {
-            let waits = self.blocked_by_own_instance(&self.current.node).or_else(|| self.restart_blocker(since));
-            let restart = || if reboots { self.request_reboot(seen) } else { self.stop_for_rollback(seen) };
-            return waits.unwrap_or_else(restart);
+        let policy = self.state.request.as_ref().and_then(|request| request.on_silent_node);
+        let is_running = seen.instance.state == InstanceState::Running;
+        let may_reboot = policy == Some(OnSilentNode::Reboot) && !self.current.rebooted && is_running;
+        if !may_reboot && !self.needs_rollback_restart(seen) {
+            return self.park_unresponsive(seen, since);
         }
-        let tried = match (&self.current.stop_refused, &self.current.reboot_refused) {
-            (Some(refusal), _) => format!("; it could not be stopped: {refusal}"),
-            // A task replaced the stop, so no recovery was attempted.
-            (None, _) if !self.current.marks.contains_key(&Step::Starting) && !self.current.has_stop_intent() => {
-                String::new()
-            }
-            (None, Some(code)) => format!("; EC2 refused to reboot it: {code}"),
-            (None, None) if self.current.rebooted => ", even after another restart".to_owned(),
-            (None, None) => String::new(),
-        };
-        let (node, silence, why) = (&self.current.node, lasting(since), self.last_poll_error());
+
+        if let Some(next) = self.blocked_by_own_instance(&self.current.node) {
+            return next;
+        }
+        if let Some(next) = self.restart_blocker(since) {
+            return next;
+        }
+        if may_reboot { self.request_reboot(seen) } else { self.stop_for_rollback(seen) }
+    }
+
+    fn park_unresponsive(&self, seen: &InstanceSeen, since: Duration) -> Proposal {
+        let node = &self.current.node;
+        let silence = lasting(since);
+        let tried = self.attempted_recovery();
+        let why = self.last_poll_error();
         let found = format!("{node} did not respond within {silence}, although its instance is running{tried}{why}");
         self.parked(Code::NODE_SILENT, found, &self.unresponsive_remedy(seen))
+    }
+
+    /// What was tried to recover the node, to append to a message. Empty if nothing was.
+    fn attempted_recovery(&self) -> String {
+        if let Some(refusal) = &self.current.stop_refused {
+            return format!("; it could not be stopped: {refusal}");
+        }
+        // A task replaced the stop, so no recovery was attempted.
+        if !self.has_reached(Step::Starting) && !self.current.has_stop_intent() {
+            return String::new();
+        }
+        if let Some(code) = &self.current.reboot_refused {
+            return format!("; EC2 refused to reboot it: {code}");
+        }
+        if self.current.rebooted { ", even after another restart".to_owned() } else { String::new() }
     }
 
     /// Blocks the restart of an unresponsive node if it may only be unreachable from this worker, or if another voter
     /// is down.
     fn restart_blocker(&self, since: Duration) -> Option<Proposal> {
-        let (node, silence) = (&self.current.node, lasting(since));
+        let node = &self.current.node;
+        let silence = lasting(since);
         let verdict = self.cluster.verdict_after(Threshold::OnePoll, node);
+
         if verdict == MemberVerdict::Unknown(Uncertainty::NoPeer) && self.cluster.plan.members.len() > 1 {
             let detail = "this worker cannot reach any other node either, so the node is not restarted";
             return Some(self.delayed(Code::NODE_SILENT, detail, vec![]));
@@ -138,6 +171,7 @@ impl NodeContext<'_> {
                 all other voters respond";
             return Some(self.parked(Code::NODE_SILENT, found, remedy));
         }
+
         let watched = self.observed.watch.silent_for(node, self.now);
         let wait = || self.wait(Code::NODE_BOOTING, BOOTING, vec![Measurement::Seconds.of(watched.as_secs_f64())]);
         match verdict {
@@ -163,25 +197,37 @@ impl NodeContext<'_> {
     }
 
     fn request_reboot(&self, seen: &InstanceSeen) -> Proposal {
-        let ((node, _, instance), instance_type) = (self.event_fields(), seen.instance.instance_type.clone());
-        let (attempt, observed) = (self.current.next_attempt(Step::Rebooting), self.ec2_evidence(seen));
-        record(InstanceRebootRequested { node, attempt, instance, instance_type, observed })
+        record(InstanceRebootRequested {
+            node: self.node(),
+            attempt: self.current.next_attempt(Step::Rebooting),
+            instance: self.instance_id(),
+            instance_type: seen.instance.instance_type.clone(),
+            observed: self.ec2_evidence(seen),
+        })
     }
 
-    /// Records the outcome of the reboot. The call is made only once, and the node's return shows whether it worked. A
-    /// reboot that has not been made yet is aborted if it is no longer useful.
+    /// Records the outcome of the reboot.
     pub(super) fn reboot_seen(&self) -> Option<Proposal> {
         let Some(seen) = self.description() else { return Some(self.no_description()) };
-        let code = match self.intent() {
-            IntentStatus::Called => None,
-            IntentStatus::Unresolved { settled } if self.may_have_called() => {
-                Some(settled.then_some(reason::OUTCOME_UNKNOWN)?)
+
+        // The call is made only once, and the node's return shows whether it worked.
+        match self.intent() {
+            IntentStatus::Called => return Some(self.rebooted(None)),
+            IntentStatus::Unresolved { settled: true } if self.may_have_called() => {
+                return Some(self.rebooted(Some(reason::OUTCOME_UNKNOWN)));
             }
-            _ if seen.instance.state != InstanceState::Running => Some(reason::INSTANCE_NOT_RUNNING),
-            _ if self.own_entry().is_some() => Some(reason::NODE_ANSWERS),
-            IntentStatus::MayCall | IntentStatus::Refused { .. } | IntentStatus::Unresolved { .. } => return None,
-        };
-        Some(self.rebooted(code))
+            IntentStatus::Unresolved { settled: false } if self.may_have_called() => return None,
+            IntentStatus::MayCall | IntentStatus::Refused { .. } | IntentStatus::Unresolved { .. } => {}
+        }
+
+        // A reboot that has not been made yet is aborted if it is no longer useful.
+        if seen.instance.state != InstanceState::Running {
+            return Some(self.rebooted(Some(reason::INSTANCE_NOT_RUNNING)));
+        }
+        if self.own_entry().is_some() {
+            return Some(self.rebooted(Some(reason::NODE_ANSWERS)));
+        }
+        None
     }
 
     pub(super) fn reboot_unknown(&self) -> Proposal {
@@ -198,19 +244,31 @@ impl NodeContext<'_> {
     /// Records `InstanceRebooted`, with an error code if the reboot was not made.
     pub(super) fn rebooted(&self, code: Option<&str>) -> Proposal {
         let Some(seen) = self.description() else { return self.no_description() };
-        let ((node, attempt, instance), instance_type) = (self.event_fields(), seen.instance.instance_type.clone());
-        let observed = code.map_or_else(|| self.ec2_evidence(seen), |code| self.refusal_evidence(seen, code));
-        let (ec2, code) = (self.ec2(seen), code.map(str::to_owned));
-        record(InstanceRebooted { node, attempt, instance, instance_type, ec2, code, observed })
+        let observed = match code {
+            Some(code) => self.refusal_evidence(seen, code),
+            None => self.ec2_evidence(seen),
+        };
+
+        record(InstanceRebooted {
+            node: self.node(),
+            attempt: self.current.attempt,
+            instance: self.instance_id(),
+            instance_type: seen.instance.instance_type.clone(),
+            ec2: self.ec2(seen),
+            code: code.map(str::to_owned),
+            observed,
+        })
     }
 
     /// Parks the update if the node is in service but this worker cannot reach it.
     pub(super) fn unreachable(&self) -> Option<Proposal> {
-        let silent =
-            self.observed.watch.silent_for(&self.current.node, self.now).min(self.now.since(self.current.step_seen));
-        let who =
-            reported_in_service_by(self.state, self.observed.watch, self.now).filter(|_| silent > PERSON_AFTER)?;
         let node = &self.current.node;
+        let silent = self.observed.watch.silent_for(node, self.now).min(self.time_in_step());
+        if silent <= PERSON_AFTER {
+            return None;
+        }
+        let who = reported_in_service_by(self.state, self.observed.watch, self.now)?;
+
         let found = format!(
             "{node} is in service according to {who}, but has not responded to this worker for {}{}",
             lasting(silent),
@@ -223,7 +281,7 @@ impl NodeContext<'_> {
 
     /// The error of the last poll in parentheses, to append to a message. Empty if there is none.
     pub(super) fn last_poll_error(&self) -> String {
-        let why = self.observed.watch.node(&self.current.node).and_then(|track| track.silent_why.as_deref());
+        let why = self.track().and_then(|track| track.silent_why.as_deref());
         why.map(|why| format!(" ({why})")).unwrap_or_default()
     }
 
@@ -235,59 +293,74 @@ impl NodeContext<'_> {
 
     /// Whether a node that does not rejoin should be stopped again and started with its original type.
     pub(super) fn needs_rollback_restart(&self, seen: &InstanceSeen) -> bool {
-        let has = &seen.instance.instance_type;
+        if !self.is_abandoned() || self.state.broken.is_some() || seen.instance.state != InstanceState::Running {
+            return false;
+        }
+
         // A type that was set externally is kept, and a restart with the original type is tried only once.
-        let helps = self.current.foreign_type.as_ref() != Some(has)
-            && (*has != self.current.old_type || !self.current.rebooted);
-        let is_backing_off =
-            self.current.stop_refused.is_some() && self.now.since(self.current.step_seen) < START_RETRY_MAX;
-        let runs = seen.instance.state == InstanceState::Running;
-        let is_safe = allows_a_stop(self.cluster.plan, &self.current.node);
-        self.is_abandoned() && self.state.broken.is_none() && runs && helps && !is_backing_off && is_safe
+        let running_type = &seen.instance.instance_type;
+        let was_tried = *running_type == self.current.old_type && self.current.rebooted;
+        if self.is_external_type(running_type) || was_tried {
+            return false;
+        }
+
+        let is_backing_off = self.current.stop_refused.is_some() && self.time_in_step() < START_RETRY_MAX;
+        !is_backing_off && allows_a_stop(self.cluster.plan, &self.current.node)
     }
 
     /// Requests the stop after which the instance is started with its original type.
     pub(super) fn stop_for_rollback(&self, seen: &InstanceSeen) -> Proposal {
-        if let Some(next) = self.takeover_quiet_period().or_else(|| self.blocked_by_own_instance(&self.current.node)) {
+        if let Some(next) = self.takeover_quiet_period() {
             return next;
         }
-        let track = self.observed.watch.node(&self.current.node);
-        let caught_up =
-            track.is_some_and(|t| level(t, self.observed.watch.samples(), self.cluster.max_delay, self.now).is_ok());
-        if self.current.step == Step::Stopping && caught_up {
+        if let Some(next) = self.blocked_by_own_instance(&self.current.node) {
+            return next;
+        }
+
+        let samples = self.observed.watch.samples();
+        let has_caught_up =
+            self.track().is_some_and(|track| level(track, samples, self.cluster.max_delay, self.now).is_ok());
+        if self.current.step == Step::Stopping && has_caught_up {
             return self.not_stopped(reason::TURNED_BACK, "");
         }
         if let Some(first) = safety::stop_blockers(&self.cluster, &self.current.node).first() {
             return self.blocked(first, "waiting to roll back the node");
         }
-        let id = &seen.instance.id;
-        match self.is_tag_in_place(seen) {
-            Some(true) => self.request_stop(seen),
-            Some(false) => self.parked(
-                Code::FENCE_MISSING,
-                format!("{id} no longer has this update's tag, and cannot be stopped without it"),
-                &format!(
+
+        match self.tag_status(seen) {
+            TagStatus::InPlace => self.request_stop(seen),
+            TagStatus::Missing => {
+                let id = &seen.instance.id;
+                let found = format!("{id} no longer has this update's tag, and cannot be stopped without it");
+                let remedy = format!(
                     "find out who removed the tag, then stop the instance, and the update starts it with its original \
                      type: `aws ec2 stop-instances --instance-ids {id}`"
-                ),
-            ),
-            None => self.await_tag_confirmation(),
+                );
+                self.parked(Code::FENCE_MISSING, found, &remedy)
+            }
+            TagStatus::Unconfirmed => self.await_tag_confirmation(),
         }
     }
 
     /// The remedy if a voter outside the plan is alive. A leader that has enough voters drops any other that joins.
     pub(super) fn unplanned_voter_remedy(&self) -> Option<String> {
-        let (node, planned) = (&self.current.node, &self.cluster.plan.members);
+        let node = &self.current.node;
+        if !self.cluster.is_voter(node) {
+            return None;
+        }
+
+        let planned = &self.cluster.plan.members;
         let views = self.observed.watch.nodes().filter_map(|(_, track)| track.fresh_view(self.now));
-        let mut voters = views.flat_map(|view| &view.members).filter(|m| m.is_alive && !m.is_read_only_replica);
-        let other = &voters.find(|voter| planned.iter().all(|member| member.address != voter.address))?.address;
-        self.cluster.is_voter(node).then(|| {
-            format!(
-                "the voter at {other} is not in the plan, and has probably taken the place of {node}, which the leader \
-                 then drops at each start; stop the server at {other} while the other voters are up, and start that of \
-                 {node}; the update then continues automatically"
-            )
-        })
+        let mut voters =
+            views.flat_map(|view| &view.members).filter(|entry| entry.is_alive && !entry.is_read_only_replica);
+        let unplanned = voters.find(|voter| planned.iter().all(|member| member.address != voter.address))?;
+
+        let other = &unplanned.address;
+        Some(format!(
+            "the voter at {other} is not in the plan, and has probably taken the place of {node}, which the leader \
+             then drops at each start; stop the server at {other} while the other voters are up, and start that of \
+             {node}; the update then continues automatically"
+        ))
     }
 
     /// The remedy for an unresponsive node.
@@ -300,6 +373,7 @@ impl NodeContext<'_> {
                  exited; the preflight checks found that stopping its instance is unsafe"
                 .into();
         }
+
         let or = self.rollback_hint(seen).unwrap_or_else(|| {
             let id = &seen.instance.id;
             format!(
@@ -314,11 +388,16 @@ impl NodeContext<'_> {
 
     /// Suggests the rollback command, if this update has changed the instance's type.
     pub(super) fn rollback_hint(&self, seen: &InstanceSeen) -> Option<String> {
-        let (has, old) = (&seen.instance.instance_type, &self.current.old_type);
-        let is_ours = self.current.foreign_type.as_ref() != Some(has) && !self.current.rolling_back;
-        (is_ours && !self.is_abandoned() && has != old).then(|| {
-            let id = self.observed.update;
-            format!("roll back the whole update, starting with this node (to {old}): `esdb-rollout rollback {id}`")
-        })
+        if self.current.rolling_back || self.is_abandoned() {
+            return None;
+        }
+        let running_type = &seen.instance.instance_type;
+        let old = &self.current.old_type;
+        if running_type == old || self.is_external_type(running_type) {
+            return None;
+        }
+
+        let id = self.observed.update;
+        Some(format!("roll back the whole update, starting with this node (to {old}): `esdb-rollout rollback {id}`"))
     }
 }
